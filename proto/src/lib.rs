@@ -8,6 +8,7 @@
 //!
 //! Nothing here does I/O, reads a clock or draws a random number.
 
+pub mod audit;
 pub mod backup;
 pub mod certificate;
 pub mod cluster;

@@ -1,6 +1,6 @@
 //! The records of the topology: what the coordinators replicate. Every record carries, beside it, the revision that last changed it.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, fmt};
 
 use crate::{
     epoch::{Epoch, Incarnation},
@@ -127,10 +127,42 @@ pub enum Phase {
     /// The epoch before this one is being revoked; nobody is primary of this one yet.
     Revoking {
         previous: TabletAlias,
-        reason: String,
+        reason: Reason,
     },
     /// `primary` of this epoch is chosen for good and is not open yet.
     Establishing,
+}
+
+/// Why an epoch is revoked.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Reason {
+    /// The record comes from a copy of the topology, and its epoch is not yet above every promise.
+    Restored,
+    /// Anything else, for people.
+    Told(String),
+}
+
+impl Reason {
+    /// How [`Self::Restored`] is stored in every format so far. Do not change it.
+    const RESTORED: &str = "the coordinators began again from a copy of the topology";
+}
+
+impl From<String> for Reason {
+    fn from(stored: String) -> Self {
+        match stored == Self::RESTORED {
+            true => Self::Restored,
+            false => Self::Told(stored),
+        }
+    }
+}
+
+impl fmt::Display for Reason {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Restored => f.write_str(Self::RESTORED),
+            Self::Told(text) => f.write_str(text),
+        }
+    }
 }
 
 /// How an epoch ended: what a returning tablet compares itself with.
@@ -269,7 +301,7 @@ pub struct Drain {
 pub struct AuditEvent {
     /// Wall-clock time of the proposing leader, for people only.
     pub time_unix_ms: u64,
-    /// A short stable word, as in `failover.revoke`.
+    /// The word of a [`crate::audit::EventKind`], as in `failover.revoke`.
     pub kind: String,
     /// The record it is about, as in `replica-set/rs-1`.
     pub subject: String,

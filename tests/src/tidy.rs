@@ -71,9 +71,10 @@ const LAYERS: &[Layers] = &[
         groups: &[
             &["member", "joining"],
             &["lib"],
+            &["duties"],
             &["intent", "restore"],
             &["desired", "routing"],
-            &["failover"],
+            &["failover", "schema"],
             &[
                 "health",
                 "durability",
@@ -84,7 +85,7 @@ const LAYERS: &[Layers] = &[
                 "untold",
                 "mass_failure",
             ],
-            &["lost", "uncopied", "unprotected", "vschema"],
+            &["lost", "pending", "uncopied", "unprotected", "vschema"],
             &["effect"],
             &["event"],
             &["peer", "apply"],

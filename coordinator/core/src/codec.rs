@@ -44,12 +44,7 @@ fn format_of(command: &Command) -> u32 {
         return format::REFUSALS;
     }
     let needed = command.changes.iter().map(|change| {
-        let of_key = match change.key {
-            RecordKey::Drain(_) => format::DRAINS,
-            RecordKey::User(_) => format::USERS,
-            RecordKey::Coordinator(_) => format::COORDINATORS,
-            _ => format::FIRST,
-        };
+        let of_key = change.key.kind().format();
         let of_value = match &change.value {
             Some(RecordValue::ReplicaSet(set)) => of_replica_set(set),
             _ => format::FIRST,

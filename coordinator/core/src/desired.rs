@@ -9,11 +9,9 @@ use vt_proto::{
 };
 
 use crate::{
-    failover::{
-        self,
-        schema_change::{shards_on, told},
-    },
+    failover::{self},
     members::Members,
+    pending::{shards_on, told},
     state::{State, Versioned},
 };
 

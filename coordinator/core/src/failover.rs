@@ -7,22 +7,22 @@ pub mod candidate;
 pub mod classes;
 pub mod copying;
 pub mod drain;
-pub mod emergency;
 pub mod engines;
 pub mod evidence;
-pub mod forming;
+pub mod history;
 pub mod invariants;
 pub mod leaving;
 pub mod membership;
-pub mod planned;
+pub mod phase;
 pub mod raising;
 pub mod restored;
-pub mod schema_change;
+pub mod revoke;
 pub mod table;
 pub mod timeline;
 pub mod writes;
 
 use vt_proto::{
+    audit::EventKind,
     epoch::{Generation, Revision},
     ids::{ReplicaSetName, TabletAlias},
     report::Report,
@@ -40,6 +40,7 @@ use crate::{
     state::{State, Versioned},
 };
 
+use phase::{establishing, forming, revoking, stable, switching};
 use table::{PhaseName, Trigger};
 
 /// What the record of a decision may take beside its event.
@@ -121,13 +122,13 @@ impl<'a> Situation<'a> {
     /// An entry for the audit about this replica set.
     pub fn event(
         &self,
-        kind: &str,
+        kind: EventKind,
         message: String,
         evidence: Vec<(String, String)>,
     ) -> AuditEvent {
         AuditEvent {
             time_unix_ms: self.now.unix_ms,
-            kind: kind.to_owned(),
+            kind: kind.to_string(),
             subject: format!("replica-set/{}", self.set.value.name),
             message,
             evidence,
@@ -213,17 +214,17 @@ pub fn decide(situation: &Situation<'_>) -> Verdict {
 fn in_phase(situation: &Situation<'_>) -> Verdict {
     match &situation.record().phase {
         Phase::Forming => forming::forming(situation),
-        Phase::Stable => emergency::stable(situation),
-        Phase::Switching { candidate, holds } => planned::switching(situation, candidate, *holds),
-        Phase::Revoking { previous, reason } => emergency::revoking(situation, previous, reason),
-        Phase::Establishing => emergency::establishing(situation),
+        Phase::Stable => stable::stable(situation),
+        Phase::Switching { candidate, holds } => switching::switching(situation, candidate, *holds),
+        Phase::Revoking { previous, reason } => revoking::revoking(situation, previous, reason),
+        Phase::Establishing => establishing::establishing(situation),
     }
 }
 
 /// The number of the desired states of a replica set's agents: the highest revision among the records they are made of.
 ///
 /// It only grows: `apply` touches the replica set when it loses a shard or a tablet, and whoever changes a schema change puts
-/// the shards of its keyspace again (see `failover/schema_change`). Being made of records, it is the same on all coordinators.
+/// the shards of its keyspace again (see `schema`). Being made of records, it is the same on all coordinators.
 pub fn generation(state: &State, members: &Members, set: &ReplicaSetName) -> Generation {
     let record = state.replica_sets.get(set).map(|record| record.revision);
     let tablets = members

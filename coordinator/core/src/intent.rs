@@ -1,6 +1,7 @@
 //! What operators ask for, as commands: checked against the records they were made from. Nothing here proposes.
 
 use vt_proto::{
+    audit::EventKind,
     epoch::Revision,
     ids::{KeyspaceName, ReplicaSetName, TabletAlias},
     keyrange::KeyRange,
@@ -17,8 +18,7 @@ use crate::{
     event::Now,
     failover::{
         Situation,
-        planned::{approaching, fit},
-        schema_change::{is_under_way, touch_shards, unproven},
+        phase::switching::{approaching, fit},
         table::Trigger,
         timeline,
     },
@@ -26,7 +26,9 @@ use crate::{
     health::Health,
     members::Members,
     peer::PROPOSAL_BYTES_MAX,
+    pending::is_under_way,
     refusal::Refusal,
+    schema::{touch_shards, unproven},
     state::{State, Versioned},
     vschema::BESIDES,
 };
@@ -113,10 +115,10 @@ fn list(names: impl Iterator<Item: ToString>) -> String {
     names.join(", ")
 }
 
-fn event(now: Now, kind: &str, key: &RecordKey, message: String) -> AuditEvent {
+fn event(now: Now, kind: EventKind, key: &RecordKey, message: String) -> AuditEvent {
     AuditEvent {
         time_unix_ms: now.unix_ms,
-        kind: kind.to_owned(),
+        kind: kind.to_string(),
         subject: key.to_string(),
         message,
         evidence: Vec::new(),
@@ -140,7 +142,7 @@ pub fn create_keyspace(
     let key = RecordKey::Keyspace(name.clone());
     let event = event(
         now,
-        "keyspace.created",
+        EventKind::KeyspaceCreated,
         &key,
         format!("keyspace {name} lives on replica set {}", set.value.name),
     );
@@ -207,7 +209,7 @@ pub fn delete_keyspace(
     let message = format!(
         "keyspace {name} is no longer served; its schemas stay in MySQL until they are dropped"
     );
-    let event = event(now, "keyspace.deleted", &key, message);
+    let event = event(now, EventKind::KeyspaceDeleted, &key, message);
     whole(command(request_id, changes, event))
 }
 
@@ -307,7 +309,7 @@ pub fn switchover(
     };
     let key = RecordKey::ReplicaSet(set.clone());
     let message = format!("{primary} is to hand over to {candidate}");
-    let mut event = event(now, "switchover.asked", &key, message);
+    let mut event = event(now, EventKind::SwitchoverAsked, &key, message);
     let switching = ReplicaSet {
         phase: approaching(candidate),
         ..record.value.without_steps()
@@ -369,7 +371,7 @@ pub fn set_durability(
     let key = RecordKey::ReplicaSet(set.clone());
     let cells = if cross_cell { " from other cells" } else { "" };
     let message = format!("{acks} acknowledgements{cells} are to stand behind each write");
-    let event = event(now, "durability.asked", &key, message);
+    let event = event(now, EventKind::DurabilityAsked, &key, message);
     let changes = vec![Change::put(record.revision, RecordValue::ReplicaSet(new))];
     Ok(command(request_id, changes, event))
 }
@@ -435,7 +437,7 @@ pub fn apply_schema(
     let key = RecordKey::SchemaChange(change.id);
     let event = event(
         now,
-        "schema.asked",
+        EventKind::SchemaAsked,
         &key,
         format!(
             "{} statements for keyspace {keyspace}",

@@ -2,7 +2,7 @@
 //!
 //! Absent by design: no I/O, no clock, no randomness, no threads, no tokio, no sled; time and seeds are arguments.
 //! Layers, each importing only what stands to its right:
-//! `lib (Core) -> intent -> desired, routing -> failover -> health, durability, members, rounds, deliveries, window, untold, mass_failure -> lost, uncopied, unprotected, vschema -> apply -> state -> requests, refusal, command -> records -> format, audit -> vt-proto`;
+//! `lib (Core) -> duties -> intent -> desired, routing -> failover, schema -> health, durability, members, rounds, deliveries, window, untold, mass_failure -> lost, pending, uncopied, unprotected, vschema -> apply -> state -> requests, refusal, command -> records -> format, audit -> vt-proto`;
 //! `event` and `effect` are the vocabulary of `step`; `peer` wraps raft and is driven by the shell; `codec` is the stored form.
 
 use std::{
@@ -12,11 +12,12 @@ use std::{
 };
 
 use vt_proto::{
+    audit::EventKind,
     desired::Desired,
     epoch::Revision,
     ids::{ReplicaSetName, TabletAlias},
     report::Report,
-    topology::{AuditEvent, Phase, SchemaChangeStatus},
+    topology::AuditEvent,
 };
 
 pub mod apply;
@@ -26,6 +27,7 @@ pub mod command;
 pub mod deliveries;
 pub mod desired;
 pub mod durability;
+mod duties;
 pub mod effect;
 pub mod event;
 pub mod failover;
@@ -38,12 +40,14 @@ pub mod mass_failure;
 pub mod member;
 pub mod members;
 pub mod peer;
+pub mod pending;
 pub mod records;
 pub mod refusal;
 pub mod requests;
 pub mod restore;
 pub mod rounds;
 pub mod routing;
+pub mod schema;
 pub mod state;
 pub mod uncopied;
 pub mod unprotected;
@@ -51,15 +55,13 @@ pub mod untold;
 pub mod vschema;
 pub mod window;
 
-use command::{Change, Command, RecordKey, RecordValue};
+use command::{Change, Command, RecordKey};
 use deliveries::Deliveries;
+use duties::Occasion;
 use effect::Effect;
 use event::{Event, Now};
 use failover::{
-    Situation, Verdict, emergency,
     invariants::{self, Growth},
-    membership::{self, Registration},
-    schema_change,
     table::PhaseName,
     timeline::Seen,
 };
@@ -261,7 +263,7 @@ impl Core {
             rest.map(|(name, _)| name)
         });
         for set in turn {
-            self.decide(now, &set, effects);
+            self.do_duties(now, &set, Occasion::Turn, effects);
         }
     }
 
@@ -281,7 +283,7 @@ impl Core {
         self.announced_ms = now.monotonic_ms;
         let event = AuditEvent {
             time_unix_ms: now.unix_ms,
-            kind: "coordinator.leads".to_owned(),
+            kind: EventKind::CoordinatorLeads.to_string(),
             subject: format!("cluster/{}", self.state.cluster_id),
             message: "another coordinator leads; silences are counted from now on".to_owned(),
             evidence: Vec::new(),
@@ -334,7 +336,7 @@ impl Core {
         for set in &sets {
             self.publisher.set_changed(set);
             self.send_to_set(now, set, effects);
-            self.decide(now, set, effects);
+            self.do_duties(now, set, Occasion::Commit, effects);
         }
     }
 
@@ -363,22 +365,11 @@ impl Core {
 
     /// The replica sets whose desired states may depend on what a command changes.
     fn sets_of(&self, command: &Command) -> BTreeSet<ReplicaSetName> {
-        let mut sets = BTreeSet::new();
-        for change in &command.changes {
-            match &change.key {
-                RecordKey::ReplicaSet(set) => drop(sets.insert(set.clone())),
-                RecordKey::Tablet(alias) | RecordKey::Drain(alias) => {
-                    let tablet = self.state.tablets.get(alias);
-                    sets.extend(tablet.map(|tablet| tablet.value.replica_set.clone()));
-                }
-                RecordKey::Shard(keyspace, range) => {
-                    let shard = self.state.shards.get(&(keyspace.clone(), range.clone()));
-                    sets.extend(shard.map(|shard| shard.value.replica_set.clone()));
-                }
-                _ => {}
-            }
-        }
-        sets
+        let changes = command.changes.iter();
+        changes
+            .filter_map(|change| self.state.set_concerned(&change.key))
+            .cloned()
+            .collect()
     }
 
     /// Asserts what must hold of a replica set. Cheap: it looks at one record and its tablets.
@@ -404,112 +395,18 @@ impl Core {
 
     fn reported(&mut self, now: Now, report: Report, effects: &mut Vec<Effect>) {
         let alias = report.tablet.alias.clone();
-        match membership::register(&self.state, &self.health, now, &report) {
-            Registration::Known => drop(self.refused.remove(&alias)),
-            Registration::Propose { changes, event } => {
-                drop(self.refused.remove(&alias));
-                let key = RecordKey::Tablet(alias.clone());
-                self.propose(now, key, changes, vec![event], effects);
-            }
-            Registration::Refused(why) => {
-                self.refuse(now, &alias, why, effects);
-                return;
-            }
-        }
-        if let Some(event) = self.untold.next(&self.state, now, &report) {
-            let key = RecordKey::Tablet(alias.clone());
-            self.propose(now, key, Vec::new(), vec![event], effects);
+        if !self.admit(now, &report, effects) {
+            return;
         }
         let set = report.tablet.replica_set.clone();
-        let has_results = !report.schema_results.is_empty();
+        let has_schema_results = !report.schema_results.is_empty();
         match self.health.report(now, report) {
             Heard::Late => return,
             Heard::AsBefore => {}
             Heard::Changed => self.publisher.set_changed(&set),
         }
         self.send(now, &alias, effects);
-        if has_results {
-            self.finish_schema_changes(now, effects);
-        }
-        self.decide(now, &set, effects);
-    }
-
-    fn refuse(&mut self, now: Now, alias: &TabletAlias, why: String, effects: &mut Vec<Effect>) {
-        if self.refused.get(alias) == Some(&why) {
-            return;
-        }
-        let event = membership::event(now, alias, "tablet.refused", why.clone());
-        self.refused.insert(alias.clone(), why);
-        let key = RecordKey::Tablet(alias.clone());
-        self.propose(now, key, Vec::new(), vec![event], effects);
-    }
-
-    fn decide(&mut self, now: Now, set: &ReplicaSetName, effects: &mut Vec<Effect>) {
-        let key = RecordKey::ReplicaSet(set.clone());
-        let Some(record) = self.state.replica_sets.get(set) else {
-            self.seen.remove(set);
-            self.blocked.remove(set);
-            self.rounds.watch(set, false);
-            return;
-        };
-        let mass_failure = self.mass_failure.is_on(now);
-        let seen = self.seen.entry(set.clone()).or_default();
-        seen.look(record.revision, now);
-        if self.proposals.contains_key(&key) {
-            self.rounds.watch(set, true);
-            return;
-        }
-        let mut situation = Situation {
-            state: &self.state,
-            members: &self.members,
-            health: &self.health,
-            now,
-            set: record,
-            since_ms: seen.since_ms,
-            found_ms: seen.found_ms,
-            mass_failure,
-        };
-        if seen.found_ms.is_none() && emergency::is_found(&situation) {
-            seen.found_ms = Some(now.monotonic_ms);
-            situation.found_ms = seen.found_ms;
-        }
-        let verdict = failover::decide(&situation);
-        let primary = record.value.primary.as_ref();
-        let is_well = record.value.phase == Phase::Stable
-            && verdict == Verdict::Wait
-            && primary.is_some_and(|primary| self.health.is_heard(primary));
-        self.rounds.watch(set, !is_well);
-        match verdict {
-            Verdict::Wait => drop(self.blocked.remove(set)),
-            Verdict::Blocked(why) => drop(self.blocked.insert(set.clone(), why)),
-            Verdict::Commit {
-                record: new,
-                events,
-                ..
-            } => {
-                self.blocked.remove(set);
-                let change = Change::put(record.revision, RecordValue::ReplicaSet(*new));
-                self.propose(now, key, vec![change], events, effects);
-            }
-        }
-    }
-
-    fn finish_schema_changes(&mut self, now: Now, effects: &mut Vec<Effect>) {
-        let pending = self
-            .state
-            .schema_changes
-            .values()
-            .filter(|change| change.value.status == SchemaChangeStatus::Pending);
-        let finished: Vec<_> = pending
-            .filter_map(|change| {
-                let (changes, event) =
-                    schema_change::finish(&self.state, &self.health, now, change)?;
-                Some((RecordKey::SchemaChange(change.value.id), changes, event))
-            })
-            .collect();
-        for (key, changes, event) in finished {
-            self.propose(now, key, changes, vec![event], effects);
-        }
+        self.do_duties(now, &set, Occasion::Report { has_schema_results }, effects);
     }
 
     /// Proposes, unless a proposal about the same record is under way.

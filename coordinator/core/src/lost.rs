@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use vt_proto::{
+    audit::{EventKind, EvidenceName},
     ids::TabletAlias,
     report::{LostTransactions, Report},
     topology::AuditEvent,
@@ -11,10 +12,10 @@ use vt_proto::{
 use crate::{event::Now, state::State};
 
 /// The kind of the event.
-const KIND: &str = "lost.kept";
+const KIND: EventKind = EventKind::LostKept;
 /// Evidence by which an event is found again.
-const TABLET: &str = "tablet";
-const DIRECTORY: &str = "directory";
+const TABLET: &str = EvidenceName::Tablet.word();
+const DIRECTORY: &str = EvidenceName::Directory.word();
 
 /// What the audit has told, as far as this member has looked for it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -73,7 +74,7 @@ fn event(now: Now, report: &Report, lost: &LostTransactions) -> AuditEvent {
     ];
     AuditEvent {
         time_unix_ms: now.unix_ms,
-        kind: KIND.to_owned(),
+        kind: KIND.to_string(),
         subject: format!("replica-set/{}", tablet.replica_set),
         message: format!(
             "{} transactions ({} bytes) that nobody acknowledged were cut off {} and are kept on its host in {}",

@@ -48,6 +48,15 @@ macro_rules! kinds {
 }
 pub(crate) use kinds;
 
+/// The replica set that is looked at again, and whose agents are told, when a record changes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Concerns<'a> {
+    NoSet,
+    Set(&'a ReplicaSetName),
+    /// The set to which this tablet belongs.
+    SetOf(&'a TabletAlias),
+}
+
 /// What differs from kind to kind.
 pub trait Record: Clone + Into<Self::Wire> + TryFrom<Self::Wire, Error = ConvertError> {
     /// By what it is found in its table: the fields of its line in [`kinds`].
@@ -58,6 +67,8 @@ pub trait Record: Clone + Into<Self::Wire> + TryFrom<Self::Wire, Error = Convert
     type WireKey;
     /// What people call it.
     const NOUN: &'static str;
+    /// The first format that has this kind.
+    const FORMAT: u32;
     /// Whether there are records that hold it: only then is it worth to look for them when it is deleted.
     const IS_HELD: bool = false;
     /// What to do where it is named and does not exist.
@@ -65,6 +76,9 @@ pub trait Record: Clone + Into<Self::Wire> + TryFrom<Self::Wire, Error = Convert
 
     /// The command that writes it; None where operators write the record itself.
     const WRITTEN_BY: Option<&'static str> = None;
+
+    /// The replica set that it concerns.
+    fn concerns(&self) -> Concerns<'_>;
 
     /// The key as it travels.
     fn key_to_wire(key: Self::Key) -> Self::WireKey;
@@ -126,6 +140,12 @@ macro_rules! define_records {
             pub fn written_by(self) -> Option<&'static str> {
                 match self {
                     $(RecordKind::$kind => <$kind as Record>::WRITTEN_BY,)+
+                }
+            }
+
+            pub(crate) fn format(self) -> u32 {
+                match self {
+                    $(RecordKind::$kind => <$kind as Record>::FORMAT,)+
                 }
             }
 

@@ -4,16 +4,16 @@
 use std::collections::BTreeSet;
 
 use vt_proto::{
+    audit::EventKind,
     cluster,
     epoch::Revision,
-    topology::{AuditEvent, Coordinator, Phase, ReplicaSet, TabletKind},
+    topology::{AuditEvent, Coordinator, Phase, Reason, ReplicaSet, TabletKind},
 };
 
 use crate::{
     apply::apply,
     codec::{self, CodecError},
     command::RecordValue,
-    failover::restored::REASON,
     peer::Stored,
     state::{State, Versioned},
 };
@@ -81,7 +81,7 @@ pub fn restored(
     state.raise_format();
     let event = AuditEvent {
         time_unix_ms: unix_ms,
-        kind: "coordinator.restored".to_owned(),
+        kind: EventKind::CoordinatorRestored.to_string(),
         subject: format!("cluster/{}", state.cluster_id),
         message,
         evidence: Vec::new(),
@@ -110,7 +110,7 @@ fn unknown(state: &State, set: ReplicaSet) -> ReplicaSet {
     ReplicaSet {
         phase: Phase::Revoking {
             previous,
-            reason: REASON.to_owned(),
+            reason: Reason::Restored,
         },
         primary: None,
         ackers: everybody,

@@ -281,7 +281,12 @@ impl Publisher {
                 self.keyspaces.insert(keyspace.clone());
             }
             RecordKey::User(user) => drop(self.users.insert(user.clone())),
-            _ => {}
+            RecordKey::Cell(_)
+            | RecordKey::ReplicaSet(_)
+            | RecordKey::Tablet(_)
+            | RecordKey::SchemaChange(_)
+            | RecordKey::Coordinator(_)
+            | RecordKey::Drain(_) => {}
         }
     }
 

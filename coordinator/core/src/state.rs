@@ -16,7 +16,7 @@ use vt_proto::{
 use crate::{
     audit::Audit,
     format,
-    records::{Record, RecordKey, RecordKind, RecordValue, kinds},
+    records::{Concerns, Record, RecordKey, RecordKind, RecordValue, kinds},
     requests::Requests,
 };
 
@@ -97,6 +97,20 @@ macro_rules! define_state {
                         let record = self.$table.get(&($($part.clone()),+))?;
                         Some(RecordValue::$kind(record.value.clone()))
                     })+
+                }
+            }
+
+            /// The replica set whose desired states depend on a record as it is now.
+            pub fn set_concerned(&self, key: &RecordKey) -> Option<&ReplicaSetName> {
+                let concerns = match key {
+                    $(RecordKey::$kind($($part),+) => {
+                        self.$table.get(&($($part.clone()),+))?.value.concerns()
+                    })+
+                };
+                match concerns {
+                    Concerns::NoSet => None,
+                    Concerns::Set(set) => Some(set),
+                    Concerns::SetOf(alias) => Some(&self.tablets.get(alias)?.value.replica_set),
                 }
             }
 

@@ -1,13 +1,17 @@
 //! Tables whose rows no copy of a server has, because their engine keeps them outside of InnoDB. They are refused now, and some are there from before.
 
-use vt_proto::{report::Report, topology::AuditEvent};
+use vt_proto::{
+    audit::{EventKind, EvidenceName},
+    report::Report,
+    topology::AuditEvent,
+};
 
 use crate::{event::Now, state::State};
 
 /// The kind of the event.
-const KIND: &str = "tables.not_copied";
+const KIND: EventKind = EventKind::TablesNotCopied;
 /// Evidence by which an event is found again.
-const TABLES: &str = "tables";
+const TABLES: &str = EvidenceName::Tables.word();
 
 /// The event about those of an open primary, unless the newest one names the same.
 pub fn untold(state: &State, now: Now, report: &Report) -> Option<AuditEvent> {
@@ -24,7 +28,7 @@ pub fn untold(state: &State, now: Now, report: &Report) -> Option<AuditEvent> {
     });
     (!is_told).then(|| AuditEvent {
         time_unix_ms: now.unix_ms,
-        kind: KIND.to_owned(),
+        kind: KIND.to_string(),
         subject,
         message: format!(
             "copies of a server lack the rows of {tables}, so that no tablet of {} can be replaced by a copy: change them by `vtctl schema apply` \

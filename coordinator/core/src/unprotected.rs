@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use vt_proto::{
+    audit::EventKind,
     epoch::{Epoch, Incarnation},
     gtid::GtidSet,
     ids::TabletAlias,
@@ -14,7 +15,7 @@ use vt_proto::{
 use crate::{audit, event::Now, state::State};
 
 /// The kind of the event.
-const KIND: &str = "primary.unprotected";
+const KIND: EventKind = EventKind::PrimaryUnprotected;
 
 /// An open primary as it was when it was last heard of with semi-sync.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -95,7 +96,7 @@ fn event(now: Now, before: Option<&GtidSet>, report: &Report) -> AuditEvent {
     ];
     AuditEvent {
         time_unix_ms: now.unix_ms,
-        kind: KIND.to_owned(),
+        kind: KIND.to_string(),
         subject: format!("replica-set/{}", report.tablet.replica_set),
         message: format!(
             "somebody has switched semi-sync off on the open primary {alias}, and its agent switches it on again: writes after \

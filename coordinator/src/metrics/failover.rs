@@ -16,12 +16,12 @@ use prometheus_client::{
 use vt_coordinator_core::{
     Core,
     event::Now,
-    failover::{
-        table::PhaseName,
-        timeline::{PHASES_MS, TRIGGER},
-    },
+    failover::{table::PhaseName, timeline::PHASES_MS},
 };
-use vt_proto::topology::AuditEvent;
+use vt_proto::{
+    audit::{EventKind, EvidenceName},
+    topology::AuditEvent,
+};
 
 /// Between two looks at all replica sets: often enough for whoever scrapes, and nothing for thousands of them.
 const LOOK_INTERVAL_MS: u64 = 1_000;
@@ -73,13 +73,13 @@ impl Default for FailoverMetrics {
             looked_ms: AtomicU64::default(),
         };
         // There from the start: Prometheus sees no increase in a series that begins with its first event.
-        for kind in WATCHED_KINDS.map(ToOwned::to_owned) {
+        for kind in WATCHED_KINDS.map(|kind| kind.to_string()) {
             drop(metrics.decisions.get_or_create(&KindLabel { kind }));
         }
         for trigger in WATCHED_TRIGGERS.map(ToOwned::to_owned) {
             drop(metrics.steps.get_or_create(&TriggerLabel { trigger }));
         }
-        for phase in PHASES_MS.iter().map(|name| phase_of(name)) {
+        for phase in PHASES_MS.iter().map(|name| phase_of(name.word())) {
             drop(metrics.phase_seconds.get_or_create(&PhaseLabel { phase }));
         }
         metrics
@@ -87,7 +87,7 @@ impl Default for FailoverMetrics {
 }
 
 /// For which there are alerts.
-const WATCHED_KINDS: [&str; 1] = ["primary.unprotected"];
+const WATCHED_KINDS: [EventKind; 1] = [EventKind::PrimaryUnprotected];
 const WATCHED_TRIGGERS: [&str; 2] = ["primary dead", "switchover failed"];
 
 fn phase_of(evidence: &str) -> String {
@@ -135,11 +135,11 @@ impl FailoverMetrics {
             let kind = event.kind.clone();
             self.decisions.get_or_create(&KindLabel { kind }).inc();
             for (name, value) in &event.evidence {
-                if name == TRIGGER {
+                if *name == EvidenceName::Trigger {
                     let trigger = value.clone();
                     self.steps.get_or_create(&TriggerLabel { trigger }).inc();
                 }
-                if PHASES_MS.contains(&name.as_str())
+                if PHASES_MS.iter().any(|phase| name == phase)
                     && let Ok(milliseconds) = value.parse::<u64>()
                 {
                     let phase = phase_of(name);

@@ -181,7 +181,7 @@ impl From<Phase> for wire::Phase {
             }),
             Phase::Revoking { previous, reason } => Wire::Revoking(wire::Revoking {
                 previous: previous.to_string(),
-                reason,
+                reason: reason.to_string(),
             }),
             Phase::Establishing => Wire::Establishing(wire::Establishing {}),
         };
@@ -204,7 +204,7 @@ impl TryFrom<wire::Phase> for Phase {
             },
             Wire::Revoking(wire::Revoking { previous, reason }) => Phase::Revoking {
                 previous: parse("revoking.previous", &previous)?,
-                reason,
+                reason: reason.into(),
             },
             Wire::Establishing(wire::Establishing {}) => Phase::Establishing,
         })
@@ -513,7 +513,7 @@ mod tests {
             },
             Phase::Revoking {
                 previous: alias(),
-                reason: "exited".to_owned(),
+                reason: "exited".to_owned().into(),
             },
             Phase::Establishing,
         ] {

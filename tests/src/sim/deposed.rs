@@ -21,7 +21,9 @@ impl World {
             return Ok(());
         };
         match self.host_of(previous) {
-            Some(host) => self.deposed.revoked(host, set.value.epoch, reason, now_ms),
+            Some(host) => self
+                .deposed
+                .revoked(host, set.value.epoch, &reason.to_string(), now_ms),
             None => Ok(()),
         }
     }

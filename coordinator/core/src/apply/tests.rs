@@ -338,7 +338,7 @@ fn phases_follow_the_protocol() {
     };
     let revoking = || Phase::Revoking {
         previous: "zone1-100".parse().unwrap(),
-        reason: "exited".to_owned(),
+        reason: "exited".to_owned().into(),
     };
     let (one, two) = (Some("zone1-100"), Some("zone1-101"));
     let set = |epoch, phase, primary| replica_set("main", epoch, phase, primary);

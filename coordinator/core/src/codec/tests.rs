@@ -55,7 +55,10 @@ fn phase() -> impl Strategy<Value = Phase> {
         Just(Phase::Stable),
         (alias(), any::<bool>())
             .prop_map(|(candidate, holds)| Phase::Switching { candidate, holds }),
-        (alias(), ".{0,20}").prop_map(|(previous, reason)| Phase::Revoking { previous, reason }),
+        (alias(), ".{0,20}").prop_map(|(previous, reason)| Phase::Revoking {
+            previous,
+            reason: reason.into()
+        }),
         Just(Phase::Establishing),
     ]
 }

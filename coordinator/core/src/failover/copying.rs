@@ -4,6 +4,7 @@
 //! start it writes nothing before its ackers are connected.
 
 use vt_proto::{
+    audit::EventKind,
     ids::TabletAlias,
     report::{MysqldState, Report},
     topology::{Phase, ReplicaSet},
@@ -40,7 +41,7 @@ pub fn free_donor(situation: &Situation<'_>, primary: &TabletAlias) -> Verdict {
         return Verdict::Wait;
     };
     let event = situation.event(
-        "failover.free_donor",
+        EventKind::FailoverFreeDonor,
         format!(
             "{primary} starts its mysqld anew, so that {copied} can be copied from it: its commits wait for acknowledgements, and a copy waits for them"
         ),

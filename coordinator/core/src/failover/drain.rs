@@ -4,15 +4,15 @@
 
 use std::fmt;
 
-use vt_proto::ids::TabletAlias;
+use vt_proto::{audit::EventKind, ids::TabletAlias};
 
 use super::{
     Situation, Verdict,
-    planned::{SWITCHOVER_MS, begin, fit},
-    schema_change::is_under_way,
+    phase::switching::{SWITCHOVER_MS, begin, fit},
     table::Trigger,
     writes::HANDOVER_PAUSE_MS,
 };
+use crate::pending::is_under_way;
 
 /// Why a tablet is not to be primary.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -54,7 +54,7 @@ pub fn hand_over(situation: &Situation<'_>, primary: &TabletAlias) -> Option<Ver
     if situation.phase_age_ms() < pause_ms(situation, primary, why) {
         return None;
     }
-    let kind = (Trigger::PrimaryDrained, "switchover.drain");
+    let kind = (Trigger::PrimaryDrained, EventKind::SwitchoverDrain);
     begin(
         situation,
         primary,

@@ -6,6 +6,7 @@
 //! counts as well. An acker's silence and the primary's waiting commits are two more (`writes`).
 
 use vt_proto::{
+    audit::EvidenceName,
     epoch::Incarnation,
     ids::TabletAlias,
     report::{MysqldState, Replication, Report},
@@ -41,7 +42,7 @@ pub const EXCUSED_MS: u64 = 10_000;
 const REPEATED_DEATHS: usize = 3;
 const REPEATED_MS: u64 = 600_000;
 /// What the events of deaths are known by.
-const DEATHS: &str = "primaries that ended lately";
+const DEATHS: &str = EvidenceName::Deaths.word();
 
 /// A concluded death.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -15,6 +15,7 @@
 use std::collections::BTreeSet;
 
 use vt_proto::{
+    audit::EventKind,
     epoch::Generation,
     ids::TabletAlias,
     topology::{Leaving, ReplicaSet},
@@ -96,7 +97,11 @@ fn lost_commit(
     message: String,
     locked_out: BTreeSet<TabletAlias>,
 ) -> Verdict {
-    let event = situation.event("acker.lost", message, evidence(situation, primary, acker));
+    let event = situation.event(
+        EventKind::AckerLost,
+        message,
+        evidence(situation, primary, acker),
+    );
     let record = ReplicaSet {
         leaving: Some(Leaving {
             acker: acker.clone(),
@@ -122,7 +127,7 @@ pub fn readmit(situation: &Situation<'_>) -> Verdict {
     let mut locked_out = record.locked_out.clone();
     locked_out.remove(alias);
     let event = situation.event(
-        "replica.readmitted",
+        EventKind::ReplicaReadmitted,
         format!("{alias} is back, has stopped to acknowledge, and may connect again"),
         vec![("order".to_owned(), format!("generation {asked}"))],
     );
@@ -187,7 +192,7 @@ fn silenced(situation: &Situation<'_>, primary: &TabletAlias, acker: &TabletAlia
         ..situation.record().clone()
     };
     let event = situation.event(
-        "acker.silent",
+        EventKind::AckerSilent,
         format!("{acker} acknowledges nothing any more; {primary} writes a row that others have to acknowledge"),
         evidence(situation, primary, acker),
     );
@@ -199,7 +204,7 @@ fn remove(situation: &Situation<'_>, primary: &TabletAlias, acker: &TabletAlias)
     ackers.remove(acker);
     let left: Vec<String> = ackers.iter().map(TabletAlias::to_string).collect();
     let event = situation.event(
-        "acker.removed",
+        EventKind::AckerRemoved,
         format!(
             "{acker} is no acker any more{}; {} may acknowledge writes of {primary}",
             match situation.record().locked_out.contains(acker) {
@@ -233,7 +238,7 @@ fn keep(
         ..situation.record().clone()
     };
     let event = situation.event(
-        "acker.kept",
+        EventKind::AckerKept,
         format!("{acker} may acknowledge again: {why}"),
         evidence(situation, primary, acker),
     );

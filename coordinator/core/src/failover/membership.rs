@@ -1,6 +1,7 @@
 //! Who belongs to a replica set: tablets register by reporting, and become ackers when they have caught up.
 
 use vt_proto::{
+    audit::EventKind,
     epoch::{Epoch, Revision},
     gtid::GtidSet,
     ids::{ReplicaSetName, TabletAlias},
@@ -84,7 +85,7 @@ pub fn register(state: &State, health: &Health, now: Now, report: &Report) -> Re
         event: event(
             now,
             &tablet.alias,
-            "tablet.changed",
+            EventKind::TabletChanged,
             format!(
                 "{} is now at {}:{}",
                 tablet.alias, tablet.mysql.host, tablet.mysql.port
@@ -94,10 +95,10 @@ pub fn register(state: &State, health: &Health, now: Now, report: &Report) -> Re
 }
 
 /// An entry for the audit about a tablet.
-pub fn event(now: Now, alias: &TabletAlias, kind: &str, message: String) -> AuditEvent {
+pub fn event(now: Now, alias: &TabletAlias, kind: EventKind, message: String) -> AuditEvent {
     AuditEvent {
         time_unix_ms: now.unix_ms,
-        kind: kind.to_owned(),
+        kind: kind.to_string(),
         subject: format!("tablet/{alias}"),
         message,
         evidence: Vec::new(),
@@ -149,7 +150,7 @@ fn first_contact(state: &State, now: Now, tablet: &Tablet) -> Registration {
         event: event(
             now,
             &tablet.alias,
-            "tablet.registered",
+            EventKind::TabletRegistered,
             format!(
                 "{} joins replica set {} from {}:{}",
                 tablet.alias, tablet.replica_set, tablet.mysql.host, tablet.mysql.port
@@ -241,7 +242,7 @@ pub fn add_acker(situation: &Situation<'_>, primary: &TabletAlias) -> Verdict {
     let mut ackers = record.ackers.clone();
     ackers.insert(tablet.alias.clone());
     let event = situation.event(
-        "acker.added",
+        EventKind::AckerAdded,
         format!("{} may acknowledge writes of {primary}", tablet.alias),
         vec![("ackers".to_owned(), ackers.len().to_string())],
     );

@@ -5,6 +5,7 @@
 //! tablets than it had to. Fewer acknowledgements are recorded before the primary hears of them, for the same reason.
 
 use vt_proto::{
+    audit::EventKind,
     epoch::Generation,
     ids::TabletAlias,
     topology::{Durability, Raising, ReplicaSet},
@@ -42,7 +43,7 @@ fn order(situation: &Situation<'_>, primary: &TabletAlias, raising: Raising) -> 
         ));
     }
     let event = situation.event(
-        "durability.ordered",
+        EventKind::DurabilityOrdered,
         format!("{primary} is to wait for {} acknowledgements", raising.acks),
         vec![("ackers".to_owned(), count.to_string())],
     );
@@ -64,7 +65,7 @@ fn confirm(situation: &Situation<'_>, primary: &TabletAlias, raising: Raising) -
     let acks = raising.acks;
     if confirmed.is_some_and(|confirmed| confirmed >= asked) {
         let event = situation.event(
-            "durability.raised",
+            EventKind::DurabilityRaised,
             format!("{acks} acknowledgements stand behind each write of {primary}"),
             Vec::new(),
         );
@@ -79,7 +80,7 @@ fn confirm(situation: &Situation<'_>, primary: &TabletAlias, raising: Raising) -
         return Verdict::Wait;
     }
     let event = situation.event(
-        "durability.kept",
+        EventKind::DurabilityKept,
         format!(
             "a row was not acknowledged {acks} times within {STEP_MS} ms; it stays at {}: look at the ackers, then ask again",
             situation.record().durability.acks()

@@ -7,22 +7,29 @@
 use std::collections::BTreeSet;
 
 use vt_proto::{
+    audit::EventKind,
     epoch::Epoch,
     ids::TabletAlias,
-    topology::{Phase, ReplicaSet},
+    topology::{Phase, Reason, ReplicaSet},
 };
 
 use super::{Situation, Verdict, candidate::OR_GIVE_UP, table::Trigger};
 use crate::health::Health;
 
 /// The reason in the record until the epoch is raised.
-pub const REASON: &str = "the coordinators began again from a copy of the topology";
+const REASON: Reason = Reason::Restored;
 /// How long agents may take to come back before the epoch is raised above the promises that were heard.
 pub const SETTLE_MS: u64 = 3_000;
 
 /// Nothing is known yet: agents get no orders and go on as they were.
 pub fn is_unknown(record: &ReplicaSet) -> bool {
-    matches!(&record.phase, Phase::Revoking { reason, .. } if reason == REASON)
+    matches!(
+        &record.phase,
+        Phase::Revoking {
+            reason: Reason::Restored,
+            ..
+        }
+    )
 }
 
 /// The round of a replica set that was restored.
@@ -104,7 +111,7 @@ pub fn raise(situation: &Situation<'_>, previous: &TabletAlias) -> Verdict {
         epoch: promised.max(old.epoch).next(),
         phase: Phase::Revoking {
             previous: previous.clone(),
-            reason: format!("{REASON}, and epoch {promised} was promised"),
+            reason: Reason::Told(format!("{REASON}, and epoch {promised} was promised")),
         },
         ackers: everybody.into_iter().chain([previous.clone()]).collect(),
         locked_out: BTreeSet::new(),
@@ -128,7 +135,10 @@ pub fn ahead(situation: &Situation<'_>) -> Option<Verdict> {
                     old.epoch
                 )));
             }
-            (primary.clone(), format!("epoch {promised} was promised"))
+            (
+                primary.clone(),
+                Reason::Told(format!("epoch {promised} was promised")),
+            )
         }
     };
     let record = ReplicaSet {
@@ -150,7 +160,7 @@ fn again(situation: &Situation<'_>, record: ReplicaSet, promised: Epoch) -> Verd
         ))
     });
     let event = situation.event(
-        "failover.raise",
+        EventKind::FailoverRaise,
         format!(
             "the epoch goes from {} to {}, above {promised}, which was promised",
             situation.record().epoch,

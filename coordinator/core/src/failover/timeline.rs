@@ -2,6 +2,7 @@
 //! primary, and how long the phase that it ends took. `vtctl why` and the metrics are made of these words.
 
 use vt_proto::{
+    audit::EvidenceName,
     epoch::Revision,
     topology::{Phase, ReplicaSet},
 };
@@ -12,25 +13,13 @@ use super::{
 };
 use crate::{event::Now, health::SILENCE_MS};
 
-/// The names under which it stands in the evidence of an event.
-pub const STEP: &str = "step";
-pub const TRIGGER: &str = "trigger";
-pub const EPOCH: &str = "epoch";
-pub const PRIMARY_BEFORE: &str = "primary_before";
-pub const PRIMARY_AFTER: &str = "primary_after";
-/// From the first sign of trouble that this leader saw to the decision.
-pub const DETECT_MS: &str = "detect_ms";
-/// From the commit that revoked the epoch until enough answers had shown every acknowledged write.
-pub const PROMISE_MS: &str = "promise_ms";
-/// From then on until the candidate had applied what it had received.
-pub const DRAIN_MS: &str = "drain_ms";
 /// The parts of a change that are measured, in the order in which they follow each other.
-pub const PHASES_MS: [&str; 5] = [
-    DETECT_MS,
-    "switching_ms",
-    PROMISE_MS,
-    DRAIN_MS,
-    "establishing_ms",
+pub const PHASES_MS: [EvidenceName; 5] = [
+    EvidenceName::DetectMs,
+    EvidenceName::SwitchingMs,
+    EvidenceName::PromiseMs,
+    EvidenceName::DrainMs,
+    EvidenceName::EstablishingMs,
 ];
 
 /// Since when a record is as it is, as far as this leader has seen.
@@ -67,28 +56,31 @@ pub fn evidence(
         return Vec::new();
     }
     let mut said = vec![
-        (STEP, format!("{from} -> {to}")),
-        (TRIGGER, table::words(trigger)),
-        (EPOCH, new.epoch.to_string()),
+        (EvidenceName::Step, format!("{from} -> {to}")),
+        (EvidenceName::Trigger, table::words(trigger)),
+        (EvidenceName::Epoch, new.epoch.to_string()),
     ];
     let before = match &old.phase {
         Phase::Revoking { previous, .. } => Some(previous),
         _ => old.primary.as_ref(),
     };
     let names = [
-        (PRIMARY_BEFORE, before),
-        (PRIMARY_AFTER, new.primary.as_ref()),
+        (EvidenceName::PrimaryBefore, before),
+        (EvidenceName::PrimaryAfter, new.primary.as_ref()),
     ];
     let names = names.into_iter();
     said.extend(names.filter_map(|(name, alias)| Some((name, alias?.to_string()))));
     let ages = match (from, trigger) {
-        (_, Trigger::PrimaryDead) => vec![(DETECT_MS, detected_ms(situation))],
+        (_, Trigger::PrimaryDead) => vec![(EvidenceName::DetectMs, detected_ms(situation))],
         (PhaseName::Revoking, Trigger::CandidateDrained) => {
             let found_ms = situation.found_ms.unwrap_or(situation.now.monotonic_ms);
             vec![
-                (PROMISE_MS, found_ms.saturating_sub(situation.since_ms)),
                 (
-                    DRAIN_MS,
+                    EvidenceName::PromiseMs,
+                    found_ms.saturating_sub(situation.since_ms),
+                ),
+                (
+                    EvidenceName::DrainMs,
                     situation.now.monotonic_ms.saturating_sub(found_ms),
                 ),
             ]
@@ -98,7 +90,7 @@ pub fn evidence(
     said.extend(ages.into_iter().map(|(name, age)| (name, age.to_string())));
     let owned = said.into_iter();
     owned
-        .map(|(name, value)| (name.to_owned(), value))
+        .map(|(name, value)| (name.to_string(), value))
         .collect()
 }
 

@@ -8,6 +8,7 @@
 //! send writers around.
 
 use vt_proto::{
+    audit::EventKind,
     gtid::GtidSet,
     ids::TabletAlias,
     report::{DiskState, MysqldState, Report, WriteCause, WriteFailure},
@@ -16,7 +17,7 @@ use vt_proto::{
 use super::{
     Situation, Verdict,
     evidence::{Death, EXCUSED_MS, ackers_hear_nothing, is_starved, witnesses},
-    planned::begin,
+    phase::switching::begin,
     table::Trigger,
 };
 use crate::health::TabletHealth;
@@ -43,7 +44,7 @@ pub const SATURATED_MS: u64 = 30_000;
 const SATURATED_HEARD_MS: u64 = 3_000;
 /// And not again within this: the same load would send writers around for ever.
 pub const SATURATED_PAUSE_MS: u64 = 600_000;
-const SATURATED: &str = "switchover.load";
+const SATURATED: EventKind = EventKind::SwitchoverLoad;
 
 /// The death of a primary that can write no more, if it is concluded.
 pub fn death(situation: &Situation<'_>, primary: &TabletAlias) -> Option<Death> {
@@ -229,7 +230,7 @@ fn for_its_disk(
         return None;
     }
     let evidence = vec![("bad_disk_ms".to_owned(), bad_ms.to_string())];
-    let kind = (Trigger::DiskFailing, "switchover.disk");
+    let kind = (Trigger::DiskFailing, EventKind::SwitchoverDisk);
     begin(
         situation,
         primary,

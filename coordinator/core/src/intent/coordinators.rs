@@ -2,6 +2,7 @@
 //! one safe change at a time (see [`crate::member`]).
 
 use vt_proto::{
+    audit::EventKind,
     epoch::Revision,
     topology::{Coordinator, Standing},
 };
@@ -20,7 +21,7 @@ pub fn add(state: &State, address: &str, request_id: &str, now: Now) -> Result<C
     let new = newcomer(state, address);
     let key = RecordKey::Coordinator(new.id);
     let message = format!("coordinator {} is to join the group from {address}", new.id);
-    let event = event(now, "coordinator.added", &key, message);
+    let event = event(now, EventKind::CoordinatorAdded, &key, message);
     let change = Change::put(Revision::ZERO, RecordValue::Coordinator(new));
     checked(state, command(request_id, vec![change], event))
 }
@@ -29,7 +30,7 @@ pub fn add(state: &State, address: &str, request_id: &str, now: Now) -> Result<C
 pub fn remove(state: &State, id: u64, request_id: &str, now: Now) -> Result<Command, Refusal> {
     let change = leave(state, id)?;
     let message = format!("coordinator {id} is to leave the group");
-    let event = event(now, "coordinator.leaving", &change.key, message);
+    let event = event(now, EventKind::CoordinatorLeaving, &change.key, message);
     checked(state, command(request_id, vec![change], event))
 }
 
@@ -55,7 +56,7 @@ pub fn replace(
         "coordinator {} is to take the place of {id}, from {address}",
         new.id
     );
-    let event = event(now, "coordinator.replaced", &key, message);
+    let event = event(now, EventKind::CoordinatorReplaced, &key, message);
     let join = Change::put(Revision::ZERO, RecordValue::Coordinator(new));
     checked(state, command(request_id, vec![leave, join], event))
 }
@@ -79,7 +80,7 @@ pub fn set_address(
         "coordinator {id} is found at {address}, no longer at {}",
         old.value.address
     );
-    let event = event(now, "coordinator.moved", &key, message);
+    let event = event(now, EventKind::CoordinatorMoved, &key, message);
     let new = Coordinator {
         address: address.to_owned(),
         ..old.value.clone()

@@ -1,6 +1,6 @@
 //! Hosts that are to be maintained. What follows from it is decided in `failover/drain`.
 
-use vt_proto::{epoch::Revision, ids::TabletAlias, topology::Drain};
+use vt_proto::{audit::EventKind, epoch::Revision, ids::TabletAlias, topology::Drain};
 
 use super::{event, missing, refuse};
 use crate::{
@@ -40,11 +40,11 @@ pub fn set_drained(
                     alias: alias.clone(),
                 };
                 let change = Change::put(Revision::ZERO, RecordValue::Drain(drain));
-                (change, "tablet.drained", "is drained")
+                (change, EventKind::TabletDrained, "is drained")
             }
             (Some(revision), false) => {
                 let change = Change::delete(revision, RecordKey::Drain(alias.clone()));
-                (change, "tablet.undrained", "is no longer drained")
+                (change, EventKind::TabletUndrained, "is no longer drained")
             }
             _ => continue,
         };

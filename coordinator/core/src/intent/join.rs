@@ -1,6 +1,9 @@
 //! A member with an empty data directory comes to the group that has a place for it.
 
-use vt_proto::topology::{Coordinator, Standing};
+use vt_proto::{
+    audit::EventKind,
+    topology::{Coordinator, Standing},
+};
 
 use super::{command, event, refuse};
 use crate::{
@@ -40,7 +43,7 @@ pub fn join(
     }
     let key = RecordKey::Coordinator(id);
     let message = format!("coordinator {id} at {} joins the group", old.address);
-    let event = event(now, "coordinator.joined", &key, message);
+    let event = event(now, EventKind::CoordinatorJoined, &key, message);
     let new = Coordinator {
         directory_id: directory_id.to_owned(),
         formats,

@@ -1,6 +1,6 @@
 //! Transactions that hosts keep and that an operator has decided about. Nothing of them is recorded: only the audit tells.
 
-use vt_proto::{gtid::GtidSet, ids::TabletAlias};
+use vt_proto::{audit::EventKind, gtid::GtidSet, ids::TabletAlias};
 
 use super::{event, missing};
 use crate::{
@@ -25,7 +25,7 @@ pub fn forget_lost(
     // Told where it was told that they are kept.
     let set = RecordKey::ReplicaSet(tablet.value.replica_set.clone());
     let message = format!("{gtids}, kept on the host of {alias} in {directory}, are to be removed");
-    let mut told = event(now, "lost.forget", &set, message);
+    let mut told = event(now, EventKind::LostForget, &set, message);
     told.evidence = [
         ("tablet", alias.to_string()),
         ("directory", directory.to_owned()),

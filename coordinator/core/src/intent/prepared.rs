@@ -1,6 +1,9 @@
 //! Transactions that XA PREPARE has left, and that an operator ends. Nothing of them is recorded: only the audit tells.
 
-use vt_proto::ids::{ReplicaSetName, TabletAlias};
+use vt_proto::{
+    audit::EventKind,
+    ids::{ReplicaSetName, TabletAlias},
+};
 
 use super::{event, missing, refuse};
 use crate::{
@@ -38,7 +41,7 @@ pub fn end_prepared(
     let outcome = if commit { "committed" } else { "rolled back" };
     let message = format!("the prepared transaction {transaction} of {primary} is to be {outcome}");
     let set = RecordKey::ReplicaSet(name.clone());
-    let mut told = event(now, "transaction.ended", &set, message);
+    let mut told = event(now, EventKind::TransactionEnded, &set, message);
     told.evidence = [
         ("tablet", primary.to_string()),
         ("transaction", transaction.to_owned()),

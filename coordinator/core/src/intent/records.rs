@@ -4,7 +4,12 @@
 
 use std::collections::BTreeSet;
 
-use vt_proto::{epoch::Revision, ids::KeyspaceName, keyrange::check_cover, topology::VschemaTable};
+use vt_proto::{
+    epoch::Revision,
+    ids::KeyspaceName,
+    keyrange::check_cover,
+    topology::{AuditEvent, VschemaTable},
+};
 
 use crate::{
     apply::{CHANGES_MAX, COMMAND_EVENTS_MAX},
@@ -16,7 +21,7 @@ use crate::{
     state::State,
 };
 
-use super::{event, refuse};
+use super::refuse;
 
 /// Length of a table's name: that of MySQL.
 const TABLE_NAME_LENGTH_MAX: usize = 64;
@@ -121,7 +126,7 @@ fn deletes_shard_alone(changes: &[Change], keyspace: &KeyspaceName) -> bool {
 }
 
 /// The audit of a write. Vschema tables are left out: tools write them by the thousand, and the audit's room is for decisions.
-fn events(changes: &[Change], now: Now) -> Vec<vt_proto::topology::AuditEvent> {
+fn events(changes: &[Change], now: Now) -> Vec<AuditEvent> {
     let audited = changes
         .iter()
         .filter(|change| !matches!(change.key, RecordKey::VschemaTable(..)));
@@ -131,13 +136,13 @@ fn events(changes: &[Change], now: Now) -> Vec<vt_proto::topology::AuditEvent> {
             (Some(_), Revision::ZERO) => "created",
             (Some(_), _) => "changed",
         };
-        let kind = format!("{}.{word}", change.key.kind());
-        event(
-            now,
-            &kind,
-            &change.key,
-            format!("{} was {word} as a record", change.key),
-        )
+        AuditEvent {
+            time_unix_ms: now.unix_ms,
+            kind: format!("{}.{word}", change.key.kind()),
+            subject: change.key.to_string(),
+            message: format!("{} was {word} as a record", change.key),
+            evidence: Vec::new(),
+        }
     };
     audited.map(say).take(COMMAND_EVENTS_MAX).collect()
 }

@@ -1,6 +1,7 @@
 //! Making a keyspace of several shards.
 
 use vt_proto::{
+    audit::EventKind,
     epoch::Revision,
     ids::{KeyspaceName, ReplicaSetName},
     keyrange::KeyRange,
@@ -58,7 +59,7 @@ pub fn create_sharded_keyspace(
     let key = RecordKey::Keyspace(name.clone());
     let names = list(homes.iter().map(|set| &set.value.name));
     let message = format!("keyspace {name} has {count} shards, on replica set {names}");
-    let event = event(now, "keyspace.created", &key, message);
+    let event = event(now, EventKind::KeyspaceCreated, &key, message);
     let mut changes = vec![Change::put(
         Revision::ZERO,
         RecordValue::Keyspace(Keyspace { name: name.clone() }),

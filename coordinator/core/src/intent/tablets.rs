@@ -1,6 +1,7 @@
 //! Tablets that are gone for good. One that may have acknowledged writes that nobody else has goes only where somebody accepts that loss.
 
 use vt_proto::{
+    audit::EventKind,
     gtid::GtidSet,
     ids::TabletAlias,
     report::{GtidPosition, Report},
@@ -56,7 +57,7 @@ pub fn delete_tablet(
         command.changes.push(Change::delete(drain.revision, key));
     }
     let subject = RecordKey::ReplicaSet(set.clone());
-    let event = event(now, "tablet.deleted", &subject, message);
+    let event = event(now, EventKind::TabletDeleted, &subject, message);
     command.events.push(event);
     Ok(command)
 }

@@ -1,6 +1,7 @@
 //! Who may log in to routers, and what each may do. Nothing here tells a hash to the audit.
 
 use vt_proto::{
+    audit::EventKind,
     certificate::Certificate,
     epoch::Revision,
     ids::UserName,
@@ -129,7 +130,7 @@ pub fn create_user(
     if user.certificate.is_some() {
         told = format!("{told}, {}", shown(user.certificate.as_ref()));
     }
-    let event = event(now, "user.created", &key, told);
+    let event = event(now, EventKind::UserCreated, &key, told);
     let change = Change::put(Revision::ZERO, RecordValue::User(user));
     Ok(command(request_id, vec![change], event))
 }
@@ -193,7 +194,7 @@ pub fn alter_user(
     check_bounds(&user)?;
     let key = RecordKey::User(name.clone());
     let message = format!("user {name} {}", told.join(", "));
-    let event = event(now, "user.changed", &key, message);
+    let event = event(now, EventKind::UserChanged, &key, message);
     let change = Change::put(record.revision, RecordValue::User(user));
     Ok(command(request_id, vec![change], event))
 }
@@ -208,7 +209,7 @@ pub fn drop_user(
     let record = known_user(state, name)?;
     let key = RecordKey::User(name.clone());
     let message = format!("user {name} is no more, its sessions end");
-    let event = event(now, "user.dropped", &key, message);
+    let event = event(now, EventKind::UserDropped, &key, message);
     let change = Change::delete(record.revision, key);
     Ok(command(request_id, vec![change], event))
 }

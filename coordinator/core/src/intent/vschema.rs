@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use vt_planner::LexOptions;
 use vt_planner::vschema::{AlterVschema, Finding, Keyspace};
-use vt_proto::{epoch::Revision, ids::KeyspaceName, topology::VschemaTable};
+use vt_proto::{audit::EventKind, epoch::Revision, ids::KeyspaceName, topology::VschemaTable};
 
 use super::{TEXT_BYTES_MAX, command, event, known_keyspace, refuse, whole};
 use crate::{
@@ -168,7 +168,7 @@ fn write(
     let key = RecordKey::Keyspace(keyspace.clone());
     let count = tables.iter().filter(|(name, _)| name != BESIDES).count();
     let message = format!("vschema of {count} tables");
-    let event = event(now, "vschema.applied", &key, message);
+    let event = event(now, EventKind::VschemaApplied, &key, message);
     let changes = tables.into_iter().map(|(table, spec_json)| {
         let known = state.vschema_tables.get(&(keyspace.clone(), table.clone()));
         let revision = known.map_or(Revision::ZERO, |known| known.revision);

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use vt_proto::{
+    audit::EventKind,
     cluster::{Kinship, kinship},
     topology::{AuditEvent, Standing},
     wire::{self, RaftMessage, SnapshotChunk, member_message::Body},
@@ -218,7 +219,7 @@ impl Member {
         let key = RecordKey::Coordinator(id);
         let event = AuditEvent {
             time_unix_ms: now.unix_ms,
-            kind: "coordinator.removed".to_owned(),
+            kind: EventKind::CoordinatorRemoved.to_string(),
             subject: key.to_string(),
             message: format!("coordinator {id} has left the group"),
             evidence: Vec::new(),
@@ -251,7 +252,7 @@ impl Member {
         }
         let event = AuditEvent {
             time_unix_ms: now.unix_ms,
-            kind: "coordinator.membership".to_owned(),
+            kind: EventKind::CoordinatorMembership.to_string(),
             subject: format!("cluster/{}", self.config.cluster_id),
             message,
             evidence: Vec::new(),

@@ -7,14 +7,20 @@ use vt_proto::{
     wire,
 };
 
-use super::Record;
+use super::{Concerns, Record};
+use crate::format;
 
 impl Record for Cell {
     type Key = CellName;
     type Wire = wire::Cell;
     type WireKey = String;
     const NOUN: &'static str = "cell";
+    const FORMAT: u32 = format::FIRST;
     const IS_HELD: bool = true;
+
+    fn concerns(&self) -> Concerns<'_> {
+        Concerns::NoSet
+    }
 
     fn key_to_wire(name: CellName) -> String {
         name.to_string()

@@ -8,7 +8,8 @@ use vt_proto::{
     wire,
 };
 
-use super::Record;
+use super::{Concerns, Record};
+use crate::format;
 
 /// Members of one group, those that leave included. More make each write slower and nothing safer.
 pub const COORDINATORS_MAX: usize = 7;
@@ -43,8 +44,13 @@ impl Record for Coordinator {
     type Wire = wire::Coordinator;
     type WireKey = u64;
     const NOUN: &'static str = "coordinator";
+    const FORMAT: u32 = format::COORDINATORS;
     const WRITTEN_BY: Option<&'static str> =
         Some("`vtctl coordinator add` and `vtctl coordinator remove`");
+
+    fn concerns(&self) -> Concerns<'_> {
+        Concerns::NoSet
+    }
 
     fn key_to_wire(id: u64) -> u64 {
         id

@@ -7,14 +7,20 @@ use vt_proto::{
     wire,
 };
 
-use super::{Record, RecordKey};
+use super::{Concerns, Record, RecordKey};
+use crate::format;
 
 impl Record for Drain {
     type Key = TabletAlias;
     type Wire = wire::Drain;
     type WireKey = String;
     const NOUN: &'static str = "drain";
+    const FORMAT: u32 = format::DRAINS;
     const WRITTEN_BY: Option<&'static str> = Some("`vtctl host drain` and `vtctl host undrain`");
+
+    fn concerns(&self) -> Concerns<'_> {
+        Concerns::SetOf(&self.alias)
+    }
 
     fn key_to_wire(alias: TabletAlias) -> String {
         alias.to_string()

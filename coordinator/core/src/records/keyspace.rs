@@ -7,14 +7,20 @@ use vt_proto::{
     wire,
 };
 
-use super::Record;
+use super::{Concerns, Record};
+use crate::format;
 
 impl Record for Keyspace {
     type Key = KeyspaceName;
     type Wire = wire::Keyspace;
     type WireKey = String;
     const NOUN: &'static str = "keyspace";
+    const FORMAT: u32 = format::FIRST;
     const IS_HELD: bool = true;
+
+    fn concerns(&self) -> Concerns<'_> {
+        Concerns::NoSet
+    }
 
     fn key_to_wire(name: KeyspaceName) -> String {
         name.to_string()

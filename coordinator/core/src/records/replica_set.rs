@@ -8,17 +8,23 @@ use vt_proto::{
     wire,
 };
 
-use super::{Record, RecordKey};
+use super::{Concerns, Record, RecordKey};
+use crate::format;
 
 impl Record for ReplicaSet {
     type Key = ReplicaSetName;
     type Wire = wire::ReplicaSet;
     type WireKey = String;
     const NOUN: &'static str = "replica set";
+    const FORMAT: u32 = format::FIRST;
     const WRITTEN_BY: Option<&'static str> =
         Some("`vtctl replica-set switchover`, and reports of agents");
     const IS_HELD: bool = true;
     const WHEN_MISSING: &'static str = "start an agent with a tablet in it first";
+
+    fn concerns(&self) -> Concerns<'_> {
+        Concerns::Set(&self.name)
+    }
 
     fn key_to_wire(name: ReplicaSetName) -> String {
         name.to_string()

@@ -2,14 +2,20 @@
 
 use vt_proto::{convert::ConvertError, topology::SchemaChange, wire};
 
-use super::{Record, RecordKey};
+use super::{Concerns, Record, RecordKey};
+use crate::format;
 
 impl Record for SchemaChange {
     type Key = u64;
     type Wire = wire::SchemaChange;
     type WireKey = u64;
     const NOUN: &'static str = "schema change";
+    const FORMAT: u32 = format::FIRST;
     const WRITTEN_BY: Option<&'static str> = Some("`vtctl schema apply`");
+
+    fn concerns(&self) -> Concerns<'_> {
+        Concerns::NoSet
+    }
 
     fn key_to_wire(id: u64) -> u64 {
         id

@@ -8,13 +8,19 @@ use vt_proto::{
     wire,
 };
 
-use super::{Record, RecordKey};
+use super::{Concerns, Record, RecordKey};
+use crate::format;
 
 impl Record for Shard {
     type Key = (KeyspaceName, KeyRange);
     type Wire = wire::Shard;
     type WireKey = wire::ShardKey;
     const NOUN: &'static str = "shard";
+    const FORMAT: u32 = format::FIRST;
+
+    fn concerns(&self) -> Concerns<'_> {
+        Concerns::Set(&self.replica_set)
+    }
 
     fn key_to_wire((keyspace, range): Self::Key) -> wire::ShardKey {
         wire::ShardKey {

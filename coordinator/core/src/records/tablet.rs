@@ -7,7 +7,7 @@ use vt_proto::{
     wire,
 };
 
-use super::{Record, RecordKey};
+use super::{Concerns, Record, RecordKey};
 use crate::format;
 
 impl Record for Tablet {
@@ -15,7 +15,12 @@ impl Record for Tablet {
     type Wire = wire::Tablet;
     type WireKey = String;
     const NOUN: &'static str = "tablet";
+    const FORMAT: u32 = format::FIRST;
     const WRITTEN_BY: Option<&'static str> = Some("the configuration of its agent");
+
+    fn concerns(&self) -> Concerns<'_> {
+        Concerns::Set(&self.replica_set)
+    }
 
     fn key_to_wire(alias: TabletAlias) -> String {
         alias.to_string()

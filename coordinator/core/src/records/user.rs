@@ -7,14 +7,20 @@ use vt_proto::{
     wire,
 };
 
-use super::{Record, RecordValue};
+use super::{Concerns, Record, RecordValue};
+use crate::format;
 
 impl Record for User {
     type Key = UserName;
     type Wire = wire::User;
     type WireKey = String;
     const NOUN: &'static str = "user";
+    const FORMAT: u32 = format::USERS;
     const WRITTEN_BY: Option<&'static str> = Some("`vtctl user`");
+
+    fn concerns(&self) -> Concerns<'_> {
+        Concerns::NoSet
+    }
 
     fn key_to_wire(name: UserName) -> String {
         name.to_string()

@@ -7,13 +7,19 @@ use vt_proto::{
     wire,
 };
 
-use super::{Record, RecordKey};
+use super::{Concerns, Record, RecordKey};
+use crate::format;
 
 impl Record for VschemaTable {
     type Key = (KeyspaceName, String);
     type Wire = wire::VschemaTable;
     type WireKey = wire::TableKey;
     const NOUN: &'static str = "vschema table";
+    const FORMAT: u32 = format::FIRST;
+
+    fn concerns(&self) -> Concerns<'_> {
+        Concerns::NoSet
+    }
 
     fn key_to_wire((keyspace, table): Self::Key) -> wire::TableKey {
         wire::TableKey {

@@ -1,7 +1,7 @@
 //! Hosts that are to be maintained: who hands over, when, to whom, and who stays.
 
 use super::*;
-use crate::failover::planned::SWITCHOVER_MS;
+use crate::failover::phase::switching::SWITCHOVER_MS;
 
 fn drain(stage: &mut Stage, indexes: &[u32], drained: bool) -> Result<Revision, Refusal> {
     let aliases: Vec<TabletAlias> = indexes.iter().map(|index| alias(*index)).collect();

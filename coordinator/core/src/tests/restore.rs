@@ -5,6 +5,7 @@ use vt_proto::topology::{Coordinator, Standing};
 use super::*;
 use crate::{
     command::Command,
+    command::RecordValue,
     failover::restored::SETTLE_MS,
     peer::Stored,
     restore::{RestoreError, replayed, restored},

@@ -1,7 +1,7 @@
 //! When a primary that is not heard is taken for dead, and when the silence may be somebody else's.
 
 use super::{decisions::said, records::ask_for, *};
-use crate::failover::planned::SWITCHOVER_MS;
+use crate::failover::phase::switching::SWITCHOVER_MS;
 
 #[test]
 fn silence_needs_two_witnesses() {

@@ -311,7 +311,7 @@ fn a_primary_that_its_ackers_have_lost_while_commits_wait_is_replaced() {
         let Phase::Revoking { reason, .. } = &stage.set(0).phase else {
             unreachable!();
         };
-        assert!(reason.contains("have lost it"), "{reason}");
+        assert!(reason.to_string().contains("have lost it"), "{reason}");
     }
     // Ackers that do not run could acknowledge nobody's writes.
     for hear in [[None, None], [None, Some(On)]] {

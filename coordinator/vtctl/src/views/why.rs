@@ -2,7 +2,10 @@
 //! is known now. A pure function of both.
 
 use serde::Serialize;
-use vt_proto::wire;
+use vt_proto::{
+    audit::{EventKind, EvidenceName},
+    wire,
+};
 
 use super::{
     event::{Event, Evidence},
@@ -14,55 +17,59 @@ mod text;
 /// Events after a change that are told with it; more are for `vtctl events`.
 const LATER_EVENTS_MAX: usize = 8;
 /// What begins a change.
-const BEGINNINGS: [&str; 7] = [
-    "failover.form",
-    "failover.revoke",
-    "failover.raise",
-    "switchover.asked",
-    "switchover.disk",
-    "switchover.load",
-    "switchover.drain",
+const BEGINNINGS: [EventKind; 7] = [
+    EventKind::FailoverForm,
+    EventKind::FailoverRevoke,
+    EventKind::FailoverRaise,
+    EventKind::SwitchoverAsked,
+    EventKind::SwitchoverDisk,
+    EventKind::SwitchoverLoad,
+    EventKind::SwitchoverDrain,
 ];
 /// What ends it.
-const OPEN: &str = "failover.open";
-const TAKEN_BACK: &str = "switchover.taken_back";
+const OPEN: EventKind = EventKind::FailoverOpen;
+const TAKEN_BACK: EventKind = EventKind::SwitchoverTakenBack;
 /// What is measured, by the name in the evidence, in the order in which it happens; and what people call it.
-const PHASES: [(&str, &str, &str); 6] = [
+const PHASES: [(EvidenceName, &str, &str); 6] = [
     (
-        "detect_ms",
+        EvidenceName::DetectMs,
         "detect",
         "first sign of trouble until the decision",
     ),
     (
-        "switching_ms",
+        EvidenceName::SwitchingMs,
         "switch",
         "until the old primary was closed and the new one had everything",
     ),
     (
-        "promise_ms",
+        EvidenceName::PromiseMs,
         "promise",
         "until enough had stopped to follow it to know every acknowledged write",
     ),
     (
-        "drain_ms",
+        EvidenceName::DrainMs,
         "drain",
         "until the new primary had applied what it had received",
     ),
     // Before it was told in two parts.
-    ("revoking_ms", "revoke", "promise and drain together"),
     (
-        "establishing_ms",
+        EvidenceName::RevokingMs,
+        "revoke",
+        "promise and drain together",
+    ),
+    (
+        EvidenceName::EstablishingMs,
         "open",
         "until the first row of the new epoch was acknowledged",
     ),
 ];
 /// Evidence that is told elsewhere.
-const TOLD_ELSEWHERE: [&str; 5] = [
-    "step",
-    "trigger",
-    "epoch",
-    "primary_before",
-    "primary_after",
+const TOLD_ELSEWHERE: [EvidenceName; 5] = [
+    EvidenceName::Step,
+    EvidenceName::Trigger,
+    EvidenceName::Epoch,
+    EvidenceName::PrimaryBefore,
+    EvidenceName::PrimaryAfter,
 ];
 
 /// An explanation.
@@ -186,8 +193,8 @@ fn stories(events: &[wire::EventView]) -> Vec<Story<'_>> {
     for event in events {
         let kind = kind(event);
         // A revocation goes on in a higher epoch where somebody promised one.
-        let goes_on = is_under_way && kind == "failover.raise";
-        if BEGINNINGS.contains(&kind) && !goes_on {
+        let goes_on = is_under_way && kind == EventKind::FailoverRaise;
+        if BEGINNINGS.iter().any(|first| kind == *first) && !goes_on {
             if let Some(last) = stories.last_mut() {
                 last.overtaken = is_under_way;
             }
@@ -210,7 +217,7 @@ fn stories(events: &[wire::EventView]) -> Vec<Story<'_>> {
         }
         if let Some(last) = stories.last_mut().filter(|_| is_under_way) {
             last.events.push(event);
-            is_under_way = ![OPEN, TAKEN_BACK].contains(&kind);
+            is_under_way = kind != OPEN && kind != TAKEN_BACK;
         }
     }
     stories
@@ -219,27 +226,29 @@ fn stories(events: &[wire::EventView]) -> Vec<Story<'_>> {
 impl Story<'_> {
     fn outcome(&self) -> Outcome {
         match self.events.last().map(|event| kind(event)) {
-            Some(OPEN) => Outcome::Open,
-            Some(TAKEN_BACK) => Outcome::TakenBack,
+            Some(kind) if kind == OPEN => Outcome::Open,
+            Some(kind) if kind == TAKEN_BACK => Outcome::TakenBack,
             _ if self.overtaken => Outcome::Overtaken,
             _ => Outcome::UnderWay,
         }
     }
 
     /// What its last event with such evidence says.
-    fn said(&self, name: &str) -> Option<&str> {
+    fn said(&self, name: EvidenceName) -> Option<&str> {
         let mut newest = self.events.iter().rev();
         newest.find_map(|event| said(event, name))
     }
 
     /// What its first event with such evidence says: when it opens, the new primary is the one before.
-    fn said_first(&self, name: &str) -> Option<&str> {
+    fn said_first(&self, name: EvidenceName) -> Option<&str> {
         self.events.iter().find_map(|event| said(event, name))
     }
 
     /// By the evidence; by the words of the message in events of versions before.
     fn epoch(&self) -> Option<u64> {
-        let said = self.said("epoch").and_then(|epoch| epoch.parse().ok());
+        let said = self
+            .said(EvidenceName::Epoch)
+            .and_then(|epoch| epoch.parse().ok());
         said.or_else(|| {
             let mut newest = self.events.iter().rev();
             newest.find_map(|event| {
@@ -257,7 +266,7 @@ fn change(set: &ReplicaSet, story: &Story<'_>, events: &[wire::EventView]) -> Ch
     let last = story.events.last().copied();
     let began_ms = first.map_or(0, time_ms);
     let detect_ms: u64 = first
-        .and_then(|event| said(event, "detect_ms")?.parse().ok())
+        .and_then(|event| said(event, EvidenceName::DetectMs)?.parse().ok())
         .unwrap_or(0);
     let epoch = story.epoch();
     let finished = |epoch: u64| {
@@ -279,15 +288,15 @@ fn change(set: &ReplicaSet, story: &Story<'_>, events: &[wire::EventView]) -> Ch
     let told: Vec<Step> = steps.by_ref().take(LATER_EVENTS_MAX).collect();
     Change {
         kind: first.map_or("change", |event| match kind(event) {
-            "failover.form" => "first primary",
-            "failover.raise" => "restored",
+            kind if kind == EventKind::FailoverForm => "first primary",
+            kind if kind == EventKind::FailoverRaise => "restored",
             kind if kind.starts_with("switchover.") => "switchover",
             _ => "failover",
         }),
         outcome: story.outcome(),
         epoch,
-        from: owned(story.said_first("primary_before")).or(known_from),
-        to: owned(story.said("primary_after")).or(known_to),
+        from: owned(story.said_first(EvidenceName::PrimaryBefore)).or(known_from),
+        to: owned(story.said(EvidenceName::PrimaryAfter)).or(known_to),
         because: first.map_or_else(String::new, message),
         seen: story.events.iter().flat_map(|event| seen(event)).collect(),
         phases: phases(story),
@@ -299,13 +308,13 @@ fn change(set: &ReplicaSet, story: &Story<'_>, events: &[wire::EventView]) -> Ch
 }
 
 fn phases(story: &Story<'_>) -> Vec<Phase> {
-    let in_parts = story.said("promise_ms").is_some();
+    let in_parts = story.said(EvidenceName::PromiseMs).is_some();
     let measured = PHASES
         .iter()
-        .filter(|(key, ..)| !(in_parts && *key == "revoking_ms"));
+        .filter(|(key, ..)| !(in_parts && *key == EvidenceName::RevokingMs));
     measured
         .filter_map(|(key, name, what)| {
-            let ms = story.said(key)?.parse().ok()?;
+            let ms = story.said(*key)?.parse().ok()?;
             Some(Phase { name, ms, what })
         })
         .collect()
@@ -313,8 +322,10 @@ fn phases(story: &Story<'_>) -> Vec<Phase> {
 
 fn seen(event: &wire::EventView) -> Vec<Evidence> {
     let all = Event::from(event.clone()).evidence.into_iter();
-    all.filter(|it| !it.name.ends_with("_ms") && !TOLD_ELSEWHERE.contains(&it.name.as_str()))
-        .collect()
+    all.filter(|it| {
+        !it.name.ends_with("_ms") && !TOLD_ELSEWHERE.iter().any(|name| it.name == *name)
+    })
+    .collect()
 }
 
 fn step(event: &wire::EventView, began_ms: u64) -> Step {
@@ -397,7 +408,7 @@ fn time_ms(event: &wire::EventView) -> u64 {
     event.event.as_ref().map_or(0, |event| event.time_unix_ms)
 }
 
-fn said<'a>(event: &'a wire::EventView, name: &str) -> Option<&'a str> {
+fn said(event: &wire::EventView, name: EvidenceName) -> Option<&str> {
     let mut evidence = event.event.as_ref()?.evidence.iter();
     let found = evidence.find(|evidence| evidence.name == name)?;
     Some(&found.value)

@@ -1,10 +1,10 @@
 //! When a schema change is over: every primary that had to carry it out has reported.
 
 use vt_proto::{
+    audit::EventKind,
     epoch::Revision,
     ids::{KeyspaceName, ReplicaSetName, TabletAlias},
-    report::Report,
-    topology::{AuditEvent, SchemaChange, SchemaChangeStatus, Shard},
+    topology::{AuditEvent, SchemaChange, SchemaChangeStatus},
 };
 
 use crate::{
@@ -17,9 +17,6 @@ use crate::{
 /// Finished schema changes that are kept for people to read.
 pub const FINISHED_KEPT_MAX: usize = 1_000;
 
-/// How much of the schema changes a primary is told at once: the others come when these are done. It hears of its epoch in the same words.
-const TOLD_BYTES_MAX: usize = 1 << 20;
-
 /// The commit that finishes a pending schema change, if its outcome is known.
 pub fn finish(
     state: &State,
@@ -29,8 +26,11 @@ pub fn finish(
 ) -> Option<(Vec<Change>, AuditEvent)> {
     let status = outcome(state, health, now, &change.value)?;
     let (kind, message) = match &status {
-        SchemaChangeStatus::Failed { error } => ("schema.failed", error.clone()),
-        _ => ("schema.done", "every primary has applied it".to_owned()),
+        SchemaChangeStatus::Failed { error } => (EventKind::SchemaFailed, error.clone()),
+        _ => (
+            EventKind::SchemaDone,
+            "every primary has applied it".to_owned(),
+        ),
     };
     let done = SchemaChange {
         status,
@@ -45,41 +45,12 @@ pub fn finish(
     changes.extend(forget_oldest(state));
     let event = AuditEvent {
         time_unix_ms: now.unix_ms,
-        kind: kind.to_owned(),
+        kind: kind.to_string(),
         subject: key.to_string(),
         message,
         evidence: Vec::new(),
     };
     Some((changes, event))
-}
-
-/// Whether the primary of a set has yet to carry one out, as far as it has said.
-pub fn is_under_way(state: &State, set: &ReplicaSetName, primary: &Report) -> bool {
-    let has_ended = |id: u64| primary.schema_results.iter().any(|result| result.id == id);
-    told(state, set).any(|change| !has_ended(change.id))
-}
-
-/// The pending changes that the primary of a set is told of, in their order. Whoever is told all of one has done it when all that was told is
-/// done.
-pub fn told<'a>(
-    state: &'a State,
-    set: &'a ReplicaSetName,
-) -> impl Iterator<Item = &'a SchemaChange> {
-    let changes = state.schema_changes.values().map(|change| &change.value);
-    let pending = changes.filter(|change| change.status == SchemaChangeStatus::Pending);
-    let mut bytes = 0;
-    let concerned = pending.filter_map(move |change| {
-        let shards = shards_on(state, change, set).count();
-        let text: usize = change.statements.iter().map(String::len).sum();
-        (shards > 0).then_some((change, shards * text))
-    });
-    concerned
-        .take_while(move |(_, length)| {
-            let is_first = bytes == 0;
-            bytes += length;
-            is_first || bytes <= TOLD_BYTES_MAX
-        })
-        .map(|(change, _)| change)
 }
 
 /// Why the primaries of a keyspace must not change its schema now: what a newer MySQL carries out may stop an older replica.
@@ -99,16 +70,6 @@ pub fn unproven(state: &State, health: &Health, keyspace: &KeyspaceName) -> Opti
                 older.alias, set.value.name, older.alias
             ))
         })
-}
-
-/// The shards of a change's keyspace that a replica set holds.
-pub fn shards_on<'a>(
-    state: &'a State,
-    change: &'a SchemaChange,
-    set: &'a ReplicaSetName,
-) -> impl Iterator<Item = &'a Shard> + use<'a> {
-    let shards = state.shards_in(&change.keyspace).map(|shard| &shard.value);
-    shards.filter(move |shard| shard.replica_set == *set)
 }
 
 /// Puts the shards of a change's keyspace again as they are: their new revision makes the agents' desired states newer.

@@ -1,223 +1,35 @@
-//! The primary is dead: revoke its epoch, find every acknowledged write, choose and establish the next primary.
+//! The dead primary's epoch is revoked: find every acknowledged write, choose and establish the next primary.
 //!
 //! Nothing here depends on the leader's memory except the reports: a leader elected in the middle reads the record and goes
 //! on. In `Revoking` it collects answers for the same epoch again. That is safe because promises and stopped IO threads are
 //! facts on the agents' disks, bound to the epoch and not to the leader that asked for them.
 
 use vt_proto::{
+    audit::{EventKind, EvidenceName},
     gtid::GtidSet,
     ids::TabletAlias,
     report::{MysqldState, Report, ThreadState},
-    topology::{FinishedEpoch, HISTORY_EPOCHS_MAX, Phase, ReplicaSet},
+    topology::{Phase, Reason, ReplicaSet},
 };
 
-use super::{
+use crate::durability::{self, answers_needed};
+use crate::failover::{
     Situation, Verdict,
     candidate::{
         OR_GIVE_UP, ackers_after_failover, awaited, candidates, cannot_apply, is_fenced_alive,
-        is_revoked, position, prospect, received, writer_to_be,
+        is_revoked, position, received, writer_to_be,
     },
-    copying, drain,
     engines::lacking,
-    evidence::{Death, death, doubt, lost_start, repeated},
-    leaving, membership, raising, restored,
+    history::longer_history,
+    leaving, restored,
     table::Trigger,
-    writes,
 };
-use crate::durability::{self, answers_needed};
 
 /// How long ackers may take to come back with intact data before the former primary is started to be read.
 pub const REVEAL_AFTER_MS: u64 = 5_000;
 
-/// What the GTID sets of a history take as text: together with the rest of a record they fit into one entry of the log.
-const HISTORY_BYTES_MAX: usize = 32 << 10;
-/// In `Stable`: the primary serves, unless it is dead.
-pub fn stable(situation: &Situation<'_>) -> Verdict {
-    let Some(primary) = &situation.record().primary else {
-        return Verdict::Blocked("the record names no primary".to_owned());
-    };
-    match death(situation, primary) {
-        Some(death) => match answer_death(situation, primary, &death) {
-            // It may live, and lack only those who acknowledge.
-            Verdict::Blocked(why) => match ackers(situation, primary) {
-                commit @ Verdict::Commit { .. } => commit,
-                _ => Verdict::Blocked(why),
-            },
-            verdict => verdict,
-        },
-        None => match doubt(situation, primary) {
-            Some(doubt) => Verdict::Blocked(doubt),
-            None => alive(situation, primary),
-        },
-    }
-}
-
-/// Another acker may be what commits wait for, so it comes before the alarm.
-fn alive(situation: &Situation<'_>, primary: &TabletAlias) -> Verdict {
-    if let Some(hand_over) = writes::hand_over(situation, primary) {
-        return hand_over;
-    }
-    if let Some(hand_over) = drain::hand_over(situation, primary) {
-        return hand_over;
-    }
-    let alarms = [writes::alarm, drain::alarm].map(|alarm| alarm(situation, primary));
-    let alarms: Vec<String> = alarms.into_iter().flatten().collect();
-    let alarm = (!alarms.is_empty()).then(|| alarms.join("; "));
-    match (ackers(situation, primary), alarm) {
-        (Verdict::Wait, Some(alarm)) => Verdict::Blocked(alarm),
-        (Verdict::Blocked(why), Some(alarm)) => Verdict::Blocked(format!("{alarm}; {why}")),
-        (other, _) => other,
-    }
-}
-
-/// One that is lost leaves, one that was locked out and has stopped may connect again, one that is level comes, one that needs a copy gets
-/// it, a stricter policy takes its next step: one thing at a time.
-fn ackers(situation: &Situation<'_>, primary: &TabletAlias) -> Verdict {
-    let record = situation.record();
-    if record.raising.is_some_and(|raising| raising.ordered) {
-        return raising::raise(situation, primary);
-    }
-    let leaves = leaving::leave(situation, primary);
-    if record.leaving.is_some() || matches!(leaves, Verdict::Commit { .. }) {
-        return leaves;
-    }
-    let steps = [
-        leaving::readmit(situation),
-        membership::add_acker(situation, primary),
-        copying::free_donor(situation, primary),
-        raising::raise(situation, primary),
-    ];
-    let mut steps = steps.into_iter();
-    steps
-        .find(|verdict| *verdict != Verdict::Wait)
-        .filter(|verdict| matches!(verdict, Verdict::Commit { .. }) || leaves == Verdict::Wait)
-        .unwrap_or(leaves)
-}
-
-/// In `Establishing`: the primary of the epoch is chosen and opens; it may die before.
-pub fn establishing(situation: &Situation<'_>) -> Verdict {
-    let record = situation.record();
-    let Some(primary) = &record.primary else {
-        return Verdict::Blocked("the record names no primary".to_owned());
-    };
-    let report = situation.last_report(primary);
-    if report.is_some_and(|report| report.serving == Some(record.epoch)) {
-        let stable = ReplicaSet {
-            phase: Phase::Stable,
-            ..record.clone()
-        };
-        let event = situation.event(
-            "failover.open",
-            format!("{primary} is open as primary of epoch {}", record.epoch),
-            vec![(
-                "establishing_ms".to_owned(),
-                situation.phase_age_ms().to_string(),
-            )],
-        );
-        return Verdict::commit(situation, Trigger::PrimaryOpen, stable, event);
-    }
-    let death = death(situation, primary).or_else(|| lost_start(situation, primary));
-    let answer = match death.map(|death| answer_death(situation, primary, &death)) {
-        Some(commit @ Verdict::Commit { .. }) => return commit,
-        answer => answer,
-    };
-    let steps = [
-        leaving::readmit(situation),
-        membership::add_acker(situation, primary),
-        copying::free_donor(situation, primary),
-    ];
-    let mut steps = steps.into_iter();
-    let next = steps.find(|verdict| *verdict != Verdict::Wait);
-    next.or(answer)
-        .unwrap_or_else(|| waiting_for(primary, report, "open"))
-}
-
-/// What keeps a tablet from what it is to do, in its own words.
-fn waiting_for(alias: &TabletAlias, report: Option<&Report>, what: &str) -> Verdict {
-    match report.and_then(|report| report.blocked.as_ref()) {
-        Some(blocked) => Verdict::Blocked(format!("{alias} cannot {what}: {blocked}")),
-        None => Verdict::Wait,
-    }
-}
-
-/// A new epoch if it can be finished with who answers now; else a restart in place; else neither. As long as the primary lives, nobody takes
-/// its place who lacks what it has confirmed.
-pub fn answer_death(situation: &Situation<'_>, primary: &TabletAlias, death: &Death) -> Verdict {
-    if !death.conclusive
-        && let Some(gtids) = writes::confirmed_alone(situation, primary)
-    {
-        return Verdict::Blocked(format!(
-            "{primary} stays primary although {}: no acker that runs has {gtids}, which it has confirmed. Mend that, or kill its mysqld to go on \
-             without these transactions",
-            death.why
-        ));
-    }
-    let is_yet_to_come =
-        |acker: &&TabletAlias| situation.health.is_yet_to_come(acker, situation.now);
-    let prospect = prospect(situation);
-    if prospect.is_err()
-        && let Some(acker) = situation.record().ackers.iter().find(is_yet_to_come)
-    {
-        return Verdict::Blocked(format!(
-            "{primary} is dead ({}), and {acker} has yet to report to this coordinator, which leads since a moment",
-            death.why
-        ));
-    }
-    match (prospect, death.restartable) {
-        (Ok(_), _) => revoke(situation, primary, death),
-        (Err(why_not), Some(_)) if matches!(situation.record().phase, Phase::Switching { .. }) => {
-            // Back to the old epoch first: a restart in place belongs to a primary, not to one that hands over.
-            super::planned::take_back(situation, &format!("{primary}: {}; {why_not}", death.why))
-        }
-        (Err(why_not), Some(incarnation)) => {
-            let record = ReplicaSet {
-                restart_after: Some(incarnation),
-                ..situation.record().clone()
-            };
-            let (suspicion, mut evidence) = repeated(situation, death);
-            evidence.push(("no failover because".to_owned(), why_not));
-            let event = situation.event(
-                "failover.restart_in_place",
-                format!(
-                    "{primary} may start its mysqld again: {}{suspicion}",
-                    death.why
-                ),
-                evidence,
-            );
-            Verdict::commit(situation, Trigger::PrimaryExitedAlone, record, event)
-        }
-        (Err(why_not), None) => {
-            Verdict::Blocked(format!("{primary} is dead ({}), but {why_not}", death.why))
-        }
-    }
-}
-
-fn revoke(situation: &Situation<'_>, primary: &TabletAlias, death: &Death) -> Verdict {
-    let old = situation.record();
-    let record = ReplicaSet {
-        epoch: old.epoch.next(),
-        phase: Phase::Revoking {
-            previous: primary.clone(),
-            reason: death.why.clone(),
-        },
-        primary: None,
-        restart_after: None,
-        ..old.without_steps()
-    };
-    let (suspicion, evidence) = repeated(situation, death);
-    let event = situation.event(
-        "failover.revoke",
-        format!(
-            "epoch {} of {primary} is revoked: {}{suspicion}",
-            old.epoch, death.why
-        ),
-        evidence,
-    );
-    Verdict::commit(situation, Trigger::PrimaryDead, record, event)
-}
-
 /// In `Revoking`: nobody is primary; collect who has stopped and what they have.
-pub fn revoking(situation: &Situation<'_>, previous: &TabletAlias, reason: &str) -> Verdict {
+pub fn revoking(situation: &Situation<'_>, previous: &TabletAlias, reason: &Reason) -> Verdict {
     if restored::is_unknown(situation.record()) {
         return restored::raise(situation, previous);
     }
@@ -336,7 +148,7 @@ fn reveal_previous(situation: &Situation<'_>, previous: &TabletAlias, why_not: S
         return Verdict::Blocked(why_not);
     };
     let event = situation.event(
-        "failover.reveal",
+        EventKind::FailoverReveal,
         format!("{previous} may start its mysqld, closed, to be read"),
         vec![
             ("because".to_owned(), why_not),
@@ -498,7 +310,7 @@ fn missing(situation: &Situation<'_>) -> String {
 fn establish(
     situation: &Situation<'_>,
     previous: &TabletAlias,
-    reason: &str,
+    reason: &Reason,
     candidate: &TabletAlias,
     maximum: GtidSet,
 ) -> Verdict {
@@ -524,7 +336,7 @@ fn establish(
         })
         .collect();
     evidence.push((
-        "revoking_ms".to_owned(),
+        EvidenceName::RevokingMs.to_string(),
         situation.phase_age_ms().to_string(),
     ));
     let from = match maximum.is_empty() {
@@ -532,7 +344,7 @@ fn establish(
         false => format!(" from {maximum}"),
     };
     let event = situation.event(
-        "failover.establish",
+        EventKind::FailoverEstablish,
         format!(
             "{candidate} becomes primary of epoch {}{from}, after {previous}: {reason}",
             old.epoch
@@ -552,28 +364,4 @@ fn establish(
         ..old.without_steps()
     };
     Verdict::commit(situation, Trigger::CandidateDrained, record, event)
-}
-
-/// The history with one more finished epoch, the oldest forgotten beyond the bounds.
-pub fn longer_history(
-    record: &ReplicaSet,
-    primary: &TabletAlias,
-    epoch: u64,
-    kept: &GtidSet,
-) -> Vec<FinishedEpoch> {
-    let mut history = record.history.clone();
-    history.push(FinishedEpoch {
-        epoch: vt_proto::epoch::Epoch(epoch),
-        primary: primary.clone(),
-        kept: kept.clone(),
-    });
-    let mut bytes = 0;
-    let fits = |finished: &&FinishedEpoch| {
-        bytes += finished.kept.to_string().len();
-        bytes <= HISTORY_BYTES_MAX
-    };
-    let fitting = history.iter().rev().take_while(fits).count();
-    let excess = history.len() - fitting.clamp(1, HISTORY_EPOCHS_MAX);
-    history.drain(..excess);
-    history
 }

@@ -3,19 +3,21 @@
 use std::collections::BTreeSet;
 
 use vt_proto::{
+    audit::{EventKind, EvidenceName},
     epoch::Generation,
     ids::TabletAlias,
     report::{GtidPosition, MysqldState, Report, ThreadState},
     topology::{Phase, ReplicaSet},
 };
 
-use super::{
+use crate::failover::{
     Situation, Verdict,
     candidate::{ackers_after_switchover, is_lonely, older, position, writer_to_be},
     drain::{Departure, departure},
-    emergency::{answer_death, longer_history},
     engines::lacking,
     evidence::{Death, death},
+    history::longer_history,
+    revoke::answer_death,
     table::Trigger,
     writes,
 };
@@ -62,7 +64,7 @@ fn backlog(situation: &Situation<'_>, candidate: &TabletAlias) -> Option<u64> {
 pub fn begin(
     situation: &Situation<'_>,
     primary: &TabletAlias,
-    (trigger, kind): (Trigger, &str),
+    (trigger, kind): (Trigger, EventKind),
     why: &str,
     evidence: Vec<(String, String)>,
 ) -> Option<Verdict> {
@@ -158,7 +160,7 @@ fn approach(situation: &Situation<'_>, candidate: &TabletAlias) -> Verdict {
     }
     let backlog = backlog(situation, candidate).map_or("?".to_owned(), |it| it.to_string());
     let event = situation.event(
-        "switchover.hold",
+        EventKind::SwitchoverHold,
         format!("writes are held: {candidate} has {backlog} transactions to apply"),
         vec![("slowed_ms".to_owned(), situation.phase_age_ms().to_string())],
     );
@@ -318,7 +320,7 @@ fn hand_over(
         ..old.without_steps()
     };
     let event = situation.event(
-        "switchover.establish",
+        EventKind::SwitchoverEstablish,
         format!(
             "{candidate} becomes primary of epoch {} after {primary}, which is read-only",
             record.epoch
@@ -330,7 +332,7 @@ fn hand_over(
                 format!("received {received}"),
             ),
             (
-                "switching_ms".to_owned(),
+                EvidenceName::SwitchingMs.to_string(),
                 situation.phase_age_ms().to_string(),
             ),
         ],
@@ -357,11 +359,11 @@ pub fn take_back(situation: &Situation<'_>, why: &str) -> Verdict {
         ..situation.record().clone()
     };
     let evidence = vec![(
-        "switching_ms".to_owned(),
+        EvidenceName::SwitchingMs.to_string(),
         situation.phase_age_ms().to_string(),
     )];
     let event = situation.event(
-        "switchover.taken_back",
+        EventKind::SwitchoverTakenBack,
         format!("the switchover is taken back: {why}"),
         evidence,
     );

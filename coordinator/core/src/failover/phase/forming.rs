@@ -1,18 +1,19 @@
 //! The first primary of a replica set: chosen among tablets that gather, when their data are in one line.
 
 use vt_proto::{
+    audit::EventKind,
     epoch::Epoch,
     ids::TabletAlias,
     report::Report,
     topology::{Phase, ReplicaSet},
 };
 
-use super::{
+use crate::durability::{self, ackers_wanted};
+use crate::failover::{
     Situation, Verdict,
     candidate::{position, writer_to_be},
     table::Trigger,
 };
-use crate::durability::{self, ackers_wanted};
 
 /// How long to wait for more tablets after the newest one, while only the least number is there.
 pub const SETTLE_MS: u64 = 2_000;
@@ -140,7 +141,7 @@ fn choose(
         })
         .collect();
     let event = situation.event(
-        "failover.form",
+        EventKind::FailoverForm,
         format!("{primary} becomes the first primary, of epoch {epoch}"),
         evidence,
     );

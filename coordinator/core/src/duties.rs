@@ -1,0 +1,153 @@
+//! What a leader looks after, and when. A duty looks at state, health and time, and proposes at most one commit for each record.
+//! The decisions themselves stand in `failover` and `schema`, which never import each other.
+
+use vt_proto::{
+    audit::EventKind,
+    ids::{ReplicaSetName, TabletAlias},
+    report::Report,
+    topology::{Phase, SchemaChangeStatus},
+};
+
+use super::Core;
+use crate::{
+    command::{Change, RecordKey, RecordValue},
+    effect::Effect,
+    event::Now,
+    failover::{
+        self, Situation, Verdict,
+        membership::{self, Registration},
+        phase::revoking,
+    },
+    schema,
+};
+
+/// Why a leader looks at a replica set now.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Occasion {
+    /// The set's turn has come in the rounds.
+    Turn,
+    /// One of its tablets has reported.
+    Report { has_schema_results: bool },
+    /// A record that concerns it has changed.
+    Commit,
+}
+
+impl Core {
+    /// The list of duties.
+    pub(crate) fn do_duties(
+        &mut self,
+        now: Now,
+        set: &ReplicaSetName,
+        occasion: Occasion,
+        effects: &mut Vec<Effect>,
+    ) {
+        if matches!(
+            occasion,
+            Occasion::Report {
+                has_schema_results: true
+            }
+        ) {
+            self.finish_schema_changes(now, effects);
+        }
+        self.keep_a_primary(now, set, effects);
+    }
+
+    /// Registers the sender of a report and puts its news into the audit. False where its reports are refused.
+    pub(crate) fn admit(&mut self, now: Now, report: &Report, effects: &mut Vec<Effect>) -> bool {
+        let alias = &report.tablet.alias;
+        match membership::register(&self.state, &self.health, now, report) {
+            Registration::Known => drop(self.refused.remove(alias)),
+            Registration::Propose { changes, event } => {
+                drop(self.refused.remove(alias));
+                let key = RecordKey::Tablet(alias.clone());
+                self.propose(now, key, changes, vec![event], effects);
+            }
+            Registration::Refused(why) => {
+                self.refuse(now, alias, why, effects);
+                return false;
+            }
+        }
+        if let Some(event) = self.untold.next(&self.state, now, report) {
+            let key = RecordKey::Tablet(alias.clone());
+            self.propose(now, key, Vec::new(), vec![event], effects);
+        }
+        true
+    }
+
+    fn refuse(&mut self, now: Now, alias: &TabletAlias, why: String, effects: &mut Vec<Effect>) {
+        if self.refused.get(alias) == Some(&why) {
+            return;
+        }
+        let event = membership::event(now, alias, EventKind::TabletRefused, why.clone());
+        self.refused.insert(alias.clone(), why);
+        let key = RecordKey::Tablet(alias.clone());
+        self.propose(now, key, Vec::new(), vec![event], effects);
+    }
+
+    fn keep_a_primary(&mut self, now: Now, set: &ReplicaSetName, effects: &mut Vec<Effect>) {
+        let key = RecordKey::ReplicaSet(set.clone());
+        let Some(record) = self.state.replica_sets.get(set) else {
+            self.seen.remove(set);
+            self.blocked.remove(set);
+            self.rounds.watch(set, false);
+            return;
+        };
+        let mass_failure = self.mass_failure.is_on(now);
+        let seen = self.seen.entry(set.clone()).or_default();
+        seen.look(record.revision, now);
+        if self.proposals.contains_key(&key) {
+            self.rounds.watch(set, true);
+            return;
+        }
+        let mut situation = Situation {
+            state: &self.state,
+            members: &self.members,
+            health: &self.health,
+            now,
+            set: record,
+            since_ms: seen.since_ms,
+            found_ms: seen.found_ms,
+            mass_failure,
+        };
+        if seen.found_ms.is_none() && revoking::is_found(&situation) {
+            seen.found_ms = Some(now.monotonic_ms);
+            situation.found_ms = seen.found_ms;
+        }
+        let verdict = failover::decide(&situation);
+        let primary = record.value.primary.as_ref();
+        let is_well = record.value.phase == Phase::Stable
+            && verdict == Verdict::Wait
+            && primary.is_some_and(|primary| self.health.is_heard(primary));
+        self.rounds.watch(set, !is_well);
+        match verdict {
+            Verdict::Wait => drop(self.blocked.remove(set)),
+            Verdict::Blocked(why) => drop(self.blocked.insert(set.clone(), why)),
+            Verdict::Commit {
+                record: new,
+                events,
+                ..
+            } => {
+                self.blocked.remove(set);
+                let change = Change::put(record.revision, RecordValue::ReplicaSet(*new));
+                self.propose(now, key, vec![change], events, effects);
+            }
+        }
+    }
+
+    fn finish_schema_changes(&mut self, now: Now, effects: &mut Vec<Effect>) {
+        let pending = self
+            .state
+            .schema_changes
+            .values()
+            .filter(|change| change.value.status == SchemaChangeStatus::Pending);
+        let finished: Vec<_> = pending
+            .filter_map(|change| {
+                let (changes, event) = schema::finish(&self.state, &self.health, now, change)?;
+                Some((RecordKey::SchemaChange(change.value.id), changes, event))
+            })
+            .collect();
+        for (key, changes, event) in finished {
+            self.propose(now, key, changes, vec![event], effects);
+        }
+    }
+}

@@ -1,0 +1,34 @@
+//! The finished epochs of a replica set, within their bounds.
+
+use vt_proto::{
+    gtid::GtidSet,
+    ids::TabletAlias,
+    topology::{FinishedEpoch, HISTORY_EPOCHS_MAX, ReplicaSet},
+};
+
+/// What the GTID sets of a history take as text: together with the rest of a record they fit into one entry of the log.
+const HISTORY_BYTES_MAX: usize = 32 << 10;
+
+/// The history with one more finished epoch, the oldest forgotten beyond the bounds.
+pub fn longer_history(
+    record: &ReplicaSet,
+    primary: &TabletAlias,
+    epoch: u64,
+    kept: &GtidSet,
+) -> Vec<FinishedEpoch> {
+    let mut history = record.history.clone();
+    history.push(FinishedEpoch {
+        epoch: vt_proto::epoch::Epoch(epoch),
+        primary: primary.clone(),
+        kept: kept.clone(),
+    });
+    let mut bytes = 0;
+    let fits = |finished: &&FinishedEpoch| {
+        bytes += finished.kept.to_string().len();
+        bytes <= HISTORY_BYTES_MAX
+    };
+    let fitting = history.iter().rev().take_while(fits).count();
+    let excess = history.len() - fitting.clamp(1, HISTORY_EPOCHS_MAX);
+    history.drain(..excess);
+    history
+}

@@ -1,0 +1,74 @@
+//! The primary serves: watch it, and keep its ackers complete.
+
+use vt_proto::ids::TabletAlias;
+
+use crate::failover::{
+    Situation, Verdict, copying, drain,
+    evidence::{death, doubt},
+    leaving, membership, raising,
+    revoke::answer_death,
+    writes,
+};
+
+/// In `Stable`: the primary serves, unless it is dead.
+pub fn stable(situation: &Situation<'_>) -> Verdict {
+    let Some(primary) = &situation.record().primary else {
+        return Verdict::Blocked("the record names no primary".to_owned());
+    };
+    match death(situation, primary) {
+        Some(death) => match answer_death(situation, primary, &death) {
+            // It may live, and lack only those who acknowledge.
+            Verdict::Blocked(why) => match ackers(situation, primary) {
+                commit @ Verdict::Commit { .. } => commit,
+                _ => Verdict::Blocked(why),
+            },
+            verdict => verdict,
+        },
+        None => match doubt(situation, primary) {
+            Some(doubt) => Verdict::Blocked(doubt),
+            None => alive(situation, primary),
+        },
+    }
+}
+
+/// Another acker may be what commits wait for, so it comes before the alarm.
+fn alive(situation: &Situation<'_>, primary: &TabletAlias) -> Verdict {
+    if let Some(hand_over) = writes::hand_over(situation, primary) {
+        return hand_over;
+    }
+    if let Some(hand_over) = drain::hand_over(situation, primary) {
+        return hand_over;
+    }
+    let alarms = [writes::alarm, drain::alarm].map(|alarm| alarm(situation, primary));
+    let alarms: Vec<String> = alarms.into_iter().flatten().collect();
+    let alarm = (!alarms.is_empty()).then(|| alarms.join("; "));
+    match (ackers(situation, primary), alarm) {
+        (Verdict::Wait, Some(alarm)) => Verdict::Blocked(alarm),
+        (Verdict::Blocked(why), Some(alarm)) => Verdict::Blocked(format!("{alarm}; {why}")),
+        (other, _) => other,
+    }
+}
+
+/// One that is lost leaves, one that was locked out and has stopped may connect again, one that is level comes, one that needs a copy gets
+/// it, a stricter policy takes its next step: one thing at a time.
+fn ackers(situation: &Situation<'_>, primary: &TabletAlias) -> Verdict {
+    let record = situation.record();
+    if record.raising.is_some_and(|raising| raising.ordered) {
+        return raising::raise(situation, primary);
+    }
+    let leaves = leaving::leave(situation, primary);
+    if record.leaving.is_some() || matches!(leaves, Verdict::Commit { .. }) {
+        return leaves;
+    }
+    let steps = [
+        leaving::readmit(situation),
+        membership::add_acker(situation, primary),
+        copying::free_donor(situation, primary),
+        raising::raise(situation, primary),
+    ];
+    let mut steps = steps.into_iter();
+    steps
+        .find(|verdict| *verdict != Verdict::Wait)
+        .filter(|verdict| matches!(verdict, Verdict::Commit { .. }) || leaves == Verdict::Wait)
+        .unwrap_or(leaves)
+}

@@ -1,0 +1,92 @@
+//! What follows the death of a primary, in any phase: its epoch is revoked, or its mysqld starts again.
+
+use vt_proto::{
+    audit::EventKind,
+    ids::TabletAlias,
+    topology::{Phase, Reason, ReplicaSet},
+};
+
+use super::{
+    Situation, Verdict,
+    candidate::prospect,
+    evidence::{Death, repeated},
+    phase::switching::take_back,
+    table::Trigger,
+    writes,
+};
+
+/// A new epoch if it can be finished with who answers now; else a restart in place; else neither. As long as the primary lives, nobody takes
+/// its place who lacks what it has confirmed.
+pub fn answer_death(situation: &Situation<'_>, primary: &TabletAlias, death: &Death) -> Verdict {
+    if !death.conclusive
+        && let Some(gtids) = writes::confirmed_alone(situation, primary)
+    {
+        return Verdict::Blocked(format!(
+            "{primary} stays primary although {}: no acker that runs has {gtids}, which it has confirmed. Mend that, or kill its mysqld to go on \
+             without these transactions",
+            death.why
+        ));
+    }
+    let is_yet_to_come =
+        |acker: &&TabletAlias| situation.health.is_yet_to_come(acker, situation.now);
+    let prospect = prospect(situation);
+    if prospect.is_err()
+        && let Some(acker) = situation.record().ackers.iter().find(is_yet_to_come)
+    {
+        return Verdict::Blocked(format!(
+            "{primary} is dead ({}), and {acker} has yet to report to this coordinator, which leads since a moment",
+            death.why
+        ));
+    }
+    match (prospect, death.restartable) {
+        (Ok(_), _) => revoke(situation, primary, death),
+        (Err(why_not), Some(_)) if matches!(situation.record().phase, Phase::Switching { .. }) => {
+            // Back to the old epoch first: a restart in place belongs to a primary, not to one that hands over.
+            take_back(situation, &format!("{primary}: {}; {why_not}", death.why))
+        }
+        (Err(why_not), Some(incarnation)) => {
+            let record = ReplicaSet {
+                restart_after: Some(incarnation),
+                ..situation.record().clone()
+            };
+            let (suspicion, mut evidence) = repeated(situation, death);
+            evidence.push(("no failover because".to_owned(), why_not));
+            let event = situation.event(
+                EventKind::FailoverRestartInPlace,
+                format!(
+                    "{primary} may start its mysqld again: {}{suspicion}",
+                    death.why
+                ),
+                evidence,
+            );
+            Verdict::commit(situation, Trigger::PrimaryExitedAlone, record, event)
+        }
+        (Err(why_not), None) => {
+            Verdict::Blocked(format!("{primary} is dead ({}), but {why_not}", death.why))
+        }
+    }
+}
+
+fn revoke(situation: &Situation<'_>, primary: &TabletAlias, death: &Death) -> Verdict {
+    let old = situation.record();
+    let record = ReplicaSet {
+        epoch: old.epoch.next(),
+        phase: Phase::Revoking {
+            previous: primary.clone(),
+            reason: Reason::Told(death.why.clone()),
+        },
+        primary: None,
+        restart_after: None,
+        ..old.without_steps()
+    };
+    let (suspicion, evidence) = repeated(situation, death);
+    let event = situation.event(
+        EventKind::FailoverRevoke,
+        format!(
+            "epoch {} of {primary} is revoked: {}{suspicion}",
+            old.epoch, death.why
+        ),
+        evidence,
+    );
+    Verdict::commit(situation, Trigger::PrimaryDead, record, event)
+}

@@ -1,0 +1,126 @@
+//! The words of the audit that programs read. An event stores them as text, so a member keeps the events of a newer version too.
+//! Scripts and alerts depend on these words: add new ones, change none.
+
+use std::fmt;
+
+macro_rules! words {
+    ($(#[$about:meta])* $name:ident { $($(#[$doc:meta])* $variant:ident = $word:literal,)+ }) => {
+        $(#[$about])*
+        #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+        pub enum $name {
+            $($(#[$doc])* $variant,)+
+        }
+
+        impl $name {
+            /// As it is stored and shown.
+            pub const fn word(self) -> &'static str {
+                match self {
+                    $(Self::$variant => $word,)+
+                }
+            }
+        }
+
+        impl fmt::Display for $name {
+            fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                f.pad(self.word())
+            }
+        }
+
+        impl PartialEq<$name> for String {
+            fn eq(&self, other: &$name) -> bool {
+                self == other.word()
+            }
+        }
+
+        impl PartialEq<$name> for &str {
+            fn eq(&self, other: &$name) -> bool {
+                *self == other.word()
+            }
+        }
+    };
+}
+
+words! {
+    /// What happened. A record that an operator writes directly makes `KIND.created`, `KIND.changed` or `KIND.deleted` instead.
+    EventKind {
+        AckerAdded = "acker.added",
+        AckerKept = "acker.kept",
+        AckerLost = "acker.lost",
+        AckerRemoved = "acker.removed",
+        AckerSilent = "acker.silent",
+        CoordinatorAdded = "coordinator.added",
+        CoordinatorJoined = "coordinator.joined",
+        CoordinatorLeads = "coordinator.leads",
+        CoordinatorLeaving = "coordinator.leaving",
+        CoordinatorMembership = "coordinator.membership",
+        CoordinatorMoved = "coordinator.moved",
+        CoordinatorRemoved = "coordinator.removed",
+        CoordinatorReplaced = "coordinator.replaced",
+        CoordinatorRestored = "coordinator.restored",
+        DurabilityAsked = "durability.asked",
+        DurabilityKept = "durability.kept",
+        DurabilityOrdered = "durability.ordered",
+        DurabilityRaised = "durability.raised",
+        FailoverEstablish = "failover.establish",
+        FailoverForm = "failover.form",
+        FailoverFreeDonor = "failover.free_donor",
+        FailoverOpen = "failover.open",
+        FailoverRaise = "failover.raise",
+        FailoverRestartInPlace = "failover.restart_in_place",
+        FailoverReveal = "failover.reveal",
+        FailoverRevoke = "failover.revoke",
+        KeyspaceCreated = "keyspace.created",
+        KeyspaceDeleted = "keyspace.deleted",
+        LostForget = "lost.forget",
+        LostKept = "lost.kept",
+        PrimaryUnprotected = "primary.unprotected",
+        ReplicaReadmitted = "replica.readmitted",
+        SchemaAsked = "schema.asked",
+        SchemaDone = "schema.done",
+        SchemaFailed = "schema.failed",
+        SwitchoverAsked = "switchover.asked",
+        SwitchoverDisk = "switchover.disk",
+        SwitchoverDrain = "switchover.drain",
+        SwitchoverEstablish = "switchover.establish",
+        SwitchoverHold = "switchover.hold",
+        SwitchoverLoad = "switchover.load",
+        SwitchoverTakenBack = "switchover.taken_back",
+        TablesNotCopied = "tables.not_copied",
+        TabletChanged = "tablet.changed",
+        TabletDeleted = "tablet.deleted",
+        TabletDrained = "tablet.drained",
+        TabletRefused = "tablet.refused",
+        TabletRegistered = "tablet.registered",
+        TabletUndrained = "tablet.undrained",
+        TransactionEnded = "transaction.ended",
+        UserChanged = "user.changed",
+        UserCreated = "user.created",
+        UserDropped = "user.dropped",
+        VschemaApplied = "vschema.applied",
+        VschemaRulesApplied = "vschema.rules_applied",
+    }
+}
+
+words! {
+    /// Evidence that a decision, a metric or `vtctl` reads back. Other evidence is for people, and may have any name.
+    EvidenceName {
+        Step = "step",
+        Trigger = "trigger",
+        Epoch = "epoch",
+        PrimaryBefore = "primary_before",
+        PrimaryAfter = "primary_after",
+        /// From the first sign of trouble that the leader saw to its decision.
+        DetectMs = "detect_ms",
+        SwitchingMs = "switching_ms",
+        /// From the commit that revoked the epoch until enough answers had shown every acknowledged write.
+        PromiseMs = "promise_ms",
+        /// From then until the candidate had applied what it had received.
+        DrainMs = "drain_ms",
+        RevokingMs = "revoking_ms",
+        EstablishingMs = "establishing_ms",
+        Tablet = "tablet",
+        Directory = "directory",
+        Tables = "tables",
+        Deaths = "primaries that ended lately",
+    }
+}
