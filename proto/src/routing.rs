@@ -40,6 +40,8 @@ pub struct KeyspaceRoute {
     pub shards: Vec<ShardRoute>,
     /// How tables lie in the shards, as JSON in the words of Vitess. None: the keyspace is not sharded.
     pub vschema: Option<String>,
+    /// The routing rules for names of this keyspace, as a vschema of Vitess that has nothing else.
+    pub routing_rules: Option<String>,
 }
 
 /// Whether writes may be sent.

@@ -248,6 +248,8 @@ pub struct VschemaTable {
 impl VschemaTable {
     /// Under this name stands what a vschema says besides its tables. No table can be called so: names do not end with a blank.
     pub const BESIDES: &str = "keyspace ";
+    /// Under this name stand the routing rules for names of the keyspace.
+    pub const RULES: &str = "rules ";
 }
 
 /// How far a schema change is.

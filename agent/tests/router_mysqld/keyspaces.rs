@@ -39,6 +39,7 @@ fn with_stock(mut snapshot: RoutingSnapshot, replica_set: &str) -> RoutingSnapsh
         name: "stock".parse().unwrap(),
         shards: vec![shard],
         vschema: None,
+        routing_rules: None,
     }));
     snapshot
 }

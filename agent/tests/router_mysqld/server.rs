@@ -328,6 +328,7 @@ pub fn snapshot(
             name: "shop".parse().unwrap(),
             shards: vec![shard],
             vschema: None,
+            routing_rules: None,
         })],
         replica_sets: vec![Arc::new(ReplicaSetRoute {
             name: "rs0".parse().unwrap(),

@@ -76,6 +76,7 @@ fn keyspace(state: &State, name: &KeyspaceName) -> KeyspaceRoute {
             })
             .collect(),
         vschema: vschema::document(state, name),
+        routing_rules: vschema::rules_of(state, name).map(str::to_owned),
     }
 }
 

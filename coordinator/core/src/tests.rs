@@ -32,6 +32,7 @@ mod silences;
 mod skew;
 mod unprotected;
 mod versions;
+mod vschemas;
 mod writes;
 
 /// Writes are held for this tablet to take over.

@@ -1,5 +1,6 @@
 //! How the tables of a keyspace lie in its shards: one document out of the records, which are one for each table and one for the rest.
 
+use vt_planner::vschema::{Keyspace, RoutingRule, Vschema};
 use vt_proto::{ids::KeyspaceName, topology::VschemaTable};
 
 use crate::state::State;
@@ -7,13 +8,53 @@ use crate::state::State;
 /// See [`VschemaTable::BESIDES`]. Members of the first version keep it like any table.
 pub const BESIDES: &str = VschemaTable::BESIDES;
 
+/// See [`VschemaTable::RULES`].
+pub const RULES: &str = VschemaTable::RULES;
+
+/// What is kept of a keyspace's vschema, by table.
+pub fn parts<'a>(
+    state: &'a State,
+    keyspace: &'a KeyspaceName,
+) -> impl Iterator<Item = (&'a str, &'a str)> {
+    let from = state
+        .vschema_tables
+        .range((keyspace.clone(), String::new())..);
+    let own = from.take_while(move |((of, _), _)| of == keyspace);
+    own.map(|(_, it)| (it.value.table.as_str(), it.value.spec_json.as_str()))
+        .filter(|(name, _)| *name != RULES)
+}
+
+/// The routing rules that a keyspace carries, as they are kept.
+pub fn rules_of<'a>(state: &'a State, keyspace: &KeyspaceName) -> Option<&'a str> {
+    let record = state
+        .vschema_tables
+        .get(&(keyspace.clone(), RULES.to_owned()))?;
+    Some(&record.value.spec_json)
+}
+
+/// The routing rules of all keyspaces.
+pub fn rules(state: &State) -> Vec<RoutingRule> {
+    let names = state.keyspaces.keys();
+    let kept = names.filter_map(|name| Vschema::parse(rules_of(state, name)?).ok());
+    kept.flat_map(|it| it.document.routing_rules.rules)
+        .collect()
+}
+
+/// All keyspaces and rules. An unsharded keyspace may keep any JSON; what cannot be read says nothing.
+pub fn of_cluster(state: &State) -> Vschema {
+    let mut all = Vschema::default();
+    for name in state.keyspaces.keys() {
+        let parsed = Keyspace::parse(&join(parts(state, name)));
+        let document = parsed.map(|it| it.document).unwrap_or_default();
+        all.keyspaces.insert(name.to_string(), document);
+    }
+    all.routing_rules.rules = rules(state);
+    all
+}
+
 /// The whole document. None where nothing says that the keyspace is sharded.
 pub fn document(state: &State, keyspace: &KeyspaceName) -> Option<String> {
-    let records = state.vschema_tables.values().map(|it| &it.value);
-    let own = records.filter(|it| it.keyspace == *keyspace);
-    let parts: Vec<(&str, &str)> = own
-        .map(|it| (it.table.as_str(), it.spec_json.as_str()))
-        .collect();
+    let parts: Vec<(&str, &str)> = parts(state, keyspace).collect();
     let besides = parts.iter().any(|(name, _)| *name == BESIDES);
     besides.then(|| join(parts))
 }

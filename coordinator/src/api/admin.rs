@@ -347,6 +347,25 @@ impl wire::admin_server::Admin for Admin {
         answer(self.write(request.request_id, make).await?)
     }
 
+    async fn get_routing_rules(
+        &self,
+        _: Request<wire::GetRoutingRulesRequest>,
+    ) -> Result<Response<wire::RoutingRules>, Status> {
+        let look = |core: &Core, _: &NodeStatus| views::routing_rules(core.state());
+        self.read(false, look).await.map(Response::new)
+    }
+
+    async fn apply_routing_rules(
+        &self,
+        request: Request<wire::ApplyRoutingRulesRequest>,
+    ) -> Result<Response<wire::WriteResponse>, Status> {
+        let wire::ApplyRoutingRulesRequest { rules, request_id } = caller::take(request);
+        let make = move |core: &Core, id: &str, now| {
+            intent::apply_routing_rules(core.state(), &rules, id, now)
+        };
+        answer(self.write(request_id, make).await?)
+    }
+
     async fn list_users(
         &self,
         request: Request<wire::ListUsersRequest>,

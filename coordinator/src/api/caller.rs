@@ -176,6 +176,12 @@ impl Subject for wire::BackupTopologyRequest {}
 impl Subject for wire::GetClusterRequest {}
 impl Subject for wire::ListKeyspacesRequest {}
 
+impl Subject for wire::ApplyRoutingRulesRequest {
+    fn request_id(&self) -> &str {
+        &self.request_id
+    }
+}
+
 impl Subject for wire::SetDrainedRequest {
     fn request_id(&self) -> &str {
         &self.request_id

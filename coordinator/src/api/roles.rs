@@ -60,6 +60,8 @@ pub const TABLE: &[(&str, Right)] = &[
     ("vitrail.v1.Admin/GetSchemaChange", Right::Read),
     ("vitrail.v1.Admin/GetVschema", Right::Read),
     ("vitrail.v1.Admin/ApplyVschema", Right::Write),
+    ("vitrail.v1.Admin/GetRoutingRules", Right::Read),
+    ("vitrail.v1.Admin/ApplyRoutingRules", Right::Write),
     ("vitrail.v1.Admin/ListUsers", Right::Read),
     ("vitrail.v1.Admin/CreateUser", Right::Write),
     ("vitrail.v1.Admin/ChangeUser", Right::Write),

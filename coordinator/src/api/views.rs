@@ -4,6 +4,7 @@ use vt_coordinator_core::{
     Core,
     event::Now,
     state::{State, Versioned},
+    vschema,
 };
 use vt_proto::{
     ids::{KeyspaceName, ReplicaSetName, TabletAlias},
@@ -138,12 +139,24 @@ pub fn vschema(state: &State, keyspace: &KeyspaceName) -> wire::Vschema {
     let tables = state
         .vschema_tables
         .iter()
-        .filter(|((of, _), _)| of == keyspace);
+        .filter(|((of, table), _)| of == keyspace && table != vschema::RULES);
     let view = tables.map(|(_, table)| wire::VschemaTableView {
         table: Some(table.value.clone().into()),
         revision: table.revision.0,
     });
     wire::Vschema {
         tables: view.collect(),
+    }
+}
+
+/// The routing rules of all keyspaces.
+pub fn routing_rules(state: &State) -> wire::RoutingRules {
+    let rules = vschema::rules(state).into_iter();
+    let rules = rules.map(|rule| wire::RoutingRule {
+        from_table: rule.from_table,
+        to_tables: rule.to_tables,
+    });
+    wire::RoutingRules {
+        rules: rules.collect(),
     }
 }

@@ -196,6 +196,7 @@ impl From<&KeyspaceRoute> for wire::KeyspaceRoute {
             name: keyspace.name.to_string(),
             shards: keyspace.shards.iter().map(Into::into).collect(),
             vschema: keyspace.vschema.clone().unwrap_or_default(),
+            routing_rules: keyspace.routing_rules.clone().unwrap_or_default(),
         }
     }
 }
@@ -208,6 +209,7 @@ impl TryFrom<wire::KeyspaceRoute> for KeyspaceRoute {
             name: parse("name", &keyspace.name)?,
             shards: list("shards", keyspace.shards)?,
             vschema: Some(keyspace.vschema).filter(|it| !it.is_empty()),
+            routing_rules: Some(keyspace.routing_rules).filter(|it| !it.is_empty()),
         })
     }
 }
@@ -376,6 +378,7 @@ mod tests {
                 name: "customer".parse().unwrap(),
                 shards: vec![shard("-80", "customer$_80"), shard("80-", "customer$80_")],
                 vschema: Some(r#"{"sharded":true}"#.to_owned()),
+                routing_rules: Some(r#"{"routing_rules":{}}"#.to_owned()),
             })],
             users: vec![Arc::new(User {
                 name: "app".parse().unwrap(),

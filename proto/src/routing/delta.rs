@@ -236,6 +236,7 @@ mod tests {
                 name: format!("k{number}").parse().unwrap(),
                 shards: Vec::new(),
                 vschema: None,
+                routing_rules: None,
             })
         };
         let mut replica_sets: Vec<_> = sets.iter().map(set).collect();

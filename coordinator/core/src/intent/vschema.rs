@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use vt_planner::LexOptions;
-use vt_planner::vschema::{AlterVschema, Finding, Keyspace};
+use vt_planner::vschema::{AlterVschema, Finding, Keyspace, Vschema};
 use vt_proto::{audit::EventKind, epoch::Revision, ids::KeyspaceName, topology::VschemaTable};
 
 use super::{TEXT_BYTES_MAX, command, event, known_keyspace, refuse, whole};
@@ -12,7 +12,7 @@ use crate::{
     event::Now,
     refusal::Refusal,
     state::State,
-    vschema::{BESIDES, join},
+    vschema::{BESIDES, RULES, join, of_cluster, parts},
 };
 
 /// Mistakes that are named at once.
@@ -41,7 +41,9 @@ pub fn replace_vschema(
 ) -> Result<Command, Refusal> {
     let besides = parts(state, keyspace).filter(|(name, _)| *name == BESIDES);
     check(state, keyspace, besides.collect(), &tables)?;
-    let is_kept = |table: &String| table == BESIDES || tables.iter().any(|(name, _)| name == table);
+    let is_kept = |table: &String| {
+        table == BESIDES || table == RULES || tables.iter().any(|(name, _)| name == table)
+    };
     let own = state.vschema_tables.iter();
     let own = own.filter(|((of, table), _)| of == keyspace && !is_kept(table));
     let dropped: Vec<Change> = own
@@ -88,16 +90,6 @@ pub fn alter_vschema(
     Ok(command)
 }
 
-/// What is kept of a keyspace, by table.
-fn parts<'a>(
-    state: &'a State,
-    keyspace: &'a KeyspaceName,
-) -> impl Iterator<Item = (&'a str, &'a str)> {
-    let records = state.vschema_tables.values().map(|it| &it.value);
-    let own = records.filter(|it| it.keyspace == *keyspace);
-    own.map(|it| (it.table.as_str(), it.spec_json.as_str()))
-}
-
 /// Refuses what would lose or hide rows. A keyspace that is not sharded may say whatever it wants, as before there were shards.
 fn check<'a>(
     state: &State,
@@ -106,6 +98,9 @@ fn check<'a>(
     tables: &'a [(String, String)],
 ) -> Result<(), Refusal> {
     known_keyspace(state, keyspace)?;
+    if tables.iter().any(|(name, _)| name == RULES) {
+        return refuse(format!("'{RULES}' is no name of a table"));
+    }
     parts.extend(
         tables
             .iter()
@@ -125,10 +120,54 @@ fn check<'a>(
     }
     let mut findings = parsed.document.check();
     findings.retain(Finding::is_error);
-    match findings.is_empty() {
-        true => Ok(()),
-        false => Err(refused(keyspace, &findings)),
+    if !findings.is_empty() {
+        return Err(refused(keyspace, &findings));
     }
+    let before = of_cluster(state);
+    let old = before
+        .keyspaces
+        .get(keyspace.as_str())
+        .filter(|_| shards > 1);
+    if let Some(table) = old.and_then(|old| displaced(old, &parsed.document)) {
+        return refuse(format!(
+            "the rows of {keyspace}.{table} lie by its present vschema and would not be found by the new one: copy them into a new table. \
+             If the table is empty, send ALTER VSCHEMA DROP TABLE {table} first"
+        ));
+    }
+    let mut after = before.clone();
+    after
+        .keyspaces
+        .insert(keyspace.to_string(), parsed.document);
+    match new_errors(&before, &after).as_slice() {
+        [] => Ok(()),
+        findings => Err(refused(keyspace, findings)),
+    }
+}
+
+/// What a change breaks between keyspaces. An error that was there before must not keep people from changing something else.
+pub(super) fn new_errors(before: &Vschema, after: &Vschema) -> Vec<Finding> {
+    let known = before.check();
+    let mut findings = after.check();
+    findings.retain(|it| it.is_error() && !known.contains(it));
+    findings
+}
+
+/// A table whose rows belong into other shards by the new document.
+fn displaced<'a>(old: &'a Keyspace, new: &Keyspace) -> Option<&'a String> {
+    let placement = |keyspace: &Keyspace, name: &String| {
+        let table = keyspace.tables.get(name)?;
+        let first = table.column_vindexes.first().and_then(|first| {
+            let vindex = keyspace.vindexes.get(&first.name)?;
+            let columns = first.columns.join("\0").to_lowercase();
+            Some((columns, vindex.type_name.clone(), vindex.params.clone()))
+        });
+        Some((table.type_name.clone(), table.pinned.clone(), first))
+    };
+    let mut kept = old
+        .tables
+        .keys()
+        .filter(|name| new.tables.contains_key(*name));
+    kept.find(|name| placement(old, name) != placement(new, name))
 }
 
 fn refused(keyspace: &KeyspaceName, findings: &[Finding]) -> Refusal {

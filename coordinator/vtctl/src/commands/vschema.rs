@@ -19,6 +19,8 @@ use crate::{
     views::keyspace::Vschema,
 };
 
+mod rules;
+
 const EXAMPLE: &str = r#"The file is a vschema of Vitess, as `vtctl vschema show -o json` prints it:
   {"sharded": true,
    "vindexes": {"hash": {"type": "hash"}},
@@ -41,6 +43,14 @@ pub enum Command {
     },
     /// Show how the tables of a keyspace are sharded
     Show { keyspace: String },
+    /// Replace all routing rules: names of tables that mean other tables
+    #[command(after_help = rules::EXAMPLE)]
+    ApplyRules {
+        /// A JSON file, or - for standard input
+        file: String,
+    },
+    /// Show the routing rules
+    ShowRules,
 }
 
 pub async fn run(command: Command, global: &Global) -> anyhow::Result<()> {
@@ -73,6 +83,8 @@ pub async fn run(command: Command, global: &Global) -> anyhow::Result<()> {
                 format!("the vschema is applied, at revision {}", it.revision)
             })
         }
+        Command::ApplyRules { file } => rules::apply(&file, &mut client, global).await,
+        Command::ShowRules => rules::show(&mut client, global).await,
         Command::Show { keyspace } => {
             let request = GetVschemaRequest { keyspace };
             let answer = client
