@@ -10,6 +10,8 @@ use indicatif::{ProgressBar, ProgressStyle};
 /// How often the spinner turns: smooth, and nothing for the CPU.
 const SPINNER_INTERVAL: Duration = Duration::from_millis(120);
 
+/// Between two figures where there is no terminal.
+const LINE_INTERVAL: Duration = Duration::from_secs(5);
 /// What is over sooner needs no words.
 const QUIET: Duration = Duration::from_secs(1);
 
@@ -54,6 +56,19 @@ impl Progress {
         match &self.bar {
             Some(bar) => bar.set_message(text.to_owned()),
             None => crate::output::note(text),
+        }
+    }
+
+    /// Says a figure that changes all the time: a log gets a line of it now and then.
+    pub fn count(&mut self, text: &str) {
+        if Instant::now() >= self.speaks_at {
+            self.step(text);
+            let pause = if self.bar.is_some() {
+                SPINNER_INTERVAL
+            } else {
+                LINE_INTERVAL
+            };
+            self.speaks_at = Instant::now() + pause;
         }
     }
 

@@ -19,146 +19,169 @@ impl std::fmt::Display for Unfinished {
     }
 }
 
+/// What editors on Windows put in front of a text.
+pub const BYTE_ORDER_MARK: &str = "\u{feff}";
+
 /// The statements of a text, without delimiters, outer white space and the comments before them.
 pub fn split(text: &str) -> Result<Vec<String>, Unfinished> {
-    let mut splitter = Splitter {
-        text,
-        at: 0,
-        start: 0,
-        meaningful: false,
-        delimiter: ";".to_owned(),
-        statements: Vec::new(),
-    };
-    while splitter.at < text.len() {
-        splitter.step()?;
+    let mut splitter = Splitter::new(";");
+    let mut statements = Vec::new();
+    for line in text.split_inclusive('\n') {
+        splitter.push(line.as_bytes(), &mut statements);
     }
-    splitter.cut();
-    Ok(splitter.statements)
+    statements.extend(splitter.finish()?);
+    let text = |it: Statement| String::from_utf8_lossy(&it.sql).into_owned();
+    Ok(statements.into_iter().map(text).collect())
 }
 
-struct Splitter<'a> {
-    text: &'a str,
-    at: usize,
-    /// Where the statement that is being read begins: after the comments before it.
-    start: usize,
-    /// Whether it has more than comments and white space so far.
-    meaningful: bool,
-    delimiter: String,
-    statements: Vec<String>,
+/// One statement. Bytes, because dumps have binary values in their strings.
+#[derive(Debug, Default)]
+pub struct Statement {
+    pub sql: Vec<u8>,
+    /// Where it begins, from 1.
+    pub line: usize,
 }
 
-impl Splitter<'_> {
-    fn rest(&self) -> &str {
-        &self.text[self.at..]
+/// Takes a text line by line, and holds no more of it than one statement.
+pub struct Splitter {
+    delimiter: Vec<u8>,
+    /// Whether a backslash in a string escapes the next byte.
+    pub escapes: bool,
+    line: usize,
+    /// Empty while there were only comments and white space.
+    current: Statement,
+    /// The quote, or `*` for a comment, that is open, and its line.
+    open: Option<(u8, usize)>,
+    /// The line of the `/*!` that is open: its text is code.
+    versioned: Option<usize>,
+}
+
+impl Splitter {
+    pub fn new(delimiter: &str) -> Self {
+        Self {
+            delimiter: delimiter.into(),
+            escapes: true,
+            line: 0,
+            current: Statement::default(),
+            open: None,
+            versioned: None,
+        }
     }
 
-    fn step(&mut self) -> Result<(), Unfinished> {
-        let rest = self.rest();
-        if rest.starts_with(&self.delimiter) {
-            let length = self.delimiter.len();
-            self.cut();
-            self.at += length;
-            self.start = self.at;
-            return Ok(());
+    /// The bytes of the statement that has not ended yet.
+    pub fn held(&self) -> usize {
+        self.current.sql.len()
+    }
+
+    /// Takes one line with its end, and adds the statements that end in it.
+    pub fn push(&mut self, mut rest: &[u8], statements: &mut Vec<Statement>) {
+        self.line += 1;
+        if self.held() == 0 {
+            rest = rest
+                .strip_prefix(BYTE_ORDER_MARK.as_bytes())
+                .unwrap_or(rest);
         }
-        if let Some(delimiter) = self.delimiter_command() {
-            self.delimiter = delimiter;
-            self.at += rest_of_line(self.rest());
-            self.start = self.at;
-            return Ok(());
+        while !rest.is_empty() {
+            let is_outside = self.open.is_none() && self.versioned.is_none();
+            if is_outside && let Some(after) = rest.strip_prefix(self.delimiter.as_slice()) {
+                statements.extend(self.cut());
+                rest = after;
+                continue;
+            }
+            if is_outside
+                && self.held() == 0
+                && let Some(delimiter) = delimiter_command(rest)
+            {
+                self.delimiter = delimiter.to_vec();
+                return;
+            }
+            let (length, is_code) = match self.open {
+                Some((mark, _)) => (self.inside(mark, rest), false),
+                None => self.outside(rest),
+            };
+            if is_code && self.held() == 0 {
+                self.current.line = self.line;
+            }
+            if is_code || self.held() > 0 {
+                self.current.sql.extend_from_slice(&rest[..length]);
+            }
+            rest = &rest[length..];
         }
-        if is_line_comment(rest) {
-            self.at += rest_of_line(rest);
-            return Ok(());
-        }
-        if rest.starts_with("/*") {
-            // What stands in /*! */ is executed, and hints in /*+ */ belong to what is.
-            let executed = rest.starts_with("/*!");
-            let length = closed(rest, 2, "*/").ok_or_else(|| self.unfinished("a comment"))?;
-            self.take(length, executed);
-            return Ok(());
-        }
-        let Some(character) = rest.chars().next() else {
-            return Ok(());
+    }
+
+    /// The last statement, where no delimiter ends it.
+    pub fn finish(mut self) -> Result<Option<Statement>, Unfinished> {
+        let (what, line) = match (self.open, self.versioned) {
+            (Some((b'*', line)), _) | (None, Some(line)) => ("a comment", line),
+            (Some((b'`', line)), _) => ("a quoted name", line),
+            (Some((_, line)), _) => ("a string", line),
+            (None, None) => return Ok(self.cut()),
         };
-        let length = match character {
-            '\'' | '"' | '`' => quoted(rest, character).ok_or_else(|| {
-                self.unfinished(if character == '`' {
-                    "a quoted name"
-                } else {
-                    "a string"
-                })
-            })?,
-            _ => character.len_utf8(),
-        };
-        self.take(length, !character.is_whitespace());
-        Ok(())
+        Err(Unfinished { what, line })
     }
 
-    fn take(&mut self, length: usize, meaningful: bool) {
-        if meaningful && !self.meaningful {
-            self.start = self.at;
-            self.meaningful = true;
+    /// The length of the next piece, and whether a server would run it.
+    fn outside(&mut self, rest: &[u8]) -> (usize, bool) {
+        match rest {
+            [b'#', ..] | [b'-', b'-'] | [b'-', b'-', ..=b' ', ..] => (rest.len(), false),
+            [b'/', b'*', b'!', ..] => {
+                self.versioned = Some(self.line);
+                (3, true)
+            }
+            [b'*', b'/', ..] if self.versioned.is_some() => {
+                self.versioned = None;
+                (2, true)
+            }
+            [b'/', b'*', ..] => {
+                self.open = Some((b'*', self.line));
+                (2, false)
+            }
+            [quote @ (b'\'' | b'"' | b'`'), ..] => {
+                self.open = Some((*quote, self.line));
+                (1, true)
+            }
+            [first, after @ ..] if !first.is_ascii_whitespace() => {
+                let matters = |byte: &u8| {
+                    matches!(byte, b'#' | b'-' | b'/' | b'*' | b'\'' | b'"' | b'`')
+                        || self.delimiter.first() == Some(byte)
+                };
+                (
+                    1 + after.iter().position(matters).unwrap_or(after.len()),
+                    true,
+                )
+            }
+            _ => (1, false),
         }
-        self.at += length;
     }
 
-    /// The word after `DELIMITER`, where the client's command stands: between statements.
-    fn delimiter_command(&self) -> Option<String> {
-        if self.meaningful {
-            return None;
+    /// The bytes up to and with the closing mark. A doubled quote needs no care: it ends one string and begins the next.
+    fn inside(&mut self, mark: u8, rest: &[u8]) -> usize {
+        let escapes = self.escapes && matches!(mark, b'\'' | b'"');
+        let mut at = 0;
+        while let Some(&byte) = rest.get(at) {
+            at += 1;
+            if byte == mark && (mark != b'*' || rest.get(at) == Some(&b'/')) {
+                self.open = None;
+                return at + usize::from(mark == b'*');
+            }
+            at += usize::from(escapes && byte == b'\\');
         }
-        let rest = self.rest();
-        let line = &rest[..rest_of_line(rest)];
-        let (word, delimiter) = line.split_once(char::is_whitespace)?;
-        let delimiter = delimiter.trim();
-        (word.eq_ignore_ascii_case("delimiter") && !delimiter.is_empty())
-            .then(|| delimiter.to_owned())
+        rest.len()
     }
 
-    fn cut(&mut self) {
-        if self.meaningful {
-            self.statements
-                .push(self.text[self.start..self.at].trim().to_owned());
-        }
-        self.meaningful = false;
-    }
-
-    fn unfinished(&self, what: &'static str) -> Unfinished {
-        let line = self.text[..self.at].matches('\n').count() + 1;
-        Unfinished { what, line }
+    fn cut(&mut self) -> Option<Statement> {
+        let mut statement = std::mem::take(&mut self.current);
+        statement.sql.truncate(statement.sql.trim_ascii_end().len());
+        (!statement.sql.is_empty()).then_some(statement)
     }
 }
 
-/// `#`, or `--` followed by white space or the end.
-fn is_line_comment(rest: &str) -> bool {
-    let dashes = rest.strip_prefix("--");
-    rest.starts_with('#')
-        || dashes.is_some_and(|after| after.chars().next().is_none_or(char::is_whitespace))
-}
-
-/// The bytes up to and with the line's end.
-fn rest_of_line(rest: &str) -> usize {
-    rest.find('\n').map_or(rest.len(), |at| at + 1)
-}
-
-/// The bytes up to and with the closing mark, which is looked for from `from` on.
-fn closed(rest: &str, from: usize, mark: &str) -> Option<usize> {
-    rest[from..].find(mark).map(|at| from + at + mark.len())
-}
-
-/// The bytes of what is quoted. A doubled quote needs no care: it ends one string and begins the next.
-fn quoted(rest: &str, quote: char) -> Option<usize> {
-    let mut escaped = false;
-    for (at, character) in rest.char_indices().skip(1) {
-        match character {
-            _ if escaped => escaped = false,
-            '\\' if quote != '`' => escaped = true,
-            _ if character == quote => return Some(at + 1),
-            _ => {}
-        }
-    }
-    None
+/// The word after `DELIMITER`.
+fn delimiter_command(line: &[u8]) -> Option<&[u8]> {
+    let (word, after) = line.split_at_checked("delimiter".len())?;
+    let is_command =
+        word.eq_ignore_ascii_case(b"delimiter") && after.first()?.is_ascii_whitespace();
+    Some(after.trim_ascii()).filter(|delimiter| is_command && !delimiter.is_empty())
 }
 
 #[cfg(test)]
@@ -167,7 +190,13 @@ mod tests {
 
     #[test]
     fn statements_are_cut() {
-        let cases: [(&str, &[&str]); 16] = [
+        let cases: [(&str, &[&str]); 19] = [
+            ("\u{feff}a;\r\nb", &["a", "b"]),
+            (
+                "/*!50003 a '*/;' ; b */; c",
+                &["/*!50003 a '*/;' ; b */", "c"],
+            ),
+            ("a '\\\n;\n'; b", &["a '\\\n;\n'", "b"]),
             ("", &[]),
             (" ;; ; ", &[]),
             ("a; b ;c", &["a", "b", "c"]),

@@ -1,6 +1,9 @@
 //! `vtctl keyspace`.
 
-use std::time::{Duration, Instant};
+use std::{
+    collections::BTreeSet,
+    time::{Duration, Instant},
+};
 
 use clap::Subcommand;
 use vt_proto::wire::{CreateKeyspaceRequest, DeleteKeyspaceRequest, ListKeyspacesRequest};
@@ -17,6 +20,8 @@ use crate::{
         replica_set::ReplicaSet,
     },
 };
+
+mod import;
 
 /// How long the schema may take to appear: a primary may have to be found first.
 const CREATE_TIMEOUT: Duration = Duration::from_secs(120);
@@ -48,6 +53,10 @@ Examples:
         #[arg(long)]
         no_wait: bool,
     },
+    /// Load a dump of mysqldump, mydumper, MySQL Shell or pscale; makes the keyspace if it is not there
+    ///
+    /// Reads and checks the whole dump first, and never replaces rows that are there. After an interruption, run the same command again.
+    Import(import::Arguments),
     /// Forget a keyspace; its tables stay where they are
     Delete {
         name: String,
@@ -75,8 +84,10 @@ pub async fn run(command: Command, global: &Global) -> anyhow::Result<()> {
             no_wait,
         } => {
             let request = request(name, replica_set, sharded.then_some(shards))?;
-            create(&mut client, global, request, no_wait).await
+            let (written, text) = create(&mut client, global, request, no_wait).await?;
+            output::print(global.output, &written, |_| text)
         }
+        Command::Import(arguments) => import::run(arguments, &mut client, global).await,
         Command::Delete {
             name,
             force,
@@ -137,7 +148,7 @@ async fn create(
     global: &Global,
     request: CreateKeyspaceRequest,
     no_wait: bool,
-) -> anyhow::Result<()> {
+) -> anyhow::Result<(Written, String)> {
     let (name, shards) = (request.name.clone(), request.shards.max(1));
     let answer = client
         .call(request, |mut admin, request| async move {
@@ -158,13 +169,7 @@ async fn create(
             .next("upgrade them all: an older one knows no sharded keyspaces")
             .into());
     }
-    let mut homes: Vec<String> = made
-        .shards
-        .iter()
-        .map(|it| it.replica_set.clone())
-        .collect();
-    homes.sort_unstable();
-    homes.dedup();
+    let homes = homes(&made);
     if !no_wait {
         let limit = global.timeout_or(CREATE_TIMEOUT);
         for home in &homes {
@@ -175,13 +180,18 @@ async fn create(
     let written = Written {
         revision: answer.revision,
     };
-    output::print(global.output, &written, |_| {
-        let home = homes.join(", ");
-        match made.shards.len() {
-            1 => format!("keyspace {name} is there, on replica set {home}"),
-            shards => format!("keyspace {name} is there: {shards} shards on replica set {home}"),
-        }
-    })
+    let home = homes.join(", ");
+    let text = match made.shards.len() {
+        1 => format!("keyspace {name} is there, on replica set {home}"),
+        shards => format!("keyspace {name} is there: {shards} shards on replica set {home}"),
+    };
+    Ok((written, text))
+}
+
+/// The replica sets on which a keyspace lies.
+fn homes(keyspace: &Keyspace) -> Vec<String> {
+    let homes: BTreeSet<&String> = keyspace.shards.iter().map(|it| &it.replica_set).collect();
+    homes.into_iter().cloned().collect()
 }
 
 async fn fetch(client: &mut Client) -> Result<Vec<Keyspace>, Failure> {

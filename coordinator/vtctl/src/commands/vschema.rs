@@ -13,7 +13,7 @@ use vt_proto::{
 use super::schema::read_input;
 use crate::{
     cli::Global,
-    client::request_id,
+    client::{Client, request_id},
     failure::{Failure, Kind},
     output,
     views::keyspace::Vschema,
@@ -85,16 +85,21 @@ pub async fn run(command: Command, global: &Global) -> anyhow::Result<()> {
         }
         Command::ApplyRules { file } => rules::apply(&file, &mut client, global).await,
         Command::ShowRules => rules::show(&mut client, global).await,
-        Command::Show { keyspace } => {
-            let request = GetVschemaRequest { keyspace };
-            let answer = client
-                .call(request, |mut admin, request| async move {
-                    admin.get_vschema(request).await
-                })
-                .await?;
-            output::print(global.output, &Vschema::from(answer), Vschema::text)
-        }
+        Command::Show { keyspace } => output::print(
+            global.output,
+            &fetch(&mut client, keyspace).await?,
+            Vschema::text,
+        ),
     }
+}
+
+/// The vschema of a keyspace.
+pub async fn fetch(client: &mut Client, keyspace: String) -> Result<Vschema, Failure> {
+    let request = GetVschemaRequest { keyspace };
+    let answer = client.call(request, |mut admin, request| async move {
+        admin.get_vschema(request).await
+    });
+    answer.await.map(Vschema::from)
 }
 
 /// What a vschema may say besides its tables, in both spellings of Vitess.

@@ -1,0 +1,233 @@
+//! `vtctl keyspace import`.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    path::{Path, PathBuf},
+    sync::Arc,
+    time::Duration,
+};
+
+use indicatif::HumanBytes;
+use serde::Serialize;
+use vt_planner::vschema::{CompiledKeyspace, Keyspace};
+use vt_proto::ids::KeyspaceName;
+
+use crate::{
+    cli::Global,
+    client::Client,
+    commands::vschema,
+    dump::{Dump, Part, Remark, Severity, Survey},
+    failure::{Failure, Kind},
+    import::{self, Import, Link, Present, Replicas},
+    login::{self, LoginArguments},
+    output,
+    progress::Progress,
+};
+
+/// How long a failover or a router's restart may hold the import up.
+const PATIENCE: Duration = Duration::from_secs(120);
+
+#[derive(Debug, clap::Args)]
+#[command(after_help = "\
+The rows go through a router, as a user with the rights read, write and ddl. The password comes from --defaults-file or VT_PASSWORD.
+
+Examples:
+  vtctl keyspace import shop shop.sql.gz --dry-run
+  vtctl keyspace import shop export-20260101/
+  mysqldump --single-transaction --routines shop | vtctl keyspace import shop -")]
+pub struct Arguments {
+    name: KeyspaceName,
+    /// Files or folders; plain, gzip or zstd; - for standard input
+    #[arg(required = true, value_name = "FILE")]
+    files: Vec<PathBuf>,
+    /// Only tell what will be different and what cannot come
+    #[arg(long)]
+    dry_run: bool,
+    /// The database to take from a dump of several
+    #[arg(long, value_name = "NAME")]
+    database: Option<String>,
+    /// End with 0 even if something, such as an event, cannot come
+    #[arg(long)]
+    skip_unsupported: bool,
+    /// Tables that are loaded at once
+    #[arg(long, value_name = "N", default_value_t = 4, value_parser = clap::value_parser!(u8).range(1..=64))]
+    threads: u8,
+    /// Pause while a replica is more than so many seconds behind
+    #[arg(long, value_name = "SECONDS", default_value_t = 5, value_parser = clap::value_parser!(u64).range(1..))]
+    max_lag: u64,
+    /// Where a new keyspace lives; may be left out while there is only one
+    #[arg(long)]
+    replica_set: Option<String>,
+    /// A router, as host:port
+    #[arg(long, value_name = "ADDRESS")]
+    router: Option<String>,
+    #[command(flatten)]
+    login: LoginArguments,
+}
+
+#[derive(Serialize)]
+struct Outcome {
+    keyspace: String,
+    imported: bool,
+    rows: u64,
+    bytes: u64,
+    /// How many tables, views and so on the dump defines.
+    definitions: BTreeMap<&'static str, usize>,
+    remarks: BTreeSet<Remark>,
+}
+
+pub async fn run(arguments: Arguments, client: &mut Client, global: &Global) -> anyhow::Result<()> {
+    let name = arguments.name.as_str();
+    let login = login::login(&arguments.login, arguments.router.as_deref(), global)?;
+    let patience = global.timeout_or(PATIENCE);
+    let exists = !homes(client, name).await?.is_empty();
+    let mut link = Link::open(login, if exists { name } else { "" }, patience).await?;
+    let (dump, mut survey) =
+        read(&arguments).map_err(|error| Failure::new(Kind::Usage, format!("{error:#}")))?;
+    let (present, vschema) = match exists {
+        true => (
+            import::look(&mut link, &survey).await?,
+            sharding(client, name).await?,
+        ),
+        false => (Present::default(), None),
+    };
+    import::judge(&mut survey, name, vschema.as_ref(), &present);
+    let imports = !arguments.dry_run && !survey.has(Severity::Obstacle);
+    if imports && !exists {
+        let request = super::request(
+            name.to_owned(),
+            Vec::from_iter(arguments.replica_set.clone()),
+            None,
+        )?;
+        output::note(&super::create(client, global, request, false).await?.1);
+        link = link.in_keyspace(name);
+    }
+    if imports {
+        let sets = homes(client, name).await?;
+        let replicas = Replicas {
+            client,
+            sets,
+            lag_max: Duration::from_secs(arguments.max_lag),
+            patience,
+        };
+        let import = Import {
+            dump: Arc::new(dump),
+            survey: &mut survey,
+            present,
+            vschema,
+            link,
+            replicas,
+            threads: arguments.threads.into(),
+        };
+        import.run().await.map_err(interrupted)?;
+    }
+    output::print(
+        global.output,
+        &Outcome::of(name, imports, &survey),
+        Outcome::text,
+    )?;
+    if survey.has(Severity::Obstacle) {
+        return Err(Failure::new(Kind::Refused, "nothing was imported")
+            .next("mend what is in the way, and run the command again")
+            .into());
+    }
+    if imports && survey.has(Severity::LeftOut) && !arguments.skip_unsupported {
+        let failure = Failure::new(
+            Kind::Refused,
+            "all rows are imported, but not everything else could come",
+        );
+        return Err(failure
+            .next("see to what is listed; a script accepts this with --skip-unsupported")
+            .into());
+    }
+    Ok(())
+}
+
+fn interrupted(error: anyhow::Error) -> Failure {
+    let known = error.downcast_ref::<Failure>();
+    let next = known.map(|it| it.next.as_str()).filter(|it| !it.is_empty());
+    Failure::new(
+        known.map_or(Kind::Failed, |it| it.kind),
+        format!("{error:#}"),
+    )
+    .next(next.unwrap_or("mend that, and run the same command again: it goes on where it stopped"))
+}
+
+/// None for a keyspace that is not there.
+async fn homes(client: &mut Client, name: &str) -> Result<Vec<String>, Failure> {
+    let keyspaces = super::fetch(client).await?;
+    Ok(keyspaces
+        .iter()
+        .find(|it| it.name == name)
+        .map(super::homes)
+        .unwrap_or_default())
+}
+
+async fn sharding(client: &mut Client, name: &str) -> anyhow::Result<Option<CompiledKeyspace>> {
+    let text = serde_json::to_string(&vschema::fetch(client, name.to_owned()).await?)?;
+    let compiled = Keyspace::parse(&text).and_then(|it| it.document.compile());
+    Ok(compiled.ok().filter(|it| it.sharded))
+}
+
+fn read(arguments: &Arguments) -> anyhow::Result<(Dump, Survey)> {
+    let mut progress = match arguments.files.iter().any(|it| it == Path::new("-")) {
+        true => Progress::start("reading standard input"),
+        false => Progress::quietly(),
+    };
+    let mut dump = Dump {
+        parts: Vec::new(),
+        keyspace: arguments.name.to_string(),
+        database: arguments.database.clone(),
+    };
+    for file in &arguments.files {
+        dump.parts.extend(Part::find(file)?);
+    }
+    let survey = Survey::of(&dump, &mut |bytes| {
+        progress.count(&format!("checking the dump: {}", HumanBytes(bytes)))
+    })?;
+    Ok((dump, survey))
+}
+
+impl Outcome {
+    fn of(keyspace: &str, imported: bool, survey: &Survey) -> Self {
+        let mut definitions = BTreeMap::new();
+        for definition in &survey.definitions {
+            *definitions.entry(definition.thing.word()).or_default() += 1;
+        }
+        Self {
+            keyspace: keyspace.to_owned(),
+            imported,
+            rows: survey.contents.values().map(|it| it.rows).sum(),
+            bytes: survey.contents.values().map(|it| it.bytes).sum(),
+            definitions,
+            remarks: survey.remarks.clone(),
+        }
+    }
+
+    fn text(&self) -> String {
+        let state = if self.imported {
+            "done: imported"
+        } else {
+            "would import"
+        };
+        let mut text = format!(
+            "{state} into {}: {} rows ({})",
+            self.keyspace,
+            self.rows,
+            HumanBytes(self.bytes)
+        );
+        for (&word, &count) in &self.definitions {
+            let plural = if word.ends_with('x') { "es" } else { "s" };
+            text += &format!(", {count} {word}{}", if count == 1 { "" } else { plural });
+        }
+        for remark in &self.remarks {
+            let severity = match remark.severity {
+                Severity::Obstacle => "in the way",
+                Severity::LeftOut => "cannot come",
+                Severity::Different => "different",
+            };
+            text += &format!("\n  {severity:11}  {}", remark.message);
+        }
+        text
+    }
+}

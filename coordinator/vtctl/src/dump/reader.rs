@@ -1,0 +1,133 @@
+//! Reads one file of a dump from its start to its end, and notices where it is cut off.
+
+use std::io::{BufRead, Read as _};
+
+use anyhow::{Context as _, anyhow, ensure};
+
+use super::{
+    Dump, Item, Part, Severity, files::Form, script::Script, session::Session, tabbed::Tabbed,
+};
+use crate::statements::Splitter;
+
+/// No server takes a longer statement.
+const STATEMENT_BYTES_MAX: usize = 1 << 30;
+/// Rows of a MySQL Shell dump that make one item.
+const ROWS_BYTES: usize = 256 << 10;
+
+/// Takes an item with its line; false ends the reading.
+type Visit<'a> = &'a mut dyn FnMut(Item, usize) -> bool;
+
+impl Dump {
+    /// Shows `visit` the items of a part, without the rows of tables that `wants` declines.
+    pub fn read(
+        &self,
+        part: &Part,
+        wants: &mut dyn FnMut(&str) -> bool,
+        visit: Visit<'_>,
+    ) -> anyhow::Result<()> {
+        let outcome = match &part.form {
+            Form::Script { delimiter } => self.script(part, Splitter::new(delimiter), wants, visit),
+            Form::Tabbed(tabbed) => {
+                let goes_on = visit(Item::Database(tabbed.schema.clone()), 1);
+                match goes_on && self.takes(Some(&tabbed.schema)) && wants(&tabbed.table) {
+                    true => rows(part, tabbed, visit),
+                    false => Ok(()),
+                }
+            }
+        };
+        outcome.with_context(|| part.path.display().to_string())
+    }
+
+    fn script(
+        &self,
+        part: &Part,
+        mut splitter: Splitter,
+        wants: &mut dyn FnMut(&str) -> bool,
+        visit: Visit<'_>,
+    ) -> anyhow::Result<()> {
+        let mut script = Script {
+            dump: self,
+            session: Session::default(),
+            database: part.database.clone(),
+        };
+        script.session.settings = part.settings.clone();
+        let (mut file, mut line, mut statements) = (part.open()?, Vec::new(), Vec::new());
+        let mut is_complete = true;
+        let refused = |why| vec![Item::Remark(Severity::Obstacle, why)];
+        while next_line(&mut file, &mut line, splitter.held())? {
+            if splitter.held() == 0 && line.starts_with(b"-- ") {
+                let comment = String::from_utf8_lossy(&line);
+                if comment.starts_with("-- Host: ") {
+                    script.database = database_in(&comment).or(script.database);
+                    is_complete = false;
+                }
+                is_complete |= comment.starts_with("-- Dump completed");
+            }
+            splitter.push(&line, &mut statements);
+            for statement in statements.drain(..) {
+                let items = script.read(&statement.sql, wants).unwrap_or_else(refused);
+                if !items.into_iter().all(|item| visit(item, statement.line)) {
+                    return Ok(());
+                }
+                splitter.escapes = !script.session.settings.options().no_backslash_escapes;
+            }
+        }
+        let cut_off = "the file is cut off, make the dump again";
+        if let Some(last) = splitter
+            .finish()
+            .map_err(|error| anyhow!("{cut_off}: {error}"))?
+        {
+            for item in script.read(&last.sql, wants).unwrap_or_else(refused) {
+                let is_open = matches!(item, Item::Rows(_) | Item::Remark(Severity::Obstacle, _));
+                ensure!(
+                    !is_open,
+                    "{cut_off}: no semicolon ends the statement of line {}",
+                    last.line
+                );
+                visit(item, last.line);
+            }
+        }
+        ensure!(
+            is_complete || !script.session.awaits_end,
+            "{cut_off}: its last line is not `-- Dump completed`"
+        );
+        Ok(())
+    }
+}
+
+/// Of `-- Host: h    Database: d`.
+fn database_in(comment: &str) -> Option<String> {
+    let (_, rest) = comment.split_once("Database: ")?;
+    let name = rest.split("    Table: ").next()?.trim();
+    (!name.is_empty()).then(|| name.to_owned())
+}
+
+fn rows(part: &Part, tabbed: &Tabbed, visit: Visit<'_>) -> anyhow::Result<()> {
+    let (mut file, mut line, mut number) = (part.open()?, Vec::new(), 0);
+    loop {
+        let (mut rows, first) = (tabbed.empty(&part.settings), number + 1);
+        while rows.values.len() < ROWS_BYTES && next_line(&mut file, &mut line, 0)? {
+            number += 1;
+            tabbed
+                .add(&line, &mut rows)
+                .map_err(|why| anyhow!("line {number}: {why}"))?;
+        }
+        if rows.count == 0 || !visit(Item::Rows(rows), first) {
+            return Ok(());
+        }
+    }
+}
+
+/// False at the end.
+fn next_line(file: &mut impl BufRead, line: &mut Vec<u8>, held: usize) -> anyhow::Result<bool> {
+    line.clear();
+    let length = file
+        .take(STATEMENT_BYTES_MAX as u64)
+        .read_until(b'\n', line)
+        .context("the file is damaged or cut off")?;
+    ensure!(
+        held + length < STATEMENT_BYTES_MAX,
+        "a statement is longer than 1 GiB: this is no dump"
+    );
+    Ok(length > 0)
+}

@@ -1,0 +1,146 @@
+//! What a whole dump holds, found out before anything is loaded.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::Serialize;
+use sha2::{Digest as _, Sha256};
+
+use super::{Definition, Dump, Item, Thing};
+
+/// A file with more obstacles is no dump; the rest of it is not read.
+const OBSTACLES_MAX: usize = 20;
+
+/// Worst first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Severity {
+    /// Nothing is imported while it is there.
+    Obstacle,
+    /// It cannot come; the rest can.
+    LeftOut,
+    Different,
+}
+
+/// What people should know of an import.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+pub struct Remark {
+    pub severity: Severity,
+    pub message: String,
+}
+
+/// The rows that a dump has for one table.
+#[derive(Debug, Default)]
+pub struct Contents {
+    pub rows: u64,
+    pub bytes: u64,
+    /// The numbers of the files that have them.
+    pub parts: BTreeSet<usize>,
+}
+
+#[derive(Debug, Default)]
+pub struct Survey {
+    /// In the order in which they are made.
+    pub definitions: Vec<Definition>,
+    pub contents: BTreeMap<String, Contents>,
+    pub remarks: BTreeSet<Remark>,
+    databases: BTreeSet<String>,
+    digest: Sha256,
+}
+
+impl Survey {
+    /// Reads all of a dump; `progress` hears how many bytes of rows there were so far.
+    pub fn of(dump: &Dump, progress: &mut dyn FnMut(u64)) -> anyhow::Result<Self> {
+        let (mut survey, mut bytes, mut obstacles) = (Self::default(), 0, 0);
+        for (number, part) in dump.parts.iter().enumerate() {
+            dump.read(part, &mut |_| true, &mut |item, line| {
+                match item {
+                    Item::Database(name) => drop(survey.databases.insert(name)),
+                    Item::Definition(definition) => survey.definitions.push(definition),
+                    Item::Remark(Severity::Obstacle, why) => {
+                        obstacles += 1;
+                        survey.remark(
+                            Severity::Obstacle,
+                            format!("{}, line {line}: {why}", part.path.display()),
+                        );
+                    }
+                    Item::Remark(severity, message) => survey.remark(severity, message),
+                    Item::Rows(rows) => {
+                        survey.digest.update(&rows.table);
+                        survey.digest.update(&rows.values);
+                        let contents = survey.contents.entry(rows.table).or_default();
+                        contents.rows += rows.count;
+                        contents.bytes += rows.values.len() as u64;
+                        contents.parts.insert(number);
+                        bytes += rows.values.len() as u64;
+                        progress(bytes);
+                    }
+                }
+                obstacles < OBSTACLES_MAX
+            })?;
+        }
+        survey.judge_databases(dump);
+        survey.order();
+        Ok(survey)
+    }
+
+    pub fn remark(&mut self, severity: Severity, message: String) {
+        self.remarks.insert(Remark { severity, message });
+    }
+
+    pub fn has(&self, severity: Severity) -> bool {
+        self.remarks.iter().any(|it| it.severity == severity)
+    }
+
+    /// The same for two dumps only if they have the same rows in the same order.
+    pub fn fingerprint(&self) -> String {
+        let mut digest = format!("{:x}", self.digest.clone().finalize());
+        digest.truncate(16);
+        digest
+    }
+
+    fn judge_databases(&mut self, dump: &Dump) {
+        let taken = self
+            .databases
+            .iter()
+            .filter(|it| dump.takes(Some(it)))
+            .count();
+        if taken != 1 && !self.databases.is_empty() {
+            let names = Vec::from_iter(self.databases.iter().map(String::as_str)).join(", ");
+            self.remark(
+                Severity::Obstacle,
+                format!("a keyspace takes one database: name one of {names} with --database"),
+            );
+            self.definitions.clear();
+            self.contents.clear();
+        } else if self.definitions.is_empty() && self.contents.is_empty() && self.remarks.is_empty()
+        {
+            self.remark(
+                Severity::Obstacle,
+                "the dump has no tables and no rows: see whether its tool ended with an error"
+                    .to_owned(),
+            );
+        }
+    }
+
+    /// Dumps first define a stand-in for each view, as a view or as a table; the view's last definition counts.
+    fn order(&mut self) {
+        let mut all = std::mem::take(&mut self.definitions);
+        all.sort_by_key(|it| it.thing);
+        let mut seen = BTreeSet::new();
+        for definition in all.into_iter().rev() {
+            let (thing, name) = (definition.thing, &definition.name);
+            if thing == Thing::Table && seen.contains(&(Thing::View, name.clone())) {
+                continue;
+            }
+            if seen.insert((thing, name.clone())) || thing == Thing::Keys {
+                self.definitions.push(definition);
+            } else if thing == Thing::Table {
+                self.remark(
+                    Severity::Obstacle,
+                    format!("table {name} is defined twice: import one dump at a time"),
+                );
+            }
+        }
+        self.definitions.reverse();
+    }
+}

@@ -1,0 +1,275 @@
+//! Dumps as their tools write them, and as they arrive when something went wrong.
+
+use std::{fs, io::Write as _};
+
+use super::*;
+use crate::import::{Present, judge};
+
+const SHOP: &str = include_str!("../../../../docs/examples/old-shop.sql");
+
+fn dump(parts: Vec<Part>) -> Dump {
+    Dump {
+        parts,
+        keyspace: "new".to_owned(),
+        database: None,
+    }
+}
+
+fn piped(bytes: impl AsRef<[u8]>) -> Dump {
+    dump(vec![Part::of_pipe("d.sql".into(), bytes.as_ref()).unwrap()])
+}
+
+fn survey(dump: &Dump) -> Survey {
+    Survey::of(dump, &mut |_| {}).unwrap()
+}
+
+/// The statements that load a dump, without its settings.
+fn statements(dump: &Dump) -> Vec<String> {
+    let mut all: Vec<_> = survey(dump)
+        .definitions
+        .into_iter()
+        .map(|it| it.sql)
+        .collect();
+    for part in &dump.parts {
+        let mut visit = |item, _| {
+            if let Item::Rows(rows) = item {
+                all.push(rows.insert());
+            }
+            true
+        };
+        dump.read(part, &mut |_| true, &mut visit).unwrap();
+    }
+    let tidy =
+        |sql: Vec<u8>| Vec::from_iter(String::from_utf8(sql).unwrap().split_whitespace()).join(" ");
+    all.into_iter().map(tidy).collect()
+}
+
+fn of_folder(files: &[(&str, &str)]) -> anyhow::Result<Vec<String>> {
+    let folder = tempfile::tempdir()?;
+    for (name, text) in files {
+        fs::write(folder.path().join(name), text)?;
+    }
+    Ok(statements(&dump(Part::find(folder.path())?)))
+}
+
+#[test]
+fn statements_are_rewritten_or_dropped() {
+    let cases: &[(&str, &[&str])] = &[
+        (
+            "SET SQL_LOG_BIN=0; SET @@GLOBAL.GTID_PURGED=/*!80000 '+'*/ 'a:1'; DROP DATABASE old; DROP TABLE t; CHANGE MASTER TO MASTER_LOG_POS=4;",
+            &[],
+        ),
+        (
+            "LOCK TABLES t WRITE; /*!40000 ALTER TABLE `t` DISABLE KEYS */; UNLOCK TABLES;",
+            &[],
+        ),
+        ("USE mysql; INSERT INTO user VALUES (1);", &[]),
+        (
+            "REPLACE INTO old.t (a) VALUES ('),('),(2);",
+            &["INSERT INTO `t` (a) VALUES ('),('),(2)"],
+        ),
+        (
+            "CREATE TABLE t (engine INT) ENGINE=MyISAM ROW_FORMAT=FIXED DATA DIRECTORY='/x';",
+            &["CREATE TABLE t (engine INT) ENGINE=InnoDB"],
+        ),
+        (
+            "CREATE TABLE v (a INT); CREATE VIEW v AS SELECT 1; CREATE DEFINER=`a`@`%` VIEW v AS SELECT 2;",
+            &["CREATE VIEW v AS SELECT 2"],
+        ),
+        (
+            "USE old; CREATE VIEW old.v AS SELECT old.a, old.old.b, 'old.c' FROM old.old;",
+            &["CREATE VIEW `new`.v AS SELECT old.a, `new`.old.b, 'old.c' FROM `new`.old"],
+        ),
+        (
+            "CREATE DEFINER=CURRENT_USER() FUNCTION f() RETURNS INT RETURN 1;",
+            &["CREATE FUNCTION f() RETURNS INT RETURN 1"],
+        ),
+    ];
+    for (text, expected) in cases {
+        assert_eq!(statements(&piped(text)), *expected, "{text}");
+    }
+}
+
+#[test]
+fn a_dump_is_the_same_however_it_was_saved() {
+    let plain = survey(&piped(SHOP));
+    assert_eq!(plain.contents["customer"].rows, 3);
+    let things: Vec<_> = plain.definitions.iter().map(|it| it.thing.word()).collect();
+    assert_eq!(
+        things,
+        [
+            "table",
+            "table",
+            "table",
+            "procedure",
+            "view",
+            "view",
+            "trigger"
+        ]
+    );
+    let mut gzip = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
+    gzip.write_all(SHOP.as_bytes()).unwrap();
+    let windows = format!("\u{feff}{}", SHOP.replace('\n', "\r\n")).into_bytes();
+    for bytes in [
+        gzip.finish().unwrap(),
+        zstd::encode_all(SHOP.as_bytes(), 1).unwrap(),
+        windows,
+    ] {
+        assert_eq!(statements(&piped(&bytes)), statements(&piped(SHOP)));
+        assert_eq!(survey(&piped(bytes)).fingerprint(), plain.fingerprint());
+    }
+    assert_ne!(
+        survey(&piped(SHOP.replace("Lamp", "Lump"))).fingerprint(),
+        plain.fingerprint()
+    );
+}
+
+#[test]
+fn a_dump_that_is_cut_off_anywhere_is_not_loaded() {
+    for length in (0..SHOP.find("SET SQL_MODE=@OLD").unwrap()).step_by(23) {
+        let found = Survey::of(&piped(&SHOP.as_bytes()[..length]), &mut |_| {});
+        assert!(
+            found.map_or(true, |it| it.has(Severity::Obstacle)),
+            "{length}"
+        );
+    }
+}
+
+#[test]
+fn settings_follow_the_dump() {
+    let text = "SET NAMES latin1; SET @a = @@sql_mode, sql_mode = 'ANSI_QUOTES,NO_AUTO_CREATE_USER', TIME_ZONE='+00:00';
+        CREATE VIEW \"a\" AS SELECT 1; SET sql_mode = @a; CREATE VIEW b AS SELECT 1;";
+    let found = survey(&piped(text)).definitions;
+    let expected = |mode| {
+        [
+            "SET NAMES 'latin1'".to_owned(),
+            format!("SET foreign_key_checks = 0, sql_mode = {mode}, time_zone = '+00:00'"),
+        ]
+    };
+    assert_eq!(found[0].settings.statements(), expected("'ANSI_QUOTES'"));
+    assert_eq!(found[1].settings.statements(), expected("DEFAULT"));
+}
+
+#[test]
+fn what_does_not_fit_is_told() {
+    use Severity::{Different, LeftOut, Obstacle};
+    let names = |names: &[&str]| names.iter().map(ToString::to_string).collect::<Vec<_>>();
+    let present = Present {
+        tables: names(&["empty", "full", "fires"])
+            .into_iter()
+            .map(|it| (it, names(&["a", "b"])))
+            .collect(),
+        filled: ["full".to_owned()].into(),
+        triggered: ["fires".to_owned()].into(),
+        is_resumed: false,
+    };
+    for (text, severity, words) in [
+        ("", Obstacle, "no tables"),
+        ("\nDELETE FROM t;", Obstacle, "d.sql, line 2"),
+        (
+            "INSERT INTO `empty` SELECT 1, 2;",
+            Obstacle,
+            "no such statement",
+        ),
+        ("SET NAMES sjis;", Obstacle, "utf8mb4"),
+        ("SET time_zone = f();", Obstacle, "expression"),
+        (
+            "USE a; CREATE TABLE t (a INT); USE b; CREATE TABLE u (a INT);",
+            Obstacle,
+            "one of a, b",
+        ),
+        (
+            "CREATE TABLE t (a INT); CREATE TABLE t (a INT);",
+            Obstacle,
+            "twice",
+        ),
+        ("INSERT INTO t VALUES (1);", Obstacle, "no definition"),
+        (
+            "INSERT INTO `full` VALUES (1, 2);",
+            Obstacle,
+            "has rows already",
+        ),
+        ("INSERT INTO fires VALUES (1, 2);", Obstacle, "triggers"),
+        (
+            "CREATE TABLE `empty` (b INT, a INT); INSERT INTO `empty` VALUES (1, 2);",
+            Obstacle,
+            "other columns",
+        ),
+        (
+            "CREATE TABLE `empty` (a DECIMAL(3,1), B INT, KEY (a, b)); INSERT INTO `empty` VALUES (1, 2);",
+            Different,
+            "keeps its definition",
+        ),
+        (
+            "CREATE EVENT e ON SCHEDULE EVERY 1 DAY DO DELETE FROM t;",
+            LeftOut,
+            "event e",
+        ),
+        (
+            "CREATE TABLE t (a INT) ENGINE=FEDERATED;",
+            LeftOut,
+            "FEDERATED",
+        ),
+        ("CREATE USER a IDENTIFIED BY 'b';", Different, "vtctl user"),
+    ] {
+        let mut found = survey(&piped(text));
+        judge(&mut found, "new", None, &present);
+        let worst = found.remarks.first().unwrap();
+        assert!(
+            worst.severity == severity && worst.message.contains(words),
+            "{text}: {worst:?}"
+        );
+    }
+}
+
+#[test]
+fn folders_of_mydumper_are_read() {
+    let mut files = [
+        ("metadata", ""),
+        ("old-schema-create.sql", "CREATE DATABASE `old`;\n"),
+        (
+            "old-schema-post.sql",
+            "CREATE PROCEDURE p() BEGIN DO 1; \nDELETE FROM old.t; \nEND;\n",
+        ),
+        ("old.t-schema.sql", "CREATE TABLE t (a INT);\n"),
+        (
+            "old.t.00001.sql",
+            "INSERT INTO `t`(`a`) VALUES\n(\"1\"),\n(2);\n",
+        ),
+    ];
+    let expected = [
+        "CREATE TABLE t (a INT)",
+        "CREATE PROCEDURE p() BEGIN DO 1; DELETE FROM `new`.t; END",
+        "INSERT INTO `t` (`a`) VALUES (\"1\"), (2)",
+    ];
+    assert_eq!(of_folder(&files).unwrap(), expected);
+    files[0].0 = "metadata.partial";
+    assert!(of_folder(&files).is_err());
+}
+
+#[test]
+fn folders_of_mysql_shell_are_read() {
+    let files = [
+        ("@.done.json", r#"{"chunkFileBytes": {"old@t@@0.tsv": 1}}"#),
+        (
+            "@.json",
+            r#"{"tzUtc": true, "defaultCharacterSet": "utf8mb4"}"#,
+        ),
+        (
+            "old@t.json",
+            r#"{"options": {"schema": "old", "table": "t", "columns": ["a", "b"], "decodeColumns": {"b": "FROM_BASE64"}}}"#,
+        ),
+        (
+            "old@t.sql",
+            "CREATE TABLE IF NOT EXISTS t (a TEXT, b BLOB);",
+        ),
+        ("old@t@@0.tsv.idx", "x"),
+        ("old@t@@0.tsv", "it's\\t\\\\\tAP8=\n\\\\N\t\\N\n"),
+    ];
+    assert_eq!(
+        of_folder(&files).unwrap()[1],
+        r"INSERT INTO `t` (`a`,`b`) VALUES ('it''s\t\\',FROM_BASE64('AP8=')),('\\N',NULL)"
+    );
+    assert!(of_folder(&files[1..]).is_err(), "not finished");
+    assert!(of_folder(&files[..5]).is_err(), "a chunk is missing");
+}

@@ -1,0 +1,186 @@
+//! Loads a dump into a keyspace through a router: tables, their rows, then everything that may depend on them.
+//!
+//! One session loads a table, in the dump's order and in whole transactions. So the number of a table's rows says exactly where an
+//! interrupted import goes on. An empty table named after the dump's fingerprint says that these rows are this dump's.
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use anyhow::Context as _;
+use mysql_async::Row;
+use vt_planner::vschema::CompiledKeyspace;
+
+use crate::{
+    dump::{Definition, Dump, Severity, Survey, Thing, quoted},
+    progress::Progress,
+};
+
+mod batches;
+mod fit;
+mod link;
+mod replicas;
+mod rows;
+
+pub use fit::{Present, judge};
+pub use link::Link;
+use link::server_error;
+pub use replicas::Replicas;
+
+/// In front of the fingerprint in the name of the table that marks an unfinished import.
+const MARK: &str = "_vt_import_";
+/// A table, column, key, primary key, routine, trigger, foreign key or check of this name is there.
+const EXISTS: [u16; 8] = [1050, 1060, 1061, 1068, 1304, 1359, 1826, 3822];
+
+/// One import, from the first table to the last trigger.
+pub struct Import<'a> {
+    pub dump: Arc<Dump>,
+    pub survey: &'a mut Survey,
+    pub present: Present,
+    /// Of a sharded keyspace.
+    pub vschema: Option<CompiledKeyspace>,
+    pub link: Link,
+    pub replicas: Replicas<'a>,
+    pub threads: usize,
+}
+
+/// What a keyspace has of the tables that a dump names.
+pub async fn look(link: &mut Link, survey: &Survey) -> anyhow::Result<Present> {
+    let column = |rows: Vec<Row>, index: usize| -> Vec<String> {
+        rows.iter()
+            .filter_map(|row| row.get_opt(index)?.ok())
+            .collect()
+    };
+    let mut present = Present::default();
+    let defined: BTreeSet<&String> = survey.definitions.iter().map(|it| &it.name).collect();
+    for table in column(link.ask("SHOW TABLES").await?, 0) {
+        present.is_resumed |= table.strip_prefix(MARK) == Some(&survey.fingerprint());
+        let gets_rows = survey.contents.contains_key(&table);
+        let name = quoted(&table);
+        if gets_rows
+            && !link
+                .ask(&format!("SELECT 1 FROM {name} LIMIT 1"))
+                .await?
+                .is_empty()
+        {
+            present.filled.insert(table.clone());
+        }
+        if gets_rows || defined.contains(&table) {
+            let columns = link.ask(&format!("SHOW COLUMNS FROM {name}")).await?;
+            present.tables.insert(table, column(columns, 0));
+        }
+    }
+    present.triggered = column(link.ask("SHOW TRIGGERS").await?, 2)
+        .into_iter()
+        .collect();
+    Ok(present)
+}
+
+impl Import<'_> {
+    pub async fn run(mut self) -> anyhow::Result<()> {
+        let mark = format!("{MARK}{}", self.survey.fingerprint());
+        let comment = "vtctl keyspace import has not finished";
+        self.link
+            .ask(&format!(
+                "CREATE TABLE IF NOT EXISTS {mark} (id INT PRIMARY KEY) COMMENT '{comment}'"
+            ))
+            .await?;
+        let definitions = self.survey.definitions.clone();
+        let (tables, later): (Vec<_>, Vec<_>) =
+            definitions.iter().partition(|it| it.thing == Thing::Table);
+        let mut progress = Progress::quietly();
+        for table in tables {
+            progress.count("making the tables");
+            self.define(table).await?;
+        }
+        drop(progress);
+        self.load_rows().await?;
+        self.define_later(later).await?;
+        self.raise_sequences().await?;
+        self.replicas.wait_for_all(self.survey).await?;
+        self.link
+            .ask(&format!("DROP TABLE IF EXISTS {mark}"))
+            .await
+            .map(drop)
+    }
+
+    async fn define(&mut self, definition: &Definition) -> anyhow::Result<()> {
+        let what = format!("{} {}", definition.thing.word(), definition.name);
+        match self
+            .link
+            .repeat(&definition.settings, &definition.sql)
+            .await
+        {
+            Err(error) if server_error(&error).is_some_and(|it| EXISTS.contains(&it.code)) => {
+                if !self.present.is_resumed {
+                    self.survey.remark(Severity::Different, fit::kept(&what));
+                }
+                Ok(())
+            }
+            outcome => outcome.map(drop).context(what),
+        }
+    }
+
+    /// Views may need each other, so what fails is tried again as long as something else succeeds.
+    async fn define_later(&mut self, mut waiting: Vec<&Definition>) -> anyhow::Result<()> {
+        let mut progress = Progress::quietly();
+        loop {
+            let mut failed = Vec::new();
+            for definition in &waiting {
+                progress.count("making keys, routines, views and triggers");
+                match self.define(definition).await {
+                    Err(error) if link::is_refusal(&error) => failed.push((*definition, error)),
+                    outcome => outcome?,
+                }
+            }
+            if failed.len() == waiting.len() {
+                for (_, error) in failed {
+                    self.survey.remark(Severity::LeftOut, format!("{error:#}"));
+                }
+                return Ok(());
+            }
+            waiting = failed
+                .into_iter()
+                .map(|(definition, _)| definition)
+                .collect();
+        }
+    }
+
+    /// A sequence must not give a number that an imported row has.
+    async fn raise_sequences(&mut self) -> anyhow::Result<()> {
+        let mut by_hand = Vec::new();
+        for table in self.survey.contents.keys() {
+            let known = self
+                .vschema
+                .as_ref()
+                .and_then(|it| it.table(table.as_bytes()));
+            let Some(numbered) = known.and_then(|it| it.auto_increment.as_ref()) else {
+                continue;
+            };
+            let highest = format!(
+                "SELECT MAX({}) FROM {}",
+                quoted(&numbered.column),
+                quoted(table)
+            );
+            let next = self.link.number(&highest).await?.saturating_add(1);
+            let sequence = &numbered.sequence;
+            let name: Vec<String> = sequence
+                .keyspace
+                .iter()
+                .chain([&sequence.table])
+                .map(|it| quoted(it))
+                .collect();
+            let raise = format!(
+                "INSERT INTO {} (id, next_id, cache) VALUES (0, {next}, 1000) ON DUPLICATE KEY UPDATE next_id = GREATEST(next_id, {next})",
+                name.join(".")
+            );
+            if let Err(error) = self.link.ask(&raise).await {
+                by_hand.push(format!(
+                    "sequence {sequence}: set its next_id to at least {next} ({error:#})"
+                ));
+            }
+        }
+        for message in by_hand {
+            self.survey.remark(Severity::LeftOut, message);
+        }
+        Ok(())
+    }
+}

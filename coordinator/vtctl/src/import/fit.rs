@@ -1,0 +1,106 @@
+//! Whether a dump fits a keyspace as it is: what is in the way, what cannot come, what will be different.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use vt_planner::{Plan, catalogue, classify, vschema::CompiledKeyspace};
+
+use crate::dump::{Definition, Severity, Survey, Thing};
+
+/// What a keyspace has of the tables that a dump names.
+#[derive(Debug, Default)]
+pub struct Present {
+    /// With their columns.
+    pub tables: BTreeMap<String, Vec<String>>,
+    /// Tables with rows.
+    pub filled: BTreeSet<String>,
+    /// Tables with triggers.
+    pub triggered: BTreeSet<String>,
+    /// An import of the same dump was interrupted.
+    pub is_resumed: bool,
+}
+
+pub(super) fn kept(what: &str) -> String {
+    format!("{what} is there already and keeps its definition")
+}
+
+/// Adds the remarks, and takes out the definitions that cannot come.
+pub fn judge(
+    survey: &mut Survey,
+    keyspace: &str,
+    vschema: Option<&CompiledKeyspace>,
+    present: &Present,
+) {
+    let mut defined = BTreeMap::new();
+    for definition in std::mem::take(&mut survey.definitions) {
+        let what = format!("{} {}", definition.thing.word(), definition.name);
+        let is_table = definition.thing == Thing::Table;
+        let is_there = is_table && present.tables.contains_key(&definition.name);
+        if is_table {
+            defined.insert(definition.name.clone(), definition.columns.clone());
+        }
+        match refusal(&definition, keyspace, vschema) {
+            Some(_) if is_there => survey.remark(Severity::Different, kept(&what)),
+            None if is_there && !present.is_resumed => {
+                survey.remark(Severity::Different, kept(&what))
+            }
+            Some(why) if is_table => survey.remark(
+                Severity::Obstacle,
+                format!("{what}: {why}. Make the table yourself, and the import fills it"),
+            ),
+            Some(why) => survey.remark(Severity::LeftOut, format!("{what}: {why}")),
+            None => {
+                for difference in &definition.differences {
+                    survey.remark(Severity::Different, difference.clone());
+                }
+                survey.definitions.push(definition);
+            }
+        }
+    }
+    let tables: Vec<String> = survey.contents.keys().cloned().collect();
+    for table in tables {
+        if let Some(why) = obstacle(&table, defined.get(&table), vschema, present) {
+            survey.remark(Severity::Obstacle, format!("table {table} {why}"));
+        }
+    }
+}
+
+/// What a router would answer.
+fn refusal(
+    definition: &Definition,
+    keyspace: &str,
+    vschema: Option<&CompiledKeyspace>,
+) -> Option<String> {
+    let options = definition.settings.options();
+    if let Plan::Refuse(why) = Plan::unsharded(&classify(&definition.sql, &options)) {
+        return Some(why.to_string());
+    }
+    let read = catalogue::Definition::read(&definition.sql, &options, keyspace, vschema?);
+    read.err().map(|why| why.to_string())
+}
+
+/// Why a table cannot take its rows.
+fn obstacle(
+    table: &str,
+    columns: Option<&Vec<String>>,
+    vschema: Option<&CompiledKeyspace>,
+    present: &Present,
+) -> Option<&'static str> {
+    let names = |columns: &[String]| columns.join("\0").to_lowercase();
+    if vschema.is_some_and(|it| it.table(table.as_bytes()).is_none()) {
+        return Some("is not in the vschema: say with `vtctl vschema apply` how it is sharded");
+    }
+    match (columns, present.tables.get(table)) {
+        (None, None) => Some("has rows and no definition: name the file with the schema too"),
+        _ if present.is_resumed => None,
+        _ if present.filled.contains(table) => {
+            Some("has rows already: drop it, or import into another keyspace")
+        }
+        _ if present.triggered.contains(table) => Some(
+            "has triggers, which would change the rows: drop it, and import schema and rows in one command",
+        ),
+        (Some(dumped), Some(there)) if names(dumped) != names(there) => {
+            Some("is there with other columns than in the dump: drop it")
+        }
+        _ => None,
+    }
+}

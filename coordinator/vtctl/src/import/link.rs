@@ -1,0 +1,132 @@
+//! A session at a router that comes back after a failover or the router's restart.
+
+use std::time::{Duration, Instant};
+
+use anyhow::Context as _;
+use mysql_async::{Conn, Row, ServerError, prelude::Queryable as _};
+
+use crate::{
+    dump::Settings,
+    failure::{Failure, Kind},
+    local::login::Login,
+    login::{CONNECT_TIMEOUT, connect},
+};
+
+/// To count or index a large table takes long.
+const STATEMENT_TIME_MAX: Duration = Duration::from_secs(6 * 3_600);
+const RETRY_PAUSE: Duration = Duration::from_millis(500);
+
+pub struct Link {
+    login: Login,
+    keyspace: String,
+    /// For how long an interruption is waited out.
+    patience: Duration,
+    session: Option<(Conn, Settings)>,
+}
+
+pub fn server_error(error: &anyhow::Error) -> Option<&ServerError> {
+    error.downcast_ref()
+}
+
+/// Whether the same statement would get the same error again. Not so with a shutdown, lock waits, a server that was closed or killed,
+/// and the router's words for a primary that moves.
+pub fn is_refusal(error: &anyhow::Error) -> bool {
+    server_error(error)
+        .is_some_and(|it| !matches!(it.code, 1053 | 1205 | 1213 | 1290 | 1317 | 9001..=9006))
+}
+
+impl Link {
+    /// Logs in at once, so that a wrong address or password is told at once.
+    pub async fn open(login: Login, keyspace: &str, patience: Duration) -> anyhow::Result<Self> {
+        let mut link = Self {
+            login,
+            keyspace: keyspace.to_owned(),
+            patience,
+            session: None,
+        };
+        link.send(&Settings::default(), b"SELECT 1").await?;
+        Ok(link)
+    }
+
+    /// Another session of the same user. It logs in with its first statement, and waits for a keyspace that is new.
+    pub fn in_keyspace(&self, keyspace: &str) -> Self {
+        Self {
+            login: self.login.clone(),
+            keyspace: keyspace.to_owned(),
+            patience: self.patience,
+            session: None,
+        }
+    }
+
+    /// One attempt. After an error the session is gone, and its transaction with it.
+    pub async fn send(&mut self, settings: &Settings, sql: &[u8]) -> anyhow::Result<Vec<Row>> {
+        let (mut connection, known) = match self.session.take() {
+            Some((connection, known)) => (connection, Some(known)),
+            None => (
+                connect(&self.login, &self.keyspace, CONNECT_TIMEOUT).await?,
+                None,
+            ),
+        };
+        let work = async {
+            if known.as_ref() != Some(settings) {
+                for statement in settings.statements() {
+                    connection.query_drop(statement).await?;
+                }
+            }
+            connection.query(sql).await
+        };
+        let rows = match tokio::time::timeout(STATEMENT_TIME_MAX, work)
+            .await
+            .context("the router does not answer")?
+        {
+            Err(mysql_async::Error::Server(error)) => return Err(error.into()),
+            Err(error) => return Err(Failure::new(Kind::Unreachable, error).into()),
+            Ok(rows) => rows,
+        };
+        self.session = Some((connection, settings.clone()));
+        Ok(rows)
+    }
+
+    /// Whether the last statement had warnings.
+    pub fn has_warnings(&self) -> bool {
+        self.session
+            .as_ref()
+            .is_some_and(|(connection, _)| connection.get_warnings() > 0)
+    }
+
+    /// Waits before the next attempt, or gives the error back. `since` is when the first attempt failed.
+    pub async fn outwait(
+        &self,
+        error: anyhow::Error,
+        since: &mut Option<Instant>,
+    ) -> anyhow::Result<()> {
+        if is_refusal(&error) || since.get_or_insert_with(Instant::now).elapsed() > self.patience {
+            return Err(error);
+        }
+        tokio::time::sleep(RETRY_PAUSE).await;
+        Ok(())
+    }
+
+    /// For a statement that does no harm when it runs twice.
+    pub async fn repeat(&mut self, settings: &Settings, sql: &[u8]) -> anyhow::Result<Vec<Row>> {
+        let mut since = None;
+        loop {
+            match self.send(settings, sql).await {
+                Ok(rows) => return Ok(rows),
+                Err(error) => self.outwait(error, &mut since).await?,
+            }
+        }
+    }
+
+    /// Likewise, with the usual settings.
+    pub async fn ask(&mut self, sql: &str) -> anyhow::Result<Vec<Row>> {
+        self.repeat(&Settings::default(), sql.as_bytes()).await
+    }
+
+    /// The answer to a question for one number.
+    pub async fn number(&mut self, sql: &str) -> anyhow::Result<u64> {
+        let rows = self.ask(sql).await?;
+        let number = rows.first().and_then(|row| row.get_opt(0)?.ok());
+        number.with_context(|| format!("no number in the answer to {sql}"))
+    }
+}

@@ -1,0 +1,108 @@
+//! The replicas of a keyspace during an import: who is late, and when all have the rows.
+
+use std::time::{Duration, Instant};
+
+use vt_proto::gtid::GtidSet;
+
+use crate::{
+    client::Client,
+    commands::replica_set::fetch_one,
+    dump::{Severity, Survey},
+    progress::Progress,
+    views::tablet::Tablet,
+};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// Between an agent's look at its mysqld and the arrival of its report.
+const REPORT_DELAY: Duration = Duration::from_secs(1);
+
+pub struct Replicas<'a> {
+    pub client: &'a mut Client,
+    pub sets: Vec<String>,
+    pub lag_max: Duration,
+    /// How long a replica may stand still.
+    pub patience: Duration,
+}
+
+fn executed(tablet: &Tablet) -> Option<GtidSet> {
+    tablet.report.as_ref()?.gtid_executed.as_ref()?.parse().ok()
+}
+
+/// Of a replica that is applying.
+fn lag(tablet: &Tablet) -> Option<Duration> {
+    let replication = tablet.report.as_ref()?.replication.as_ref()?;
+    let is_applying = tablet.connected && replication.io == "on" && replication.sql == "on";
+    replication
+        .lag_ms
+        .filter(|_| is_applying)
+        .map(Duration::from_millis)
+}
+
+impl Replicas<'_> {
+    /// A replica that needs a pause. Nobody while the coordinators are away: rows do not need them.
+    pub(super) async fn late(&mut self) -> Option<String> {
+        for set in &self.sets {
+            let mut tablets = fetch_one(self.client, set).await.ok()?.tablets.into_iter();
+            if let Some(tablet) = tablets.find(|it| lag(it) > Some(self.lag_max)) {
+                return Some(tablet.alias);
+            }
+        }
+        None
+    }
+
+    /// Waits until every tablet that is heard has what its primary has now.
+    pub(super) async fn wait_for_all(&mut self, survey: &mut Survey) -> anyhow::Result<()> {
+        let (began, mut progress) = (Instant::now(), Progress::quietly());
+        for name in &self.sets {
+            let (mut wanted, mut last, mut moved) = (None, Vec::new(), Instant::now());
+            loop {
+                let since = began.elapsed();
+                let set = fetch_one(self.client, name).await?;
+                let is_fresh = |it: &&Tablet| {
+                    it.report_age_ms
+                        .is_some_and(|age| Duration::from_millis(age) + REPORT_DELAY < since)
+                };
+                let primary = set
+                    .tablets
+                    .iter()
+                    .find(|it| set.serving && set.primary.as_ref() == Some(&it.alias));
+                wanted = wanted.or_else(|| primary.filter(is_fresh).and_then(executed));
+                let has_all = |it: &Tablet| {
+                    executed(it)
+                        .zip(wanted.as_ref())
+                        .is_some_and(|(has, all)| has.contains(all))
+                };
+                let (behind, away): (Vec<_>, Vec<_>) = set
+                    .tablets
+                    .iter()
+                    .filter(|it| !has_all(it))
+                    .partition(|it| it.connected);
+                if behind.is_empty() && wanted.is_some() {
+                    for tablet in away {
+                        survey.remark(
+                            Severity::Different,
+                            format!(
+                                "{} is not heard, and gets the rows when it is back",
+                                tablet.alias
+                            ),
+                        );
+                    }
+                    break;
+                }
+                let now: Vec<_> = behind.iter().map(|it| executed(it)).collect();
+                if now != last {
+                    (last, moved) = (now, Instant::now());
+                }
+                anyhow::ensure!(
+                    moved.elapsed() < self.patience,
+                    "a tablet of {name} does not get the rows; `vtctl replica-set show {name}` says why"
+                );
+                progress.step(&format!(
+                    "waiting until all tablets of {name} have the rows"
+                ));
+                tokio::time::sleep(POLL_INTERVAL).await;
+            }
+        }
+        Ok(())
+    }
+}
