@@ -15,7 +15,6 @@ use std::{
 use anyhow::Context;
 use prometheus_client::registry::Registry;
 use rand::seq::SliceRandom;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject};
 use tokio::{
     signal::unix::{SignalKind, signal},
     sync::watch,
@@ -37,17 +36,13 @@ use vt_tls::{
 };
 
 use crate::{
-    config::{self, Config, RouterLimits, TlsFiles},
+    config::{self, Config, RouterLimits},
     guard::lock_alone,
     http::{self, Pages},
     metrics::SupervisorMetrics,
     mysqld::{APP_USER, Layout, certificates::renew, error_log, lost::shelf::serve_lost, prepared},
     router::{
-        self, Router, RouterHandle, Tracing,
-        server_tls::ServerTls,
-        tls::{ClientCa, Tls},
-        topology::Topology,
-        users,
+        self, Router, RouterHandle, Tracing, server_tls::ServerTls, topology::Topology, users,
     },
     spans,
     state_file::StateFile,
@@ -59,6 +54,8 @@ use crate::{
         sessions::{Elsewhere, Leader, SessionLink, asking},
     },
 };
+
+pub mod files;
 
 /// The lock's name in the agent's data directory.
 const LOCK_FILE: &str = "agent.lock";
@@ -432,7 +429,7 @@ fn start_router(
     routing.log_one_of = section.log_one_of;
     routing.tracing = tracing;
     routing.elsewhere = Some(elsewhere);
-    routing.tls = section.tls.as_ref().map(load_tls).transpose()?;
+    routing.tls = files::client_tls(section, live)?;
     routing.server_tls = server_tls(section.server_tls, live)?;
     let registry = registry.sub_registry_with_prefix("vt_router");
     let started = Router::start(routing, topology.clone(), registry);
@@ -495,25 +492,6 @@ async fn wait_until_free(listen: SocketAddr) -> std::io::Result<()> {
             result => return result.map(drop),
         }
     }
-}
-
-fn load_tls(files: &TlsFiles) -> anyhow::Result<Tls> {
-    let chain = load_certificates("tls_certificate", &files.certificate)?;
-    let key = PrivateKeyDer::from_pem_file(&files.key)
-        .with_context(|| format!("tls_key: {} cannot be used", files.key.display()))?;
-    let mut clients = None;
-    if let Some(path) = &files.client_ca {
-        let ca = ClientCa::new(load_certificates("tls_client_ca", path)?);
-        let unusable = || format!("tls_client_ca: {} holds no usable CA", path.display());
-        clients = Some(ca.with_context(unusable)?);
-    }
-    Tls::new(chain, key, clients).context("tls_certificate and tls_key do not fit each other")
-}
-
-fn load_certificates(setting: &str, path: &Path) -> anyhow::Result<Vec<CertificateDer<'static>>> {
-    CertificateDer::pem_file_iter(path)
-        .and_then(Iterator::collect)
-        .with_context(|| format!("{setting}: {} cannot be used", path.display()))
 }
 
 /// Creates the data directory for its owner alone.

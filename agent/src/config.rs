@@ -13,6 +13,7 @@ use std::{
 use rustls::pki_types::{CertificateDer, pem::PemObject};
 use vt_proto::{
     ids::{CellName, ReplicaSetName, TabletAlias},
+    text::line_of,
     topology::{Endpoint, TabletKind},
 };
 use vt_tls::files::TlsFiles as ControlTls;
@@ -119,6 +120,8 @@ pub struct RouterConfig {
     pub replica_lag_max: Option<Duration>,
     /// Clients without TLS are refused.
     pub is_tls_required: bool,
+    /// Clients are offered no TLS.
+    pub is_tls_off: bool,
     /// What clients are told instead of the router's own word for the servers' version.
     pub server_version: Option<String>,
     pub limits: RouterLimits,
@@ -195,12 +198,11 @@ pub fn load(path: &Path) -> Result<Config, ConfigErrors> {
 fn read_table(path: &Path) -> Result<toml::Table, String> {
     let text = fs::read_to_string(path)
         .map_err(|error| format!("{}: cannot be read: {error}", path.display()))?;
-    text.parse::<toml::Table>()
-        .map_err(|error| format!("{}: is not TOML: {}", path.display(), one_line(&error)))
-}
-
-fn one_line(error: &toml::de::Error) -> String {
-    error.message().replace('\n', " ")
+    text.parse::<toml::Table>().map_err(|error| {
+        let line = line_of(&text, error.span().unwrap_or_default().start);
+        let what = error.message().replace('\n', " ");
+        format!("{}: is not TOML: line {line}: {what}", path.display())
+    })
 }
 
 fn resolve(path: &Path, table: toml::Table, errors: &mut Vec<String>) -> Option<Config> {
@@ -338,8 +340,13 @@ fn resolve_router(
     let slow_statement = section.milliseconds("slow_statement_ms");
     let log_one_of = section.positive("log_one_of");
     let is_tls_required = section.flag("tls_required");
-    if is_tls_required && tls.is_none() {
-        section.mistake("tls_required needs tls_certificate and tls_key: nobody could connect");
+    let is_tls_off = section.flag("tls_off");
+    if is_tls_required && is_tls_off {
+        section.mistake("tls_required and tls_off: nobody could connect; leave one out");
+    } else if is_tls_required && tls.is_none() && !has_ca {
+        section.mistake(
+            "tls_required needs tls_certificate and tls_key, or [tls]: nobody could connect",
+        );
     }
     let server_version = section.optional_as("server_version", server_version);
     let limits = RouterLimits::resolve(&mut section);
@@ -355,6 +362,7 @@ fn resolve_router(
         statement_time_max,
         transaction_time_max,
         is_tls_required,
+        is_tls_off,
         server_version,
         limits,
         client_write_time_max,
@@ -426,8 +434,9 @@ fn resolve_router_tls(section: &mut Section) -> Option<TlsFiles> {
 /// Whether a file has certificates in it at all.
 fn check_certificates(path: &Path) -> Result<(), String> {
     let shown = path.display();
-    let certificates =
-        CertificateDer::pem_file_iter(path).and_then(Iterator::collect::<Result<Vec<_>, _>>);
+    let pem = vt_tls::files::read(path)
+        .map_err(|error| format!("{shown} cannot be used: {}", error.what))?;
+    let certificates: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&pem).collect();
     match certificates {
         Ok(certificates) if certificates.is_empty() => Err(format!(
             "{shown} holds no certificate in PEM: name the CA that signs the certificates of clients"

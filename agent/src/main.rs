@@ -42,7 +42,7 @@ enum Command {
     Run(ConfigArgs),
     /// Run the parent of mysqld; started by the agent or by vt-mysqld.service
     Guard(ConfigArgs),
-    /// Check the configuration and print it without secrets
+    /// Check the configuration and the files that it names
     CheckConfig(ConfigArgs),
     /// Read a password on standard input and print the entry of a users file
     HashPassword {
@@ -63,9 +63,7 @@ fn main() -> ExitCode {
     match command {
         Command::Run(args) => with_config(args, run),
         Command::Guard(args) => with_config(args, run_guard),
-        Command::CheckConfig(args) => {
-            with_config(args, |config, _| print(&format!("{config:#?}\n")))
-        }
+        Command::CheckConfig(args) => check_config(&args),
         Command::HashPassword { name } => finish(hash_password(&name)),
     }
 }
@@ -76,11 +74,20 @@ fn with_config(
 ) -> ExitCode {
     match config::load(&args.config) {
         Ok(config) => finish(then(config, args.config)),
-        Err(errors) => {
-            eprintln!("{errors}");
-            ExitCode::from(EXIT_CONFIG)
-        }
+        Err(errors) => refuse(&errors),
     }
+}
+
+fn check_config(args: &ConfigArgs) -> ExitCode {
+    match config::load(&args.config).and_then(|config| app::files::check(&config)) {
+        Ok(()) => finish(print(&format!("{} can be used\n", args.config.display()))),
+        Err(errors) => refuse(&errors),
+    }
+}
+
+fn refuse(errors: &config::ConfigErrors) -> ExitCode {
+    eprintln!("{errors}");
+    ExitCode::from(EXIT_CONFIG)
 }
 
 fn finish(result: anyhow::Result<()>) -> ExitCode {
@@ -126,7 +133,7 @@ fn hash_password(name: &str) -> anyhow::Result<()> {
         .lock()
         .read_line(&mut line)
         .context("the password cannot be read")?;
-    let password = line.trim_end_matches(['\n', '\r']);
+    let password = vt_proto::text::unmarked(&line).trim_end_matches(['\n', '\r']);
     anyhow::ensure!(!password.is_empty(), "the password is empty");
     let user = users::hash_password(name, password.as_bytes());
     print(&users::render(&[user])?)

@@ -61,6 +61,14 @@ fn main() -> ExitCode {
         }
     };
     if flags.check_config {
+        if let Some(files) = &config.tls
+            && let Err(error) = files
+                .load()
+                .and_then(|it| it.require(files, vt_tls::role::Role::Coordinator))
+        {
+            eprintln!("vt-coordinator: [tls]: {error}");
+            return ExitCode::from(EXIT_BAD_CONFIG);
+        }
         println!("{} can be used", path.display());
         return ExitCode::SUCCESS;
     }

@@ -23,6 +23,7 @@ pub mod keyrange;
 pub mod prepared;
 pub mod report;
 pub mod routing;
+pub mod text;
 pub mod topology;
 pub mod user;
 

@@ -24,7 +24,9 @@ pub struct ChangeError {
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ChangeReason {
-    #[error("it writes rows; load them through a router, with `mysql KEYSPACE < FILE`")]
+    #[error(
+        "it writes rows; load a dump with `vtctl keyspace import KEYSPACE FILE`, other rows with `mysql KEYSPACE < FILE`"
+    )]
     Rows,
     #[error("it names the schema {0}, and a change is for one keyspace; apply the rest to its own")]
     OtherSchema(String),

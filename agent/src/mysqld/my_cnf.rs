@@ -224,6 +224,11 @@ impl Settings {
             return Err(refuse("it is not a file of at most 1 MiB".to_owned()));
         }
         let text = fs::read_to_string(path).map_err(|error| refuse(error.to_string()))?;
+        if text.starts_with(vt_proto::text::BYTE_ORDER_MARK) {
+            return Err(refuse(
+                "mysqld cannot read its byte order mark; save it as UTF-8 without BOM".to_owned(),
+            ));
+        }
         if text.lines().any(|line| line.trim_start().starts_with('!')) {
             return Err(refuse(
                 "it includes further files; name one file with all settings".to_owned(),

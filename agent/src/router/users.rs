@@ -45,9 +45,10 @@ pub enum UsersError {
         "users file {path}: mode {mode:04o} lets others read the hashes; run: chmod 600 {path}"
     )]
     Mode { path: String, mode: u32 },
-    #[error("users file {path}: {source}")]
+    #[error("users file {path}, line {line}: {}; `vt-agent hash-password` prints an entry", source.message())]
     Syntax {
         path: String,
+        line: usize,
         source: toml::de::Error,
     },
     #[error("users file {path}: {}", problems.join("; "))]
@@ -91,6 +92,7 @@ pub fn parse(text: &str, path: &str) -> Result<Vec<User>, UsersError> {
         source.set_input(None);
         UsersError::Syntax {
             path: path.to_owned(),
+            line: vt_proto::text::line_of(text, source.span().unwrap_or_default().start),
             source,
         }
     })?;

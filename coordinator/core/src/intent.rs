@@ -58,7 +58,7 @@ pub use users::{Alteration, alter_user, create_user, drop_user};
 pub use vschema::{alter_vschema, apply_vschema, replace_vschema};
 
 /// Statements of one schema change.
-pub const STATEMENTS_MAX: usize = 256;
+pub const STATEMENTS_MAX: usize = 4_096;
 /// Bytes of one schema change or of one table's vschema: one log entry must stay small.
 pub const TEXT_BYTES_MAX: usize = 256 * 1024;
 /// More than is added to the audit of an intent to say who asked for it.
@@ -414,7 +414,8 @@ pub fn apply_schema(
     let bytes: usize = statements.iter().map(String::len).sum();
     if statements.is_empty() || statements.len() > STATEMENTS_MAX || bytes > TEXT_BYTES_MAX {
         return refuse(format!(
-            "a schema change has 1 to {STATEMENTS_MAX} statements and at most {TEXT_BYTES_MAX} bytes"
+            "a schema change has 1 to {STATEMENTS_MAX} statements and at most {TEXT_BYTES_MAX} bytes: apply it in parts, \
+             or load a whole schema with `vtctl keyspace import`"
         ));
     }
     if let Some(reason) = unproven(state, health, keyspace) {

@@ -8,7 +8,7 @@ use std::{
 
 use nix::sys::termios::{LocalFlags, SetArg, Termios, tcgetattr, tcsetattr};
 use sha1::Digest as _;
-use vt_proto::user::PasswordHashes;
+use vt_proto::{text::unmarked, user::PasswordHashes};
 
 use crate::failure::{Failure, Kind};
 
@@ -67,7 +67,7 @@ fn first_line(from: impl io::Read) -> anyhow::Result<String> {
             format!("the password cannot be read: {}", error.kind()),
         )
     })?;
-    Ok(line.trim_end_matches(['\n', '\r']).to_owned())
+    Ok(unmarked(&line).trim_end_matches(['\n', '\r']).to_owned())
 }
 
 fn ask() -> anyhow::Result<String> {

@@ -1,5 +1,7 @@
 //! Cuts a text into SQL statements, as the `mysql` client does: strings, quoted names and comments are seen, `DELIMITER` is obeyed.
 
+use vt_proto::text::BYTE_ORDER_MARK;
+
 /// A text that cannot be cut.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Unfinished {
@@ -18,9 +20,6 @@ impl std::fmt::Display for Unfinished {
         )
     }
 }
-
-/// What editors on Windows put in front of a text.
-pub const BYTE_ORDER_MARK: &str = "\u{feff}";
 
 /// The statements of a text, without delimiters, outer white space and the comments before them.
 pub fn split(text: &str) -> Result<Vec<String>, Unfinished> {

@@ -271,12 +271,17 @@ fn unusable(path: &Path, what: String) -> TlsError {
     }
 }
 
-fn read(path: &Path) -> Result<Vec<u8>, TlsError> {
+/// A PEM file, without the byte order mark behind which no parser would find its first section.
+pub fn read(path: &Path) -> Result<Vec<u8>, TlsError> {
     let read = || -> io::Result<Vec<u8>> {
         if fs::metadata(path)?.len() > FILE_BYTES_MAX {
             return Err(io::Error::other("it is too large"));
         }
-        fs::read(path)
+        let bytes = fs::read(path)?;
+        Ok(bytes
+            .strip_prefix("\u{feff}".as_bytes())
+            .unwrap_or(&bytes)
+            .to_vec())
     };
     read().map_err(|error| unusable(path, format!("cannot be read: {error}")))
 }

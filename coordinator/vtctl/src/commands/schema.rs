@@ -8,7 +8,10 @@ use std::{
 use anyhow::Context as _;
 use clap::Subcommand;
 use serde::Serialize;
-use vt_proto::wire::{self, ApplySchemaRequest, GetSchemaChangeRequest};
+use vt_proto::{
+    text::unmarked,
+    wire::{self, ApplySchemaRequest, GetSchemaChangeRequest},
+};
 
 use crate::{
     cli::Global,
@@ -170,14 +173,20 @@ pub fn read_input(file: &str) -> anyhow::Result<String> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
             return Err(Failure::new(Kind::Usage, format!("there is no file {file}")).into());
         }
+        Err(error) if error.kind() == io::ErrorKind::InvalidData => {
+            let failure = Failure::new(Kind::Usage, format!("{file} is not UTF-8"));
+            return Err(failure
+                .next("save it as UTF-8; `vtctl keyspace import` loads a dump")
+                .into());
+        }
         other => other.with_context(|| format!("read {file}"))?,
     };
     if text.len() as u64 > INPUT_BYTES_MAX {
         return Err(
             Failure::new(Kind::Usage, format!("{file} is larger than 1 MiB"))
-                .next("apply it in parts")
+                .next("apply it in parts; `vtctl keyspace import` loads a dump")
                 .into(),
         );
     }
-    Ok(text)
+    Ok(unmarked(&text).to_owned())
 }

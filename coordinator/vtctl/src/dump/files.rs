@@ -9,9 +9,9 @@ use std::{
 
 use anyhow::{Context as _, bail, ensure};
 use serde_json::Value;
+use vt_proto::text::unmarked;
 
 use super::{Settings, tabbed::Tabbed};
-use crate::statements::BYTE_ORDER_MARK;
 
 const BUFFER_BYTES: usize = 256 << 10;
 
@@ -172,8 +172,7 @@ fn folder(path: &Path) -> anyhow::Result<Vec<Part>> {
 fn of_shell(path: &Path, names: &[String]) -> anyhow::Result<Vec<Part>> {
     let json = |name: &str| -> anyhow::Result<Value> {
         let text = fs::read_to_string(path.join(name)).with_context(|| format!("read {name}"))?;
-        serde_json::from_str(text.trim_start_matches(BYTE_ORDER_MARK))
-            .with_context(|| format!("read {name}"))
+        serde_json::from_str(unmarked(&text)).with_context(|| format!("read {name}"))
     };
     let done = json("@.done.json").context("MySQL Shell has not finished this dump")?;
     for (name, _) in done["chunkFileBytes"].as_object().into_iter().flatten() {

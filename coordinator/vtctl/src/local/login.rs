@@ -30,7 +30,7 @@ impl Login {
     /// Reads `[client]` of such a file; what it does not know is skipped.
     pub fn parse(text: &str) -> Self {
         let mut file = Self::default();
-        let lines = text.lines().map(str::trim);
+        let lines = vt_proto::text::unmarked(text).lines().map(str::trim);
         let section = lines
             .skip_while(|line| *line != "[client]")
             .skip(1)

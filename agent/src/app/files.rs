@@ -1,0 +1,69 @@
+//! The files that an agent reads at its start, besides its configuration.
+
+use std::path::Path;
+
+use anyhow::Context as _;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject as _};
+use vt_tls::{files::read, live::Live, role::Role};
+
+use crate::{
+    config::{Config, ConfigErrors, RouterConfig, TlsFiles},
+    router::{
+        tls::{ClientCa, Tls},
+        users,
+    },
+};
+
+/// Reads them all as a start would, and names every mistake.
+pub fn check(config: &Config) -> Result<(), ConfigErrors> {
+    let mut mistakes = Vec::new();
+    if let Some(files) = &config.tls {
+        let loaded = files.load().and_then(|it| it.require(files, Role::Agent));
+        mistakes.extend(loaded.err().map(|error| format!("[tls]: {error}")));
+    }
+    if let Some(router) = &config.router {
+        mistakes.extend(
+            users::load(&router.users_file)
+                .err()
+                .map(|error| error.to_string()),
+        );
+        mistakes.extend(
+            client_tls(router, None)
+                .err()
+                .map(|error| format!("[router] {error:#}")),
+        );
+    }
+    match mistakes.is_empty() {
+        true => Ok(()),
+        false => Err(ConfigErrors(mistakes)),
+    }
+}
+
+/// What the router shows its clients: the certificate that is named for them, else the agent's own.
+pub(super) fn client_tls(router: &RouterConfig, own: Option<&Live>) -> anyhow::Result<Option<Tls>> {
+    match (&router.tls, own) {
+        _ if router.is_tls_off => Ok(None),
+        (Some(files), _) => load_tls(files).map(Some),
+        (None, Some(own)) => Ok(Some(Tls::of_agent(own.clone())?)),
+        (None, None) => Ok(None),
+    }
+}
+
+fn load_tls(files: &TlsFiles) -> anyhow::Result<Tls> {
+    let chain = load_certificates("tls_certificate", &files.certificate)?;
+    let key = PrivateKeyDer::from_pem_slice(&read(&files.key).context("tls_key")?)
+        .with_context(|| format!("tls_key: {} cannot be used", files.key.display()))?;
+    let mut clients = None;
+    if let Some(path) = &files.client_ca {
+        let ca = ClientCa::new(load_certificates("tls_client_ca", path)?);
+        let unusable = || format!("tls_client_ca: {} holds no usable CA", path.display());
+        clients = Some(ca.with_context(unusable)?);
+    }
+    Tls::new(chain, key, clients).context("tls_certificate and tls_key do not fit each other")
+}
+
+fn load_certificates(setting: &str, path: &Path) -> anyhow::Result<Vec<CertificateDer<'static>>> {
+    CertificateDer::pem_slice_iter(&read(path).context(setting.to_owned())?)
+        .collect::<Result<_, _>>()
+        .with_context(|| format!("{setting}: {} cannot be used", path.display()))
+}
