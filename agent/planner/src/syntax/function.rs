@@ -5,6 +5,7 @@ use super::parser::{Children, Parser, Step};
 use super::token::{Sign, What};
 use super::tree::id_of;
 use super::word::Word;
+use crate::token::TokenKind;
 
 const OTHER: NodeKind = NodeKind::Call {
     function: Function::Other,
@@ -310,7 +311,10 @@ impl Parser<'_> {
         while matches!(self.what(), What::Word(word) if !ends_type(word)) {
             self.step();
             if self.accept_sign(Sign::Open) {
-                while matches!(self.what(), What::Number | What::Sign(Sign::Comma)) {
+                while matches!(
+                    self.what(),
+                    What::Plain(TokenKind::Number) | What::Sign(Sign::Comma)
+                ) {
                     self.step();
                 }
                 self.close()?;

@@ -6,7 +6,7 @@ use super::token::{Sign, Token, What};
 use super::tree::{id_of, link_of};
 use super::word::{Use, Word};
 use super::{HEIGHT_MAX, Modes, NESTING_MAX};
-use crate::token::Span;
+use crate::token::{Span, TokenKind};
 
 /// The error is in the parser: a result stays as small as what it holds.
 #[derive(Debug)]
@@ -178,7 +178,7 @@ impl<'a> Parser<'a> {
     /// Whether a name may stand here.
     pub fn is_name(&self) -> bool {
         match self.what() {
-            What::QuotedName => true,
+            What::Plain(TokenKind::QuotedName) => true,
             What::Word(word) => word.usage() == Use::Name,
             _ => false,
         }

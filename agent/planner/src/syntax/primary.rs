@@ -4,6 +4,7 @@ use super::node::{Literal, NodeId, NodeKind, Operator};
 use super::parser::{Children, Parser, Step};
 use super::token::{Sign, What};
 use super::word::{Use, Word};
+use crate::token::TokenKind;
 
 /// What may stand before a string as `_name`.
 const CHARSETS: &str = "armscii8 ascii big5 binary cp1250 cp1251 cp1256 cp1257 cp850 cp852 cp866 cp932 dec8 eucjpms euckr \
@@ -15,16 +16,16 @@ impl Parser<'_> {
         match self.what() {
             What::Sign(Sign::Open) => self.parenthesised(),
             What::Sign(Sign::OpenBrace) => self.braces(),
-            What::Placeholder => self.leaf(NodeKind::Parameter),
-            What::Number => self.leaf(NodeKind::Literal(Literal::Number)),
-            What::Hex => self.leaf(NodeKind::Literal(Literal::Hex)),
-            What::Bit => self.leaf(NodeKind::Literal(Literal::Bit)),
-            What::Text => self.string(),
-            What::UserVariable => self.user_variable(),
-            What::SystemVariable => self.leaf(NodeKind::SystemVariable),
-            What::QuotedName | What::Word(Word::None) => self.column_or_call(),
+            What::Plain(TokenKind::Placeholder) => self.leaf(NodeKind::Parameter),
+            What::Plain(TokenKind::Number) => self.leaf(NodeKind::Literal(Literal::Number)),
+            What::Plain(TokenKind::Hex) => self.leaf(NodeKind::Literal(Literal::Hex)),
+            What::Plain(TokenKind::Bit) => self.leaf(NodeKind::Literal(Literal::Bit)),
+            What::Plain(TokenKind::Text) => self.string(),
+            What::Plain(TokenKind::UserVariable) => self.user_variable(),
+            What::Plain(TokenKind::SystemVariable) => self.leaf(NodeKind::SystemVariable),
+            What::Plain(TokenKind::QuotedName) | What::Word(Word::None) => self.column_or_call(),
             What::Word(word) => self.after_word(word),
-            What::Sign(_) | What::Hint | What::End => self.expected("a value"),
+            What::Sign(_) | What::Hint | What::Plain(_) | What::End => self.expected("a value"),
         }
     }
 
@@ -46,7 +47,7 @@ impl Parser<'_> {
         };
         match literal {
             Literal::Null | Literal::True | Literal::False => self.leaf(NodeKind::Literal(literal)),
-            _ if self.what_at(1) == What::Text => {
+            _ if self.what_at(1) == What::Plain(TokenKind::Text) => {
                 let start = self.here();
                 self.step();
                 self.step();
@@ -58,7 +59,7 @@ impl Parser<'_> {
 
     /// Strings in a row are one.
     fn string(&mut self) -> Step {
-        if self.what_at(1) != What::Text {
+        if self.what_at(1) != What::Plain(TokenKind::Text) {
             return self.leaf(NodeKind::Literal(Literal::Text));
         }
         let start = self.here();
@@ -67,7 +68,7 @@ impl Parser<'_> {
 
     fn joined_text(&mut self, start: u32) -> Step {
         self.step();
-        while self.what() == What::Text {
+        while self.what() == What::Plain(TokenKind::Text) {
             self.step();
         }
         self.finish(
@@ -79,7 +80,12 @@ impl Parser<'_> {
 
     /// Whether the next word is the character set of the literal behind it.
     fn is_introducer(&self) -> bool {
-        if !matches!(self.what_at(1), What::Text | What::Hex | What::Bit) {
+        if !matches!(
+            self.what_at(1),
+            What::Plain(TokenKind::Text)
+                | What::Plain(TokenKind::Hex)
+                | What::Plain(TokenKind::Bit)
+        ) {
             return false;
         }
         let token = self.token();
@@ -244,14 +250,16 @@ impl Parser<'_> {
     /// One word that is no value: a unit, a character set, a type.
     pub fn any_word(&mut self, name: &'static str) -> Step {
         match self.what() {
-            What::Word(_) | What::QuotedName | What::Text => self.leaf(NodeKind::Word),
+            What::Word(_) | What::Plain(TokenKind::QuotedName) | What::Plain(TokenKind::Text) => {
+                self.leaf(NodeKind::Word)
+            }
             _ => self.expected(name),
         }
     }
 
     pub fn name_or_text(&mut self) -> Step {
         match self.what() {
-            What::Text => self.leaf(NodeKind::Name),
+            What::Plain(TokenKind::Text) => self.leaf(NodeKind::Name),
             _ => self.name(),
         }
     }
@@ -283,7 +291,7 @@ impl Parser<'_> {
             _ => return Ok(column),
         };
         self.step();
-        if self.what() != What::Text {
+        if self.what() != What::Plain(TokenKind::Text) {
             return self.expected("a JSON path");
         }
         let path = self.leaf(NodeKind::Literal(Literal::Text))?;

@@ -4,6 +4,7 @@ use super::node::{NodeId, NodeKind, SetOperator};
 use super::parser::{Children, Parser, Step};
 use super::token::{Sign, What};
 use super::word::Word;
+use crate::token::TokenKind;
 
 impl Parser<'_> {
     /// Whether a query without parentheses of its own begins here.
@@ -227,7 +228,10 @@ impl Parser<'_> {
 
     fn select_item(&mut self) -> Step {
         let start = self.here();
-        let counts = matches!(self.what_at(1), What::Number | What::Placeholder);
+        let counts = matches!(
+            self.what_at(1),
+            What::Plain(TokenKind::Number) | What::Plain(TokenKind::Placeholder)
+        );
         if counts && self.word() == Word::Next && self.word_at(2) == Word::Values {
             self.step();
             let count = self.primary()?;
@@ -238,7 +242,8 @@ impl Parser<'_> {
             return Ok(star);
         }
         let value = self.expression()?;
-        let is_named = self.accept(Word::As) || self.is_name() || self.what() == What::Text;
+        let is_named =
+            self.accept(Word::As) || self.is_name() || self.what() == What::Plain(TokenKind::Text);
         if !is_named {
             return Ok(value);
         }
@@ -341,7 +346,9 @@ impl Parser<'_> {
     /// Numbers and parameters; a variable only in stored programs.
     fn limit_value(&mut self) -> Step {
         match self.what() {
-            What::Number | What::Placeholder | What::Hex => self.primary(),
+            What::Plain(TokenKind::Number)
+            | What::Plain(TokenKind::Placeholder)
+            | What::Plain(TokenKind::Hex) => self.primary(),
             _ => self.expected("a number of rows"),
         }
     }
@@ -382,7 +389,7 @@ impl Parser<'_> {
         self.step();
         if matches!(self.word(), Word::Outfile | Word::Dumpfile) {
             self.step();
-            if self.what() != What::Text {
+            if self.what() != What::Plain(TokenKind::Text) {
                 return self.expected("the name of a file");
             }
             self.step();
@@ -396,7 +403,7 @@ impl Parser<'_> {
             return self.finish(NodeKind::Into, start, Children::default());
         }
         let into = self.list(NodeKind::Into, |parser| match parser.what() {
-            What::UserVariable => parser.leaf(NodeKind::UserVariable),
+            What::Plain(TokenKind::UserVariable) => parser.leaf(NodeKind::UserVariable),
             _ => parser.name(),
         })?;
         self.reach(into, start);
@@ -419,7 +426,7 @@ impl Parser<'_> {
         let token = self.token();
         let is = |word: &&[u8]| self.text(token).eq_ignore_ascii_case(word);
         match token.what {
-            What::Text | What::Hex => true,
+            What::Plain(TokenKind::Text) | What::Plain(TokenKind::Hex) => true,
             What::Word(_) => WORDS.iter().any(is),
             _ => false,
         }

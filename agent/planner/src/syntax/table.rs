@@ -7,6 +7,7 @@ use super::parser::{Children, Parser, Step};
 use super::token::{Sign, What};
 use super::tree::{id_of, link_of};
 use super::word::{Use, Word};
+use crate::token::TokenKind;
 
 impl Parser<'_> {
     /// All that stands behind FROM.
@@ -347,7 +348,10 @@ impl Parser<'_> {
         }
         self.open()?;
         // PRIMARY is reserved, and an index.
-        while matches!(self.what(), What::Word(_) | What::QuotedName) {
+        while matches!(
+            self.what(),
+            What::Word(_) | What::Plain(TokenKind::QuotedName)
+        ) {
             self.step();
             if !self.accept_sign(Sign::Comma) {
                 break;

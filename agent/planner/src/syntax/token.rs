@@ -51,14 +51,8 @@ pub(super) enum Sign {
 pub(super) enum What {
     End,
     Word(Word),
-    QuotedName,
-    Text,
-    Number,
-    Hex,
-    Bit,
-    UserVariable,
-    SystemVariable,
-    Placeholder,
+    /// A quoted name, a constant, a variable or a placeholder, as the lexer found it.
+    Plain(TokenKind),
     /// An optimizer hint in the only place where servers read it.
     Hint,
     Sign(Sign),
@@ -121,7 +115,7 @@ pub(super) fn tokens(
                 }
                 What::Sign(sign(byte))
             }
-            kind => of_kind(kind),
+            kind => What::Plain(kind),
         };
         if what == What::Sign(Sign::Dot) {
             dot_end = token.span.end;
@@ -147,20 +141,6 @@ fn takes_hint(before: &[Token]) -> bool {
             What::Word(Word::Select | Word::Insert | Word::Replace | Word::Update | Word::Delete)
         ),
         [] => false,
-    }
-}
-
-fn of_kind(kind: TokenKind) -> What {
-    match kind {
-        TokenKind::QuotedName => What::QuotedName,
-        TokenKind::Text => What::Text,
-        TokenKind::Number => What::Number,
-        TokenKind::Hex => What::Hex,
-        TokenKind::Bit => What::Bit,
-        TokenKind::UserVariable => What::UserVariable,
-        TokenKind::SystemVariable => What::SystemVariable,
-        TokenKind::Placeholder => What::Placeholder,
-        _ => What::Sign(Sign::Other),
     }
 }
 

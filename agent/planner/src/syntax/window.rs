@@ -4,6 +4,7 @@ use super::node::{NodeId, NodeKind};
 use super::parser::{Children, Parser, Step};
 use super::token::{Sign, What};
 use super::word::Word;
+use crate::token::TokenKind;
 
 impl Parser<'_> {
     /// Behind `f(..) OVER`.
@@ -80,7 +81,9 @@ impl Parser<'_> {
         if !self.accept(Word::Unbounded) {
             let distance = match self.what() {
                 What::Word(Word::Interval) => self.interval_alone()?,
-                What::Number | What::Placeholder => self.primary()?,
+                What::Plain(TokenKind::Number) | What::Plain(TokenKind::Placeholder) => {
+                    self.primary()?
+                }
                 _ => return self.expected("a bound of a window"),
             };
             self.add(children, distance);

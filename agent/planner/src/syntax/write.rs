@@ -5,6 +5,7 @@ use super::node::{NodeId, NodeKind};
 use super::parser::{Children, Parser, Step};
 use super::token::{Sign, What};
 use super::word::{Use, Word};
+use crate::token::TokenKind;
 
 impl Parser<'_> {
     /// A whole statement, up to its end.
@@ -46,7 +47,7 @@ impl Parser<'_> {
         self.add(&mut children, table);
         let has_columns = self.is_sign(Sign::Open)
             && match self.what_at(1) {
-                What::QuotedName | What::Sign(Sign::Close) => true,
+                What::Plain(TokenKind::QuotedName) | What::Sign(Sign::Close) => true,
                 What::Word(word) => word.usage() == Use::Name,
                 _ => false,
             };
@@ -216,7 +217,8 @@ impl Parser<'_> {
             match self.what_at(ahead) {
                 What::Word(Word::Using) => return true,
                 What::Word(word) if word.usage() == Use::Name => {}
-                What::QuotedName | What::Sign(Sign::Dot | Sign::Comma | Sign::Star) => {}
+                What::Plain(TokenKind::QuotedName)
+                | What::Sign(Sign::Dot | Sign::Comma | Sign::Star) => {}
                 _ => return false,
             }
             ahead += 1;

@@ -19,6 +19,40 @@ impl Names {
         column
     }
 
+    /// The innermost column of which a fact about this one holds, too: each row of the queries between them is made of one of its rows,
+    /// and nothing else reads those queries.
+    pub fn limited(&self, tree: &Tree, sql: &[u8], column: ColumnName) -> ColumnName {
+        let mut column = column;
+        for _ in 0..self.blocks.len() {
+            let source = self.table(column.table).source;
+            let Source::Query {
+                definition,
+                first: Some(block),
+            } = source
+            else {
+                break;
+            };
+            let gathers = |node| match tree.kind(node) {
+                NodeKind::Limit { .. }
+                | NodeKind::Over
+                | NodeKind::GroupBy { .. }
+                | NodeKind::UserVariable => true,
+                NodeKind::Call { function, .. } => function.is_aggregate(),
+                _ => false,
+            };
+            if self.tables.iter().filter(|it| it.source == source).count() > 1
+                || tree.descendants(definition).any(gathers)
+            {
+                break;
+            }
+            match self.copied(tree, sql, column) {
+                Some(inner) if self.table(inner.table).block == block => column = inner,
+                _ => break,
+            }
+        }
+        column
+    }
+
     fn copied(&self, tree: &Tree, sql: &[u8], column: ColumnName) -> Option<ColumnName> {
         let Source::Query {
             definition,

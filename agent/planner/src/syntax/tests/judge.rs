@@ -144,15 +144,45 @@ fn unions() -> Vec<String> {
 
 #[test]
 fn a_server_groups_operators_alike() {
-    let mut expressions = expressions();
+    compare_expressions("pairs of operators", &expressions());
     if let Ok(path) = std::env::var("VT_PRECEDENCE") {
         let text = std::fs::read_to_string(path).unwrap();
         let more = text.lines().skip(1).filter_map(|line| {
             let mut fields = line.split('\t');
             Some((fields.next()?.to_owned(), fields.next()?.to_owned()))
         });
-        expressions.extend(more);
+        compare_expressions("listed groupings", &more.collect::<Vec<_>>());
     }
+}
+
+/// Chains of three to six operands, always the same ones. VT_EXPRESSIONS says how many.
+#[test]
+fn a_server_groups_generated_expressions_alike() {
+    let count = std::env::var("VT_EXPRESSIONS").map_or(1_000, |it| it.parse().unwrap());
+    let mut draws = 0_u64;
+    let mut below = |limit: usize| {
+        draws += 1;
+        twox_hash::XxHash64::oneshot(0, &draws.to_le_bytes()) as usize % limit
+    };
+    let expression = |_| {
+        let mut words = Vec::new();
+        for operand in &["a", "b", "c", "(a + e)", "e", "abs(b)"][..3 + below(4)] {
+            words.extend(PREFIX.get(below(PREFIX.len() * 5)));
+            words.push(*operand);
+            words.extend(POSTFIX.get(below(POSTFIX.len() * 10)));
+            words.push(INFIX[below(INFIX.len())]);
+        }
+        words.pop();
+        (MODES[below(MODES.len())].to_owned(), words.join(" "))
+    };
+    compare_expressions(
+        "generated expressions",
+        &(0..count).map(expression).collect::<Vec<_>>(),
+    );
+}
+
+fn compare_expressions(what: &str, expressions: &[(String, String)]) {
+    print!("{what}: ");
     let in_query = |text: &str| format!("select {text} as it from t");
     let queries = expressions.iter();
     compare(
@@ -309,9 +339,10 @@ fn compare(queries: Vec<(String, String)>) {
     }
     let understood = plain.iter().filter(|note| note.starts_with("Note"));
     println!(
-        "{} queries, {} understood by the server",
+        "{} queries, {} understood by the server, {} findings",
         queries.len(),
-        understood.count()
+        understood.count(),
+        wrong.len()
     );
     assert!(
         wrong.is_empty(),
