@@ -6,6 +6,7 @@
 mod appended;
 mod arms;
 mod by_key;
+mod column;
 mod computed;
 mod conflict;
 mod copies;
@@ -18,38 +19,49 @@ mod insert;
 mod keys;
 mod literal;
 mod lookup;
+mod merged;
 mod moved;
+mod narrow;
 mod owned;
 mod places;
 mod read;
 mod refusal;
+mod rename;
+mod rules;
 mod selected;
 mod sequence;
 mod shape;
 mod ship;
-mod splice;
+#[cfg(test)]
+mod shop;
+pub(crate) mod splice;
+mod stars;
 mod template;
 #[cfg(test)]
 mod tests;
 mod types;
 mod unique;
+mod vindex_table;
 mod write;
 #[cfg(test)]
 mod write_tests;
 
+use std::borrow::Cow;
 use std::cell::RefCell;
 
 use crate::LexOptions;
 use crate::syntax::names::{Columns, Names};
-use crate::syntax::{Modes, NodeId, NodeKind, Problem, Tree, parse};
+use crate::syntax::{Modes, NodeId, NodeKind, Tree, parse};
 use crate::vschema::CompiledKeyspace;
 
 pub use arms::ROWS_SHIPPED_MAX;
+pub use column::{Column, ColumnKind};
 pub use dialogue::ROWS_ASKED_MAX;
 use dialogue::{Dialogue, Settled};
-pub use keys::{Column, ColumnKind};
 pub use literal::{Written, literal};
+pub use merged::{Merged, merged};
 pub use refusal::Refusal;
+pub use rules::Rules;
 pub use shape::shape;
 pub use splice::{Hole, Text, quoted};
 pub use template::{Skeleton, Template};
@@ -82,12 +94,27 @@ pub trait Catalog {
     /// By the name in the text, or the session's own.
     fn keyspace(&self, name: Option<&[u8]>) -> Option<Keyspace<'_>>;
 
-    /// The columns of a sharded table, in their order. None: not known yet.
+    /// The columns of a table, in their order. None: not known yet.
     fn columns(&self, keyspace: &str, table: &[u8]) -> Option<&[Column]>;
 
     /// What tells the rows of a sharded table apart. None: not known yet.
     fn keys(&self, _keyspace: &str, _table: &[u8]) -> Option<&Keys> {
         None
+    }
+
+    /// The first id of a shard and the first behind it; an empty one is no bound.
+    fn range(&self, _keyspace: &str, _shard: usize) -> Option<(Vec<u8>, Vec<u8>)> {
+        None
+    }
+
+    /// So many rows of one table may be sent to another server.
+    fn rows_shipped_max(&self) -> usize {
+        ROWS_SHIPPED_MAX
+    }
+
+    /// Whether a statement may go to all shards because no condition narrows it.
+    fn may_scatter(&self, _keyspace: &str) -> bool {
+        true
     }
 }
 
@@ -107,7 +134,7 @@ impl Part {
         Part { set, schema, text }
     }
 
-    /// The text with the rows that were fetched, each as `ROW(..)`, by the numbers of the fetches.
+    /// The text with the rows that were fetched, by the numbers of the fetches.
     pub fn sql(&self, fetched: &[Vec<Vec<u8>>]) -> Vec<u8> {
         let mut sql = Vec::with_capacity(self.text.bytes.len());
         let mut at = 0;
@@ -118,10 +145,7 @@ impl Part {
                 .get(hole.fetch)
                 .map(Vec::as_slice)
                 .unwrap_or_default();
-            if !rows.is_empty() {
-                sql.extend_from_slice(b" UNION ALL VALUES ");
-                sql.extend(rows.join(&b", "[..]));
-            }
+            sql.extend(rows.join(ship::BETWEEN_ROWS));
         }
         sql.extend_from_slice(&self.text.bytes[at..]);
         sql
@@ -138,7 +162,12 @@ pub struct Fetch {
 impl Fetch {
     /// Whether so many rows may go to another server.
     pub fn check(&self, rows: usize) -> Result<(), Refusal> {
-        match rows > ROWS_SHIPPED_MAX {
+        self.check_against(rows, ROWS_SHIPPED_MAX)
+    }
+
+    /// The same where [`Catalog::rows_shipped_max`] is another number.
+    pub fn check_against(&self, rows: usize, max: usize) -> Result<(), Refusal> {
+        match rows > max {
             true => Err(Refusal::TooManyRows(self.table.clone())),
             false => Ok(()),
         }
@@ -233,6 +262,19 @@ pub fn route(
     catalog: &dyn Catalog,
     answers: &[Answer],
 ) -> Result<Plan, Refusal> {
+    converse(options, modes, catalog, answers, |context| {
+        context.plan(sql)
+    })
+}
+
+/// Plans with the answers so far; a question that stays open is the plan.
+fn converse(
+    options: &LexOptions,
+    modes: Modes,
+    catalog: &dyn Catalog,
+    answers: &[Answer],
+    plan: impl FnOnce(Context<'_>) -> Result<Route, Refusal>,
+) -> Result<Plan, Refusal> {
     let dialogue = Dialogue::new(answers);
     let fetches = RefCell::default();
     let context = Context {
@@ -243,7 +285,7 @@ pub fn route(
         fetches: &fetches,
         settled: Settled::default(),
     };
-    let found = context.plan(sql);
+    let found = plan(context);
     if let Some(question) = dialogue.open() {
         return Ok(Plan {
             fetches: Vec::new(),
@@ -258,6 +300,21 @@ pub fn route(
     })
 }
 
+/// Looks at a text without asking anything. None: it cannot be read, or something is not known.
+fn inspect<T>(
+    sql: &[u8],
+    (options, modes): (&LexOptions, Modes),
+    catalog: &dyn Catalog,
+    look: impl FnOnce(&Statement<'_>) -> Option<T>,
+) -> Option<T> {
+    let mut found = None;
+    let plan = converse(options, modes, catalog, &[], |context| {
+        found = context.with(sql, |statement| Ok(look(statement)))?;
+        Ok(Route::Anywhere)
+    });
+    found.filter(|_| plan.is_ok_and(|it| it.route == Route::Anywhere))
+}
+
 /// What a text has in common with those that the planner makes of it.
 #[derive(Clone, Copy)]
 struct Context<'a> {
@@ -270,43 +327,47 @@ struct Context<'a> {
 }
 
 impl Context<'_> {
-    fn plan(self, sql: &[u8]) -> Result<Route, Refusal> {
-        let Context {
-            options,
-            modes,
-            catalog,
-            dialogue,
-            fetches,
-            settled,
-        } = self;
-        let tree = parse(sql, options, modes).map_err(|error| match error.problem {
-            Problem::Expected(_) => Refusal::Syntax(error.span.start),
-            problem => Refusal::Construct(problem.to_string()),
-        })?;
-        let known = Known(catalog);
-        let names = Names::of(&tree, sql, &known);
-        let statement = Statement {
+    /// Parses a text and finds its names.
+    fn with<T>(
+        self,
+        sql: &[u8],
+        then: impl FnOnce(&Statement<'_>) -> Result<T, Refusal>,
+    ) -> Result<T, Refusal> {
+        let tree = parse(sql, self.options, self.modes)?;
+        then(&Statement {
             sql,
-            options,
-            modes,
+            options: self.options,
+            modes: self.modes,
             tree: &tree,
-            names: &names,
-            catalog,
-            dialogue,
-            fetches,
-            settled,
-        };
-        if let Some(next) = sequence::next(&statement) {
-            return next;
-        }
-        if let Some(question) = places::unknown(&statement) {
-            return Err(dialogue.learn(question));
-        }
-        match tree.kind(tree.root()) {
-            NodeKind::Insert { .. } => insert::route(&statement),
-            NodeKind::Update { .. } | NodeKind::Delete { .. } => write::route(&statement),
-            _ => read::route(&statement),
-        }
+            names: &Names::of(&tree, sql, &Known(self.catalog)),
+            catalog: self.catalog,
+            dialogue: self.dialogue,
+            fetches: self.fetches,
+            settled: self.settled,
+        })
+    }
+
+    fn plan(self, sql: &[u8]) -> Result<Route, Refusal> {
+        self.with(sql, |statement| {
+            if let Some(next) = sequence::next(statement) {
+                return next;
+            }
+            if let Some(text) = copies::with_sources(statement)? {
+                return statement.again(&text, Settled::default());
+            }
+            if let Some(answer) = vindex_table::route(statement) {
+                return answer;
+            }
+            if let Some(question) = places::unknown(statement) {
+                return Err(self.dialogue.learn(question));
+            }
+            write::check_targets(statement)?;
+            match statement.tree.kind(statement.tree.root()) {
+                NodeKind::Insert { .. } => insert::route(statement),
+                NodeKind::Update { .. } | NodeKind::Delete { .. } => write::route(statement),
+                _ => read::route(statement),
+            }
+        })
     }
 }
 
@@ -336,6 +397,17 @@ impl Statement<'_> {
             settled: self.settled.with(settled),
         };
         context.plan(sql)
+    }
+
+    /// The name of a column, without its table. None: the node is something else.
+    fn column_name(&self, node: NodeId) -> Option<Cow<'_, [u8]>> {
+        let node =
+            Some(self.tree.bare(node)).filter(|it| self.tree.kind(*it) == NodeKind::Column)?;
+        Some(
+            self.tree
+                .span(self.tree.children(node).last()?)
+                .name_of(self.sql),
+        )
     }
 
     /// The text of a node.

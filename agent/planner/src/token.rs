@@ -16,6 +16,11 @@ impl Span {
         Span { start, end }
     }
 
+    /// Whether all of the other range lies in this one.
+    pub fn contains(self, other: Span) -> bool {
+        self.start <= other.start && other.end <= self.end
+    }
+
     /// The bytes of this range; empty when `sql` is not the text the span was made from.
     pub fn of(self, sql: &[u8]) -> &[u8] {
         sql.get(self.start..self.end).unwrap_or_default()

@@ -6,8 +6,12 @@ use super::read::Target;
 use super::{Part, Refusal, Statement};
 use crate::syntax::NodeKind;
 
-/// The texts, if the statement is of that kind.
-pub fn parts(statement: &Statement<'_>, all: &[Used<'_>]) -> Result<Option<Vec<Part>>, Refusal> {
+/// The texts, if the statement is of that kind. It may have an order only if the rows are merged.
+pub fn parts(
+    statement: &Statement<'_>,
+    all: &[Used<'_>],
+    is_merged: bool,
+) -> Result<Option<Vec<Part>>, Refusal> {
     let [table] = all else {
         return Ok(None);
     };
@@ -15,7 +19,7 @@ pub fn parts(statement: &Statement<'_>, all: &[Used<'_>]) -> Result<Option<Vec<P
     let mut sets: Vec<usize> = table.shards.iter().map(|it| shards[*it].set).collect();
     sets.sort_unstable();
     sets.dedup();
-    if sets.len() < 2 || table.is_copied || !is_plain(statement) {
+    if sets.len() < 2 || table.is_copied || !is_plain(statement, is_merged) {
         return Ok(None);
     }
     let parts = sets.into_iter().map(|set| {
@@ -31,7 +35,7 @@ pub fn parts(statement: &Statement<'_>, all: &[Used<'_>]) -> Result<Option<Vec<P
 }
 
 /// Whether the answer is made row by row.
-fn is_plain(statement: &Statement<'_>) -> bool {
+fn is_plain(statement: &Statement<'_>, is_merged: bool) -> bool {
     let tree = statement.tree;
     let names = statement.names;
     names.blocks.len() == 1
@@ -44,10 +48,11 @@ fn is_plain(statement: &Statement<'_>) -> bool {
                     calculates_rows,
                 } => !distinct && !calculates_rows,
                 NodeKind::Call { function, .. } => !function.is_aggregate(),
+                NodeKind::OrderBy => is_merged,
                 NodeKind::SetOperation { .. }
                 | NodeKind::GroupBy { .. }
                 | NodeKind::Having
-                | NodeKind::OrderBy
+                | NodeKind::UserVariable
                 | NodeKind::Limit { .. }
                 | NodeKind::Into
                 | NodeKind::Over

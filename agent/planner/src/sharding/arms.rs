@@ -2,11 +2,12 @@
 //! that come from others. Conditions, order and limit of the statement are asked in each shard already, as far as that leaves out nothing
 //! that matters; they stay in the statement, too.
 
-use super::keys::Column;
+use super::column::Column;
 use super::places::Used;
 use super::refusal::construct;
-use super::ship::{as_row, header};
+use super::ship::{arrived, as_row};
 use super::splice::{Text, qualified, quoted};
+use super::types;
 use super::{Fetch, Part, Refusal, Statement};
 use crate::syntax::names::Owner;
 use crate::syntax::{JoinKind, Literal, NodeId, NodeKind};
@@ -86,31 +87,24 @@ impl<'s, 'a> Arms<'s, 'a> {
             .shards
             .iter()
             .partition(|shard| shards[**shard].set == set);
-        let mut arms: Vec<Vec<u8>> = here
-            .iter()
-            .map(|shard| self.select(&list, *shard, &self.tail))
-            .collect();
-        if arms.is_empty() {
-            // Types and collations have to come from somewhere.
-            arms.push(match shards.iter().position(|it| it.set == set) {
-                Some(shard) => self.select(&list, shard, b" LIMIT 0"),
-                None => [b"(", &header(&self.columns)?[..], b")"].concat(),
-            });
+        let mut union = Text::default();
+        for shard in here {
+            union.unite(&self.select(&list, shard, &self.tail).into());
         }
-        let mut text = Text::default();
-        text.push(b"(");
-        text.push(&arms.join(&b" UNION ALL "[..]));
+        if self.table.shards.is_empty() {
+            as_row(&self.columns)?;
+            union.unite(&arrived(&self.columns, None));
+        }
         let mut sets: Vec<usize> = elsewhere.iter().map(|it| shards[*it].set).collect();
         sets.sort_unstable();
         sets.dedup();
         for set in sets {
             let there = elsewhere.iter().filter(|it| shards[**it].set == set);
-            text.push_hole(self.fetch(set, there.copied().collect())?);
+            let fetch = self.fetch(set, there.copied().collect())?;
+            union.unite(&arrived(&self.columns, Some(fetch)));
         }
-        // MySQL would ask conditions of the statement in here once more, in words of its own: there a 0 is no date, and a number that was
-        // cast to a text has another collation. They are asked in each arm already.
-        text.push(b" LIMIT 18446744073709551615");
-        text.push(b") AS ");
+        let mut text = types::derived(self.statement, &union, &self.columns);
+        text.push(b" AS ");
         text.push(&self.alias);
         Ok(text)
     }
@@ -122,7 +116,10 @@ impl<'s, 'a> Arms<'s, 'a> {
             .iter()
             .map(|shard| self.select(&row, *shard, &self.far_tail))
             .collect();
-        let limit = format!(" LIMIT {}", ROWS_SHIPPED_MAX + 1);
+        let limit = format!(
+            " LIMIT {}",
+            self.statement.catalog.rows_shipped_max().saturating_add(1)
+        );
         let sql = [&arms.join(&b" UNION ALL "[..])[..], limit.as_bytes()].concat();
         let schema = self.table.keyspace.shards[there[0]].schema.clone();
         Ok(self.statement.fetch(Fetch {
@@ -150,6 +147,12 @@ fn needed<'a>(statement: &Statement<'a>, table: &Used<'_>) -> Result<Vec<&'a Col
         tree, sql, names, ..
     } = statement;
     let columns = table.columns(statement);
+    if columns.is_empty() {
+        return Err(Refusal::UnknownTable {
+            keyspace: table.keyspace.name.to_owned(),
+            table: String::from_utf8_lossy(&table.name).into_owned(),
+        });
+    }
     let is_star = |node: NodeId| {
         tree.kind(node) == NodeKind::SelectList
             && tree

@@ -1,16 +1,15 @@
-//! Writes to reference tables: to the source, from which the copies come, or else to each copy. These have to stay alike, so that what a server
-//! computes is computed once.
+//! Reference tables. One with a source is read and written there, for nothing keeps its copies up. Else a write goes to each copy; these
+//! have to stay alike, so that what a server computes is computed once.
 
 use super::by_key::{Change, is_joined};
 use super::given::{Given, is_literal};
 use super::insert::Insert;
-use super::places::Used;
+use super::places::{Used, stored};
 use super::read::Target;
 use super::refusal::construct;
-use super::splice::{Splices, qualified, quoted};
+use super::rename::{Rename, renamed};
 use super::{Refusal, Route, Settled, Statement, Step, StepKind, computed, selected};
 use crate::syntax::{NodeId, NodeKind};
-use crate::token::Span;
 use crate::vschema::{CompiledTable, TableKind, TableName};
 
 pub fn insert(
@@ -114,34 +113,45 @@ fn source<'a>(vschema: &'a CompiledTable, copied: &Used<'_>) -> Option<&'a Table
     (!is_itself).then_some(source)
 }
 
+fn rename(copied: &Used<'_>, source: &TableName) -> Rename {
+    Rename {
+        id: copied.id,
+        keyspace: source.keyspace.clone().unwrap_or_default(),
+        table: source.table.clone(),
+    }
+}
+
 /// The client's statement with the source in place of the copies.
 fn at_source(statement: &Statement<'_>, copied: &Used<'_>, source: &TableName) -> Route {
-    let Statement {
-        tree, sql, names, ..
-    } = statement;
-    let table = names.table(copied.id);
-    let mut splices = Splices::default();
-    let keyspace = source.keyspace.as_deref().unwrap_or(copied.keyspace.name);
-    let mut name = qualified(keyspace, source.table.as_bytes());
-    let is_insert = matches!(tree.kind(tree.root()), NodeKind::Insert { .. });
-    if !is_insert && table.alias.is_none() {
-        name.extend([b" AS ", &quoted(&copied.name)[..]].concat());
-    }
-    let parts = tree.children(table.node);
-    let parts = parts.take_while(|it| tree.kind(*it) == NodeKind::Name);
-    let path = parts.map(|it| tree.span(it));
-    let path = path.reduce(|first, last| Span::new(first.start, last.end));
-    splices.replace(path.unwrap_or(tree.span(table.node)), name);
-    for node in tree.descendants(tree.root()) {
-        // `shop.country.code` would name another table.
-        let parts: Vec<Span> = tree.children(node).map(|it| tree.span(it)).collect();
-        if let (NodeKind::Column, [schema, name, _]) = (tree.kind(node), &parts[..])
-            && schema.name_of(sql) == copied.keyspace.name.as_bytes()
-            && name.name_of(sql) == copied.name
-        {
-            splices.replace(Span::new(schema.start, name.start), "");
+    let text = renamed(
+        statement.sql,
+        statement.tree,
+        statement.names,
+        &[rename(copied, source)],
+    );
+    Route::Steps(vec![Step::new(StepKind::Statement(text), true)])
+}
+
+/// The text with sources in the place of the copies that it reads. None: it reads none.
+pub fn with_sources(statement: &Statement<'_>) -> Result<Option<Vec<u8>>, Refusal> {
+    let mut renames = Vec::new();
+    for used in stored(statement).unwrap_or_default() {
+        let Some(found) = used.table.and_then(|it| source(it, &used)) else {
+            continue;
+        };
+        let rename = rename(&used, found);
+        let home = statement.catalog.keyspace(Some(rename.keyspace.as_bytes()));
+        let there = home.and_then(|it| it.vschema?.table(rename.table.as_bytes()));
+        let is_chain =
+            there.is_some_and(|it| matches!(it.kind, TableKind::Reference { source: Some(_) }));
+        if home.is_some() && !is_chain {
+            renames.push(rename);
+        } else if !statement.names.table(used.id).changes {
+            return construct(format!(
+                "reading the copies of {found}, which nothing keeps up; read {found} itself"
+            ));
         }
     }
-    let text = splices.apply(sql).bytes;
-    Route::Steps(vec![Step::new(StepKind::Statement(text), true)])
+    Ok((!renames.is_empty())
+        .then(|| renamed(statement.sql, statement.tree, statement.names, &renames)))
 }

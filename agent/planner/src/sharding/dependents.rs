@@ -4,9 +4,11 @@
 use super::groups::{is_same, value_of};
 use super::places::Used;
 use super::read::{path, unqualify};
+use super::refusal::construct;
 use super::splice::{Splices, qualified, quoted};
-use super::types::Named;
-use super::{Fetch, Part, Statement};
+use super::stars::Named;
+use super::types::{Usage, usage};
+use super::{Column, ColumnKind, Fetch, Part, Refusal, Statement};
 use crate::syntax::names::{Block, Owner, Source, TableId};
 use crate::syntax::{Function, Literal, NodeId, NodeKind};
 use crate::token::Span;
@@ -18,7 +20,7 @@ pub fn put_dependents(
     united: &[TableId],
     set: usize,
     splices: &mut Splices,
-) {
+) -> Result<(), Refusal> {
     for block in &statement.names.blocks {
         if !block.tables.iter().any(|it| united.contains(it)) {
             continue;
@@ -28,14 +30,16 @@ pub fn put_dependents(
             all,
             block,
         };
-        let Some(marks) = dependents.marks() else {
+        let Some((mut marks, keys)) = dependents.marks() else {
             continue;
         };
         if let Some(check) = dependents.check(set).filter(|_| !marks.is_empty()) {
+            dependents.keep_numbers(&keys, &mut marks)?;
             splices.extend(marks);
             statement.fetch(check);
         }
     }
+    Ok(())
 }
 
 struct Dependents<'s, 'a> {
@@ -44,7 +48,28 @@ struct Dependents<'s, 'a> {
     block: &'s Block,
 }
 
-impl Dependents<'_, '_> {
+impl<'s, 'a> Dependents<'s, 'a> {
+    fn named(&self) -> Named<'s, 'a> {
+        Named {
+            statement: self.statement,
+            all: self.all,
+        }
+    }
+
+    /// Adds a column to GROUP BY, where that is better than ANY_VALUE. Returns whether it is.
+    fn group_by(&self, column: (TableId, &Column), keys: &[NodeId], splices: &mut Splices) -> bool {
+        let tree = self.statement.tree;
+        let group = tree.child(self.block.node, |it| matches!(it, NodeKind::GroupBy { .. }));
+        let Some(group) = group.filter(|_| self.named().joins_group(column, keys)) else {
+            return false;
+        };
+        splices.insert(
+            tree.span(group).end,
+            [b", ", &self.named().text_of(column.0, column.1)[..]].concat(),
+        );
+        true
+    }
+
     fn order(&self) -> Option<NodeId> {
         let tree = self.statement.tree;
         let is_whole = tree
@@ -54,8 +79,8 @@ impl Dependents<'_, '_> {
         order.filter(|_| is_whole)
     }
 
-    /// What tells the server that there is one value. None: nothing is grouped.
-    fn marks(&self) -> Option<Splices> {
+    /// What tells the server that there is one value, and what is grouped by. None: nothing is grouped.
+    fn marks(&self) -> Option<(Splices, Vec<NodeId>)> {
         let Statement { tree, names, .. } = self.statement;
         let child = |kind: NodeKind| tree.child(self.block.node, |it| it == kind);
         let group = child(NodeKind::GroupBy { rollup: false })?;
@@ -83,7 +108,41 @@ impl Dependents<'_, '_> {
                 _ => self.mark(node, &keys, &mut splices),
             }
         }
-        Some(splices)
+        Some((splices, keys))
+    }
+
+    /// ANY_VALUE makes a text of an ENUM or SET: it is sorted by its number, and refused where that may matter otherwise.
+    fn keep_numbers(&self, keys: &[NodeId], marks: &mut Splices) -> Result<(), Refusal> {
+        let (statement, tree) = (self.statement, self.statement.tree);
+        let named = self.named();
+        for node in tree.descendants(self.block.query) {
+            if let Some((_, column)) = named.stored(node)
+                && column.kind == ColumnKind::Named
+                && marks.touch(tree.span(node))
+                && usage(statement, &column.name) == Usage::Computed
+            {
+                return construct(format!(
+                    "{}, of type ENUM or SET and not in GROUP BY, over several shards; add it there",
+                    column.name
+                ));
+            }
+        }
+        let sorts = self.order().into_iter().flat_map(|it| tree.children(it));
+        for node in sorts.flat_map(|it| tree.children(it)) {
+            if let Some((table, column)) = named.sorted(node, self.block)
+                && column.kind == ColumnKind::Named
+                && !named.joins_group((table, column), keys)
+                && keys
+                    .iter()
+                    .all(|it| named.stored(*it) != Some((table, column)))
+            {
+                marks.replace(
+                    tree.span(node),
+                    [b"ANY_VALUE(", &named.text_of(table, column)[..], b" + 0)"].concat(),
+                );
+            }
+        }
+        Ok(())
     }
 
     fn mark(&self, node: NodeId, keys: &[NodeId], splices: &mut Splices) {
@@ -97,6 +156,10 @@ impl Dependents<'_, '_> {
                 let owner = names.column(node).map(|it| it.owner);
                 if let Some(Owner::Table(table)) = owner
                     && self.block.tables.contains(&table)
+                    && !self
+                        .named()
+                        .stored(node)
+                        .is_some_and(|it| self.group_by(it, keys, splices))
                 {
                     let span = tree.span(node);
                     splices.insert(span.start, b"ANY_VALUE(".as_slice());
@@ -126,10 +189,7 @@ impl Dependents<'_, '_> {
         let Statement {
             tree, names, sql, ..
         } = self.statement;
-        let named = Named {
-            statement: self.statement,
-            all: self.all,
-        };
+        let named = self.named();
         let Some(columns) = named.columns_of(star, &self.block.tables) else {
             return;
         };
@@ -143,7 +203,7 @@ impl Dependents<'_, '_> {
                 names.column(*key).map(|it| it.owner) == Some(Owner::Table(table))
                     && name.is_some_and(|it| it.eq_ignore_ascii_case(column.name.as_bytes()))
             });
-            match is_key {
+            match is_key || self.group_by((table, column), keys, splices) {
                 true => text,
                 false => {
                     let name = quoted(column.name.as_bytes());

@@ -1,6 +1,7 @@
 //! The rows of an INSERT as its text gives them, and what they have in a column.
 
-use super::keys::{Column, Key, stored, stored_literal};
+use super::column::Column;
+use super::keys::{Key, stored_literal};
 use super::places::Used;
 use super::{Refusal, Statement};
 use crate::syntax::{NodeId, NodeKind};
@@ -119,12 +120,10 @@ impl<'a> Given<'a> {
         let Some(kind) = self.column(column).map(|it| it.kind) else {
             return Key::Anywhere;
         };
-        let Statement {
-            sql, options, tree, ..
-        } = statement;
+        let Statement { options, tree, .. } = statement;
         let default = match self.value(row, column) {
             Value::Given(node) if tree.kind(node) == NodeKind::Default => self.default(column),
-            Value::Given(node) => return stored(sql, options, tree, node, kind),
+            Value::Given(node) => return statement.literals().stored(node, kind),
             Value::Default(default) => default,
         };
         default.map_or(Key::Anywhere, |it| {
@@ -143,6 +142,10 @@ impl<'a> Given<'a> {
         for name in &vindex.columns {
             match self.key(statement, row, name) {
                 Key::Nowhere | Key::Anywhere => return Err(Refusal::NoKey(name.clone())),
+                // A server may cut it, and the rest would belong into another shard.
+                Key::Text(text) if self.column(name).is_some_and(|it| !it.holds(&text)) => {
+                    return Err(Refusal::KeyTooLong(name.clone()));
+                }
                 key => found.push(key),
             }
         }

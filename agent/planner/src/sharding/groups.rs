@@ -8,12 +8,13 @@ mod source;
 use std::cell::RefCell;
 
 use super::Statement;
-use super::keys::{Column, ColumnKind};
+use super::column::{Column, ColumnKind};
 use super::places::{Used, together};
 use super::read::unqualify;
 use super::refusal::Refusal;
 use super::splice::{Splices, quoted};
-use super::types::{Named, Sense, number_of};
+use super::stars::Named;
+use super::types::{Usage, usage};
 use crate::syntax::names::{Block, BlockId, Owner, TableId, is_repeatable};
 use crate::syntax::{Function, Literal, NodeId, NodeKind, Operator, Prefix, Tree};
 
@@ -175,6 +176,9 @@ impl<'s, 'a> Groups<'s, 'a> {
                 (_, Some(Owner::Item(item))) => self.value(item),
                 _ => tree.bare(node),
             };
+            if matches!(tree.kind(key), NodeKind::Literal(_)) {
+                return None;
+            }
             let number = self.key(key);
             self.keys.push((key, number));
             self.replace(node, name_of(number));
@@ -192,8 +196,7 @@ impl<'s, 'a> Groups<'s, 'a> {
         for item in &list {
             match tree.kind(*item) {
                 NodeKind::Star => self.star(*item)?,
-                NodeKind::Aliased => self.put(*item, 0, tree.children(*item).next()?)?,
-                _ => self.put(tree.child(self.block.node, is_list)?, 0, *item)?,
+                _ => self.put(self.value(*item))?,
             }
         }
         if let Some(having) = tree.child(self.block.node, |it| it == NodeKind::Having) {
@@ -201,8 +204,7 @@ impl<'s, 'a> Groups<'s, 'a> {
         }
         let order = order_of(self.statement, self.block);
         for sort in order.into_iter().flat_map(|it| tree.children(it)) {
-            let node = tree.children(sort).next()?;
-            self.put(sort, 0, node)?;
+            self.put_children(sort)?;
         }
         Some(())
     }
@@ -250,39 +252,23 @@ impl<'s, 'a> Groups<'s, 'a> {
     }
 
     fn put_children(&self, parent: NodeId) -> Option<()> {
-        let mut children = self.statement.tree.children(parent).enumerate();
-        children.try_for_each(|(index, node)| self.put(parent, index, node))
+        self.statement
+            .tree
+            .children(parent)
+            .try_for_each(|node| self.put(node))
     }
 
     /// Replaces what an expression reads, where it stands in another one or in a clause.
-    fn put(&self, parent: NodeId, index: usize, node: NodeId) -> Option<()> {
+    fn put(&self, node: NodeId) -> Option<()> {
         let tree = self.statement.tree;
         let bare = tree.bare(node);
-        let is_sort = matches!(tree.kind(parent), NodeKind::Sort { .. });
-        let item = match (tree.kind(bare), self.owner(bare)) {
-            (NodeKind::Literal(Literal::Number), _) if is_sort => {
-                let list = self.list();
-                if list.iter().any(|it| tree.kind(*it) == NodeKind::Star) {
-                    let columns = self.tables.iter().flat_map(|it| it.columns(self.statement));
-                    let mut kinds = columns.map(|it| it.kind);
-                    return kinds.all(|it| it != ColumnKind::Named).then_some(());
-                }
-                Some(*list.get(self.place(bare)?)?)
-            }
-            (_, Some(Owner::Item(item))) => Some(item),
-            _ => None,
-        };
-        if let Some(item) = item {
-            // The names and places of items stay. Only an ENUM or SET would sort as a text.
-            let value = self.value(item);
-            if is_sort && self.enumeration(value).is_some() {
-                let with = self.as_read(value, self.value_of(value)?, parent, index)?;
-                self.replace(node, with);
-            }
+        // The names and places of items stay.
+        if matches!(self.owner(bare), Some(Owner::Item(_)))
+            || matches!(tree.kind(bare), NodeKind::Literal(_))
+        {
             return Some(());
         }
         if let Some(with) = self.value_of(bare) {
-            let with = self.as_read(bare, with, parent, index)?;
             self.replace(node, with);
             return Some(());
         }
@@ -304,43 +290,39 @@ impl<'s, 'a> Groups<'s, 'a> {
         match known {
             Some((_, number)) => Some(name_of(*number)),
             None => match self.owner(node)? {
-                Owner::Table(_) => self.single(node, self.text(node), self.column(node)),
+                Owner::Table(table) => {
+                    self.single(node, self.text(node), (table, self.named.stored(node)?.1))
+                }
                 _ => None,
             },
         }
     }
 
-    fn enumeration(&self, node: NodeId) -> Option<Column> {
-        let column = self.column(node)?;
-        (column.kind == ColumnKind::Named).then_some(column)
-    }
-
-    /// A text that stands for a stored column: an ENUM or SET is a number at some places.
-    fn as_read(
+    /// A column that is the same in all rows of a group. Whether it is, the shards' servers say.
+    fn single(
         &self,
         node: NodeId,
         text: Vec<u8>,
-        parent: NodeId,
-        index: usize,
+        (table, column): (TableId, &Column),
     ) -> Option<Vec<u8>> {
-        let Some(column) = self.enumeration(node) else {
-            return Some(text);
-        };
-        match self.named.sense(parent, index) {
-            Sense::Text => Some(text),
-            Sense::Unclear => None,
-            sense => Some(number_of(&column, &text, sense)),
-        }
-    }
-
-    /// A column that is the same in all rows of a group. Whether it is, the shards' servers say.
-    fn single(&self, node: NodeId, text: Vec<u8>, column: Option<Column>) -> Option<Vec<u8>> {
         let tree = self.statement.tree;
         let group = tree.child(self.block.node, is_group_by)?;
         if tree.kind(group) == (NodeKind::GroupBy { rollup: true }) {
             return None;
         }
-        let number = self.partial(node, text, column);
+        let number = self.partial(node, text, Some(column.clone()));
+        let keys: Vec<NodeId> = self.keys.iter().map(|it| it.0).collect();
+        if self.named.joins_group((table, column), &keys) {
+            self.splices
+                .borrow_mut()
+                .insert(tree.span(group).end, [b", ", &name_of(number)[..]].concat());
+            return Some(name_of(number));
+        }
+        // ANY_VALUE makes a text of an ENUM.
+        if column.kind == ColumnKind::Named && usage(self.statement, &column.name) != Usage::Listed
+        {
+            return None;
+        }
         Some([b"ANY_VALUE(", &name_of(number)[..], b")"].concat())
     }
 
@@ -357,7 +339,7 @@ impl<'s, 'a> Groups<'s, 'a> {
             });
             let value = match known {
                 Some((_, number)) => name_of(*number),
-                None => self.single(star, text, Some(column.clone()))?,
+                None => self.single(star, text, (table, column))?,
             };
             items.push([&value[..], b" AS ", &name].concat());
         }
@@ -376,7 +358,7 @@ impl<'s, 'a> Groups<'s, 'a> {
             // Each value makes a group of its own in the shards: here they are told apart.
             for argument in arguments {
                 let with = name_of(self.key(argument));
-                self.replace(argument, self.as_read(argument, with, call, 1)?);
+                self.replace(argument, with);
             }
             return Some(());
         }
@@ -410,47 +392,60 @@ impl<'s, 'a> Groups<'s, 'a> {
         Some(())
     }
 
-    /// A stored column, or a number that is exact, as the other server has to write it.
+    /// The type of a stored column, or of a number that is exact.
     fn column(&self, node: NodeId) -> Option<Column> {
-        let Statement { tree, sql, .. } = self.statement;
-        let node = tree.bare(node);
-        if tree.kind(node) != NodeKind::Column {
-            return self.is_exact(node).then(decimal);
+        if let Some((_, column)) = self.named.stored(node) {
+            return Some(column.clone());
         }
-        let Owner::Table(table) = self.owner(node)? else {
-            return None;
-        };
-        let name = tree.span(tree.children(node).last()?).name_of(sql);
-        let used = self.tables.iter().find(|it| it.id == table)?;
-        let mut columns = used.columns(self.statement).iter();
-        let is_it = |it: &&Column| it.name.as_bytes().eq_ignore_ascii_case(&name);
-        columns.find(is_it).cloned()
+        let mut inner = self
+            .statement
+            .tree
+            .descendants(node)
+            .filter_map(|it| self.named.stored(it));
+        match self.scale(node)? {
+            0 => inner
+                .all(|(_, it)| matches!(it.kind, ColumnKind::Integer { min: ..0, .. }))
+                .then(count),
+            _ => self.sum(node),
+        }
     }
 
     fn sum(&self, argument: NodeId) -> Option<Column> {
-        let column = self.column(argument)?;
-        match column.kind {
-            ColumnKind::Integer { .. } | ColumnKind::Decimal => Some(decimal()),
-            ColumnKind::Double | ColumnKind::Float => Some(of_kind(ColumnKind::Double)),
-            _ => None,
+        if let Some(scale) = self.scale(argument) {
+            return Some(Column::of_type(
+                "",
+                "decimal",
+                &format!("decimal(65,{})", scale.min(30)),
+            ));
         }
+        let column = self.column(argument)?;
+        matches!(&column.definition[..], "double" | "float")
+            .then(|| Column::of_type("", "double", "double"))
     }
 
-    fn is_exact(&self, node: NodeId) -> bool {
-        let Statement { tree, sql, .. } = self.statement;
-        let all = || tree.children(node).all(|it| self.is_exact(it));
+    /// The digits behind the point of an exact number. None: it is something else.
+    fn scale(&self, node: NodeId) -> Option<usize> {
+        let tree = self.statement.tree;
+        let mut parts = tree.children(node).map(|it| self.scale(it));
         match tree.kind(node) {
-            NodeKind::Column => self.column(node).is_some_and(|it| {
-                matches!(it.kind, ColumnKind::Integer { .. } | ColumnKind::Decimal)
-            }),
-            NodeKind::Literal(Literal::Number) => {
-                let text = tree.span(node).of(sql);
-                text.iter().all(|it| it.is_ascii_digit() || *it == b'.')
+            NodeKind::Column => {
+                let (_, column) = self.named.stored(node)?;
+                match column.kind {
+                    ColumnKind::Integer { .. } => Some(0),
+                    ColumnKind::Decimal => column.size(1),
+                    _ => None,
+                }
             }
-            NodeKind::Operator(Operator::Add | Operator::Subtract | Operator::Multiply)
+            NodeKind::Literal(Literal::Number) => {
+                let text = self.statement.text(node);
+                let is_exact = text.iter().all(|it| it.is_ascii_digit() || *it == b'.');
+                is_exact.then(|| text.iter().rev().position(|it| *it == b'.').unwrap_or(0))
+            }
+            NodeKind::Operator(Operator::Multiply) => parts.sum(),
+            NodeKind::Operator(Operator::Add | Operator::Subtract)
             | NodeKind::Parentheses
-            | NodeKind::Prefix(Prefix::Minus) => all(),
-            _ => false,
+            | NodeKind::Prefix(Prefix::Minus) => parts.try_fold(0, |most, it| Some(it?.max(most))),
+            _ => None,
         }
     }
 }
@@ -534,20 +529,6 @@ fn name_of(partial: usize) -> Vec<u8> {
     format!("`p{partial}`").into_bytes()
 }
 
-fn of_kind(kind: ColumnKind) -> Column {
-    Column {
-        kind,
-        ..Column::of_type("", "", "")
-    }
-}
-
-fn decimal() -> Column {
-    of_kind(ColumnKind::Decimal)
-}
-
 fn count() -> Column {
-    of_kind(ColumnKind::Integer {
-        min: i128::from(i64::MIN),
-        max: i128::from(i64::MAX),
-    })
+    Column::of_type("", "bigint", "bigint")
 }

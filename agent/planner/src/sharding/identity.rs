@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::given::id_of;
-use super::keys::stored_literal;
+use super::keys::{Key, stored_literal};
 use super::places::Used;
 use super::refusal::construct;
 use super::splice::quoted;
@@ -39,9 +39,14 @@ pub fn id<'v>(
         let no_key = || Refusal::NoKey(name.clone());
         let mut columns = used.columns(statement).iter();
         let column = columns.find(|it| it.name.eq_ignore_ascii_case(name));
-        let kind = column.ok_or_else(no_key)?.kind;
+        let column = column.ok_or_else(no_key)?;
         let value = value(name).ok_or_else(no_key)?;
-        found.push(stored_literal(value, statement.options, kind));
+        match stored_literal(value, statement.options, column.kind) {
+            Key::Text(text) if !column.holds(&text) => {
+                return Err(Refusal::KeyTooLong(name.clone()));
+            }
+            key => found.push(key),
+        }
     }
     id_of(primary, &found)
 }

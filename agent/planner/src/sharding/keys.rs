@@ -3,137 +3,13 @@
 
 use std::borrow::Cow;
 
+use super::{ColumnKind, Statement};
 use crate::LexOptions;
+use crate::lexer::Lexer;
 use crate::options::ClientCharset;
 use crate::syntax::{Literal, Modes, NodeId, NodeKind, Prefix, Tree, parse};
-use crate::token::string_value;
+use crate::token::{TokenKind, string_value};
 use crate::vindex::Value;
-
-/// A column of a table, as the server describes it.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Column {
-    pub name: String,
-    pub kind: ColumnKind,
-    /// The whole type, `varchar(20)`.
-    pub definition: String,
-    /// Empty where it has none.
-    pub collation: String,
-    /// `*` means it, too.
-    pub is_visible: bool,
-    /// The server computes it from others, and takes no value for it.
-    pub is_generated: bool,
-    /// AUTO_INCREMENT: the server has a number for a row that has none.
-    pub is_numbered: bool,
-    /// It tells when the row was changed last, unless a statement sets it.
-    pub is_updated: bool,
-    /// What a row has that does not name it, as a literal. None: not known, or computed for each row.
-    pub default: Option<String>,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum ColumnKind {
-    Integer {
-        min: i128,
-        max: i128,
-    },
-    /// VARCHAR and texts.
-    Text,
-    /// CHAR: stored without the blanks at its end.
-    FixedText,
-    /// VARBINARY and BLOBs.
-    Binary,
-    /// ENUM and SET: texts that sort as numbers.
-    Named,
-    Bit,
-    Decimal,
-    Double,
-    Float,
-    Date,
-    Time,
-    /// DATETIME and TIMESTAMP.
-    DateTime,
-    Year,
-    Json,
-    /// Geometry and whatever is new.
-    Other,
-}
-
-impl Column {
-    /// Reads `DATA_TYPE` and `COLUMN_TYPE` of the information schema.
-    pub fn of_type(name: &str, data_type: &str, column_type: &str) -> Self {
-        Self::described(name, data_type, column_type, "", "")
-    }
-
-    /// The same with `COLLATION_NAME` and `EXTRA`.
-    pub fn described(
-        name: &str,
-        data_type: &str,
-        column_type: &str,
-        collation: &str,
-        extra: &str,
-    ) -> Self {
-        let is_unsigned = column_type.contains("unsigned");
-        let integer = |bits: u32| match is_unsigned {
-            true => ColumnKind::Integer {
-                min: 0,
-                max: (1_i128 << bits) - 1,
-            },
-            false => ColumnKind::Integer {
-                min: -(1_i128 << (bits - 1)),
-                max: (1_i128 << (bits - 1)) - 1,
-            },
-        };
-        let kind = match data_type {
-            "tinyint" => integer(8),
-            "smallint" => integer(16),
-            "mediumint" => integer(24),
-            "int" => integer(32),
-            "bigint" => integer(64),
-            "varchar" | "tinytext" | "text" | "mediumtext" | "longtext" => ColumnKind::Text,
-            "char" => ColumnKind::FixedText,
-            "varbinary" | "tinyblob" | "blob" | "mediumblob" | "longblob" => ColumnKind::Binary,
-            "enum" | "set" => ColumnKind::Named,
-            "bit" => ColumnKind::Bit,
-            "decimal" => ColumnKind::Decimal,
-            "double" => ColumnKind::Double,
-            "float" => ColumnKind::Float,
-            "date" => ColumnKind::Date,
-            "time" => ColumnKind::Time,
-            "datetime" | "timestamp" => ColumnKind::DateTime,
-            "year" => ColumnKind::Year,
-            "json" => ColumnKind::Json,
-            _ => ColumnKind::Other,
-        };
-        let extra = extra.to_ascii_uppercase();
-        Column {
-            name: name.to_owned(),
-            kind,
-            definition: column_type.to_owned(),
-            collation: collation.to_owned(),
-            is_visible: !extra.contains("INVISIBLE"),
-            is_generated: ["VIRTUAL GENERATED", "STORED GENERATED"]
-                .iter()
-                .any(|it| extra.contains(it)),
-            is_numbered: extra.contains("AUTO_INCREMENT"),
-            is_updated: extra.contains("ON UPDATE"),
-            default: None,
-        }
-    }
-
-    /// The same with its default, which the information schema gives as
-    ///
-    /// ```sql
-    /// IF(extra LIKE '%DEFAULT_GENERATED%', NULL,
-    ///    IF(column_default IS NULL, IF(is_nullable = 'YES', 'NULL', NULL), QUOTE(column_default)))
-    /// ```
-    #[must_use]
-    pub fn with_default(self, default: Option<&str>) -> Self {
-        Column {
-            default: default.map(str::to_owned),
-            ..self
-        }
-    }
-}
 
 /// What a literal is in a column.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -162,61 +38,74 @@ impl Key<'_> {
     }
 }
 
-/// Reads a literal, perhaps with a sign, as the column would find it.
-pub fn read<'a>(
+/// The literals of a parsed text.
+#[derive(Clone, Copy)]
+pub struct Literals<'a> {
     sql: &'a [u8],
-    options: &LexOptions,
-    tree: &Tree,
-    node: NodeId,
-    kind: ColumnKind,
-) -> Key<'a> {
-    let node = tree.bare(node);
-    let text = tree.span(node).of(sql);
-    match tree.kind(node) {
-        NodeKind::Literal(Literal::Null) => Key::Null,
-        NodeKind::Prefix(sign @ (Prefix::Minus | Prefix::Plus)) => {
-            let inner = tree.children(node).next().map(|it| tree.bare(it));
-            let number = inner.filter(|it| tree.kind(*it) == NodeKind::Literal(Literal::Number));
-            let ColumnKind::Integer { min, max } = kind else {
-                return Key::Anywhere;
-            };
-            match number.map(|it| exact(tree.span(it).of(sql))) {
-                Some(Number::Whole(number)) if sign == Prefix::Minus => within(-number, min, max),
-                Some(Number::Whole(number)) => within(number, min, max),
-                Some(Number::Broken) => Key::Nowhere,
-                _ => Key::Anywhere,
-            }
+    options: &'a LexOptions,
+    tree: &'a Tree,
+}
+
+impl<'a> Statement<'a> {
+    pub fn literals(&self) -> Literals<'a> {
+        Literals {
+            sql: self.sql,
+            options: self.options,
+            tree: self.tree,
         }
-        NodeKind::Literal(literal) => match kind {
-            ColumnKind::Integer { min, max } => number(literal, text, options, min, max),
-            ColumnKind::Text | ColumnKind::FixedText | ColumnKind::Binary => {
-                characters(literal, text, options, kind)
-            }
-            _ => Key::Anywhere,
-        },
-        _ => Key::Anywhere,
     }
 }
 
-/// Reads a literal as the column would store it. A number finds many texts, and becomes one.
-pub fn stored<'a>(
-    sql: &'a [u8],
-    options: &LexOptions,
-    tree: &Tree,
-    node: NodeId,
-    kind: ColumnKind,
-) -> Key<'a> {
-    let node = tree.bare(node);
-    let text = tree.span(node).of(sql);
-    let is_plain =
-        matches!(text, [b'0'] | [b'1'..=b'9', ..]) && text.iter().all(u8::is_ascii_digit);
-    match (tree.kind(node), kind) {
-        (NodeKind::Literal(Literal::Number), ColumnKind::Text | ColumnKind::FixedText)
-            if is_plain && text.len() < DIGITS_MAX =>
-        {
-            Key::Text(text.into())
+impl<'a> Literals<'a> {
+    /// Reads a literal, perhaps with a sign, as the column would find it.
+    pub fn read(self, node: NodeId, kind: ColumnKind) -> Key<'a> {
+        let Literals { sql, options, tree } = self;
+        let node = tree.bare(node);
+        let text = tree.span(node).of(sql);
+        match (tree.kind(node), kind) {
+            (NodeKind::Literal(Literal::Null), _) => Key::Null,
+            (
+                NodeKind::Prefix(sign @ (Prefix::Minus | Prefix::Plus)),
+                ColumnKind::Integer { min, max },
+            ) => {
+                let inner = tree.children(node).next().map(|it| tree.bare(it));
+                let number =
+                    inner.filter(|it| tree.kind(*it) == NodeKind::Literal(Literal::Number));
+                match number.map(|it| exact(tree.span(it).of(sql))) {
+                    Some(Number::Whole(number)) if sign == Prefix::Minus => {
+                        within(-number, min, max)
+                    }
+                    Some(Number::Whole(number)) => within(number, min, max),
+                    Some(Number::Broken) => Key::Nowhere,
+                    _ => Key::Anywhere,
+                }
+            }
+            (NodeKind::Literal(literal), ColumnKind::Integer { min, max }) => {
+                number(literal, text, options, min, max)
+            }
+            (NodeKind::Literal(literal), _) if kind.is_string() => {
+                characters(literal, text, options, kind)
+            }
+            _ => Key::Anywhere,
         }
-        _ => read(sql, options, tree, node, kind),
+    }
+
+    /// Reads it as the column would store it. A number finds many texts, and becomes one.
+    pub fn stored(self, node: NodeId, kind: ColumnKind) -> Key<'a> {
+        let text = self.tree.span(self.tree.bare(node)).of(self.sql);
+        let is_plain = matches!(text, [b'0'] | [b'1'..=b'9', ..])
+            && text.len() < DIGITS_MAX
+            && text.iter().all(u8::is_ascii_digit);
+        let mut key = match is_plain && kind.is_string() {
+            true => Key::Text(text.into()),
+            false => self.read(node, kind),
+        };
+        if let (Key::Text(text), ColumnKind::FixedBinary(length)) = (&mut key, kind)
+            && text.len() < length
+        {
+            text.to_mut().resize(length, 0);
+        }
+        key
     }
 }
 
@@ -234,7 +123,12 @@ pub fn stored_literal(literal: &[u8], options: &LexOptions, kind: ColumnKind) ->
     let Some(item) = list.and_then(|it| tree.children(it).next()) else {
         return Key::Anywhere;
     };
-    match stored(&sql, options, &tree, item, kind) {
+    let literals = Literals {
+        sql: &sql,
+        options,
+        tree: &tree,
+    };
+    match literals.stored(item, kind) {
         Key::Null => Key::Null,
         Key::Integer(number) => Key::Integer(number),
         Key::Text(text) => Key::Text(text.into_owned().into()),
@@ -252,6 +146,12 @@ fn number<'a>(
 ) -> Key<'a> {
     let number = match literal {
         Literal::Number => exact(text),
+        Literal::Hex | Literal::Bit => match digits(text).filter(|it| it.len() < 8) {
+            Some(bytes) => {
+                Number::Whole(bytes.iter().fold(0, |all, it| all << 8 | i128::from(*it)))
+            }
+            None => Number::None,
+        },
         Literal::True => Number::Whole(1),
         Literal::False => Number::Whole(0),
         // Blanks around it do not matter, anything else behind it would be cut off.
@@ -280,7 +180,7 @@ fn characters<'a>(
     let Some((value, is_utf8)) = bytes(literal, text, options) else {
         return Key::Anywhere;
     };
-    if kind == ColumnKind::Binary {
+    if let ColumnKind::Binary | ColumnKind::FixedBinary(_) = kind {
         return Key::Text(value);
     }
     // Columns have characters of their own; only these are the same bytes in every set of them that is sharded by.
@@ -306,22 +206,42 @@ fn bytes<'a>(
             let is_utf8 = options.charset == ClientCharset::AsciiSafe;
             Some((string_value(text, options), is_utf8))
         }
-        Literal::Hex => Some((hex(text)?.into(), false)),
-        // As answers have them.
-        Literal::JoinedText => Some((hex(text.strip_prefix(b"_utf8mb4 ")?)?.into(), true)),
+        Literal::Hex | Literal::Bit => Some((digits(text)?.into(), false)),
+        Literal::JoinedText => {
+            joined(text, options).map(|(value, is_utf8)| (value.into(), is_utf8))
+        }
         _ => None,
     }
 }
 
-/// `x'4142'`
-fn hex(text: &[u8]) -> Option<Vec<u8>> {
-    let digits = text.strip_prefix(b"x'")?.strip_suffix(b"'")?;
-    let digit = |byte: u8| char::from(byte).to_digit(16);
-    let pairs = digits.chunks(2).map(|pair| match *pair {
-        [high, low] => Some((digit(high)? << 4 | digit(low)?) as u8),
-        _ => None,
-    });
-    pairs.collect()
+/// `'a' 'b'`, and what drivers write: `_binary'a'`, `_utf8mb4 x'61'`.
+fn joined(text: &[u8], options: &LexOptions) -> Option<(Vec<u8>, bool)> {
+    let mut value = Vec::new();
+    let mut is_utf8 = options.charset == ClientCharset::AsciiSafe;
+    for token in Lexer::new(text, options).filter(|it| !it.kind.is_trivia()) {
+        let part = token.span.of(text);
+        match token.kind {
+            TokenKind::Text => value.extend(&*string_value(part, options)),
+            TokenKind::Hex | TokenKind::Bit => value.extend(digits(part)?),
+            _ => match &part.to_ascii_lowercase()[..] {
+                b"_utf8mb4" | b"_utf8mb3" | b"_utf8" => is_utf8 = true,
+                b"_binary" | b"_latin1" | b"_ascii" => is_utf8 = false,
+                _ => return None,
+            },
+        }
+    }
+    Some((value, is_utf8))
+}
+
+/// The bytes of `x'4142'`, `0x4142`, `b'101'` and `0b101`.
+fn digits(text: &[u8]) -> Option<Vec<u8>> {
+    let (radix, per_byte, digits) = match text {
+        [b'0', b'x', digits @ ..] | [b'x' | b'X', b'\'', digits @ .., b'\''] => (16, 2, digits),
+        [b'0', b'b', digits @ ..] | [b'b' | b'B', b'\'', digits @ .., b'\''] => (2, 8, digits),
+        _ => return None,
+    };
+    let byte = |digits| u8::from_str_radix(std::str::from_utf8(digits).ok()?, radix).ok();
+    digits.rchunks(per_byte).rev().map(byte).collect()
 }
 
 fn within(number: i128, min: i128, max: i128) -> Key<'static> {

@@ -23,20 +23,26 @@ pub fn literal(written: Written, value: Option<&[u8]>) -> Vec<u8> {
     let Some(value) = value else {
         return b"NULL".to_vec();
     };
-    let hex = || -> String { value.iter().map(|byte| format!("{byte:02x}")).collect() };
+
     let plain = || String::from_utf8_lossy(value);
     let text = match written {
         Written::Exact => return value.to_vec(),
         Written::Double if value.contains(&b'e') => return value.to_vec(),
         Written::Double => format!("{}e0", plain()),
-        Written::Text => format!("_utf8mb4 x'{}'", hex()),
-        Written::Bytes => format!("x'{}'", hex()),
+        Written::Text => format!("_utf8mb4 x'{}'", hex(value)),
+        Written::Bytes => format!("x'{}'", hex(value)),
+        // As a literal of its type, a date with zeros is an error even where it may be stored.
+        Written::Date | Written::DateTime if plain().contains("-00") => format!("'{}'", plain()),
         Written::Date => format!("DATE'{}'", plain()),
         Written::Time => format!("TIME'{}'", plain()),
         Written::DateTime => format!("TIMESTAMP'{}'", plain()),
-        Written::Json => format!("CAST(_utf8mb4 x'{}' AS JSON)", hex()),
+        Written::Json => format!("CAST(_utf8mb4 x'{}' AS JSON)", hex(value)),
     };
     text.into_bytes()
+}
+
+pub fn hex(bytes: &[u8]) -> String {
+    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 pub fn is_null(literal: &[u8]) -> bool {

@@ -1,13 +1,14 @@
 //! Vindexes that are tables: what they say is asked for by queries, to be planned in their turn. The server compares the values, by the
 //! collation of the table that has them.
 
+use super::column::ColumnKind;
 use super::given::Given;
 use super::insert::{Insert, disagreement};
-use super::keys::{ColumnKind, Key, read, stored_literal};
+use super::keys::{Key, stored_literal};
 use super::places::{Used, facts, owners};
 use super::refusal::construct;
 use super::splice::{qualified, quoted};
-use super::{Refusal, Statement};
+use super::{Refusal, Statement, Written, literal};
 use crate::syntax::names::Value;
 use crate::syntax::{NodeId, NodeKind};
 use crate::vindex::{Destination, KeyspaceId, Lookup, ReadLock};
@@ -64,10 +65,8 @@ fn searched(statement: &Statement<'_>, lookup: &Lookup, node: NodeId) -> Option<
     if !lookup.is_of_loose_text {
         return Some(statement.text(node).to_vec());
     }
-    let Statement {
-        sql, options, tree, ..
-    } = statement;
-    match read(sql, options, tree, node, ColumnKind::Text) {
+
+    match statement.literals().read(node, ColumnKind::Text) {
         Key::Null => Some(b"NULL".to_vec()),
         key => first_value(lookup, &key),
     }
@@ -83,10 +82,7 @@ fn written(value: crate::vindex::Value<'_>) -> Option<Vec<u8>> {
     match value {
         Value::Unsigned(number) => Some(number.to_string().into_bytes()),
         Value::Signed(number) => Some(number.to_string().into_bytes()),
-        Value::Bytes(bytes) => {
-            let digits: String = bytes.iter().map(|it| format!("{it:02x}")).collect();
-            Some(format!("x'{digits}'").into_bytes())
-        }
+        Value::Bytes(bytes) => Some(literal(Written::Bytes, Some(bytes))),
         Value::Null => None,
     }
 }

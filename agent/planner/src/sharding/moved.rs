@@ -2,7 +2,7 @@
 //! inserted where they belong.
 
 use super::by_key::{Change, Found};
-use super::keys::{Column, ColumnKind};
+use super::column::{Column, ColumnKind};
 use super::owned::uncounted;
 use super::places::{Used, owners};
 use super::refusal::construct;

@@ -1,7 +1,7 @@
 //! In which shards the rows of each table lie that matter to a statement. Too many shards are never wrong.
 
-use super::keys::{self, Column, ColumnKind};
-use super::{Keyspace, Question, Refusal, Statement, lookup};
+use super::column::{Column, ColumnKind};
+use super::{Keyspace, Question, Refusal, Statement, lookup, narrow};
 use crate::syntax::names::{Block, ColumnName, Fact, Source, TableId, Value};
 use crate::syntax::{JoinKind, NodeId, NodeKind};
 use crate::vindex::{Destination, Function};
@@ -19,6 +19,8 @@ pub struct Used<'a> {
     pub shards: Vec<usize>,
     /// Each shard has all its rows: one of these is as good as another.
     pub is_copied: bool,
+    /// A condition names its shards, be they all.
+    pub is_narrowed: bool,
 }
 
 impl Used<'_> {
@@ -26,28 +28,62 @@ impl Used<'_> {
         let columns = statement.catalog.columns(self.keyspace.name, &self.name);
         columns.unwrap_or_default()
     }
+
+    pub fn column<'a>(&self, statement: &Statement<'a>, name: &[u8]) -> Option<&'a Column> {
+        self.columns(statement)
+            .iter()
+            .find(|it| it.name.as_bytes().eq_ignore_ascii_case(name))
+    }
 }
 
-/// The first sharded table whose columns are not known yet.
+/// The first table whose columns are needed and not known yet. Those of unsharded keyspaces are needed beside other keyspaces.
 pub fn unknown(statement: &Statement<'_>) -> Option<Question> {
-    statement.names.tables.iter().find_map(|used| {
-        let Source::Stored { schema, name } = used.source else {
-            return None;
-        };
-        let schema = schema.map(|it| it.name_of(statement.sql));
-        let keyspace = statement.catalog.keyspace(schema.as_deref())?;
-        let name = name.name_of(statement.sql);
-        keyspace.vschema?.table(&name)?;
-        let known = statement.catalog.columns(keyspace.name, &name);
-        known.is_none().then(|| Question::Columns {
-            keyspace: keyspace.name.to_owned(),
-            table: name.into_owned(),
-        })
+    let all = stored(statement).ok()?;
+    let is_mixed = all
+        .iter()
+        .any(|it| it.keyspace.name != all[0].keyspace.name);
+    let mut needed = all.iter().filter(|it| is_mixed || it.table.is_some());
+    let found = needed.find(|it| {
+        statement
+            .catalog
+            .columns(it.keyspace.name, &it.name)
+            .is_none()
+    })?;
+    Some(Question::Columns {
+        keyspace: found.keyspace.name.to_owned(),
+        table: found.name.clone(),
     })
 }
 
-/// The tables of all keyspaces, with their shards. The server's own schemas are left out.
+/// The tables of all keyspaces, with the shards that matter.
 pub fn used<'a>(statement: &Statement<'a>) -> Result<Vec<Used<'a>>, Refusal> {
+    let mut all = stored(statement)?;
+    for used in &mut all {
+        limit(statement, used);
+    }
+    follow_joins(statement, &mut all);
+    let is_insert = matches!(
+        statement.tree.kind(statement.tree.root()),
+        NodeKind::Insert { .. }
+    );
+    let scatters = |it: &&Used<'_>| {
+        let gets_rows = is_insert && statement.names.table(it.id).changes;
+        it.shards.len() > 1 && !(it.is_narrowed || it.is_copied || gets_rows)
+    };
+    match all
+        .iter()
+        .filter(scatters)
+        .find(|it| !statement.catalog.may_scatter(it.keyspace.name))
+    {
+        Some(used) => Err(Refusal::Scatter(
+            String::from_utf8_lossy(&used.name).into_owned(),
+        )),
+        None => Ok(all),
+    }
+}
+
+/// The same with all their shards. The server's own schemas are left out.
+pub fn stored<'a>(statement: &Statement<'a>) -> Result<Vec<Used<'a>>, Refusal> {
     let mut all = Vec::new();
     for (index, table) in statement.names.tables.iter().enumerate() {
         let Source::Stored { schema, name } = table.source else {
@@ -65,7 +101,8 @@ pub fn used<'a>(statement: &Statement<'a>) -> Result<Vec<Used<'a>>, Refusal> {
                 table: String::from_utf8_lossy(&name).into_owned(),
             })?),
         };
-        let mut used = Used {
+        let used = Used {
+            is_narrowed: false,
             id: TableId(index),
             keyspace,
             name,
@@ -73,10 +110,8 @@ pub fn used<'a>(statement: &Statement<'a>) -> Result<Vec<Used<'a>>, Refusal> {
             shards: (0..keyspace.shards.len()).collect(),
             is_copied: table.is_some_and(|it| matches!(it.kind, TableKind::Reference { .. })),
         };
-        limit(statement, &mut used);
         all.push(used);
     }
-    follow_joins(statement, &mut all);
     Ok(all)
 }
 
@@ -91,18 +126,13 @@ fn limit(statement: &Statement<'_>, used: &mut Used<'_>) {
     }
     for candidate in &table.candidates {
         let vindex = &table.vindexes[candidate.vindex];
-        let Some(function) = vindex.vindex.function() else {
-            if let Some(found) = lookup::shards(statement, used, vindex) {
-                used.shards.retain(|shard| found.contains(shard));
-            }
-            continue;
-        };
         let columns = &vindex.columns[..candidate.column_count];
-        let found = match columns {
-            [column] => by_one_column(statement, used, column, function),
-            _ => by_all_columns(statement, used, columns, function),
+        let found = match vindex.vindex.function() {
+            Some(function) => narrow::shards(statement, used, columns, function),
+            None => lookup::shards(statement, used, vindex),
         };
         if let Some(found) = found {
+            used.is_narrowed = true;
             used.shards.retain(|shard| found.contains(shard));
         }
     }
@@ -114,7 +144,9 @@ pub fn facts<'a>(
     table: TableId,
     column: &'a str,
 ) -> impl Iterator<Item = &'a Fact> {
-    let sql = statement.sql;
+    let Statement {
+        sql, tree, names, ..
+    } = *statement;
     let is_it = move |name: ColumnName| {
         name.table == table
             && name
@@ -123,77 +155,7 @@ pub fn facts<'a>(
                 .eq_ignore_ascii_case(column.as_bytes())
     };
     let facts = statement.names.facts.iter();
-    facts.filter(move |fact| is_it(fact.column))
-}
-
-fn by_one_column(
-    statement: &Statement<'_>,
-    used: &Used<'_>,
-    column: &str,
-    function: &Function,
-) -> Option<Vec<usize>> {
-    let kind = kind_of(statement, used, column)?;
-    let mut narrowest: Option<Vec<usize>> = None;
-    for fact in facts(statement, used.id, column) {
-        let values: Vec<_> = match fact.value {
-            Value::Constant(node) => vec![node],
-            Value::OneOf(list) => statement.tree.children(list).collect(),
-            Value::Column(_) => continue,
-        };
-        let mut shards = Vec::new();
-        let mut is_known = true;
-        for node in values {
-            let key = keys::read(statement.sql, statement.options, statement.tree, node, kind);
-            match key {
-                // Nothing is equal to NULL.
-                keys::Key::Null | keys::Key::Nowhere => {}
-                keys::Key::Anywhere => is_known = false,
-                key => match key.value() {
-                    Some(value) => shards.extend(owners(used, function.map(&[value]))),
-                    None => is_known = false,
-                },
-            }
-        }
-        if is_known && narrowest.as_ref().is_none_or(|it| shards.len() < it.len()) {
-            narrowest = Some(shards);
-        }
-    }
-    narrowest
-}
-
-fn by_all_columns(
-    statement: &Statement<'_>,
-    used: &Used<'_>,
-    columns: &[String],
-    function: &Function,
-) -> Option<Vec<usize>> {
-    let mut found = Vec::new();
-    for column in columns {
-        let kind = kind_of(statement, used, column)?;
-        let constant = facts(statement, used.id, column).find_map(|fact| match fact.value {
-            Value::Constant(node) => Some(node),
-            _ => None,
-        })?;
-        let key = keys::read(
-            statement.sql,
-            statement.options,
-            statement.tree,
-            constant,
-            kind,
-        );
-        if let keys::Key::Null | keys::Key::Nowhere = key {
-            return Some(Vec::new());
-        }
-        found.push(key);
-    }
-    let values: Option<Vec<_>> = found.iter().map(keys::Key::value).collect();
-    Some(owners(used, function.map(&values?)))
-}
-
-fn kind_of(statement: &Statement<'_>, used: &Used<'_>, column: &str) -> Option<ColumnKind> {
-    let mut columns = used.columns(statement).iter();
-    let found = columns.find(|it| it.name.eq_ignore_ascii_case(column));
-    found.map(|it| it.kind)
+    facts.filter(move |fact| is_it(names.limited(tree, sql, fact.column)))
 }
 
 /// The shards that a vindex leads to.
@@ -216,12 +178,19 @@ pub fn follow_joins(statement: &Statement<'_>, all: &mut [Used<'_>]) {
             let Value::Column(other) = fact.value else {
                 continue;
             };
+            let Statement {
+                sql, tree, names, ..
+            } = statement;
+            let (column, other) = (
+                names.limited(tree, sql, fact.column),
+                names.origin(tree, sql, other),
+            );
             let find = |table: TableId| all.iter().position(|it| it.id == table);
-            let (Some(one), Some(two)) = (find(fact.column.table), find(other.table)) else {
+            let (Some(one), Some(two)) = (find(column.table), find(other.table)) else {
                 continue;
             };
             let is_alike = match (
-                key(statement, &all[one], fact.column),
+                key(statement, &all[one], column),
                 key(statement, &all[two], other),
             ) {
                 (Some(one), Some(two)) => one == two,
@@ -229,6 +198,10 @@ pub fn follow_joins(statement: &Statement<'_>, all: &mut [Used<'_>]) {
             };
             if !is_alike || all[one].keyspace.name != all[two].keyspace.name {
                 continue;
+            }
+            if all[two].is_narrowed && !all[one].is_narrowed {
+                all[one].is_narrowed = true;
+                has_changed = true;
             }
             let others = all[two].shards.clone();
             let before = all[one].shards.len();
@@ -249,7 +222,10 @@ fn key<'a>(statement: &Statement<'_>, used: &Used<'a>, column: ColumnName) -> Op
         return None;
     };
     let is_it = only.as_bytes().eq_ignore_ascii_case(&name);
-    let is_number = matches!(kind_of(statement, used, only)?, ColumnKind::Integer { .. });
+    let is_number = matches!(
+        used.column(statement, only.as_bytes())?.kind,
+        ColumnKind::Integer { .. }
+    );
     primary.vindex.function().filter(|_| is_it && is_number)
 }
 

@@ -9,10 +9,9 @@ use super::dependents::put_dependents;
 use super::groups::put_groups;
 use super::places::{Used, used};
 use super::splice::{Splices, qualified, quoted};
-use super::types::put_numbers;
 use super::{Keyspace, Part, Refusal, Route, Statement};
 use crate::syntax::names::TableId;
-use crate::syntax::{NodeId, NodeKind};
+use crate::syntax::{NodeId, NodeKind, Tree};
 use crate::token::Span;
 
 pub fn route(statement: &Statement<'_>) -> Result<Route, Refusal> {
@@ -20,7 +19,7 @@ pub fn route(statement: &Statement<'_>) -> Result<Route, Refusal> {
     if all.is_empty() {
         return Ok(Route::Anywhere);
     }
-    if let Some(parts) = appended::parts(statement, &all)? {
+    if let Some(parts) = appended::parts(statement, &all, false)? {
         return Ok(Route::Appended(parts));
     }
     Ok(Route::One(Target::of(&all).part(statement, &all, None)?))
@@ -106,12 +105,11 @@ impl Target {
                 .copied()
                 .filter(|it| !grouped.contains(it))
                 .collect();
-            put_dependents(statement, all, &rows, self.set, &mut splices);
-            put_numbers(statement, all, &united, &mut splices)?;
+            put_dependents(statement, all, &rows, self.set, &mut splices)?;
             put_locks(statement, all, &united, &mut splices);
         }
         unqualify(statement, all, &mut splices);
-        keep_names(statement, &mut splices);
+        keep_names(statement.tree, statement.sql, &mut splices);
         Ok(splices)
     }
 
@@ -133,9 +131,10 @@ fn put(
 ) -> Result<bool, Refusal> {
     let shards = &table.keyspace.shards;
     let is_here = |shard: &usize| shards[*shard].set == target.set;
+    let own = shards.iter().position(|it| it.schema == target.schema);
     let one = match &table.shards[..] {
-        copies if table.is_copied => copies.iter().copied().find(is_here),
-        [] => (0..shards.len()).find(is_here),
+        copies if table.is_copied => own.or(copies.iter().copied().find(is_here)),
+        [] => own.or((0..shards.len()).find(is_here)),
         [only] => Some(*only).filter(is_here),
         _ => None,
     };
@@ -228,10 +227,9 @@ pub fn unqualify(statement: &Statement<'_>, all: &[Used<'_>], splices: &mut Spli
 }
 
 /// A column without a name of its own is called as its text. Where that has changed, it gets the old one.
-fn keep_names(statement: &Statement<'_>, splices: &mut Splices) {
+pub fn keep_names(tree: &Tree, sql: &[u8], splices: &mut Splices) {
     /// Characters of it that the server keeps.
     const LENGTH_MAX: usize = 255;
-    let Statement { tree, sql, .. } = statement;
     let lists = tree.descendants(tree.root());
     let lists = lists.filter(|it| tree.kind(*it) == NodeKind::SelectList);
     for item in lists.flat_map(|it| tree.children(it)) {

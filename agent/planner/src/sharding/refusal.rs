@@ -1,6 +1,7 @@
 //! What cannot be answered over shards yet, with the way out. Never a wrong answer in its place.
 
 use super::{ROWS_ASKED_MAX, ROWS_SHIPPED_MAX};
+use crate::syntax::{Problem, SyntaxError};
 
 /// Why a statement is not carried out.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -23,7 +24,7 @@ pub enum Refusal {
     )]
     NoKey(String),
     #[error(
-        "The statement needs more than {ROWS_SHIPPED_MAX} rows of table {0} from other replica sets; narrow them by conditions on its own columns"
+        "The statement needs too many rows of table {0} from other replica sets ({ROWS_SHIPPED_MAX} at most, unless it has IGNORE_MAX_MEMORY_ROWS); narrow them by conditions on its own columns"
     )]
     TooManyRows(String),
     #[error("unsupported: you cannot UPDATE primary vindex columns: {0}")]
@@ -36,6 +37,17 @@ pub enum Refusal {
     NullLookup { column: String, vindex: String },
     #[error("Column count doesn't match value count at row {0}")]
     ColumnCount(usize),
+    #[error("Data too long for column '{0}', which decides in which shard the row lies")]
+    KeyTooLong(String),
+    #[error("You can't specify target table '{0}' for update in FROM clause")]
+    ReadsTarget(String),
+    #[error(
+        "plan includes scatter, which is disallowed: no condition narrows the shards of table {0}; add one, or /*vt+ ALLOW_SCATTER */"
+    )]
+    Scatter(String),
+    /// A routing rule forbids the name, or it fits several tables.
+    #[error("{0}")]
+    Unrouted(String),
     #[error(
         "The statement has to know more than {ROWS_ASKED_MAX} rows at once; split it by narrower conditions or LIMIT"
     )]
@@ -55,8 +67,11 @@ impl Refusal {
             | Refusal::Construct(_)
             | Refusal::NoKey(_)
             | Refusal::NoPlace { .. }
+            | Refusal::Scatter(_)
             | Refusal::KeyChange(_) => 1235,
-            Refusal::UnknownTable { .. } => 1146,
+            Refusal::KeyTooLong(_) => 1406,
+            Refusal::ReadsTarget(_) => 1093,
+            Refusal::Unrouted(_) | Refusal::UnknownTable { .. } => 1146,
             Refusal::NullKey(_) | Refusal::NullLookup { .. } => 1048,
             Refusal::TooManyRows(_) | Refusal::TooManyAnswers => 1104,
             Refusal::ColumnCount(_) => 1136,
@@ -66,10 +81,11 @@ impl Refusal {
 
     pub fn sql_state(&self) -> &'static [u8; 5] {
         match self {
-            Refusal::UnknownTable { .. } => b"42S02",
+            Refusal::Unrouted(_) | Refusal::UnknownTable { .. } => b"42S02",
             Refusal::NullKey(_) | Refusal::NullLookup { .. } => b"23000",
             Refusal::ColumnCount(_) => b"21S01",
-            Refusal::Unanswered | Refusal::Confused => b"HY000",
+            Refusal::KeyTooLong(_) => b"22001",
+            Refusal::ReadsTarget(_) | Refusal::Unanswered | Refusal::Confused => b"HY000",
             _ => b"42000",
         }
     }
@@ -77,4 +93,13 @@ impl Refusal {
 
 pub(super) fn construct<T>(what: impl Into<String>) -> Result<T, Refusal> {
     Err(Refusal::Construct(what.into()))
+}
+
+impl From<SyntaxError> for Refusal {
+    fn from(error: SyntaxError) -> Self {
+        match error.problem {
+            Problem::Expected(_) => Refusal::Syntax(error.span.start),
+            problem => Refusal::Construct(problem.to_string()),
+        }
+    }
 }

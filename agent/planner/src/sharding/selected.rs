@@ -1,8 +1,8 @@
 //! INSERT of what a query gives: whole where the rows stay in the shard that they come from, else they are read first and inserted as VALUES.
 
+use super::column::ColumnKind;
 use super::given::visible;
 use super::insert::Insert;
-use super::keys::ColumnKind;
 use super::places::Used;
 use super::refusal::construct;
 use super::splice::Splices;

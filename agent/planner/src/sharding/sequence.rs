@@ -1,7 +1,8 @@
 //! Numbers of sequences: each row of an INSERT that has none gets one, before anything else is asked of the text. `SELECT NEXT VALUE` asks
 //! for them by name.
 
-use super::keys::{self, Column, ColumnKind, Key};
+use super::column::{Column, ColumnKind};
+use super::keys::Key;
 use super::refusal::construct;
 use super::splice::{Splices, quoted};
 use super::{Part, Refusal, Route, Statement};
@@ -220,15 +221,13 @@ impl Wanted {
 
     /// A value of the column: no number is one that is to be made.
     fn row(&self, statement: &Statement<'_>, value: NodeId) -> Row {
-        let Statement {
-            tree, sql, options, ..
-        } = statement;
+        let tree = statement.tree;
         let kind = ColumnKind::Integer {
             min: i128::from(i64::MIN),
             max: i128::from(u64::MAX),
         };
         let is_missing = tree.kind(tree.bare(value)) == NodeKind::Default
-            || match keys::read(sql, options, tree, value, kind) {
+            || match statement.literals().read(value, kind) {
                 Key::Null => true,
                 Key::Integer(0) => !statement.modes.zero_is_a_value,
                 _ => false,

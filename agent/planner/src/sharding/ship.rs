@@ -1,89 +1,107 @@
-//! Rows on their way to another server: that which has them writes each as SQL, so that types, characters and NULLs arrive as they are,
-//! whatever the session's character set.
+//! Rows on their way to another server. The one that has them writes each as a JSON array in hexadecimal, which no character set changes.
+//! The other reads them by JSON_TABLE, whose columns have the types and collations of the table's own.
 
-use super::keys::{Column, ColumnKind};
 use super::refusal::{Refusal, construct};
-use super::splice::quoted;
+use super::splice::{Text, quoted_name};
+use super::types::collated;
+use super::{Column, ColumnKind};
 
-/// An expression whose value is `ROW(..)`, the row as SQL.
+/// A comma.
+pub const BETWEEN_ROWS: &[u8] = b"2C";
+
+/// Longer values travel as LONGTEXT.
+const VARCHAR_MAX: usize = 16_000;
+
+fn is_date(column: &Column) -> bool {
+    matches!(column.kind, ColumnKind::Date | ColumnKind::DateTime)
+}
+
+/// An expression whose value is the row.
 pub fn as_row(columns: &[&Column]) -> Result<Vec<u8>, Refusal> {
-    let mut text = b"CONCAT('ROW('".to_vec();
-    for (index, column) in columns.iter().enumerate() {
-        text.extend_from_slice(if index == 0 { b", " } else { b", ',', " });
-        text.extend(as_literal(column)?);
+    let (mut values, mut zeros) = (Vec::new(), Vec::new());
+    for column in columns {
+        let name = quoted_name(&column.name);
+        values.push(match column.kind {
+            ColumnKind::Integer { .. } | ColumnKind::Year => name,
+            // A FLOAT shows fewer digits than it has.
+            ColumnKind::Float => format!("CONVERT({name} + 0e0 USING utf8mb4)"),
+            ColumnKind::Binary | ColumnKind::FixedBinary(_) => {
+                format!("CONVERT(HEX({name}) USING utf8mb4)")
+            }
+            _ if is_date(column) => {
+                zeros.push(format!("IF({name} + 0 = 0, 1, 0)"));
+                format!("IF({name} + 0 = 0, NULL, CONVERT({name} USING utf8mb4))")
+            }
+            ColumnKind::Bit | ColumnKind::Other => {
+                return construct(format!(
+                    "column {} of type {}, read from several replica sets",
+                    column.name, column.definition
+                ));
+            }
+            _ => format!("CONVERT({name} USING utf8mb4)"),
+        });
     }
-    text.extend_from_slice(b", ')')");
-    Ok(text)
+    if !zeros.is_empty() {
+        let (any, each) = (zeros.join(" OR "), zeros.join(", "));
+        values.push(format!("IF({any}, JSON_ARRAY(JSON_ARRAY({each})), NULL)"));
+    }
+    Ok(format!("HEX(JSON_ARRAY({}))", values.join(", ")).into_bytes())
 }
 
-/// An expression whose value is that of the column, as a literal of its type.
-fn as_literal(column: &Column) -> Result<Vec<u8>, Refusal> {
-    let name = quoted(column.name.as_bytes());
-    let around = |before: &str, after: &str| {
-        let (before, after) = (before.as_bytes(), after.as_bytes());
-        [b"CONCAT('", before, b"', ", &name[..], b", '", after, b"')"].concat()
-    };
-    let text = |before: &str, after: &str| {
-        let (before, after) = (before.as_bytes(), after.as_bytes());
-        let hex = [b"HEX(CONVERT(", &name[..], b" USING utf8mb4))"].concat();
-        [b"CONCAT('", before, b"', ", &hex[..], b", '", after, b"')"].concat()
-    };
-    let value = match column.kind {
-        // Beside a signed number it would make a decimal.
-        ColumnKind::Integer { min: 0, max } if max > i128::from(i64::MAX) => {
-            around("CAST(", " AS UNSIGNED)")
-        }
-        ColumnKind::Integer { .. } | ColumnKind::Decimal => name,
-        ColumnKind::Double => around("CAST(''", "'' AS DOUBLE)"),
-        // A FLOAT shows fewer digits than it has.
-        ColumnKind::Float => {
-            [b"CONCAT('CAST(''', ", &name[..], b" + 0e0, ''' AS FLOAT)')"].concat()
-        }
-        ColumnKind::Date => around("DATE''", "''"),
-        ColumnKind::Time => around("TIME''", "''"),
-        ColumnKind::DateTime => around("TIMESTAMP''", "''"),
-        ColumnKind::Year => around("CAST(", " AS YEAR)"),
-        ColumnKind::Json => text("CAST(_utf8mb4 x''", "'' AS JSON)"),
-        ColumnKind::Text | ColumnKind::FixedText | ColumnKind::Named => text("_utf8mb4 x''", "''"),
-        ColumnKind::Binary => [b"CONCAT('x''', HEX(", &name[..], b"), '''')"].concat(),
-        ColumnKind::Bit | ColumnKind::Other => {
-            return construct(format!(
-                "column {} of type {}, read from several replica sets",
-                column.name, column.definition
-            ));
-        }
-    };
-    Ok([b"IFNULL(", &value[..], b", 'NULL')"].concat())
-}
-
-/// A SELECT without rows whose columns have these names, types and collations, for a server that has no such table.
-pub fn header(columns: &[&Column]) -> Result<Vec<u8>, Refusal> {
-    let expressions = columns.iter().map(|column| {
-        let is_text = matches!(
-            column.kind,
-            ColumnKind::Text | ColumnKind::FixedText | ColumnKind::Named
-        );
+/// A SELECT of the rows of a fetch, or of none.
+pub fn arrived(columns: &[&Column], fetch: Option<usize>) -> Text {
+    let (mut list, mut types, mut zeros) = (Vec::new(), Vec::new(), Vec::new());
+    for (at, column) in columns.iter().enumerate() {
+        let kind = type_of(column);
+        types.push(format!("c{at} {kind} PATH '$[{at}]' ERROR ON ERROR"));
         let value = match column.kind {
-            _ if is_text && column.collation.is_empty() => {
-                return construct(format!("column {} of unknown collation", column.name));
+            ColumnKind::Binary | ColumnKind::FixedBinary(_) => format!("UNHEX(c{at})"),
+            ColumnKind::Json => format!("CAST(c{at} AS JSON)"),
+            // A strict session takes 0000-00-00 from no text, but from an EXISTS that is false. That warns, so only rows that need it get one.
+            _ if is_date(column) => {
+                let place = zeros.len();
+                zeros.push(format!(
+                    "f{at} INT PATH '$[{place}]', z{at} {kind} EXISTS PATH '$.z'"
+                ));
+                format!("IF(f{at}, z{at}, c{at})")
             }
-            _ if is_text => {
-                let charset = column.collation.split('_').next().unwrap_or_default();
-                format!("CONVERT('' USING {charset}) COLLATE {}", column.collation)
-            }
-            ColumnKind::Integer { min: 0, .. } => "CAST(NULL AS UNSIGNED)".to_owned(),
-            ColumnKind::Integer { .. } => "CAST(NULL AS SIGNED)".to_owned(),
-            ColumnKind::Binary => "CAST('' AS BINARY)".to_owned(),
-            _ => {
-                let definition = column.definition.split_whitespace().next();
-                let definition = definition.unwrap_or_default();
-                let definition = definition.replace("timestamp", "datetime");
-                format!("CAST(NULL AS {definition})")
-            }
+            _ => format!("c{at}"),
         };
-        let name = quoted(column.name.as_bytes());
-        Ok([value.as_bytes(), b" AS ", &name].concat())
-    });
-    let expressions: Vec<_> = expressions.collect::<Result<_, Refusal>>()?;
-    Ok([b"SELECT ", &expressions.join(&b", "[..])[..], b" LIMIT 0"].concat())
+        list.push(format!("{value} AS {}", quoted_name(&column.name)));
+    }
+    if !zeros.is_empty() {
+        types.push(format!(
+            "NESTED PATH '$[{}][*]' COLUMNS ({})",
+            columns.len(),
+            zeros.join(", ")
+        ));
+    }
+    let mut text = Text::from(format!(
+        "(SELECT {} FROM JSON_TABLE(_utf8mb4 x'5B",
+        list.join(", ")
+    ));
+    if let Some(fetch) = fetch {
+        text.push_hole(fetch);
+    }
+    text.push(format!("5D', '$[*]' COLUMNS ({})) AS sent)", types.join(", ")).as_bytes());
+    text
+}
+
+/// The type in which a value arrives, without what servers warn of: widths of integers, UNSIGNED with other numbers.
+fn type_of(column: &Column) -> String {
+    let before = |ends: &[char]| column.definition.split(ends).next().unwrap_or_default();
+    let text = |length: Option<usize>| match length {
+        Some(length @ ..VARCHAR_MAX) => format!("varchar({length})"),
+        _ => "longtext".to_owned(),
+    };
+    match column.kind {
+        ColumnKind::Integer { min: 0, .. } => format!("{} unsigned", before(&['(', ' '])),
+        ColumnKind::Integer { .. } => before(&['(', ' ']).to_owned(),
+        ColumnKind::Binary | ColumnKind::FixedBinary(_) => {
+            text(column.size(0).map(|it| it * 2)) + " CHARSET ascii"
+        }
+        ColumnKind::Json => "longtext CHARSET utf8mb4".to_owned(),
+        ColumnKind::Named => collated(&text(Some(column.definition.len())), column),
+        _ => collated(before(&[' ']), column),
+    }
 }

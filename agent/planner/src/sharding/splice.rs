@@ -30,7 +30,15 @@ impl Text {
         self.holes.push(Hole { at, fetch });
     }
 
-    fn append(&mut self, other: &Text) {
+    /// Adds an arm to a union.
+    pub(super) fn unite(&mut self, arm: &Text) {
+        if !self.bytes.is_empty() {
+            self.push(b" UNION ALL ");
+        }
+        self.append(arm);
+    }
+
+    pub(super) fn append(&mut self, other: &Text) {
         let before = self.bytes.len();
         self.push(&other.bytes);
         let moved = other.holes.iter().map(|hole| Hole {
@@ -69,18 +77,16 @@ impl Splices {
         spans.any(|it| it.start >= span.start && it.end <= span.end)
     }
 
+    pub fn count(&self) -> usize {
+        self.0.len()
+    }
+
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
     pub fn extend(&mut self, others: Splices) {
         self.0.extend(others.0);
-    }
-
-    /// Whether all of this is replaced.
-    pub fn cover(&self, span: Span) -> bool {
-        let mut spans = self.0.iter().map(|(span, _)| span);
-        spans.any(|it| it.start <= span.start && it.end >= span.end)
     }
 
     pub fn apply(&self, sql: &[u8]) -> Text {
@@ -114,6 +120,11 @@ impl Splices {
 /// A name in backticks, which every `sql_mode` reads alike.
 pub fn quoted(name: &[u8]) -> Vec<u8> {
     let mut text = Vec::with_capacity(name.len() + 2);
+    push_quoted(name, &mut text);
+    text
+}
+
+pub fn push_quoted(name: &[u8], text: &mut Vec<u8>) {
     text.push(b'`');
     for byte in name {
         if *byte == b'`' {
@@ -122,7 +133,11 @@ pub fn quoted(name: &[u8]) -> Vec<u8> {
         text.push(*byte);
     }
     text.push(b'`');
-    text
+}
+
+/// The same of a name that a server told.
+pub fn quoted_name(name: &str) -> String {
+    String::from_utf8_lossy(&quoted(name.as_bytes())).into_owned()
 }
 
 /// `schema`.`table`

@@ -3,18 +3,17 @@
 
 use std::sync::Arc;
 
-use super::keys::ColumnKind;
-use super::places::{facts, used};
+use super::given::{self, Given};
+use super::places::{Used, facts, stored};
 use super::read::path;
-use super::splice::qualified;
-use super::{Catalog, Keyspace, Known, Part, Statement};
+use super::splice::push_quoted;
+use super::{Catalog, Column, ColumnKind, Keyspace, Part, Statement, inspect};
 use crate::LexOptions;
 use crate::lexer::Lexer;
-use crate::sharding::dialogue::{Dialogue, Settled};
-use crate::syntax::names::{Names, Value as Told};
-use crate::syntax::{Literal, Modes, NodeId, NodeKind, Tree, parse};
+use crate::syntax::names::Value as Told;
+use crate::syntax::{Literal, Modes, NodeId, NodeKind, Tree};
 use crate::token::{Span, TokenKind, string_value};
-use crate::vindex::{Destination, Value, Vindex};
+use crate::vindex::{Destination, KeyspaceId, Value, Vindex};
 
 /// Longer texts are planned each time.
 const LENGTH_MAX: usize = 4_096;
@@ -65,7 +64,9 @@ impl Skeleton {
 pub struct Template {
     /// The literal that says where the rows lie.
     decides: usize,
-    kind: ColumnKind,
+    column: Column,
+    /// A 0 there asks for a number of a sequence.
+    is_numbered: bool,
     vindex: Arc<Vindex>,
     table: Vec<u8>,
     /// Where the table's name stands: behind so many literals, from there to there.
@@ -82,20 +83,20 @@ impl Template {
         catalog: &dyn Catalog,
         part: &Part,
     ) -> Option<Self> {
-        let tree = parse(sql, options, modes).ok()?;
-        let names = Names::of(&tree, sql, &Known(catalog));
-        let statement = Statement {
+        inspect(sql, (options, modes), catalog, |statement| {
+            Self::of_statement(statement, skeleton, part)
+        })
+    }
+
+    fn of_statement(statement: &Statement<'_>, skeleton: &Skeleton, part: &Part) -> Option<Self> {
+        let Statement {
             sql,
             options,
-            modes,
-            tree: &tree,
-            names: &names,
-            catalog,
-            dialogue: &Dialogue::new(&[]),
-            fetches: &std::cell::RefCell::default(),
-            settled: Settled::default(),
-        };
-        let all = used(&statement).ok()?;
+            tree,
+            names,
+            ..
+        } = *statement;
+        let all = stored(statement).ok()?;
         let [table] = &all[..] else {
             return None;
         };
@@ -104,31 +105,22 @@ impl Template {
         let [column] = &primary.columns[..] else {
             return None;
         };
-        if names.tables.len() != 1 || changes_keys(&statement, table.table?) {
+        if names.tables.len() != 1 || changes_keys(statement, table.table?) {
             return None;
         }
-        let mut told = facts(&statement, table.id, column);
-        let (Some(fact), None) = (told.next(), told.next()) else {
-            return None;
-        };
-        let Told::Constant(node) = fact.value else {
-            return None;
-        };
-        let decides = literal(&tree, node, skeleton)?;
-        let name = path(&statement, names.table(table.id).node);
+        let decides = literal(tree, deciding(statement, table, column)?, skeleton)?;
+        let name = path(statement, names.table(table.id).node);
         let segment = skeleton
             .literals
             .iter()
             .filter(|(span, _)| span.end <= name.start);
         let segment = segment.count();
         let start = skeleton.start(segment);
-        let columns = table.columns(&statement);
-        let kind = columns
-            .iter()
-            .find(|it| it.name.eq_ignore_ascii_case(column));
+        let is_insert = matches!(tree.kind(tree.root()), NodeKind::Insert { .. });
         let template = Template {
             decides,
-            kind: kind?.kind,
+            column: table.column(statement, column.as_bytes())?.clone(),
+            is_numbered: is_insert && vschema.auto_increment.is_some(),
             vindex: Arc::clone(&primary.vindex),
             table: table.name.clone(),
             segment,
@@ -147,14 +139,26 @@ impl Template {
         options: &LexOptions,
         keyspace: &Keyspace<'_>,
     ) -> Option<(usize, Vec<u8>)> {
+        let id = self.id(sql, skeleton, options)?;
+        let [shard] = (keyspace.owners)(&id, &id.next())[..] else {
+            return None;
+        };
+        let mut filled = Vec::new();
+        self.write(sql, skeleton, &keyspace.shards[shard].schema, &mut filled);
+        Some((shard, filled))
+    }
+
+    /// The first half of [`Template::fill`]: where the rows lie.
+    pub fn id(&self, sql: &[u8], skeleton: &Skeleton, options: &LexOptions) -> Option<KeyspaceId> {
         let (span, literal) = *skeleton.literals.get(self.decides)?;
         let text = span.of(sql);
         let string;
-        let value = match (literal, self.kind) {
+        let value = match (literal, self.column.kind) {
             (TokenKind::Number, ColumnKind::Integer { min, max }) => {
                 let is_plain = text.len() < 19 && text.iter().all(u8::is_ascii_digit);
                 let digits = std::str::from_utf8(text).ok().filter(|_| is_plain)?;
                 let number: i64 = digits.parse().ok()?;
+                let min = if self.is_numbered { 1 } else { min };
                 (min..=max)
                     .contains(&i128::from(number))
                     .then_some(number)?;
@@ -162,27 +166,51 @@ impl Template {
             }
             (TokenKind::Text, ColumnKind::Text | ColumnKind::FixedText | ColumnKind::Binary) => {
                 string = string_value(text, options);
-                if !string.is_ascii() || string.ends_with(b" ") {
+                if !string.is_ascii()
+                    || string.ends_with(b" ")
+                    || self.is_numbered
+                    || !self.column.holds(&string)
+                {
                     return None;
                 }
                 Value::Bytes(&string)
             }
             _ => return None,
         };
-        let Destination::One(id) = self.vindex.function()?.map(&[value]) else {
-            return None;
-        };
-        let [shard] = (keyspace.owners)(&id, &id.next())[..] else {
-            return None;
-        };
+        match self.vindex.function()?.map(&[value]) {
+            Destination::One(id) => Some(id),
+            _ => None,
+        }
+    }
+
+    /// The second half: appends the text for the shard with that schema. Only the table's name changes.
+    pub fn write(&self, sql: &[u8], skeleton: &Skeleton, schema: &str, out: &mut Vec<u8>) {
         let start = skeleton.start(self.segment);
-        let (from, to) = (start + self.name.start, start + self.name.end);
-        let name = qualified(&keyspace.shards[shard].schema, &self.table);
-        let mut filled = Vec::with_capacity(sql.len() + name.len());
-        filled.extend_from_slice(&sql[..from]);
-        filled.extend(name);
-        filled.extend_from_slice(&sql[to..]);
-        Some((shard, filled))
+        out.reserve(sql.len() + schema.len() + "``.``".len());
+        out.extend_from_slice(&sql[..start + self.name.start]);
+        push_quoted(schema.as_bytes(), out);
+        out.push(b'.');
+        push_quoted(&self.table, out);
+        out.extend_from_slice(&sql[start + self.name.end..]);
+    }
+}
+
+/// The only value that the statement has for the column.
+fn deciding(statement: &Statement<'_>, table: &Used<'_>, column: &str) -> Option<NodeId> {
+    if let NodeKind::Insert { .. } = statement.tree.kind(statement.tree.root()) {
+        let given = Given::of(statement, table).ok()??;
+        let [row] = &given.rows[..] else {
+            return None;
+        };
+        return match given.value(row, column) {
+            given::Value::Given(node) => Some(node),
+            given::Value::Default(_) => None,
+        };
+    }
+    let mut told = facts(statement, table.id, column).map(|it| it.value);
+    match (told.next(), told.next()) {
+        (Some(Told::Constant(node)), None) => Some(node),
+        _ => None,
     }
 }
 
@@ -216,6 +244,14 @@ fn changes_keys(statement: &Statement<'_>, table: &crate::vschema::CompiledTable
         }
         // Rows that go may have rows in lookup tables.
         NodeKind::Delete { .. } => table.vindexes.len() > 1,
+        // REPLACE may have to look into other shards.
+        NodeKind::Insert { replace: false, .. } => match &table.vindexes[..] {
+            [only] => table
+                .auto_increment
+                .as_ref()
+                .is_some_and(|it| !only.columns.contains(&it.column)),
+            _ => true,
+        },
         _ => true,
     }
 }

@@ -1,16 +1,18 @@
 //! Statements of a small shop in four shards, and what servers get of them. A case is lines of SQL, `----`, what is expected, an empty
 //! line.
 
+use super::shop::{Shop, check_cases};
 use super::*;
-use crate::vschema;
+use crate::vschema::Vschema;
 
 const VSCHEMA: &str = r#"{
     "sharded": true,
-    "vindexes": {"hash": {"type": "hash"}, "xxhash": {"type": "xxhash"}},
+    "vindexes": {"hash": {"type": "hash"}, "xxhash": {"type": "xxhash"}, "binary": {"type": "binary"}},
     "tables": {
         "customer": {"column_vindexes": [{"column": "id", "name": "hash"}]},
         "orders": {"column_vindexes": [{"column": "customer_id", "name": "hash"}]},
         "session": {"column_vindexes": [{"column": "token", "name": "xxhash"}]},
+        "file": {"column_vindexes": [{"column": "digest", "name": "binary"}]},
         "country": {"type": "reference"},
         "visit": {
             "column_vindexes": [{"column": "id", "name": "hash"}],
@@ -18,98 +20,25 @@ const VSCHEMA: &str = r#"{
     }
 }"#;
 
-struct Shop {
-    vschema: CompiledKeyspace,
-    shards: Vec<Shard>,
-    unsharded: Vec<Shard>,
-    columns: Vec<(&'static str, Vec<Column>)>,
-}
-
-impl Shop {
-    /// Four shards, the last of them on another replica set.
-    fn new() -> Self {
-        let shard = |schema: &str, set| Shard {
-            schema: schema.to_owned(),
-            set,
-        };
-        let column = |name, kind, whole| Column::of_type(name, kind, whole);
-        let integer = |name| column(name, "bigint", "bigint");
-        Shop {
-            vschema: vschema::Keyspace::parse(VSCHEMA)
-                .unwrap()
-                .document
-                .compile()
-                .unwrap(),
-            shards: vec![
-                shard("shop$_40", 0),
-                shard("shop$40_80", 0),
-                shard("shop$80_c0", 0),
-                shard("shop$c0_", 1),
-            ],
-            unsharded: vec![shard("office", 0)],
-            columns: vec![
-                (
-                    "customer",
-                    vec![
-                        integer("id"),
-                        column("name", "varchar", "varchar(20)"),
-                        column("state", "enum", "enum('new','old')"),
-                    ],
-                ),
-                (
-                    "orders",
-                    vec![integer("id"), integer("customer_id"), integer("total")],
-                ),
-                (
-                    "session",
-                    vec![
-                        column("token", "varchar", "varchar(20)"),
-                        integer("customer_id"),
-                    ],
-                ),
-                ("country", vec![column("code", "char", "char(2)")]),
-                ("visit", vec![integer("id"), integer("place")]),
-            ],
-        }
-    }
-}
-
-pub fn owners(from: &[u8], to: &[u8]) -> Vec<usize> {
-    let bounds = [(0, 0x40), (0x40, 0x80), (0x80, 0xC0), (0xC0, 0x100)];
-    let low = usize::from(from.first().copied().unwrap_or_default());
-    let is_met =
-        |(start, end): (usize, usize)| low < end && (to.is_empty() || to > &[start as u8][..]);
-    (0..4).filter(|index| is_met(bounds[*index])).collect()
-}
-
-impl Catalog for Shop {
-    fn keyspace(&self, name: Option<&[u8]>) -> Option<Keyspace<'_>> {
-        match name.unwrap_or(b"shop") {
-            b"shop" => Some(Keyspace {
-                name: "shop",
-                vschema: Some(&self.vschema),
-                shards: &self.shards,
-                owners: &owners,
-            }),
-            b"office" => Some(Keyspace {
-                name: "office",
-                vschema: None,
-                shards: &self.unsharded,
-                owners: &|_, _| vec![0],
-            }),
-            _ => None,
-        }
-    }
-
-    fn columns(&self, _: &str, table: &[u8]) -> Option<&[Column]> {
-        let mut known = self.columns.iter();
-        let found = known.find(|(name, _)| name.as_bytes() == table)?;
-        Some(&found.1)
-    }
+fn shop() -> Shop {
+    let tables = [
+        "customer id;name:varchar(20) state:enum('new','old')",
+        "orders id;customer_id total",
+        "session token:varchar(20);customer_id",
+        "country code:char(2);",
+        "visit id;place",
+        "desk owner;place",
+        "file digest:binary(2);day:date is_new:tinyint(1)",
+    ];
+    Shop::new(
+        VSCHEMA,
+        ["shop$_40", "shop$40_80", "shop$80_c0", "shop$c0_"],
+        &tables,
+    )
 }
 
 fn describe(sql: &str) -> String {
-    let shop = Shop::new();
+    let shop = shop();
     let answers = [Answer::Numbers(1001)];
     let (options, modes) = (LexOptions::default(), Modes::default());
     let plan = |answers| route(sql.as_bytes(), &options, modes, &shop, answers);
@@ -157,7 +86,7 @@ fn describe(sql: &str) -> String {
 
 #[test]
 fn a_plan_holds_for_other_values() {
-    let shop = Shop::new();
+    let shop = shop();
     let (options, modes) = (LexOptions::default(), Modes::default());
     let plan = |sql: &str| match route(sql.as_bytes(), &options, modes, &shop, &[]) {
         Ok(Plan {
@@ -178,6 +107,10 @@ fn a_plan_holds_for_other_values() {
             &["UPDATE customer SET name = '' WHERE id = 12345678"],
         ),
         (
+            "INSERT INTO visit (id, place) VALUES (1, 2)",
+            &["INSERT INTO visit (id, place) VALUES (4, 0)"],
+        ),
+        (
             "DELETE FROM `session` WHERE token = 'abc'",
             &["DELETE FROM `session` WHERE token = 'x\\y'"],
         ),
@@ -195,6 +128,10 @@ fn a_plan_holds_for_other_values() {
             let part = plan(sql);
             let schema = &keyspace.shards[shard].schema;
             assert_eq!((schema, &text), (&part.schema, &part.text.bytes));
+        }
+        let numbered = b"INSERT INTO visit (id, place) VALUES (0, 2)";
+        if skeleton.read(numbered, &options) && skeleton.key == key {
+            assert_eq!(template.id(numbered, &skeleton, &options), None);
         }
     }
     for sql in [
@@ -221,18 +158,61 @@ fn with_holes(text: &Text) -> Vec<u8> {
 }
 
 #[test]
-#[expect(clippy::disallowed_methods, reason = "cases lie in a file")]
 fn statements_go_where_their_rows_lie() {
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/testdata/sharding.case");
-    let text = std::fs::read_to_string(path).unwrap();
-    let cases = text.trim_end().split("\n\n").map(|case| {
-        let sql = case.split("\n----").next().unwrap_or_default().trim_end();
-        format!("{sql}\n----\n{}", describe(sql))
-    });
-    let found = cases.collect::<Vec<_>>().join("\n");
-    if std::env::var_os("VT_REWRITE_CASES").is_some() {
-        std::fs::write(path, found).unwrap();
-        return;
+    check_cases("sharding.case", describe);
+}
+
+#[test]
+fn a_scatter_can_be_forbidden() {
+    let mut shop = shop();
+    shop.may_scatter = false;
+    for (sql, scatters) in [
+        ("SELECT * FROM customer", true),
+        ("DELETE FROM orders WHERE total = 1", true),
+        ("SELECT * FROM country", false),
+        ("INSERT INTO orders VALUES (1, 2, 3)", false),
+        (
+            "SELECT 1 FROM visit v JOIN orders ON customer_id = v.id WHERE v.id IN (1, 3, 4, 11)",
+            false,
+        ),
+    ] {
+        let found = route(
+            sql.as_bytes(),
+            &LexOptions::default(),
+            Modes::default(),
+            &shop,
+            &[],
+        );
+        assert_eq!(matches!(found, Err(Refusal::Scatter(_))), scatters, "{sql}");
     }
-    assert_eq!(found, text);
+}
+
+/// A case begins with the session's keyspace or `-`, and its role.
+#[test]
+fn rules_say_which_table_is_meant() {
+    let document = r#"{
+        "keyspaces": {"old": {"tables": {"twice": {}}}, "new": {"tables": {"twice": {}, "once": {}}}},
+        "routing_rules": {"rules": [
+            {"from_table": "old.t", "to_tables": ["new.t"]},
+            {"from_table": "old.t@replica", "to_tables": ["old.t"]},
+            {"from_table": "old.a", "to_tables": ["new.b"]},
+            {"from_table": "a", "to_tables": ["new.b"]},
+            {"from_table": "old.gone", "to_tables": []}]}
+    }"#;
+    let rules = Rules::of(Vschema::parse(document).unwrap().document);
+    check_cases("sharding-rules.case", |input| {
+        let words: Vec<&str> = input.splitn(3, ' ').collect();
+        let own = Some(words[0]).filter(|it| *it != "-");
+        match rules.apply(
+            words[2].as_bytes(),
+            &LexOptions::default(),
+            Modes::default(),
+            own,
+            words[1],
+        ) {
+            Ok(Some(text)) => String::from_utf8(text).unwrap() + "\n",
+            Ok(None) => "unchanged\n".to_owned(),
+            Err(refusal) => format!("{}: {refusal}\n", refusal.code()),
+        }
+    });
 }

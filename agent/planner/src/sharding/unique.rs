@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use super::literal::hex;
 use super::places::Used;
 use super::{Question, Refusal, Statement};
 
@@ -28,7 +29,6 @@ pub struct UniqueKey {
 impl Keys {
     /// Asks a server for them: rows of two texts, for [`Keys::of_rows`].
     pub fn query(schema: &str, table: &[u8]) -> String {
-        let hex = |bytes: &[u8]| -> String { bytes.iter().map(|it| format!("{it:02x}")).collect() };
         let (schema, table) = (hex(schema.as_bytes()), hex(table));
         format!(
             "SELECT index_name, IF(sub_part IS NULL, COALESCE(column_name, ''), '') FROM information_schema.statistics \

@@ -2,12 +2,12 @@
 //! the keys of the rows.
 
 use super::by_key::{self, assigned};
-use super::keys::{Key, read, stored};
+use super::keys::Key;
 use super::places::{Used, facts, follow_joins, used};
 use super::read::Target;
 use super::splice::qualified;
 use super::{Part, Refusal, Route, Statement, copies, moved, owned};
-use crate::syntax::names::Value;
+use crate::syntax::names::{Source, TableUse, Value};
 use crate::syntax::{NodeId, NodeKind};
 use crate::token::Span;
 
@@ -42,6 +42,62 @@ pub fn route(statement: &Statement<'_>) -> Result<Route, Refusal> {
         }
     }
     by_key::route(statement, &all, &changed)
+}
+
+/// MySQL lets no subquery read the table that a statement changes, except through a derived table. A union of shards is one, so no
+/// server would object.
+pub fn check_targets(statement: &Statement<'_>) -> Result<(), Refusal> {
+    let Statement {
+        tree,
+        sql,
+        names,
+        catalog,
+        ..
+    } = statement;
+    let stored = |table: &TableUse| {
+        let Source::Stored { schema, name } = table.source else {
+            return None;
+        };
+        let keyspace = catalog.keyspace(schema.map(|it| it.name_of(sql)).as_deref())?;
+        Some((
+            (keyspace.name, name.name_of(sql)),
+            table.alias.unwrap_or(name).name_of(sql),
+        ))
+    };
+    let is_insert = matches!(tree.kind(tree.root()), NodeKind::Insert { .. });
+    if is_insert
+        && tree
+            .child(tree.root(), |it| it == NodeKind::Query)
+            .is_some()
+    {
+        return Ok(());
+    }
+    let is_derived = |table: &TableUse| {
+        tree.descendants(tree.root()).any(|it| {
+            matches!(
+                tree.kind(it),
+                NodeKind::Derived { .. } | NodeKind::CommonTable
+            ) && tree.span(it).contains(tree.span(table.node))
+        })
+    };
+    for target in names.tables.iter().filter(|it| it.changes) {
+        let Some((name, alias)) = stored(target) else {
+            continue;
+        };
+        let is_same = |it: &TableUse| {
+            stored(it).is_some_and(|it| it.0 == name && (!is_insert || it.1 == alias))
+        };
+        if names
+            .tables
+            .iter()
+            .any(|it| it.block != target.block && is_same(it) && !is_derived(it))
+        {
+            return Err(Refusal::ReadsTarget(
+                String::from_utf8_lossy(&alias).into_owned(),
+            ));
+        }
+    }
+    Ok(())
 }
 
 /// The server that has all rows that change, each table's in one shard.
@@ -103,7 +159,7 @@ fn for_each_shard(
 }
 
 /// The whole statement there. The tables that DELETE names in front of FROM follow those behind it.
-fn part(statement: &Statement<'_>, target: Target, all: &[Used<'_>]) -> Result<Part, Refusal> {
+pub fn part(statement: &Statement<'_>, target: Target, all: &[Used<'_>]) -> Result<Part, Refusal> {
     let Statement {
         tree, sql, names, ..
     } = statement;
@@ -122,7 +178,8 @@ fn part(statement: &Statement<'_>, target: Target, all: &[Used<'_>]) -> Result<P
         });
         if let Some(used) = plain.find(|it| it.name == *name) {
             let shards = &used.keyspace.shards;
-            let any = || shards.iter().position(|it| it.set == target.set);
+            let own = shards.iter().position(|it| it.schema == target.schema);
+            let any = || own.or(shards.iter().position(|it| it.set == target.set));
             if let Some(shard) = used.shards.first().copied().or_else(any) {
                 splices.replace(path, qualified(&shards[shard].schema, &used.name));
             }
@@ -172,18 +229,15 @@ fn sets_key(statement: &Statement<'_>, used: &Used<'_>) -> Result<bool, Refusal>
 
 /// Whether the rows have that value already, as in `SET id = 1 .. WHERE id = 1`.
 fn is_same(statement: &Statement<'_>, used: &Used<'_>, column: &str, value: NodeId) -> bool {
-    let Statement {
-        sql, options, tree, ..
-    } = statement;
     let mut columns = used.columns(statement).iter();
     let Some(kind) = columns.find(|it| it.name.eq_ignore_ascii_case(column)) else {
         return false;
     };
-    let new = stored(sql, options, tree, value, kind.kind);
+    let new = statement.literals().stored(value, kind.kind);
     let mut facts = facts(statement, used.id, column);
     matches!(new, Key::Integer(_) | Key::Text(_))
         && facts.any(|fact| match fact.value {
-            Value::Constant(old) => read(sql, options, tree, old, kind.kind) == new,
+            Value::Constant(old) => statement.literals().read(old, kind.kind) == new,
             _ => false,
         })
 }

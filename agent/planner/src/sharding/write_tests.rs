@@ -1,9 +1,8 @@
 //! Writes that have to find something out first. A case is a line of SQL, answers behind `=`, `----`, what is asked and done, an empty line.
 //! In an answer, `|` stands between values and `;` between rows.
 
-use super::tests::owners;
+use super::shop::{Shop, check_cases};
 use super::*;
-use crate::vschema;
 
 const VSCHEMA: &str = r#"{
     "sharded": true,
@@ -55,8 +54,10 @@ const VSCHEMA: &str = r#"{
     }
 }"#;
 
-/// Each table with its columns, those of its primary key first, up to `;`. What is no number is a text.
-const TABLES: [&str; 17] = [
+const TABLES: [&str; 20] = [
+    "paper id;customer_id total",
+    "desk owner;place:varchar",
+    "money code:varchar;name:varchar",
     "customer id;name:varchar",
     "invoice id;customer_id total",
     "archive id customer_id;total",
@@ -76,93 +77,6 @@ const TABLES: [&str; 17] = [
     "visit id;place",
 ];
 
-struct Shop {
-    vschema: CompiledKeyspace,
-    shards: Vec<Shard>,
-    unsharded: Vec<Shard>,
-    tables: Vec<(String, Vec<Column>, Keys)>,
-}
-
-impl Shop {
-    /// Four shards, the last of them on another replica set.
-    fn new() -> Self {
-        let shard = |schema: &str, set| Shard {
-            schema: schema.to_owned(),
-            set,
-        };
-        let document = vschema::Keyspace::parse(VSCHEMA).unwrap().document;
-        Shop {
-            vschema: document.compile().unwrap(),
-            shards: vec![
-                shard("s0", 0),
-                shard("s1", 0),
-                shard("s2", 0),
-                shard("s3", 1),
-            ],
-            unsharded: vec![shard("office", 0)],
-            tables: TABLES.iter().map(|it| table(it)).collect(),
-        }
-    }
-}
-
-fn table(text: &str) -> (String, Vec<Column>, Keys) {
-    let (name, columns) = text.split_once(' ').unwrap();
-    let (key, rest) = columns.split_once(';').unwrap();
-    let column = |text: &str| {
-        let (name, whole) = text.split_once(':').unwrap_or((text, "bigint"));
-        let kind = whole.split('(').next().unwrap_or_default();
-        let extra = match kind {
-            "timestamp" => "on update CURRENT_TIMESTAMP",
-            _ => "",
-        };
-        Column::described(name, kind, whole, "", extra).with_default(Some("NULL"))
-    };
-    let pairs = key.split_whitespace().map(|it| {
-        let name = it.split(':').next().unwrap_or_default();
-        ("PRIMARY".to_owned(), name.to_owned())
-    });
-    let mut pairs: Vec<_> = pairs.collect();
-    if name == "user" {
-        pairs.push((String::new(), String::new()));
-    }
-    let columns = key.split_whitespace().chain(rest.split_whitespace());
-    (
-        name.to_owned(),
-        columns.map(column).collect(),
-        Keys::of_rows(pairs),
-    )
-}
-
-impl Catalog for Shop {
-    fn keyspace(&self, name: Option<&[u8]>) -> Option<Keyspace<'_>> {
-        match name.unwrap_or(b"shop") {
-            b"shop" => Some(Keyspace {
-                name: "shop",
-                vschema: Some(&self.vschema),
-                shards: &self.shards,
-                owners: &owners,
-            }),
-            b"office" => Some(Keyspace {
-                name: "office",
-                vschema: None,
-                shards: &self.unsharded,
-                owners: &|_, _| vec![0],
-            }),
-            _ => None,
-        }
-    }
-
-    fn columns(&self, _: &str, table: &[u8]) -> Option<&[Column]> {
-        let mut known = self.tables.iter();
-        Some(&known.find(|it| it.0.as_bytes() == table)?.1)
-    }
-
-    fn keys(&self, _: &str, table: &[u8]) -> Option<&Keys> {
-        let mut known = self.tables.iter();
-        Some(&known.find(|it| it.0.as_bytes() == table)?.2)
-    }
-}
-
 fn answer(question: &Question, text: &str) -> Answer {
     let text = text.trim_start_matches('=').trim();
     if let Question::Numbers { .. } = question {
@@ -174,7 +88,7 @@ fn answer(question: &Question, text: &str) -> Answer {
 }
 
 fn describe(sql: &str, given: &[&str]) -> String {
-    let shop = Shop::new();
+    let shop = Shop::new(VSCHEMA, ["s0", "s1", "s2", "s3"], &TABLES);
     let (options, modes) = (LexOptions::default(), Modes::default());
     let mut answers = Vec::new();
     let mut shown = String::new();
@@ -242,19 +156,9 @@ fn show(plan: &Plan) -> String {
 }
 
 #[test]
-#[expect(clippy::disallowed_methods, reason = "cases lie in a file")]
 fn writes_ask_for_what_they_need() {
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/testdata/sharding-writes.case");
-    let text = std::fs::read_to_string(path).unwrap();
-    let cases = text.trim_end().split("\n\n").map(|case| {
-        let input = case.split("\n----").next().unwrap_or_default().trim_end();
+    check_cases("sharding-writes.case", |input| {
         let (answers, sql): (Vec<_>, Vec<_>) = input.lines().partition(|it| it.starts_with('='));
-        format!("{input}\n----\n{}", describe(&sql.join("\n"), &answers))
+        describe(&sql.join("\n"), &answers)
     });
-    let found = cases.collect::<Vec<_>>().join("\n");
-    if std::env::var_os("VT_REWRITE_CASES").is_some() {
-        std::fs::write(path, found).unwrap();
-        return;
-    }
-    assert_eq!(found, text);
 }

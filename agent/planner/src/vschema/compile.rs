@@ -87,6 +87,14 @@ impl CompiledKeyspace {
         self.vindexes.get(name)
     }
 
+    /// The keyspaces in which its reference tables have their sources.
+    pub fn source_keyspaces(&self) -> impl Iterator<Item = &str> {
+        self.tables.values().filter_map(|table| match &table.kind {
+            TableKind::Reference { source } => source.as_ref()?.keyspace.as_deref(),
+            _ => None,
+        })
+    }
+
     pub fn tables(&self) -> impl Iterator<Item = (&[u8], &CompiledTable)> {
         self.tables
             .iter()

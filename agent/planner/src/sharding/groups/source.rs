@@ -3,9 +3,9 @@
 use super::super::places::Used;
 use super::super::read::path;
 use super::super::refusal::Refusal;
-use super::super::ship::as_row;
+use super::super::ship::{arrived, as_row};
 use super::super::splice::{Splices, Text, qualified};
-use super::super::{Fetch, Part, ROWS_SHIPPED_MAX, Statement};
+use super::super::{Column, Fetch, Part, Statement, types};
 use super::{Groups, name_of};
 use crate::syntax::names::is_repeatable;
 use crate::syntax::{NodeId, NodeKind};
@@ -24,18 +24,25 @@ impl<'a> Groups<'_, 'a> {
         if here.is_empty() || !elsewhere.is_empty() && !self.can_travel() {
             return Ok(None);
         }
-        let mut text = Text::from(b"(".as_slice());
-        text.push(&self.arms(&here, from));
+        let partials = self.partials.borrow();
+        let untyped = |index| Column::of_type(&format!("p{index}"), "", "");
+        let columns = partials
+            .iter()
+            .enumerate()
+            .map(|(index, it)| it.column.clone().unwrap_or_else(|| untyped(index)));
+        let columns: Vec<Column> = columns.collect();
+        let columns: Vec<&Column> = columns.iter().collect();
+        let mut union = Text::from(self.arms(&here, from));
         let mut sets: Vec<usize> = elsewhere.iter().map(|it| home[*it].set).collect();
         sets.sort_unstable();
         sets.dedup();
         for set in sets {
             let there = elsewhere.iter().filter(|it| home[**it].set == set);
             let there: Vec<usize> = there.copied().collect();
-            text.push_hole(self.fetch(set, &there, from)?);
+            union.unite(&arrived(&columns, Some(self.fetch(set, &there, from)?)));
         }
-        // The same as for rows: MySQL shall not ask the statement's conditions in here once more.
-        text.push(b" LIMIT 18446744073709551615) AS `all groups`");
+        let mut text = types::derived(self.statement, &union, &columns);
+        text.push(b" AS `all groups`");
         let mut splices = Splices::default();
         splices.replace(tree.span(from), text);
         if let Some(filter) = tree.child(self.block.node, |it| it == NodeKind::Where) {
@@ -108,7 +115,10 @@ impl<'a> Groups<'_, 'a> {
             .iter()
             .filter_map(|it| it.column.as_ref())
             .collect();
-        let limit = format!(") AS `all groups` LIMIT {}", ROWS_SHIPPED_MAX + 1);
+        let limit = format!(
+            ") AS `all groups` LIMIT {}",
+            self.statement.catalog.rows_shipped_max().saturating_add(1)
+        );
         let sql = [
             b"SELECT ",
             &as_row(&columns)?[..],

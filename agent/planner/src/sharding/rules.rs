@@ -1,0 +1,179 @@
+//! Which table a name means: by routing rules, and in a session without a database by the only keyspace that has it. The client's text is
+//! changed once, before anything else reads it.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::Refusal;
+use super::rename::{Rename, renamed};
+use super::splice::qualified;
+use crate::syntax::names::{Names, Source, TableId};
+use crate::syntax::{Modes, Problem, parse_from};
+use crate::vschema::{TableName, Vschema};
+use crate::{LexOptions, Lexer, Span};
+
+/// So many words tell what a statement is about.
+const HEAD_MAX: usize = 10;
+
+/// The routing rules of a cluster, ready to use.
+#[derive(Debug, Clone, Default)]
+pub struct Rules {
+    /// By name and role, which may be empty. None: the name is disabled.
+    targets: BTreeMap<(TableName, String), Option<TableName>>,
+    /// The same names without their keyspaces: a text that has none of them is not parsed.
+    words: BTreeSet<Vec<u8>>,
+    vschema: Vschema,
+}
+
+impl Rules {
+    /// The keyspaces of the document may be left out: they serve sessions without a database.
+    pub fn of(vschema: Vschema) -> Self {
+        let rules = vschema.routing_rules.rules.iter().filter_map(|rule| {
+            let (name, role) = rule
+                .from_table
+                .rsplit_once('@')
+                .unwrap_or((&rule.from_table, ""));
+            let role = if role == "master" { "primary" } else { role };
+            let target = rule.to_tables.first().and_then(|it| it.parse().ok());
+            Some(((name.parse::<TableName>().ok()?, role.to_owned()), target))
+        });
+        let targets: BTreeMap<_, _> = rules.collect();
+        let words = targets
+            .keys()
+            .map(|(name, _)| name.table.clone().into_bytes())
+            .collect();
+        Rules {
+            targets,
+            words,
+            vschema,
+        }
+    }
+
+    /// The query with the tables that are meant, for a session in keyspace `own`. None: it stays as it is.
+    pub fn apply(
+        &self,
+        sql: &[u8],
+        options: &LexOptions,
+        modes: Modes,
+        own: Option<&str>,
+        role: &str,
+    ) -> Result<Option<Vec<u8>>, Refusal> {
+        let is_ruled = Lexer::new(sql, options)
+            .any(|it| it.kind.is_name() && self.words.contains(&*it.span.name_of(sql)));
+        if !is_ruled && own.is_some() {
+            return Ok(None);
+        }
+        let words: Vec<Span> = Lexer::new(sql, options)
+            .filter(|it| !it.kind.is_trivia())
+            .take(HEAD_MAX)
+            .map(|it| it.span)
+            .collect();
+        let text = |span: Span| String::from_utf8_lossy(&span.name_of(sql)).into_owned();
+        let meant = |schema: Option<Span>, name: Span| {
+            let name = TableName {
+                keyspace: schema.map(text).or(own.map(str::to_owned)),
+                table: text(name),
+            };
+            let found = self.find(&name, role)?;
+            Ok::<_, Refusal>(
+                found
+                    .keyspace
+                    .clone()
+                    .filter(|_| found != name)
+                    .map(|it| (it, found.table)),
+            )
+        };
+        let start = match head(sql, &words) {
+            Head::Query(start) => start,
+            Head::Table(schema, name) => {
+                let (before, after) = (&sql[..schema.unwrap_or(name).start], &sql[name.end..]);
+                return Ok(meant(schema, name)?.map(|(keyspace, table)| {
+                    [before, &qualified(&keyspace, table.as_bytes()), after].concat()
+                }));
+            }
+        };
+        let tree = match parse_from(sql, start, options, modes) {
+            Ok(tree) => tree,
+            // Sent as it is, it might write to a table that nobody reads any more.
+            Err(error) if is_ruled && error.problem != Problem::NoQuery => return Err(error.into()),
+            Err(_) => return Ok(None),
+        };
+        let names = Names::of(&tree, sql, &());
+
+        let mut renames = Vec::new();
+        for (index, table) in names.tables.iter().enumerate() {
+            let Source::Stored { schema, name } = table.source else {
+                continue;
+            };
+            if let Some((keyspace, table)) = meant(schema, name)? {
+                renames.push(Rename {
+                    id: TableId(index),
+                    keyspace,
+                    table,
+                });
+            }
+        }
+        Ok((!renames.is_empty()).then(|| renamed(sql, &tree, &names, &renames)))
+    }
+
+    /// The table that one name means.
+    pub fn find(&self, name: &TableName, role: &str) -> Result<TableName, Refusal> {
+        let rule = |role: &str| self.targets.get(&(name.clone(), role.to_owned()));
+        if let Some(target) = rule(role).or_else(|| rule("")) {
+            return target.clone().ok_or_else(|| {
+                Refusal::Unrouted(format!("table {name} has been disabled by a routing rule"))
+            });
+        }
+        let is_known = self
+            .vschema
+            .keyspaces
+            .values()
+            .any(|it| it.tables.contains_key(&name.table));
+        if name.keyspace.is_some() || !is_known {
+            return Ok(name.clone());
+        }
+        let (keyspace, _) = self.vschema.find_table(name).map_err(Refusal::Unrouted)?;
+        Ok(TableName {
+            keyspace: Some(keyspace.to_owned()),
+            table: name.table.clone(),
+        })
+    }
+}
+
+enum Head {
+    /// If it has a query, that begins here.
+    Query(usize),
+    /// It asks what one table is like: DESCRIBE, SHOW COLUMNS, SHOW INDEX, SHOW CREATE TABLE.
+    Table(Option<Span>, Span),
+}
+
+fn head(sql: &[u8], words: &[Span]) -> Head {
+    let is = |at: usize, any: &[&str]| {
+        words.get(at).is_some_and(|word| {
+            any.iter()
+                .any(|it| word.of(sql).eq_ignore_ascii_case(it.as_bytes()))
+        })
+    };
+    let first = |any: &[&str]| (1..words.len()).find(|at| is(*at, any));
+    let table = if is(0, &["explain", "describe", "desc"]) {
+        match first(&[
+            "select", "with", "insert", "replace", "update", "delete", "table", "(",
+        ]) {
+            Some(at) => return Head::Query(words[at].start),
+            None => Some(1),
+        }
+    } else if is(0, &["show"]) && is(1, &["create"]) {
+        is(2, &["table"]).then_some(3)
+    } else {
+        let what = first(&["columns", "fields", "index", "indexes", "keys"]);
+        what.filter(|at| is(0, &["show"]) && is(at + 1, &["from", "in"]))
+            .map(|at| at + 2)
+    };
+    let Some(at) = table else {
+        return Head::Query(0);
+    };
+    let last = if is(at + 1, &["."]) { at + 2 } else { at };
+    match words.get(last).filter(|_| !is(last + 1, &["from", "in"])) {
+        Some(name) => Head::Table((last > at).then(|| words[at]), *name),
+        None => Head::Query(0),
+    }
+}
