@@ -1,47 +1,49 @@
-//! Carries out plans as a router does, with every replica set on one server.
+//! Carries out plans as a router does, with every replica set on one server. Changes need a transaction around them.
 
-use anyhow::{Result, bail};
+use std::collections::BTreeSet;
+
+use anyhow::{Context, Result, anyhow};
+use mysql_async::Conn;
 use mysql_async::prelude::Queryable;
-use mysql_async::{Conn, Row};
 use vt_planner::LexOptions;
 use vt_planner::sharding::{
-    Answer, Column, Keys, Part, Plan, Question, Refusal, Route, StepKind, Written, literal, route,
+    Answer, Column, Keys, Merged, Part, Plan, Question, Refusal, Route, Step, StepKind, Written,
+    literal, merged, route,
 };
 use vt_planner::syntax::Modes;
 
-use crate::outcome::{Outcome, run};
+use crate::outcome::{Cells, Outcome, run};
 use crate::world::World;
 
 /// Questions that one statement may have.
-const QUESTIONS_MAX: usize = 50;
+const QUESTIONS_MAX: usize = 256;
+/// With this number sequences begin, for each statement anew.
+pub const FIRST_NUMBER: u64 = 1000;
 
 pub struct Carrier {
     pub world: World,
-    conn: Conn,
+    pub conn: Conn,
     schema: String,
     numbers: u64,
+    /// What servers got for the last statement.
+    sent: Vec<(usize, Vec<u8>)>,
+    /// The schemas that those texts name.
+    pub reached: BTreeSet<String>,
+    /// The planner ended the last statement itself.
+    pub has_refused: bool,
 }
 
-/// How far a statement came.
-#[derive(Debug)]
-pub enum Carried {
-    Refused(Refusal),
-    /// The plan itself is wrong: it reads what the server would not have.
-    Broken {
-        plan: Plan,
-        why: String,
-    },
-    Done {
-        plan: Plan,
-        outcome: Outcome,
-    },
-}
-
-/// Parts of a transaction end early with what the client is to see.
+/// Why a statement ends early.
 enum End {
     Failed(Outcome),
     Refused(Refusal),
-    Broken(String),
+    Broken(anyhow::Error),
+}
+
+impl From<anyhow::Error> for End {
+    fn from(error: anyhow::Error) -> Self {
+        End::Broken(error)
+    }
 }
 
 impl Carrier {
@@ -50,230 +52,209 @@ impl Carrier {
             world,
             conn,
             schema: String::new(),
-            numbers: 1000,
+            numbers: FIRST_NUMBER,
+            sent: Vec::new(),
+            reached: BTreeSet::new(),
+            has_refused: false,
         }
     }
 
-    pub async fn carry(&mut self, sql: &[u8]) -> Result<Carried> {
-        let plan = match self.plan(sql).await? {
-            Ok(plan) => plan,
-            Err(refusal) => return Ok(Carried::Refused(refusal)),
+    /// What the client sees. An error rolls the transaction back.
+    pub async fn carry(&mut self, sql: &[u8]) -> Result<Outcome> {
+        self.sent.clear();
+        self.reached.clear();
+        self.numbers = FIRST_NUMBER;
+        let done = self.statement(sql).await;
+        self.has_refused = matches!(done, Err(End::Refused(_)));
+        let failed = match done {
+            Ok(outcome) => return Ok(outcome),
+            Err(End::Broken(error)) => return Err(error),
+            Err(End::Failed(outcome)) => outcome,
+            Err(End::Refused(refusal)) => Outcome::Failed {
+                code: refusal.code(),
+                message: refusal.to_string(),
+            },
         };
-        Ok(match self.carry_out(sql, &plan).await? {
-            Ok(outcome) | Err(End::Failed(outcome)) => Carried::Done { plan, outcome },
-            Err(End::Refused(refusal)) => Carried::Refused(refusal),
-            Err(End::Broken(why)) => Carried::Broken { plan, why },
+        self.conn.query_drop("ROLLBACK").await?;
+        Ok(failed)
+    }
+
+    /// The texts of the last statement, a line each.
+    pub fn sent(&self) -> String {
+        self.sent
+            .iter()
+            .map(|(set, sql)| format!("set {set}: {}\n", String::from_utf8_lossy(sql)))
+            .collect()
+    }
+
+    async fn statement(&mut self, sql: &[u8]) -> Result<Outcome, End> {
+        let plan = self.plan(sql).await?;
+        // Routers merge where rows are too many to travel. Here they never are, so every other such statement is merged.
+        if !plan.fetches.is_empty()
+            && sql.len().is_multiple_of(2)
+            && let Some(merged) = merged(sql, &LexOptions::default(), Modes::default(), &self.world)
+        {
+            return self.merge(&merged).await;
+        }
+        let mut fetched = Vec::new();
+        for fetch in &plan.fetches {
+            let rows = self.part(&fetch.part, &[]).await?.into_rows();
+            fetch.check(rows.len()).map_err(End::Refused)?;
+            fetched.push(
+                rows.into_iter()
+                    .filter_map(|it| it.into_iter().next()?)
+                    .collect(),
+            );
+        }
+        match plan.route {
+            Route::Anywhere => {
+                let home = self.world.places[0].shards[0].clone();
+                self.part(&Part::new(home.set, home.schema, sql), &[]).await
+            }
+            Route::One(part) => self.part(&part, &fetched).await,
+            Route::Appended(parts) | Route::Each(parts) => {
+                let mut all = Outcome::Changed(0);
+                for part in &parts {
+                    match (&mut all, self.part(part, &fetched).await?) {
+                        (Outcome::Rows { rows, .. }, next) => rows.extend(next.into_rows()),
+                        (Outcome::Changed(sum), Outcome::Changed(more)) => *sum += more,
+                        (_, next) => all = next,
+                    }
+                }
+                Ok(all)
+            }
+            Route::Steps(steps) => self.steps(&steps, &fetched).await,
+            Route::Ask(_) => Err(anyhow!("a question is no plan").into()),
+        }
+    }
+
+    async fn steps(&mut self, steps: &[Step], fetched: &[Vec<Vec<u8>>]) -> Result<Outcome, End> {
+        let mut sum = 0;
+        for step in steps {
+            let done = match &step.what {
+                StepKind::Part(part) => self.part(part, fetched).await?,
+                StepKind::Statement(sql) => Box::pin(self.statement(sql)).await?,
+            };
+            if let (Outcome::Changed(rows), true) = (done, step.counts) {
+                sum += rows * (1 + u64::from(step.twice));
+            }
+        }
+        Ok(Outcome::Changed(sum))
+    }
+
+    async fn merge(&mut self, merged: &Merged) -> Result<Outcome, End> {
+        let (mut columns, mut rows) = (Vec::new(), Vec::new());
+        for part in &merged.parts {
+            if let Outcome::Rows {
+                columns: own,
+                rows: more,
+            } = self.part(part, &[]).await?
+            {
+                columns = own;
+                rows.extend(
+                    more.into_iter()
+                        .map(|mut it| (it.pop().flatten().unwrap_or_default(), it)),
+                );
+            }
+        }
+        columns.pop();
+        rows.sort_by(|one, other| merged.compare(&one.0, &other.0));
+        Ok(Outcome::Rows {
+            columns,
+            rows: rows.into_iter().map(|it| it.1).collect(),
         })
     }
 
-    async fn plan(&mut self, sql: &[u8]) -> Result<Result<Plan, Refusal>> {
+    async fn plan(&mut self, sql: &[u8]) -> Result<Plan, End> {
         let mut answers = Vec::new();
         for _ in 0..QUESTIONS_MAX {
-            let options = LexOptions::default();
-            let plan = match route(sql, &options, Modes::default(), &self.world, &answers) {
-                Ok(plan) => plan,
-                Err(refusal) => return Ok(Err(refusal)),
-            };
+            let plan = route(
+                sql,
+                &LexOptions::default(),
+                Modes::default(),
+                &self.world,
+                &answers,
+            )
+            .map_err(End::Refused)?;
             match plan.route {
                 Route::Ask(Question::Columns { keyspace, table }) => {
-                    let columns = self.columns(&keyspace, &table).await?;
-                    self.world.learn(&keyspace, table, columns);
+                    let rows = self.describe(Column::query, &keyspace, &table).await?;
+                    self.world.learn(
+                        &keyspace,
+                        table,
+                        rows.into_iter().filter_map(Column::of_row).collect(),
+                    );
                 }
                 Route::Ask(Question::Keys { keyspace, table }) => {
-                    let place = self.world.place(&keyspace);
-                    let Some(shard) = place.and_then(|it| it.shards.first()) else {
-                        bail!("the planner asks about {keyspace}");
+                    let rows = self.describe(Keys::query, &keyspace, &table).await?;
+                    let text = |cell: &Option<Vec<u8>>| {
+                        String::from_utf8_lossy(cell.as_deref().unwrap_or_default()).into_owned()
                     };
-                    let sql = Keys::query(&shard.schema, &table);
-                    let rows: Vec<(String, String)> = self.conn.query(sql).await?;
-                    self.world.learn_keys(&keyspace, table, Keys::of_rows(rows));
+                    self.world.learn_keys(
+                        &keyspace,
+                        table,
+                        Keys::of_rows(rows.iter().map(|it| (text(&it[0]), text(&it[1])))),
+                    );
                 }
                 Route::Ask(Question::Numbers { count, .. }) => {
                     answers.push(Answer::Numbers(self.numbers));
                     self.numbers += count;
                 }
-                Route::Ask(Question::Rows(sql)) => match Box::pin(self.carry(&sql)).await? {
-                    Carried::Done {
-                        outcome: Outcome::Rows { columns, rows },
-                        ..
-                    } => {
-                        let row = |row: Vec<Option<Vec<u8>>>| {
-                            let cells = columns.iter().zip(row);
-                            cells
-                                .map(|(column, cell)| {
-                                    literal(written(&column.shape), cell.as_deref())
-                                })
-                                .collect()
-                        };
-                        answers.push(Answer::Rows(rows.into_iter().map(row).collect()));
-                    }
-                    Carried::Refused(refusal) => return Ok(Err(refusal)),
-                    other => bail!("a question of the planner failed: {other:?}"),
-                },
-                _ => return Ok(Ok(plan)),
-            }
-        }
-        bail!("the planner goes on asking");
-    }
-
-    async fn columns(&mut self, keyspace: &str, table: &[u8]) -> Result<Vec<Column>> {
-        let place = self.world.place(keyspace);
-        let Some(shard) = place.and_then(|it| it.shards.first()) else {
-            bail!("the planner asks about {keyspace}");
-        };
-        let sql = format!(
-            "SELECT column_name, data_type, column_type, COALESCE(collation_name, ''), extra,
-                    IF(extra LIKE '%DEFAULT_GENERATED%', NULL, IF(column_default IS NULL,
-                    IF(is_nullable = 'YES', 'NULL', NULL), QUOTE(column_default)))
-             FROM information_schema.columns
-             WHERE table_schema = '{}' AND table_name = '{}' ORDER BY ordinal_position",
-            shard.schema,
-            String::from_utf8_lossy(table)
-        );
-        let rows: Vec<Row> = self.conn.query(sql).await?;
-        let column = |row: Row| {
-            type Described = (String, Vec<u8>, Vec<u8>, String, String, Option<Vec<u8>>);
-            let (name, data, whole, collation, extra, default): Described =
-                mysql_async::from_row(row);
-            let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-            let default = default.as_deref().map(text);
-            Column::described(&name, &text(&data), &text(&whole), &collation, &extra)
-                .with_default(default.as_deref())
-        };
-        Ok(rows.into_iter().map(column).collect())
-    }
-
-    async fn carry_out(&mut self, sql: &[u8], plan: &Plan) -> Result<Result<Outcome, End>> {
-        let mut fetched = Vec::new();
-        for fetch in &plan.fetches {
-            let rows = match self.part(&fetch.part, &[]).await? {
-                Ok(Outcome::Rows { rows, .. }) => rows,
-                Ok(outcome) => return Ok(Ok(outcome)),
-                Err(end) => return Ok(Err(end)),
-            };
-            if let Err(refusal) = fetch.check(rows.len()) {
-                return Ok(Err(End::Refused(refusal)));
-            }
-            let row = |cells: Vec<Option<Vec<u8>>>| cells.into_iter().next()?;
-            fetched.push(rows.into_iter().filter_map(row).collect::<Vec<_>>());
-        }
-        match &plan.route {
-            Route::Anywhere => {
-                let schema = self.schema.clone();
-                if schema.is_empty() {
-                    self.stand_in("mysql").await?;
-                }
-                Ok(Ok(run(&mut self.conn, sql).await?))
-            }
-            Route::One(part) => self.part(part, &fetched).await,
-            Route::Appended(parts) => self.appended(parts, &fetched).await,
-            Route::Each(parts) => {
-                self.conn.query_drop("START TRANSACTION").await?;
-                let done = self.each(parts, &fetched).await;
-                self.end(done).await
-            }
-            Route::Steps(steps) => {
-                self.conn.query_drop("START TRANSACTION").await?;
-                let mut sum = 0;
-                for step in steps {
-                    let done = match &step.what {
-                        StepKind::Part(part) => self.part(part, &fetched).await?,
-                        StepKind::Statement(sql) => match Box::pin(self.carry(sql)).await? {
-                            Carried::Refused(refusal) => Err(End::Refused(refusal)),
-                            Carried::Broken { why, .. } => Err(End::Broken(why)),
-                            Carried::Done { outcome, .. } => Ok(outcome),
-                        },
+                Route::Ask(Question::Rows(sql)) => {
+                    let Outcome::Rows { columns, rows } = Box::pin(self.statement(&sql)).await?
+                    else {
+                        return Err(anyhow!("a question has no rows").into());
                     };
-                    match done {
-                        Ok(Outcome::Changed(rows)) if step.counts => {
-                            sum += rows * (1 + u64::from(step.twice));
-                        }
-                        Ok(Outcome::Changed(_)) => {}
-                        Ok(Outcome::Rows { .. }) => {}
-                        Ok(failed) => return self.end(Ok(Err(End::Failed(failed)))).await,
-                        Err(end) => return self.end(Ok(Err(end))).await,
-                    }
+                    let row = |row: Cells| {
+                        columns
+                            .iter()
+                            .zip(row)
+                            .map(|(column, cell)| literal(written(&column.shape), cell.as_deref()))
+                            .collect()
+                    };
+                    answers.push(Answer::Rows(rows.into_iter().map(row).collect()));
                 }
-                self.end(Ok(Ok(Outcome::Changed(sum)))).await
-            }
-            Route::Ask(_) => bail!("a question is no plan"),
-        }
-    }
-
-    /// The rows of one part after the other.
-    async fn appended(
-        &mut self,
-        parts: &[Part],
-        fetched: &[Vec<Vec<u8>>],
-    ) -> Result<Result<Outcome, End>> {
-        let mut all: Option<Outcome> = None;
-        for part in parts {
-            let next = match self.part(part, fetched).await? {
-                Ok(next) => next,
-                end => return Ok(end),
-            };
-            match (&mut all, next) {
-                (Some(Outcome::Rows { rows, .. }), Outcome::Rows { rows: more, .. }) => {
-                    rows.extend(more);
-                }
-                (_, next) => all = Some(next),
+                _ => return Ok(plan),
             }
         }
-        Ok(all.ok_or_else(|| End::Broken("nothing answers".to_owned())))
+        Err(anyhow!("the planner goes on asking").into())
     }
 
-    async fn each(
+    async fn describe(
         &mut self,
-        parts: &[Part],
-        fetched: &[Vec<Vec<u8>>],
-    ) -> Result<Result<Outcome, End>> {
-        let mut sum = 0;
-        for part in parts {
-            match self.part(part, fetched).await? {
-                Ok(Outcome::Changed(rows)) => sum += rows,
-                Ok(failed @ Outcome::Failed { .. }) => return Ok(Err(End::Failed(failed))),
-                Ok(_) => return Ok(Err(End::Broken("a change answers rows".to_owned()))),
-                Err(end) => return Ok(Err(end)),
+        query: fn(&str, &[u8]) -> String,
+        keyspace: &str,
+        table: &[u8],
+    ) -> Result<Vec<Cells>> {
+        let place = self
+            .world
+            .place(keyspace)
+            .context("the planner asks about no keyspace")?;
+        Ok(run(
+            &mut self.conn,
+            query(&place.shards[0].schema, table).as_bytes(),
+        )
+        .await?
+        .into_rows())
+    }
+
+    async fn part(&mut self, part: &Part, fetched: &[Vec<Vec<u8>>]) -> Result<Outcome, End> {
+        self.sent.push((part.set, part.text.bytes.clone()));
+        for shard in self.world.named(&part.text.bytes) {
+            if shard.set != part.set {
+                let message = format!("set {} is asked for {}", part.set, shard.schema);
+                return Err(End::Failed(Outcome::Failed { code: 0, message }));
             }
+            self.reached.insert(shard.schema.clone());
         }
-        Ok(Ok(Outcome::Changed(sum)))
-    }
-
-    async fn end(&mut self, done: Result<Result<Outcome, End>>) -> Result<Result<Outcome, End>> {
-        let end = match &done {
-            Ok(Ok(_)) => "COMMIT",
-            _ => "ROLLBACK",
-        };
-        self.conn.query_drop(end).await?;
-        done
-    }
-
-    async fn part(
-        &mut self,
-        part: &Part,
-        fetched: &[Vec<Vec<u8>>],
-    ) -> Result<Result<Outcome, End>> {
-        let sql = part.sql(fetched);
-        if let Some(schema) = self.world.foreign_schema(part.set, &sql) {
-            let why = format!("set {} is asked for {schema}", part.set);
-            return Ok(Err(End::Broken(why)));
+        if self.schema != part.schema {
+            run(&mut self.conn, format!("USE `{}`", part.schema).as_bytes()).await?;
+            self.schema.clone_from(&part.schema);
         }
-        self.stand_in(&part.schema).await?;
-        Ok(Ok(run(&mut self.conn, &sql).await?))
-    }
-
-    async fn stand_in(&mut self, schema: &str) -> Result<()> {
-        if self.schema != schema {
-            self.conn.query_drop(format!("USE `{schema}`")).await?;
-            schema.clone_into(&mut self.schema);
+        match run(&mut self.conn, &part.sql(fetched)).await? {
+            failed @ Outcome::Failed { .. } => Err(End::Failed(failed)),
+            outcome => Ok(outcome),
         }
-        Ok(())
-    }
-
-    /// Runs a text in a schema as it is.
-    pub async fn run_in(&mut self, schema: &str, sql: &str) -> Result<Outcome> {
-        self.stand_in(schema).await?;
-        run(&mut self.conn, sql.as_bytes()).await
     }
 }
 

@@ -1,7 +1,10 @@
 //! The statements that Vitess' planner is tested with, run on tables made for each: on one schema with all rows, and by our plan.
 
+mod applications;
 mod court;
+mod others;
 mod plans;
+mod rows;
 mod tables;
 
 use std::collections::BTreeMap;
@@ -23,7 +26,7 @@ pub enum Verdict {
     Better,
     Refused,
     Wrong,
-    /// No query, or one for a chosen shard: not the planner's matter.
+    /// It is taken, with another plan than in Vitess, and there is no answer to compare: it is no query, or names no table.
     Other,
     /// The server itself does not take it with the tables that were made.
     Invalid,
@@ -39,21 +42,91 @@ const VERDICTS: [(Verdict, &str); 6] = [
 ];
 
 type Counts = BTreeMap<Verdict, usize>;
+type Table = BTreeMap<String, Counts>;
 
 /// Where a file of cases belongs.
 struct File<'a> {
     name: &'a str,
     vschema: &'a str,
     default: Option<&'a str>,
-    /// For a chosen shard, which is not the planner's matter.
-    is_targeted: bool,
+    /// The shards that the session has chosen, or `-`.
+    target: &'a str,
     cases: Vec<Json>,
 }
 
-/// Runs all cases of a folder and prints a table of them; those of one verdict may be shown.
-pub async fn cases(server: &Server, folder: &Path, shown: Option<&str>, sets: usize) -> Result<()> {
+/// What has to be reached, by the types of Vitess' plans: the verdicts that count, and their share of all cases of those types.
+const GOALS: [(&[&str], &[Verdict], usize); 3] = [
+    (&["Passthrough", "Local", "DirectDDL"], &[Verdict::Same], 97),
+    (
+        &["Scatter", "MultiShard", "Lookup"],
+        &[Verdict::Same, Verdict::Better],
+        95,
+    ),
+    (&["Join"], &[Verdict::Same, Verdict::Better], 80),
+];
+
+/// Runs all cases of a folder and prints tables of them; those of some verdicts may be shown. Returns whether none is wrong.
+pub async fn cases(server: &Server, folder: &Path, shown: &[String], sets: usize) -> Result<bool> {
     let context = read(&folder.join("plans/context.tsv"))?;
     let known = Known::read(&folder.join("schemas"))?;
+    let (mut by_file, mut by_type) = (Table::new(), Table::new());
+    let mut compared = 0;
+    for files in files(folder, &context)?.chunk_by(|one, other| one.vschema == other.vschema) {
+        let mut court = Court::open(
+            server,
+            &folder.join("vschemas").join(files[0].vschema),
+            sets,
+        )
+        .await?;
+        for file in files {
+            for case in &file.cases {
+                court.learn(sql_of(case), file, &known);
+            }
+        }
+        for file in files {
+            eprintln!("{}", file.name);
+            for case in &file.cases {
+                let (verdict, said) = court.judge(case, file, &known).await?;
+                let kind = case["plan"]["Type"].as_str().unwrap_or("refused by Vitess");
+                for (table, row) in [
+                    (&mut by_file, file.name.trim_end_matches(".json")),
+                    (&mut by_type, kind),
+                ] {
+                    *table
+                        .entry(row.to_owned())
+                        .or_default()
+                        .entry(verdict)
+                        .or_default() += 1;
+                }
+                if verdict == Verdict::Wrong
+                    || VERDICTS
+                        .iter()
+                        .any(|it| it.0 == verdict && shown.iter().any(|name| name == it.1))
+                {
+                    println!(
+                        "{verdict:?}, {kind}, {}: {}\n{said}\n",
+                        file.name,
+                        sql_of(case)
+                    );
+                }
+            }
+        }
+        compared += court.compared;
+    }
+    println!(
+        "{}\n{}",
+        table("file", &by_file),
+        table("plan of Vitess", &by_type)
+    );
+    println!(
+        "Answers were compared for {compared} of those that are the same or better; of the others only where they go."
+    );
+    print_goals(&by_type);
+    applications::plan(&folder.join("parser"))?;
+    Ok(by_file.values().all(|it| !it.contains_key(&Verdict::Wrong)))
+}
+
+fn files<'a>(folder: &Path, context: &'a str) -> Result<Vec<File<'a>>> {
     let mut files = Vec::new();
     for line in context.lines().skip(1) {
         let mut fields = line.split('\t');
@@ -64,55 +137,13 @@ pub async fn cases(server: &Server, folder: &Path, shown: Option<&str>, sets: us
             name,
             vschema,
             default: (default != "-").then_some(default),
-            is_targeted: target != "-",
+            target,
             cases: serde_json::from_str(&text).with_context(|| name.to_owned())?,
         });
     }
     // Those of one vschema use the same tables.
     files.sort_by_key(|it| it.vschema);
-    let mut all: Vec<(String, Counts)> = Vec::new();
-    let mut reasons: BTreeMap<String, usize> = BTreeMap::new();
-    for files in files.chunk_by(|one, other| one.vschema == other.vschema) {
-        let vschema = folder.join("vschemas").join(files[0].vschema);
-        let mut court = Court::open(server, &vschema, sets).await?;
-        for file in files {
-            for case in &file.cases {
-                court.learn(sql_of(case), file.default, &known);
-            }
-        }
-        for file in files {
-            let mut counts = Counts::new();
-            for case in &file.cases {
-                let sql = sql_of(case);
-                let (verdict, said) = match file.is_targeted {
-                    true => (Verdict::Other, String::new()),
-                    false => {
-                        court
-                            .judge(sql, file.default, case.get("plan"), &known)
-                            .await?
-                    }
-                };
-                *counts.entry(verdict).or_default() += 1;
-                if verdict == Verdict::Refused {
-                    let reason = said.lines().next().unwrap_or_default();
-                    *reasons.entry(reason.to_owned()).or_default() += 1;
-                }
-                let name = VERDICTS.iter().find(|it| it.0 == verdict).map(|it| it.1);
-                if name == shown {
-                    println!("{}: {sql}\n{said}\n", file.name);
-                }
-            }
-            all.push((file.name.trim_end_matches(".json").to_owned(), counts));
-        }
-    }
-    all.sort();
-    print!("{}", table(&all));
-    let mut reasons: Vec<_> = reasons.into_iter().collect();
-    reasons.sort_by_key(|it| std::cmp::Reverse(it.1));
-    for (reason, count) in reasons {
-        println!("refused {count:4}  {reason}");
-    }
-    Ok(())
+    Ok(files)
 }
 
 fn sql_of(case: &Json) -> &str {
@@ -123,20 +154,20 @@ fn read(path: &Path) -> Result<String> {
     std::fs::read_to_string(path).with_context(|| path.display().to_string())
 }
 
-fn table(all: &[(String, Counts)]) -> String {
-    let mut text = format!("{:40}", "file");
+fn table(title: &str, all: &Table) -> String {
+    let mut text = format!("{title:36}");
     for (_, name) in VERDICTS {
         let _ = write!(text, "{name:>9}");
     }
     let mut total = Counts::new();
-    for (_, counts) in all {
+    for counts in all.values() {
         for (verdict, count) in counts {
             *total.entry(*verdict).or_default() += count;
         }
     }
-    let total = [("all".to_owned(), total)];
+    let total = Table::from([("all".to_owned(), total)]);
     for (file, counts) in all.iter().chain(&total) {
-        let _ = write!(text, "\n{file:40}");
+        let _ = write!(text, "\n{file:36}");
         for (verdict, _) in VERDICTS {
             let _ = write!(
                 text,
@@ -146,4 +177,25 @@ fn table(all: &[(String, Counts)]) -> String {
         }
     }
     text + "\n"
+}
+
+fn print_goals(by_type: &Table) {
+    for (types, verdicts, goal) in GOALS {
+        let counts = || types.iter().filter_map(|it| by_type.get(*it)).flatten();
+        let all: usize = counts().map(|it| it.1).sum();
+        let good: usize = counts()
+            .filter(|it| verdicts.contains(it.0))
+            .map(|it| it.1)
+            .sum();
+        let word = if good * 100 >= all * goal {
+            "reached"
+        } else {
+            "NOT reached"
+        };
+        let share = good as f64 * 100.0 / all.max(1) as f64;
+        println!(
+            "{}: {good} of {all} {verdicts:?}, {share:.1} %; the goal of {goal} % is {word}",
+            types.join(", ")
+        );
+    }
 }

@@ -5,7 +5,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use crate::cases::cases;
-use crate::generate::{Wish, generate};
+use crate::generate::{Wish, generate, vschema};
 use crate::server::Server;
 use anyhow::{Context, Result, bail};
 use clap::{Parser, Subcommand};
@@ -19,7 +19,7 @@ struct Arguments {
 
 #[derive(Subcommand)]
 enum Command {
-    /// Statements made from a seed, run on one schema and over shards. Ends with 1 if an answer is wrong.
+    /// Statements made from a seed, run on one schema and over shards. Ends with 1 if an answer is wrong or more than a tenth is refused.
     Generate {
         #[arg(long, default_value_t = 1)]
         seed: u64,
@@ -34,6 +34,18 @@ enum Command {
         /// Ends after so long, with what it has compared by then.
         #[arg(long, default_value_t = 3600)]
         seconds: u64,
+        /// Asks the router at VT_JUDGE_ROUTER (mysql://USER:PASSWORD@HOST:PORT). It needs the keyspaces `judge`, with the vschema that
+        /// `judge vschema` prints, and `office`, unsharded. Tables in both are dropped and made anew.
+        #[arg(long)]
+        router: bool,
+    },
+    /// Prints the vschema of the generated tables.
+    Vschema,
+    /// Runs a command beside an empty server, whose client stands in VT_SYNTAX_JUDGE: the parser's tests ask it.
+    Beside {
+        program: PathBuf,
+        #[arg(allow_hyphen_values = true)]
+        arguments: Vec<String>,
     },
     /// Statements that Vitess is tested with: whose plan is the same, whose answer is right all the same, and which are refused.
     Cases {
@@ -41,7 +53,7 @@ enum Command {
         folder: PathBuf,
         /// Shows those of one column of the table: refused, wrong ..
         #[arg(long)]
-        list: Option<String>,
+        list: Vec<String>,
         /// On how many replica sets the shards are said to lie.
         #[arg(long, default_value_t = 2)]
         sets: usize,
@@ -86,25 +98,46 @@ async fn judge(command: Command) -> Result<bool> {
             shards,
             sets,
             seconds,
+            router,
         } => {
-            let server = Server::start().await?;
+            let url = router
+                .then(|| std::env::var("VT_JUDGE_ROUTER"))
+                .transpose()
+                .context("VT_JUDGE_ROUTER")?;
             let wish = Wish {
+                router: url
+                    .as_deref()
+                    .map(mysql_async::Opts::from_url)
+                    .transpose()?,
                 seed,
                 statements,
                 shards,
                 sets,
                 time_max: Duration::from_secs(seconds),
             };
-            let report = generate(&server, &wish).await;
-            let report = report.with_context(|| server.log())?;
+            let report = generate(&wish).await?;
             print!("{report}");
-            report.wrong == 0
+            report.wrong == 0 && report.refused() * 10 <= report.compared + report.refused()
+        }
+        Command::Vschema => {
+            println!("{}", vschema());
+            true
+        }
+        Command::Beside { program, arguments } => {
+            let server = Server::start().await?;
+            let mut command = tokio::process::Command::new(program);
+            command
+                .args(arguments)
+                .env("VT_SYNTAX_JUDGE", server.client())
+                .kill_on_drop(true)
+                .status()
+                .await?
+                .success()
         }
         Command::Cases { folder, list, sets } => {
             let server = Server::start().await?;
-            let done = cases(&server, &folder, list.as_deref(), sets).await;
-            done.with_context(|| server.log())?;
-            true
+            let done = cases(&server, &folder, &list, sets).await;
+            done.with_context(|| server.log())?
         }
     };
     Ok(is_right)

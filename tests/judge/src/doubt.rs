@@ -13,48 +13,61 @@ use crate::outcome::{Difference, Outcome, run};
 const ORDERS: usize = 4;
 const ORDERS_OF_EQUALS: usize = 24;
 
-/// Errors that depend on which rows the server looks at first, or at all: out of range, bad JSON and the like.
-const BY_CHANCE: [u16; 9] = [1690, 3140, 3141, 3143, 3146, 3156, 1292, 3854, 1242];
+/// Errors that depend on which rows the server looks at first, or at all: out of range, bad JSON, the time limit.
+const BY_CHANCE: [u16; 10] = [3024, 1690, 3140, 3141, 3143, 3146, 3156, 1292, 3854, 1242];
 
-/// Whether it is such an error: the server may come to it or not, by its plan for the statement.
-pub fn depends_on_plan(outcome: &Outcome) -> bool {
-    matches!(outcome, Outcome::Failed { code, .. } if BY_CHANCE.contains(code))
+/// Why nothing can be said, if one answer is such an error: the server may come to it or not, by its plan for the statement.
+pub fn by_chance(expected: &Outcome, found: &Outcome) -> Option<String> {
+    [(expected, "on one server"), (found, "over shards")]
+        .iter()
+        .find_map(|(outcome, place)| {
+            let code = outcome.code().filter(|it| BY_CHANCE.contains(it))?;
+            Some(format!("error {code} only {place}"))
+        })
+}
+
+fn bare(table: &str) -> &str {
+    table.rsplit('.').next().unwrap_or(table)
 }
 
 pub struct Doubt {
     conn: Conn,
-    /// Copies that have the rows as they are now.
-    fresh: usize,
+    /// With their keyspaces.
+    tables: Vec<String>,
 }
 
 #[derive(Debug, PartialEq, Eq)]
 pub enum Judgement {
     Right,
     /// The server's own answers differ, and this one is none of them.
-    Open,
+    Open(String),
     Wrong,
 }
 
 impl Doubt {
-    pub fn new(conn: Conn) -> Self {
-        Doubt { conn, fresh: 0 }
-    }
-
-    /// Rows have changed.
-    pub fn forget(&mut self) {
-        self.fresh = 0;
+    /// Makes empty copies of these tables, without keys: so rows lie as they come.
+    pub async fn new(mut conn: Conn, tables: Vec<String>) -> Result<Self> {
+        conn.query_drop("DROP DATABASE IF EXISTS doubt; CREATE DATABASE doubt; USE doubt")
+            .await?;
+        for table in &tables {
+            conn.query_drop(format!(
+                "CREATE TABLE {} AS SELECT * FROM {table} LIMIT 0",
+                bare(table)
+            ))
+            .await?;
+        }
+        Ok(Doubt { conn, tables })
     }
 
     /// Judges an answer that is not the expected one.
     pub async fn judge(
         &mut self,
-        keyspace: &str,
         sql: &[u8],
         expected: &Outcome,
         found: &Outcome,
     ) -> Result<Judgement> {
-        if depends_on_plan(expected) || depends_on_plan(found) {
-            return Ok(Judgement::Open);
+        if let Some(reason) = by_chance(expected, found) {
+            return Ok(Judgement::Open(reason));
         }
         if expected.difference(found) == Some(Difference::Order)
             && let Some(is_right) = is_sorted_alike(sql, expected, found)
@@ -71,15 +84,13 @@ impl Doubt {
         let orders = if is_folded { ORDERS_OF_EQUALS } else { ORDERS };
         let is_ordered = has_order(sql);
         let mut is_open = false;
-        let text = String::from_utf8_lossy(sql).replace(&format!("{keyspace}."), "");
+        let whole = String::from_utf8_lossy(sql).into_owned();
+        let text = self
+            .tables
+            .iter()
+            .fold(whole, |text, it| text.replace(it, bare(it)));
         for number in 0..orders {
-            if number >= self.fresh {
-                self.copy(keyspace, number).await?;
-                self.fresh = number + 1;
-            }
-            self.conn
-                .query_drop(format!("USE `{keyspace}~{number}`"))
-                .await?;
+            self.copy(&text, number).await?;
             let other = run(&mut self.conn, text.as_bytes()).await?;
             let is_like = |one: &Outcome| match one.difference(&other) {
                 None => true,
@@ -90,41 +101,38 @@ impl Doubt {
                 return Ok(Judgement::Right);
             }
             is_open |= !is_like(expected);
+            if is_open && is_folded {
+                break;
+            }
         }
         if !is_open {
             return Ok(Judgement::Wrong);
         }
         Ok(match is_folded {
             true => Judgement::Right,
-            false => Judgement::Open,
+            false => {
+                Judgement::Open("the answer depends on the order of rows or on indexes".to_owned())
+            }
         })
     }
 
-    async fn copy(&mut self, keyspace: &str, number: usize) -> Result<()> {
+    /// Fills the copies that a text names.
+    async fn copy(&mut self, text: &str, number: usize) -> Result<()> {
         let order = match number {
             0 => "1".to_owned(),
             1 => "1 DESC".to_owned(),
             number => format!("RAND({})", number * 17),
         };
-        let schema = format!("`{keyspace}~{number}`");
-        // INSERT IGNORE has left values that a strict server does not take again.
-        self.conn.query_drop("SET sql_mode = ''").await?;
-        let tables: Vec<String> = self
-            .conn
-            .query(format!("SHOW TABLES FROM `{keyspace}`"))
-            .await?;
-        for step in ["DROP DATABASE IF EXISTS", "CREATE DATABASE"] {
-            self.conn.query_drop(format!("{step} {schema}")).await?;
-        }
-        for table in &tables {
-            // Without keys the rows lie as they come.
+        for table in self.tables.iter().filter(|it| text.contains(bare(it))) {
+            let copy = bare(table);
+            self.conn.query_drop(format!("DELETE FROM {copy}")).await?;
+            // The tables have values that a strict server does not take again.
             self.conn
                 .query_drop(format!(
-                    "CREATE TABLE {schema}.`{table}` AS SELECT * FROM `{keyspace}`.`{table}` ORDER BY {order}"
+                    "INSERT IGNORE INTO {copy} SELECT * FROM {table} ORDER BY {order}"
                 ))
                 .await?;
         }
-        self.conn.query_drop("SET sql_mode = DEFAULT").await?;
         Ok(())
     }
 }

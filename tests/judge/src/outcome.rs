@@ -77,8 +77,11 @@ fn describe(column: &mysql_async::Column) -> Column {
             shape += name;
         }
     }
-    if column.character_set() == 63 && shape.contains("STRING") {
+    if column.character_set() == 63 && (shape.contains("STRING") || shape.contains("BLOB")) {
         shape += " binary";
+    }
+    if shape == "TINY" && column.column_length() == 1 {
+        shape += " boolean";
     }
     if shape == "NEWDECIMAL" {
         shape += &format!(" scale {}", column.decimals());
@@ -103,6 +106,43 @@ pub enum Difference {
 }
 
 impl Outcome {
+    pub fn into_rows(self) -> Vec<Cells> {
+        match self {
+            Outcome::Rows { rows, .. } => rows,
+            _ => Vec::new(),
+        }
+    }
+
+    /// The number of its error.
+    pub fn code(&self) -> Option<u16> {
+        match self {
+            Outcome::Failed { code, .. } => Some(*code),
+            _ => None,
+        }
+    }
+
+    /// Whether both are the same but for the order of rows.
+    pub fn is_like(&self, other: &Outcome) -> bool {
+        matches!(self.difference(other), None | Some(Difference::Order))
+    }
+
+    /// Both answers without the rows that they share, unless only their order differs.
+    pub fn beside(&self, found: &Outcome) -> String {
+        let (mut one, mut other) = (self.clone(), found.clone());
+        if let (Outcome::Rows { rows, .. }, Outcome::Rows { rows: others, .. }, false) =
+            (&mut one, &mut other, self.is_like(found))
+        {
+            others.sort_unstable();
+            rows.retain(|row| {
+                others
+                    .binary_search(row)
+                    .map(|at| others.remove(at))
+                    .is_err()
+            });
+        }
+        format!("only on one server:\n{one}only over shards:\n{other}")
+    }
+
     pub fn difference(&self, other: &Outcome) -> Option<Difference> {
         match (self, other) {
             (Outcome::Failed { code: one, .. }, Outcome::Failed { code: two, .. }) => {
@@ -122,6 +162,9 @@ impl Outcome {
                 let names = columns.iter().map(|it| &it.name);
                 if !names.eq(other_columns.iter().map(|it| &it.name)) {
                     return Some(Difference::Columns);
+                }
+                if rows == other_rows {
+                    return None;
                 }
                 let (one, other) = (plain(columns, rows), plain(other_columns, other_rows));
                 if one == other {

@@ -7,8 +7,8 @@ use std::fmt;
 pub struct Report {
     pub compared: usize,
     pub changes: usize,
-    /// The server itself has several answers, and the plan's is another one.
-    pub open: usize,
+    /// The server itself has several answers, and the plan's is another one; by reason.
+    open: BTreeMap<String, (usize, String)>,
     pub wrong: usize,
     /// Statements that the server refuses, too.
     pub failed: usize,
@@ -24,6 +24,14 @@ impl Report {
 
     pub fn add_type(&mut self, difference: &str, sql: &str) {
         count(&mut self.types, difference, sql);
+    }
+
+    pub fn add_open(&mut self, reason: &str, sql: &str) {
+        count(&mut self.open, reason, sql);
+    }
+
+    pub fn open(&self) -> usize {
+        self.open.values().map(|(count, _)| count).sum()
     }
 
     pub fn refused(&self) -> usize {
@@ -50,10 +58,14 @@ impl fmt::Display for Report {
             self.failed,
             self.refused(),
             self.refused() as f64 * 100.0 / all as f64,
-            self.open,
+            self.open(),
             self.wrong
         )?;
-        for (title, counts) in [("refused", &self.refused), ("other types", &self.types)] {
+        for (title, counts) in [
+            ("open", &self.open),
+            ("refused", &self.refused),
+            ("other types", &self.types),
+        ] {
             let mut counts: Vec<_> = counts.iter().collect();
             counts.sort_by_key(|(_, (count, _))| std::cmp::Reverse(*count));
             for (what, (count, example)) in counts {

@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 use std::{env, fs};
 
@@ -10,7 +11,11 @@ use mysql_async::{Conn, OptsBuilder};
 
 const START_TIME_MAX: Duration = Duration::from_secs(120);
 
+/// How many this process has started.
+static SERVERS: AtomicUsize = AtomicUsize::new(0);
+
 pub struct Server {
+    prefix: PathBuf,
     process: Child,
     folder: PathBuf,
 }
@@ -26,7 +31,8 @@ impl Server {
             }
         };
         let program = prefix.join("bin/mysqld");
-        let folder = env::temp_dir().join(format!("judge-{}", std::process::id()));
+        let number = SERVERS.fetch_add(1, Ordering::Relaxed);
+        let folder = env::temp_dir().join(format!("judge-{}-{number}", std::process::id()));
         fs::create_dir(&folder).with_context(|| format!("create {}", folder.display()))?;
         let mut initialize = mysqld(&program, &folder)?;
         initialize.arg("--initialize-insecure");
@@ -37,12 +43,15 @@ impl Server {
                 return Err(error).with_context(|| format!("run {}", program.display()));
             }
         };
-        let mut server = Server { process, folder };
+        let mut server = Server {
+            prefix,
+            process,
+            folder,
+        };
         if !server.process.wait()?.success() {
             bail!("mysqld made no data directory:\n{}", server.log());
         }
         server.process = mysqld(&program, &server.folder)?
-            .args(SETTINGS)
             .spawn()
             .context("start mysqld")?;
         let started = Instant::now();
@@ -65,8 +74,28 @@ impl Server {
             .prefer_socket(true)
             .stmt_cache_size(0)
             // Recursive queries over odd rows may go on for ever.
-            .setup(vec!["SET max_execution_time = 20000, time_zone = '+00:00'"]);
+            .setup(vec!["SET max_execution_time = 5000, time_zone = '+00:00'"]);
         Ok(Conn::new(options).await?)
+    }
+
+    /// The command of a client for it.
+    pub fn client(&self) -> String {
+        format!(
+            "{}/bin/mysql --no-defaults --user=root --socket={}/socket",
+            self.prefix.display(),
+            self.folder.display()
+        )
+    }
+
+    /// Whether a statement has killed it.
+    pub async fn has_died(&mut self) -> bool {
+        for _ in 0..100 {
+            if !matches!(self.process.try_wait(), Ok(None)) {
+                return true;
+            }
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+        false
     }
 
     /// The end of what it wrote about itself.
@@ -87,22 +116,26 @@ impl Drop for Server {
     }
 }
 
-const SETTINGS: [&str; 17] = [
+const SETTINGS: [&str; 20] = [
     "--secure-file-priv=NULL",
     "--skip-networking",
     "--mysqlx=OFF",
     "--skip-log-bin",
     "--performance-schema=OFF",
     "--innodb-buffer-pool-size=64M",
-    "--innodb-redo-log-capacity=64M",
+    "--innodb-redo-log-capacity=32M",
     "--innodb-flush-log-at-trx-commit=0",
     "--innodb-doublewrite=OFF",
     // One file for all tables: there are hundreds, and they come and go.
     "--innodb-file-per-table=OFF",
     "--innodb-stats-persistent=OFF",
     "--innodb-use-fdatasync=ON",
-    "--innodb-flush-method=O_DIRECT_NO_FSYNC",
-    "--table-open-cache=1000",
+    "--innodb-flush-method=nosync",
+    // Its threads would spin while they wait.
+    "--innodb-log-writer-threads=OFF",
+    "--innodb-use-native-aio=OFF",
+    "--table-open-cache-instances=1",
+    "--table-open-cache=3000",
     "--max-connections=60",
     "--max-allowed-packet=64M",
     "--cte-max-recursion-depth=200",
@@ -113,11 +146,10 @@ fn mysqld(program: &Path, folder: &Path) -> Result<Command> {
         .create(true)
         .append(true)
         .open(folder.join("log"))?;
-    let mut command = Command::new("nice");
+    let mut command = Command::new(program);
     command
-        .args(["-n", "19"])
-        .arg(program)
         .arg("--no-defaults")
+        .args(SETTINGS)
         .arg(format!("--datadir={}", folder.join("data").display()))
         .arg(format!("--socket={}", folder.join("socket").display()))
         .arg(format!("--pid-file={}", folder.join("pid").display()))

@@ -11,8 +11,7 @@ pub struct Place {
     pub name: String,
     pub vschema: Option<CompiledKeyspace>,
     pub shards: Vec<Shard>,
-    /// Those that its vschema names.
-    pub tables: Vec<String>,
+    bounds: Vec<(Vec<u8>, Vec<u8>)>,
     owners: Owners,
     columns: BTreeMap<Vec<u8>, Vec<Column>>,
     keys: BTreeMap<Vec<u8>, Keys>,
@@ -21,8 +20,7 @@ pub struct Place {
 #[derive(Default)]
 pub struct World {
     pub places: Vec<Place>,
-    /// Tables that names without a keyspace lead to, `keyspace.table`.
-    pub rules: BTreeMap<String, String>,
+
     /// Where names without a schema are meant.
     pub default: Option<String>,
 }
@@ -59,11 +57,10 @@ impl World {
                 (bytes(bound(number)), bytes(bound(number + 1)))
             })
             .collect();
-        let tables = vschema.iter().flat_map(|it| it.tables());
-        let tables = tables.map(|(name, _)| String::from_utf8_lossy(name).into_owned());
+
         self.places.push(Place {
             name: name.to_owned(),
-            tables: tables.collect(),
+            bounds: bounds.clone(),
             vschema,
             shards: (0..shards)
                 .map(|number| Shard {
@@ -83,12 +80,15 @@ impl World {
         });
     }
 
-    /// Spreads the shards over so many replica sets; each has shards that follow each other.
+    /// Spreads the shards over so many replica sets; each has shards that follow each other. Unsharded keyspaces lie on the last.
     pub fn spread(&mut self, sets: usize) {
         for place in &mut self.places {
             let count = place.shards.len();
             for (number, shard) in place.shards.iter_mut().enumerate() {
-                shard.set = number * sets.min(count) / count;
+                shard.set = match count {
+                    1 => sets - 1,
+                    _ => number * sets.min(count) / count,
+                };
             }
         }
     }
@@ -120,16 +120,13 @@ impl World {
         }
     }
 
-    /// A schema that lies on another replica set and is named in the text.
-    pub fn foreign_schema(&self, set: usize, text: &[u8]) -> Option<&str> {
+    /// The shards whose schemas a text names.
+    pub fn named(&self, text: &[u8]) -> Vec<&Shard> {
+        let text = String::from_utf8_lossy(text);
         let shards = self.places.iter().flat_map(|it| &it.shards);
-        let mut foreign = shards.filter(|it| it.set != set);
-        foreign
-            .find(|it| {
-                let name = format!("`{}`", it.schema);
-                text.windows(name.len()).any(|part| part == name.as_bytes())
-            })
-            .map(|it| &it.schema[..])
+        shards
+            .filter(|it| text.contains(&format!("`{}`", it.schema)))
+            .collect()
     }
 }
 
@@ -147,6 +144,10 @@ impl Catalog for World {
 
     fn columns(&self, keyspace: &str, table: &[u8]) -> Option<&[Column]> {
         self.place(keyspace)?.columns.get(table).map(|it| &it[..])
+    }
+
+    fn range(&self, keyspace: &str, shard: usize) -> Option<(Vec<u8>, Vec<u8>)> {
+        self.place(keyspace)?.bounds.get(shard).cloned()
     }
 
     fn keys(&self, keyspace: &str, table: &[u8]) -> Option<&Keys> {

@@ -3,312 +3,352 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, anyhow};
 use mysql_async::Conn;
 use mysql_async::prelude::Queryable;
 use serde_json::Value as Json;
-use vt_planner::sharding::Route;
-use vt_planner::vindex::{Destination, Value};
-use vt_planner::vschema::{CompiledKeyspace, Keyspace, Vschema};
+use vt_planner::sharding::Rules;
+use vt_planner::syntax::Modes;
+use vt_planner::vschema::{Keyspace, RoutingRule, Vschema};
+use vt_planner::{Kind, LexOptions, Plan, classify};
 
-use super::tables::{Known, Table, needed, qualified};
-use super::{Verdict, plans, read};
-use crate::carry::{Carried, Carrier};
+use super::others::{self, Reach};
+use super::rows::{LOOKUPS, Maker};
+use super::tables::{Known, Table, needed};
+use super::{File, Verdict, plans, read, sql_of};
+use crate::carry::{Carrier, FIRST_NUMBER};
 use crate::doubt::is_sorted_alike;
-use crate::generate::{described, reason};
 use crate::outcome::{Difference, Outcome, run};
 use crate::server::Server;
-use crate::world::{Place, World};
+use crate::world::World;
 
-/// Both sides of a comparison get these, by the types of the columns.
-const NUMBERS: [&str; 7] = ["1", "2", "3", "4", "5", "5", "12"];
-const TEXTS: [&str; 7] = ["'a'", "'aa'", "'abc'", "'bb'", "'1'", "'5'", "'foo'"];
-const SHARDS: usize = 2;
+const SHARDS: usize = 4;
+/// Orders of the rows in which a server is asked again where answers differ.
+const ORDERS: usize = 12;
 
 type Name = (String, String);
 
 pub struct Court {
     whole: Conn,
     carrier: Carrier,
+    rules: Rules,
+    /// From references to their sources: one server has only those.
+    sources: Rules,
     /// With all columns that any case certainly means.
     widest: BTreeMap<Name, Table>,
-    /// The tables that are there, and whether their rows are as they were.
+    /// The tables that are there, and whether they have rows.
     made: BTreeMap<Name, (Table, bool)>,
+    /// Cases with a right answer that is no error.
+    pub compared: usize,
 }
 
 impl Court {
     pub async fn open(server: &Server, vschema: &Path, sets: usize) -> Result<Self> {
         // Two types exist in tests of Vitess alone.
-        let text = read(vschema)?.replace("hash_test", "hash");
-        let text = text.replace("lookup_cost", "lookup");
-        let parsed = Vschema::parse(&text).ok().context("vschema")?;
-        let mut world = World::default();
-        for (name, mut keyspace) in parsed.document.keyspaces {
+        let text = read(vschema)?
+            .replace("hash_test", "hash")
+            .replace("lookup_cost", "lookup");
+        let document = Vschema::parse(&text).ok().context("vschema")?.document;
+        let (mut world, mut sources) = (World::default(), Vschema::default());
+        for (name, mut keyspace) in document.keyspaces.clone() {
             complete(&mut keyspace);
-            let compiled = keyspace.compile().unwrap_or_else(|findings| {
-                // One that cannot be used is as good as empty.
-                for finding in findings.iter().filter(|it| it.is_error()) {
-                    println!("{name}: {finding}");
-                }
-                CompiledKeyspace::default()
-            });
-            world.add(&name, Some(compiled).filter(|_| keyspace.sharded), SHARDS);
-            if !keyspace.sharded
-                && let Some(place) = world.places.last_mut()
-            {
-                place.tables = keyspace.tables.into_keys().collect();
-            }
+            let compiled = keyspace.compile().map_err(|it| anyhow!("{name}: {it:?}"))?;
+            world.add(&name, keyspace.sharded.then_some(compiled), SHARDS);
+            let copies = keyspace
+                .tables
+                .into_iter()
+                .filter(|it| it.1.source.contains('.'));
+            sources
+                .routing_rules
+                .rules
+                .extend(copies.map(|(table, it)| RoutingRule {
+                    from_table: format!("{name}.{table}"),
+                    to_tables: vec![it.source],
+                }));
         }
-        for rule in parsed.document.routing_rules.rules {
-            if let Some(to) = rule.to_tables.into_iter().next() {
-                world.rules.insert(rule.from_table, to);
-            }
-        }
+        world.add(LOOKUPS, None, 1);
         world.spread(sets);
-        let mut whole = server.connect("").await?;
-        let schemas = world.places.iter().flat_map(|place| {
-            let shards = place.shards.iter().map(|it| it.schema.clone());
-            shards.chain([place.name.clone()])
-        });
-        for schema in schemas {
-            for step in ["DROP DATABASE IF EXISTS", "CREATE DATABASE"] {
-                whole.query_drop(format!("{step} `{schema}`")).await?;
+        let (mut whole, mut parts) = (server.connect("").await?, server.connect("").await?);
+        for place in &world.places {
+            for schema in place
+                .shards
+                .iter()
+                .map(|it| &it.schema)
+                .chain([&place.name])
+            {
+                for step in ["DROP DATABASE IF EXISTS", "CREATE DATABASE"] {
+                    whole.query_drop(format!("{step} `{schema}`")).await?;
+                }
             }
+        }
+        // The cases select what they do not group by, and put texts into any column. NOW() is the same on both sides.
+        for conn in [&mut whole, &mut parts] {
+            conn.query_drop("SET sql_mode = '', timestamp = 1700000000")
+                .await?;
         }
         Ok(Court {
             whole,
-            carrier: Carrier::new(world, server.connect("").await?),
+            carrier: Carrier::new(world, parts),
+            rules: Rules::of(document),
+            sources: Rules::of(sources),
             widest: BTreeMap::new(),
             made: BTreeMap::new(),
+            compared: 0,
         })
     }
 
-    /// The statement as it is tried. None: it is no query.
-    fn prepared(&mut self, sql: &str, default: Option<&str>) -> Option<String> {
-        self.carrier.world.default = default.map(str::to_owned);
-        let sql = with_values(sql);
-        let start = sql.trim_start_matches(['(', ' ', '\n']);
-        let first = start.split(|it: char| !it.is_alphabetic()).next();
-        let first = first.unwrap_or_default().to_lowercase();
-        let is_query = matches!(
-            &first[..],
-            "select"
-                | "with"
-                | "insert"
-                | "replace"
-                | "update"
-                | "delete"
-                | "values"
-                | "table"
-                | ""
-        );
-        is_query.then(|| match default {
-            Some(_) => sql,
-            None => qualified(&sql, &self.carrier.world).unwrap_or(sql),
-        })
+    /// The statement as the planner gets it, and as one server does.
+    fn prepared(&mut self, sql: &str, file: &File<'_>) -> Result<(String, String), String> {
+        self.carrier.world.default = file.default.map(str::to_owned);
+        let apply = |rules: &Rules, sql: String| {
+            let found = rules.apply(
+                sql.as_bytes(),
+                &LexOptions::default(),
+                Modes::default(),
+                file.default,
+                "primary",
+            );
+            found
+                .map(|it| it.map_or(sql, |it| String::from_utf8_lossy(&it).into_owned()))
+                .map_err(|it| it.to_string())
+        };
+        let sql = apply(&self.rules, with_values(sql))?;
+        Ok((sql.clone(), apply(&self.sources, sql)?))
     }
 
     /// Adds the columns of a case to its tables, so that they serve for others, too.
-    pub fn learn(&mut self, sql: &str, default: Option<&str>, known: &Known) {
-        let sql = self.prepared(sql, default);
-        let tables = sql.and_then(|sql| needed(&sql, &self.carrier.world, known, true));
+    pub fn learn(&mut self, sql: &str, file: &File<'_>, known: &Known) {
+        let tables = self
+            .prepared(sql, file)
+            .ok()
+            .and_then(|(_, sql)| needed(&sql, &self.carrier.world, known, true));
         for table in tables.into_iter().flatten() {
             let name = (table.keyspace.clone(), table.name.clone());
-            match self.widest.get_mut(&name) {
-                Some(widest) => widest.add(table.columns),
-                None => {
-                    self.widest.insert(name, table);
-                }
-            }
+            self.widest
+                .entry(name)
+                .or_insert_with(|| table.clone())
+                .add(table.columns);
         }
     }
 
     pub async fn judge(
         &mut self,
-        sql: &str,
-        default: Option<&str>,
-        plan: Option<&Json>,
+        case: &Json,
+        file: &File<'_>,
         known: &Known,
     ) -> Result<(Verdict, String)> {
-        let Some(sql) = self.prepared(sql, default) else {
-            return Ok((Verdict::Other, String::new()));
+        let plan = &case["plan"];
+        let (sql, plain) = match self.prepared(sql_of(case), file) {
+            Ok(texts) => texts,
+            Err(reason) => return Ok((Verdict::Refused, reason)),
         };
-        let exact = needed(&sql, &self.carrier.world, known, false).unwrap_or_default();
+        let statement = classify(sql.as_bytes(), &LexOptions::default());
+        if let Plan::Refuse(reason) = Plan::unsharded(&statement) {
+            return Ok((Verdict::Refused, format!("{reason:?}")));
+        }
+        if file.target.starts_with("range") {
+            return Ok((
+                Verdict::Refused,
+                "a range of shards as the database".to_owned(),
+            ));
+        }
+        if file.target != "-" && statement.kind == Kind::Insert {
+            return Ok((
+                Verdict::Refused,
+                "INSERT into a shard by its name".to_owned(),
+            ));
+        }
+        if file.target != "-" || !others::is_query(&sql) {
+            return self.judge_other(&sql, plan).await;
+        }
+        let exact = needed(&plain, &self.carrier.world, known, false).unwrap_or_default();
         let widest = exact.iter().map(|it| {
-            let known = self.widest.get(&(it.keyspace.clone(), it.name.clone()));
-            known.unwrap_or(it).clone()
+            self.widest
+                .get(&(it.keyspace.clone(), it.name.clone()))
+                .unwrap_or(it)
+                .clone()
         });
-        let widest: Vec<Table> = widest.collect();
-        let found = self.judge_with(&sql, plan, &widest).await?;
-        match found.0 == Verdict::Invalid && widest != exact {
-            // Columns that several tables have now were clear to who wrote it.
-            true => self.judge_with(&sql, plan, &exact).await,
-            false => Ok(found),
+        let mut tables: Vec<Table> = widest.collect();
+        let mut has_rows = true;
+        loop {
+            self.make(&tables, has_rows).await?;
+            self.control(&format!("BEGIN; SET @number = {FIRST_NUMBER} - 1"))
+                .await?;
+            let expected = run(&mut self.whole, plain.as_bytes()).await?;
+            match expected.code() {
+                // Columns that several tables have now were clear to who wrote it.
+                Some(1052 | 1054 | 1060 | 1136 | 1222 | 1241) if tables != exact => {
+                    tables.clone_from(&exact)
+                }
+                // Our rows are in the way of new ones, or too many for a subquery.
+                Some(1062 | 1242) if has_rows => has_rows = false,
+                _ => {
+                    let found = self
+                        .compare((&sql, &plain), &expected, plan, &tables)
+                        .await?;
+                    self.control("ROLLBACK").await?;
+                    return Ok(found);
+                }
+            }
+            self.control("ROLLBACK").await?;
         }
     }
 
-    async fn judge_with(
+    async fn judge_other(&mut self, sql: &str, plan: &Json) -> Result<(Verdict, String)> {
+        let reach = match others::reach(sql, &self.carrier.world) {
+            Ok(reach) => reach,
+            Err(reason) => return Ok((Verdict::Refused, reason)),
+        };
+        let is_sent = matches!(
+            Plan::unsharded(&classify(sql.as_bytes(), &LexOptions::default())),
+            Plan::Forward(_)
+        ) && !matches!(
+            vt_planner::vitess::Command::find(sql.as_bytes(), &LexOptions::default()),
+            Ok(Some(_))
+        );
+        if is_sent
+            && let Err(mysql_async::Error::Server(error)) = self.whole.prep(sql).await
+            && error.code == 1064
+        {
+            return Ok((
+                Verdict::Refused,
+                "no MySQL, and not known to routers: 1064".to_owned(),
+            ));
+        }
+        let said = match reach {
+            Reach::Session => "the session".to_owned(),
+            Reach::One(name) => format!("one shard of {name}"),
+            Reach::All(name) => format!("all shards of {name}"),
+        };
+        Ok((others::verdict(&reach, plan), said))
+    }
+
+    async fn control(&mut self, sql: &str) -> Result<()> {
+        self.whole.query_drop(sql).await?;
+        Ok(self.carrier.conn.query_drop(sql).await?)
+    }
+
+    async fn compare(
         &mut self,
-        sql: &str,
-        plan: Option<&Json>,
+        (sql, plain): (&str, &str),
+        expected: &Outcome,
+        plan: &Json,
         tables: &[Table],
     ) -> Result<(Verdict, String)> {
-        for table in tables {
-            self.make(table).await?;
+        let found = self.carrier.carry(sql.as_bytes()).await?;
+        if self.carrier.has_refused {
+            return Ok((Verdict::Refused, found.to_string()));
         }
-        let world = &self.carrier.world;
-        let default = world.default.clone().filter(|it| world.place(it).is_some());
-        // A DELETE with several tables needs one, whichever it is.
-        let default = default.unwrap_or_else(|| world.places[0].name.clone());
-        self.whole.query_drop(format!("USE `{default}`")).await?;
-        let carried = self.carrier.carry(sql.as_bytes()).await?;
-        if let Carried::Refused(refusal) = &carried {
-            return Ok((Verdict::Refused, format!("{}\n{sql}", reason(refusal))));
+        let said = expected.beside(&found) + &self.carrier.sent();
+        self.carrier.reached.retain(|it| !it.starts_with(LOOKUPS));
+        let is_same =
+            plans::is_same(plan, &self.carrier.reached, &self.carrier.world, tables) == Some(true);
+        let verdict = |other| if is_same { Verdict::Same } else { other };
+        if expected.code().is_some() && found.code().is_some() {
+            return Ok((verdict(Verdict::Invalid), said));
         }
-        let expected = run(&mut self.whole, sql.as_bytes()).await?;
-        let said = format!("{sql}\none server:\n{expected}{}", described(&carried));
-        let Carried::Done {
-            plan: ours,
-            outcome,
-        } = &carried
-        else {
-            return Ok((Verdict::Wrong, said));
-        };
-        let is_right = match expected.difference(outcome) {
-            None => self.compare_changed(&expected, tables).await?,
+        // It asks about the server, the session, a sequence or a vindex.
+        if self.carrier.reached.is_empty()
+            && !expected.is_like(&found)
+            && !matches!(expected, Outcome::Changed(_))
+        {
+            return Ok((verdict(Verdict::Other), said));
+        }
+        let is_right = match expected.difference(&found) {
+            None => self.have_same_rows(expected, tables).await?,
             Some(Difference::Order) => {
-                is_sorted_alike(sql.as_bytes(), &expected, outcome).unwrap_or(true)
+                is_sorted_alike(sql.as_bytes(), expected, &found) == Some(true)
             }
-            Some(Difference::Columns) => false,
-            Some(_) => self.is_open(sql, &expected, outcome, tables).await?,
+            _ => false,
         };
-        if matches!(expected, Outcome::Failed { .. }) {
-            return Ok((Verdict::Invalid, said));
+        if is_right {
+            self.compared += 1;
+            return Ok((verdict(Verdict::Better), said));
         }
-        if !is_right {
-            // Without tables, a statement asks about the server or the session: that is the router's matter.
-            return Ok(match ours.route {
-                Route::Anywhere => (Verdict::Other, said),
-                _ => (Verdict::Wrong, said),
-            });
-        }
-        let theirs = plan.and_then(|it| plans::reached_by_vitess(it, &self.carrier.world));
-        let ours = plans::reached_by_us(ours, &self.carrier.world);
-        Ok(match theirs.is_some_and(|it| it.contains(&ours)) {
-            true => (Verdict::Same, said),
-            false => (Verdict::Better, said),
-        })
+        Ok(
+            match self
+                .in_other_orders(plain, expected, &found, tables)
+                .await?
+            {
+                true => (verdict(Verdict::Better), said),
+                false => (Verdict::Wrong, said),
+            },
+        )
     }
 
-    /// Makes a table unless it is there as it is to be, with the same rows whole and in shards.
-    async fn make(&mut self, table: &Table) -> Result<()> {
-        let key = (table.keyspace.clone(), table.name.clone());
-        let known = self.made.get(&key);
-        let is_there = known.is_some_and(|it| it.0 == *table);
-        if is_there && known.is_some_and(|it| it.1) || table.columns.is_empty() {
-            return Ok(());
-        }
-        let world = &self.carrier.world;
-        let place = world.place(&table.keyspace).context("keyspace")?;
-        let name = table.quoted();
-        let columns: Vec<String> = table
-            .columns
-            .iter()
-            .map(|(name, kind)| format!("`{}` {kind}", name.replace('`', "``")))
-            .collect();
-        for (schema, rows) in rows_of(table, place) {
-            let mut steps = match is_there {
-                true => vec![format!("TRUNCATE `{schema}`.{name}")],
-                false => vec![
-                    format!("DROP TABLE IF EXISTS `{schema}`.{name}"),
-                    format!("CREATE TABLE `{schema}`.{name} ({})", columns.join(", ")),
-                ],
-            };
-            if !rows.is_empty() {
-                steps.push(format!(
-                    "INSERT INTO `{schema}`.{name} VALUES {}",
-                    rows.join(", ")
-                ));
-            }
-            for step in steps {
-                let done = self.whole.query_drop(&step).await;
-                done.with_context(|| step.clone())?;
-            }
-        }
-        self.carrier
-            .world
-            .forget(&table.keyspace, table.name.as_bytes());
-        self.made.insert(key, (table.clone(), true));
-        Ok(())
-    }
-
-    fn touch(&mut self, tables: &[Table]) {
+    /// Makes the tables that are not there as they are to be, and enters the session's keyspace.
+    async fn make(&mut self, tables: &[Table], has_rows: bool) -> Result<()> {
+        let world = &mut self.carrier.world;
         for table in tables {
             let key = (table.keyspace.clone(), table.name.clone());
-            if let Some(made) = self.made.get_mut(&key) {
-                made.1 = false;
+            let maker = Maker::new(table, world.place(&table.keyspace).context("keyspace")?);
+            let mut steps = maker.lookups(has_rows);
+            let wanted = (table.clone(), has_rows);
+            if self.made.get(&key) != Some(&wanted) {
+                steps.extend(maker.statements(has_rows));
+                world.forget(&table.keyspace, table.name.as_bytes());
+                self.made.insert(key, wanted);
+            }
+            for step in steps {
+                self.whole.query_drop(&step).await.context(step)?;
             }
         }
+        // A DELETE with several tables needs one, whichever it is.
+        Ok(self
+            .whole
+            .query_drop(format!(
+                "USE `{}`",
+                world.default.as_deref().unwrap_or(LOOKUPS)
+            ))
+            .await?)
     }
 
-    /// After a change, whether the tables have the same rows. They get their old ones for the next statement.
-    async fn compare_changed(&mut self, expected: &Outcome, tables: &[Table]) -> Result<bool> {
-        if !matches!(expected, Outcome::Changed(_)) {
-            return Ok(true);
+    /// After a change, whether the tables have the same rows.
+    async fn have_same_rows(&mut self, expected: &Outcome, tables: &[Table]) -> Result<bool> {
+        for table in tables
+            .iter()
+            .filter(|_| matches!(expected, Outcome::Changed(_)))
+        {
+            let sql = format!("SELECT * FROM `{}`.{}", table.keyspace, table.quoted());
+            if !run(&mut self.whole, sql.as_bytes())
+                .await?
+                .is_like(&self.carrier.carry(sql.as_bytes()).await?)
+            {
+                return Ok(false);
+            }
         }
-        self.touch(tables);
-        let mut is_same = true;
-        for table in tables.iter().filter(|it| !it.columns.is_empty()) {
-            let world = &self.carrier.world;
-            let place = world.place(&table.keyspace).context("keyspace")?;
-            let described = place.vschema.as_ref();
-            let described = described.and_then(|it| it.table(table.name.as_bytes()));
-            let is_copied =
-                described.is_some_and(|it| it.vindexes.is_empty() && it.pinned.is_none());
-            let count = if is_copied { 1 } else { place.shards.len() };
-            let name = table.quoted();
-            let arms = place.shards[..count].iter();
-            let arms: Vec<String> = arms
-                .map(|it| format!("SELECT * FROM `{}`.{name}", it.schema))
-                .collect();
-            let parts = run(&mut self.whole, arms.join(" UNION ALL ").as_bytes()).await?;
-            let sql = format!("SELECT * FROM `{}`.{name}", table.keyspace);
-            let whole = run(&mut self.whole, sql.as_bytes()).await?;
-            is_same &= matches!(whole.difference(&parts), None | Some(Difference::Order));
-        }
-        Ok(is_same)
+        Ok(true)
     }
 
-    /// Whether the server itself answers otherwise when the rows come in another order.
-    async fn is_open(
+    /// Whether the statement leaves its answer open: the server has ours when its rows lie in another order, or yet another one with as
+    /// many rows.
+    async fn in_other_orders(
         &mut self,
         sql: &str,
         expected: &Outcome,
         found: &Outcome,
         tables: &[Table],
     ) -> Result<bool> {
-        self.touch(tables);
-        if !matches!(expected, Outcome::Rows { .. }) {
-            return Ok(false);
-        }
-        let is_like = |one: &Outcome, other: &Outcome| {
-            matches!(one.difference(other), None | Some(Difference::Order))
-        };
-        for order in ["1 DESC", "RAND(1)", "RAND(2)"] {
-            for table in tables.iter().filter(|it| !it.columns.is_empty()) {
-                let name = format!("`{}`.{}", table.keyspace, table.quoted());
-                let other = format!("`{}`.`other rows`", table.keyspace);
-                for step in [
-                    format!("CREATE TEMPORARY TABLE {other} AS SELECT * FROM {name}"),
-                    format!("TRUNCATE {name}"),
-                    format!("INSERT INTO {name} SELECT * FROM {other} ORDER BY {order}"),
-                    format!("DROP TEMPORARY TABLE {other}"),
-                ] {
-                    self.whole.query_drop(step).await?;
-                }
+        let count = |it: &Outcome| it.clone().into_rows().len();
+        let difference = expected.difference(found);
+        for order in 0..ORDERS {
+            self.whole.query_drop("ROLLBACK AND CHAIN").await?;
+            for table in tables {
+                self.whole
+                    .query_drop(format!(
+                        "UPDATE `{}`.{} SET `row` = -(CRC32(SHA2(`row` + {order}00, 256)) >> 2)",
+                        table.keyspace,
+                        table.quoted()
+                    ))
+                    .await?;
             }
             let other = run(&mut self.whole, sql.as_bytes()).await?;
-            if is_like(found, &other) || !is_like(expected, &other) {
+            let is_open = matches!(difference, Some(Difference::Rows | Difference::Order))
+                && expected.difference(&other) == difference
+                && count(&other) == count(found);
+            if is_open
+                || other.difference(found).is_none() && self.have_same_rows(&other, tables).await?
+            {
                 return Ok(true);
             }
         }
@@ -316,53 +356,8 @@ impl Court {
     }
 }
 
-/// The rows of each schema; that with all rows has the keyspace's own name.
-fn rows_of(table: &Table, place: &Place) -> Vec<(String, Vec<String>)> {
-    let vschema = place.vschema.as_ref();
-    let described = vschema.and_then(|it| it.table(table.name.as_bytes()));
-    let primary = described.and_then(|it| it.primary());
-    let shards = place.shards.iter();
-    let mut rows: Vec<(String, Vec<String>)> =
-        shards.map(|it| (it.schema.clone(), Vec::new())).collect();
-    let mut whole = Vec::new();
-    for row in 0..NUMBERS.len() {
-        let value = |index: usize| match table.columns[index].1.starts_with("VAR") {
-            true => TEXTS[(row + index / 2) % TEXTS.len()],
-            false => NUMBERS[(row + index / 3) % NUMBERS.len()],
-        };
-        let values: Vec<&str> = (0..table.columns.len()).map(value).collect();
-        let keys = primary.into_iter().flat_map(|it| &it.columns);
-        let keys = keys.filter_map(|key| {
-            let index = table.columns.iter().position(|it| it.0 == *key)?;
-            Some(match values[index].parse() {
-                Ok(number) => Value::Signed(number),
-                Err(_) => Value::Bytes(values[index].trim_matches('\'').as_bytes()),
-            })
-        });
-        let keys: Vec<Value<'_>> = keys.collect();
-        let function = primary.and_then(|it| it.vindex.function());
-        let pinned = described.and_then(|it| it.pinned.as_ref());
-        let shards = match (function.map(|it| it.map(&keys)), pinned) {
-            (Some(Destination::One(id)), _) => place.owners(&id, &id.next()),
-            (Some(_), _) => continue,
-            (None, Some(id)) => place.owners(id, &id.next()),
-            // Where a lookup would say, any shard will do.
-            (None, None) if primary.is_some() => vec![row % place.shards.len()],
-            // References and tables of unsharded keyspaces.
-            (None, None) => (0..place.shards.len()).collect(),
-        };
-        let text = format!("({})", values.join(", "));
-        for shard in shards {
-            rows[shard].1.push(text.clone());
-        }
-        whole.push(text);
-    }
-    rows.push((table.keyspace.clone(), whole));
-    rows
-}
-
 /// Parameters have no values in the cases.
-fn with_values(sql: &str) -> String {
+pub fn with_values(sql: &str) -> String {
     let mut text = String::new();
     let mut rest = sql;
     while let Some(at) = rest.find(':') {
@@ -381,20 +376,35 @@ fn with_values(sql: &str) -> String {
         }
         rest = &name[length..];
     }
-    text + rest
+    (text + rest).replace('?', "1")
 }
 
-/// Adds what a lookup needs: tests of plans leave it out.
+/// Gives each lookup vindex a table of its own: tests of plans name none, or one for several. Their rows may leave its columns out.
 fn complete(keyspace: &mut Keyspace) {
-    let used = keyspace.tables.values().flat_map(|it| &it.column_vindexes);
-    let used: Vec<_> = used.map(|it| (it.name.clone(), it.columns.len())).collect();
-    let vindexes = keyspace.vindexes.iter_mut();
-    for (name, vindex) in vindexes.filter(|(_, it)| it.type_name.contains("lookup")) {
-        let counts = used.iter().filter(|it| it.0 == *name).map(|it| it.1);
-        let from = ["a", "a,b", "a,b,c"][counts.max().unwrap_or(1).clamp(1, 3) - 1];
-        for (name, value) in [("table", "t"), ("from", from), ("to", "k")] {
-            let param = vindex.params.entry(name.to_owned());
-            param.or_insert_with(|| value.to_owned());
+    for (name, vindex) in keyspace
+        .vindexes
+        .iter_mut()
+        .filter(|(_, it)| it.type_name.contains("lookup"))
+    {
+        let used = keyspace
+            .tables
+            .values()
+            .flat_map(|it| &it.column_vindexes)
+            .filter(|it| it.name == *name);
+        let from = ["a", "a,b", "a,b,c"][used
+            .map(|it| it.columns.len())
+            .max()
+            .unwrap_or(1)
+            .clamp(1, 3)
+            - 1];
+        let table = format!("{LOOKUPS}.{name}");
+        for (name, value) in [
+            ("table", &table[..]),
+            ("from", from),
+            ("to", "k"),
+            ("ignore_nulls", "true"),
+        ] {
+            vindex.params.insert(name.to_owned(), value.to_owned());
         }
     }
 }

@@ -3,65 +3,93 @@
 use std::collections::BTreeSet;
 
 use serde_json::Value as Json;
-use vt_planner::sharding::{Plan, Route};
-use vt_planner::vindex::{Destination, Value};
+use vt_planner::vindex::Destination;
 
-use crate::world::World;
+use super::court::with_values;
+use super::rows::{Maker, value};
+use super::tables::Table;
+use crate::world::{Place, World};
 
-/// The schemas of the shards that the plan's only operator reaches. None: it has several, or says it in another way.
-pub fn reached_by_vitess(plan: &Json, world: &World) -> Option<Vec<BTreeSet<String>>> {
-    let operator = plan.get("Instructions")?;
-    if operator.get("Inputs").is_some() {
-        return None;
+/// Whether the plan's only operator reaches these schemas. None: it has several, or says it in another way.
+pub fn is_same(
+    plan: &Json,
+    ours: &BTreeSet<String>,
+    world: &World,
+    tables: &[Table],
+) -> Option<bool> {
+    let operator = plan
+        .get("Instructions")
+        .filter(|it| it.get("Inputs").is_none())?;
+    let variant = operator["Variant"]
+        .as_str()
+        .or(operator["OperatorType"].as_str())?;
+    // Where no row can match we ask one shard all the same, for the columns and for what COUNT(*) answers.
+    if let "Reference" | "DBA" | "None" | "Lock" | "Next" | "VindexMap" = variant {
+        return Some(ours.len() <= 1);
     }
-    let keyspace = operator.get("Keyspace")?.get("Name")?.as_str()?;
-    let place = world.place(keyspace)?;
-    let schema = |number: usize| place.shards[number].schema.clone();
-    let all = 0..place.shards.len();
-    let variant = operator.get("Variant")?.as_str()?;
-    match variant {
-        "Scatter" | "Unsharded" | "Next" => Some(vec![all.map(schema).collect()]),
-        "Reference" | "None" => Some(all.map(|it| [schema(it)].into()).collect()),
-        "EqualUnique" | "Equal" | "IN" | "MultiEqual" => {
-            let vindex = operator.get("Vindex")?.as_str()?;
-            let vindex = place.vschema.as_ref()?.vindex(vindex.as_bytes())?;
-            let function = vindex.function()?;
-            let [values] = &operator.get("Values")?.as_array()?[..] else {
-                return None;
-            };
-            let mut found = BTreeSet::new();
-            for value in values.as_str()?.trim_matches(['(', ')']).split(", ") {
-                let number = value.parse::<i64>().ok().map(Value::Signed);
-                let value = match number {
-                    Some(number) => number,
-                    None => Value::Bytes(value.strip_prefix('\'')?.strip_suffix('\'')?.as_bytes()),
-                };
-                let shards = match function.map(&[value]) {
-                    Destination::One(id) => place.owners(&id, &id.next()),
-                    _ => return None,
-                };
-                found.extend(shards.into_iter().map(schema));
-            }
-            Some(vec![found])
+    let place = world.place(operator["Keyspace"]["Name"].as_str()?)?;
+    let shards = match variant {
+        "Scatter" | "Unsharded" => (0..place.shards.len()).collect(),
+        "EqualUnique" | "Equal" | "IN" | "MultiEqual" | "SubShard" => {
+            by_values(operator, place, tables)?
         }
-        _ => None,
-    }
+        _ => return None,
+    };
+    Some(
+        *ours
+            == shards
+                .iter()
+                .map(|it| place.shards[*it].schema.clone())
+                .collect()
+            || shards.is_empty() && ours.len() == 1,
+    )
 }
 
-/// Those that ours names.
-pub fn reached_by_us(plan: &Plan, world: &World) -> BTreeSet<String> {
-    let parts = match &plan.route {
-        Route::One(part) => vec![part],
-        Route::Each(parts) => parts.iter().collect(),
-        _ => Vec::new(),
-    };
-    let fetched = plan.fetches.iter().map(|it| &it.part);
-    let mut schemas = BTreeSet::new();
-    for part in parts.into_iter().chain(fetched) {
-        let text = String::from_utf8_lossy(&part.text.bytes);
-        let shards = world.places.iter().flat_map(|it| &it.shards);
-        let named = shards.filter(|it| text.contains(&format!("`{}`", it.schema)));
-        schemas.extend(named.map(|it| it.schema.clone()));
+fn by_values(operator: &Json, place: &Place, tables: &[Table]) -> Option<Vec<usize>> {
+    let name = operator["Vindex"].as_str()?;
+    let makers = || tables.iter().map(|it| Maker::new(it, place));
+    // Vitess tells the id of a pinned table as a value of `binary`.
+    if let Some(id) = makers()
+        .find_map(|it| it.described?.pinned.clone())
+        .filter(|_| name == "binary")
+    {
+        return Some(place.owners(&id, &id.next()));
     }
-    schemas
+    let vindex = place.vschema.as_ref()?.vindex(name.as_bytes())?;
+    let columns = operator["Values"]
+        .as_array()?
+        .iter()
+        .map(|it| it.as_str().map(with_values));
+    let columns: Vec<String> = columns.collect::<Option<_>>()?;
+    let rows: Vec<Vec<&str>> = match &columns[..] {
+        [only] => only
+            .trim_matches(['(', ')'])
+            .split(", ")
+            .map(|it| vec![it])
+            .collect(),
+        several => vec![several.iter().map(String::as_str).collect()],
+    };
+    let mut shards = Vec::new();
+    for row in rows {
+        if !row
+            .iter()
+            .all(|it| it.starts_with('\'') || it.parse::<i64>().is_ok())
+        {
+            return None;
+        }
+        let found = match vindex.function() {
+            Some(function) => function.map(&row.iter().map(|it| value(it)).collect::<Vec<_>>()),
+            None => makers()
+                .find_map(|it| it.looked_up(name, row[0]))
+                .map_or(Destination::None, Destination::One),
+        };
+        shards.extend(match found {
+            Destination::One(id) => place.owners(&id, &id.next()),
+            Destination::Range { from, to } => {
+                place.owners(&from, to.as_deref().unwrap_or_default())
+            }
+            Destination::None => Vec::new(),
+        });
+    }
+    Some(shards)
 }

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use anyhow::{Context, Result};
 use vt_planner::LexOptions;
-use vt_planner::syntax::names::{Names, Owner, Source, TableId};
+use vt_planner::syntax::names::{ColumnName, Names, Owner, Source, TableId};
 use vt_planner::syntax::{Modes, NodeKind, Tree, parse};
 use vt_planner::vindex::Reads;
 
@@ -34,6 +34,7 @@ impl Table {
 }
 
 /// The columns of the tables in the files of a folder, which are called as their keyspaces.
+#[derive(Default)]
 pub struct Known(BTreeMap<(String, String), Vec<(String, String)>>);
 
 impl Known {
@@ -75,52 +76,6 @@ impl Known {
     }
 }
 
-/// The statement with the keyspace before every table that has none: connections without a database are the router's matter.
-pub fn qualified(sql: &str, world: &World) -> Option<String> {
-    let tree = parse(sql.as_bytes(), &LexOptions::default(), Modes::default()).ok()?;
-    let names = Names::of(&tree, sql.as_bytes(), &());
-    let mut places: Vec<(usize, usize, String)> = Vec::new();
-    for table in &names.tables {
-        let Source::Stored { schema: None, name } = table.source else {
-            continue;
-        };
-        let text = name.name_of(sql.as_bytes());
-        let text = String::from_utf8_lossy(&text).into_owned();
-        let (keyspace, name_there) = home(world, &text)?;
-        let there = format!("`{keyspace}`.`{name_there}`");
-        // A table that goes by another name keeps the one that columns use.
-        let there = match table.alias.is_none() && name_there != text && !table.changes {
-            true => format!("{there} AS `{text}`"),
-            false => there,
-        };
-        places.push((name.start, name.end, there));
-    }
-    places.sort_unstable();
-    places.dedup();
-    let mut text = sql.to_owned();
-    for (start, end, there) in places.iter().rev() {
-        text.replace_range(*start..*end, there);
-    }
-    Some(text)
-}
-
-/// Where a table without a keyspace is: the first sharded keyspace that has it, then any other, at last that which takes all names.
-fn home(world: &World, table: &str) -> Option<(String, String)> {
-    if let Some(rule) = world.rules.get(table) {
-        return rule
-            .split_once('.')
-            .map(|(keyspace, table)| (keyspace.to_owned(), table.to_owned()));
-    }
-    let named = |it: &str| Some((it.to_owned(), table.to_owned()));
-    for place in &world.places {
-        if place.tables.iter().any(|it| it == table) {
-            return named(&place.name);
-        }
-    }
-    let other = world.places.iter().find(|it| it.vschema.is_none());
-    named(&other?.name)
-}
-
 /// All stored tables of a statement in which every name has its keyspace, perhaps only with columns that are certainly theirs.
 pub fn needed(sql: &str, world: &World, known: &Known, is_certain: bool) -> Option<Vec<Table>> {
     let text = sql.as_bytes();
@@ -159,6 +114,9 @@ pub fn needed(sql: &str, world: &World, known: &Known, is_certain: bool) -> Opti
             None => all.push(table),
         }
     }
+    for table in all.iter_mut().filter(|it| it.columns.is_empty()) {
+        table.add(vec![("only".to_owned(), "BIGINT".to_owned())]);
+    }
     Some(all)
 }
 
@@ -170,6 +128,13 @@ fn add_keys(world: &World, tables: &mut [(TableId, Table)]) {
         let Some(described) = vschema.and_then(|it| it.table(table.name.as_bytes())) else {
             continue;
         };
+        table.add(
+            described
+                .auto_increment
+                .iter()
+                .map(|it| (it.column.clone(), "BIGINT".to_owned()))
+                .collect(),
+        );
         for vindex in &described.vindexes {
             for (index, column) in vindex.columns.iter().enumerate() {
                 if table.columns.iter().any(|it| it.0 == *column) {
@@ -178,6 +143,7 @@ fn add_keys(world: &World, tables: &mut [(TableId, Table)]) {
                 let reads = vindex.vindex.function().map(|it| it.reads(index));
                 let kind = match reads {
                     Some(Reads::Numbers) => "BIGINT",
+                    None if column.ends_with("id") => "BIGINT",
                     _ => "VARCHAR(255)",
                 };
                 table.columns.push((column.clone(), kind.to_owned()));
@@ -203,12 +169,31 @@ fn named_columns(
             continue;
         };
         match column.owner {
-            Owner::Table(table) => found.push((table, text(name))),
+            Owner::Table(table) => {
+                let origin = names.origin(
+                    tree,
+                    sql,
+                    ColumnName {
+                        table,
+                        name: tree.span(name),
+                    },
+                );
+                found.push((
+                    origin.table,
+                    String::from_utf8_lossy(&origin.name.name_of(sql)).to_lowercase(),
+                ));
+            }
             Owner::Item(_) => {}
             Owner::Unknown if is_certain => {}
             Owner::Unknown => {
                 let block = names.block(column.block);
-                found.extend(block.tables.first().map(|it| (*it, text(name))));
+                found.extend(
+                    block
+                        .tables
+                        .iter()
+                        .find(|it| matches!(names.table(**it).source, Source::Stored { .. }))
+                        .map(|it| (*it, text(name))),
+                );
             }
         }
     }

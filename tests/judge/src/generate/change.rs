@@ -9,15 +9,20 @@ impl Writer<'_> {
         self.aliases = 0;
         let table = self.dice.pick(self.tables).clone();
         let sql = match self.dice.below(100) {
-            0..55 => self.insert(&table),
-            55..82 => self.update(&table),
+            0..42 => self.insert(&table),
+            42..48 => self.copy(&table),
+            48..54 => self.joined(&table),
+            54..60 => self.moved(&table),
+            60..86 => self.update(&table),
             _ => self.delete(&table),
         };
         (sql, table.name)
     }
 
     fn insert(&mut self, table: &Table) -> String {
-        let ignore = self.dice.word(&["", "", "", "IGNORE "]);
+        let verb = self
+            .dice
+            .word(&["INSERT", "INSERT", "INSERT", "INSERT IGNORE", "REPLACE"]);
         let mut columns = table.columns.clone();
         if self.dice.chance(40) {
             // Some of them, in another order.
@@ -49,7 +54,7 @@ impl Writer<'_> {
                 let pairs: Vec<String> = pairs
                     .map(|(name, value)| format!("{name} = {value}"))
                     .collect();
-                format!("INSERT {ignore}INTO {name} SET {}", pairs.join(", "))
+                format!("{verb} INTO {name} SET {}", pairs.join(", "))
             }
             _ => {
                 let count = values().len() % 3 + 1;
@@ -61,14 +66,12 @@ impl Writer<'_> {
                         true => String::new(),
                         false => format!(" ({})", names.join(", ")),
                     };
-                format!(
-                    "INSERT {ignore}INTO {name}{list} VALUES {}",
-                    rows.join(", ")
-                )
+                format!("{verb} INTO {name}{list} VALUES {}", rows.join(", "))
             }
         };
         let others = &table.columns[table.primary_count..];
         if let Some(other) = others.first()
+            && verb != "REPLACE"
             && self.dice.chance(30)
         {
             let name = other.name;
@@ -94,6 +97,67 @@ impl Writer<'_> {
         conditions.join(" AND ")
     }
 
+    /// Now and then ORDER BY, without ties, and LIMIT.
+    fn first_rows(&mut self, table: &Table) -> String {
+        let keys: Vec<&str> = table.columns[..table.primary_count]
+            .iter()
+            .map(|it| it.name)
+            .collect();
+        match self.dice.chance(15) {
+            true => format!(
+                " ORDER BY {} DESC LIMIT {}",
+                keys.join(", "),
+                self.dice.below(4)
+            ),
+            false => String::new(),
+        }
+    }
+
+    /// Rows get another key, and perhaps another shard.
+    fn moved(&mut self, table: &Table) -> String {
+        let key = &table.columns[0];
+        let (new, old) = (key.value(&mut self.dice), key.value(&mut self.dice));
+        format!(
+            "UPDATE {} SET {1} = {new} WHERE {1} = {old}",
+            table.name, key.name
+        )
+    }
+
+    /// Rows are inserted once more with another key.
+    fn copy(&mut self, table: &Table) -> String {
+        let key = &table.columns[0];
+        let (new, old) = (key.value(&mut self.dice), key.value(&mut self.dice));
+        let others: Vec<&str> = table.columns[1..].iter().map(|it| it.name).collect();
+        format!(
+            "INSERT INTO {0} SELECT {new}, {1} FROM {0} WHERE {2} = {old}",
+            table.name,
+            others.join(", "),
+            key.name
+        )
+    }
+
+    /// Another table says which rows change.
+    fn joined(&mut self, table: &Table) -> String {
+        let other = self.dice.pick(self.tables).clone();
+        let (own, others) = (self.fields_of(table, "c"), self.fields_of(&other, "o"));
+        let from = format!(
+            "{} c JOIN {} o ON {}",
+            table.name,
+            other.name,
+            self.on(&own, &others)
+        );
+        let filter = self.filter(&others);
+        let changed = self.dice.pick(&table.columns[table.primary_count..]);
+        match self.dice.chance(30) {
+            true => format!("DELETE c FROM {from} WHERE {filter}"),
+            false => format!(
+                "UPDATE {from} SET c.{} = {} WHERE {filter}",
+                changed.name,
+                changed.value(&mut self.dice)
+            ),
+        }
+    }
+
     fn update(&mut self, table: &Table) -> String {
         let fields = self.fields_of(table, "");
         let others = &table.columns[table.primary_count..];
@@ -102,7 +166,7 @@ impl Writer<'_> {
             0 => self.value(&fields, changed.kind.class(), 1),
             _ => self.dice.word(changed.kind.values()).to_owned(),
         };
-        let filter = self.filter(&fields);
+        let filter = self.filter(&fields) + &self.first_rows(table);
         let ignore = self.dice.word(&["", "", "", "", "IGNORE "]);
         let (name, column) = (table.name, changed.name);
         format!("UPDATE {ignore}{name} SET {column} = {value} WHERE {filter}")
@@ -111,7 +175,7 @@ impl Writer<'_> {
     fn delete(&mut self, table: &Table) -> String {
         let fields = self.fields_of(table, "");
         let key = self.key_condition(&fields).unwrap_or_default();
-        let condition = self.condition(&fields, 0);
+        let condition = self.condition(&fields, 0) + &self.first_rows(table);
         match key.is_empty() {
             true => format!("DELETE FROM {} WHERE {condition}", table.name),
             false => format!("DELETE FROM {} WHERE {key} AND {condition}", table.name),

@@ -182,9 +182,15 @@ impl Writer<'_> {
             return None;
         }
         let key = self.dice.pick(&keys).clone();
-        Some(match self.dice.chance(30) {
-            true => format!("{} IN ({})", key.text, self.list(key.kind)),
-            false => format!("{} = {}", key.text, key.kind.literal(&mut self.dice)),
+        let other = self.dice.pick(fields);
+        let (name, second) = (&key.text, &other.text);
+        let [one, two, three] =
+            [key.kind, key.kind, other.kind].map(|it| it.literal(&mut self.dice));
+        Some(match self.dice.below(20) {
+            0 => format!("({name} = {one} OR {name} = {two} AND {second} = {three})"),
+            1 => format!("({name}, {second}) IN (({one}, {three}), ({two}, {three}))"),
+            2..8 => format!("{} IN ({})", key.text, self.list(key.kind)),
+            _ => format!("{name} = {one}"),
         })
     }
 }

@@ -33,10 +33,7 @@ impl Writer<'_> {
         let table = self.dice.pick(self.tables).clone();
         match self.dice.below(4) {
             0 => (table.name.to_owned(), self.fields_of(&table, "")),
-            1 => (
-                format!("judge.{}", table.name),
-                self.fields_of(&table, &format!("judge.{}", table.name)),
-            ),
+            1 => (table.path(), self.fields_of(&table, &table.path())),
             _ => {
                 let alias = self.alias();
                 let fields = self.fields_of(&table, &alias);
@@ -118,7 +115,7 @@ impl Writer<'_> {
         (sql, fields)
     }
 
-    fn on(&mut self, left: &[Field], right: &[Field]) -> String {
+    pub fn on(&mut self, left: &[Field], right: &[Field]) -> String {
         let keys = |fields: &[Field]| -> Vec<Field> {
             fields.iter().filter(|it| it.is_key).cloned().collect()
         };

@@ -1,5 +1,7 @@
 //! The tables of one seed: every way to shard, and columns of all types under names that several tables share.
 
+use serde_json::json;
+
 use super::dice::Dice;
 use super::values::Kind;
 
@@ -14,7 +16,7 @@ pub struct Column {
 pub struct Table {
     pub name: &'static str,
     pub columns: Vec<Column>,
-    /// Those that decide in which shard a row lies come first of all columns. None: each shard has all rows.
+    /// Those that decide in which shard a row lies come first of all columns. None: it is not spread.
     pub key_count: usize,
     /// Columns of the primary key, from the first on.
     pub primary_count: usize,
@@ -24,13 +26,7 @@ pub struct Table {
 impl Column {
     /// A literal that is stored as it stands there.
     pub fn value(&self, dice: &mut Dice) -> &'static str {
-        loop {
-            let value = dice.word(self.kind.values());
-            // Planners do not read a key in hexadecimal.
-            if self.is_nullable || self.kind != Kind::Bytes || !value.starts_with('x') {
-                return value;
-            }
-        }
+        dice.word(self.kind.values())
     }
 }
 
@@ -42,7 +38,11 @@ type Form = (
     usize,
 );
 
-const FORMS: [Form; 9] = [
+const FORMS: [Form; 13] = [
+    ("device", "xxhash", &[("serial", Kind::FixedBytes)], 0),
+    ("account", "hash", &[("id", Kind::Integer)], 0),
+    ("setting", "", &[("id", Kind::Integer)], 0),
+    ("office.rate", "", &[("id", Kind::Small)], 0),
     ("customer", "hash", &[("id", Kind::Integer)], 0),
     (
         "orders",
@@ -69,7 +69,22 @@ const FORMS: [Form; 9] = [
     ("country", "", &[("id", Kind::Small)], 0),
 ];
 
-const OTHERS: [(&str, Kind); 20] = [
+/// The tables of the two lookup vindexes that `account` owns.
+pub const LOOKUPS: [(&str, &str); 2] = [
+    (
+        "judge.by_total",
+        "total BIGINT, place VARBINARY(8), PRIMARY KEY (total, place)",
+    ),
+    (
+        "office.by_label",
+        "label VARCHAR(40) COLLATE utf8mb4_0900_bin PRIMARY KEY, place VARBINARY(8)",
+    ),
+];
+
+const OTHERS: [(&str, Kind); 23] = [
+    ("is_new", Kind::Boolean),
+    ("seen_at", Kind::Timestamp),
+    ("note", Kind::Long),
     ("total", Kind::Integer),
     ("amount", Kind::Unsigned),
     ("level", Kind::Small),
@@ -106,6 +121,15 @@ fn table(form: &Form, dice: &mut Dice) -> Table {
             is_nullable: false,
         })
         .collect();
+    if name == "account" {
+        columns.extend(
+            [("total", Kind::Integer), ("label", Kind::Exact)].map(|(name, kind)| Column {
+                name,
+                kind,
+                is_nullable: true,
+            }),
+        );
+    }
     for _ in 0..dice.between(3, 7) {
         let (name, kind) = *dice.pick(&OTHERS);
         // A BIT is refused wherever it is read from several shards: most tables do without.
@@ -133,7 +157,15 @@ fn table(form: &Form, dice: &mut Dice) -> Table {
 }
 
 impl Table {
-    pub fn create(&self) -> String {
+    /// With its keyspace.
+    pub fn path(&self) -> String {
+        match self.name.contains('.') {
+            true => self.name.to_owned(),
+            false => format!("judge.{}", self.name),
+        }
+    }
+
+    pub fn definition(&self) -> String {
         let mut parts: Vec<String> = self
             .columns
             .iter()
@@ -149,11 +181,14 @@ impl Table {
         parts.push(format!("PRIMARY KEY ({})", names(self.primary_count)));
         if let Some(other) = self.columns.get(self.primary_count)
             && self.is_indexed
-            && other.kind != Kind::Json
+            && !matches!(other.kind, Kind::Json | Kind::Long)
         {
             parts.push(format!("KEY (`{}`)", other.name));
         }
-        format!("CREATE TABLE {} ({})", self.name, parts.join(", "))
+        if self.name == "account" {
+            parts.push("UNIQUE KEY (label)".to_owned());
+        }
+        parts.join(", ")
     }
 
     /// A row as it is inserted.
@@ -166,27 +201,29 @@ impl Table {
     }
 }
 
-/// How they are sharded, as people write it.
+/// How they are sharded.
 pub fn vschema() -> String {
-    let tables = FORMS.iter().map(|(name, vindex, keys, others)| {
-        if vindex.is_empty() {
-            return format!("\"{name}\": {{\"type\": \"reference\"}}");
-        }
-        let columns = keys[..keys.len() - others].iter();
-        let columns: Vec<String> = columns.map(|(it, _)| format!("\"{it}\"")).collect();
-        let columns = columns.join(", ");
-        format!("\"{name}\": {{\"column_vindexes\": [{{\"columns\": [{columns}], \"name\": \"{vindex}\"}}]}}")
-    });
-    let tables: Vec<String> = tables.collect();
-    format!(
-        "{{\"sharded\": true, \"vindexes\": {{
-            \"hash\": {{\"type\": \"hash\"}}, \"xxhash\": {{\"type\": \"xxhash\"}},
-            \"binary\": {{\"type\": \"binary\"}}, \"numeric\": {{\"type\": \"numeric\"}},
-            \"unicode_loose_xxhash\": {{\"type\": \"unicode_loose_xxhash\"}},
-            \"multicol\": {{\"type\": \"multicol\", \"params\": {{\"column_count\": \"2\"}}}}
-         }}, \"tables\": {{{}}}}}",
-        tables.join(", ")
-    )
+    let mut tables = json!({"country": {"type": "reference"}, "setting": {"pinned": "90"}});
+    let mut vindexes = json!({});
+    let by = |name: &str, columns: &[&str]| json!({"name": name, "columns": columns});
+    for (name, vindex, keys, others) in FORMS.iter().filter(|it| !it.1.is_empty()) {
+        let columns: Vec<&str> = keys[..keys.len() - others].iter().map(|it| it.0).collect();
+        tables[name]["column_vindexes"] = json!([by(vindex, &columns)]);
+        vindexes[vindex]["type"] = json!(vindex);
+    }
+    vindexes["multicol"]["params"] = json!({"column_count": "2"});
+    let mut owned = vec![by("hash", &["id"])];
+    for ((table, _), (column, kind)) in LOOKUPS
+        .iter()
+        .zip([("total", "lookup"), ("label", "lookup_unique")])
+    {
+        let params = json!({"table": table, "from": column, "to": "place", "ignore_nulls": "true"});
+        vindexes[kind] = json!({"type": kind, "owner": "account", "params": params});
+        owned.push(by(kind, &[column]));
+    }
+    tables["account"]["column_vindexes"] = json!(owned);
+    tables["by_total"]["column_vindexes"] = json!([by("hash", &["total"])]);
+    json!({"sharded": true, "vindexes": vindexes, "tables": tables}).to_string()
 }
 
 /// Whether tables or columns are called so.

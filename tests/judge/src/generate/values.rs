@@ -26,6 +26,11 @@ pub enum Kind {
     Enum,
     Set,
     Bit,
+    Boolean,
+    Timestamp,
+    /// TEXT
+    Long,
+    FixedBytes,
 }
 
 /// What can be compared and computed with each other.
@@ -69,6 +74,20 @@ const UNSIGNED: [&str; 11] = [
     "18446744073709551615",
 ];
 
+const BYTES: [&str; 11] = [
+    "0xF01",
+    "_binary'b1'",
+    "'a'",
+    "'A'",
+    "'a '",
+    "''",
+    "x'00ff'",
+    "x'80'",
+    "'1'",
+    "x'c3a9'",
+    "'zz'",
+];
+
 impl Kind {
     pub fn class(self) -> Class {
         match self {
@@ -79,8 +98,9 @@ impl Kind {
             | Kind::Double
             | Kind::Float
             | Kind::Year
+            | Kind::Boolean
             | Kind::Bit => Class::Number,
-            Kind::Date | Kind::DateTime | Kind::Time => Class::Moment,
+            Kind::Date | Kind::DateTime | Kind::Timestamp | Kind::Time => Class::Moment,
             Kind::Json => Class::Json,
             _ => Class::Text,
         }
@@ -107,6 +127,10 @@ impl Kind {
             Kind::Enum => "ENUM('new','old','b','A','1')",
             Kind::Set => "SET('x','y','a')",
             Kind::Bit => "BIT(5)",
+            Kind::Boolean => "BOOL",
+            Kind::Timestamp => "TIMESTAMP(6)",
+            Kind::Long => "TEXT",
+            Kind::FixedBytes => "BINARY(2)",
         }
     }
 
@@ -129,14 +153,12 @@ impl Kind {
             ],
             Kind::Double => &["0", "1", "1.5", "0.1", "-2.25", "1e10", "3"],
             Kind::Float => &["0", "1", "1.5", "0.1", "-2.25", "1e6", "3"],
-            Kind::Text | Kind::Padded | Kind::Exact => &[
+            Kind::Text | Kind::Padded | Kind::Long | Kind::Exact => &[
                 "'a'", "'A'", "'á'", "'b'", "'B'", "'a '", "''", "'1'", "'01'", "'1.0'", "' 1'",
                 "'1abc'", "'abc'", "'ss'", "'ß'", "'日本'", "'x_y'", "'10'", "'it''s'",
             ],
             Kind::Char => &["'a'", "'A'", "'b'", "''", "'1'", "'01'", "'ab'", "'é'"],
-            Kind::Bytes => &[
-                "'a'", "'A'", "'a '", "''", "x'00ff'", "x'80'", "'1'", "x'c3a9'", "'zz'",
-            ],
+            Kind::Bytes | Kind::FixedBytes => &BYTES,
             Kind::Date => &[
                 "'2024-02-29'",
                 "'2024-03-01'",
@@ -144,7 +166,8 @@ impl Kind {
                 "'1999-12-31'",
                 "'2030-01-01'",
             ],
-            Kind::DateTime => &[
+            Kind::Boolean => &["0", "1", "TRUE", "2"],
+            Kind::Timestamp | Kind::DateTime => &[
                 "'2024-02-29 00:00:00'",
                 "'2024-02-29 12:30:00.5'",
                 "'2024-02-29 12:30:00.500001'",

@@ -1,0 +1,99 @@
+//! Where statements go that are no queries. The planner's functions are asked in the order in which a router asks them; nothing is run.
+
+use serde_json::Value as Json;
+use vt_planner::catalogue::{self, Definition};
+use vt_planner::syntax::Modes;
+use vt_planner::vitess::{Command, Target};
+use vt_planner::{Kind, LexOptions, Plan, classify};
+
+use super::Verdict;
+use crate::world::World;
+
+pub enum Reach<'a> {
+    /// The router answers, or the server that the session is at.
+    Session,
+    /// One shard of this keyspace, be it the only one.
+    One(&'a str),
+    All(&'a str),
+}
+
+pub fn is_query(sql: &str) -> bool {
+    matches!(
+        classify(sql.as_bytes(), &LexOptions::default()).kind,
+        Kind::Select | Kind::Insert | Kind::Replace | Kind::Update | Kind::Delete
+    )
+}
+
+/// Or why it is refused.
+pub fn reach<'a>(sql: &str, world: &'a World) -> Result<Reach<'a>, String> {
+    let (sql, options) = (sql.as_bytes(), &LexOptions::default());
+    if Command::find(sql, options)
+        .map_err(|it| it.to_string())?
+        .is_some()
+    {
+        return Ok(Reach::Session);
+    }
+    let statement = classify(sql, options);
+    match (Plan::unsharded(&statement), &statement.kind) {
+        (Plan::Refuse(reason), _) => return Err(format!("{reason:?}")),
+        (_, Kind::Use { database: name }) => {
+            let target = Target::parse(&String::from_utf8_lossy(&name.name_of(sql)));
+            return target.map(|_| Reach::Session).ok_or("no target".to_owned());
+        }
+        (Plan::Forward(_), _) => {}
+        _ => return Ok(Reach::Session),
+    }
+    let mut named = statement
+        .schemas
+        .iter()
+        .filter_map(|it| world.place(&String::from_utf8_lossy(&it.name_of(sql))));
+    let Some(place) = named
+        .next_back()
+        .or(world.default.as_ref().and_then(|it| world.place(it)))
+    else {
+        return match statement.kind {
+            Kind::Ddl | Kind::Maintenance => Err("no database selected".to_owned()),
+            _ => Ok(Reach::Session),
+        };
+    };
+    let Some(vschema) = &place.vschema else {
+        return Ok(Reach::One(&place.name));
+    };
+    let shards: Vec<&str> = place.shards.iter().map(|it| &it.schema[..]).collect();
+    let home = catalogue::Place {
+        keyspace: &place.name,
+        schema: shards[0],
+        shards: &shards,
+    };
+    let found = match statement.kind {
+        Kind::Ddl | Kind::Maintenance => {
+            Definition::read(sql, options, &place.name, vschema).map(|_| Reach::All(&place.name))
+        }
+        Kind::Show(_) | Kind::Explain { .. } | Kind::Do => {
+            catalogue::rewrite(sql, options, Modes::default(), &home)
+                .map(|_| Reach::One(&place.name))
+        }
+        _ => return Err("this statement in a sharded keyspace".to_owned()),
+    };
+    found.map_err(|it| it.to_string())
+}
+
+/// Compares it with the plan of Vitess.
+pub fn verdict(reach: &Reach<'_>, plan: &Json) -> Verdict {
+    let mut operator = &plan["Instructions"];
+    if operator["Inputs"][0]["OperatorType"] == "Send" {
+        operator = &operator["Inputs"][0];
+    }
+    let keyspace = operator["Keyspace"]["Name"].as_str();
+    let is_any = operator["TargetDestination"] == "AnyShard()";
+    let is_one = is_any || operator["Keyspace"]["Sharded"] != true;
+    let is_same = match reach {
+        Reach::Session => keyspace.is_none() || is_any && operator["Keyspace"]["Sharded"] != true,
+        Reach::One(name) => keyspace == Some(name) && is_one,
+        Reach::All(name) => keyspace == Some(name) && !is_one,
+    };
+    match is_same && plan.is_object() {
+        true => Verdict::Same,
+        false => Verdict::Other,
+    }
+}

@@ -1,0 +1,305 @@
+//! The tables of one seed, whole and in shards, and the comparison of one statement on both.
+
+use anyhow::{Context, Result, ensure};
+use mysql_async::prelude::Queryable;
+use mysql_async::{Conn, Opts};
+use vt_planner::vschema;
+
+use super::expression::Writer;
+use super::reason;
+use super::tables::{self, LOOKUPS, Table};
+use crate::carry::Carrier;
+use crate::doubt::{Doubt, Judgement, by_chance, has_order};
+use crate::outcome::{Difference, Outcome, run};
+use crate::report::Report;
+use crate::server::Server;
+use crate::shrink::smaller;
+use crate::world::World;
+
+const KEYSPACE: &str = "judge";
+const UNSHARDED: &str = "office";
+/// Tries to make a wrong statement smaller.
+const TRIES: usize = 150;
+
+/// Who answers over shards.
+enum Side {
+    Carrier(Box<Carrier>),
+    Router(Conn),
+}
+
+impl Side {
+    async fn run(&mut self, sql: &str) -> Result<Outcome> {
+        match self {
+            Side::Carrier(it) => it.carry(sql.as_bytes()).await,
+            Side::Router(it) => run(it, sql.as_bytes()).await,
+        }
+    }
+
+    fn conn(&mut self) -> &mut Conn {
+        match self {
+            Side::Carrier(it) => &mut it.conn,
+            Side::Router(it) => it,
+        }
+    }
+
+    fn sent(&self) -> String {
+        match self {
+            Side::Carrier(it) => it.sent(),
+            Side::Router(_) => String::new(),
+        }
+    }
+}
+
+pub struct Court {
+    /// On the schema with all rows.
+    whole: Conn,
+    side: Side,
+    doubt: Doubt,
+    origin: String,
+    /// One server has lived through the present statement.
+    is_harmless: bool,
+}
+
+impl Court {
+    pub async fn open(
+        server: &Server,
+        tables: &[Table],
+        shards: usize,
+        router: Option<Opts>,
+    ) -> Result<Self> {
+        let parsed = vschema::Keyspace::parse(&tables::vschema());
+        let compiled = parsed.ok().and_then(|it| it.document.compile().ok());
+        let mut world = World::default();
+        world.add(UNSHARDED, None, 1);
+        world.add(KEYSPACE, Some(compiled.context("vschema")?), shards);
+        world.default = Some(KEYSPACE.to_owned());
+        let mut whole = server.connect("").await?;
+        for place in &world.places {
+            let shards = place.shards.iter().filter(|_| router.is_none());
+            for schema in shards.map(|it| &it.schema).chain([&place.name]) {
+                whole
+                    .query_drop(format!("CREATE DATABASE IF NOT EXISTS `{schema}`"))
+                    .await?;
+                create(&mut whole, schema, tables).await?;
+            }
+        }
+        let side = match router {
+            None => Side::Carrier(Box::new(Carrier::new(world, server.connect("").await?))),
+            Some(router) => {
+                let mut conn = Conn::new(router).await.context("connect to the router")?;
+                conn.query_drop("SET time_zone = '+00:00'").await?;
+                for keyspace in [UNSHARDED, KEYSPACE] {
+                    create(&mut conn, keyspace, tables).await?;
+                }
+                Side::Router(conn)
+            }
+        };
+        let doubt = Doubt::new(
+            server.connect("").await?,
+            tables.iter().map(Table::path).collect(),
+        )
+        .await?;
+        Ok(Court {
+            whole,
+            side,
+            doubt,
+            origin: String::new(),
+            is_harmless: false,
+        })
+    }
+
+    pub async fn fill(&mut self, writer: &mut Writer<'_>) -> Result<()> {
+        for table in writer.tables {
+            let count = writer.dice.between(3, 40);
+            let rows: Vec<String> = (0..count).map(|_| table.row(&mut writer.dice)).collect();
+            let sql = format!(
+                "INSERT IGNORE INTO {} VALUES {}",
+                table.name,
+                rows.join(", ")
+            );
+            let (expected, found) = self.both(&sql).await?;
+            ensure!(
+                expected == found && found.code().is_none(),
+                "{sql}\n{}",
+                expected.beside(&found)
+            );
+        }
+        Ok(())
+    }
+
+    /// Says on how many replica sets the shards lie now, and how the next statement is played again.
+    pub fn spread(&mut self, sets: usize, origin: String) {
+        if let Side::Carrier(carrier) = &mut self.side {
+            carrier.world.spread(sets);
+        }
+        self.origin = origin;
+    }
+
+    pub async fn next(&mut self, writer: &mut Writer<'_>, report: &mut Report) -> Result<()> {
+        if !writer.dice.chance(20) {
+            return self.read(&writer.statement(), report).await;
+        }
+        let (sql, table) = writer.change();
+        self.control("BEGIN").await?;
+        let is_same = self.change(&sql, table, report).await?;
+        self.control(if is_same { "COMMIT" } else { "ROLLBACK" })
+            .await
+    }
+
+    /// Counts the death of the server: as wrong, unless the client's own text kills it, too.
+    pub fn died(&self, error: &anyhow::Error, report: &mut Report) {
+        report.compared += 1;
+        match self.is_harmless {
+            true => self.tell(&format!("mysqld dies of {error}"), "", report),
+            false => report.add_open("one server dies of it", &error.to_string()),
+        }
+    }
+
+    async fn control(&mut self, sql: &str) -> Result<()> {
+        self.whole.query_drop(sql).await?;
+        Ok(self.side.conn().query_drop(sql).await?)
+    }
+
+    async fn both(&mut self, sql: &str) -> Result<(Outcome, Outcome)> {
+        self.is_harmless = false;
+        let expected = run(&mut self.whole, sql.as_bytes()).await?;
+        self.is_harmless = true;
+        Ok((expected, self.side.run(sql).await?))
+    }
+
+    /// Both answers, counted. None: it is refused.
+    async fn counted(
+        &mut self,
+        sql: &str,
+        report: &mut Report,
+    ) -> Result<Option<(Outcome, Outcome)>> {
+        let (expected, found) = self.both(sql).await?;
+        if let Some(message) = refusal(&expected, &found) {
+            report.add_refused(&reason(message), sql);
+            return Ok(None);
+        }
+        report.compared += 1;
+        report.failed += usize::from(expected.code().is_some());
+        for difference in expected.other_types(&found) {
+            report.add_type(&difference, sql);
+        }
+        Ok(Some((expected, found)))
+    }
+
+    async fn read(&mut self, sql: &str, report: &mut Report) -> Result<()> {
+        let Some((expected, found)) = self.counted(sql, report).await? else {
+            return Ok(());
+        };
+        match self.judge(sql, &expected, &found).await? {
+            Judgement::Right => {}
+            Judgement::Open(reason) => report.add_open(&reason, sql),
+            Judgement::Wrong => {
+                let small = self.shrink(sql, (expected.code(), found.code())).await?;
+                let (expected, found) = self.both(&small).await?;
+                self.tell(
+                    &format!("{small}\nfrom {sql}"),
+                    &(expected.beside(&found) + &self.side.sent()),
+                    report,
+                );
+            }
+        }
+        Ok(())
+    }
+
+    async fn judge(&mut self, sql: &str, expected: &Outcome, found: &Outcome) -> Result<Judgement> {
+        match expected.difference(found) {
+            None => Ok(Judgement::Right),
+            Some(Difference::Order) if !has_order(sql.as_bytes()) => Ok(Judgement::Right),
+            Some(Difference::Columns) => Ok(Judgement::Wrong),
+            _ => self.doubt.judge(sql.as_bytes(), expected, found).await,
+        }
+    }
+
+    /// A statement that is wrong like this one, with the same errors, and perhaps shorter.
+    async fn shrink(&mut self, sql: &str, codes: (Option<u16>, Option<u16>)) -> Result<String> {
+        let mut small = sql.to_owned();
+        let mut texts = smaller(sql.as_bytes()).into_iter();
+        for _ in 0..TRIES {
+            let Some(text) = texts.next() else { break };
+            let text = String::from_utf8_lossy(&text).into_owned();
+            let (expected, found) = self.both(&text).await?;
+            if (expected.code(), found.code()) == codes
+                && self.judge(&text, &expected, &found).await? == Judgement::Wrong
+            {
+                texts = smaller(text.as_bytes()).into_iter();
+                small = text;
+            }
+        }
+        Ok(small)
+    }
+
+    fn tell(&self, sql: &str, details: &str, report: &mut Report) {
+        report.wrong += 1;
+        println!("WRONG ({})\n{sql}\n{details}", self.origin);
+    }
+
+    /// Whether the table has the same rows afterwards.
+    async fn change(&mut self, sql: &str, table: &str, report: &mut Report) -> Result<bool> {
+        let Some((expected, found)) = self.counted(sql, report).await? else {
+            return Ok(false);
+        };
+        report.changes += 1;
+        let sent = self.side.sent();
+        let (whole, parts) = self.both(&format!("SELECT * FROM {table}")).await?;
+        let is_same = whole.is_like(&parts);
+        if is_same && expected.is_like(&found) {
+            return Ok(true);
+        }
+        // Of several rows that fail, one server tells of the first; shards may tell of another.
+        let both_fail = is_same && expected.code().is_some() && found.code().is_some();
+        match both_fail
+            .then(|| "a change fails with another error".to_owned())
+            .or(by_chance(&expected, &found))
+        {
+            Some(reason) => report.add_open(&reason, sql),
+            None => self.tell(
+                sql,
+                &(expected.beside(&found) + &whole.beside(&parts) + &sent),
+                report,
+            ),
+        }
+        Ok(false)
+    }
+}
+
+/// The message of a refusal: 1235, or a sharding key that IGNORE would let one server change.
+fn refusal<'a>(expected: &Outcome, found: &'a Outcome) -> Option<&'a str> {
+    match found {
+        _ if expected.code() == found.code() => None,
+        Outcome::Failed {
+            code: 1235,
+            message,
+        } => Some(message),
+        Outcome::Failed {
+            code: 1048 | 1406,
+            message,
+        } if message.contains("shard") => Some(message),
+        _ => None,
+    }
+}
+
+/// Makes the tables of a schema anew, and leaves the session there.
+async fn create(conn: &mut Conn, schema: &str, tables: &[Table]) -> Result<()> {
+    conn.query_drop(format!("USE `{schema}`")).await?;
+    let all = tables
+        .iter()
+        .map(|it| (it.path(), it.definition()))
+        .chain(LOOKUPS.map(|(path, it)| (path.to_owned(), it.to_owned())));
+    for (path, definition) in all {
+        let Some((_, name)) = path.split_once('.').filter(|it| schema.starts_with(it.0)) else {
+            continue;
+        };
+        for sql in [
+            format!("DROP TABLE IF EXISTS {name}"),
+            format!("CREATE TABLE {name} ({definition})"),
+        ] {
+            conn.query_drop(&sql).await.context(sql)?;
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,27 @@
+//! Generated statements have the answers of one server over 2, 4 and 16 shards, on one replica set and on two. `make judge` plays more.
+
+use std::time::Duration;
+
+use vt_judge::generate::{Wish, generate};
+
+#[tokio::test]
+async fn shards_answer_as_one_server() -> anyhow::Result<()> {
+    let statements = 1_500;
+    let report = generate(&Wish {
+        seed: 1,
+        statements,
+        shards: vec![2, 4, 16],
+        sets: vec![1, 2],
+        router: None,
+        time_max: Duration::MAX,
+    })
+    .await?;
+    assert_eq!(report.wrong, 0, "{report}");
+    assert!(report.refused() <= statements / 10, "{report}");
+    // Neither errors on both sides nor doubts may stand in for comparisons.
+    assert!(
+        report.failed <= statements / 5 && report.open() <= statements / 25,
+        "{report}"
+    );
+    Ok(())
+}
