@@ -3,6 +3,8 @@
 //! It reads headers, the format description and GTID events, and never rows or statements. It does
 //! no I/O: [`BinlogWalker`] says which bytes it wants next.
 
+pub mod stream;
+
 use thiserror::Error;
 
 use crate::{Malformed, Reader};
@@ -23,12 +25,16 @@ pub const READ_LENGTH_MAX: usize = 1 << 20;
 pub struct EventType(pub u8);
 
 impl EventType {
+    pub const QUERY: Self = Self(2);
     pub const STOP: Self = Self(3);
     pub const ROTATE: Self = Self(4);
     pub const FORMAT_DESCRIPTION: Self = Self(15);
+    pub const TABLE_MAP: Self = Self(19);
+    pub const HEARTBEAT: Self = Self(27);
     pub const GTID: Self = Self(33);
     pub const ANONYMOUS_GTID: Self = Self(34);
     pub const PREVIOUS_GTIDS: Self = Self(35);
+    pub const HEARTBEAT_V2: Self = Self(41);
     pub const GTID_TAGGED: Self = Self(42);
 
     fn is_gtid(self) -> bool {
@@ -228,8 +234,8 @@ impl BinlogWalker {
         let body = self.checked_body(bytes)?;
         self.step_over(header);
         let id = match header.kind {
-            EventType::GTID => parse_gtid(body),
-            EventType::GTID_TAGGED => parse_tagged_gtid(body),
+            EventType::GTID => parse_gtid(&mut Reader::new(body)),
+            EventType::GTID_TAGGED => parse_tagged_gtid(&mut Reader::new(body)),
             _ => return Ok(self.want()),
         };
         let id = id.map_err(|source| BinlogError::Malformed { offset, source })?;
@@ -334,8 +340,7 @@ fn format_has_checksums(event: &[u8]) -> Result<bool, Malformed> {
     }
 }
 
-fn parse_gtid(body: &[u8]) -> Result<TransactionId, Malformed> {
-    let mut reader = Reader::new(body);
+fn parse_gtid(reader: &mut Reader<'_>) -> Result<TransactionId, Malformed> {
     reader.u8()?;
     Ok(TransactionId {
         sid: reader.array()?,
@@ -346,27 +351,26 @@ fn parse_gtid(body: &[u8]) -> Result<TransactionId, Malformed> {
 
 /// The tagged event is written in the server's self-describing format: numbered fields of
 /// variable-length integers. The identifier is in fields 1 (UUID), 2 (number) and 3 (tag).
-fn parse_tagged_gtid(body: &[u8]) -> Result<TransactionId, Malformed> {
-    let mut reader = Reader::new(body);
-    if variable_unsigned(&mut reader)? != 1 {
+fn parse_tagged_gtid(reader: &mut Reader<'_>) -> Result<TransactionId, Malformed> {
+    if variable_unsigned(reader)? != 1 {
         return Err(Malformed("tagged GTID in an unknown format"));
     }
-    variable_unsigned(&mut reader)?;
-    variable_unsigned(&mut reader)?;
-    expect_field(&mut reader, 0)?;
-    variable_unsigned(&mut reader)?;
-    expect_field(&mut reader, 1)?;
+    variable_unsigned(reader)?;
+    variable_unsigned(reader)?;
+    expect_field(reader, 0)?;
+    variable_unsigned(reader)?;
+    expect_field(reader, 1)?;
     let mut sid = [0; 16];
     for byte in &mut sid {
-        *byte = u8::try_from(variable_unsigned(&mut reader)?)
+        *byte = u8::try_from(variable_unsigned(reader)?)
             .map_err(|_| Malformed("byte of a UUID out of range"))?;
     }
-    expect_field(&mut reader, 2)?;
-    let gno = u64::try_from(variable_signed(&mut reader)?)
+    expect_field(reader, 2)?;
+    let gno = u64::try_from(variable_signed(reader)?)
         .map_err(|_| Malformed("negative transaction number"))?;
-    expect_field(&mut reader, 3)?;
-    let length = usize::try_from(variable_unsigned(&mut reader)?)
-        .map_err(|_| Malformed("tag out of range"))?;
+    expect_field(reader, 3)?;
+    let length =
+        usize::try_from(variable_unsigned(reader)?).map_err(|_| Malformed("tag out of range"))?;
     Ok(TransactionId {
         sid,
         tag: reader.take(length)?.to_vec(),

@@ -7,6 +7,7 @@ pub mod attributes;
 pub mod auth;
 pub mod binlog;
 pub mod capability;
+pub mod clone;
 pub mod collation;
 pub mod command;
 pub mod compression;

@@ -166,7 +166,41 @@ proptest! {
         let place = place.min(broken.len() - 1);
         broken[place] = value;
         let _ = find_transaction(&broken, |_| false);
-        let _ = parse_tagged_gtid(&bytes);
-        let _ = parse_gtid(&bytes);
+        let _ = parse_tagged_gtid(&mut Reader::new(&bytes));
+        let _ = parse_gtid(&mut Reader::new(&bytes));
+        let _ = stream::Begin::parse(&bytes);
+    }
+}
+
+#[test]
+fn a_stream_tells_time_and_length_and_refuses_damage() {
+    use stream::{Begin, Event, StreamReader};
+    for (event, id, sequence, time_us, length) in [
+        (GTID_5, id(b"", 5), 6, 0x0006_60df_fa88_c1e1, 283),
+        (
+            GTID_TAGGED_1,
+            id(b"mytag", 1),
+            5,
+            0x0006_60df_fa88_c012,
+            286,
+        ),
+    ] {
+        let (mut reader, event) = (StreamReader::default(), hex(event));
+        assert_eq!(reader.take(&hex(FORMAT_DESCRIPTION)), Ok(Event::Format));
+        for at in 0..event.len() {
+            let mut damaged = event.clone();
+            damaged[at] ^= 0x40;
+            assert!(reader.take(&damaged).is_err() && reader.take(&event[..at]).is_err());
+        }
+        assert_eq!(
+            reader.take(&event),
+            Ok(Event::Begin(Begin {
+                id,
+                sequence,
+                time_us,
+                length
+            }))
+        );
+        assert!(reader.is_inside() && reader.take(&event).is_err());
     }
 }

@@ -1,0 +1,279 @@
+//! The binary log as a source sends it to a replica: the request, where transactions begin and end, and what they touch. It never reads rows.
+
+use super::{
+    CHECKSUM_LENGTH, EVENT_HEADER_LENGTH, EventHeader, EventType, TransactionId, checksum,
+    expect_field, format_has_checksums, parse_gtid, parse_tagged_gtid, variable_signed,
+    variable_unsigned,
+};
+use crate::{Malformed, Reader};
+
+const FLAG_ARTIFICIAL: u16 = 0x20;
+const DUMP_BY_GTID: u16 = 4;
+/// In a commit time: that of the first primary follows.
+const ORIGINAL_TIME_FOLLOWS: u64 = 1 << 55;
+
+/// The transactions of one source, as inclusive intervals.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Intervals {
+    pub sid: [u8; 16],
+    /// At most 32 bytes; empty: no tag.
+    pub tag: Vec<u8>,
+    pub intervals: Vec<(u64, u64)>,
+}
+
+/// What a GTID event says of its transaction.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Begin {
+    pub id: TransactionId,
+    /// Its logical time, which begins anew in each file.
+    pub sequence: u64,
+    /// When its first primary committed it. It is the same in the log of every server.
+    pub time_us: u64,
+    /// Of all its events, this one included.
+    pub length: u64,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Event<'a> {
+    Format,
+    Heartbeat,
+    /// Anything else between two transactions.
+    Between,
+    Begin(Begin),
+    Table {
+        schema: &'a [u8],
+        table: &'a [u8],
+    },
+    Statement {
+        schemas: Vec<&'a [u8]>,
+        text: &'a [u8],
+    },
+    /// Anything else in a transaction.
+    Inside,
+}
+
+/// Takes the events of one dump in order, and verifies the checksums of those in transactions.
+#[derive(Debug, Default)]
+pub struct StreamReader {
+    has_checksums: bool,
+    remaining: u64,
+}
+
+impl StreamReader {
+    /// Whether the last transaction lacks events.
+    #[must_use]
+    pub fn is_inside(&self) -> bool {
+        self.remaining > 0
+    }
+
+    pub fn take<'a>(&mut self, event: &'a [u8]) -> Result<Event<'a>, Malformed> {
+        let header = EventHeader::parse(event)?;
+        let found = match (header.kind, self.is_inside()) {
+            _ if header.length as usize != event.len() => {
+                return Err(Malformed("event of another length than it says"));
+            }
+            (EventType::HEARTBEAT | EventType::HEARTBEAT_V2, _) => return Ok(Event::Heartbeat),
+            (EventType::ANONYMOUS_GTID, _) => return Err(Malformed("transaction without a GTID")),
+            (EventType::FORMAT_DESCRIPTION, false) => {
+                self.has_checksums = format_has_checksums(event)?;
+                return Ok(Event::Format);
+            }
+            (EventType::GTID | EventType::GTID_TAGGED, false) => {
+                self.body(event)?;
+                let begin = Begin::parse(event)?;
+                self.remaining = begin.length;
+                Event::Begin(begin)
+            }
+            (EventType::ROTATE | EventType::STOP | EventType::PREVIOUS_GTIDS, false) => {
+                return Ok(Event::Between);
+            }
+            (_, false) => return Err(Malformed("event outside a transaction")),
+            (
+                EventType::GTID
+                | EventType::GTID_TAGGED
+                | EventType::FORMAT_DESCRIPTION
+                | EventType::ROTATE,
+                true,
+            ) => {
+                return Err(Malformed("transaction shorter than it says"));
+            }
+            (EventType::QUERY, true) => statement(self.body(event)?)?,
+            (EventType::TABLE_MAP, true) => table(self.body(event)?)?,
+            (_, true) => self.body(event).map(|_| Event::Inside)?,
+        };
+        self.remaining = self
+            .remaining
+            .checked_sub(event.len() as u64)
+            .ok_or(Malformed("transaction longer than it says"))?;
+        Ok(found)
+    }
+
+    fn body<'a>(&self, event: &'a [u8]) -> Result<Reader<'a>, Malformed> {
+        let mut reader = Reader::new(match event.split_last_chunk::<CHECKSUM_LENGTH>() {
+            _ if !self.has_checksums => event,
+            Some((content, sum)) if crc32fast::hash(content) == u32::from_le_bytes(*sum) => content,
+            _ => return Err(Malformed("event with a wrong checksum")),
+        });
+        reader.take(EVENT_HEADER_LENGTH)?;
+        Ok(reader)
+    }
+}
+
+impl Begin {
+    /// Reads the GTID event at the start of `events`.
+    pub fn parse(events: &[u8]) -> Result<Self, Malformed> {
+        let reader = &mut Reader::new(events);
+        let begin = match EventHeader::parse(reader.take(EVENT_HEADER_LENGTH)?)?.kind {
+            EventType::GTID => {
+                let id = parse_gtid(reader)?;
+                reader.take(1 + 8)?;
+                let (sequence, mut time_us) = (reader.u64()?, commit_time(reader)?);
+                if time_us & ORIGINAL_TIME_FOLLOWS != 0 {
+                    time_us = commit_time(reader)?;
+                }
+                Self {
+                    id,
+                    sequence,
+                    time_us,
+                    length: reader.lenenc()?,
+                }
+            }
+            EventType::GTID_TAGGED => Self::parse_tagged(reader)?,
+            _ => return Err(Malformed("transaction that does not begin with its GTID")),
+        };
+        (1..u64::MAX)
+            .contains(&begin.id.gno)
+            .then_some(begin)
+            .ok_or(Malformed("transaction number out of range"))
+    }
+
+    fn parse_tagged(reader: &mut Reader<'_>) -> Result<Self, Malformed> {
+        let id = parse_tagged_gtid(reader)?;
+        expect_field(reader, 4)?;
+        variable_signed(reader)?;
+        expect_field(reader, 5)?;
+        let (sequence, mut time_us) = (variable_signed(reader)?.cast_unsigned(), 0);
+        loop {
+            match (variable_unsigned(reader)?, variable_unsigned(reader)?) {
+                // This server's commit time, then the first primary's where it differs.
+                (6 | 7, value) => time_us = value,
+                (8, length) => {
+                    return Ok(Self {
+                        id,
+                        sequence,
+                        time_us,
+                        length,
+                    });
+                }
+                _ => return Err(Malformed("field of a tagged GTID is missing")),
+            }
+        }
+    }
+}
+
+fn commit_time(reader: &mut Reader<'_>) -> Result<u64, Malformed> {
+    let mut bytes = [0; 8];
+    bytes[..7].copy_from_slice(reader.take(7)?);
+    Ok(u64::from_le_bytes(bytes))
+}
+
+fn short_text<'a>(reader: &mut Reader<'a>) -> Result<&'a [u8], Malformed> {
+    let length = reader.u8()?;
+    reader.take(length.into())
+}
+
+fn table(mut reader: Reader<'_>) -> Result<Event<'_>, Malformed> {
+    reader.take(8)?;
+    let schema = reader.lenenc_bytes()?;
+    reader.u8()?;
+    Ok(Event::Table {
+        schema,
+        table: reader.lenenc_bytes()?,
+    })
+}
+
+fn statement(mut reader: Reader<'_>) -> Result<Event<'_>, Malformed> {
+    reader.take(8)?;
+    let (schema_length, _error, status_length) = (reader.u8()?, reader.u16()?, reader.u16()?);
+    let status = Reader::new(reader.take(status_length.into())?);
+    let current = reader.take(schema_length.into())?;
+    reader.u8()?;
+    Ok(Event::Statement {
+        schemas: changed_schemas(status).unwrap_or_else(|_| vec![current]),
+        text: reader.rest(),
+    })
+}
+
+/// Status variable 12 of a statement. Those in front of it do not say their lengths.
+fn changed_schemas(mut status: Reader<'_>) -> Result<Vec<&[u8]>, Malformed> {
+    loop {
+        match status.u8()? {
+            7 | 8 => status.take(2)?,
+            0 | 3 | 10 => status.take(4)?,
+            4 => status.take(6)?,
+            1 | 9 => status.take(8)?,
+            5 | 6 => short_text(&mut status)?,
+            11 => short_text(&mut status).and_then(|_user| short_text(&mut status))?,
+            12 => return (0..status.u8()?).map(|_| status.nul_bytes()).collect(),
+            _ => return Err(Malformed("statement that names no schemas")),
+        };
+    }
+}
+
+/// The arguments of `COM_BINLOG_DUMP_GTID`: everything but `have`, without end.
+#[must_use]
+pub fn dump_request(server_id: u32, have: &[Intervals]) -> Vec<u8> {
+    let (count, tagged) = (
+        have.len() as u64,
+        have.iter().any(|source| !source.tag.is_empty()),
+    );
+    // Servers before 8.3 know only the form without tags.
+    let mut set = if tagged {
+        1 << 56 | count << 8 | 1
+    } else {
+        count
+    }
+    .to_le_bytes()
+    .to_vec();
+    for source in have {
+        set.extend(source.sid);
+        if tagged {
+            set.push((source.tag.len() as u8) << 1);
+            set.extend(&source.tag);
+        }
+        set.extend((source.intervals.len() as u64).to_le_bytes());
+        for (from, to) in &source.intervals {
+            set.extend([*from, to.saturating_add(1)].map(u64::to_le_bytes).concat());
+        }
+    }
+    let (no_name, position, length) = (
+        [0; 4],
+        4_u64.to_le_bytes(),
+        (set.len() as u32).to_le_bytes(),
+    );
+    [
+        &DUMP_BY_GTID.to_le_bytes()[..],
+        &server_id.to_le_bytes(),
+        &no_name,
+        &position,
+        &length,
+        &set,
+    ]
+    .concat()
+}
+
+/// The event by which a source says that a file begins. `format` is the description that it sent last, or empty at the start of a dump.
+#[must_use]
+pub fn rotation(server_id: u32, file: &str, format: &[u8]) -> Vec<u8> {
+    let has_checksum = format_has_checksums(format).unwrap_or(true);
+    let length = EVENT_HEADER_LENGTH + 8 + file.len() + usize::from(has_checksum) * CHECKSUM_LENGTH;
+    let mut event = vec![0, 0, 0, 0, EventType::ROTATE.0];
+    event.extend([server_id, length as u32, 0].map(u32::to_le_bytes).concat());
+    event.extend(FLAG_ARTIFICIAL.to_le_bytes());
+    event.extend(4_u64.to_le_bytes());
+    event.extend(file.as_bytes());
+    if has_checksum {
+        event.extend(checksum(&event).to_le_bytes());
+    }
+    event
+}
