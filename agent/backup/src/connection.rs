@@ -31,7 +31,7 @@ const READ_LENGTH: usize = 256 << 10;
 const UTF8MB4_GENERAL: u8 = 45;
 
 /// Where a server is reached. What leaves the host is encrypted.
-#[derive(Clone)]
+#[derive(Clone, Debug)]
 pub enum Address {
     Socket(PathBuf),
     Tcp(Endpoint, Arc<ClientConfig>),
@@ -114,8 +114,7 @@ pub struct Connection {
 impl Connection {
     /// Reaches the server and logs in, within [`CONNECT_TIME_MAX`].
     pub async fn open(address: &Address, account: &Account) -> Result<Self, ConnectionError> {
-        let opened = timeout(CONNECT_TIME_MAX, Box::pin(enter(address, account))).await;
-        opened.unwrap_or(Err(ConnectionError::TimedOut(CONNECT_TIME_MAX)))
+        within(CONNECT_TIME_MAX, Box::pin(enter(address, account))).await
     }
 
     /// Sends a command. Its answer begins at sequence number 1.
@@ -126,6 +125,11 @@ impl Connection {
     ) -> Result<(), ConnectionError> {
         self.sequence = 0;
         self.send(&command::encode(command, arguments)).await
+    }
+
+    /// Whether everything that was read from the socket has been taken.
+    pub fn is_drained(&self) -> bool {
+        self.input.is_empty()
     }
 
     /// Begins to count packets anew.
@@ -177,15 +181,26 @@ impl Connection {
 
     /// Runs a statement of ours and returns its rows, within `limit`.
     pub async fn query(&mut self, sql: &str, limit: Duration) -> Result<Vec<Row>, ConnectionError> {
-        let rows = timeout(limit, self.rows(sql)).await;
-        rows.unwrap_or(Err(ConnectionError::TimedOut(limit)))
+        within(limit, self.rows(sql)).await
     }
 
     async fn rows(&mut self, sql: &str) -> Result<Vec<Row>, ConnectionError> {
-        self.command(CommandByte::QUERY, sql.as_bytes()).await?;
+        let columns = self.begin_query(sql.as_bytes()).await?;
+        let mut rows = Vec::new();
+        while columns > 0
+            && let Some(row) = self.next_row(columns).await?
+        {
+            rows.push(row);
+        }
+        Ok(rows)
+    }
+
+    /// Sends a statement and says how many columns its rows have; 0: it has no rows. The caller limits the time.
+    pub async fn begin_query(&mut self, sql: &[u8]) -> Result<usize, ConnectionError> {
+        self.command(CommandByte::QUERY, sql).await?;
         let first = self.payload_within(OWN_PAYLOAD_LENGTH_MAX).await?;
         match first.first() {
-            Some(&response::OK_BYTE) => return Ok(Vec::new()),
+            Some(&response::OK_BYTE) => return Ok(0),
             Some(&response::ERR_BYTE) => return Err(ConnectionError::refused(&first)),
             _ => {}
         }
@@ -196,16 +211,28 @@ impl Connection {
         if !self.capabilities.contains(Capabilities::DEPRECATE_EOF) {
             self.payload_within(OWN_PAYLOAD_LENGTH_MAX).await?;
         }
-        let mut rows = Vec::new();
-        loop {
-            let payload = self.payload_within(OWN_PAYLOAD_LENGTH_MAX).await?;
-            match payload.first() {
-                Some(&response::ERR_BYTE) => return Err(ConnectionError::refused(&payload)),
-                Some(&response::EOF_BYTE) if payload.len() < PAYLOAD_LENGTH_MAX => return Ok(rows),
-                _ => rows.push(row(&payload, columns)?),
-            }
+        Ok(columns)
+    }
+
+    /// The next row of the statement that was begun. The caller limits the time.
+    pub async fn next_row(&mut self, columns: usize) -> Result<Option<Row>, ConnectionError> {
+        let payload = self.payload().await?;
+        match payload.first() {
+            Some(&response::ERR_BYTE) => Err(ConnectionError::refused(&payload)),
+            Some(&response::EOF_BYTE) if payload.len() < PAYLOAD_LENGTH_MAX => Ok(None),
+            _ => row(&payload, columns).map(Some),
         }
     }
+}
+
+/// Gives an exchange with a server a time limit. After it has passed, the connection is of no more use.
+pub async fn within<T>(
+    limit: Duration,
+    exchange: impl Future<Output = Result<T, ConnectionError>>,
+) -> Result<T, ConnectionError> {
+    timeout(limit, exchange)
+        .await
+        .unwrap_or(Err(ConnectionError::TimedOut(limit)))
 }
 
 fn row(payload: &Bytes, columns: usize) -> Result<Row, ConnectionError> {

@@ -1,3 +1,27 @@
-//! Copies, archive and restores of one server's rows.
+//! Copies, archive and restores of one server's rows. It does not decide when, or on which tablet.
+//!
+//! To cancel a call, drop its future: connections close, a scratch server is killed and the working folder is removed.
 
+mod archive;
+mod beside;
 pub mod connection;
+mod error;
+mod feeder;
+mod folder;
+mod patience;
+mod proof;
+mod restore;
+mod scratch;
+mod server;
+mod tables;
+mod take;
+mod unpack;
+
+pub use archive::{Archive, ArchiveStatus, SPOOL_BYTES_MAX, archive};
+pub use beside::{Beside, restore_beside};
+pub use error::BackupError;
+pub use proof::{Prove, prove};
+pub use restore::{Restore, Restored, restore};
+pub use scratch::Mysqld;
+pub use server::Server;
+pub use take::{Pace, Take, take};

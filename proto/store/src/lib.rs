@@ -1,1 +1,38 @@
-//! Where backups and the archive lie: objects, their names and formats. It knows no server and decides nothing.
+//! Where backups and the archive lie: objects, their names and formats (docs/backup-format.md). It knows no server and keeps no schedule.
+
+mod archive;
+mod check;
+mod collect;
+mod error;
+pub mod gtid_text;
+mod history;
+mod key;
+mod location;
+mod map;
+mod objects;
+mod pack;
+mod plan;
+mod progress;
+mod sealed;
+mod segment;
+mod shelf;
+mod store;
+
+pub use archive::ArchiveEnd;
+pub use check::Checked;
+pub use collect::{Collect, Collected};
+pub use error::StoreError;
+pub use history::{Coverage, Leg};
+pub use key::Key;
+pub use location::{StoreConfig, check_url};
+pub use map::{Map, MappedFile, PackName, Place, Run};
+pub use objects::{Object, blocking};
+pub use pack::{Pack, Packer};
+pub use plan::{Moment, Plan};
+pub use progress::{Progress, Step, now_ms};
+pub use segment::{Entry, Segment, SegmentWriter, Transaction};
+pub use shelf::{Manifest, Shelf};
+pub use store::Store;
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,90 @@
+//! Keeps the archive up with a primary: a follower seals segments into a spool, from which they are uploaded in order. It never
+//! acknowledges a transaction, so it never takes a replica's place.
+
+mod follower;
+mod spool;
+
+use std::{convert::Infallible, path::PathBuf, time::Duration};
+
+use tokio::{sync::watch, time::sleep};
+use vt_proto::gtid::GtidSet;
+use vt_store::{Shelf, Store, StoreConfig};
+
+use self::{follower::Follower, spool::Spool};
+use crate::{
+    error::{BackupError, Result},
+    server::Server,
+};
+
+/// Beyond it the archiver stops reading, and the primary's binary logs are the buffer.
+pub const SPOOL_BYTES_MAX: u64 = 4 << 30;
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
+
+#[derive(Clone, Debug)]
+pub struct Archive {
+    pub cluster_id: String,
+    pub shelf: Shelf,
+    pub epoch: u64,
+    /// Earlier epochs and what was kept of each. The last one is enough.
+    pub ended: Vec<(u64, GtidSet)>,
+    /// The established primary of `epoch`. The account needs `REPLICATION SLAVE`.
+    pub source: Server,
+    pub spool_dir: PathBuf,
+    pub spool_bytes_max: u64,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ArchiveStatus {
+    pub connected: bool,
+    /// The archive needs none of these from a binary log any more.
+    pub archived: GtidSet,
+    /// The store has everything that was committed until then. It moves on while nobody writes. 0: not known yet.
+    pub fresh_ms: u64,
+    pub spool_bytes: u64,
+    /// The primary had purged these before they were archived. Later moments need a new base copy.
+    pub gap: GtidSet,
+    pub problem: Option<String>,
+}
+
+type Status = watch::Sender<ArchiveStatus>;
+
+/// Shows a problem, and logs it once.
+fn complain(status: &Status, error: &dyn std::fmt::Display) {
+    let text = Some(error.to_string());
+    if status.borrow().problem != text {
+        tracing::warn!(%error, "the archive is held up");
+        status.send_modify(|status| status.problem = text);
+    }
+}
+
+/// Runs until it is dropped, and tries again whatever fails. It returns only where primary and archive contradict each other.
+pub async fn archive(config: &StoreConfig, order: &Archive, status: &Status) -> BackupError {
+    loop {
+        let Err(error) = Box::pin(go_on_from_the_store(config, order, status)).await;
+        status.send_modify(|status| status.connected = false);
+        complain(status, &error);
+        if matches!(error, BackupError::Diverged(_)) {
+            return error;
+        }
+        sleep(RETRY_PAUSE).await;
+    }
+}
+
+async fn go_on_from_the_store(
+    config: &StoreConfig,
+    order: &Archive,
+    status: &Status,
+) -> Result<Infallible> {
+    let store = Store::open(config, Some(&order.cluster_id)).await?;
+    for (epoch, kept) in &order.ended {
+        store.end_epoch(&order.shelf, *epoch, kept).await?;
+    }
+    let spool = Spool::open(&store, &order.spool_dir, status).await?;
+    let end = store.archive_end(&order.shelf).await?;
+    status.send_modify(|status| status.archived = end.position.clone().unwrap_or_default());
+    let mut follower = Follower::new(&store, order, &spool, status, end);
+    tokio::select! {
+        failed = Box::pin(follower.run()) => failed,
+        failed = Box::pin(spool.upload()) => failed,
+    }
+}

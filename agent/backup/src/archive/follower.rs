@@ -1,0 +1,366 @@
+//! Reads a primary's binary log by GTID, and seals it as segments. It never tells the primary that it is a semi-synchronous replica.
+
+use std::{convert::Infallible, mem, time::Duration};
+
+use tokio::time::{Instant, sleep, timeout_at};
+use vt_proto::gtid::{GtidSet, GtidSource};
+use vt_store::{ArchiveEnd, Entry, Segment, SegmentWriter, Store, Transaction, blocking, now_ms};
+use vt_wire::{
+    Malformed,
+    binlog::stream::{Begin, Event, Intervals, StreamReader, dump_request},
+    command::CommandByte,
+    response::{ERR_BYTE, OK_BYTE},
+};
+
+use super::{Archive, RETRY_PAUSE, Status, complain, spool::Spool};
+use crate::{
+    connection::{Connection, ConnectionError, within},
+    error::{BackupError, Result},
+    server::{QUERY_TIME_MAX, parse_set},
+};
+
+const SEGMENT_TIME: Duration = Duration::from_secs(1);
+const SEGMENT_BYTES: usize = 8 << 20;
+/// Between two transactions. The primary sends a heartbeat five times a second.
+const SILENCE_MAX: Duration = Duration::from_secs(5);
+/// A pause before each read lets small transactions gather, so that they do not wake this process one by one.
+const GATHER_TIME: Duration = Duration::from_millis(20);
+const SESSION: &str = "SET @master_binlog_checksum = @@GLOBAL.binlog_checksum, @source_binlog_checksum = @@GLOBAL.binlog_checksum, \
+    @master_heartbeat_period = 200000000, @source_heartbeat_period = 200000000, @slave_uuid = UUID(), @replica_uuid = UUID()";
+/// So many archived transactions are read again at each connection, and compared.
+const COMPARED_MAX: usize = 100;
+/// What a segment's index says of one transaction.
+const TABLES_MAX: usize = 64;
+const STATEMENT_LENGTH_MAX: usize = 4096;
+
+pub struct Follower<'a> {
+    store: &'a Store,
+    order: &'a Archive,
+    spool: &'a Spool<'a>,
+    status: &'a Status,
+    /// Of what is in the store or in the spool.
+    end: ArchiveEnd,
+}
+
+/// What one connection has brought and is not sealed yet.
+struct Dump {
+    reader: StreamReader,
+    writer: SegmentWriter,
+    segment: Segment,
+    /// The transaction whose events are coming, and how many bytes of it the segment has. `None` also while a known one is passed over.
+    open: Option<Entry>,
+    /// The segment is sealed then, or at once if it gets its first transaction later.
+    due: Instant,
+    /// The primary's set at the start. Until that has come, a heartbeat does not say that there is no more.
+    backlog: GtidSet,
+    is_behind: bool,
+}
+
+impl<'a> Follower<'a> {
+    pub fn new(
+        store: &'a Store,
+        order: &'a Archive,
+        spool: &'a Spool<'a>,
+        status: &'a Status,
+        end: ArchiveEnd,
+    ) -> Self {
+        Self {
+            store,
+            order,
+            spool,
+            status,
+            end,
+        }
+    }
+
+    pub async fn run(&mut self) -> Result<Infallible> {
+        loop {
+            let outcome = self.follow().await;
+            self.status.send_modify(|status| status.connected = false);
+            match outcome {
+                Ok(()) => {}
+                Err(error @ (BackupError::Server(_) | BackupError::Login { .. })) => {
+                    complain(self.status, &error);
+                    sleep(RETRY_PAUSE).await;
+                }
+                Err(error) => return Err(error),
+            }
+            self.wait_for_room().await;
+        }
+    }
+
+    fn is_full(&self) -> bool {
+        self.status.borrow().spool_bytes > self.order.spool_bytes_max
+    }
+
+    async fn wait_for_room(&self) {
+        if self.is_full() {
+            drop(
+                self.status
+                    .subscribe()
+                    .wait_for(|status| status.spool_bytes <= self.order.spool_bytes_max / 2)
+                    .await,
+            );
+        }
+    }
+
+    /// One connection. It ends without an error when the spool is full.
+    async fn follow(&mut self) -> Result<()> {
+        let mut source = self.order.source.connect().await?;
+        let mut dump = self.request(&mut source).await?;
+        let outcome = self.read(&mut source, &mut dump).await;
+        drop(source);
+        if matches!(outcome, Err(BackupError::Server(_))) {
+            self.seal(&mut dump).await?;
+        }
+        outcome
+    }
+
+    async fn request(&mut self, source: &mut Connection) -> Result<Dump> {
+        source.query(SESSION, SILENCE_MAX).await?;
+        let sets = source
+            .texts(
+                "SELECT @@GLOBAL.gtid_purged, @@GLOBAL.gtid_executed",
+                SILENCE_MAX,
+            )
+            .await?;
+        let [purged, executed] = sets.into_iter().next().unwrap_or_default();
+        let (purged, backlog) = (parse_set(&purged)?, parse_set(&executed)?);
+        let position = self.end.position.get_or_insert_with(|| purged.clone());
+        let gap = purged.subtract(position);
+        if !gap.is_empty() {
+            tracing::error!(%gap, "the primary has purged transactions that the archive lacks; take a backup");
+            self.status
+                .send_modify(|status| status.gap = status.gap.union(&gap));
+            *position = position.union(&gap);
+        }
+        let recent = &mut self.end.recent;
+        recent.drain(..recent.len().saturating_sub(COMPARED_MAX));
+        let have = recent
+            .iter()
+            .fold(position.clone(), |have, known| have.subtract(&known.gtid))
+            .union(&purged);
+        let request = dump_request(rand::random::<u32>() | 1, &intervals(&have));
+        within(
+            SILENCE_MAX,
+            source.command(CommandByte::BINLOG_DUMP_GTID, &request),
+        )
+        .await?;
+        let writer = self
+            .store
+            .segment_writer(&self.order.shelf, self.order.epoch, position)?;
+        Ok(Dump {
+            reader: StreamReader::default(),
+            writer,
+            segment: Segment::default(),
+            open: None,
+            due: Instant::now(),
+            backlog,
+            is_behind: true,
+        })
+    }
+
+    async fn read(&mut self, source: &mut Connection, dump: &mut Dump) -> Result<()> {
+        loop {
+            let (is_inside, is_waiting) =
+                (dump.reader.is_inside(), !dump.segment.entries.is_empty());
+            if dump.segment.events.len() >= SEGMENT_BYTES
+                || (is_waiting && Instant::now() >= dump.due)
+            {
+                self.seal(dump).await?;
+                if self.is_full() && is_waiting {
+                    return Ok(());
+                }
+                // A transaction that is larger than the spool would never get through if it began again each time.
+                self.wait_for_room().await;
+                continue;
+            }
+            if !is_inside && !dump.is_behind && source.is_drained() {
+                sleep(GATHER_TIME).await;
+            }
+            let silence = if is_inside {
+                QUERY_TIME_MAX
+            } else {
+                SILENCE_MAX
+            };
+            let payload = match timeout_at(
+                if is_waiting {
+                    dump.due
+                } else {
+                    Instant::now() + silence
+                },
+                source.payload(),
+            )
+            .await
+            {
+                Ok(payload) => payload?,
+                Err(_) if is_waiting => continue,
+                Err(_) => return Err(ConnectionError::TimedOut(silence).into()),
+            };
+            match payload.split_first() {
+                Some((&OK_BYTE, event)) => self.take(dump, event).await?,
+                Some((&ERR_BYTE, _)) => return Err(ConnectionError::refused(&payload).into()),
+                _ => return Err(Malformed("the primary has ended the binary log").into()),
+            }
+        }
+    }
+
+    async fn take(&mut self, dump: &mut Dump, bytes: &[u8]) -> Result<()> {
+        let event = dump.reader.take(bytes)?;
+        match &event {
+            Event::Format => {
+                self.seal(dump).await?;
+                dump.segment.format = bytes.to_vec();
+                self.status.send_modify(|status| status.connected = true);
+            }
+            Event::Heartbeat => {
+                self.note_silence(dump);
+                return Ok(());
+            }
+            Event::Begin(begin) => {
+                dump.open = self.begin(begin, dump.writer.position())?;
+                dump.is_behind = now_ms().abs_diff(begin.time_us / 1000) > 200;
+            }
+            _ => {}
+        }
+        if let Some(open) = &mut dump.open {
+            describe(&mut open.transaction, &event);
+            dump.segment.events.extend_from_slice(bytes);
+            open.length += bytes.len();
+            open.ends = !dump.reader.is_inside();
+        }
+        dump.segment
+            .entries
+            .extend(dump.open.take_if(|open| open.ends));
+        Ok(())
+    }
+
+    fn note_silence(&self, dump: &Dump) {
+        let position = dump.writer.position();
+        if dump.segment.events.is_empty()
+            && self.status.borrow().spool_bytes == 0
+            && position.contains(&dump.backlog)
+        {
+            self.status.send_modify(|status| {
+                (status.archived, status.fresh_ms, status.problem) =
+                    (position.clone(), now_ms(), None)
+            });
+        }
+    }
+
+    /// `None`: the archive has this transaction.
+    fn begin(&self, begin: &Begin, position: &GtidSet) -> Result<Option<Entry>> {
+        let source = GtidSource::from_bytes(begin.id.sid, &String::from_utf8_lossy(&begin.id.tag))
+            .map_err(|_| Malformed("a GTID whose tag is not valid"))?;
+        let (is_known, mut gtid) = (position.has(&source, begin.id.gno), GtidSet::new());
+        gtid.add(source, begin.id.gno, begin.id.gno);
+        // The bytes of a transaction differ from server to server. The microsecond of its first commit does not.
+        if is_known
+            && self
+                .end
+                .recent
+                .iter()
+                .any(|known| known.gtid == gtid && known.time_us != begin.time_us)
+        {
+            return Err(BackupError::Diverged(gtid));
+        }
+        let transaction = Transaction {
+            gtid,
+            time_us: begin.time_us,
+            ..Transaction::default()
+        };
+        Ok((!is_known).then_some(Entry {
+            transaction,
+            length: 0,
+            ends: false,
+        }))
+    }
+
+    async fn seal(&mut self, dump: &mut Dump) -> Result<()> {
+        if dump.segment.events.is_empty() {
+            return Ok(());
+        }
+        dump.due = Instant::now() + SEGMENT_TIME;
+        let mut segment = mem::take(&mut dump.segment);
+        dump.segment.format.clone_from(&segment.format);
+        let fresh_ms = segment
+            .entries
+            .last()
+            .map_or(0, |last| last.transaction.time_us / 1000);
+        if let Some(newest) = segment.entries.rchunks(COMPARED_MAX).next() {
+            self.end.recent = newest
+                .iter()
+                .map(|entry| entry.transaction.clone())
+                .collect();
+        }
+        if let Some(open) = &mut dump.open {
+            segment.entries.push(open.clone());
+            open.length = 0;
+        }
+        let mut writer = dump.writer.clone();
+        let (object, writer) = blocking(move || (writer.seal(&segment), writer)).await;
+        self.spool.push(object, fresh_ms.min(now_ms())).await?;
+        self.end.position = Some(writer.position().clone());
+        dump.writer = writer;
+        Ok(())
+    }
+}
+
+/// Notes what a search looks for.
+fn describe(transaction: &mut Transaction, event: &Event<'_>) {
+    const FRAMES: [&[u8]; 5] = [b"BEGIN", b"COMMIT", b"ROLLBACK", b"SAVEPOINT", b"XA "];
+    let mut add = |schema: &[u8], table: &[u8]| {
+        let name = String::from_utf8_lossy(&[schema, b".", table].concat()).into_owned();
+        if !schema.is_empty()
+            && transaction.tables.len() < TABLES_MAX
+            && !transaction.tables.contains(&name)
+        {
+            transaction.tables.push(name);
+        }
+    };
+    match event {
+        Event::Table { schema, table } => add(schema, table),
+        Event::Statement { schemas, text }
+            if !FRAMES.iter().any(|frame| text.starts_with(frame)) =>
+        {
+            schemas.iter().for_each(|schema| add(schema, b""));
+            let text = String::from_utf8_lossy(&text[..text.len().min(STATEMENT_LENGTH_MAX)]);
+            // Statements are shown to operators: not with the hash of a password, and not with what steers a terminal.
+            transaction.statement = text
+                .split(" IDENTIFIED ")
+                .next()
+                .unwrap_or_default()
+                .replace(char::is_control, " ");
+        }
+        _ => {}
+    }
+}
+
+/// A set in the terms of the protocol, by way of its text.
+fn intervals(set: &GtidSet) -> Vec<Intervals> {
+    let mut sources: Vec<Intervals> = Vec::new();
+    for group in set.to_string().split(',') {
+        let mut parts = group.trim().split(':');
+        let uuid = parts.next().unwrap_or_default().replace('-', "");
+        let sid = u128::from_str_radix(&uuid, 16)
+            .unwrap_or_default()
+            .to_be_bytes();
+        sources.push(Intervals {
+            sid,
+            ..Intervals::default()
+        });
+        for part in parts {
+            let (from, to) = part.split_once('-').unwrap_or((part, part));
+            match (from.parse(), to.parse(), sources.last_mut()) {
+                (Ok(from), Ok(to), Some(source)) => source.intervals.push((from, to)),
+                _ => sources.push(Intervals {
+                    sid,
+                    tag: part.into(),
+                    intervals: Vec::new(),
+                }),
+            }
+        }
+    }
+    sources.retain(|source| !source.intervals.is_empty());
+    sources
+}

@@ -1,0 +1,280 @@
+//! Copies tables of an earlier moment into other schemas of a live primary, as ordinary logged statements. It never writes into a table
+//! that it has not made. Views, triggers, routines and foreign keys are left out: they would point at the live tables.
+
+use std::{path::PathBuf, time::Duration};
+
+use tokio::time::Instant;
+use vt_store::{Plan, Progress, Store};
+
+use crate::{
+    connection::{Connection, Row, within},
+    error::{BackupError, Result},
+    folder::in_folder,
+    restore::{Restored, lap, revive},
+    scratch::Mysqld,
+    server::{QUERY_TIME_MAX, Server, identifier},
+    tables::{Column, NEUTRAL_SESSION, Table},
+};
+
+/// Tables have such names until all of them are whole.
+const UNFINISHED: &str = "_vt_restoring_";
+/// Each INSERT is a transaction that the replicas must acknowledge, so it stays small.
+const INSERT_LENGTH: usize = 512 << 10;
+const STEP_TIME_MAX: Duration = Duration::from_secs(600);
+
+#[derive(Clone, Debug)]
+pub struct Beside {
+    pub plan: Plan,
+    pub mysqld: Mysqld,
+    /// It is made and removed, with all that it holds.
+    pub work_dir: PathBuf,
+    /// The primary. The rights of an application are enough.
+    pub into: Server,
+    /// From which schema into which.
+    pub schemas: Vec<(String, String)>,
+    /// Empty: all.
+    pub tables: Vec<String>,
+}
+
+struct Move {
+    from: Table,
+    unfinished: Table,
+    to: Table,
+}
+
+pub async fn restore_beside(
+    store: &Store,
+    order: &Beside,
+    progress: &Progress,
+) -> Result<Restored> {
+    // What can be refused is refused before hours of fetching.
+    let mut present = Table::all(&mut order.into.connect().await?)
+        .await?
+        .into_iter();
+    if let Some(table) =
+        present.find(|table| order.writes_into(table) && order.tables.contains(&table.name))
+    {
+        return Err(taken(&table));
+    }
+    in_folder(&order.work_dir, |folder| async move {
+        let (mut scratch, mut restored) =
+            revive(store, &order.plan, &order.mysqld, &folder, progress).await?;
+        let mut clock = Instant::now();
+        let moves = order.moves(&mut scratch.connection).await?;
+        let copied = copy_all(order, &moves, &mut scratch.connection, progress).await;
+        scratch.kill().await;
+        if copied.is_err()
+            && let Ok(mut live) = order.into.connect().await
+        {
+            // What cannot be dropped now, the next attempt drops.
+            let _ = order.drop_unfinished(&mut live).await;
+        }
+        (restored.tables, restored.rows, restored.check_ms) =
+            (moves.len() as u64, copied?, lap(&mut clock));
+        Ok(restored)
+    })
+    .await
+}
+
+fn taken(table: &Table) -> BackupError {
+    BackupError::Copy(format!(
+        "the table {table} exists, and a restore never writes over data: choose another name"
+    ))
+}
+
+impl Beside {
+    fn writes_into(&self, table: &Table) -> bool {
+        self.schemas.iter().any(|(_, to)| *to == table.schema)
+    }
+
+    async fn moves(&self, scratch: &mut Connection) -> Result<Vec<Move>> {
+        let absent = |what, name| {
+            BackupError::Copy(format!(
+                "there was no {what} {name} at that moment: check the name, or choose another moment"
+            ))
+        };
+        let (schemas, mut tables) = (
+            scratch.column("SHOW DATABASES").await?,
+            Table::all(scratch).await?,
+        );
+        tables.retain(|table| {
+            !table.name.starts_with(UNFINISHED)
+                && (self.tables.is_empty() || self.tables.contains(&table.name))
+        });
+        let mut moves = Vec::new();
+        for (from, to) in &self.schemas {
+            if !schemas.contains(from) {
+                return Err(absent("schema", from));
+            }
+            for table in tables.iter().filter(|table| table.schema == *from) {
+                let named = |name| Table {
+                    schema: to.clone(),
+                    name,
+                };
+                moves.push(Move {
+                    from: table.clone(),
+                    unfinished: named(format!("{UNFINISHED}{:016x}", rand::random::<u64>())),
+                    to: named(table.name.clone()),
+                });
+            }
+        }
+        match self
+            .tables
+            .iter()
+            .find(|name| moves.iter().all(|found| found.from.name != **name))
+        {
+            Some(name) => Err(absent("table", name)),
+            None => Ok(moves),
+        }
+    }
+
+    async fn drop_unfinished(&self, live: &mut Connection) -> Result<()> {
+        for table in Table::all(live).await? {
+            if self.writes_into(&table) && table.name.starts_with(UNFINISHED) {
+                live.run(&format!("DROP TABLE IF EXISTS {table}")).await?;
+            }
+        }
+        Ok(())
+    }
+}
+
+async fn copy_all(
+    order: &Beside,
+    moves: &[Move],
+    scratch: &mut Connection,
+    progress: &Progress,
+) -> Result<u64> {
+    let live = &mut order.into.connect().await?;
+    live.run(NEUTRAL_SESSION).await?;
+    scratch.run(NEUTRAL_SESSION).await?;
+    let present = std::collections::BTreeSet::from_iter(Table::all(live).await?);
+    if let Some(clash) = moves.iter().find(|each| present.contains(&each.to)) {
+        return Err(taken(&clash.to));
+    }
+    order.drop_unfinished(live).await?;
+    for (_, to) in &order.schemas {
+        live.run(&format!("CREATE DATABASE IF NOT EXISTS {}", identifier(to)))
+            .await?;
+    }
+    progress.begin("copying rows", 0);
+    let (mut rows, mut renames) = (0, Vec::new());
+    for Move {
+        from,
+        unfinished,
+        to,
+    } in moves
+    {
+        let [_, created] = scratch
+            .texts(&format!("SHOW CREATE TABLE {from}"), QUERY_TIME_MAX)
+            .await?
+            .pop()
+            .unwrap_or_default();
+        let definition = definition(&created, &from.name)
+            .ok_or_else(|| from.finding("its definition cannot be read".into()))?;
+        live.run(&format!("CREATE TABLE {unfinished}{definition}"))
+            .await?;
+        let columns = from.columns(scratch).await?;
+        copy_rows((scratch, from), (live, unfinished), &columns, progress).await?;
+        let (expected, found) = tokio::try_join!(
+            from.digest(scratch, &columns),
+            unfinished.digest(live, &columns)
+        )?;
+        if expected != found {
+            return Err(from.finding(format!(
+                "the backup has {expected}, and its copy on the primary {found}"
+            )));
+        }
+        rows += found.rows;
+        renames.push(format!("{unfinished} TO {to}"));
+    }
+    if !renames.is_empty() {
+        live.query(
+            &format!("RENAME TABLE {}", renames.join(", ")),
+            STEP_TIME_MAX,
+        )
+        .await?;
+    }
+    Ok(rows)
+}
+
+/// What follows the name in `SHOW CREATE TABLE`, without foreign keys. The server puts each on a line of its own.
+fn definition(created: &str, name: &str) -> Option<String> {
+    let rest = created
+        .strip_prefix("CREATE TABLE ")?
+        .strip_prefix(&identifier(name))?;
+    let mut lines: Vec<&str> = Vec::new();
+    for line in rest.split('\n') {
+        let mut outside_names = line.split('`').step_by(2).filter(|part| !part.is_empty());
+        if (outside_names.next(), outside_names.next())
+            != (Some("  CONSTRAINT "), Some(" FOREIGN KEY ("))
+        {
+            lines.push(line);
+        } else if !line.ends_with(',') {
+            let last = lines.last_mut()?;
+            *last = last.strip_suffix(',')?;
+        }
+    }
+    Some(lines.join("\n"))
+}
+
+async fn copy_rows(
+    (scratch, from): (&mut Connection, &Table),
+    (live, to): (&mut Connection, &Table),
+    columns: &[Column],
+    progress: &Progress,
+) -> Result<()> {
+    let names: Vec<_> = columns
+        .iter()
+        .map(|column| identifier(&column.name))
+        .collect();
+    let values: Vec<_> = columns
+        .iter()
+        .map(Column::exact)
+        .chain(["0".into()])
+        .collect();
+    let introducers: Vec<_> = columns.iter().map(Column::introducer).collect();
+    let mut insert = format!("INSERT INTO {to} ({}) VALUES ", names.join(", ")).into_bytes();
+    let start = insert.len();
+    // Texts come as the bytes that are stored, whatever their character set. The last value is for a table with generated columns alone.
+    scratch.run("SET character_set_results = binary").await?;
+    let select = format!("SELECT {} FROM {from}", values.join(", "));
+    let count = within(STEP_TIME_MAX, scratch.begin_query(select.as_bytes())).await?;
+    loop {
+        let row = within(STEP_TIME_MAX, scratch.next_row(count)).await?;
+        if insert.len() > start && (row.is_none() || insert.len() >= INSERT_LENGTH) {
+            insert.pop();
+            within(STEP_TIME_MAX, live.begin_query(&insert)).await?;
+            progress.advance(insert.len() as u64);
+            insert.truncate(start);
+        }
+        match row {
+            Some(row) => put_row(&mut insert, &row, &introducers),
+            None => return scratch.run("SET character_set_results = utf8mb4").await,
+        }
+    }
+}
+
+/// Appends `(...),`.
+fn put_row(out: &mut Vec<u8>, row: &Row, introducers: &[Option<&str>]) {
+    out.push(b'(');
+    for (value, introducer) in row.iter().zip(introducers) {
+        match (value, introducer) {
+            (None, _) => out.extend(b"NULL"),
+            (Some(number), None) => out.extend(number.iter().filter(|byte| byte.is_ascii_digit())),
+            (Some(text), Some(introducer)) => {
+                out.extend(introducer.as_bytes());
+                out.push(b'\'');
+                for &byte in &text[..] {
+                    if matches!(byte, b'\'' | b'\\') {
+                        out.push(byte);
+                    }
+                    out.push(byte);
+                }
+                out.push(b'\'');
+            }
+        }
+        out.push(b',');
+    }
+    out.pop_if(|last| *last == b',');
+    out.extend(b"),");
+}

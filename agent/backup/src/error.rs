@@ -1,0 +1,111 @@
+//! Why a backup, the archive, a restore or a proof has failed. No text here holds a secret.
+
+use std::{
+    io,
+    path::{Path, PathBuf},
+};
+
+use vt_proto::gtid::GtidSet;
+use vt_store::StoreError;
+use vt_wire::Malformed;
+
+use crate::connection::ConnectionError;
+
+pub(crate) type Result<T> = std::result::Result<T, BackupError>;
+
+#[derive(Debug, thiserror::Error)]
+pub enum BackupError {
+    #[error(transparent)]
+    Store(#[from] StoreError),
+    #[error("mysqld: {0}")]
+    Server(#[from] ConnectionError),
+    #[error("cannot log in to mysqld at {address}: {reason}")]
+    Login {
+        address: String,
+        reason: ConnectionError,
+    },
+    #[error("{}: {reason}", path.display())]
+    Disk { path: PathBuf, reason: io::Error },
+    #[error(
+        "a backup would leave these tables empty: {0}. Change them with ALTER TABLE ... ENGINE=InnoDB"
+    )]
+    Engine(String),
+    #[error(
+        "{0} lies outside the data directory, where a backup cannot restore it: create the table without DATA DIRECTORY"
+    )]
+    Outside(String),
+    #[error(
+        "backups cannot hold what mysqld encrypts ({0}): switch that encryption off; the store has its own"
+    )]
+    Encrypted(String),
+    #[error("mysqld is giving another copy: try again when that has ended")]
+    Busy,
+    #[error(
+        "page {page} of {file} has a wrong checksum on this tablet: take the backup from another tablet, and check this one's disk"
+    )]
+    PageDamaged { file: String, page: u64 },
+    #[error(
+        "the primary and the archive hold different transactions under the GTID {0}: take a backup now, and do not restore an older one past this transaction"
+    )]
+    Diverged(GtidSet),
+    #[error("{} is not empty, and a restore never writes over data: move its content away first", .0.display())]
+    NotEmpty(PathBuf),
+    #[error(
+        "the backup is from MySQL {backup} and this host has {found}: restore it with {backup}, then upgrade"
+    )]
+    Version { backup: String, found: String },
+    #[error("the restore needs {} MiB in {}, and {} MiB are free: make room, or use another host", needed >> 20, path.display(), free >> 20)]
+    Room {
+        path: PathBuf,
+        needed: u64,
+        free: u64,
+    },
+    #[error("mysqld cannot apply the archive: {0}")]
+    Apply(String),
+    #[error("{0}")]
+    Copy(String),
+    #[error("mysqld does not run on the restored copy: {0}")]
+    Start(String),
+    #[error("the restored copy has the transactions {found}, and should have {expected}")]
+    Position { found: GtidSet, expected: String },
+    #[error("table {table}: {finding}")]
+    Content { table: String, finding: String },
+}
+
+impl BackupError {
+    /// A stable name for events and scripts.
+    pub fn code(&self) -> &'static str {
+        match self {
+            Self::Store(error) => error.code(),
+            Self::Server(_) | Self::Login { .. } => "backup.server",
+            Self::Disk { .. } => "backup.disk",
+            Self::Engine(_) | Self::Outside(_) => "backup.engine",
+            Self::Encrypted(_) => "backup.encrypted",
+            Self::Busy => "backup.busy",
+            Self::PageDamaged { .. } => "backup.page_damaged",
+            Self::Diverged(_) => "archive.diverged",
+            Self::NotEmpty(_) => "restore.not_empty",
+            Self::Version { .. } => "restore.version",
+            Self::Room { .. } => "restore.room",
+            Self::Apply(_) => "restore.apply",
+            Self::Copy(_) => "restore.copy",
+            Self::Start(_) => "verify.start",
+            Self::Position { .. } => "verify.position",
+            Self::Content { .. } => "verify.content",
+        }
+    }
+}
+
+impl From<Malformed> for BackupError {
+    fn from(error: Malformed) -> Self {
+        Self::Server(error.into())
+    }
+}
+
+/// For `map_err`: names the file that an error is about.
+pub(crate) fn at(path: &Path) -> impl Fn(io::Error) -> BackupError {
+    move |reason| BackupError::Disk {
+        path: path.to_owned(),
+        reason,
+    }
+}

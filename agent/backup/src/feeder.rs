@@ -1,0 +1,206 @@
+//! Rolls a scratch server forward by playing its replication source. It sends the planned transactions and no other, so the server needs
+//! no condition to stop at.
+
+mod door;
+
+use std::{collections::VecDeque, convert::Infallible, time::Duration};
+
+use futures_util::{StreamExt, TryStreamExt, stream};
+use tokio::{
+    sync::watch,
+    time::{Instant, sleep},
+};
+use vt_proto::gtid::GtidSet;
+use vt_store::{Plan, Progress, Segment, Store};
+use vt_wire::{
+    Malformed,
+    binlog::{
+        EventHeader,
+        stream::{Begin, rotation},
+    },
+};
+
+use self::door::{Door, Replica, SERVER_ID};
+use crate::{
+    connection::Connection,
+    error::{BackupError, Result},
+    patience::patiently,
+    server::SCAN_TIME_MAX,
+};
+
+const SEGMENTS_AT_ONCE: usize = 8;
+/// Sent and not yet applied: it lies in the relay log. One transaction may be larger.
+const AHEAD_BYTES_MAX: usize = 128 << 20;
+const FAILURES: &str = "SELECT last_error_message FROM performance_schema.replication_applier_status_by_worker WHERE last_error_number \
+    UNION ALL SELECT last_error_message FROM performance_schema.replication_applier_status_by_coordinator WHERE last_error_number \
+    UNION ALL SELECT last_error_message FROM performance_schema.replication_connection_status WHERE last_error_number";
+
+/// Returns when the server has everything of the plan's target, and no channel.
+pub(crate) async fn roll_forward(
+    store: &Store,
+    plan: &Plan,
+    server: &mut Connection,
+    progress: &Progress,
+) -> Result<()> {
+    // The copy of a replica remembers its source.
+    server.run("RESET REPLICA ALL").await?;
+    let have = server.executed().await?;
+    if have.contains(&plan.target) {
+        return Ok(());
+    }
+    progress.begin("rolling forward", plan.target.subtract(&have).count());
+    let door = Door::open(&server.version).await?;
+    server.run(&door.statement()).await?;
+    server.run("START REPLICA").await?;
+    let (applied, seen) = watch::channel(have);
+    {
+        let mut feeding = Box::pin(feed(store, plan, door, seen));
+        tokio::select! {
+            Err(error) = &mut feeding => return Err(error),
+            outcome = wait_until_applied(server, &plan.target, &applied, progress) => outcome?,
+        }
+        server.run("STOP REPLICA").await?;
+    }
+    server.run("RESET REPLICA ALL").await
+}
+
+async fn wait_until_applied(
+    server: &mut Connection,
+    target: &GtidSet,
+    applied: &watch::Sender<GtidSet>,
+    progress: &Progress,
+) -> Result<()> {
+    let mut moved = Instant::now();
+    loop {
+        let executed = server.executed().await?;
+        let more = executed
+            .subtract(&applied.send_replace(executed.clone()))
+            .count();
+        progress.advance(more);
+        if executed.contains(target) {
+            return Ok(());
+        }
+        if more > 0 {
+            moved = Instant::now();
+        } else if let Some(failure) = server.column(FAILURES).await?.into_iter().next() {
+            return Err(BackupError::Apply(failure));
+        } else if moved.elapsed() > SCAN_TIME_MAX {
+            return Err(BackupError::Apply(format!(
+                "it has applied nothing for a day, and lacks {}",
+                target.subtract(&executed)
+            )));
+        }
+        sleep(Duration::from_millis(50)).await;
+    }
+}
+
+struct Feeder {
+    replica: Replica,
+    /// The last format description that was sent.
+    format: Vec<u8>,
+    files: u32,
+    /// The logical time of the last transaction.
+    sequence: u64,
+    is_inside: bool,
+    /// What the server had, and the whole transactions that were sent.
+    sent: GtidSet,
+}
+
+/// Ends only by an error: the connection stays open until the server has applied everything.
+async fn feed(
+    store: &Store,
+    plan: &Plan,
+    door: Door,
+    mut applied: watch::Receiver<GtidSet>,
+) -> Result<Infallible> {
+    let have = applied.borrow().clone();
+    let mut feeder = Feeder {
+        replica: door.admit().await?,
+        format: Vec::new(),
+        files: 0,
+        sequence: 0,
+        is_inside: false,
+        sent: have.clone(),
+    };
+    let (mut ahead, mut ahead_bytes) = (VecDeque::new(), 0);
+    for leg in &plan.legs {
+        // Another leg may come from another server, whose logical times mean nothing beside these.
+        feeder.sequence = u64::MAX;
+        let take = leg.take.subtract(&have);
+        let fetch = |name: String| patiently(move || store.segment(name.clone()));
+        let mut segments = stream::iter(leg.segments())
+            .map(fetch)
+            .buffered(SEGMENTS_AT_ONCE);
+        while let Some(segment) = segments.try_next().await? {
+            feeder.put(&segment, &take)?;
+            if let Err(error) = feeder.replica.flush().await {
+                // A server that hangs up has a reason, which `wait_until_applied` is about to read.
+                sleep(Duration::from_secs(5)).await;
+                return Err(error.into());
+            }
+            let weight = segment.events.len().max(16 << 10);
+            ahead.push_back((feeder.sent.clone(), weight));
+            ahead_bytes += weight;
+            while ahead_bytes > AHEAD_BYTES_MAX
+                && let Some((set, weight)) = ahead.pop_front()
+            {
+                drop(applied.wait_for(|applied| applied.contains(&set)).await);
+                ahead_bytes -= weight;
+            }
+        }
+    }
+    let lacking = plan.target.subtract(&feeder.sent);
+    if !lacking.is_empty() {
+        return Err(BackupError::Apply(format!(
+            "the planned segments lack the transactions {lacking}"
+        )));
+    }
+    std::future::pending().await
+}
+
+impl Feeder {
+    fn put(&mut self, segment: &Segment, take: &GtidSet) -> std::result::Result<(), Malformed> {
+        let (mut rest, mut whole) = (&segment.events[..], GtidSet::new());
+        for entry in &segment.entries {
+            let mut events = rest
+                .split_off(..entry.length)
+                .ok_or(Malformed("a segment shorter than its index"))?;
+            if !take.contains(&entry.transaction.gtid) {
+                continue;
+            }
+            if !self.is_inside {
+                let sequence = Begin::parse(events)?.sequence;
+                if sequence <= self.sequence || segment.format != self.format {
+                    self.begin_file(&segment.format);
+                }
+                self.sequence = sequence;
+            }
+            while !events.is_empty() {
+                let length = EventHeader::parse(events)?.length as usize;
+                self.replica.put_event(
+                    events
+                        .split_off(..length)
+                        .ok_or(Malformed("an event that is cut short"))?,
+                );
+            }
+            self.is_inside = !entry.ends;
+            if entry.ends {
+                whole = whole.union(&entry.transaction.gtid);
+            }
+        }
+        self.sent = self.sent.union(&whole);
+        Ok(())
+    }
+
+    /// The server's workers finish what they have, and count logical time anew.
+    fn begin_file(&mut self, format: &[u8]) {
+        self.files += 1;
+        self.replica.put_event(&rotation(
+            SERVER_ID,
+            &format!("archive.{:09}", self.files),
+            &self.format,
+        ));
+        self.replica.put_event(format);
+        self.format = format.to_vec();
+    }
+}

@@ -1,0 +1,198 @@
+//! A test restore: a scratch server starts on a backup, rolls forward, and has every table checked. It repairs nothing, and stops nothing
+//! on the live server that it compares with.
+
+use std::{collections::BTreeMap, path::PathBuf, time::Duration};
+
+use rand::seq::SliceRandom;
+use tokio::time::{Instant, sleep};
+use vt_proto::gtid::GtidSet;
+use vt_store::{Moment, Plan, Progress, Shelf, Store, StoreError, now_ms};
+
+use crate::{
+    connection::{Connection, ConnectionError},
+    error::{BackupError, Result},
+    folder::in_folder,
+    restore::{Restored, lap, revive},
+    scratch::{Mysqld, Scratch},
+    server::{SCAN_TIME_MAX, Server},
+    tables::{Column, Digest, NEUTRAL_SESSION, Table},
+};
+
+/// So much of the archive is applied.
+const ROLL_MS: u64 = 3_600_000;
+/// So long a live server is given for a moment without a commit, and then the archive to reach that moment.
+const WAIT_MAX: Duration = Duration::from_secs(4);
+/// A snapshot holds back the live server's purge. Tables are drawn at random until this has passed.
+const SNAPSHOT_TIME_MAX: Duration = Duration::from_secs(300);
+const ER_QUERY_TIMEOUT: u16 = 3024;
+/// The agents write some of its rows past the binary log.
+const INTERNAL_SCHEMA: &str = "vitrail";
+/// Changes when a table is made, dropped, renamed or rebuilt, none of which a snapshot hides.
+const DICTIONARY: &str = "SELECT SUM(CRC32(CONCAT_WS(',', table_id, name, n_cols, space))) FROM information_schema.innodb_tables WHERE name NOT LIKE '%#sql%'";
+
+#[derive(Clone, Debug)]
+pub struct Prove {
+    pub shelf: Shelf,
+    pub backup: String,
+    pub mysqld: Mysqld,
+    /// It is made and removed, with all that it holds.
+    pub work_dir: PathBuf,
+    /// A tablet of the same replica set. Backups of the last hour are compared with it.
+    pub live: Option<Server>,
+}
+
+type Digests = BTreeMap<Table, (Vec<Column>, Digest)>;
+
+pub async fn prove(store: &Store, order: &Prove, progress: &Progress) -> Result<Restored> {
+    progress.begin("preparing", 0);
+    let (plan, live) = Box::pin(choose(store, order, progress)).await?;
+    in_folder(&order.work_dir, |folder| async move {
+        let (mut scratch, mut restored) =
+            revive(store, &plan, &order.mysqld, &folder, progress).await?;
+        let checked = check(&mut scratch, live, &mut restored, progress).await;
+        scratch.explain(checked).await?;
+        scratch.kill().await;
+        Ok(restored)
+    })
+    .await
+}
+
+/// The best moment that the archive reaches. A gap in it does not speak against the backup: coverage and `store check` tell of it.
+async fn choose(store: &Store, order: &Prove, progress: &Progress) -> Result<(Plan, Digests)> {
+    let alone = store
+        .plan(&order.shelf, &Moment::Backup, Some(&order.backup))
+        .await?;
+    let reach = |moment: Moment| async move {
+        match store.plan(&order.shelf, &moment, Some(&order.backup)).await {
+            Err(StoreError::Unreachable(_)) => Ok(None),
+            other => other.map(Some),
+        }
+    };
+    let until_ms = alone.base.end_ms + ROLL_MS;
+    if until_ms < now_ms() {
+        return Ok((
+            reach(Moment::Time {
+                unix_us: until_ms * 1000,
+            })
+            .await?
+            .unwrap_or(alone),
+            Digests::new(),
+        ));
+    }
+    if let Some(server) = &order.live {
+        match witness(server, progress).await {
+            Ok((gtid, digests)) => {
+                let begun = Instant::now();
+                while begun.elapsed() < WAIT_MAX {
+                    if let Some(plan) = reach(Moment::Set(gtid.clone())).await? {
+                        return Ok((plan, digests));
+                    }
+                    sleep(Duration::from_millis(500)).await;
+                }
+            }
+            Err(error) => {
+                tracing::info!(%error, "the test restore is not compared with the live tablet")
+            }
+        }
+    }
+    Ok((
+        reach(Moment::Latest).await?.unwrap_or(alone),
+        Digests::new(),
+    ))
+}
+
+/// Begins a snapshot whose GTID set is known, because nothing was committed while it was taken.
+async fn snapshot(live: &mut Connection) -> Result<GtidSet> {
+    let begun = Instant::now();
+    while begun.elapsed() < WAIT_MAX {
+        let before = live.executed().await?;
+        live.run("START TRANSACTION WITH CONSISTENT SNAPSHOT, READ ONLY")
+            .await?;
+        if live.executed_at_most().await? == before {
+            return Ok(before);
+        }
+        sleep(Duration::from_millis(2)).await;
+    }
+    Err(BackupError::Copy(
+        "it had no moment without a commit".into(),
+    ))
+}
+
+async fn witness(server: &Server, progress: &Progress) -> Result<(GtidSet, Digests)> {
+    let live = &mut server.connect().await?;
+    live.run(NEUTRAL_SESSION).await?;
+    live.run(&format!(
+        "SET SESSION lock_wait_timeout = 5, max_execution_time = {}",
+        SNAPSHOT_TIME_MAX.as_millis()
+    ))
+    .await?;
+    let dictionary = live.column(DICTIONARY).await?;
+    let mut tables = Table::all(live).await?;
+    tables.retain(|table| table.schema != INTERNAL_SCHEMA);
+    tables.shuffle(&mut rand::rng());
+    progress.begin("reading the live tablet", tables.len() as u64);
+    let (gtid, begun, mut digests) = (snapshot(live).await?, Instant::now(), Digests::new());
+    live.run("SAVEPOINT unlocked").await?;
+    while begun.elapsed() < SNAPSHOT_TIME_MAX
+        && let Some(table) = tables.pop()
+    {
+        let columns = table.columns(live).await?;
+        match table.digest(live, &columns).await {
+            Err(BackupError::Server(ConnectionError::Refused {
+                code: ER_QUERY_TIMEOUT,
+                ..
+            })) => break,
+            digest => digests.insert(table, (columns, digest?)),
+        };
+        // This gives the table's lock back, so that DDL does not wait for the others.
+        live.run("ROLLBACK TO unlocked").await?;
+        progress.advance(1);
+    }
+    live.run("ROLLBACK").await?;
+    if live.column(DICTIONARY).await? != dictionary {
+        return Err(BackupError::Copy(
+            "its tables were altered meanwhile".into(),
+        ));
+    }
+    Ok((gtid, digests))
+}
+
+async fn check(
+    scratch: &mut Scratch,
+    mut live: Digests,
+    restored: &mut Restored,
+    progress: &Progress,
+) -> Result<()> {
+    let (server, mut clock) = (&mut scratch.connection, Instant::now());
+    server.run(NEUTRAL_SESSION).await?;
+    let tables = Table::all(server).await?;
+    restored.tables = tables.len() as u64;
+    progress.begin("checking tables", restored.tables);
+    for table in tables {
+        let lines = server
+            .texts::<4>(&format!("CHECK TABLE {table}"), SCAN_TIME_MAX)
+            .await?;
+        let lines: Vec<_> = lines.into_iter().map(|[.., text]| text).collect();
+        if lines.last().is_none_or(|verdict| verdict != "OK") {
+            return Err(table.finding(lines.join("; ")));
+        }
+        let columns = table.columns(server).await?;
+        let digest = table.digest(server, &columns).await?;
+        if let Some((_, theirs)) = live.remove(&table).filter(|(theirs, _)| *theirs == columns) {
+            if theirs != digest {
+                return Err(table.finding(format!(
+                    "the restored copy has {digest} and the live tablet {theirs}, both at {}",
+                    restored.gtid
+                )));
+            }
+            restored.compared = true;
+        }
+        restored.rows += digest.rows;
+        progress.advance(1);
+    }
+    if let Some((table, _)) = live.pop_first() {
+        return Err(table.finding("the live tablet has it, and the restored copy does not".into()));
+    }
+    restored.check_ms = lap(&mut clock);
+    scratch.require_clean_log().await
+}

@@ -1,0 +1,181 @@
+//! Carries out a plan: fetches the base copy, starts a scratch server on it and rolls it forward. It never writes into a folder that holds data.
+
+use std::{
+    fmt,
+    fs::{self, File},
+    io,
+    os::unix::fs::MetadataExt,
+    path::{Path, PathBuf},
+};
+
+use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
+use vt_proto::gtid::GtidSet;
+use vt_store::{Plan, Progress, Store, blocking, gtid_text};
+
+use crate::{
+    connection::ConnectionError,
+    error::{BackupError, Result, at},
+    feeder::roll_forward,
+    folder::{in_folder, tree},
+    scratch::{DATA, Mysqld, Scratch},
+    tables::Table,
+    unpack::unpack,
+};
+
+#[derive(Clone)]
+pub struct Restore {
+    pub plan: Plan,
+    pub mysqld: Mysqld,
+    /// Absent or empty. The work is done in `<data_dir>.restoring`, so this is whole or untouched.
+    pub data_dir: PathBuf,
+    /// They run at the end, with all rights and without a GTID. They may hold passwords.
+    pub statements: Vec<String>,
+}
+
+impl fmt::Debug for Restore {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(
+            f,
+            "Restore({} into {})",
+            self.plan.base.id,
+            self.data_dir.display()
+        )
+    }
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Restored {
+    /// As the server told it.
+    #[serde(with = "gtid_text")]
+    pub gtid: GtidSet,
+    pub tables: u64,
+    /// Those that were checked or copied. [`restore`] does not count them.
+    pub rows: u64,
+    pub fetch_ms: u64,
+    pub start_ms: u64,
+    pub roll_ms: u64,
+    pub check_ms: u64,
+    /// Rows were compared with those of a live server.
+    pub compared: bool,
+}
+
+/// Milliseconds since `clock`, which is then set to now.
+pub(crate) fn lap(clock: &mut Instant) -> u64 {
+    std::mem::replace(clock, Instant::now())
+        .elapsed()
+        .as_millis() as u64
+}
+
+/// A scratch server in `folder` that stands at the plan's target.
+pub(crate) async fn revive(
+    store: &Store,
+    plan: &Plan,
+    mysqld: &Mysqld,
+    folder: &Path,
+    progress: &Progress,
+) -> Result<(Scratch, Restored)> {
+    let (base, mut restored, mut clock) = (&plan.base, Restored::default(), Instant::now());
+    mysqld.require_fit(base).await?;
+    Box::pin(unpack(store, base, &folder.join(DATA), progress)).await?;
+    restored.fetch_ms = lap(&mut clock);
+    progress.begin("starting mysqld", 0);
+    let mut scratch = Scratch::start(mysqld, folder, base).await?;
+    let found = scratch.connection.executed().await?;
+    if !found.contains(&base.gtid_low) || !base.gtid_high.contains(&found) {
+        return Err(BackupError::Position {
+            found,
+            expected: format!("at least {} and at most {}", base.gtid_low, base.gtid_high),
+        });
+    }
+    restored.start_ms = lap(&mut clock);
+    let rolled = roll_forward(store, plan, &mut scratch.connection, progress).await;
+    scratch.explain(rolled).await?;
+    restored.gtid = scratch.connection.executed().await?;
+    if plan.exact && restored.gtid != plan.target {
+        return Err(BackupError::Position {
+            found: restored.gtid,
+            expected: plan.target.to_string(),
+        });
+    }
+    restored.roll_ms = lap(&mut clock);
+    Ok((scratch, restored))
+}
+
+/// Makes a data directory that was shut down cleanly, and has no server uuid, no channel and no binary log.
+pub async fn restore(store: &Store, order: &Restore, progress: &Progress) -> Result<Restored> {
+    let wanted = order.data_dir.clone();
+    let data_dir = blocking(move || vacant(&wanted)).await?;
+    in_folder(
+        &data_dir.with_added_extension("restoring"),
+        |folder| async move {
+            let (mut scratch, mut restored) =
+                revive(store, &order.plan, &order.mysqld, &folder, progress).await?;
+            let mut clock = Instant::now();
+            let tables = Table::all(&mut scratch.connection).await?;
+            restored.tables = tables.len() as u64;
+            progress.begin("opening tables", restored.tables);
+            for table in tables {
+                table.require_readable(&mut scratch.connection).await?;
+                progress.advance(1);
+            }
+            for (number, statement) in (1..).zip(&order.statements) {
+                scratch
+                    .connection
+                    .run(statement)
+                    .await
+                    .map_err(|error| match error {
+                        // The server's text may repeat a password.
+                        BackupError::Server(ConnectionError::Refused { code, .. }) => {
+                            BackupError::Start(format!(
+                                "it refuses closing statement {number} with error {code}"
+                            ))
+                        }
+                        other => other,
+                    })?;
+            }
+            progress.begin("stopping mysqld", 0);
+            scratch.stop().await?;
+            let data = folder.join(DATA);
+            let data = blocking(move || settle(&data).map(|()| data))
+                .await
+                .map_err(at(&folder))?;
+            // A rename fails if somebody has put files there meanwhile.
+            blocking(move || {
+                fs::rename(data, &data_dir)
+                    .and_then(|()| File::open(data_dir.join(".."))?.sync_all())
+            })
+            .await
+            .map_err(at(&order.data_dir))?;
+            restored.check_ms = lap(&mut clock);
+            Ok(restored)
+        },
+    )
+    .await
+}
+
+/// The real path of a folder that a rename can put in place.
+fn vacant(path: &Path) -> Result<PathBuf> {
+    let real = match path.canonicalize() {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(path.to_owned()),
+        other => other.map_err(at(path))?,
+    };
+    let device = |path: &Path| path.metadata().map(|found| found.dev()).map_err(at(path));
+    if device(&real)? != device(&real.join(".."))? {
+        return Err(at(path)(io::Error::other(
+            "a restore cannot replace a mount point: make a folder below it the data directory",
+        )));
+    }
+    match fs::read_dir(&real).map_err(at(path))?.next() {
+        Some(_) => Err(BackupError::NotEmpty(path.to_owned())),
+        None => Ok(real),
+    }
+}
+
+/// Removes what belongs to the scratch server, and puts the rest on disk: mysqld has synced only the files that it changed.
+fn settle(data: &Path) -> io::Result<()> {
+    fs::remove_file(data.join("auto.cnf"))?;
+    tree(data)?
+        .iter()
+        .try_for_each(|path| File::open(path)?.sync_all())
+}

@@ -1,0 +1,290 @@
+//! A private mysqld on a restored folder. It listens on no port, writes no binary log, and never outlives the process that started it.
+
+use std::{
+    fs::{self, File},
+    io,
+    os::fd::AsRawFd,
+    path::{Path, PathBuf},
+    process::Stdio,
+    time::Duration,
+};
+
+use tokio::{
+    process::{Child, ChildStdin, Command},
+    time::{Instant, sleep, timeout},
+};
+use vt_store::{Manifest, blocking};
+
+use crate::{
+    connection::{Account, Address, Connection, ConnectionError},
+    error::{BackupError, Result, at},
+    folder::hand_over,
+    server::{Server, random_password, release},
+};
+
+/// The settings that a manifest records, and the only ones that are taken from it.
+pub(crate) const INHERITED_SETTINGS: [&str; 5] = [
+    "innodb_page_size",
+    "innodb_data_file_path",
+    "innodb_checksum_algorithm",
+    "lower_case_table_names",
+    "partial_revokes",
+];
+/// The data directory, below the working folder.
+pub(crate) const DATA: &str = "data";
+const USER: &str = "vt_restore";
+const VERSION_TIME_MAX: Duration = Duration::from_secs(30);
+/// Recovery applies the redo log of a whole stage of the copy, and a clean stop writes the whole buffer pool.
+const START_OR_STOP_TIME_MAX: Duration = Duration::from_secs(2 * 3600);
+/// Becomes the program in its arguments, and kills its own process group when the other end of its standard input closes. The kernel
+/// closes that end even if we are killed.
+const LIFELINE: &str = r#"exec 3<&0; (read -r _ <&3; kill -s KILL 0) & exec "$@" </dev/null 3<&-"#;
+/// Paths are relative to the data directory, because that of a socket has at most 107 bytes.
+const OPTIONS: &[&str] = &[
+    "--socket=../socket",
+    "--skip-networking",
+    "--loose-mysqlx=OFF",
+    "--skip-log-bin",
+    "--skip-replica-start",
+    "--server-id=4294967294",
+    "--replicate-same-server-id",
+    "--gtid-mode=ON",
+    "--enforce-gtid-consistency=ON",
+    "--event-scheduler=OFF",
+    "--persisted-globals-load=OFF",
+    "--secure-file-priv=NULL",
+    "--auto-generate-certs=OFF",
+    "--loose-sha256-password-auto-generate-rsa-keys=OFF",
+    "--caching-sha2-password-auto-generate-rsa-keys=OFF",
+    "--max-allowed-packet=1G",
+    "--wait-timeout=604800",
+    "--net-write-timeout=3600",
+    "--max-relay-log-size=64M",
+    "--sync-relay-log=0",
+    // The feeder sends no heartbeats: it is in our own process, and its failures are seen there.
+    "--replica-net-timeout=604800",
+    "--replica-parallel-workers=8",
+    "--loose-replica-parallel-type=LOGICAL_CLOCK",
+    "--replica-preserve-commit-order=ON",
+    "--innodb-buffer-pool-size=256M",
+    "--innodb-buffer-pool-load-at-startup=OFF",
+    // After a crash the restore begins again from the store.
+    "--innodb-flush-log-at-trx-commit=0",
+    "--innodb-doublewrite=OFF",
+    "--innodb-flush-method=fsync",
+    "--performance-schema-digests-size=0",
+    "--performance-schema-error-size=0",
+    "--performance-schema-events-statements-history-long-size=0",
+    "--performance-schema-instrument=%=OFF",
+];
+
+#[derive(Clone, Debug)]
+pub struct Mysqld {
+    pub program: PathBuf,
+    /// The account that it changes to; needed where we are root.
+    pub user: Option<String>,
+    /// They win over ours, as in `--innodb-buffer-pool-size=8G`.
+    pub options: Vec<String>,
+}
+
+impl Mysqld {
+    /// Only the series that wrote a redo log can apply it.
+    pub(crate) async fn require_fit(&self, manifest: &Manifest) -> Result<()> {
+        let mut command = Command::new(&self.program);
+        command
+            .args(["--no-defaults", "--version"])
+            .stdin(Stdio::null())
+            .kill_on_drop(true);
+        let output = timeout(VERSION_TIME_MAX, command.output())
+            .await
+            .unwrap_or_else(|late| Err(late.into()));
+        let text = String::from_utf8_lossy(&output.map_err(at(&self.program))?.stdout).into_owned();
+        let found = text
+            .split_whitespace()
+            .skip_while(|word| *word != "Ver")
+            .nth(1)
+            .unwrap_or("a mysqld that does not tell its version");
+        let (ours, theirs) = (release(found), release(&manifest.server_version));
+        if ours[..2] == theirs[..2]
+            && ours >= theirs
+            && (ours < [8, 0, 30]) == (theirs < [8, 0, 30])
+        {
+            return Ok(());
+        }
+        Err(BackupError::Version {
+            backup: manifest.server_version.clone(),
+            found: found.to_owned(),
+        })
+    }
+
+    fn command(&self, folder: &Path, manifest: &Manifest) -> Command {
+        let mut command = Command::new("/bin/sh");
+        command
+            .args(["-c", LIFELINE, "sh"])
+            .arg(&self.program)
+            .arg("--no-defaults")
+            .args(OPTIONS);
+        for (option, name) in [
+            ("datadir", DATA),
+            ("init-file", "init.sql"),
+            ("pid-file", "pid"),
+            ("relay-log", "relay"),
+            ("tmpdir", ""),
+        ] {
+            command.arg(format!("--{option}={}", folder.join(name).display()));
+        }
+        let settings = manifest
+            .settings
+            .iter()
+            .filter(|(name, _)| INHERITED_SETTINGS.contains(&name.as_str()));
+        command.args(settings.map(|(name, value)| format!("--{name}={value}")));
+        command
+            .args(self.user.iter().map(|user| format!("--user={user}")))
+            .args(&self.options);
+        // It must not speak to systemd in the agent's name.
+        command
+            .env_remove("NOTIFY_SOCKET")
+            .process_group(0)
+            .kill_on_drop(true)
+            .stdin(Stdio::piped())
+            .stdout(Stdio::null());
+        command
+    }
+}
+
+pub(crate) struct Scratch {
+    /// With all rights.
+    pub connection: Connection,
+    child: Child,
+    _lifeline: Option<ChildStdin>,
+    log: PathBuf,
+}
+
+impl Scratch {
+    /// Starts on [`DATA`] in `folder`, and returns when recovery is over.
+    pub async fn start(mysqld: &Mysqld, folder: &Path, manifest: &Manifest) -> Result<Self> {
+        let account = Account {
+            user: USER.into(),
+            password: random_password(),
+        };
+        let (place, password, user) = (
+            folder.to_owned(),
+            account.password.clone(),
+            mysqld.user.clone(),
+        );
+        let handle = blocking(move || prepare(&place, &password, user.as_deref()))
+            .await
+            .map_err(at(folder))?;
+        let server = Server {
+            address: Address::Socket(format!("/proc/self/fd/{}/socket", handle.as_raw_fd()).into()),
+            account,
+        };
+        let log = folder.join("error.log");
+        let output = File::create_new(&log).map_err(at(&log))?;
+        let mut child = mysqld
+            .command(folder, manifest)
+            .stderr(output)
+            .spawn()
+            .map_err(at(&mysqld.program))?;
+        let (lifeline, begun) = (child.stdin.take(), Instant::now());
+        loop {
+            let reason = match server.connect().await {
+                Ok(connection) => {
+                    return Ok(Self {
+                        connection,
+                        child,
+                        _lifeline: lifeline,
+                        log,
+                    });
+                }
+                Err(
+                    error @ BackupError::Login {
+                        reason: ConnectionError::Refused { .. },
+                        ..
+                    },
+                ) => Some(error.to_string()),
+                Err(error) if begun.elapsed() > START_OR_STOP_TIME_MAX => Some(error.to_string()),
+                Err(_) => child
+                    .try_wait()
+                    .map_err(at(&mysqld.program))?
+                    .map(|status| format!("it ended with {status}")),
+            };
+            if let Some(reason) = reason {
+                return Err(BackupError::Start(format!(
+                    "{reason}. {}",
+                    errors(&log, "").await
+                )));
+            }
+            sleep(Duration::from_millis(25)).await;
+        }
+    }
+
+    /// Fails if InnoDB has logged an error. Other parts of the server complain of the relay logs that a copy lacks.
+    pub async fn require_clean_log(&mut self) -> Result<()> {
+        let errors = errors(&self.log, "[InnoDB]").await;
+        if errors.is_empty() {
+            Ok(())
+        } else {
+            Err(BackupError::Start(errors))
+        }
+    }
+
+    /// Where the connection broke, the server's log says more than the error does.
+    pub async fn explain<T>(&mut self, outcome: Result<T>) -> Result<T> {
+        match outcome {
+            Err(BackupError::Server(error @ ConnectionError::Io(_))) => Err(BackupError::Start(
+                format!("{error}. {}", errors(&self.log, "[InnoDB]").await),
+            )),
+            other => other,
+        }
+    }
+
+    /// Removes our account and stops cleanly, so that the data can be used.
+    pub async fn stop(mut self) -> Result<()> {
+        self.connection
+            .run(&format!("DROP USER {USER}@localhost"))
+            .await?;
+        self.connection.run("SHUTDOWN").await?;
+        drop(self.connection);
+        match timeout(START_OR_STOP_TIME_MAX, self.child.wait()).await {
+            Ok(Ok(status)) if status.success() => Ok(()),
+            _ => Err(BackupError::Start(format!(
+                "it did not stop cleanly. {}",
+                errors(&self.log, "").await
+            ))),
+        }
+    }
+
+    /// For data that are thrown away.
+    pub async fn kill(mut self) {
+        let _ = timeout(VERSION_TIME_MAX, self.child.kill()).await;
+    }
+}
+
+/// The accounts in the copy have passwords that may be lost, so the server makes one for us as it starts.
+fn prepare(folder: &Path, password: &str, user: Option<&str>) -> io::Result<File> {
+    let account = format!("{USER}@localhost");
+    fs::write(
+        folder.join("init.sql"),
+        format!(
+            "DROP USER IF EXISTS {account};\nCREATE USER {account} IDENTIFIED BY '{password}';\nGRANT ALL ON *.* TO {account} WITH GRANT OPTION;\n"
+        ),
+    )?;
+    if let Some(name) = user {
+        let user = nix::unistd::User::from_name(name)?
+            .ok_or_else(|| io::Error::other(format!("this host has no user {name}")))?;
+        hand_over(folder, user.uid.as_raw(), user.gid.as_raw())?;
+    }
+    File::open(folder)
+}
+
+/// The first errors in the log that hold `mark`.
+async fn errors(log: &Path, mark: &str) -> String {
+    let bytes = tokio::fs::read(log).await.unwrap_or_default();
+    let text = String::from_utf8_lossy(&bytes);
+    let errors = text
+        .lines()
+        .filter(|line| line.contains(mark))
+        .filter_map(|line| Some(line.split_once("[ERROR] ")?.1));
+    errors.take(4).collect::<Vec<_>>().join(" ")
+}

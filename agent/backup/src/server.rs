@@ -1,0 +1,146 @@
+//! A server with the account to use there, and the small questions that every part of this crate asks it.
+
+use std::time::Duration;
+
+use vt_proto::gtid::GtidSet;
+use vt_wire::Malformed;
+
+use crate::{
+    connection::{Account, Address, Connection},
+    error::{BackupError, Result},
+};
+
+/// For a statement whose work does not grow with the rows.
+pub(crate) const QUERY_TIME_MAX: Duration = Duration::from_secs(120);
+/// For work that reads a whole table or server.
+pub(crate) const SCAN_TIME_MAX: Duration = Duration::from_secs(24 * 3600);
+pub(crate) const SYSTEM_SCHEMAS: &str =
+    "('mysql', 'sys', 'performance_schema', 'information_schema')";
+
+#[derive(Clone, Debug)]
+pub struct Server {
+    pub address: Address,
+    pub account: Account,
+}
+
+impl Server {
+    pub(crate) async fn connect(&self) -> Result<Connection> {
+        let opened = Connection::open(&self.address, &self.account).await;
+        opened.map_err(|reason| BackupError::Login {
+            address: self.address.to_string(),
+            reason,
+        })
+    }
+}
+
+impl Connection {
+    pub(crate) async fn run(&mut self, sql: &str) -> Result<()> {
+        Ok(self.query(sql, QUERY_TIME_MAX).await.map(drop)?)
+    }
+
+    /// Rows of `N` texts. NULL is an empty text.
+    pub(crate) async fn texts<const N: usize>(
+        &mut self,
+        sql: &str,
+        limit: Duration,
+    ) -> Result<Vec<[String; N]>> {
+        let rows = self.query(sql, limit).await?;
+        let text = |value: Option<bytes::Bytes>| {
+            String::from_utf8_lossy(&value.unwrap_or_default()).into_owned()
+        };
+        Ok(rows
+            .iter()
+            .map(|row| std::array::from_fn(|column| text(row.get(column).cloned().flatten())))
+            .collect())
+    }
+
+    pub(crate) async fn column(&mut self, sql: &str) -> Result<Vec<String>> {
+        Ok(self.texts::<1>(sql, QUERY_TIME_MAX).await?.into_flattened())
+    }
+
+    pub(crate) async fn global(&mut self, name: &str) -> Result<String> {
+        Ok(self
+            .column(&format!("SELECT @@GLOBAL.{name}"))
+            .await?
+            .concat())
+    }
+
+    pub(crate) async fn executed(&mut self) -> Result<GtidSet> {
+        parse_set(&self.global("gtid_executed").await?)
+    }
+
+    /// Everything that InnoDB may have committed by now: a transaction enters `gtid_executed` a moment after its commit.
+    pub(crate) async fn executed_at_most(&mut self) -> Result<GtidSet> {
+        let owned = parse_set(&without_owners(&self.global("gtid_owned").await?))?;
+        Ok(self.executed().await?.union(&owned))
+    }
+}
+
+pub(crate) fn parse_set(text: &str) -> Result<GtidSet> {
+    Ok(text
+        .parse()
+        .map_err(|_| Malformed("a GTID set that cannot be read"))?)
+}
+
+/// `gtid_owned` has `#thread` behind each number, and no comma between two sources.
+fn without_owners(owned: &str) -> String {
+    const UUID_LENGTH: usize = 36;
+    let mut set = String::new();
+    for part in owned.split(':') {
+        let (number, rest) = part.split_once('#').unwrap_or((part, ""));
+        set.push_str(number);
+        if let Some(uuid) = rest
+            .len()
+            .checked_sub(UUID_LENGTH)
+            .and_then(|start| rest.get(start..))
+        {
+            set.extend([",", uuid]);
+        }
+        set.push(':');
+    }
+    set.pop();
+    set
+}
+
+/// Major, minor and patch of a text like `8.4.2-log`.
+pub(crate) fn release(version: &str) -> [u32; 3] {
+    let mut numbers = version.split(|letter: char| !letter.is_ascii_digit());
+    std::array::from_fn(|_| {
+        numbers
+            .next()
+            .and_then(|number| number.parse().ok())
+            .unwrap_or(0)
+    })
+}
+
+pub(crate) fn identifier(name: &str) -> String {
+    format!("`{}`", name.replace('`', "``"))
+}
+
+/// A text as a constant that means the same in every SQL mode.
+pub(crate) fn constant(text: &str) -> String {
+    let digits: String = text.bytes().map(|byte| format!("{byte:02x}")).collect();
+    format!("_utf8mb4 X'{digits}'")
+}
+
+/// A password for one use, at most as long as a replication channel takes it.
+pub(crate) fn random_password() -> String {
+    format!("Aa1-{:028x}", rand::random::<u128>() >> 16)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn owned_transactions_are_a_set() {
+        let [a, b] = ["1", "2"].map(|digit| format!("{digit}e11fa47-71ca-11e1-9e33-c80aa9429562"));
+        for comma in ["", ",", ",\n"] {
+            assert_eq!(
+                without_owners(&format!("{a}:5#12:7#13{comma}{b}:tag:1#9")),
+                format!("{a}:5:7,{b}:tag:1")
+            );
+        }
+        assert_eq!(without_owners(""), "");
+    }
+}

@@ -1,0 +1,135 @@
+//! The tables of a server, their stored columns, and a checksum of their rows that two servers can compare. It changes nothing.
+
+use std::fmt;
+
+use crate::{
+    connection::{Connection, ConnectionError},
+    error::{BackupError, Result},
+    server::{QUERY_TIME_MAX, SCAN_TIME_MAX, SYSTEM_SCHEMAS, constant, identifier},
+};
+
+/// In such a session a value has the same text on every server, and goes in as it came out.
+pub(crate) const NEUTRAL_SESSION: &str = "SET SESSION time_zone = '+00:00', sql_mode = 'NO_AUTO_VALUE_ON_ZERO,ALLOW_INVALID_DATES', \
+    autocommit = 1, max_execution_time = 0, sql_select_limit = 18446744073709551615, transaction_isolation = 'REPEATABLE-READ'";
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Table {
+    pub schema: String,
+    pub name: String,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Column {
+    pub name: String,
+    kind: String,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Digest {
+    pub rows: u64,
+    sum: String,
+}
+
+/// As it stands in a statement.
+impl fmt::Display for Table {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}.{}", identifier(&self.schema), identifier(&self.name))
+    }
+}
+
+impl fmt::Display for Digest {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} rows with checksum {}", self.rows, self.sum)
+    }
+}
+
+impl Column {
+    /// An expression whose text loses nothing of the value.
+    pub fn exact(&self) -> String {
+        let name = identifier(&self.name);
+        match self.kind.as_str() {
+            // A FLOAT is printed with six digits.
+            "float" => format!("CAST({name} AS DOUBLE)"),
+            "bit" | "enum" | "set" | "year" => format!("CAST({name} AS UNSIGNED)"),
+            _ => name,
+        }
+    }
+
+    /// What stands in front of that text in quotes; `None`: it is a number, without quotes.
+    pub fn introducer(&self) -> Option<&'static str> {
+        match self.kind.as_str() {
+            "bit" | "enum" | "set" | "year" => None,
+            "json" => Some("_utf8mb4"),
+            _ => Some("_binary"),
+        }
+    }
+}
+
+impl Table {
+    pub async fn all(server: &mut Connection) -> Result<Vec<Self>> {
+        let sql = format!(
+            "SELECT table_schema, table_name FROM information_schema.tables \
+            WHERE table_type = 'BASE TABLE' AND table_schema NOT IN {SYSTEM_SCHEMAS} ORDER BY 1, 2"
+        );
+        Ok(server
+            .texts(&sql, QUERY_TIME_MAX)
+            .await?
+            .into_iter()
+            .map(|[schema, name]| Self { schema, name })
+            .collect())
+    }
+
+    /// All but the generated ones.
+    pub async fn columns(&self, server: &mut Connection) -> Result<Vec<Column>> {
+        let sql = format!(
+            "SELECT column_name, data_type FROM information_schema.columns \
+            WHERE table_schema = {} AND table_name = {} AND generation_expression = '' ORDER BY ordinal_position",
+            constant(&self.schema),
+            constant(&self.name)
+        );
+        Ok(server
+            .texts(&sql, QUERY_TIME_MAX)
+            .await?
+            .into_iter()
+            .map(|[name, kind]| Column { name, kind })
+            .collect())
+    }
+
+    /// Needs a [`NEUTRAL_SESSION`].
+    pub async fn digest(&self, server: &mut Connection, columns: &[Column]) -> Result<Digest> {
+        let values: String = columns
+            .iter()
+            .map(|column| format!(", IFNULL(CRC32(CAST({} AS BINARY)), -1)", column.exact()))
+            .collect();
+        let sql = format!(
+            "SELECT COUNT(*), IFNULL(SUM(CRC32(CONCAT_WS(',', ''{values}))), 0) FROM {self}"
+        );
+        let [rows, sum] = server
+            .texts(&sql, SCAN_TIME_MAX)
+            .await?
+            .pop()
+            .unwrap_or_default();
+        Ok(Digest {
+            rows: rows.parse().unwrap_or_default(),
+            sum,
+        })
+    }
+
+    /// A server starts even if the file of a table is missing.
+    pub async fn require_readable(&self, server: &mut Connection) -> Result<()> {
+        match server
+            .query(&format!("SELECT 1 FROM {self} LIMIT 1"), SCAN_TIME_MAX)
+            .await
+        {
+            Err(ConnectionError::Refused { message, .. }) => Err(self.finding(message)),
+            other => Ok(other.map(drop)?),
+        }
+    }
+
+    pub fn finding(&self, finding: String) -> BackupError {
+        BackupError::Content {
+            table: self.to_string(),
+            finding,
+        }
+    }
+}

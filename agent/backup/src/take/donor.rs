@@ -1,0 +1,136 @@
+//! Talks the CLONE protocol with the server that gives the copy. It passes pages on without looking at them.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use vt_proto::gtid::GtidSet;
+use vt_wire::{
+    Malformed,
+    clone::{self, Answer, Stage},
+    command::CommandByte,
+    response::ERR_BYTE,
+};
+
+use super::{Abort, Outlet, assembly::Piece};
+use crate::{
+    connection::{Connection, ConnectionError, within},
+    error::Result,
+    server::{QUERY_TIME_MAX, Server, release},
+};
+
+/// The donor itself gives up after five minutes of waiting for commits or DDL, and then says why.
+const SILENCE_MAX: Duration = Duration::from_secs(400);
+
+struct Donor(Connection);
+
+impl Donor {
+    async fn enter(server: &Server) -> Result<Self> {
+        let mut connection = server.connect().await?;
+        // A slow store, or the pace, makes the donor wait for us.
+        connection
+            .run("SET SESSION net_write_timeout = 1800")
+            .await?;
+        within(QUERY_TIME_MAX, connection.command(CommandByte::CLONE, &[])).await?;
+        let mut donor = Self(connection);
+        donor.next().await?;
+        Ok(donor)
+    }
+
+    async fn send(&mut self, request: &[u8]) -> Result<()> {
+        self.0.restart_sequence();
+        Ok(within(QUERY_TIME_MAX, self.0.send(request)).await?)
+    }
+
+    /// The next message that is no error.
+    async fn next(&mut self) -> Result<Bytes> {
+        let payload = within(SILENCE_MAX, self.0.payload()).await?;
+        if payload.first() == Some(&ERR_BYTE) {
+            return Err(ConnectionError::refused(&payload).into());
+        }
+        if let Ok(Answer::Error { code, message }) = Answer::parse(&payload) {
+            let message = String::from_utf8_lossy(message)
+                .trim_end_matches('\0')
+                .to_owned();
+            return Err(ConnectionError::Refused {
+                code: code as u16,
+                message,
+            }
+            .into());
+        }
+        Ok(payload)
+    }
+
+    /// Sends a request and waits for its end. Returns the locator, if one came.
+    async fn ask(&mut self, request: &[u8]) -> Result<Vec<u8>> {
+        self.send(request).await?;
+        let mut locator = Vec::new();
+        loop {
+            match Answer::parse(&self.next().await?)? {
+                Answer::Locator(bytes) => locator = bytes.to_vec(),
+                Answer::Complete => return Ok(locator),
+                _ => {}
+            }
+        }
+    }
+}
+
+/// Receives a whole copy. Returns the transactions that it has at least, and at most: its moment lies between two stages.
+pub async fn receive(server: &Server, outlet: &mut Outlet) -> Result<(GtidSet, GtidSet)> {
+    let mut donor = Donor::enter(server).await?;
+    let abort = Abort::of(server, &donor.0);
+    let locator = donor
+        .ask(&clone::begin(release(&donor.0.version) < [8, 0, 27]))
+        .await?;
+    donor.send(clone::EXECUTE).await?;
+    let (mut low, mut high, mut extent, mut is_whole) = (None, None, None, false);
+    loop {
+        let payload = donor.next().await?;
+        match Answer::parse(&payload)? {
+            Answer::Begins { stage, bytes } => {
+                match stage {
+                    Stage::Files => outlet.progress.begin("copying files", bytes),
+                    Stage::Pages => outlet.progress.begin("copying changed pages", bytes),
+                    Stage::Redo => {
+                        high = Some(server.connect().await?.executed_at_most().await?);
+                        outlet.progress.begin("copying the redo log", bytes);
+                    }
+                    Stage::Begun | Stage::Done => {}
+                }
+                outlet.send(Piece::Stage(stage)).await;
+            }
+            Answer::Ends { stage, descriptor } => {
+                // Stages take hours, so no connection is kept idle between them.
+                let mut second = Donor::enter(server).await?;
+                if stage == Stage::Pages {
+                    low = Some(server.connect().await?.executed().await?);
+                }
+                is_whole |= stage == Stage::Redo;
+                second
+                    .ask(&clone::acknowledgement(&locator, descriptor))
+                    .await?;
+                second.ask(clone::EXIT).await?;
+            }
+            Answer::File(stage, file) => outlet.send(Piece::File(stage, file)).await,
+            Answer::Extent(next) => extent = Some(next),
+            Answer::Data(bytes) => {
+                let extent = extent
+                    .take()
+                    .filter(|extent| extent.length as usize == bytes.len());
+                outlet
+                    .send(Piece::Data(
+                        extent.ok_or(Malformed("data that were not announced"))?,
+                        payload.slice_ref(bytes),
+                    ))
+                    .await;
+            }
+            Answer::Complete => break,
+            Answer::Locator(_) | Answer::Error { .. } | Answer::Other => {}
+        }
+    }
+    donor.ask(clone::EXIT).await?;
+    abort.dismiss();
+    Ok(low
+        .zip(high)
+        .filter(|_| is_whole)
+        .ok_or(Malformed("a copy that lacks a stage"))?)
+}

@@ -1,0 +1,296 @@
+//! A server without a port and a store, in a temporary folder, gone afterwards.
+
+use std::{
+    fs,
+    path::{Path, PathBuf},
+    process::{Child, Command, Stdio},
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
+
+use tempfile::TempDir;
+use tokio::{
+    sync::watch,
+    task::JoinHandle,
+    time::{Instant, sleep, timeout},
+};
+use vt_backup::{
+    Archive, ArchiveStatus, BackupError, Mysqld, Pace, Restore, Restored, SPOOL_BYTES_MAX, Server,
+    Take,
+    connection::{Account, Address, Connection},
+};
+use vt_proto::gtid::GtidSet;
+use vt_store::{Key, Manifest, Moment, Progress, Shelf, Store, StoreConfig};
+
+/// Longer than anything takes on a machine that still works.
+pub const PATIENCE: Duration = Duration::from_secs(120);
+
+pub fn mysqld() -> Mysqld {
+    let prefix = std::env::var_os("VT_MYSQL_PREFIX")
+        .expect("set VT_MYSQL_PREFIX to what tests/scripts/install-mysql prints");
+    let user = nix::unistd::Uid::effective()
+        .is_root()
+        .then(|| "root".into());
+    Mysqld {
+        program: Path::new(&prefix).join("bin/mysqld"),
+        user,
+        options: Vec::new(),
+    }
+}
+
+fn command(data: &Path) -> Command {
+    let Mysqld { program, user, .. } = mysqld();
+    let mut command = Command::new(program);
+    command
+        .arg("--no-defaults")
+        .arg(format!("--datadir={}", data.display()))
+        .args(user.map(|user| format!("--user={user}")));
+    command.args("--innodb-flush-log-at-trx-commit=2 --sync-binlog=0 --innodb-doublewrite=OFF --innodb-flush-method=fsync \
+        --secure-file-priv=NULL --performance-schema=OFF --auto-generate-certs=OFF --caching-sha2-password-auto-generate-rsa-keys=OFF \
+        --loose-sha256-password-auto-generate-rsa-keys=OFF --loose-innodb-redo-log-capacity=32M".split(' '));
+    command
+        .stdin(Stdio::null())
+        .stderr(fs::File::create(data.with_extension("log")).unwrap());
+    command
+}
+
+pub struct Session(pub Connection);
+
+impl Session {
+    pub async fn open(server: &Server) -> Self {
+        Self(
+            Connection::open(&server.address, &server.account)
+                .await
+                .unwrap(),
+        )
+    }
+
+    /// Runs statements that `; ` divides. Returns all their values, with blanks between them.
+    pub async fn sql(&mut self, text: &str) -> String {
+        let mut values = Vec::new();
+        for sql in text.split("; ") {
+            let rows = self
+                .0
+                .query(sql, PATIENCE)
+                .await
+                .unwrap_or_else(|error| panic!("{sql}: {error}"));
+            values.extend(
+                rows.concat()
+                    .into_iter()
+                    .map(|value| String::from_utf8_lossy(&value.unwrap_or_default()).into_owned()),
+            );
+        }
+        values.join(" ")
+    }
+}
+
+pub struct Running {
+    child: Child,
+    pub server: Server,
+}
+
+impl Running {
+    pub async fn start(data: &Path) -> Self {
+        let socket = data.with_extension("sock");
+        let options = "--skip-networking --loose-mysqlx=OFF --gtid-mode=ON --enforce-gtid-consistency=ON --plugin-load-add=mysql_clone.so";
+        let child = command(data)
+            .args(options.split(' '))
+            .arg(format!("--socket={}", socket.display()))
+            .spawn()
+            .unwrap();
+        let server = Server {
+            address: Address::Socket(socket),
+            account: Account {
+                user: "root".into(),
+                password: String::new(),
+            },
+        };
+        let (mut running, begun) = (Self { child, server }, Instant::now());
+        while let Err(error) =
+            Connection::open(&running.server.address, &running.server.account).await
+        {
+            let log = || fs::read_to_string(data.with_extension("log")).unwrap();
+            assert!(
+                running.child.try_wait().unwrap().is_none() && begun.elapsed() < PATIENCE,
+                "{error}\n{}",
+                log()
+            );
+            sleep(Duration::from_millis(25)).await;
+        }
+        running
+    }
+
+    pub async fn sql(&self, text: &str) -> String {
+        Session::open(&self.server).await.sql(text).await
+    }
+
+    pub async fn executed(&self) -> GtidSet {
+        self.sql("SELECT @@gtid_executed").await.parse().unwrap()
+    }
+
+    /// Runs the statements of round 0, 1 and so on, with a pause after each, until it is stopped.
+    pub fn repeat(&self, pause_ms: u64, round: fn(u64) -> String) -> Writer {
+        let (server, stop) = (self.server.clone(), Arc::new(AtomicBool::new(false)));
+        Writer(
+            Arc::clone(&stop),
+            tokio::spawn(async move {
+                let mut session = Session::open(&server).await;
+                for number in (0..).take_while(|_| !stop.load(Ordering::Relaxed)) {
+                    session.sql(&round(number)).await;
+                    sleep(Duration::from_millis(pause_ms)).await;
+                }
+            }),
+        )
+    }
+}
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        let _ = self.child.kill();
+        let _ = self.child.wait();
+    }
+}
+
+pub struct Writer(Arc<AtomicBool>, JoinHandle<()>);
+
+impl Writer {
+    pub async fn stop(self) {
+        self.0.store(true, Ordering::Relaxed);
+        self.1.await.unwrap();
+    }
+}
+
+pub struct Archiver {
+    pub task: JoinHandle<BackupError>,
+    pub status: watch::Receiver<ArchiveStatus>,
+}
+
+impl Archiver {
+    pub async fn until(&mut self, reached: impl FnMut(&ArchiveStatus) -> bool) {
+        let reached = matches!(
+            timeout(PATIENCE, self.status.wait_for(reached)).await,
+            Ok(Ok(_))
+        );
+        assert!(reached, "{:?}", *self.status.borrow());
+    }
+
+    pub async fn catch_up(&mut self, source: &Running) -> GtidSet {
+        let executed = source.executed().await;
+        self.until(|status| status.archived.contains(&executed))
+            .await;
+        executed
+    }
+
+    pub async fn stop(self) {
+        self.task.abort();
+        assert!(self.task.await.unwrap_err().is_cancelled());
+    }
+}
+
+pub struct Bed {
+    pub live: Running,
+    pub store: Store,
+    pub shelf: Shelf,
+    config: StoreConfig,
+    folder: TempDir,
+}
+
+impl Bed {
+    pub async fn new() -> Self {
+        let folder = tempfile::tempdir().unwrap();
+        let [data, key, store] = ["live", "key", "store"].map(|name| folder.path().join(name));
+        assert!(
+            command(&data)
+                .arg("--initialize-insecure")
+                .status()
+                .unwrap()
+                .success()
+        );
+        Key::create(&key).unwrap();
+        let config = StoreConfig {
+            url: store.display().to_string(),
+            credentials_file: None,
+            key_file: Some(key),
+        };
+        let store = Store::create(&config, "test-1").await.unwrap();
+        Self {
+            live: Running::start(&data).await,
+            store,
+            shelf: Shelf {
+                set: "main".into(),
+                lineage: 0,
+            },
+            config,
+            folder,
+        }
+    }
+
+    pub fn path(&self, name: &str) -> PathBuf {
+        self.folder.path().join(name)
+    }
+
+    pub fn order(&self, id: &str) -> Take {
+        Take {
+            shelf: self.shelf.clone(),
+            id: id.into(),
+            tablet: "zone1-100".into(),
+            epoch: 1,
+            server: self.live.server.clone(),
+            work_dir: self.path("work"),
+            pace: Pace::default(),
+            local: false,
+        }
+    }
+
+    pub async fn take(&self, order: Take) -> Result<Manifest, BackupError> {
+        let store = self.store.clone();
+        tokio::spawn(async move { vt_backup::take(&store, &order, &Progress::default()).await })
+            .await
+            .unwrap()
+    }
+
+    pub fn following(&self, source: &Running) -> Archive {
+        Archive {
+            cluster_id: "test-1".into(),
+            shelf: self.shelf.clone(),
+            epoch: 1,
+            ended: Vec::new(),
+            source: source.server.clone(),
+            spool_dir: self.path("spool"),
+            spool_bytes_max: SPOOL_BYTES_MAX,
+        }
+    }
+
+    pub fn archive(&self, order: Archive) -> Archiver {
+        let (config, (sender, status)) = (
+            self.config.clone(),
+            watch::channel(ArchiveStatus::default()),
+        );
+        Archiver {
+            task: tokio::spawn(async move { vt_backup::archive(&config, &order, &sender).await }),
+            status,
+        }
+    }
+
+    pub async fn restore(
+        &self,
+        moment: Moment,
+        backup: &str,
+        into: &str,
+    ) -> Result<Restored, BackupError> {
+        let plan = self.store.plan(&self.shelf, &moment, Some(backup)).await?;
+        let order = Restore {
+            plan,
+            mysqld: mysqld(),
+            data_dir: self.path(into),
+            statements: vec!["CREATE USER closing".into()],
+        };
+        let store = self.store.clone();
+        tokio::spawn(async move { vt_backup::restore(&store, &order, &Progress::default()).await })
+            .await
+            .unwrap()
+    }
+}

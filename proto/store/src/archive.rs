@@ -1,0 +1,278 @@
+//! Reads the archive's shape from the store, and searches it. It reads heads and indexes, never events.
+
+use std::collections::BTreeSet;
+
+use futures_util::{StreamExt, TryStreamExt, stream};
+use vt_proto::gtid::GtidSet;
+
+use crate::{
+    error::{Result, StoreError, unless_lost},
+    history::{Coverage, History, Stretch, common, counted},
+    progress::Progress,
+    segment::{Head, Transaction, epoch_of},
+    shelf::{READS_AT_ONCE, Shelf},
+    store::Store,
+};
+
+/// Two archivers may have written at once, with clocks that differ. Missing the furthest stream only stores something twice.
+const NEWEST_STREAMS: usize = 3;
+
+/// Where an archiver goes on.
+#[derive(Clone, Debug, Default)]
+pub struct ArchiveEnd {
+    /// `None`: the shelf is empty.
+    pub position: Option<GtidSet>,
+    /// The last transactions before it, to be compared with the source's.
+    pub recent: Vec<Transaction>,
+}
+
+impl Store {
+    async fn stretches_of(
+        &self,
+        shelf: &Shelf,
+        stream: &str,
+        problems: &mut Vec<String>,
+    ) -> Result<Vec<Stretch>> {
+        let Some(epoch) = epoch_of(stream) else {
+            return Ok(Vec::new());
+        };
+        let stream = shelf.name(&format!("log/{stream}"))?;
+        let mut listed: Vec<Stretch> = Vec::new();
+        for (name, size) in self.objects.list(&stream).await? {
+            match (name.parse::<u32>().map(u64::from), listed.last_mut()) {
+                (Ok(number), Some(stretch)) if stretch.last() + 1 == number => {
+                    stretch.sizes.push(size)
+                }
+                (Ok(first), _) => listed.push(Stretch {
+                    stream: stream.clone(),
+                    epoch,
+                    first,
+                    sizes: vec![size],
+                    ..Stretch::default()
+                }),
+                (Err(_), _) => {}
+            }
+        }
+        let mut stretches = Vec::new();
+        for mut stretch in listed {
+            while let Some(&last_size) = stretch.sizes.last() {
+                let Some(first) = unless_lost(
+                    self.whole_head(stretch.name(stretch.first), stretch.sizes[0])
+                        .await,
+                    problems,
+                )?
+                else {
+                    stretch.first += 1;
+                    stretch.sizes.remove(0);
+                    continue;
+                };
+                if let Some(last) = unless_lost(
+                    self.whole_head(stretch.name(stretch.last()), last_size)
+                        .await,
+                    problems,
+                )? {
+                    stretches.push(Stretch {
+                        before: first.before,
+                        after: last.after,
+                        until_us: last.until_us,
+                        ..stretch
+                    });
+                    break;
+                }
+                stretch.sizes.pop();
+            }
+        }
+        Ok(stretches)
+    }
+
+    /// What the shelf itself holds.
+    pub(crate) async fn own_history(&self, shelf: &Shelf) -> Result<History> {
+        let read = |stream: String| async move {
+            let mut problems = Vec::new();
+            Ok::<_, StoreError>((
+                self.stretches_of(shelf, &stream, &mut problems).await?,
+                problems,
+            ))
+        };
+        let (mut stretches, mut problems) = (Vec::new(), Vec::new());
+        let backups = self.readable_backups(shelf, &mut problems).await?;
+        let streams = self.objects.folders(&shelf.name("log")?).await?;
+        let mut reads = stream::iter(streams).map(read).buffered(READS_AT_ONCE);
+        while let Some((found, lost)) = reads.try_next().await? {
+            stretches.extend(found);
+            problems.extend(lost);
+        }
+        let mut history = History::new(stretches, backups, &self.epoch_ends(shelf).await?);
+        history.problems.extend(problems);
+        Ok(history)
+    }
+
+    /// With what the shelf has inherited.
+    pub(crate) async fn history(&self, shelf: &Shelf) -> Result<History> {
+        let mut history = Box::pin(self.own_history(shelf)).await?;
+        let (mut child, mut limit) = (shelf.clone(), None);
+        let mut seen = BTreeSet::from([shelf.clone()]);
+        while let Some(origin) = self.origin(&child).await?
+            && seen.insert(origin.parent.clone())
+        {
+            let start = common(limit.as_ref().unwrap_or(&origin.start), &origin.start);
+            history.inherit(Box::pin(self.own_history(&origin.parent)).await?, &start);
+            (child, limit) = (origin.parent, Some(start));
+        }
+        Ok(history)
+    }
+
+    pub async fn coverage(&self, shelf: &Shelf) -> Result<Coverage> {
+        Ok(self.history(shelf).await?.coverage())
+    }
+
+    pub async fn archive_end(&self, shelf: &Shelf) -> Result<ArchiveEnd> {
+        let ends = self.epoch_ends(shelf).await?;
+        let mut newest = Vec::new();
+        for stream in self
+            .objects
+            .folders(&shelf.name("log")?)
+            .await?
+            .into_iter()
+            .rev()
+        {
+            newest.extend(
+                self.stretches_of(shelf, &stream, &mut Vec::new())
+                    .await?
+                    .pop(),
+            );
+            if newest.len() == NEWEST_STREAMS {
+                break;
+            }
+        }
+        let positions = newest.iter().map(|stretch| {
+            (
+                counted(&stretch.after, stretch.epoch, &ends),
+                stretch.name(stretch.last()),
+            )
+        });
+        let furthest = positions.max_by_key(|(position, _)| position.count());
+        if let Some((position, name)) = furthest {
+            let index = unless_lost(self.index(name).await, &mut Vec::new())?;
+            let mut recent = index
+                .map(|(_, transactions)| transactions)
+                .unwrap_or_default();
+            recent.retain(|transaction| position.contains(&transaction.gtid));
+            return Ok(ArchiveEnd {
+                position: Some(position),
+                recent,
+            });
+        }
+        let position = match self.origin(shelf).await? {
+            Some(origin) => Some(origin.start),
+            None => self
+                .backups(shelf)
+                .await?
+                .pop()
+                .map(|backup| counted(&backup.gtid_low, backup.epoch, &ends)),
+        };
+        Ok(ArchiveEnd {
+            position,
+            recent: Vec::new(),
+        })
+    }
+
+    /// The number of the first segment from which on `reached` holds, or the number behind the stretch.
+    pub(crate) async fn first_segment(
+        &self,
+        stretch: &Stretch,
+        reached: impl Fn(&Head) -> bool,
+    ) -> Result<u64> {
+        let (mut low, mut high) = (stretch.first, stretch.last() + 1);
+        while low < high {
+            let middle = low.midpoint(high);
+            // A damaged segment must not stop a search whose answer lies elsewhere.
+            let mut others = (middle + 1..high).chain((low..middle).rev());
+            let mut number = middle;
+            let head = loop {
+                match self.document(&stretch.name(number)).await {
+                    Err(error) if error.is_loss() => number = others.next().ok_or(error)?,
+                    read => break read?,
+                }
+            };
+            if reached(&head) {
+                high = number
+            } else {
+                low = number + 1
+            }
+        }
+        Ok(low)
+    }
+
+    /// The newest transactions whose statement has the words of `text` in their order, or that changed rows of a table of that name.
+    pub async fn find(
+        &self,
+        shelf: &Shelf,
+        text: &str,
+        limit: usize,
+        progress: &Progress,
+    ) -> Result<Vec<Transaction>> {
+        let wanted = words(text);
+        if wanted.is_empty() {
+            return Err(StoreError::Config(
+                "say what to look for, as in 'DROP TABLE orders'".into(),
+            ));
+        }
+        let history = self.history(shelf).await?;
+        progress.begin(
+            "searching",
+            history
+                .stretches
+                .iter()
+                .flat_map(|stretch| &stretch.sizes)
+                .sum(),
+        );
+        let mut found: Vec<Transaction> = Vec::new();
+        for mut stretch in history.stretches.into_iter().rev() {
+            let names: Vec<_> = (stretch.first..=stretch.last())
+                .rev()
+                .map(|number| stretch.name(number))
+                .collect();
+            let mut indexes = stream::iter(names)
+                .map(|name| self.index(name))
+                .buffered(READS_AT_ONCE);
+            while found.len() < limit
+                && let Some((_, transactions)) = indexes.try_next().await?
+            {
+                progress.advance(stretch.sizes.pop().unwrap_or(0));
+                for transaction in transactions.into_iter().rev() {
+                    if found.len() < limit
+                        && matches(&transaction, &wanted)
+                        && stretch.after.contains(&transaction.gtid)
+                        && !found.contains(&transaction)
+                    {
+                        found.push(transaction);
+                    }
+                }
+            }
+        }
+        Ok(found)
+    }
+}
+
+fn words(text: &str) -> Vec<String> {
+    let words = text.split(|letter: char| !letter.is_alphanumeric() && letter != '_');
+    words
+        .filter(|word| !word.is_empty())
+        .map(str::to_lowercase)
+        .collect()
+}
+
+/// Words may stand between the wanted ones: the server logs ``DROP TABLE IF EXISTS `shop`.`orders` ``.
+fn matches(transaction: &Transaction, wanted: &[String]) -> bool {
+    transaction
+        .tables
+        .iter()
+        .chain([&transaction.statement])
+        .any(|text| {
+            let mut words = words(text).into_iter();
+            wanted
+                .iter()
+                .all(|wanted| words.any(|word| word == *wanted))
+        })
+}

@@ -1,0 +1,180 @@
+//! Finds missing and damaged objects and gaps in the archive, without a server. It repairs nothing.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use futures_util::{StreamExt, stream};
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    error::{Result, StoreError, unless_lost},
+    map::PackName,
+    progress::Progress,
+    shelf::Shelf,
+    store::Store,
+};
+
+const OBJECTS_AT_ONCE: usize = 4;
+const PROBLEMS_MAX: usize = 100;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Checked {
+    pub objects: u64,
+    pub bytes: u64,
+    pub problems: Vec<String>,
+    /// They cannot be restored.
+    pub broken_backups: Vec<String>,
+}
+
+impl Store {
+    /// Checks that everything is there in its full length; with `read_all` also every byte.
+    pub async fn check(
+        &self,
+        shelf: &Shelf,
+        read_all: bool,
+        progress: &Progress,
+    ) -> Result<Checked> {
+        let mut checked = Checked::default();
+        Box::pin(self.check_packs(shelf, read_all, progress, &mut checked)).await?;
+        let archive = Box::pin(self.check_archive(shelf, read_all, progress, &mut checked)).await;
+        unless_lost(archive, &mut checked.problems)?;
+        for list in [&mut checked.problems, &mut checked.broken_backups] {
+            list.sort();
+            list.dedup();
+        }
+        if checked.problems.len() > PROBLEMS_MAX {
+            let more = checked.problems.split_off(PROBLEMS_MAX).len();
+            checked.problems.push(format!("and {more} more"));
+        }
+        Ok(checked)
+    }
+
+    /// Each pack that is in use, with the backups that use it.
+    async fn check_maps(
+        &self,
+        shelf: &Shelf,
+        checked: &mut Checked,
+    ) -> Result<Vec<(PackName, Vec<String>)>> {
+        let maps = self.objects.list(&shelf.name("maps")?).await?;
+        let mut ids = BTreeSet::from_iter(self.backup_ids(shelf).await?);
+        ids.extend(
+            maps.keys()
+                .filter_map(|name| Some(name.rsplit_once('-')?.0.to_owned()))
+                .filter(|id| shelf.manifest_name(id).is_ok()),
+        );
+        let mut packs = BTreeMap::new();
+        for id in ids {
+            checked.objects += 2;
+            let read = async { self.map(&self.manifest(shelf, &id).await?).await };
+            let Some(map) = unless_lost(read.await, &mut checked.problems)? else {
+                checked.broken_backups.push(id);
+                continue;
+            };
+            for pack in map.packs {
+                packs
+                    .entry(pack.id.clone())
+                    .or_insert((pack, Vec::new()))
+                    .1
+                    .push(id.clone());
+            }
+        }
+        Ok(packs.into_values().collect())
+    }
+
+    async fn check_packs(
+        &self,
+        shelf: &Shelf,
+        read_all: bool,
+        progress: &Progress,
+        checked: &mut Checked,
+    ) -> Result<()> {
+        let packs = self.check_maps(shelf, checked).await?;
+        let (present, damaged) = (
+            &self.objects.list(&shelf.name("packs")?).await?,
+            &self.damaged_packs(shelf).await?,
+        );
+        progress.begin(
+            "checking base copies",
+            packs.iter().map(|(pack, _)| pack.bytes).sum(),
+        );
+        let check = |(PackName { id, bytes, slots }, users): (PackName, Vec<String>)| async move {
+            let outcome = async {
+                let name = shelf.pack_name(&id)?;
+                match present.get(&id) {
+                    None => Err(StoreError::Missing(name)),
+                    Some(found) if *found != bytes || (!read_all && damaged.contains(&id)) => {
+                        Err(StoreError::Damaged(name))
+                    }
+                    Some(_) if !read_all => Ok(()),
+                    Some(_) => {
+                        self.read_pack(shelf, &id, move |mut pack| {
+                            (0..slots).try_for_each(|slot| pack.page(slot).map(drop))
+                        })
+                        .await?;
+                        if damaged.contains(&id) {
+                            // It was put back. Credentials that may not delete leave the note.
+                            let _ = self
+                                .objects
+                                .delete(&shelf.name(&format!("damaged/{id}"))?)
+                                .await;
+                        }
+                        Ok(())
+                    }
+                }
+            };
+            (outcome.await, bytes, users)
+        };
+        let mut outcomes = stream::iter(packs).map(check).buffered(OBJECTS_AT_ONCE);
+        while let Some((outcome, bytes, users)) = outcomes.next().await {
+            checked.objects += 1;
+            checked.bytes += bytes;
+            progress.advance(bytes);
+            if unless_lost(outcome, &mut checked.problems)?.is_none() {
+                checked.broken_backups.extend(users);
+            }
+        }
+        Ok(())
+    }
+
+    async fn check_archive(
+        &self,
+        shelf: &Shelf,
+        read_all: bool,
+        progress: &Progress,
+        checked: &mut Checked,
+    ) -> Result<()> {
+        self.origin(shelf).await?;
+        let history = self.own_history(shelf).await?;
+        let coverage = history.coverage();
+        let since_newest = history
+            .backups
+            .last()
+            .map(|newest| coverage.archived.subtract(&newest.gtid_low));
+        let gaps = coverage
+            .gaps
+            .union(&history.missing(&since_newest.unwrap_or_default()));
+        if !gaps.is_empty() {
+            checked.problems.push(format!(
+                "{} transactions are not in the archive: {gaps}",
+                gaps.count()
+            ));
+        }
+        checked.problems.extend(history.problems);
+        checked.bytes += coverage.log_bytes;
+        progress.begin("checking the archive", coverage.log_bytes);
+        for stretch in history.stretches {
+            checked.objects += stretch.sizes.len() as u64;
+            if read_all {
+                let reads = stream::iter(stretch.first..=stretch.last())
+                    .map(|number| self.segment(stretch.name(number)));
+                let mut reads = reads
+                    .buffered(OBJECTS_AT_ONCE)
+                    .zip(stream::iter(stretch.sizes.clone()));
+                while let Some((read, bytes)) = reads.next().await {
+                    unless_lost(read, &mut checked.problems)?;
+                    progress.advance(bytes);
+                }
+            }
+        }
+        Ok(())
+    }
+}

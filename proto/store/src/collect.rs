@@ -1,0 +1,162 @@
+//! Deletes what no backup and no promised moment needs: first it is marked, and only a later run deletes it. It never deletes a manifest.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    error::{Result, StoreError, unless_lost},
+    history::common,
+    pack::pack_time,
+    sealed::encode,
+    segment::Head,
+    shelf::Shelf,
+    store::Store,
+};
+
+#[derive(Clone, Copy, Debug)]
+pub struct Collect {
+    pub now_ms: u64,
+    /// How long an object stays marked before it is deleted.
+    pub grace_ms: u64,
+    /// Every moment since then stays reachable.
+    pub log_from_ms: u64,
+    /// Counts, and changes nothing.
+    pub dry_run: bool,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Collected {
+    /// Objects that wait for their grace to pass.
+    pub marked: u64,
+    pub deleted: u64,
+    pub bytes_deleted: u64,
+    /// The store refused to delete them; the next run tries again.
+    pub locked: u64,
+}
+
+/// Since when each object has been unreachable.
+type Marks = BTreeMap<String, u64>;
+
+fn marks_name(shelf: &Shelf, number: u64) -> Result<String> {
+    shelf.name(&format!("marks/{number:020}"))
+}
+
+impl Store {
+    /// Marks that are lost only begin the grace again.
+    pub(crate) async fn marks(&self, shelf: &Shelf) -> Result<Marks> {
+        let Some(newest) = self.numbers(&shelf.name("marks")?).await?.pop() else {
+            return Ok(Marks::new());
+        };
+        Ok(unless_lost(
+            self.document(&marks_name(shelf, newest)?).await,
+            &mut Vec::new(),
+        )?
+        .unwrap_or_default())
+    }
+
+    pub async fn collect(&self, shelf: &Shelf, order: &Collect) -> Result<Collected> {
+        let before = self.marks(shelf).await?;
+        let mut unneeded = Box::pin(self.unneeded_packs(shelf)).await?;
+        unneeded.extend(Box::pin(self.unneeded_segments(shelf, order.log_from_ms)).await?);
+        let (mut marks, mut collected) = (Marks::new(), Collected::default());
+        for (name, bytes) in unneeded {
+            let since = before.get(&name).copied();
+            if since.is_none_or(|since| order.now_ms < since.saturating_add(order.grace_ms)) {
+                collected.marked += 1;
+            } else if order.dry_run || self.delete_unless_locked(&name).await? {
+                collected.deleted += 1;
+                collected.bytes_deleted += bytes;
+                continue;
+            } else {
+                collected.locked += 1;
+            }
+            marks.insert(name, since.unwrap_or(order.now_ms));
+        }
+        if !order.dry_run && marks != before {
+            let older = self.numbers(&shelf.name("marks")?).await?;
+            let next = older.last().map_or(1, |number| number.saturating_add(1));
+            self.put_head(&marks_name(shelf, next)?, encode(&marks))
+                .await?;
+            for number in older {
+                self.delete_unless_locked(&marks_name(shelf, number)?)
+                    .await?;
+            }
+        }
+        Ok(collected)
+    }
+
+    async fn delete_unless_locked(&self, name: &str) -> Result<bool> {
+        match self.objects.delete(name).await {
+            Err(StoreError::Refused { .. }) => Ok(false),
+            other => other.map(|()| true),
+        }
+    }
+
+    /// A manifest or map that cannot be read ends the run: what it needs is not known.
+    async fn unneeded_packs(&self, shelf: &Shelf) -> Result<Vec<(String, u64)>> {
+        let mut present = Vec::new();
+        for folder in ["maps", "packs"] {
+            for (id, bytes) in self.objects.list(&shelf.name(folder)?).await? {
+                if folder == "maps" || pack_time(&id).is_some() {
+                    present.push((shelf.name(&format!("{folder}/{id}"))?, bytes));
+                }
+            }
+        }
+        let mut needed = BTreeSet::new();
+        for id in self.backup_ids(shelf).await? {
+            let manifest = self.manifest(shelf, &id).await?;
+            needed.insert(manifest.map_name()?);
+            for pack in self.map(&manifest).await?.packs {
+                needed.insert(shelf.pack_name(&pack.id)?);
+            }
+        }
+        present.retain(|(name, _)| !needed.contains(name));
+        Ok(present)
+    }
+
+    async fn unneeded_segments(&self, shelf: &Shelf, from_ms: u64) -> Result<Vec<(String, u64)>> {
+        let history = self.history(shelf).await?;
+        // The newest copy before `from_ms` serves the first moments. The log of the two newest always stays: one of them may prove bad.
+        let serving = history
+            .backups
+            .iter()
+            .rposition(|backup| backup.end_ms <= from_ms)
+            .unwrap_or(0);
+        let backups = &history.backups[serving.min(history.backups.len().saturating_sub(2))..];
+        let in_all = backups
+            .iter()
+            .map(|backup| backup.gtid_low.clone())
+            .reduce(|all, set| common(&all, &set));
+        let (own, archived, mut unneeded) = (shelf.name("log")?, history.archived(), Vec::new());
+        for stretch in &history.stretches {
+            if !stretch.stream.starts_with(&own) {
+                continue;
+            }
+            // By `before`, so that the first parts of a long transaction stay with its last. The segment in front of the found one stays too.
+            let needed = |head: &Head| {
+                head.until_us / 1000 >= from_ms
+                    || in_all
+                        .as_ref()
+                        .is_some_and(|all| !all.contains(&common(&head.before, &stretch.after)))
+            };
+            let found = self.first_segment(stretch, needed).await?;
+            let is_spent = found > stretch.last()
+                && stretch.after != archived
+                && in_all
+                    .as_ref()
+                    .is_none_or(|all| all.contains(&stretch.after));
+            let end = if is_spent {
+                found
+            } else {
+                found.saturating_sub(1)
+            };
+            unneeded.extend(
+                (stretch.first..end)
+                    .zip(&stretch.sizes)
+                    .map(|(number, bytes)| (stretch.name(number), *bytes)),
+            );
+        }
+        Ok(unneeded)
+    }
+}

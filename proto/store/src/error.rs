@@ -1,0 +1,63 @@
+//! Why a store does not do what was asked. No text here holds a secret.
+
+pub(crate) type Result<T> = std::result::Result<T, StoreError>;
+
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum StoreError {
+    #[error("{0}")]
+    Config(String),
+    #[error("the store {url} cannot be used now: {reason}")]
+    Away { url: String, reason: String },
+    #[error("the store {url} refuses the request: {advice}")]
+    Refused { url: String, advice: &'static str },
+    #[error("{0}")]
+    Key(String),
+    #[error("the store {url} belongs to the cluster {owner}: choose another folder or prefix")]
+    Foreign { url: String, owner: String },
+    #[error(
+        "{0} holds no store (store.json is missing): check the address and that the file system is mounted, or add the store first"
+    )]
+    Absent(String),
+    #[error("{0} is missing from the store: run `vtctl store check` to see what depends on it")]
+    Missing(String),
+    #[error("{0} in the store is damaged: run `vtctl store check` to see what depends on it")]
+    Damaged(String),
+    #[error("{0} is already in the store with other content, and objects are never overwritten")]
+    Conflict(String),
+    #[error("{0}")]
+    Unreachable(String),
+}
+
+impl StoreError {
+    /// A stable name for events and scripts.
+    pub fn code(&self) -> &'static str {
+        match self {
+            Self::Config(_) => "store.config",
+            Self::Away { .. } => "store.away",
+            Self::Refused { .. } => "store.refused",
+            Self::Key(_) => "store.key",
+            Self::Foreign { .. } => "store.foreign",
+            Self::Absent(_) => "store.absent",
+            Self::Missing(_) => "store.missing",
+            Self::Damaged(_) => "store.damaged",
+            Self::Conflict(_) => "store.conflict",
+            Self::Unreachable(_) => "restore.unreachable",
+        }
+    }
+
+    /// One object is missing or damaged, and the store itself works.
+    pub fn is_loss(&self) -> bool {
+        matches!(self, Self::Missing(_) | Self::Damaged(_))
+    }
+}
+
+/// Notes a lost object in `problems` and goes on without it. Other errors stay errors.
+pub(crate) fn unless_lost<T>(read: Result<T>, problems: &mut Vec<String>) -> Result<Option<T>> {
+    match read {
+        Ok(value) => return Ok(Some(value)),
+        Err(StoreError::Missing(name)) => problems.push(format!("{name} is missing")),
+        Err(StoreError::Damaged(name)) => problems.push(format!("{name} is damaged")),
+        Err(error) => return Err(error),
+    }
+    Ok(None)
+}

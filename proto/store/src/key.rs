@@ -1,0 +1,84 @@
+//! The operator's key file. It wraps a store's data key, is never written to a store and never printed.
+
+use std::{
+    fmt,
+    fs::{File, OpenOptions},
+    io::{self, Read, Write},
+    os::unix::fs::OpenOptionsExt,
+    path::Path,
+};
+
+use crate::error::{Result, StoreError};
+
+const PREFIX: &str = "vitrail-backup-key-1:";
+
+#[derive(Clone)]
+pub struct Key(pub(crate) [u8; 32]);
+
+impl fmt::Debug for Key {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Key({})", self.id())
+    }
+}
+
+impl Key {
+    /// Draws a key and writes it to a new file that only its owner can read.
+    pub fn create(path: &Path) -> Result<Self> {
+        let key = Self(rand::random());
+        let write = || {
+            let mut file = OpenOptions::new()
+                .write(true)
+                .create_new(true)
+                .mode(0o600)
+                .open(path)?;
+            writeln!(file, "{PREFIX}{}", key.digits())?;
+            file.sync_all()?;
+            File::open(std::path::absolute(path)?.with_file_name("."))?.sync_all()
+        };
+        write().map_err(|error| {
+            StoreError::Key(match error.kind() {
+                io::ErrorKind::AlreadyExists => format!(
+                    "{} exists, and backups may depend on it: name another file",
+                    path.display()
+                ),
+                _ => format!("cannot write the key file {}: {error}", path.display()),
+            })
+        })?;
+        Ok(key)
+    }
+
+    pub fn read(path: &Path) -> Result<Self> {
+        let shown = path.display();
+        let text = read_small(path).map_err(|error| {
+            StoreError::Key(format!("cannot read the key file {shown}: {error}"))
+        })?;
+        let digits = text.trim().strip_prefix(PREFIX).unwrap_or_default();
+        let bytes = blake3::Hash::from_hex(digits).map_err(|_| {
+            StoreError::Key(format!(
+                "{shown} is not a backup key: name a file that `vtctl backup key new` has made"
+            ))
+        })?;
+        Ok(Self(bytes.into()))
+    }
+
+    /// Names the key without telling anything of it.
+    pub fn id(&self) -> String {
+        blake3::keyed_hash(&self.0, b"key id").to_hex()[..16].to_owned()
+    }
+
+    /// The last digits of the file. An operator types them from the copy that is kept elsewhere.
+    pub fn confirmation(&self) -> String {
+        self.digits().split_off(56)
+    }
+
+    fn digits(&self) -> String {
+        blake3::Hash::from(self.0).to_string()
+    }
+}
+
+/// The text of a file with secrets. A large file that was named by mistake is not read to its end.
+pub(crate) fn read_small(path: &Path) -> io::Result<String> {
+    let mut text = String::new();
+    File::open(path)?.take(64 << 10).read_to_string(&mut text)?;
+    Ok(text)
+}

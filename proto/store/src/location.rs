@@ -1,0 +1,180 @@
+//! From a store's address to a client for it. Credentials come from the named file alone, never from the environment or a metadata service.
+
+use std::{
+    path::{Path, PathBuf},
+    sync::Arc,
+    time::Duration,
+};
+
+use object_store::{
+    ClientOptions, ObjectStore, RetryConfig, aws::AmazonS3Builder, prefix::PrefixStore,
+};
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    error::{Result, StoreError},
+    key::read_small,
+};
+
+/// For one object of 16 MiB on a slow line.
+pub(crate) const REQUEST_TIME_MAX: Duration = Duration::from_secs(120);
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StoreConfig {
+    /// `/folder`, `file:///folder` or `s3://bucket/prefix?endpoint=https://host:port&region=name`.
+    pub url: String,
+    pub credentials_file: Option<PathBuf>,
+    /// `None`: the store is not encrypted.
+    pub key_file: Option<PathBuf>,
+}
+
+pub(crate) enum Location {
+    Folder(PathBuf),
+    S3(Bucket),
+}
+
+#[derive(Default)]
+pub(crate) struct Bucket {
+    name: String,
+    prefix: String,
+    endpoint: Option<String>,
+    region: Option<String>,
+}
+
+#[derive(PartialEq, Eq)]
+pub(crate) struct Credentials {
+    id: String,
+    secret: String,
+    token: Option<String>,
+}
+
+/// Whether this can be the address of a store. Nothing is contacted.
+pub fn check_url(url: &str) -> Result<()> {
+    Location::parse(url).map(drop)
+}
+
+/// Whether a text can stand as one step of an object's name.
+pub(crate) fn is_plain(name: &str) -> bool {
+    let allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
+    (1..=200).contains(&name.len()) && !name.starts_with('.') && name.bytes().all(allowed)
+}
+
+fn is_endpoint(text: &str) -> bool {
+    url::Url::parse(text).is_ok_and(|url| ["http", "https"].contains(&url.scheme()))
+        && text.contains("://")
+        && text
+            .bytes()
+            .all(|byte| byte.is_ascii_alphanumeric() || b":/.-_[]".contains(&byte))
+}
+
+impl Location {
+    pub fn parse(url: &str) -> Result<Self> {
+        // The address is not repeated: somebody may have put a secret into it.
+        let refuse = |advice: &str| {
+            StoreError::Config(format!("the store's address is not valid: {advice}"))
+        };
+        let path = url.strip_prefix("file://").unwrap_or(url);
+        if path.starts_with('/') && !path.contains(char::is_control) {
+            return Ok(Self::Folder(path.into()));
+        }
+        let rest = url
+            .strip_prefix("s3://")
+            .ok_or_else(|| refuse("write an absolute path, or s3://BUCKET/PREFIX"))?;
+        let (place, options) = rest.split_once('?').unwrap_or((rest, ""));
+        let place = place.trim_end_matches('/');
+        if !place.split('/').all(is_plain) {
+            return Err(refuse(
+                "use letters, digits, '.', '_' and '-' in bucket and prefix, and put credentials into their file",
+            ));
+        }
+        let (name, prefix) = place.split_once('/').unwrap_or((place, ""));
+        let mut bucket = Bucket {
+            name: name.into(),
+            prefix: prefix.into(),
+            ..Bucket::default()
+        };
+        for option in options.split('&').filter(|option| !option.is_empty()) {
+            match option.split_once('=') {
+                Some(("endpoint", value)) if is_endpoint(value) => {
+                    bucket.endpoint = Some(value.into())
+                }
+                Some(("region", value)) if is_plain(value) => bucket.region = Some(value.into()),
+                _ => {
+                    return Err(refuse(
+                        "its options are endpoint=http[s]://HOST[:PORT] and region=NAME",
+                    ));
+                }
+            }
+        }
+        Ok(Self::S3(bucket))
+    }
+}
+
+impl Credentials {
+    pub fn read(path: Option<&Path>) -> Result<Self> {
+        let path = path.ok_or_else(|| StoreError::Config(
+            "an S3 store needs a credentials file with aws_access_key_id and aws_secret_access_key".into()))?;
+        let refuse = |reason: String| {
+            StoreError::Config(format!("the credentials file {}: {reason}", path.display()))
+        };
+        let text = read_small(path).map_err(|error| refuse(error.to_string()))?;
+        let value = |wanted: &str| {
+            let pairs = text.lines().filter_map(|line| line.split_once('='));
+            let named = pairs.filter(|(key, _)| key.trim().eq_ignore_ascii_case(wanted));
+            let values: Vec<_> = named
+                .map(|(_, value)| value.trim().trim_matches('"'))
+                .collect();
+            match values[..] {
+                [value]
+                    if !value.is_empty() && value.bytes().all(|byte| byte.is_ascii_graphic()) =>
+                {
+                    Ok(value.to_owned())
+                }
+                _ => Err(refuse(format!("write exactly one line `{wanted} = ...`"))),
+            }
+        };
+        Ok(Self {
+            id: value("aws_access_key_id")?,
+            secret: value("aws_secret_access_key")?,
+            token: value("aws_session_token").ok(),
+        })
+    }
+}
+
+impl Bucket {
+    pub fn client(&self, credentials: &Credentials) -> object_store::Result<Arc<dyn ObjectStore>> {
+        let plain = self
+            .endpoint
+            .as_ref()
+            .is_some_and(|endpoint| endpoint.starts_with("http://"));
+        let options = ClientOptions::new()
+            .with_allow_http(plain)
+            .with_no_system_certificates(plain)
+            .with_timeout(REQUEST_TIME_MAX);
+        let retry = RetryConfig {
+            max_retries: 4,
+            retry_timeout: Duration::from_secs(15),
+            ..RetryConfig::default()
+        };
+        // Without both parts of the key the library would ask the instance's metadata service.
+        let mut builder = AmazonS3Builder::new()
+            .with_access_key_id(&credentials.id)
+            .with_secret_access_key(&credentials.secret)
+            .with_bucket_name(&self.name)
+            .with_client_options(options)
+            .with_retry(retry);
+        if let Some(token) = &credentials.token {
+            builder = builder.with_token(token);
+        }
+        if let Some(endpoint) = &self.endpoint {
+            builder = builder.with_endpoint(endpoint);
+        }
+        if let Some(region) = &self.region {
+            builder = builder.with_region(region);
+        }
+        Ok(Arc::new(PrefixStore::new(
+            builder.build()?,
+            self.prefix.as_str(),
+        )))
+    }
+}

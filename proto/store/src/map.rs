@@ -1,0 +1,169 @@
+//! The map of a base copy: for every page of every file, the pack and the slot that hold it. No map refers to another.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    error::{Result, StoreError},
+    objects::blocking,
+    sealed::encode,
+    shelf::{Manifest, Shelf},
+    store::Store,
+};
+
+/// Where a page lies.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Place {
+    pub(crate) pack: u32,
+    pub(crate) slot: u32,
+}
+
+impl Place {
+    /// A page of zeros, which is not stored.
+    pub const ZEROS: Self = Self {
+        pack: u32::MAX,
+        slot: 0,
+    };
+}
+
+/// Pages that follow each other in the file and in the pack.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Run {
+    pub page: u64,
+    pub count: u32,
+    /// An index into [`Map::packs`].
+    pub pack: u32,
+    pub slot: u32,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MappedFile {
+    /// Below the data directory.
+    pub name: String,
+    pub size: u64,
+    pub page_size: u32,
+    pub runs: Vec<Run>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PackName {
+    pub id: String,
+    pub bytes: u64,
+    pub slots: u32,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Map {
+    pub packs: Vec<PackName>,
+    pub files: Vec<MappedFile>,
+}
+
+impl MappedFile {
+    pub fn new(name: String, size: u64, page_size: u32, places: &[Place]) -> Self {
+        let mut runs: Vec<Run> = Vec::new();
+        for (page, &Place { pack, slot }) in (0..)
+            .zip(places)
+            .filter(|(_, place)| **place != Place::ZEROS)
+        {
+            match runs.last_mut() {
+                Some(run)
+                    if (
+                        run.page + u64::from(run.count),
+                        run.pack,
+                        run.slot + run.count,
+                    ) == (page, pack, slot) =>
+                {
+                    run.count += 1
+                }
+                _ => runs.push(Run {
+                    page,
+                    count: 1,
+                    pack,
+                    slot,
+                }),
+            }
+        }
+        Self {
+            name,
+            size,
+            page_size,
+            runs,
+        }
+    }
+}
+
+impl Map {
+    /// A map that names only those of `packs` that the files use.
+    pub(crate) fn new(packs: &[PackName], mut files: Vec<MappedFile>) -> Self {
+        let (mut used, mut numbers) = (Vec::new(), BTreeMap::new());
+        for run in files.iter_mut().flat_map(|file| &mut file.runs) {
+            run.pack = *numbers.entry(run.pack).or_insert_with(|| {
+                used.push(packs[run.pack as usize].clone());
+                used.len() as u32 - 1
+            });
+        }
+        Self { packs: used, files }
+    }
+
+    /// For each pack, the runs that it holds, each with the index of its file.
+    pub fn by_pack(&self) -> Vec<Vec<(usize, Run)>> {
+        let mut packs = vec![Vec::new(); self.packs.len()];
+        for (index, file) in self.files.iter().enumerate() {
+            for run in &file.runs {
+                packs[run.pack as usize].push((index, *run));
+            }
+        }
+        packs
+    }
+
+    /// Every file stays below the data directory, and every run within its pack.
+    fn is_sound(&self) -> bool {
+        let fits = |run: &Run| {
+            self.packs
+                .get(run.pack as usize)
+                .is_some_and(|pack| run.slot.saturating_add(run.count) <= pack.slots)
+        };
+        self.files.iter().all(|file| {
+            file.name
+                .split('/')
+                .all(|step| !["", ".", ".."].contains(&step))
+                && file.runs.iter().all(fits)
+        })
+    }
+}
+
+impl Store {
+    pub async fn map(&self, manifest: &Manifest) -> Result<Map> {
+        let name = manifest.map_name()?;
+        let map: Map = self.document(&name).await?;
+        map.is_sound()
+            .then_some(map)
+            .ok_or(StoreError::Damaged(name))
+    }
+
+    /// Fails unless every pack of the map is there in its full length. No pack is read.
+    pub async fn require_packs(&self, shelf: &Shelf, map: &Map) -> Result<()> {
+        let present = self.objects.list(&shelf.name("packs")?).await?;
+        for pack in &map.packs {
+            match present.get(&pack.id) {
+                Some(bytes) if *bytes == pack.bytes => {}
+                Some(_) => return Err(StoreError::Damaged(shelf.pack_name(&pack.id)?)),
+                None => return Err(StoreError::Missing(shelf.pack_name(&pack.id)?)),
+            }
+        }
+        Ok(())
+    }
+
+    /// Makes a backup of packs that are stored: the map, then the manifest.
+    pub async fn finish_backup(&self, manifest: &Manifest, map: Map) -> Result<()> {
+        self.require_packs(&manifest.shelf, &map).await?;
+        self.put_head(&manifest.map_name()?, blocking(move || encode(&map)).await)
+            .await?;
+        self.put_head(
+            &manifest.shelf.manifest_name(&manifest.id)?,
+            encode(manifest),
+        )
+        .await
+    }
+}

@@ -1,0 +1,250 @@
+//! Put, get, list and delete, each within a time limit. It never overwrites, and does not know what an object means.
+
+use std::{
+    collections::BTreeMap,
+    error::Error as _,
+    sync::{Arc, Mutex, PoisonError},
+    time::Duration,
+};
+
+use bytes::Bytes;
+use futures_util::TryStreamExt;
+use object_store::{
+    Error, ObjectStore, ObjectStoreExt, PutMode, local::LocalFileSystem, path::Path,
+};
+use tokio::{sync::Semaphore, time::timeout};
+
+use crate::{
+    error::{Result, StoreError},
+    location::{Credentials, Location, REQUEST_TIME_MAX, StoreConfig},
+};
+
+pub(crate) const MARKER: &str = "store.json";
+const PROBE_TIME_MAX: Duration = Duration::from_secs(30);
+/// A file system that hangs keeps every thread that touches it. It gets so many, however often the store is opened.
+const PROBES_MAX: usize = 4;
+static PROBES: Mutex<BTreeMap<String, Arc<Semaphore>>> = Mutex::new(BTreeMap::new());
+
+/// A sealed object on its way to the store.
+#[derive(Clone, Debug)]
+pub struct Object {
+    pub name: String,
+    pub bytes: Bytes,
+}
+
+pub(crate) struct Objects {
+    pub config: StoreConfig,
+    location: Location,
+    s3: Mutex<Option<(Credentials, Arc<dyn ObjectStore>)>>,
+    probes: Arc<Semaphore>,
+}
+
+/// Runs work that computes or waits for a disk on a thread where it holds up no other task.
+pub async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
+    match tokio::task::spawn_blocking(work)
+        .await
+        .map_err(|error| error.try_into_panic())
+    {
+        Ok(value) => value,
+        Err(Ok(panic)) => std::panic::resume_unwind(panic),
+        // The runtime is ending, and this task with it.
+        Err(Err(_)) => std::future::pending().await,
+    }
+}
+
+impl Objects {
+    pub fn new(config: &StoreConfig) -> Result<Arc<Self>> {
+        let location = Location::parse(&config.url)?;
+        let mut probes = PROBES.lock().unwrap_or_else(PoisonError::into_inner);
+        let probes = probes
+            .entry(config.url.clone())
+            .or_insert_with(|| Arc::new(Semaphore::new(PROBES_MAX)));
+        Ok(Arc::new(Self {
+            config: config.clone(),
+            location,
+            s3: Mutex::default(),
+            probes: Arc::clone(probes),
+        }))
+    }
+
+    /// Each request looks again: a folder may have been unmounted, and credentials renewed.
+    async fn client(self: &Arc<Self>, founding: bool) -> Result<Arc<dyn ObjectStore>> {
+        let this = Arc::clone(self);
+        let probe = async move {
+            let permit = Arc::clone(&this.probes).acquire_owned().await;
+            blocking(move || {
+                let _permit = permit;
+                this.probe(founding)
+            })
+            .await
+        };
+        timeout(PROBE_TIME_MAX, probe)
+            .await
+            .map_err(|_| self.away("the file system does not answer"))?
+    }
+
+    fn probe(&self, founding: bool) -> Result<Arc<dyn ObjectStore>> {
+        match &self.location {
+            Location::Folder(path) => {
+                if founding {
+                    std::fs::create_dir_all(path).map_err(|error| self.away(error))?;
+                } else if !path
+                    .join(MARKER)
+                    .try_exists()
+                    .map_err(|error| self.away(error))?
+                {
+                    return Err(StoreError::Absent(self.config.url.clone()));
+                }
+                let folder =
+                    LocalFileSystem::new_with_prefix(path).map_err(|error| self.away(error))?;
+                Ok(Arc::new(
+                    folder.with_fsync(true).with_automatic_cleanup(true),
+                ))
+            }
+            Location::S3(bucket) => {
+                let credentials = Credentials::read(self.config.credentials_file.as_deref())?;
+                let mut cached = self.s3.lock().unwrap_or_else(PoisonError::into_inner);
+                if let Some((known, client)) = &*cached
+                    && *known == credentials
+                {
+                    return Ok(Arc::clone(client));
+                }
+                let client = bucket
+                    .client(&credentials)
+                    .map_err(|error| self.away(error))?;
+                *cached = Some((credentials, Arc::clone(&client)));
+                Ok(client)
+            }
+        }
+    }
+
+    /// Puts an object unless its name is taken. The same bytes there count as success: the answer to an earlier attempt was lost.
+    pub async fn put(self: &Arc<Self>, name: &str, bytes: Bytes) -> Result<()> {
+        let (client, path) = (self.client(name == MARKER).await?, Path::from(name));
+        let put = client.put_opts(&path, bytes.clone().into(), PutMode::Create.into());
+        match self.limited(name, put).await {
+            Err(StoreError::Conflict(_)) if self.get(name).await? == bytes => Ok(()),
+            other => other.map(drop),
+        }
+    }
+
+    pub async fn get(self: &Arc<Self>, name: &str) -> Result<Bytes> {
+        let client = self.client(false).await?;
+        self.limited(
+            name,
+            Box::pin(async { client.get(&name.into()).await?.bytes().await }),
+        )
+        .await
+    }
+
+    /// The first bytes of an object; all of a shorter one.
+    pub async fn get_start(self: &Arc<Self>, name: &str, length: usize) -> Result<Bytes> {
+        let (client, path) = (self.client(false).await?, Path::from(name));
+        match self
+            .limited(name, Box::pin(client.get_range(&path, 0..length as u64)))
+            .await
+        {
+            // An object that was cut to nothing has no range.
+            Err(StoreError::Away { .. }) => self.get(name).await,
+            other => other,
+        }
+    }
+
+    /// Sizes of everything below a folder, by names without that folder.
+    pub async fn list(self: &Arc<Self>, folder: &str) -> Result<BTreeMap<String, u64>> {
+        let mut listing = self.client(false).await?.list(Some(&folder.into()));
+        let mut found = BTreeMap::new();
+        while let Some(object) = self.limited(folder, listing.try_next()).await? {
+            if let Some(name) = object.location.as_ref().get(folder.len() + 1..) {
+                found.insert(name.to_owned(), object.size);
+            }
+        }
+        Ok(found)
+    }
+
+    /// The folders directly in a folder, in order.
+    pub async fn folders(self: &Arc<Self>, folder: &str) -> Result<Vec<String>> {
+        let (client, path) = (self.client(false).await?, Path::from(folder));
+        let listing = self
+            .limited(folder, client.list_with_delimiter(Some(&path)))
+            .await?;
+        let mut names: Vec<_> = listing
+            .common_prefixes
+            .iter()
+            .filter_map(Path::filename)
+            .map(str::to_owned)
+            .collect();
+        names.sort();
+        Ok(names)
+    }
+
+    pub async fn delete(self: &Arc<Self>, name: &str) -> Result<()> {
+        let (client, path) = (self.client(false).await?, Path::from(name));
+        match self.limited(name, Box::pin(client.delete(&path))).await {
+            Err(StoreError::Missing(_)) => Ok(()),
+            other => other,
+        }
+    }
+
+    async fn limited<T>(
+        &self,
+        name: &str,
+        request: impl Future<Output = object_store::Result<T>>,
+    ) -> Result<T> {
+        let answer = timeout(REQUEST_TIME_MAX, request).await;
+        let answer = answer
+            .map_err(|_| self.away(format!("no answer within {} s", REQUEST_TIME_MAX.as_secs())))?;
+        answer.map_err(|error| self.explain(name, &error))
+    }
+
+    fn explain(&self, name: &str, error: &Error) -> StoreError {
+        const RIGHTS: &str = "check the credentials, their rights and whether they have expired";
+        const ADVICE: [(&str, &str); 6] = [
+            (
+                "RequestTimeTooSkewed",
+                "set this host's clock, which is too far from the store's",
+            ),
+            ("NoSuchBucket", "create the bucket first"),
+            ("ExpiredToken", RIGHTS),
+            ("AccessDenied", RIGHTS),
+            ("403 Forbidden", RIGHTS),
+            (
+                "Permission denied",
+                "give this program's user the right to read and write the folder",
+            ),
+        ];
+        let refused = |advice| StoreError::Refused {
+            url: self.config.url.clone(),
+            advice,
+        };
+        let text = error.to_string();
+        if let Some((_, advice)) = ADVICE.iter().find(|(sign, _)| text.contains(sign)) {
+            return refused(advice);
+        }
+        match error {
+            Error::NotFound { .. } => StoreError::Missing(name.to_owned()),
+            Error::AlreadyExists { .. } | Error::Precondition { .. } => {
+                StoreError::Conflict(name.to_owned())
+            }
+            Error::PermissionDenied { .. } | Error::Unauthenticated { .. } => refused(RIGHTS),
+            _ => {
+                let cause = std::iter::successors(error.source(), |&cause| cause.source()).last();
+                let text = cause.map_or(text, ToString::to_string);
+                // An S3 server's XML may repeat the request with its session token.
+                self.away(
+                    text.split('<')
+                        .next()
+                        .unwrap_or_default()
+                        .trim_end_matches([':', ' ']),
+                )
+            }
+        }
+    }
+
+    fn away(&self, reason: impl ToString) -> StoreError {
+        StoreError::Away {
+            url: self.config.url.clone(),
+            reason: reason.to_string(),
+        }
+    }
+}

@@ -1,0 +1,340 @@
+//! From a moment to the exact GTID set, the base copy and the segments that reach it. It writes nothing.
+
+use std::collections::BTreeSet;
+
+use serde::{Deserialize, Serialize};
+use vt_proto::gtid::GtidSet;
+
+use crate::{
+    error::{Result, StoreError, unless_lost},
+    gtid_text,
+    history::{History, Leg, Stretch, common},
+    progress::now_ms,
+    segment::Transaction,
+    shelf::{Manifest, Shelf},
+    store::Store,
+};
+
+/// A time further ahead of this host's clock is a mistake, often of the time zone.
+const CLOCK_DIFFERENCE_MAX_MS: u64 = 60_000;
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Moment {
+    Latest,
+    /// The base copy alone.
+    Backup,
+    Set(#[serde(with = "gtid_text")] GtidSet),
+    /// Everything that was committed before this one transaction.
+    Before(#[serde(with = "gtid_text")] GtidSet),
+    /// Everything before the first transaction that was committed later.
+    Time {
+        unix_us: u64,
+    },
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Plan {
+    /// The lineage in which the moment lies.
+    pub shelf: Shelf,
+    pub base: Manifest,
+    #[serde(with = "gtid_text")]
+    pub target: GtidSet,
+    /// `false`: the copy alone, which has at least `target`.
+    pub exact: bool,
+    pub transactions: u64,
+    pub log_bytes: u64,
+    /// The last transaction that is applied.
+    pub last: Option<Transaction>,
+    /// The first that is left out.
+    pub next: Option<Transaction>,
+    /// What the operator should know before it begins.
+    pub notes: Vec<String>,
+    pub legs: Vec<Leg>,
+}
+
+impl Plan {
+    /// With the id of its base, this gives the same plan again.
+    pub fn moment(&self) -> Moment {
+        if self.exact {
+            Moment::Set(self.target.clone())
+        } else {
+            Moment::Backup
+        }
+    }
+}
+
+fn unreachable<T>(text: String) -> Result<T> {
+    Err(StoreError::Unreachable(text))
+}
+
+fn time(unix_ms: u64) -> String {
+    let time = i64::try_from(unix_ms)
+        .ok()
+        .and_then(chrono::DateTime::from_timestamp_millis);
+    time.map_or("that time".into(), |time| {
+        time.format("%Y-%m-%d %H:%M:%S%.3f UTC").to_string()
+    })
+}
+
+impl Store {
+    /// How to reach a moment, from the named backup or the newest whole one. A moment before a restore is looked for in the parent lineage.
+    pub async fn plan(&self, shelf: &Shelf, moment: &Moment, backup: Option<&str>) -> Result<Plan> {
+        let (mut shelf, mut seen, mut refusal) = (shelf.clone(), BTreeSet::new(), None);
+        while seen.insert(shelf.clone()) {
+            let origin = self.origin(&shelf).await?;
+            let earlier = matches!((moment, &origin), (Moment::Time { unix_us }, Some(origin)) if unix_us / 1000 < origin.time_ms);
+            if !earlier {
+                let named = matches!(moment, Moment::Set(_) | Moment::Before(_))
+                    || (*moment == Moment::Backup && backup.is_some());
+                match Box::pin(self.plan_in(&shelf, moment, backup)).await {
+                    Err(StoreError::Unreachable(text)) if named => refusal = refusal.or(Some(text)),
+                    other => return other,
+                }
+            }
+            shelf = origin.map_or(shelf, |origin| origin.parent);
+        }
+        unreachable(refusal.unwrap_or("no lineage has that moment".into()))
+    }
+
+    async fn plan_in(&self, shelf: &Shelf, moment: &Moment, backup: Option<&str>) -> Result<Plan> {
+        let mut history = self.history(shelf).await?;
+        let mut plan = Plan {
+            shelf: shelf.clone(),
+            exact: true,
+            notes: history.problems.clone(),
+            ..Plan::default()
+        };
+        narrow(&mut history, shelf, backup)?;
+        let oldest = time(history.backups[0].end_ms);
+        self.aim(&mut history, moment, &mut plan).await?;
+        // An exact plan comes first. The copy alone will do where the archive has nothing beyond it.
+        let exact = history
+            .backups
+            .iter()
+            .rev()
+            .filter(|base| *moment != Moment::Backup && plan.target.contains(&base.gtid_high));
+        let alone = history.backups.iter().rev().filter(|base| {
+            *moment == Moment::Backup
+                || (*moment == Moment::Latest
+                    && base.gtid_high.contains(&plan.target)
+                    && base.gtid_high != plan.target)
+        });
+        let candidates: Vec<_> = exact
+            .map(|base| (base, true))
+            .chain(alone.map(|base| (base, false)))
+            .collect();
+        let mut refusals = Vec::new();
+        for (base, exact) in candidates {
+            let target = if exact { &plan.target } else { &base.gtid_low };
+            let route = match history.route(&base.gtid_low, target) {
+                Ok(route) => route,
+                Err(reached) => {
+                    let missing = history.missing(&target.subtract(&reached));
+                    refusals.push(format!("{} transactions are not in the archive: {missing}. Backup {} can be restored up to {reached}", missing.count(), base.id));
+                    continue;
+                }
+            };
+            let mut lost = Vec::new();
+            if unless_lost(self.require_whole(base, backup.is_some()).await, &mut lost)?.is_none() {
+                let text = format!("backup {} cannot be used: {}", base.id, lost.join(", "));
+                plan.notes.push(text.clone());
+                refusals.push(text);
+                continue;
+            }
+            (plan.target, plan.base, plan.exact) = (
+                target.clone(),
+                base.clone(),
+                exact || base.gtid_low == base.gtid_high,
+            );
+            self.add_legs(route, &mut plan).await?;
+            return Ok(plan);
+        }
+        refusals.truncate(3);
+        if refusals.is_empty() {
+            return unreachable(format!(
+                "no backup is from before that moment: the oldest that can be used is from {oldest}"
+            ));
+        }
+        unreachable(refusals.join("; "))
+    }
+
+    /// A backup that was asked for by name is tried even if a pack was once found damaged: it may have been put back.
+    async fn require_whole(&self, base: &Manifest, named: bool) -> Result<()> {
+        let (map, damaged) = (
+            self.map(base).await?,
+            self.damaged_packs(&base.shelf).await?,
+        );
+        if !named && let Some(pack) = map.packs.iter().find(|pack| damaged.contains(&pack.id)) {
+            return Err(StoreError::Damaged(base.shelf.pack_name(&pack.id)?));
+        }
+        self.require_packs(&base.shelf, &map).await
+    }
+
+    /// Sets the plan's target.
+    async fn aim(&self, history: &mut History, moment: &Moment, plan: &mut Plan) -> Result<()> {
+        match moment {
+            Moment::Backup => {}
+            Moment::Set(set) => plan.target = set.clone(),
+            Moment::Latest => aim_at_latest(history, plan),
+            Moment::Time { unix_us } => self.aim_at_time(history, *unix_us, plan).await?,
+            Moment::Before(gtid) => {
+                if gtid.count() != 1 {
+                    return unreachable(format!(
+                        "name one transaction to stop before, as UUID:NUMBER; {gtid} are {}",
+                        gtid.count()
+                    ));
+                }
+                let absent = || {
+                    StoreError::Unreachable(format!(
+                        "the transaction {gtid} is not in the archive, or a failover took it back"
+                    ))
+                };
+                let stretch = history
+                    .stretches
+                    .iter()
+                    .find(|stretch| stretch.holds().contains(gtid))
+                    .ok_or_else(absent)?;
+                let number = self
+                    .first_segment(stretch, |head| head.after.contains(gtid))
+                    .await?;
+                let (target, next) = self
+                    .cut(stretch, number, |next| next.gtid == *gtid)
+                    .await?
+                    .ok_or_else(absent)?;
+                (plan.target, plan.next) = (target, Some(next));
+            }
+        }
+        Ok(())
+    }
+
+    async fn aim_at_time(
+        &self,
+        history: &mut History,
+        unix_us: u64,
+        plan: &mut Plan,
+    ) -> Result<()> {
+        let unix_ms = unix_us / 1000;
+        if unix_ms > now_ms() + CLOCK_DIFFERENCE_MAX_MS {
+            return unreachable(format!(
+                "{} is in the future: check the time zone, or restore to the latest moment",
+                time(unix_ms)
+            ));
+        }
+        let mut is_inside = false;
+        for stretch in &history.stretches {
+            if stretch.until_us <= unix_us
+                || (plan.next.is_some() && stretch.before.contains(&plan.target))
+            {
+                continue;
+            }
+            let number = self
+                .first_segment(stretch, |head| head.until_us > unix_us)
+                .await?;
+            if let Some((target, next)) = self
+                .cut(stretch, number, |next| next.time_us > unix_us)
+                .await?
+                && (plan.next.is_none() || plan.target.contains(&target))
+            {
+                is_inside = !stretch.before.contains(&target);
+                (plan.target, plan.next) = (target, Some(next));
+            }
+        }
+        // The archive does not tell when the transactions in front of a stretch were committed. Only an older copy is sure to lack later ones.
+        if !is_inside {
+            history.backups.retain(|backup| backup.end_ms <= unix_ms);
+        }
+        if plan.next.is_none() {
+            aim_at_latest(history, plan);
+            let until = time(history.coverage().until_ms.unwrap_or(0));
+            plan.notes.push(format!("the archive has no transaction after that time; the restore ends with the state of {until}"));
+        }
+        Ok(())
+    }
+
+    /// The first transaction of a segment that `stops`, if it counts, and everything before it.
+    async fn cut(
+        &self,
+        stretch: &Stretch,
+        number: u64,
+        stops: impl Fn(&Transaction) -> bool,
+    ) -> Result<Option<(GtidSet, Transaction)>> {
+        let (head, transactions) = self.index(stretch.name(number)).await?;
+        let left_out: Vec<_> = transactions
+            .into_iter()
+            .skip_while(|transaction| !stops(transaction))
+            .collect();
+        let target = left_out
+            .iter()
+            .fold(common(&head.after, &stretch.after), |rest, transaction| {
+                rest.subtract(&transaction.gtid)
+            });
+        Ok(left_out
+            .into_iter()
+            .find(|next| stretch.after.contains(&next.gtid))
+            .map(|next| (target, next)))
+    }
+
+    async fn add_legs(&self, route: Vec<(&Stretch, GtidSet)>, plan: &mut Plan) -> Result<()> {
+        for (stretch, take) in route {
+            let last = self
+                .first_segment(stretch, |head| head.after.contains(&take))
+                .await?
+                .min(stretch.last());
+            let behind_first = self
+                .first_segment(stretch, |head| !common(&take, &head.before).is_empty())
+                .await?;
+            let first = behind_first.saturating_sub(1).clamp(stretch.first, last);
+            plan.log_bytes += (first..=last)
+                .map(|number| stretch.sizes[(number - stretch.first) as usize])
+                .sum::<u64>();
+            plan.transactions += take.count();
+            plan.legs.push(Leg {
+                stream: stretch.stream.clone(),
+                first,
+                last,
+                take,
+            });
+        }
+        if let Some(leg) = plan.legs.last()
+            && let Some(name) = leg.segments().pop()
+        {
+            let (_, transactions) = self.index(name).await?;
+            plan.last = transactions
+                .into_iter()
+                .rfind(|transaction| leg.take.contains(&transaction.gtid));
+        }
+        Ok(())
+    }
+}
+
+fn aim_at_latest(history: &History, plan: &mut Plan) {
+    plan.target = history.latest();
+    let lacking = history.kept.subtract(&plan.target);
+    if !lacking.is_empty() {
+        plan.notes.push(format!(
+            "{} later transactions did not reach the archive: {lacking}",
+            lacking.count()
+        ));
+    }
+}
+
+/// Leaves the backups that may be used: at least one.
+fn narrow(history: &mut History, shelf: &Shelf, backup: Option<&str>) -> Result<()> {
+    let wanted = |id: &str| backup.is_none_or(|named| named == id);
+    history.backups.retain(|base| wanted(&base.id));
+    if !history.backups.is_empty() {
+        return Ok(());
+    }
+    let refusal = match (history.diverged.iter().rfind(|id| wanted(id)), backup) {
+        (Some(id), _) => {
+            format!("backup {id} may hold writes that a failover took back: use another backup")
+        }
+        (None, Some(id)) => format!(
+            "the store has no backup {id} of replica set {}: see `vtctl backup list`",
+            shelf.set
+        ),
+        (None, None) => format!("the store has no backup of replica set {}", shelf.set),
+    };
+    unreachable([&[refusal], &history.problems[..]].concat().join("; "))
+}

@@ -1,0 +1,41 @@
+//! How far a long call has come. The caller polls it; nothing waits for the caller.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Step {
+    pub name: &'static str,
+    pub done: u64,
+    /// Zero where it is not known.
+    pub total: u64,
+}
+
+#[derive(Clone, Debug, Default)]
+pub struct Progress(Arc<Mutex<Step>>);
+
+impl Progress {
+    pub fn now(&self) -> Step {
+        *self.step()
+    }
+
+    pub fn begin(&self, name: &'static str, total: u64) {
+        *self.step() = Step {
+            name,
+            done: 0,
+            total,
+        };
+    }
+
+    pub fn advance(&self, by: u64) {
+        self.step().done += by;
+    }
+
+    fn step(&self) -> MutexGuard<'_, Step> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// This host's clock, in milliseconds since 1970.
+pub fn now_ms() -> u64 {
+    u64::try_from(chrono::Utc::now().timestamp_millis()).unwrap_or_default()
+}

@@ -1,0 +1,227 @@
+//! Segments of the archive: binary log events with an index of their transactions. It does not read events.
+//!
+//! A *stream* is the segments that one archiver wrote without a break, numbered from 1.
+
+use std::mem;
+
+use serde::{Deserialize, Serialize};
+use vt_proto::gtid::GtidSet;
+
+use crate::{
+    error::Result,
+    gtid_text,
+    objects::{Object, blocking},
+    progress::now_ms,
+    sealed::{Cipher, Opened, compress, encode},
+    shelf::Shelf,
+    store::Store,
+};
+
+/// A new archiver lists the newest streams whole, so they stay short.
+const STREAM_SEGMENTS_MAX: u64 = 5000;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Transaction {
+    /// Exactly one.
+    #[serde(with = "gtid_text")]
+    pub gtid: GtidSet,
+    /// When its first primary committed it.
+    pub time_us: u64,
+    /// Those whose rows it changed, as `schema.table`. For a statement, the schemas that it changed, as `schema.`.
+    pub tables: Vec<String>,
+    /// Empty unless it was logged as a statement, as DDL is.
+    pub statement: String,
+}
+
+/// The events of one transaction in one segment.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Entry {
+    pub transaction: Transaction,
+    pub length: usize,
+    /// `false`: it goes on in the next segment.
+    pub ends: bool,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Head {
+    /// All transactions that began before this segment.
+    #[serde(with = "gtid_text")]
+    pub before: GtidSet,
+    /// All that have ended by its end.
+    #[serde(with = "gtid_text")]
+    pub after: GtidSet,
+    /// The latest commit time in the stream so far. It never falls, even if a clock does, so a search can halve.
+    pub until_us: u64,
+    index_length: usize,
+    body_length: u64,
+}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Segment {
+    /// The format description event that is in force for its events.
+    pub format: Vec<u8>,
+    pub entries: Vec<Entry>,
+    #[serde(skip)]
+    pub events: Vec<u8>,
+}
+
+pub(crate) fn epoch_of(stream: &str) -> Option<u64> {
+    stream.split_once('-')?.0.parse().ok()
+}
+
+pub(crate) fn segment_name(stream: &str, number: u64) -> String {
+    format!("{stream}/{number:010}")
+}
+
+/// Numbers and seals segments. It does no I/O.
+#[derive(Clone)]
+pub struct SegmentWriter {
+    cipher: Cipher,
+    /// The name of its streams, up to the epoch.
+    prefix: String,
+    stream: String,
+    number: u64,
+    begun: GtidSet,
+    ended: GtidSet,
+    until_us: u64,
+}
+
+impl SegmentWriter {
+    /// Where it began, and every whole transaction sealed since.
+    pub fn position(&self) -> &GtidSet {
+        &self.ended
+    }
+
+    pub fn seal(&mut self, segment: &Segment) -> Object {
+        if self.number == 0 || (self.number >= STREAM_SEGMENTS_MAX && self.begun == self.ended) {
+            self.stream = format!(
+                "{}-{:013}-{:08x}",
+                self.prefix,
+                now_ms(),
+                rand::random::<u32>()
+            );
+            self.number = 0;
+        }
+        self.number += 1;
+        let (mut ended, mut open) = (GtidSet::new(), GtidSet::new());
+        for Entry {
+            transaction, ends, ..
+        } in &segment.entries
+        {
+            if *ends {
+                ended = ended.union(&transaction.gtid);
+                self.until_us = self.until_us.max(transaction.time_us);
+            } else {
+                open.clone_from(&transaction.gtid);
+            }
+        }
+        self.ended = self.ended.union(&ended);
+        let before = mem::replace(&mut self.begun, self.ended.union(&open));
+        let seal = self.cipher.seal(&segment_name(&self.stream, self.number));
+        let mut body = Vec::new();
+        seal.put(1, &encode(segment), &mut body);
+        let index_length = body.len();
+        seal.put(2, &compress(&segment.events), &mut body);
+        let head = Head {
+            before,
+            after: self.ended.clone(),
+            until_us: self.until_us,
+            index_length,
+            body_length: body.len() as u64,
+        };
+        Object {
+            bytes: seal.finish(&encode(&head), &body).into(),
+            name: seal.name,
+        }
+    }
+}
+
+/// Head and index, and the events if `whole`.
+fn open(cipher: &Cipher, object: &Object, whole: bool) -> Result<(Head, Segment)> {
+    let Opened { seal, head, body } = cipher.open(&object.name, &object.bytes)?;
+    let head: Head = seal.decode(&head)?;
+    let (index, events) = object.bytes[body..]
+        .split_at_checked(head.index_length)
+        .ok_or_else(|| seal.damaged())?;
+    let mut segment: Segment = seal.decode(&seal.open(1, index)?)?;
+    if whole {
+        segment.events = seal.expand(&seal.open(2, events)?)?;
+        if segment
+            .entries
+            .iter()
+            .try_fold(segment.events.len(), |rest, entry| {
+                rest.checked_sub(entry.length)
+            })
+            != Some(0)
+        {
+            return Err(seal.damaged());
+        }
+    }
+    Ok((head, segment))
+}
+
+impl Store {
+    /// Begins a stream behind `position`.
+    pub fn segment_writer(
+        &self,
+        shelf: &Shelf,
+        epoch: u64,
+        position: &GtidSet,
+    ) -> Result<SegmentWriter> {
+        Ok(SegmentWriter {
+            cipher: self.cipher.clone(),
+            prefix: shelf.name(&format!("log/{epoch:020}"))?,
+            stream: String::new(),
+            number: 0,
+            begun: position.clone(),
+            ended: position.clone(),
+            until_us: 0,
+        })
+    }
+
+    /// The archive's position behind a segment that is on its way. Fails unless the segment is intact and sealed for this store.
+    pub fn position_after(&self, object: &Object) -> Result<GtidSet> {
+        let Opened { seal, head, body } = self.cipher.open(&object.name, &object.bytes)?;
+        let head: Head = seal.decode(&head)?;
+        let (index, events) = object.bytes[body..]
+            .split_at_checked(head.index_length)
+            .ok_or_else(|| seal.damaged())?;
+        seal.open(1, index)
+            .and(seal.open(2, events))
+            .map(|_| head.after)
+    }
+
+    /// The head of a segment that was listed with `size` bytes. One that was cut short is damaged.
+    pub(crate) async fn whole_head(&self, name: String, size: u64) -> Result<Head> {
+        let Opened { seal, head, body } = Box::pin(self.head(&name)).await?;
+        let head: Head = seal.decode(&head)?;
+        (size.checked_sub(head.body_length) == Some(body as u64))
+            .then_some(head)
+            .ok_or_else(|| seal.damaged())
+    }
+
+    pub async fn segment(&self, name: String) -> Result<Segment> {
+        let (bytes, cipher) = (self.objects.get(&name).await?, self.cipher.clone());
+        Ok(
+            blocking(move || open(&cipher, &Object { name, bytes }, true))
+                .await?
+                .1,
+        )
+    }
+
+    /// A segment's head and the transactions that end in it. Its events are not fetched.
+    pub(crate) async fn index(&self, name: String) -> Result<(Head, Vec<Transaction>)> {
+        let opened = self.head(&name).await?;
+        let length = opened
+            .body
+            .saturating_add(opened.seal.decode::<Head>(&opened.head)?.index_length);
+        let (bytes, cipher) = (
+            self.objects.get_start(&name, length).await?,
+            self.cipher.clone(),
+        );
+        let (head, segment) =
+            blocking(move || open(&cipher, &Object { name, bytes }, false)).await?;
+        let whole = segment.entries.into_iter().filter(|entry| entry.ends);
+        Ok((head, whole.map(|entry| entry.transaction).collect()))
+    }
+}

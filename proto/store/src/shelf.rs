@@ -1,0 +1,249 @@
+//! The records of one lineage of one replica set: where it came from, how its epochs ended, the manifests of its base copies.
+
+use std::collections::BTreeMap;
+
+use futures_util::{StreamExt, TryStreamExt, stream};
+use serde::{Deserialize, Serialize};
+use vt_proto::gtid::GtidSet;
+
+use crate::{
+    error::{Result, StoreError, unless_lost},
+    gtid_text,
+    location::is_plain,
+    progress::now_ms,
+    sealed::encode,
+    segment::epoch_of,
+    store::Store,
+};
+
+/// Small objects that are read at once.
+pub(crate) const READS_AT_ONCE: usize = 8;
+
+/// The part of a store that one lineage of one replica set has.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Shelf {
+    pub set: String,
+    /// A newer lineage has a larger number.
+    pub lineage: u64,
+}
+
+/// What makes a base copy a backup. It is written last.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Manifest {
+    pub id: String,
+    pub shelf: Shelf,
+    pub tablet: String,
+    pub epoch: u64,
+    pub server_version: String,
+    /// The copy has at least these transactions. Only a server that starts on it can tell the exact set.
+    #[serde(with = "gtid_text")]
+    pub gtid_low: GtidSet,
+    /// The copy has at most these.
+    #[serde(with = "gtid_text")]
+    pub gtid_high: GtidSet,
+    pub begin_ms: u64,
+    pub end_ms: u64,
+    /// The size of its files.
+    pub bytes_data: u64,
+    /// The pages that the store did not have, before compression.
+    pub bytes_new: u64,
+    /// The packs that it added.
+    pub bytes_stored: u64,
+    pub method: String,
+    pub schemas: Vec<String>,
+    /// What a server must be set to in order to start on it.
+    pub settings: BTreeMap<String, String>,
+}
+
+/// Where a lineage left its parent.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Origin {
+    pub parent: Shelf,
+    #[serde(with = "gtid_text")]
+    pub start: GtidSet,
+    pub time_ms: u64,
+}
+
+#[derive(Serialize, Deserialize)]
+struct EpochEnd {
+    #[serde(with = "gtid_text")]
+    kept: GtidSet,
+}
+
+fn plain(name: &str) -> Result<&str> {
+    is_plain(name).then_some(name).ok_or_else(|| {
+        StoreError::Config(format!(
+            "{name:?} cannot be a name in a store: use letters, digits, '.', '_' and '-'"
+        ))
+    })
+}
+
+impl Shelf {
+    pub(crate) fn name(&self, rest: &str) -> Result<String> {
+        Ok(format!(
+            "sets/{}/{:020}/{rest}",
+            plain(&self.set)?,
+            self.lineage
+        ))
+    }
+
+    pub(crate) fn manifest_name(&self, id: &str) -> Result<String> {
+        self.name(&format!("backups/{}", plain(id)?))
+    }
+
+    fn epoch_name(&self, epoch: u64) -> Result<String> {
+        self.name(&format!("epochs/{epoch:020}"))
+    }
+}
+
+impl Manifest {
+    /// The time is part of it, because an attempt under the same id may have left a map without a manifest.
+    pub(crate) fn map_name(&self) -> Result<String> {
+        self.shelf
+            .name(&format!("maps/{}-{}", plain(&self.id)?, self.end_ms))
+    }
+}
+
+impl Store {
+    pub async fn shelves(&self) -> Result<Vec<Shelf>> {
+        let mut shelves = Vec::new();
+        for set in self.objects.folders("sets").await? {
+            if is_plain(&set) {
+                shelves.extend(self.shelves_of(&set).await?);
+            }
+        }
+        Ok(shelves)
+    }
+
+    async fn shelves_of(&self, set: &str) -> Result<Vec<Shelf>> {
+        let names = self
+            .objects
+            .folders(&format!("sets/{}", plain(set)?))
+            .await?;
+        let lineages = names.iter().filter_map(|name| name.parse().ok());
+        Ok(lineages
+            .map(|lineage| Shelf {
+                set: set.to_owned(),
+                lineage,
+            })
+            .collect())
+    }
+
+    /// Records that `shelf` goes on from `start` of its parent.
+    pub async fn begin_lineage(
+        &self,
+        shelf: &Shelf,
+        parent: &Shelf,
+        start: &GtidSet,
+    ) -> Result<()> {
+        let name = shelf.name("origin")?;
+        match self.origin(shelf).await? {
+            Some(known) if known.parent == *parent && known.start == *start => Ok(()),
+            Some(_) => Err(StoreError::Conflict(name)),
+            None if shelf == parent => Err(StoreError::Config(
+                "a lineage cannot be its own parent".into(),
+            )),
+            None => {
+                self.put_head(
+                    &name,
+                    encode(&Origin {
+                        parent: parent.clone(),
+                        start: start.clone(),
+                        time_ms: now_ms(),
+                    }),
+                )
+                .await
+            }
+        }
+    }
+
+    pub(crate) async fn origin(&self, shelf: &Shelf) -> Result<Option<Origin>> {
+        match self.document(&shelf.name("origin")?).await {
+            Err(StoreError::Missing(_)) => Ok(None),
+            other => other.map(Some),
+        }
+    }
+
+    /// From now on, what was archived in this epoch or before counts only if `kept` has it.
+    pub async fn end_epoch(&self, shelf: &Shelf, epoch: u64, kept: &GtidSet) -> Result<()> {
+        let name = shelf.epoch_name(epoch)?;
+        match self.document::<EpochEnd>(&name).await {
+            Ok(end) if end.kept == *kept => Ok(()),
+            Ok(_) => Err(StoreError::Conflict(name)),
+            Err(StoreError::Missing(_)) => {
+                self.put_head(&name, encode(&EpochEnd { kept: kept.clone() }))
+                    .await
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    /// What was kept of each epoch that has ended.
+    pub(crate) async fn epoch_ends(&self, shelf: &Shelf) -> Result<BTreeMap<u64, GtidSet>> {
+        let read = |epoch| async move {
+            let end: EpochEnd = self.document(&shelf.epoch_name(epoch)?).await?;
+            Ok((epoch, end.kept))
+        };
+        let epochs = self.numbers(&shelf.name("epochs")?).await?;
+        stream::iter(epochs)
+            .map(read)
+            .buffered(READS_AT_ONCE)
+            .try_collect()
+            .await
+    }
+
+    /// The highest epoch that the store has heard of, in any lineage of the set.
+    pub async fn newest_epoch(&self, set: &str) -> Result<u64> {
+        let mut epochs = Vec::new();
+        for shelf in self.shelves_of(set).await? {
+            let ended = self.numbers(&shelf.name("epochs")?).await?;
+            let streams = self.objects.folders(&shelf.name("log")?).await?;
+            let backups = self.backups(&shelf).await?;
+            epochs.extend(ended.iter().map(|epoch| epoch.saturating_add(1)));
+            epochs.extend(streams.iter().filter_map(|stream| epoch_of(stream)));
+            epochs.extend(backups.iter().map(|backup| backup.epoch));
+        }
+        Ok(epochs.into_iter().max().unwrap_or(0))
+    }
+
+    /// The backups whose manifests can be read, oldest first. [`Store::check`] names the others.
+    pub async fn backups(&self, shelf: &Shelf) -> Result<Vec<Manifest>> {
+        self.readable_backups(shelf, &mut Vec::new()).await
+    }
+
+    pub(crate) async fn backup_ids(&self, shelf: &Shelf) -> Result<Vec<String>> {
+        let names = self
+            .objects
+            .list(&shelf.name("backups")?)
+            .await?
+            .into_keys();
+        Ok(names.filter(|id| is_plain(id)).collect())
+    }
+
+    pub(crate) async fn readable_backups(
+        &self,
+        shelf: &Shelf,
+        problems: &mut Vec<String>,
+    ) -> Result<Vec<Manifest>> {
+        let mut backups = Vec::new();
+        for id in self.backup_ids(shelf).await? {
+            backups.extend(unless_lost(self.manifest(shelf, &id).await, problems)?);
+        }
+        backups.sort_by_key(|backup| backup.end_ms);
+        Ok(backups)
+    }
+
+    pub async fn manifest(&self, shelf: &Shelf, id: &str) -> Result<Manifest> {
+        self.document(&shelf.manifest_name(id)?).await
+    }
+
+    /// Deletes manifest and map. [`Store::collect`] deletes the packs that nothing else needs.
+    pub async fn delete_backup(&self, shelf: &Shelf, id: &str) -> Result<()> {
+        let manifest = unless_lost(self.manifest(shelf, id).await, &mut Vec::new())?;
+        self.objects.delete(&shelf.manifest_name(id)?).await?;
+        match manifest {
+            Some(manifest) => self.objects.delete(&manifest.map_name()?).await,
+            None => Ok(()),
+        }
+    }
+}

@@ -1,0 +1,276 @@
+//! Keys, packs and their deletion, with objects that are damaged, missing or foreign.
+
+use std::os::unix::fs::PermissionsExt;
+
+use super::*;
+
+async fn first_pack(bed: &Bed, manifest: &Manifest) -> String {
+    bed.shelf
+        .pack_name(&bed.store.map(manifest).await.unwrap().packs[0].id)
+        .unwrap()
+}
+
+#[test]
+fn every_changed_byte_and_every_other_name_is_noticed() {
+    for encrypts in [true, false] {
+        let cipher = sealed::Cipher {
+            key: [7; 32],
+            encrypts,
+        };
+        let bytes = cipher.seal("a").finish(b"salary", &[]);
+        assert_eq!(cipher.open("a", &bytes).unwrap().head, b"salary");
+        assert_eq!(
+            bytes.windows(6).any(|window| window == b"salary"),
+            !encrypts
+        );
+        assert_ne!(bytes, cipher.seal("a").finish(b"salary", &[]));
+        assert_eq!(code(cipher.open("b", &bytes)), "store.damaged");
+        assert_eq!(
+            code(cipher.open("a", &bytes).unwrap().seal.open(1, &bytes[24..])),
+            "store.damaged"
+        );
+        for at in 0..bytes.len() {
+            let mut changed = bytes.clone();
+            changed[at] ^= 1;
+            assert!(cipher.open("a", &changed).is_err() && cipher.open("a", &bytes[..at]).is_err());
+        }
+    }
+}
+
+#[test]
+fn bad_addresses_are_refused_and_not_repeated() {
+    for good in [
+        "/backups",
+        "file:///my backups",
+        "s3://bucket",
+        "s3://bucket/a/b/?endpoint=http://127.0.0.1:9&region=eu-1",
+    ] {
+        assert_eq!(check_url(good), Ok(()));
+    }
+    for bad in [
+        "",
+        "here",
+        "gs://b",
+        "s3://",
+        "s3://b/../c",
+        "s3://id:hunter2@b",
+        "s3://b?secret=hunter2",
+        "s3://b?endpoint=http://",
+        "s3://b?endpoint=http://id:hunter2@h",
+    ] {
+        assert!(!check_url(bad).unwrap_err().to_string().contains("hunter2"));
+    }
+}
+
+#[tokio::test]
+async fn only_the_own_cluster_opens_a_store_that_is_there() {
+    let bed = Bed::with(|config| config.key_file = None).await;
+    assert_eq!(code(Store::create(&bed.config, "demo-0011.17").await), "ok");
+    assert_eq!(
+        code(Store::create(&bed.config, "demo-0022").await),
+        "store.foreign"
+    );
+    let with_key = StoreConfig {
+        key_file: Some(bed.folder.path().join("key")),
+        ..bed.config.clone()
+    };
+    assert_eq!(code(Store::create(&with_key, CLUSTER).await), "store.key");
+    assert_eq!(
+        code(
+            bed.store
+                .delete_backup(&bed.shelf, "../../../../store.json")
+                .await
+        ),
+        "store.config"
+    );
+    fs::write(bed.path("store.json"), r#"{"format": 2}"#).unwrap();
+    assert!(
+        Store::open(&bed.config, None)
+            .await
+            .unwrap_err()
+            .to_string()
+            .contains("format 2")
+    );
+    fs::remove_file(bed.path("store.json")).unwrap();
+    assert_eq!(code(Store::open(&bed.config, None).await), "store.absent");
+    assert_eq!(code(bed.store.backups(&bed.shelf).await), "store.absent");
+}
+
+#[tokio::test]
+async fn keys_are_named_rotated_and_never_replaced() {
+    let bed = Bed::new().await;
+    let (backup, old) = (
+        bed.back_up(1, "", &pages(1..3)).await,
+        bed.store.key_id().unwrap(),
+    );
+    let path = bed.folder.path().join("next");
+    let key = Key::create(&path).unwrap();
+    assert_eq!(code(Key::create(&path)), "store.key");
+    assert_eq!(path.metadata().unwrap().permissions().mode() & 0o777, 0o600);
+    assert!(
+        fs::read_to_string(&path)
+            .unwrap()
+            .trim()
+            .ends_with(&key.confirmation())
+    );
+    let next = StoreConfig {
+        key_file: Some(path),
+        ..bed.config.clone()
+    };
+    for config in [
+        &next,
+        &StoreConfig {
+            key_file: None,
+            ..next.clone()
+        },
+    ] {
+        assert!(
+            Store::create(config, CLUSTER)
+                .await
+                .unwrap_err()
+                .to_string()
+                .contains(old)
+        );
+    }
+    bed.store.add_key(&key).await.unwrap();
+    assert_eq!(code(bed.store.remove_key(old).await), "store.key");
+    let store = Store::open(&next, None).await.unwrap();
+    store.remove_key(old).await.unwrap();
+    assert_eq!(store.backups(&bed.shelf).await.unwrap(), [backup]);
+    assert_eq!(code(Store::open(&bed.config, None).await), "store.key");
+    assert_eq!(code(bed.store.remove_key(&key.id()).await), "store.key");
+    fs::remove_dir_all(bed.path("keys")).unwrap();
+    assert_eq!(code(Store::create(&next, CLUSTER).await), "store.key");
+}
+
+#[tokio::test]
+async fn only_new_pages_are_stored_and_only_unreachable_ones_deleted() {
+    let bed = Bed::new().await;
+    let later = now_ms() / 1000 + 3600;
+    // An attempt that broke off before its manifest.
+    bed.pack(&pages(1..=40)).await;
+    let first = bed.back_up(later, "", &pages(0..=100)).await;
+    let changed = [pages((0..=45).chain([500])), b"short".to_vec()].concat();
+    let second = bed.back_up(later + 1, "", &changed).await;
+    // Five of sixty pages are alive in one pack, so they move.
+    let third = bed.back_up(later + 2, "", &changed).await;
+    assert_eq!(
+        [&first, &second, &third].map(|backup| backup.bytes_new as usize / PAGE),
+        [60, 1, 5]
+    );
+    let foreign = bed.path(&bed.shelf.name("packs/README").unwrap());
+    fs::write(&foreign, "not ours").unwrap();
+    bed.store
+        .delete_backup(&bed.shelf, &first.id)
+        .await
+        .unwrap();
+    assert_eq!(bed.collect(0, 0).await.unwrap(), Collected::default());
+    bed.store
+        .delete_backup(&bed.shelf, &second.id)
+        .await
+        .unwrap();
+    for (now_ms, marked, deleted) in [(100, 1, 0), (109, 1, 0), (110, 0, 1), (200, 0, 0)] {
+        let dry = bed
+            .store
+            .collect(
+                &bed.shelf,
+                &Collect {
+                    now_ms,
+                    grace_ms: 10,
+                    log_from_ms: 0,
+                    dry_run: true,
+                },
+            )
+            .await
+            .unwrap();
+        assert_eq!((dry.marked, dry.deleted), (marked, deleted));
+        assert_eq!(bed.collect(now_ms, 0).await.unwrap(), dry);
+    }
+    assert!(bed.read(&third).await.unwrap() == changed && foreign.exists());
+    bed.damage(&third.map_name().unwrap(), Vec::clear);
+    assert_eq!(code(bed.collect(300, 0).await), "store.damaged");
+}
+
+#[tokio::test]
+async fn a_backup_whose_packs_were_collected_gets_no_manifest() {
+    let bed = Bed::new().await;
+    let ((in_time, _), (late, _)) = (bed.pack(&pages([1])).await, bed.pack(&pages([2])).await);
+    assert_eq!(bed.collect(0, 0).await.unwrap().marked, 2);
+    bed.store
+        .finish_backup(&bed.manifest(1, ""), in_time)
+        .await
+        .unwrap();
+    assert_eq!(bed.collect(10, 0).await.unwrap().deleted, 1);
+    assert_eq!(
+        code(bed.store.finish_backup(&bed.manifest(2, ""), late).await),
+        "store.missing"
+    );
+    assert_eq!(bed.check(true).await.problems, [""; 0]);
+}
+
+#[tokio::test]
+async fn a_lost_pack_is_found_passed_over_and_not_built_on() {
+    for fault in ["missing", "cut", "flipped", "foreign"] {
+        let bed = Bed::new().await;
+        let (good, bad) = (
+            bed.back_up(1, "", &pages(1..9)).await,
+            bed.back_up(2, "", &pages(11..19)).await,
+        );
+        let (name, other) = (first_pack(&bed, &bad).await, first_pack(&bed, &good).await);
+        match fault {
+            "missing" => fs::remove_file(bed.path(&name)).unwrap(),
+            "cut" => bed.damage(&name, |bytes| bytes.truncate(9000)),
+            "flipped" => bed.damage(&name, |bytes| bytes[9000] ^= 1),
+            _ => bed.damage(&name, |bytes| *bytes = fs::read(bed.path(&other)).unwrap()),
+        }
+        let checked = bed.check(["flipped", "foreign"].contains(&fault)).await;
+        assert!(
+            checked.broken_backups == ["at2"] && checked.problems[0].contains(&name),
+            "{fault}: {checked:?}"
+        );
+        assert!(bed.read(&bad).await.unwrap_err().is_loss());
+        let plan = bed.plan(Moment::Latest).await.unwrap();
+        assert!(
+            plan.base == good && plan.notes[0].contains(&name),
+            "{fault}: {plan:?}"
+        );
+        let again = bed.back_up(3, "", &pages(11..19)).await;
+        assert!(bed.read(&again).await.unwrap() == pages(11..19));
+    }
+}
+
+#[tokio::test]
+async fn a_deleted_manifest_and_a_map_that_leaves_its_folder_are_found() {
+    let bed = Bed::new().await;
+    bed.back_up(1, "", &[]).await;
+    fs::remove_file(bed.path(&bed.shelf.manifest_name("at1").unwrap())).unwrap();
+    for (second, name) in [(2, "../x"), (3, "/x")] {
+        let map = Map {
+            packs: Vec::new(),
+            files: vec![MappedFile::new(name.into(), 0, 0, &[])],
+        };
+        bed.store
+            .finish_backup(&bed.manifest(second, ""), map)
+            .await
+            .unwrap();
+    }
+    assert_eq!(bed.check(false).await.broken_backups, ["at1", "at2", "at3"]);
+}
+
+#[tokio::test]
+async fn the_newest_topology_always_stays() {
+    let bed = Bed::new().await;
+    for time_ms in [9, 10, 10] {
+        bed.store
+            .put_topology(time_ms, pages(1..time_ms as u32))
+            .await
+            .unwrap();
+    }
+    assert_eq!(
+        code(bed.store.put_topology(10, Vec::new()).await),
+        "store.conflict"
+    );
+    bed.store.trim_topologies(0).await.unwrap();
+    assert_eq!(bed.store.topologies().await.unwrap(), [10]);
+    assert!(bed.store.topology(10).await.unwrap() == pages(1..10));
+}

@@ -1,0 +1,230 @@
+//! Which moments can be reached, through failovers, gaps, restores and the deletion of old segments.
+
+use rand::{RngExt, SeedableRng, rngs::StdRng};
+
+use super::*;
+
+fn at(second: u64) -> Moment {
+    Moment::Time {
+        unix_us: second * 1_000_000,
+    }
+}
+
+async fn reaches(bed: &Bed, moment: Moment, base: &str, target: &str) {
+    let plan = bed.plan(moment.clone()).await.unwrap();
+    assert_eq!(
+        (&*plan.base.id, &plan.target),
+        (base, &set(target)),
+        "{moment:?}"
+    );
+    let again = bed
+        .store
+        .plan(&bed.shelf, &plan.moment(), Some(base))
+        .await
+        .unwrap();
+    assert_eq!((again.target, again.legs), (plan.target, plan.legs));
+}
+
+async fn refuses(bed: &Bed, moment: Moment, words: &str) {
+    let text = bed.plan(moment).await.unwrap_err().to_string();
+    assert!(text.contains(words), "{text}");
+}
+
+#[tokio::test]
+async fn what_a_failover_took_back_is_in_no_restore() {
+    let bed = Bed::new().await;
+    refuses(&bed, Moment::Latest, "no backup").await;
+    for second in [5, 30, 57] {
+        bed.back_up(second, &format!("A:1-{second}"), &[]).await;
+    }
+    bed.archive(1, "", "A", 1..=70).await;
+    bed.store
+        .end_epoch(&bed.shelf, 2, &set("A:1-55"))
+        .await
+        .unwrap();
+    assert_eq!(
+        code(bed.store.end_epoch(&bed.shelf, 2, &set("A:1-56")).await),
+        "store.conflict"
+    );
+    assert_eq!(
+        bed.store.archive_end(&bed.shelf).await.unwrap().position,
+        Some(set("A:1-55"))
+    );
+    bed.archive(3, "A:1-55", "B", 1..=25).await;
+    for (moment, base, target) in [
+        (Moment::Latest, "at30", "A:1-55,B:1-25"),
+        (Moment::Backup, "at30", "A:1-30"),
+        (Moment::Before(set("A:30")), "at5", "A:1-29"),
+        (Moment::Before(set("B:1")), "at30", "A:1-55"),
+        (at(20), "at5", "A:1-20"),
+        (at(60), "at30", "A:1-55"),
+        (at(113), "at30", "A:1-55,B:1-13"),
+        (at(999), "at30", "A:1-55,B:1-25"),
+    ] {
+        reaches(&bed, moment, base, target).await;
+    }
+    let plan = bed.plan(at(60)).await.unwrap();
+    assert_eq!(
+        (plan.last.unwrap().gtid, plan.next.unwrap().gtid),
+        (set("A:55"), set("B:1"))
+    );
+    refuses(&bed, Moment::Set(set("A:1-57")), ":56-57").await;
+    refuses(&bed, Moment::Before(set("A:56")), "took it back").await;
+    refuses(&bed, Moment::Before(set("A:1-2")), "one transaction").await;
+    refuses(&bed, at(4), "no backup is from before").await;
+    refuses(&bed, Moment::Time { unix_us: u64::MAX }, "future").await;
+    let coverage = bed.store.coverage(&bed.shelf).await.unwrap();
+    assert_eq!(
+        (
+            coverage.from_ms,
+            coverage.until_ms,
+            coverage.diverged_backups
+        ),
+        (Some(5000), Some(125_000), vec!["at57".into()])
+    );
+    assert_eq!(bed.store.newest_epoch("main").await.unwrap(), 3);
+    for (text, expected) in [
+        ("drop table t2", vec![set("B:2"), set("A:2")]),
+        ("t56", vec![]),
+    ] {
+        let found = bed
+            .store
+            .find(&bed.shelf, text, 9, &Progress::default())
+            .await
+            .unwrap();
+        assert_eq!(
+            Vec::from_iter(found.into_iter().map(|found| found.gtid)),
+            expected
+        );
+    }
+    fs::remove_dir_all(bed.path(&bed.shelf.name("epochs").unwrap())).unwrap();
+    assert!(bed.plan(Moment::Latest).await.unwrap().notes[0].contains("how epoch 1 ended"));
+}
+
+#[tokio::test]
+async fn a_gap_is_named_and_never_crossed() {
+    let bed = Bed::new().await;
+    bed.back_up(5, "A:1-5", &[]).await;
+    let names = bed.archive(1, "", "A", 1..=90).await;
+    fs::remove_file(bed.path(&names[2])).unwrap();
+    refuses(&bed, Moment::Latest, ":21-30").await;
+    assert!(bed.check(false).await.problems[0].contains(":21-30"));
+    assert_eq!(
+        bed.store.coverage(&bed.shelf).await.unwrap().until_ms,
+        Some(20_000)
+    );
+    bed.back_up(30, "A:1-30", &[]).await;
+    refuses(&bed, at(25), ":21-30").await;
+    reaches(&bed, at(15), "at5", "A:1-15").await;
+    assert_eq!(
+        bed.store.coverage(&bed.shelf).await.unwrap().from_ms,
+        Some(30_000)
+    );
+    // Half an object at the end: the next archiver fetches its transactions again.
+    bed.damage(&names[8], |bytes| bytes.truncate(bytes.len() - 5));
+    assert_eq!(
+        bed.store.archive_end(&bed.shelf).await.unwrap().position,
+        Some(set("A:1-80"))
+    );
+    bed.archive(1, "A:1-80", "A", 81..=95).await;
+    reaches(&bed, Moment::Latest, "at30", "A:1-95").await;
+    bed.damage(&names[5], |bytes| bytes[30] ^= 1);
+    reaches(&bed, at(45), "at30", "A:1-45").await;
+    refuses(&bed, Moment::Latest, &names[5]).await;
+    assert!(
+        bed.check(true)
+            .await
+            .problems
+            .contains(&format!("{} is damaged", names[5]))
+    );
+}
+
+#[tokio::test]
+async fn a_copy_under_writes_serves_only_moments_behind_all_that_it_may_have() {
+    let bed = Bed::new().await;
+    let manifest = Manifest {
+        gtid_high: set("A:1-15"),
+        ..bed.manifest(15, "A:1-10")
+    };
+    bed.store
+        .finish_backup(&manifest, Map::default())
+        .await
+        .unwrap();
+    assert!(!bed.plan(Moment::Latest).await.unwrap().exact);
+    bed.archive(1, "A:1-10", "A", 11..=20).await;
+    refuses(&bed, at(12), "no backup is from before").await;
+    assert_eq!(bed.plan(at(15)).await.unwrap().transactions, 5);
+}
+
+#[tokio::test]
+async fn a_lineage_builds_on_its_parent_and_never_mixes_with_it() {
+    let mut bed = Bed::new().await;
+    bed.back_up(5, "A:1-5", &[]).await;
+    bed.back_up(40, "A:1-40", &[]).await;
+    bed.archive(1, "", "A", 1..=50).await;
+    let parent = bed.shelf.clone();
+    bed.shelf.lineage = 7;
+    for (start, outcome) in [
+        ("A:1-25", "ok"),
+        ("A:1-25", "ok"),
+        ("A:1-26", "store.conflict"),
+    ] {
+        assert_eq!(
+            code(
+                bed.store
+                    .begin_lineage(&bed.shelf, &parent, &set(start))
+                    .await
+            ),
+            outcome
+        );
+    }
+    bed.archive(9, "A:1-25", "B", 1..=5).await;
+    reaches(&bed, Moment::Latest, "at5", "A:1-25,B:1-5").await;
+    reaches(&bed, at(45), "at40", "A:1-45").await;
+    refuses(&bed, Moment::Set(set("A:1-30,B:1")), ":26-30").await;
+    assert_eq!(
+        bed.store.shelves().await.unwrap(),
+        [parent, bed.shelf.clone()]
+    );
+}
+
+#[tokio::test]
+async fn every_promised_moment_survives_overlaps_and_collection() {
+    let mut deleted = 0;
+    for seed in 0..6 {
+        let (bed, mut random) = (Bed::new().await, StdRng::seed_from_u64(seed));
+        let (mut epoch, mut end) = (1, 1_u64);
+        while end < 90 {
+            let from = random.random_range(end.saturating_sub(12).max(1)..=end);
+            end += random.random_range(1..40);
+            bed.archive(epoch, &format!("A:1-{from}"), "A", from + 1..=end)
+                .await;
+            if random.random() {
+                bed.store
+                    .end_epoch(&bed.shelf, epoch, &set(&format!("A:1-{end}")))
+                    .await
+                    .unwrap();
+                epoch += 1;
+            }
+        }
+        for second in [
+            1,
+            random.random_range(2..40),
+            random.random_range(40..60),
+            80,
+        ] {
+            bed.back_up(second, &format!("A:1-{second}"), &[]).await;
+        }
+        let promised = random.random_range(1..90);
+        bed.collect(0, promised).await.unwrap();
+        deleted += bed.collect(10, promised).await.unwrap().deleted;
+        for second in (promised % 5..=end).step_by(5) {
+            match bed.plan(at(second)).await {
+                Ok(plan) => assert_eq!(plan.target, set(&format!("A:1-{second}")), "seed {seed}"),
+                Err(error) => assert!(second < promised, "seed {seed}, second {second}: {error}"),
+            }
+        }
+        assert_eq!(bed.check(true).await.problems, [""; 0], "seed {seed}");
+    }
+    assert!(deleted > 0);
+}
