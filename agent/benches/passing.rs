@@ -1,5 +1,5 @@
 //! A client, the router and a real mysqld: the same statement passes as often as asked for. `tests/bench/instructions` runs it
-//! under callgrind. `cargo bench -p vt-agent --bench passing -- text|prepared STATEMENTS`; asserts and prints nothing.
+//! under callgrind. `cargo bench -p vt-agent --bench passing -- [sharded-]text|prepared STATEMENTS`; asserts and prints nothing.
 
 #![expect(clippy::unwrap_used, reason = "what cannot go on shall stop")]
 #![allow(
@@ -31,8 +31,15 @@ fn main() {
         .unwrap();
     let server = runtime.block_on(Mysqld::start());
     let router = TestRouter::start(&server, |_| {});
-    let mut client = passed::session(&router);
-    let command = match kind.as_str() {
+    let (keyspace, kind) = match kind.strip_prefix("sharded-") {
+        Some(kind) => {
+            runtime.block_on(router.spread(&[&server], 16));
+            ("spread", kind)
+        }
+        None => ("shop", kind.as_str()),
+    };
+    let mut client = passed::session(&router, keyspace);
+    let command = match kind {
         "text" => passed::text(),
         "prepared" => passed::prepared(&mut client),
         other => panic!("{other}: neither text nor prepared"),

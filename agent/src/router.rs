@@ -104,6 +104,8 @@ pub struct Config {
     pub replica_lag_ms_max: Option<u64>,
     /// Statements that take longer are ended; `None`: no limit.
     pub statement_time_max: Option<Duration>,
+    /// Statements that need all shards of a table are refused, unless they say ALLOW_SCATTER.
+    pub no_scatter: bool,
     /// Transactions that are open for longer are rolled back between two statements; `None`: no limit.
     pub transaction_time_max: Option<Duration>,
     /// A client that takes nothing of its answer for so long loses its connection, and the server its statement.
@@ -141,6 +143,7 @@ impl Config {
             cell: None,
             replica_lag_ms_max: None,
             statement_time_max: None,
+            no_scatter: false,
             transaction_time_max: None,
             client_write_time_max: CLIENT_WRITE_TIME_MAX_DEFAULT,
             read_wait: READ_WAIT_DEFAULT,
@@ -220,6 +223,7 @@ impl Router {
             reads: Defaults {
                 replica_lag_max_ms: config.replica_lag_ms_max,
                 read_wait: config.read_wait,
+                no_scatter: config.no_scatter,
             },
             logged: Wanted {
                 slow: config.slow_statement,

@@ -30,17 +30,22 @@ static ALLOCATOR: &StatsAlloc<System> = &INSTRUMENTED_SYSTEM;
 
 /// Until buffers have their size.
 const WARM_UP: usize = 500;
-const STATEMENTS: usize = 5_000;
+const STATEMENTS: usize = 1_000;
+const ROUNDS: usize = 5;
 /// What timers and the sweeping of the pool ask for meanwhile, in all.
-const BESIDES_MAX: usize = 200;
+const BESIDES_MAX: usize = 40;
 
 /// Allocations of all threads while the same packets are answered again and again.
 fn count(client: &mut RawClient, command: &[u8]) -> usize {
     let mut repeater = Repeater::new(client, command);
     repeater.ask(WARM_UP);
-    let region = Region::new(ALLOCATOR);
-    repeater.ask(STATEMENTS);
-    region.change().allocations
+    // Every few seconds a sharded table's columns are read anew, which one of the rounds may meet.
+    let round = |_| {
+        let region = Region::new(ALLOCATOR);
+        repeater.ask(STATEMENTS);
+        region.change().allocations
+    };
+    (0..ROUNDS).map(round).min().unwrap()
 }
 
 #[tokio::test]
@@ -57,10 +62,14 @@ async fn statements_that_pass_ask_for_no_memory() {
             tells_server: true,
         });
     });
-    let mut client = passed::session(&router);
-    let text = passed::text();
-    let prepared = passed::prepared(&mut client);
-    for (what, command) in [("text", text), ("prepared", prepared)] {
+    router.spread(&[&server], 4).await;
+    for (keyspace, is_prepared) in [("shop", false), ("shop", true), ("spread", false)] {
+        let mut client = passed::session(&router, keyspace);
+        let command = match is_prepared {
+            true => passed::prepared(&mut client),
+            false => passed::text(),
+        };
+        let what = format!("{keyspace}, prepared: {is_prepared}");
         let allocations = count(&mut client, &command);
         println!("{what}: {allocations} allocations for {STATEMENTS} statements");
         assert!(

@@ -43,8 +43,12 @@ mod protocol;
 mod reads;
 #[path = "router_mysqld/sessions.rs"]
 mod sessions;
+#[path = "router_mysqld/shards.rs"]
+mod shards;
 #[path = "router_mysqld/spans.rs"]
 mod spans;
+#[path = "router_mysqld/tools.rs"]
+mod tools;
 #[path = "router_mysqld/types.rs"]
 mod types;
 #[path = "router_mysqld/users.rs"]

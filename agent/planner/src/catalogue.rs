@@ -21,6 +21,7 @@ mod foreign;
 mod hide;
 mod query;
 mod renames;
+mod session;
 mod show;
 mod tables;
 #[cfg(test)]
@@ -38,6 +39,7 @@ use crate::token::{Span, TokenKind};
 
 pub use definition::Definition;
 pub use renames::Renames;
+pub use session::{Fact, with_facts};
 
 /// A sharded keyspace, and the shard that answers for it.
 #[derive(Debug, Clone, Copy)]

@@ -75,7 +75,9 @@ fn reason(statement: &Statement, sql: &[u8], schema: &str) -> Option<ChangeReaso
     }
     if let Some(unsupported) = unsupported::reason(statement) {
         return match unsupported {
-            Unsupported::SetGlobal | Unsupported::SetProtected => Some(ChangeReason::Settings),
+            Unsupported::SetGlobal | Unsupported::SetProtected | Unsupported::SetOfDump => {
+                Some(ChangeReason::Settings)
+            }
             // Of this one schema, which `of_kind` has seen to.
             Unsupported::AlterDatabase => None,
             other => Some(ChangeReason::Unsupported(other)),

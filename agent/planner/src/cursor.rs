@@ -114,6 +114,9 @@ impl Iterator for Cursor<'_> {
             self.passed |= match token.kind {
                 TokenKind::OpenVersionComment => Traits::OPEN_VERSION_COMMENT,
                 TokenKind::Unclear => Traits::UNCLEAR,
+                TokenKind::Comment if token.span.of(self.sql).starts_with(b"/*vt+") => {
+                    Traits::DIRECTIVES
+                }
                 _ => Traits::NONE,
             };
             false

@@ -65,6 +65,7 @@ keywords! {
     Using b"USING", Values b"VALUES", Variables b"VARIABLES", Vexplain b"VEXPLAIN", View b"VIEW",
     Vitrail b"VITRAIL", Warnings b"WARNINGS", When b"WHEN", Where b"WHERE", While b"WHILE", Window b"WINDOW",
     With b"WITH", Work b"WORK", Write b"WRITE", Xa b"XA", Xml b"XML", Xor b"XOR",
+    CurrentUser b"CURRENT_USER", Next b"NEXT", SessionUser b"SESSION_USER", SystemUser b"SYSTEM_USER",
 }
 
 impl Keyword {

@@ -111,7 +111,9 @@ fn access(statement: &Statement) -> Access {
 /// Whether it is a variable that only the router has, by its name.
 #[must_use]
 pub fn is_of_router(assignment: &Assignment) -> bool {
-    assignment.scope != Scope::User && assignment.name.starts_with(b"vitrail_")
+    let name = assignment.name.as_slice();
+    let is_of_vitess = matches!(name, b"transaction_mode" | b"query_timeout");
+    assignment.scope != Scope::User && (is_of_vitess || name.starts_with(b"vitrail_"))
 }
 
 impl fmt::Display for Plan {

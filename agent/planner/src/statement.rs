@@ -199,6 +199,23 @@ pub enum Flush {
     Other,
 }
 
+impl Kind {
+    /// Whether its expressions are computed when it runs. Those of a definition are stored for later.
+    pub fn computes_now(&self) -> bool {
+        matches!(
+            self,
+            Kind::Select
+                | Kind::Insert
+                | Kind::Replace
+                | Kind::Update
+                | Kind::Delete
+                | Kind::Set(_)
+                | Kind::Do
+                | Kind::Call
+        )
+    }
+}
+
 impl Statement {
     /// Whether any replica could answer: nothing is written, nothing locked, no state of the session left behind.
     ///

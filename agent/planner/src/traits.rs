@@ -77,6 +77,14 @@ traits! {
     XA_OVER = 31 "xa_over",
     /// A procedure that prepares statements while it runs: what these do, nobody reads beforehand.
     PREPARES_INSIDE = 32 "prepares_inside",
+    /// A comment begins with `/*vt+`.
+    DIRECTIVES = 33 "directives",
+    /// `SELECT NEXT 5 VALUES FROM sequence`, and nothing else
+    NEXT_VALUES = 34 "next_values",
+    /// USER(), CURRENT_USER and their synonyms: a server names the router's host.
+    USER_NAME = 35 "user_name",
+    /// SHOW STATUS: some rows tell of the client's own connection. Only a router that gets it alone sets this.
+    STATUS = 36 "status",
 }
 
 impl Traits {
@@ -112,6 +120,9 @@ impl Traits {
 
     /// It asks what a server knows of the statement before it alone: any other in between takes its place, one of the router's own too.
     pub const ASKS_BACK: Traits = Traits(Self::COUNTS.0 | Self::DIAGNOSTICS.0);
+
+    /// It asks who the client is, which only the router knows.
+    pub const IDENTITY: Traits = Traits(Self::CONNECTION_ID.0 | Self::USER_NAME.0);
 
     /// What makes a SELECT more than a read.
     pub(crate) const NOT_READ_ONLY: Traits =

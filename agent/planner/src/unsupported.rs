@@ -44,7 +44,8 @@ unsupported! {
     IntoFile(1227, b"42000",
         "The router does not let clients write files on a database host; fetch the rows instead"),
     CreateDatabase(1235, b"42000",
-        "The router does not support CREATE DATABASE; create a keyspace with: vtctl keyspace create"),
+        "The router does not support CREATE DATABASE; create a keyspace with: vtctl keyspace create, or load a dump \
+        with: vtctl keyspace import NAME FILE"),
     AlterDatabase(1235, b"42000",
         "The router does not support ALTER DATABASE; give the option to each table instead"),
     DropDatabase(1235, b"42000",
@@ -54,7 +55,7 @@ unsupported! {
     Administration(1227, b"42000",
         "The router does not let clients administer a database host; the agents do that: see vtctl help"),
     FlushServer(1227, b"42000",
-        "The router supports no FLUSH but FLUSH TABLES; the agents administer the database hosts"),
+        "The router does not support this FLUSH; leave it out: the agents administer the database hosts, and rights hold without it"),
     LockInstance(1227, b"42000",
         "The router does not support LOCK INSTANCE; dump a keyspace with mysqldump --single-transaction"),
     Event(1235, b"42000",
@@ -66,13 +67,16 @@ unsupported! {
         a temporary table"),
     SetGlobal(1227, b"42000",
         "The router does not let clients set global variables; the agents keep each server's configuration"),
+    /// mysqldump writes both lines by default for a server with GTIDs.
+    SetOfDump(1227, b"42000",
+        "The router does not let clients set sql_log_bin or gtid_purged: replicas would lack the rows; load a dump \
+        with: vtctl keyspace import NAME FILE"),
     SetProtected(1227, b"42000",
         "The router does not let clients set this variable: replication and routing depend on it"),
 }
 
 /// Session variables on which the safety of replication or of routing rests.
-const PROTECTED_VARIABLES: [&[u8]; 6] = [
-    b"sql_log_bin",
+const PROTECTED_VARIABLES: [&[u8]; 5] = [
     b"gtid_next",
     b"gtid_next_list",
     b"pseudo_replica_mode",
@@ -118,6 +122,8 @@ pub(crate) fn reason(statement: &Statement) -> Option<Unsupported> {
 
 fn assignment_reason(assignment: &Assignment) -> Option<Unsupported> {
     match assignment.scope {
+        Scope::Session if assignment.name == b"sql_log_bin" => Some(Unsupported::SetOfDump),
+        Scope::Global if assignment.name == b"gtid_purged" => Some(Unsupported::SetOfDump),
         Scope::Global | Scope::Persist | Scope::PersistOnly => Some(Unsupported::SetGlobal),
         Scope::Session if PROTECTED_VARIABLES.contains(&assignment.name.as_slice()) => {
             Some(Unsupported::SetProtected)

@@ -5,7 +5,7 @@
 use thiserror::Error;
 use vt_planner::Unsupported;
 use vt_planner::sharding::Refusal;
-use vt_wire::error_code::{self, ErrorCode};
+use vt_wire::error_code::{self, ErrorCode, USER_LIMIT_REACHED};
 use vt_wire::packet::{FrameError, put_packet};
 use vt_wire::response::ErrPacket;
 
@@ -37,6 +37,8 @@ pub const TRANSACTION_TOO_LONG: ErrorCode = 9012;
 pub const PARTLY_COMMITTED: ErrorCode = 9014;
 /// The replica has not applied what the session wrote, and the primary may not run the statement in its place.
 pub const REPLICA_BEHIND: ErrorCode = 9011;
+/// MySQL's ER_DB_CREATE_EXISTS.
+const DATABASE_EXISTS: ErrorCode = 1007;
 
 /// An error for the client.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
@@ -149,6 +151,8 @@ pub enum RouterError {
     NoKeyspace,
     #[error("vitrail: {0}")]
     OverShards(Refusal),
+    #[error("Can't create database '{0}'; database exists")]
+    DatabaseExists(String),
     #[error("Unknown database '{0}'")]
     UnknownDatabase(String),
     #[error("Access denied for user '{user}'@'{host}' (using password: {})", if *using_password { "YES" } else { "NO" })]
@@ -241,10 +245,31 @@ pub enum RouterError {
     Interrupted,
     #[error("Session was killed.")]
     Killed,
+    #[error("vitrail: the statement was ended after {limit_ms} ms, the router's limit ({setting})")]
+    StatementTooLong {
+        limit_ms: u64,
+        setting: &'static str,
+    },
+    #[error("vitrail: variable '{name}' takes {choices}")]
+    WrongChoice { name: String, choices: &'static str },
+    #[error("vitrail: directive {0}")]
+    WrongDirective(String),
     #[error(
-        "vitrail: the statement was ended after {limit_ms} ms, the router's limit (statement_time_max_s)"
+        "vitrail: transaction_mode 'twopc' is not supported yet; use 'single', which keeps every transaction atomic, or 'multi'"
     )]
-    StatementTooLong { limit_ms: u64 },
+    TwoPhases,
+    #[error(
+        "vitrail: transaction_mode cannot change inside a transaction; send COMMIT or ROLLBACK first"
+    )]
+    ModeInTransaction,
+    #[error(
+        "vitrail: multi-db transaction attempted: [{first} {second}]; with transaction_mode 'single' a transaction writes to one replica set"
+    )]
+    SecondWriter { first: String, second: String },
+    #[error(
+        "vitrail: a routing rule redirects table {0}, and this statement cannot follow it; name the rule's target, or send one SELECT, INSERT, UPDATE or DELETE"
+    )]
+    Unroutable(String),
     #[error("vitrail: KILL takes a connection's number, as CONNECTION_ID() shows it")]
     KillExpression,
     #[error(
@@ -290,13 +315,12 @@ impl RouterError {
             Self::PartlyCommitted { .. } => PARTLY_COMMITTED,
             Self::AnswerTooLong(_) => error_code::TOO_BIG_SELECT,
             Self::XaOnReplica => error_code::OPTION_PREVENTS_STATEMENT,
+            Self::DatabaseExists(_) => DATABASE_EXISTS,
             Self::UnknownDatabase(_) => error_code::BAD_DATABASE,
             Self::AccessDenied { .. } | Self::UserDropped(_) => error_code::ACCESS_DENIED,
             Self::DatabaseDenied { .. } => error_code::DATABASE_ACCESS_DENIED,
             Self::RightMissing { .. } => error_code::TABLE_ACCESS_DENIED,
-            Self::UserConnections { .. } | Self::UserStatements { .. } => {
-                error_code::USER_LIMIT_REACHED
-            }
+            Self::UserConnections { .. } | Self::UserStatements { .. } => USER_LIMIT_REACHED,
             Self::TlsRequired => error_code::SECURE_TRANSPORT_REQUIRED,
             Self::UnknownStatement(_) => error_code::UNKNOWN_STATEMENT_HANDLER,
             Self::NoOpenCursor(_) => error_code::NO_OPEN_CURSOR,
@@ -310,6 +334,10 @@ impl RouterError {
             Self::VexplainElsewhere
             | Self::VexplainUnknown
             | Self::NoKeyspace
+            | Self::TwoPhases
+            | Self::ModeInTransaction
+            | Self::SecondWriter { .. }
+            | Self::Unroutable(_)
             | Self::TypesTooLong(_)
             | Self::NotAmongSeveral
             | Self::VariableAmongSeveral
@@ -319,7 +347,9 @@ impl RouterError {
             | Self::MixedVariables => error_code::NOT_SUPPORTED_YET,
             Self::UnknownVariable(_) => error_code::UNKNOWN_SYSTEM_VARIABLE,
             Self::SessionVariable(_) => error_code::LOCAL_VARIABLE,
-            Self::WrongValue { .. } => error_code::WRONG_VALUE_FOR_VARIABLE,
+            Self::WrongValue { .. } | Self::WrongChoice { .. } | Self::WrongDirective(_) => {
+                error_code::WRONG_VALUE_FOR_VARIABLE
+            }
             Self::KillUnknown(_)
             | Self::KillUnsure { .. }
             | Self::KillAmbiguous { .. }

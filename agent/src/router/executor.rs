@@ -6,7 +6,7 @@
 mod acquire;
 pub mod attempt;
 mod choice;
-pub mod joint;
+pub mod head;
 mod not_run;
 pub mod patience;
 mod preparation;
@@ -16,6 +16,7 @@ pub mod route;
 pub mod settle;
 pub mod single;
 pub mod sink;
+pub mod streams;
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -37,7 +38,7 @@ use super::metrics::Metrics;
 use super::pool::Pool;
 pub use super::pool::place::Target;
 use super::pool::settings::Untracked;
-use super::shards::{Names, Shards};
+use super::shards::{Names, Origins, Shards};
 use super::spans::Sampler;
 use super::state::{Sight, TransactionEnd};
 use super::statement_log::StatementLog;
@@ -82,7 +83,10 @@ impl Worker {
     pub fn too_long(&self) -> RouterError {
         let limit = self.statement_time_max.unwrap_or_default();
         let limit_ms = limit.as_millis() as u64;
-        RouterError::StatementTooLong { limit_ms }
+        RouterError::StatementTooLong {
+            limit_ms,
+            setting: "statement_time_max_s",
+        }
     }
 
     pub fn shun(&self, endpoint: &Endpoint) {
@@ -149,8 +153,10 @@ pub struct Request {
     pub span: Option<Box<Span>>,
     /// Where it goes, whatever it names.
     pub target: Option<Target>,
-    /// Names in a server's errors that clients know otherwise.
+    /// Names in a server's errors and column definitions that clients know otherwise.
     pub names: Option<Rc<Names>>,
+    /// For columns that the server reads from a union of shards.
+    pub origins: Option<Origins>,
 }
 
 impl Request {
@@ -173,6 +179,7 @@ impl Request {
             span: None,
             target: None,
             names: None,
+            origins: None,
         }
     }
 

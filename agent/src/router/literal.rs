@@ -25,7 +25,9 @@ impl Writer<'_> {
             Value::Signed(number) => plain(number.to_string()),
             Value::Unsigned(number) => plain(number.to_string()),
             Value::Float(number) => plain(format!("{number:e}")),
-            Value::Decimal(digits) => digits.clone(),
+            Value::Decimal(digits) if is_decimal(digits) => digits.clone(),
+            // The client chooses these bytes: they must stay a value.
+            Value::Decimal(text) => self.text(text),
             Value::Text(text) => self.text(text),
             Value::Bytes(bytes) => hex("x'", bytes),
             Value::Json(text) => [b"CAST(", &self.text(text)[..], b" AS JSON)"].concat(),
@@ -76,7 +78,15 @@ pub fn field(column: &Column, value: Option<&[u8]>, charset: &str) -> Result<Vec
     }
 }
 
-fn hex(before: &str, bytes: &[u8]) -> Vec<u8> {
+fn is_decimal(text: &[u8]) -> bool {
+    let mut halves = text
+        .strip_prefix(b"-")
+        .unwrap_or(text)
+        .splitn(2, |it| *it == b'.');
+    halves.all(|half| !half.is_empty() && half.iter().all(u8::is_ascii_digit))
+}
+
+pub fn hex(before: &str, bytes: &[u8]) -> Vec<u8> {
     let mut text = String::with_capacity(before.len() + 2 * bytes.len() + 1);
     text.push_str(before);
     for byte in bytes {
@@ -98,6 +108,9 @@ mod tests {
         };
         let text = Value::Text(b"it's a \\".to_vec());
         assert_eq!(writer.value(&text), b"'it''s a \\\\'");
+        let decimal = |text: &[u8]| writer.value(&Value::Decimal(text.to_vec()));
+        assert_eq!(decimal(b"-1.50"), b"-1.50");
+        assert_eq!(decimal(b"1 OR 1"), b"'1 OR 1'");
         writer.options.no_backslash_escapes = true;
         assert_eq!(writer.value(&text), b"'it''s a \\'");
         writer.options.charset = ClientCharset::Gbk;

@@ -93,6 +93,8 @@ pub struct Metrics {
     pub held: Gauge,
     pub held_seconds: Counter<f64, AtomicU64>,
     pub latency: Histogram,
+    pub plans_made: Counter,
+    pub plans_reused: Counter,
     started: Instant,
     /// One counter for each kind, looked up once: the hot path takes no lock.
     by_kind: [Counter; 6],
@@ -130,6 +132,8 @@ impl Default for Metrics {
             held: Gauge::default(),
             held_seconds: Counter::default(),
             latency: Histogram::new(LATENCY_BUCKETS),
+            plans_made: Counter::default(),
+            plans_reused: Counter::default(),
             started: Instant::now(),
             by_kind,
         }
@@ -149,6 +153,16 @@ impl Metrics {
             "client_connections_accepted",
             "Connections of applications that were accepted",
             self.client_connections_accepted.clone(),
+        );
+        registry.register(
+            "plans_made",
+            "Statements over shards that were parsed and planned",
+            self.plans_made.clone(),
+        );
+        registry.register(
+            "plans_reused",
+            "Statements over shards that used a cached plan",
+            self.plans_reused.clone(),
         );
         registry.register("queries", "Statements by kind", self.queries.clone());
         registry.register(

@@ -39,6 +39,8 @@ pub struct Process {
     /// 0: nothing; else a [`Kill`] and one.
     order: AtomicU8,
     told: Notify,
+    /// The time limit that ended the statement: milliseconds, and the name of its setting.
+    expired: Mutex<Option<(u64, &'static str)>>,
     activity: Mutex<Activity>,
 }
 
@@ -102,6 +104,7 @@ impl Processlist {
             entered: Instant::now(),
             order: AtomicU8::new(0),
             told: Notify::new(),
+            expired: Mutex::default(),
             activity: Mutex::new(Activity {
                 user: String::new(),
                 database: None,
@@ -148,7 +151,7 @@ impl Listed {
 impl Drop for Listed {
     fn drop(&mut self) {
         let mut processes = self.list.lock();
-        // Numbers come round after four billion sessions.
+        // Numbers come round after two billion sessions.
         if processes
             .get(&self.process.id)
             .is_some_and(|listed| Arc::ptr_eq(listed, &self.process))
@@ -162,7 +165,16 @@ impl Process {
     /// Tells the session. That its connection is to end is not taken back by a lesser word.
     pub fn kill(&self, kill: Kill) {
         self.order.fetch_max(kill as u8 + 1, Ordering::Release);
-        self.told.notify_one();
+        self.told.notify_waiters();
+    }
+
+    pub fn set_expired(&self, limit: Option<(u64, &'static str)>) {
+        *self.expired.lock().unwrap_or_else(PoisonError::into_inner) = limit;
+    }
+
+    #[must_use]
+    pub fn expired(&self) -> Option<(u64, &'static str)> {
+        *self.expired.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// What the session was told to end.
@@ -177,28 +189,39 @@ impl Process {
 
     /// Returns when the statement that runs is to end. Only the session itself may wait for it, in several places at once.
     pub async fn interrupted(&self) {
-        while self.order().is_none() {
-            self.told.notified().await;
+        loop {
+            // Made before the look at the order, so that no word in between is missed.
+            let told = self.told.notified();
+            if self.order().is_some() {
+                return;
+            }
+            told.await;
         }
-        // One word wakes one of those who wait.
-        self.told.notify_one();
     }
 
     /// Returns when the session is to end. Only the session itself may wait for it.
     pub async fn ended(&self) {
-        while self.order() != Some(Kill::Connection) {
-            self.told.notified().await;
+        loop {
+            let told = self.told.notified();
+            if self.order() == Some(Kill::Connection) {
+                return;
+            }
+            told.await;
         }
-        self.told.notify_one();
     }
 
-    /// A command begins. That one before it was to end counts no more.
-    pub fn begin(&self, command: &'static str, text: &[u8]) {
+    /// Forgets that a statement was to end: what follows is not interrupted.
+    pub fn go_on(&self) {
         let one_statement = Kill::Query as u8 + 1;
         // Loses only against a word that says more.
         let _ = self
             .order
             .compare_exchange(one_statement, 0, Ordering::Acquire, Ordering::Relaxed);
+    }
+
+    /// A command begins. That one before it was to end counts no more.
+    pub fn begin(&self, command: &'static str, text: &[u8]) {
+        self.go_on();
         let mut activity = self.lock();
         activity.command = command;
         activity.since = Instant::now();

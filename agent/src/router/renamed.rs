@@ -11,15 +11,22 @@ const NULL_BYTE: u8 = 0xFB;
 /// An EOF packet is shorter, and a row that begins with the same byte longer.
 const EOF_LENGTH_MAX: usize = 9;
 
-/// The packets of one text result, or of an OK or an error.
-pub fn renamed(answer: &[u8], renames: &Renames) -> Result<Vec<u8>, Malformed> {
+/// The sequence id and payload of each packet in an answer that was kept.
+pub fn packets(mut rest: &[u8]) -> impl Iterator<Item = (u8, &[u8])> {
+    std::iter::from_fn(move || {
+        let header = Header::peek(rest)?;
+        let payload;
+        (payload, rest) = rest[HEADER_LENGTH..].split_at_checked(header.length)?;
+        Some((header.sequence, payload))
+    })
+}
+
+/// The packets of one result, or of an OK or an error. `is_binary`: it answers a prepared statement.
+pub fn renamed(answer: &[u8], renames: &Renames, is_binary: bool) -> Result<Vec<u8>, Malformed> {
     let mut out = Vec::with_capacity(answer.len());
     let mut definitions = None;
-    let mut rest = answer;
-    while let Some(header) = Header::peek(rest) {
-        let end = (HEADER_LENGTH + header.length).min(rest.len());
-        let payload = &rest[HEADER_LENGTH..end];
-        rest = &rest[end..];
+    let mut widths = Vec::new();
+    for (sequence, payload) in packets(answer) {
         let is_end = payload.first() == Some(&EOF_BYTE) && payload.len() < EOF_LENGTH_MAX;
         let changed = match (payload.first(), &mut definitions) {
             (Some(&ERR_BYTE), _) => error(payload, renames)?,
@@ -31,12 +38,14 @@ pub fn renamed(answer: &[u8], renames: &Renames) -> Result<Vec<u8>, Malformed> {
             _ if is_end => payload.to_vec(),
             (_, Some(left @ 1..)) => {
                 *left -= 1;
+                widths.push(width(payload));
                 definition(payload, renames)?
             }
             _ if is_ok_of_rows(payload) => payload.to_vec(),
+            _ if is_binary => binary_row(payload, &widths, renames)?,
             _ => row(payload, renames)?,
         };
-        put_packet(&mut out, header.sequence, &changed);
+        put_packet(&mut out, sequence, &changed);
     }
     Ok(out)
 }
@@ -78,6 +87,41 @@ fn definition(payload: &[u8], renames: &Renames) -> Result<Vec<u8>, Malformed> {
     Ok(out)
 }
 
+/// The bytes of a value in a binary row, by its column's definition. None: a length stands before each value.
+pub fn width(definition: &[u8]) -> Option<usize> {
+    // Flags, decimals and a filler follow the type.
+    match definition.iter().rev().nth(5)? {
+        1 => Some(1),
+        2 | 13 => Some(2),
+        3 | 4 | 9 => Some(4),
+        5 | 8 => Some(8),
+        _ => None,
+    }
+}
+
+/// The bytes before the values of a binary row: a zero, two unused bits, and a bit for each NULL.
+pub fn binary_lead(columns: usize) -> usize {
+    1 + (columns + 2).div_ceil(8)
+}
+
+fn binary_row(
+    payload: &[u8],
+    widths: &[Option<usize>],
+    renames: &Renames,
+) -> Result<Vec<u8>, Malformed> {
+    let mut reader = Reader::new(payload);
+    let lead = reader.take(binary_lead(widths.len()))?;
+    let mut out = lead.to_vec();
+    for (bit, width) in (10..).zip(widths) {
+        match width {
+            _ if lead[bit / 8] & (1 << (bit % 8)) != 0 => {}
+            Some(width) => out.extend_from_slice(reader.take(*width)?),
+            None => put(&mut out, reader.lenenc_bytes()?, renames),
+        }
+    }
+    Ok(out)
+}
+
 fn row(payload: &[u8], renames: &Renames) -> Result<Vec<u8>, Malformed> {
     let mut reader = Reader::new(payload);
     let mut out = Vec::with_capacity(payload.len());
@@ -115,7 +159,10 @@ mod tests {
                 result(name).put(&mut wire, 1, ServerStatus::AUTOCOMMIT, capabilities);
                 wire
             };
-            assert_eq!(renamed(&wire("shop$_80"), &renames), Ok(wire("shop")));
+            assert_eq!(
+                renamed(&wire("shop$_80"), &renames, false),
+                Ok(wire("shop"))
+            );
         }
     }
 }

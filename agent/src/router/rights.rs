@@ -86,13 +86,19 @@ pub fn needs(statement: &Statement, sql: &[u8]) -> Needs {
         | Kind::ExplainConnection => Needs::EVERYWHERE,
         Kind::Other => Needs::ALL,
     };
-    let writes = Traits::LOCKING_READ | Traits::STORED_FUNCTION | Traits::WRITING_INSIDE;
-    let more = match traits {
+    own.with(trait_needs(traits))
+}
+
+fn trait_needs(traits: Traits) -> Needs {
+    let writes = Traits::LOCKING_READ
+        | Traits::STORED_FUNCTION
+        | Traits::WRITING_INSIDE
+        | Traits::NEXT_VALUES;
+    match traits {
         traits if traits.contains(Traits::INTO_FILE) => Needs::EVERYWHERE,
         traits if traits.intersects(writes) => Needs::WRITE,
         _ => Needs::NONE,
-    };
-    own.with(more)
+    }
 }
 
 /// What names no table reads none: clients ask for variables and functions before they know what they may do. No table stands

@@ -5,25 +5,34 @@
 pub mod analysis;
 pub mod bound;
 pub mod catalogue;
+pub mod diagnostics;
 pub mod dynamic;
 pub mod explain;
-// Nobody hands sessions over yet: its test sees to it that they stay what can be handed over.
 pub mod gather;
+// Nobody hands sessions over yet: its test sees to it that they stay what can be handed over.
 #[cfg(test)]
 pub mod handover;
 pub mod handshake;
+pub mod keyspaces;
 pub mod legs;
+pub mod limits;
 pub mod local;
 pub mod memory;
+pub mod merge;
+pub mod origins;
 pub mod prepared;
 pub mod processes;
 pub mod query;
 pub mod replies;
 pub mod reports;
+pub mod restate;
 pub mod rights;
 pub mod sequences;
 pub mod sharded;
 pub mod spans;
+pub mod status;
+pub mod sums;
+pub mod together;
 pub mod vitess;
 pub mod vschema;
 
@@ -34,8 +43,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use tokio::sync::watch;
-use vt_planner::{Traits, Unsupported};
-use vt_wire::ServerStatus;
+use vt_planner::Traits;
 use vt_wire::command::Command;
 use vt_wire::packet::{self, HEADER_LENGTH, join_payload, put_packet};
 use vt_wire::scanner::{Answer, Summary};
@@ -49,8 +57,8 @@ use super::executor::{Failure, Request, Worker, settle, single};
 use super::memory::Share;
 use super::metrics::{ErrorClass, QueryKind};
 use super::processlist::{Kill, Listed};
-use super::socket::{Channel, give_back};
-use super::state::{Broken, Database, State, TransactionEnd, parse_database};
+use super::socket::{Channel, give_back, lend_buffer};
+use super::state::{Broken, Database, Sight, State, TransactionEnd, parse_database};
 use super::statement_log::Line;
 use super::users::Needs;
 
@@ -86,6 +94,10 @@ pub struct Session {
     pub(super) state: State,
     pub(super) phase: watch::Receiver<Phase>,
     legs: Legs,
+    /// Of the command that runs, if it has any.
+    limits: Option<Box<limits::Limits>>,
+    /// Of the last statement, if no single server knows them.
+    diagnostics: Option<Box<diagnostics::Diagnostics>>,
     listed: Listed,
     memory: Share,
     /// What it holds of the memory is to be counted when this command is over.
@@ -112,11 +124,17 @@ impl Incoming {
 
     /// Puts another text in the place of the payload's last `length` bytes.
     fn replace_text(&mut self, length: usize, text: &[u8]) {
-        let payload = self.payload();
-        let payload = [&payload[..payload.len() - length], text].concat();
+        let old = self.payload();
+        let mut payload = lend_buffer();
+        payload.extend_from_slice(&old[..old.len() - length]);
+        payload.extend_from_slice(text);
         self.wire.clear();
         put_packet(&mut self.wire, 0, &payload);
-        self.joined = Some(payload);
+        self.joined = None;
+        match payload.len() < packet::PAYLOAD_LENGTH_MAX {
+            true => give_back(payload),
+            false => self.joined = Some(payload),
+        }
     }
 }
 
@@ -130,7 +148,8 @@ impl Session {
         id: u64,
     ) -> Self {
         let phase = shared.phase.subscribe();
-        let listed = shared.processlist.enter(id as u32, peer);
+        // Java drivers read the number as signed, and would send KILL a negative one.
+        let listed = shared.processlist.enter(id as u32 & (u32::MAX >> 1), peer);
         let memory = shared.memory.share();
         Self {
             worker,
@@ -139,6 +158,8 @@ impl Session {
             state: State::new(id, Arc::clone(listed.process())),
             phase,
             legs: Legs::default(),
+            limits: None,
+            diagnostics: None,
             listed,
             memory,
             recounts: false,
@@ -207,7 +228,7 @@ impl Session {
                     });
                 }
                 Ok(None) => {}
-                Err(error) => return Err(self.refuse(error.into(), 1).await),
+                Err(error) => return Err(Box::pin(self.refuse_command(error)).await),
             }
             let phase = *self.phase.borrow();
             let may_end = phase == Phase::Stopped
@@ -235,6 +256,7 @@ impl Session {
 
     /// Others see what the session holds now that a command is over.
     fn end_command(&mut self) {
+        self.limits = None;
         self.tidy_legs();
         self.transaction_since = match self.state.is_in_transaction() {
             true => self.transaction_since.or_else(|| Some(Instant::now())),
@@ -347,6 +369,9 @@ impl Session {
         sequence: u8,
         kind: QueryKind,
     ) -> Result<(), End> {
+        if request.traits.contains(Traits::STATUS) {
+            return Box::pin(self.show_status(request, sequence, kind)).await;
+        }
         let rolls_back = request.ends_transaction == Some(TransactionEnd::Rollback);
         if request.ends_transaction.is_some() {
             // Another may begin by the same text.
@@ -356,7 +381,9 @@ impl Session {
             if let Some(what) = request.savepoint {
                 return Box::pin(self.savepoint_on_legs(request, what, sequence)).await;
             }
-            let commits = request.traits.intersects(Traits::IMPLICIT_COMMIT);
+            let sets_autocommit =
+                request.sight == Sight::Nothing && request.traits.intersects(Traits::MAY_COMMIT);
+            let commits = sets_autocommit || request.traits.intersects(Traits::IMPLICIT_COMMIT);
             if commits || request.ends_transaction.is_some() {
                 return Box::pin(self.end_on_legs(request, sequence)).await;
             }
@@ -389,6 +416,11 @@ impl Session {
     ) -> Result<Summary, Failure> {
         let started = Instant::now();
         self.worker.metrics.count_query(kind);
+        if self.state.variables.is_single {
+            self.check_writer(request)?;
+        }
+        self.diagnostics = None;
+        self.legs.aimed.clone_from(&request.target);
         let result = match self.leg_for(request) {
             None => {
                 let mut sink = goal.sink(&mut self.client);
@@ -399,6 +431,9 @@ impl Session {
         };
         if !self.legs.is_empty() {
             Box::pin(self.after_one(&result)).await;
+        }
+        if self.state.variables.is_single {
+            self.note_writer(request);
         }
         let elapsed = started.elapsed();
         self.worker.metrics.latency.observe(elapsed.as_secs_f64());
@@ -490,23 +525,6 @@ impl Session {
         Ok(())
     }
 
-    /// Keyspaces are made by vtctl. One that is there is as good as made, if no open transaction would have to end with it.
-    pub(super) fn expect_keyspace(&self, name: &[u8]) -> Result<(), RouterError> {
-        let refused = || RouterError::Unsupported(Unsupported::CreateDatabase);
-        let database = parse_database(name).ok_or_else(refused)?;
-        self.check_entry(&database)?;
-        let is_there = match &database {
-            Database::Keyspace { name, .. } => self.worker.topology.load().keyspace(name).is_some(),
-            Database::System(_) => true,
-            Database::Shard { .. } => false,
-        };
-        let in_transaction = self.state.status.contains(ServerStatus::IN_TRANSACTION);
-        match is_there && !in_transaction {
-            true => Ok(()),
-            false => Err(refused()),
-        }
-    }
-
     /// Takes the session's connections away from it, and with them what is open there.
     fn release_all(&mut self) {
         self.release_legs();
@@ -519,6 +537,7 @@ impl Session {
         let own = self.state.own_statements();
         self.worker.pool.forget_session(self.state.id, &own);
         self.state.reset();
+        self.diagnostics = None;
         self.recounts = true;
     }
 }

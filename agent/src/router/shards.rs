@@ -1,6 +1,8 @@
 //! What the sessions of one thread know of keyspaces, for statements over shards: vschemas made ready, and the columns of tables as a
 //! server told them. It asks no server itself.
 
+pub mod rules;
+
 use std::cell::RefCell;
 use std::collections::{BTreeMap, HashMap};
 use std::rc::Rc;
@@ -10,13 +12,13 @@ use std::time::{Duration, Instant};
 use vt_planner::LexOptions;
 use vt_planner::catalogue::Renames;
 use vt_planner::sharding::{
-    Catalog, Column, Keys, Keyspace, Owners, Part, Shard, Skeleton, Template,
+    Catalog, Column, Keys, Keyspace, Owners, Part, ROWS_SHIPPED_MAX, Shard, Skeleton, Template,
 };
 use vt_planner::syntax::Modes;
 use vt_planner::vschema::{self, CompiledKeyspace};
 use vt_proto::epoch::Revision;
 use vt_proto::ids::ReplicaSetName;
-use vt_proto::routing::{KeyspaceRoute, RoutingSnapshot};
+use vt_proto::routing::{KeyspaceRoute, RoutingSnapshot, ServingState};
 
 use super::error::RouterError;
 use super::pool::place::Target;
@@ -27,13 +29,16 @@ use super::session::sequences::Block;
 pub struct Shards {
     known: RefCell<BTreeMap<String, Rc<Known>>>,
     /// Replica sets by the numbers that plans know them by.
-    sets: RefCell<Vec<ReplicaSetName>>,
+    sets: RefCell<Vec<Rc<ReplicaSetName>>>,
     /// For the schema of each shard, that in which connections are for all shards of its replica set: names of tables are whole, and to change
     /// the schema takes as long as a small statement.
-    homes: RefCell<BTreeMap<String, String>>,
+    homes: RefCell<BTreeMap<String, Rc<str>>>,
     skeleton: RefCell<Skeleton>,
+    pub rules: rules::Cache,
     /// Numbers that were taken of sequences and not given yet, by keyspace and table.
     pub(super) sequences: RefCell<BTreeMap<(String, Vec<u8>), Block>>,
+    /// The keyspaces of sequences that were named without one.
+    pub(super) sequence_homes: RefCell<BTreeMap<Vec<u8>, String>>,
 }
 
 impl std::fmt::Debug for Shards {
@@ -50,7 +55,11 @@ struct Known {
     vschema: Option<Rc<CompiledKeyspace>>,
     shards: Rc<[Shard]>,
     owners: Rc<Owners>,
+    /// Where the statements for each shard go.
+    targets: Rc<[Target]>,
     tables: BTreeMap<Vec<u8>, Table>,
+    /// Nothing in `tables` is older.
+    since: Instant,
     /// What no client is to see: all schemas of shards, as clients know them.
     names: Rc<Names>,
     templates: Rc<Templates>,
@@ -60,7 +69,11 @@ struct Known {
 #[derive(Default)]
 struct Templates {
     all: RefCell<Vec<ReadSo>>,
+    origins: RefCell<HashMap<Box<[u8]>, Origins>>,
 }
+
+/// The definitions of a query's columns, as one shard alone gives them.
+pub type Origins = Rc<[Vec<u8>]>;
 
 struct ReadSo {
     options: LexOptions,
@@ -75,14 +88,16 @@ const TEMPLATES_MAX: usize = 2_000;
 /// What a server told of a table. Whoever changes it may be at another router, so it is asked again after a while.
 #[derive(Clone, Default)]
 struct Table {
-    columns: Option<(Instant, Rc<[Column]>)>,
-    keys: Option<(Instant, Rc<Keys>)>,
+    columns: Option<Rc<[Column]>>,
+    keys: Option<Rc<Keys>>,
 }
 
 /// The names of the shards' schemas.
 #[derive(Debug, Default)]
 pub struct Names {
     pub all: Vec<String>,
+    /// The keyspace of each.
+    pub keyspaces: BTreeMap<Vec<u8>, String>,
     pub renames: Renames,
 }
 
@@ -103,7 +118,21 @@ impl Shards {
         Seen {
             own: own.and_then(find),
             named: named.iter().filter_map(|name| find(name)).collect(),
+            sources: Vec::new(),
+            may_scatter: true,
+            rows_shipped_max: ROWS_SHIPPED_MAX,
         }
+    }
+
+    /// Adds the keyspaces that a plan may read although the text does not name them.
+    pub fn add_sources(&self, seen: &mut Seen, snapshot: &RoutingSnapshot) {
+        let vschemas = seen
+            .own
+            .iter()
+            .chain(&seen.named)
+            .filter_map(|it| it.vschema.as_deref());
+        let names = vschemas.flat_map(CompiledKeyspace::source_keyspaces);
+        seen.sources = names.filter_map(|name| self.find(snapshot, name)).collect();
     }
 
     fn find(&self, snapshot: &RoutingSnapshot, name: &str) -> Option<Rc<Known>> {
@@ -114,13 +143,17 @@ impl Shards {
         let (route, revision) = (&keyspaces[index], snapshot.version.revision);
         let mut known = self.known.borrow_mut();
         let made = match known.get(name).filter(|found| found.route == *route) {
-            Some(found) if found.revision == revision && !found.is_old() => {
+            Some(found)
+                if found.revision == revision && found.since.elapsed() <= TABLE_TIME_MAX =>
+            {
                 return Some(Rc::clone(found));
             }
             Some(found) => Known {
                 revision,
                 tables: BTreeMap::new(),
                 templates: Rc::default(),
+                since: Instant::now(),
+                names: Rc::new(Names::of(snapshot, route)),
                 ..(**found).clone()
             },
             None => self.learn(snapshot, route, revision),
@@ -146,11 +179,16 @@ impl Shards {
             set: self.number(&shard.replica_set),
         });
         let mut homes = self.homes.borrow_mut();
+        let mut targets = Vec::new();
         for shard in &route.shards {
             let mut all = route.shards.iter();
             let first = all.find(|it| it.replica_set == shard.replica_set);
-            let home = first.unwrap_or(shard).schema.clone();
-            homes.insert(shard.schema.clone(), home);
+            let schema: Rc<str> = first.unwrap_or(shard).schema.as_str().into();
+            homes.insert(shard.schema.clone(), Rc::clone(&schema));
+            targets.push(Target {
+                replica_set: Rc::new(shard.replica_set.clone()),
+                schema,
+            });
         }
         let ranges: Vec<_> = route.shards.iter().map(|it| it.range.clone()).collect();
         Known {
@@ -169,22 +207,24 @@ impl Shards {
             tables: BTreeMap::new(),
             templates: Rc::default(),
             names: Rc::new(Names::of(snapshot, route)),
+            targets: targets.into(),
+            since: Instant::now(),
             route: Arc::clone(route),
         }
     }
 
     fn number(&self, set: &ReplicaSetName) -> usize {
         let mut sets = self.sets.borrow_mut();
-        if let Some(number) = sets.iter().position(|it| it == set) {
+        if let Some(number) = sets.iter().position(|it| **it == *set) {
             return number;
         }
-        sets.push(set.clone());
+        sets.push(Rc::new(set.clone()));
         sets.len() - 1
     }
 
     /// The replica set with that number.
     #[must_use]
-    pub fn set(&self, number: usize) -> Option<ReplicaSetName> {
+    pub fn set(&self, number: usize) -> Option<Rc<ReplicaSetName>> {
         self.sets.borrow().get(number).cloned()
     }
 
@@ -193,18 +233,19 @@ impl Shards {
         let homes = self.homes.borrow();
         Ok(Target {
             replica_set: self.set(set).ok_or(RouterError::NoKeyspace)?,
-            schema: homes.get(schema).map_or(schema, String::as_str).to_owned(),
+            schema: homes.get(schema).map_or_else(|| schema.into(), Rc::clone),
         })
     }
 
-    /// The text for one shard, if such a text was planned before.
+    /// Appends the text for one shard, if such a text was planned before. It allocates nothing.
     pub fn known_text(
         &self,
         seen: &Seen,
         sql: &[u8],
         (options, modes): (&LexOptions, Modes),
-    ) -> Option<(Target, Vec<u8>)> {
-        let known = seen.own.as_ref().filter(|_| seen.named.is_empty())?;
+        out: &mut Vec<u8>,
+    ) -> Option<Target> {
+        let known = seen.only()?;
         let mut skeleton = self.skeleton.borrow_mut();
         if !skeleton.read(sql, options) {
             return None;
@@ -212,10 +253,11 @@ impl Shards {
         let all = known.templates.all.borrow();
         let read_so = all.iter().find(|it| it.is(options, modes))?;
         let template = read_so.known.get(&skeleton.key[..])?.as_ref()?;
-        let keyspace = seen.keyspace(None)?;
-        let (shard, text) = template.fill(sql, &skeleton, options, &keyspace)?;
-        let shard = &keyspace.shards[shard];
-        Some((self.home(shard.set, &shard.schema).ok()?, text))
+        let id = template.id(sql, &skeleton, options)?;
+        let shards = &known.route.shards;
+        let index = shards.iter().position(|it| it.range.contains(&id))?;
+        template.write(sql, &skeleton, &shards[index].schema, out);
+        Some(known.targets[index].clone())
     }
 
     /// Keeps a plan for texts with other values, if it holds for them.
@@ -226,7 +268,7 @@ impl Shards {
         (options, modes): (&LexOptions, Modes),
         part: &Part,
     ) {
-        let Some(known) = seen.own.as_ref().filter(|_| seen.named.is_empty()) else {
+        let Some(known) = seen.only() else {
             return;
         };
         let mut skeleton = self.skeleton.borrow_mut();
@@ -254,11 +296,30 @@ impl Shards {
         known.insert(skeleton.key.clone().into(), template);
     }
 
+    /// Those that are kept for such a text; `learnt` are kept first.
+    pub fn origins(
+        &self,
+        seen: &Seen,
+        sql: &[u8],
+        options: &LexOptions,
+        learnt: Option<&Origins>,
+    ) -> Option<Origins> {
+        let mut all = seen.only()?.templates.origins.borrow_mut();
+        let mut skeleton = self.skeleton.borrow_mut();
+        if !skeleton.read(sql, options) {
+            return None;
+        }
+        if let Some(learnt) = learnt.filter(|_| all.len() < TEMPLATES_MAX) {
+            all.insert(skeleton.key.clone().into(), Rc::clone(learnt));
+        }
+        all.get(&skeleton.key[..]).cloned()
+    }
+
     /// Where a shard is.
     pub fn target(&self, shard: &Shard) -> Result<Target, RouterError> {
         Ok(Target {
             replica_set: self.set(shard.set).ok_or(RouterError::NoKeyspace)?,
-            schema: shard.schema.clone(),
+            schema: shard.schema.as_str().into(),
         })
     }
 
@@ -270,12 +331,12 @@ impl Shards {
         table: &[u8],
         columns: Vec<Column>,
     ) {
-        let columns = Some((Instant::now(), columns.into()));
+        let columns = Some(columns.into());
         self.learn_table(seen, keyspace, table, |known| known.columns = columns);
     }
 
     pub fn learn_keys(&self, seen: &mut Seen, keyspace: &str, table: &[u8], keys: Keys) {
-        let keys = Some((Instant::now(), Rc::new(keys)));
+        let keys = Some(Rc::new(keys));
         self.learn_table(seen, keyspace, table, |known| known.keys = keys);
     }
 
@@ -292,7 +353,12 @@ impl Shards {
         learn: impl FnOnce(&mut Table) + Clone,
     ) {
         let mut known = self.known.borrow_mut();
-        for place in seen.own.iter_mut().chain(&mut seen.named) {
+        for place in seen
+            .own
+            .iter_mut()
+            .chain(&mut seen.named)
+            .chain(&mut seen.sources)
+        {
             if place.route.name.as_str() != keyspace {
                 continue;
             }
@@ -307,6 +373,10 @@ impl Shards {
 pub struct Seen {
     own: Option<Rc<Known>>,
     named: Vec<Rc<Known>>,
+    /// Those in which reference tables have their sources.
+    sources: Vec<Rc<Known>>,
+    pub may_scatter: bool,
+    pub rows_shipped_max: usize,
 }
 
 impl ReadSo {
@@ -315,24 +385,21 @@ impl ReadSo {
     }
 }
 
-impl Known {
-    /// Whether something that was told of its tables is to be asked again.
-    fn is_old(&self) -> bool {
-        let is_old = |since: Instant| since.elapsed() > TABLE_TIME_MAX;
-        self.tables.values().any(|table| {
-            table.columns.as_ref().is_some_and(|it| is_old(it.0))
-                || table.keys.as_ref().is_some_and(|it| is_old(it.0))
-        })
-    }
-}
-
 impl Names {
     fn of(snapshot: &RoutingSnapshot, route: &KeyspaceRoute) -> Self {
         let sharded = snapshot.keyspaces.iter().filter(|it| is_sharded(it));
-        let schemas = sharded.flat_map(|it| it.shards.iter().map(|shard| shard.schema.clone()));
+        let schemas = sharded
+            .clone()
+            .flat_map(|it| it.shards.iter().map(|shard| shard.schema.clone()));
+        let keyspaces = sharded.flat_map(|it| {
+            it.shards
+                .iter()
+                .map(|shard| (shard.schema.clone().into_bytes(), it.name.to_string()))
+        });
         let own = route.shards.iter().map(|shard| shard.schema.as_str());
         Self {
             all: schemas.collect(),
+            keyspaces: keyspaces.collect(),
             renames: Renames::new(route.name.as_str(), own),
         }
     }
@@ -347,6 +414,28 @@ pub struct Home<'a> {
 }
 
 impl Seen {
+    /// The keyspace that keeps the statement's plan, if it concerns no other.
+    fn only(&self) -> Option<&Known> {
+        let first = self.own.as_ref().or(self.named.first())?;
+        self.named
+            .iter()
+            .all(|it| it.route.name == first.route.name)
+            .then_some(first)
+    }
+
+    fn find(&self, keyspace: &str) -> Option<&Rc<Known>> {
+        let mut all = self.own.iter().chain(&self.named).chain(&self.sources);
+        all.find(|it| it.route.name.as_str() == keyspace)
+    }
+
+    /// What to rename in answers, if a keyspace is sharded.
+    #[must_use]
+    pub fn names(&self) -> Option<Rc<Names>> {
+        let mut all = self.named.iter().chain(&self.own);
+        all.find(|it| it.vschema.is_some())
+            .map(|it| Rc::clone(&it.names))
+    }
+
     /// The session's own keyspace, or the only one that is named, if it is sharded.
     #[must_use]
     pub fn home(&self) -> Option<Home<'_>> {
@@ -364,24 +453,27 @@ impl Seen {
         })
     }
 
-    /// The schema of a keyspace's first shard, and the replica set that has it: all shards have the same tables.
+    /// A shard for what all of them know, such as the columns of a table. One replica set without a primary must not hold up the others.
     #[must_use]
-    pub fn first_shard(&self, keyspace: &str) -> Option<&Shard> {
-        let mut all = self.own.iter().chain(&self.named);
-        all.find(|it| it.route.name.as_str() == keyspace)?
-            .shards
-            .first()
+    pub fn any_shard(&self, keyspace: &str, snapshot: &RoutingSnapshot) -> Option<&Shard> {
+        let known = self.find(keyspace)?;
+        let open = known.targets.iter().position(|it| is_open(snapshot, it));
+        known.shards.get(open.unwrap_or(0))
     }
+}
+
+/// Whether its primary takes statements.
+#[must_use]
+pub fn is_open(snapshot: &RoutingSnapshot, target: &Target) -> bool {
+    let set = snapshot.replica_set(&target.replica_set);
+    set.is_some_and(|it| it.primary.is_some() && it.state != ServingState::Moving)
 }
 
 impl Catalog for Seen {
     fn keyspace(&self, name: Option<&[u8]>) -> Option<Keyspace<'_>> {
         let known = match name {
             None => self.own.as_ref(),
-            Some(name) => {
-                let mut all = self.own.iter().chain(&self.named);
-                all.find(|it| it.route.name.as_str().as_bytes() == name)
-            }
+            Some(name) => self.find(std::str::from_utf8(name).ok()?),
         }?;
         Some(Keyspace {
             name: known.route.name.as_str(),
@@ -392,16 +484,31 @@ impl Catalog for Seen {
     }
 
     fn columns(&self, keyspace: &str, table: &[u8]) -> Option<&[Column]> {
-        let mut all = self.own.iter().chain(&self.named);
-        let known = all.find(|it| it.route.name.as_str() == keyspace)?;
-        let (_, columns) = known.tables.get(table)?.columns.as_ref()?;
-        Some(columns)
+        self.find(keyspace)?.tables.get(table)?.columns.as_deref()
     }
 
     fn keys(&self, keyspace: &str, table: &[u8]) -> Option<&Keys> {
-        let mut all = self.own.iter().chain(&self.named);
-        let known = all.find(|it| it.route.name.as_str() == keyspace)?;
-        let (_, keys) = known.tables.get(table)?.keys.as_ref()?;
-        Some(keys)
+        self.find(keyspace)?.tables.get(table)?.keys.as_deref()
+    }
+
+    fn range(&self, keyspace: &str, shard: usize) -> Option<(Vec<u8>, Vec<u8>)> {
+        let range = &self.find(keyspace)?.route.shards.get(shard)?.range;
+        let bytes = |hex: &str| {
+            (0..hex.len())
+                .step_by(2)
+                .map(|at| u8::from_str_radix(hex.get(at..at + 2)?, 16).ok())
+                .collect::<Option<_>>()
+        };
+        let range = range.to_string();
+        let (from, to) = range.split_once('-')?;
+        bytes(from).zip(bytes(to))
+    }
+
+    fn may_scatter(&self, _keyspace: &str) -> bool {
+        self.may_scatter
+    }
+
+    fn rows_shipped_max(&self) -> usize {
+        self.rows_shipped_max
     }
 }

@@ -30,15 +30,16 @@ thread_local! {
     static BUFFERS: RefCell<Vec<Vec<u8>>> = const { RefCell::new(Vec::new()) };
 }
 
-fn lend_buffer() -> Vec<u8> {
+/// An empty buffer of this thread, which should be given back.
+pub fn lend_buffer() -> Vec<u8> {
     BUFFERS
         .with(|buffers| buffers.borrow_mut().pop())
         .unwrap_or_else(|| Vec::with_capacity(BUFFER_LENGTH))
 }
 
-/// Gives a buffer back to the thread; one that grew large is freed.
+/// Gives a buffer back to the thread; one that is too small or grew large is freed.
 pub fn give_back(mut buffer: Vec<u8>) {
-    if buffer.capacity() == 0 || buffer.capacity() > BUFFER_LENGTH_LARGE {
+    if buffer.capacity() < BUFFER_LENGTH || buffer.capacity() > BUFFER_LENGTH_LARGE {
         return;
     }
     buffer.clear();
@@ -73,12 +74,12 @@ impl Socket {
         }
     }
 
-    /// Those that a client has shown.
-    fn certificates(&self) -> &[CertificateDer<'static>] {
+    /// The TLS that a client began.
+    fn tls(&self) -> Option<&rustls::ServerConnection> {
         match self {
-            Self::Tls(stream) => stream.get_ref().1.peer_certificates().unwrap_or_default(),
-            Self::Packed(packed) => packed.certificates(),
-            Self::TlsToServer(_) | Self::Plain(_) | Self::Closed => &[],
+            Self::Tls(stream) => Some(stream.get_ref().1),
+            Self::Packed(packed) => packed.tls(),
+            Self::TlsToServer(_) | Self::Plain(_) | Self::Closed => None,
         }
     }
 }
@@ -256,7 +257,13 @@ impl Channel {
 
     /// What a client showed of itself, its own certificate first. Nobody has looked yet who signed it.
     pub fn certificates(&self) -> &[CertificateDer<'static>] {
-        self.socket.certificates()
+        self.tls()
+            .and_then(|it| it.peer_certificates())
+            .unwrap_or_default()
+    }
+
+    pub fn tls(&self) -> Option<&rustls::ServerConnection> {
+        self.socket.tls()
     }
 
     pub async fn write(&mut self, bytes: &[u8]) -> io::Result<()> {

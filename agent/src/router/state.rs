@@ -4,6 +4,7 @@
 
 mod changes;
 mod database;
+mod written;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -29,6 +30,7 @@ use super::users::{Known, Needs, Seat};
 use super::variables::Variables;
 
 pub use database::{Database, Role, SYSTEM_SCHEMAS, parse_database};
+pub use written::{Writes, Written};
 
 /// Capabilities that both legs of a session must share: they change what packets mean.
 pub const SHARED_CAPABILITIES: Capabilities = Capabilities::FOUND_ROWS
@@ -40,39 +42,6 @@ pub const SHARED_CAPABILITIES: Capabilities = Capabilities::FOUND_ROWS
     .with(Capabilities::OPTIONAL_RESULTSET_METADATA)
     .with(Capabilities::LOCAL_FILES)
     .with(Capabilities::QUERY_ATTRIBUTES);
-
-/// The newest transaction that a session wrote, as its server named it: what replicas apply in order contains all before it.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Written {
-    text: String,
-}
-
-impl Written {
-    /// Reads a GTID or a set of them. `None`: it is neither.
-    #[must_use]
-    pub fn parse(text: &[u8]) -> Option<Self> {
-        let is_known = |byte: &u8| byte.is_ascii_alphanumeric() || b"-:,_ \n".contains(byte);
-        let text = std::str::from_utf8(text).ok()?;
-        let is_set = !text.is_empty() && text.bytes().all(|byte| is_known(&byte));
-        is_set.then(|| Self {
-            text: text.replace('\n', ""),
-        })
-    }
-
-    #[must_use]
-    pub fn text(&self) -> &str {
-        &self.text
-    }
-
-    /// The server and the number there, where it is one transaction.
-    #[must_use]
-    pub fn last(&self) -> Option<(&[u8], u64)> {
-        let (source, number) = self.text.rsplit_once(':')?;
-        let is_one = !source.contains(',');
-        let number = number.parse().ok().filter(|_| is_one)?;
-        Some((source.as_bytes(), number))
-    }
-}
 
 /// A prepared statement of the session, to be prepared anew wherever it runs.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -233,7 +202,7 @@ pub struct State {
     /// The last of them was answered by a replica.
     pub was_at_replica: bool,
     /// Reads of this session are to find it.
-    pub written: Option<Written>,
+    pub written: Writes,
     /// The transaction is gone: every statement gets an error until ROLLBACK.
     pub broken: Option<Broken>,
     pub statements: BTreeMap<u32, Prepared>,
@@ -271,7 +240,7 @@ impl State {
             pins: Pins::default(),
             answered: 0,
             was_at_replica: false,
-            written: None,
+            written: Writes::default(),
             broken: None,
             statements: BTreeMap::new(),
             has_moved: false,
@@ -303,6 +272,7 @@ impl State {
         self.variables = main.variables;
         self.insert_id = Rc::clone(&main.insert_id);
         self.lex = main.lex;
+        self.written = Rc::clone(&main.written);
         self.aimed.clear();
         if !self.is_in_transaction() {
             self.status = main.status.without(ServerStatus::IN_TRANSACTION);
@@ -319,7 +289,7 @@ impl State {
     }
 
     /// As a server does it: after a fresh handshake, with the database kept and the server's own character set instead of the
-    /// handshake's. The lease is the caller's to take first.
+    /// handshake's. The lease is the caller's to take first. What it wrote stays: pools reset a connection between a write and its read.
     pub fn reset(&mut self) {
         self.settings = Rc::new(Settings::new());
         self.chooses_reports = false;
@@ -330,7 +300,6 @@ impl State {
         self.pins = Pins::default();
         self.answered = 0;
         self.was_at_replica = false;
-        self.written = None;
         self.forget_places();
         self.broken = None;
         self.statements.clear();
@@ -368,8 +337,8 @@ impl State {
     pub fn lease_target(&self) -> Option<Target> {
         let place = &self.lease.as_ref()?.place;
         Some(Target {
-            replica_set: place.replica_set.clone(),
-            schema: place.schema.as_deref()?.to_owned(),
+            replica_set: Rc::new(place.replica_set.clone()),
+            schema: place.schema.clone()?,
         })
     }
 
@@ -527,32 +496,5 @@ impl State {
     #[must_use]
     pub fn shared_capabilities(&self) -> Capabilities {
         self.capabilities & SHARED_CAPABILITIES
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn what_was_written_last_is_kept() {
-        for (text, expected) in [
-            (&b"a-b:7"[..], Some(("a-b", 7))),
-            (b"a-b:tag:7", Some(("a-b:tag", 7))),
-            (b"a-b:1-7", None),
-            (b"a-b:1-7,\nc-d:4", None),
-        ] {
-            let written = Written::parse(text).unwrap();
-            let last = written.last();
-            let expected = expected.map(|(source, number)| (source.as_bytes(), number));
-            assert_eq!(last, expected);
-        }
-        assert_eq!(
-            Written::parse(b"a-b:1-7,\nc-d:4").unwrap().text(),
-            "a-b:1-7,c-d:4"
-        );
-        for text in [&b""[..], b"a'b", b"\xff"] {
-            assert_eq!(Written::parse(text), None);
-        }
     }
 }

@@ -3,6 +3,7 @@
 //! It never asks the coordinator; whoever has a snapshot publishes it here.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use arc_swap::ArcSwap;
@@ -21,6 +22,8 @@ pub struct Topology {
 #[derive(Debug)]
 struct Shared {
     current: ArcSwap<RoutingSnapshot>,
+    /// Whether a keyspace has routing rules: every statement asks.
+    has_rules: AtomicBool,
     /// Counts the snapshots that were taken over; those who wait for a change wait on it.
     taken: watch::Sender<u64>,
     /// The highest epoch ever seen of each replica set: a primary below it is never used again.
@@ -39,6 +42,7 @@ impl Topology {
         let topology = Self {
             shared: Arc::new(Shared {
                 current: ArcSwap::from_pointee(RoutingSnapshot::default()),
+                has_rules: AtomicBool::new(false),
                 taken: watch::Sender::new(0),
                 highest: Mutex::new(BTreeMap::new()),
             }),
@@ -89,6 +93,11 @@ impl Topology {
                 set.primary = None;
             }
         }
+        let has_rules = snapshot
+            .keyspaces
+            .iter()
+            .any(|it| it.routing_rules.is_some());
+        self.shared.has_rules.store(has_rules, Ordering::Release);
         self.shared.current.store(snapshot);
         self.shared.taken.send_modify(|count| *count += 1);
         true
@@ -97,6 +106,11 @@ impl Topology {
     #[must_use]
     pub fn load(&self) -> Arc<RoutingSnapshot> {
         self.shared.current.load_full()
+    }
+
+    #[must_use]
+    pub fn has_rules(&self) -> bool {
+        self.shared.has_rules.load(Ordering::Acquire)
     }
 
     /// Is `snapshot` the one in use? Cheap: no count is touched.

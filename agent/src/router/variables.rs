@@ -1,10 +1,10 @@
-//! Variables of a session that only the router has: how old an answer of a replica may be, and how long one waits for own writes.
+//! Variables of a session that only the router has: what replicas may answer, how long a statement may take, and how far it may spread.
 //!
 //! `SET vitrail_NAME = number` and `SELECT @@vitrail_NAME`; a server never hears of them.
 
 use std::time::Duration;
 
-use vt_planner::{Assignment, Scope};
+use vt_planner::{Assignment, Scope, unquote};
 
 use super::error::RouterError;
 
@@ -15,6 +15,12 @@ pub struct Variables {
     pub replica_lag_max_ms: Option<u64>,
     /// How long a read waits on a replica for what the session wrote; 0: it does not.
     pub read_wait_ms: Option<u64>,
+    /// Queries that take longer are ended; 0: no limit.
+    pub query_timeout_ms: Option<u64>,
+    /// 1: statements that need all shards of a table are refused.
+    pub no_scatter: Option<u64>,
+    /// `transaction_mode = 'single'`: a transaction writes to one replica set.
+    pub is_single: bool,
 }
 
 /// How the router is configured.
@@ -22,12 +28,22 @@ pub struct Variables {
 pub struct Defaults {
     pub replica_lag_max_ms: Option<u64>,
     pub read_wait: Duration,
+    pub no_scatter: bool,
 }
 
 /// Longer than any client waits; the server takes no more.
 const READ_WAIT_MS_MAX: u64 = 3_600_000;
 const REPLICA_LAG: &str = "vitrail_replica_lag_max_ms";
 const READ_WAIT: &str = "vitrail_read_wait_ms";
+/// As `max_execution_time` of a server.
+const QUERY_TIMEOUT_MS_MAX: u64 = u32::MAX as u64;
+const NAMES: [(&str, Variable); 5] = [
+    (REPLICA_LAG, Variable::ReplicaLag),
+    (READ_WAIT, Variable::ReadWait),
+    ("query_timeout", Variable::QueryTimeout),
+    ("vitrail_no_scatter", Variable::NoScatter),
+    ("transaction_mode", Variable::TransactionMode),
+];
 /// Longer texts ask for more than one variable.
 const ASKED_LENGTH_MAX: usize = 64;
 
@@ -40,22 +56,44 @@ impl Variables {
             if !vt_planner::is_of_router(assignment) {
                 return Err(RouterError::MixedVariables);
             }
-            let (field, max) = match name.as_str() {
-                REPLICA_LAG => (&mut changed.replica_lag_max_ms, u64::MAX),
-                READ_WAIT => (&mut changed.read_wait_ms, READ_WAIT_MS_MAX),
-                _ => return Err(RouterError::UnknownVariable(name)),
-            };
+            changed.assign(name.clone(), assignment.value.of(sql).trim_ascii())?;
             if assignment.scope != Scope::Session {
                 return Err(RouterError::SessionVariable(name));
             }
-            let value = assignment.value.of(sql).trim_ascii();
-            *field = match value.eq_ignore_ascii_case(b"default") {
-                true => None,
-                false => Some(number(value, max).ok_or(RouterError::WrongValue { name, max })?),
-            };
         }
         *self = changed;
         Ok(())
+    }
+
+    /// Sets one to a value as SQL writes it.
+    pub fn assign(&mut self, name: String, value: &[u8]) -> Result<(), RouterError> {
+        let (field, max) = match named(name.as_bytes()) {
+            Some(Variable::ReplicaLag) => (&mut self.replica_lag_max_ms, u64::MAX),
+            Some(Variable::ReadWait) => (&mut self.read_wait_ms, READ_WAIT_MS_MAX),
+            Some(Variable::QueryTimeout) => (&mut self.query_timeout_ms, QUERY_TIMEOUT_MS_MAX),
+            Some(Variable::NoScatter) => (&mut self.no_scatter, 1),
+            Some(Variable::TransactionMode) => {
+                let choices = "'single' or 'multi'";
+                self.is_single = match &unquote(value).to_ascii_lowercase()[..] {
+                    b"single" => true,
+                    b"multi" | b"unspecified" | b"default" => false,
+                    b"twopc" => return Err(RouterError::TwoPhases),
+                    _ => return Err(RouterError::WrongChoice { name, choices }),
+                };
+                return Ok(());
+            }
+            None => return Err(RouterError::UnknownVariable(name)),
+        };
+        *field = match value.eq_ignore_ascii_case(b"default") {
+            true => None,
+            false => Some(number(value, max).ok_or(RouterError::WrongValue { name, max })?),
+        };
+        Ok(())
+    }
+
+    #[must_use]
+    pub fn no_scatter(&self, defaults: &Defaults) -> bool {
+        self.no_scatter.map_or(defaults.no_scatter, |it| it == 1)
     }
 
     /// The lag that a replica may have; `None`: any.
@@ -71,21 +109,18 @@ impl Variables {
             .map_or(defaults.read_wait, Duration::from_millis)
     }
 
-    fn value(&self, variable: Variable, defaults: &Defaults) -> u64 {
-        match variable {
+    /// What `SELECT @@name` shows.
+    #[must_use]
+    pub fn show(&self, variable: Variable, defaults: &Defaults) -> String {
+        let number = match variable {
             Variable::ReplicaLag => self.replica_lag_max_ms(defaults).unwrap_or(u64::MAX),
             Variable::ReadWait => self.read_wait(defaults).as_millis() as u64,
-        }
-    }
-
-    /// The title and the value that `SELECT @@name` shows.
-    #[must_use]
-    pub fn show(&self, variable: Variable, defaults: &Defaults) -> (String, u64) {
-        let name = match variable {
-            Variable::ReplicaLag => REPLICA_LAG,
-            Variable::ReadWait => READ_WAIT,
+            Variable::QueryTimeout => self.query_timeout_ms.unwrap_or(0),
+            Variable::NoScatter => self.no_scatter(defaults).into(),
+            Variable::TransactionMode if self.is_single => return "SINGLE".to_owned(),
+            Variable::TransactionMode => return "MULTI".to_owned(),
         };
-        (format!("@@{name}"), self.value(variable, defaults))
+        number.to_string()
     }
 }
 
@@ -94,6 +129,9 @@ impl Variables {
 pub enum Variable {
     ReplicaLag,
     ReadWait,
+    QueryTimeout,
+    NoScatter,
+    TransactionMode,
 }
 
 /// Whether a text is `SELECT @@name` of one of them and nothing else.
@@ -111,11 +149,12 @@ pub fn asked(sql: &[u8]) -> Option<Variable> {
     }
     let name = name.strip_prefix(b"@@")?.to_ascii_lowercase();
     let name = name.strip_prefix(b"session.").unwrap_or(&name);
-    match name {
-        _ if name == REPLICA_LAG.as_bytes() => Some(Variable::ReplicaLag),
-        _ if name == READ_WAIT.as_bytes() => Some(Variable::ReadWait),
-        _ => None,
-    }
+    named(name)
+}
+
+fn named(name: &[u8]) -> Option<Variable> {
+    let found = NAMES.iter().find(|it| it.0.as_bytes() == name);
+    found.map(|it| it.1)
 }
 
 fn number(text: &[u8], max: u64) -> Option<u64> {
@@ -133,6 +172,7 @@ mod tests {
     const DEFAULTS: Defaults = Defaults {
         replica_lag_max_ms: Some(5_000),
         read_wait: Duration::from_millis(200),
+        no_scatter: false,
     };
 
     fn set(variables: &mut Variables, sql: &str) -> Result<(), RouterError> {
@@ -222,7 +262,6 @@ mod tests {
             assert_eq!(asked(sql.as_bytes()), expected, "{sql}");
         }
         let variables = Variables::default();
-        let (title, value) = variables.show(Variable::ReadWait, &DEFAULTS);
-        assert_eq!((title.as_str(), value), ("@@vitrail_read_wait_ms", 200));
+        assert_eq!(variables.show(Variable::ReadWait, &DEFAULTS), "200");
     }
 }

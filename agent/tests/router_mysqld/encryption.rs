@@ -35,7 +35,8 @@ async fn set(server: &Mysqld, statements: &[&str]) {
 /// Of the connection that a new session gets; empty: it is in plain text.
 async fn cipher(router: &TestRouter) -> String {
     let mut app = router.connect().await;
-    let status = app.query_first("SHOW SESSION STATUS LIKE 'Ssl_cipher'");
+    // Asked alone, the router would describe the client's connection.
+    let status = app.query_first("SHOW SESSION STATUS LIKE 'Ssl_cipher'; DO 0");
     let (_, cipher): (String, String) = status.await.unwrap().unwrap();
     cipher
 }

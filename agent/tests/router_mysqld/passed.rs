@@ -10,9 +10,10 @@ use super::raw::{NEW, RawClient};
 use super::server::TestRouter;
 
 /// A session with one row to select, by its `id` 1.
-pub fn session(router: &TestRouter) -> RawClient {
+pub fn session(router: &TestRouter, keyspace: &str) -> RawClient {
     let port = router.handle.local_address().port();
     let mut client = RawClient::login(port, NEW, "caching_sha2_password");
+    assert!(client.query(&format!("USE {keyspace}")).0.error.is_none());
     client.query("INSERT INTO product (id, name, amount) VALUES (1, 'chair', 3)");
     client
 }

@@ -462,3 +462,24 @@ async fn counts_are_asked_for_where_the_last_statement_ran() {
         assert_eq!(count, Some(expected), "{before:?}");
     }
 }
+
+#[tokio::test]
+async fn a_split_session_knows_what_it_did_before() {
+    let pair = Pair::start().await;
+    let router = pair.router(Duration::from_millis(50));
+    let mut app = connect(&router, "shop@split").await;
+    for (first, question, expected) in [
+        ("SELECT LAST_INSERT_ID(41)", "SELECT LAST_INSERT_ID()", 41),
+        ("SELECT 1 UNION SELECT 2", "SELECT FOUND_ROWS()", 2),
+        ("SELECT 1", "SELECT ROW_COUNT()", -1),
+        (INSERT, "SELECT ROW_COUNT()", 1),
+    ] {
+        app.query_drop(first).await.unwrap();
+        let found: Option<i64> = app.exec_first(question, ()).await.unwrap();
+        assert_eq!(found, Some(expected), "{first}");
+    }
+    pair.at_replica("STOP REPLICA SQL_THREAD").await;
+    app.query_drop(INSERT).await.unwrap();
+    app.reset().await.unwrap();
+    assert_eq!(read(&mut app).await, (2, pair.primary.port));
+}

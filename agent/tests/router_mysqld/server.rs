@@ -428,6 +428,54 @@ impl TestRouter {
         assert!(self.topology.publish(snapshot));
     }
 
+    /// Adds the keyspace `spread` with the table `product`, sharded by `id`. Each server is a replica set with its share of the shards.
+    pub async fn spread(&self, servers: &[&Mysqld], count: u16) {
+        let mut snapshot = (*self.topology.load()).clone();
+        let first = snapshot.replica_sets.remove(0);
+        for (index, server) in servers.iter().enumerate() {
+            snapshot.replica_sets.push(Arc::new(ReplicaSetRoute {
+                name: format!("rs{index}").parse().unwrap(),
+                primary: Some((
+                    format!("zone1-{}", server.port).parse().unwrap(),
+                    server.endpoint(),
+                )),
+                replicas: Vec::new(),
+                ..(*first).clone()
+            }));
+        }
+        let name = "spread".parse().unwrap();
+        let mut shards = Vec::new();
+        for (index, range) in KeyRange::split(count).into_iter().enumerate() {
+            let (set, schema) = (
+                index * servers.len() / usize::from(count),
+                range.schema_name(&name),
+            );
+            let mut admin = servers[set].admin().await;
+            admin
+                .query_drop(format!("CREATE DATABASE `{schema}`"))
+                .await
+                .unwrap();
+            admin
+                .query_drop(format!("CREATE TABLE `{schema}`.product LIKE shop.product"))
+                .await
+                .unwrap();
+            shards.push(ShardRoute {
+                range,
+                schema,
+                replica_set: snapshot.replica_sets[set].name.clone(),
+            });
+        }
+        let vschema = r#"{"sharded": true, "vindexes": {"hash": {"type": "hash"}}, "tables": {"product": {
+            "column_vindexes": [{"column": "id", "name": "hash"}], "auto_increment": {"column": "id", "sequence": "ids"}}}}"#;
+        snapshot.keyspaces.push(Arc::new(KeyspaceRoute {
+            name,
+            shards,
+            vschema: Some(vschema.into()),
+            routing_rules: None,
+        }));
+        assert!(self.topology.publish(snapshot));
+    }
+
     pub fn options(&self, database: &str) -> OptsBuilder {
         OptsBuilder::default()
             .ip_or_hostname("127.0.0.1")

@@ -69,7 +69,7 @@ async fn names_and_refusals() {
     assert_eq!(code(app.query_drop("SELECT * FROM nosuch").await), 1146);
     assert_eq!(code(app.query_drop("USE nosuch").await), 1049);
     for refused in [
-        "CREATE DATABASE shop",
+        "CREATE DATABASE other",
         "CREATE DATABASE IF NOT EXISTS other",
     ] {
         assert_eq!(code(app.query_drop(refused).await), 1235);
@@ -93,7 +93,10 @@ async fn names_and_refusals() {
         2
     );
     let keyspaces: Vec<String> = app.query("SHOW DATABASES").await.unwrap();
-    assert_eq!(keyspaces, ["information_schema", "shop"]);
+    assert_eq!(
+        keyspaces,
+        ["information_schema", "performance_schema", "shop"]
+    );
 
     assert_eq!(code(Conn::new(router.options("nosuch")).await), 1049);
     assert_eq!(

@@ -48,7 +48,7 @@ async fn rights_hold_for_open_sessions() {
     assert_eq!(code(conn.prep(INSERT).await), TABLE_ACCESS_DENIED);
     // What was refused here left no trace at the server: neither rows nor a transaction.
     let names: Vec<String> = conn.query("SHOW DATABASES").await.unwrap();
-    assert_eq!(names, ["information_schema", "shop"]);
+    assert_eq!(names, ["information_schema", "performance_schema", "shop"]);
 
     router.keep(&[KeptUser::new("reader", &[("shop", "read,write")])]);
     let insert = conn.prep(INSERT).await.unwrap();
@@ -63,13 +63,13 @@ async fn rights_hold_for_open_sessions() {
 
     router.keep(&[KeptUser::new("reader", &[])]);
     let refused = conn.query_drop("SELECT amount FROM product").await;
-    assert_eq!(code(refused), DATABASE_ACCESS_DENIED);
+    assert_eq!(code(refused), TABLE_ACCESS_DENIED);
     assert_eq!(
         code(conn.query_drop("USE shop").await),
         DATABASE_ACCESS_DENIED
     );
     let names: Vec<String> = conn.query("SHOW DATABASES").await.unwrap();
-    assert_eq!(names, ["information_schema"]);
+    assert_eq!(names, ["information_schema", "performance_schema"]);
     let refused = login(&router, "reader", "shop").await;
     assert_eq!(code(refused.map(drop)), DATABASE_ACCESS_DENIED);
     login(&router, "reader", "").await.unwrap();

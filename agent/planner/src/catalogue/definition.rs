@@ -99,7 +99,7 @@ fn refused(statement: &Statement, text: &Words<'_>, thing: Keyword) -> Option<&'
         return Some("temporary tables, which one connection has");
     }
     match (&statement.kind, thing) {
-        (Kind::Maintenance, _) if text.is(0, "checksum") || !text.is_table_at(1) => {
+        (Kind::Maintenance, _) if !text.is_table_at(1) => {
             Some("this statement about tables, which has another answer in each shard")
         }
         (Kind::Maintenance, _) => None,

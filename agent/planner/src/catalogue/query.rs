@@ -373,7 +373,7 @@ impl Rewriter<'_> {
 }
 
 /// Ends behind an ASCII character, so that none is cut in two.
-fn shortened(name: &[u8]) -> &[u8] {
+pub fn shortened(name: &[u8]) -> &[u8] {
     let Some(beginning) = name.get(..NAME_LENGTH_MAX) else {
         return name;
     };

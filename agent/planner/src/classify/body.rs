@@ -4,6 +4,7 @@
 //! depth of parentheses, whether a list of tables is being read, and at each token whether a table's name may come next.
 
 use super::Head;
+use super::head::takes_numbers;
 use super::program::Blocks;
 use crate::builtin::is_builtin;
 use crate::cursor::{Cursor, Item};
@@ -301,6 +302,12 @@ impl<'a> Scanner<'a> {
             Keyword::RowCount => Traits::ROW_COUNT,
             Keyword::FoundRows => Traits::FOUND_ROWS,
             Keyword::ConnectionId => Traits::CONNECTION_ID,
+            Keyword::User | Keyword::SessionUser | Keyword::SystemUser
+                if self.head.kind.computes_now()
+                    && self.cursor.peek().is_some_and(|it| it.symbol == b')') =>
+            {
+                Traits::USER_NAME
+            }
             Keyword::LastInsertId => {
                 self.last_insert_id_open = true;
                 Traits::NONE
@@ -311,6 +318,9 @@ impl<'a> Scanner<'a> {
             | Keyword::Engine
             | Keyword::Ends
             | Keyword::Every
+            | Keyword::Next
+            | Keyword::SessionUser
+            | Keyword::SystemUser
             | Keyword::Starts
             | Keyword::Until
                 if self.calls_stored_function() =>
@@ -400,6 +410,12 @@ impl<'a> Scanner<'a> {
         self.traits |= match (self.previous, keyword) {
             // It names what it asks for, and calls nothing.
             (_, K::RowCount) if self.head.kind == Kind::GetDiagnostics => Traits::ROW_COUNT,
+            (_, K::CurrentUser) if self.head.kind.computes_now() => Traits::USER_NAME,
+            (K::Select, K::Next)
+                if self.head.kind == Kind::Select && takes_numbers(self.cursor.clone()) =>
+            {
+                Traits::NEXT_VALUES
+            }
             (_, K::SqlCalcFoundRows) => Traits::SQL_CALC_FOUND_ROWS,
             (K::For, K::Update | K::Share) | (K::Lock, K::In) => Traits::LOCKING_READ,
             (K::Into, K::Outfile | K::Dumpfile) => Traits::INTO_FILE,

@@ -4,6 +4,7 @@ use super::{Head, definition, session, set, transaction};
 use crate::cursor::{Cursor, Item};
 use crate::keyword::Keyword;
 use crate::statement::Kind;
+use crate::token::TokenKind;
 use crate::traits::Traits;
 
 /// Reads on from behind `first`; how far is nobody's business, the body is walked from the start again.
@@ -95,4 +96,20 @@ fn load(cursor: &mut Cursor<'_>) -> Head {
         .take_while(|item| item.keyword != Keyword::Infile && item.kind.is_name())
         .any(|item| item.keyword == Keyword::Local);
     Head::of(Kind::LoadData { local })
+}
+
+/// Whether `VALUE FROM sequence` or `5 VALUES FROM sequence` is all that follows.
+pub(super) fn takes_numbers(cursor: Cursor<'_>) -> bool {
+    let mut cursor = cursor.of_one_statement();
+    let has_count = cursor.next().is_some_and(|item| match item.kind {
+        TokenKind::Number => cursor.accept(Keyword::Values),
+        _ => cursor.text(item).eq_ignore_ascii_case(b"value"),
+    });
+    if !has_count || !cursor.accept(Keyword::From) {
+        return false;
+    }
+    match cursor.nth(1) {
+        None => true,
+        Some(item) => item.symbol == b'.' && cursor.nth(1).is_none(),
+    }
 }

@@ -180,8 +180,13 @@ async fn keep_lease(
     request: &Request,
 ) -> Result<Kept, RouterError> {
     let in_transaction = state.is_in_transaction();
+    // A sequence or another replica set may have made the newest number.
+    let lacks_id = request.traits.intersects(Traits::LAST_INSERT_ID)
+        && !lease.connection.insert_id.is_for(&state.insert_id);
     let (replica_set, schema) = match resolution {
-        Resolution::Ready(place) if Rc::ptr_eq(place, &lease.place) => return Ok(Kept::Yes(lease)),
+        Resolution::Ready(place) if Rc::ptr_eq(place, &lease.place) && !lacks_id => {
+            return Ok(Kept::Yes(lease));
+        }
         _ if in_transaction && request.only_ends => return Ok(Kept::Yes(lease)),
         Resolution::Ready(place) => (place.replica_set.as_str(), &place.schema),
         // What runs already may come to its end while the primary moves.

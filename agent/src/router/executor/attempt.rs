@@ -13,6 +13,7 @@ use vt_wire::packet::HEADER_LENGTH;
 use vt_wire::prepared::{Parameters, replace_statement_id};
 use vt_wire::scanner::Summary;
 
+use super::head::Head;
 use super::not_run::NotRun;
 use super::relay::{Relay, Relayed, given_up};
 use super::sink::{KEPT_LENGTH_MAX, Sink};
@@ -76,8 +77,8 @@ impl Parts<'_, '_> {
             Some(PreparedUse::Prepare(id)) => Some(id),
             _ => None,
         };
-        let may_commit = self.may_commit(request);
         let relay = Relay {
+            may_commit: self.may_commit(request),
             worker: self.worker,
             place: self.place,
             connection: &mut *self.connection,
@@ -86,9 +87,10 @@ impl Parts<'_, '_> {
             statement_id,
             executes: request.execution().is_some(),
             uploads: request.uploads,
-            may_commit,
             deadline,
+            origins: request.origins.as_deref().unwrap_or_default(),
             is_late: false,
+            head: Head::of(request.answer),
             names: request.names.as_deref(),
         };
         let relayed = relay.run(request.answer).await;

@@ -59,6 +59,13 @@ pub fn refuses_writes(code: ErrorCode, message: &[u8]) -> bool {
     }
 }
 
+/// Error 1227 names the privilege that a foreign DEFINER needs, which MySQL 8.2 renamed.
+#[must_use]
+pub fn refuses_definer(error: &ErrPacket<'_>) -> bool {
+    error.code == 1227
+        && (contains(error.message, b"_DEFINER") || contains(error.message, b"SET_USER_ID"))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -17,6 +17,7 @@ use vt_wire::scanner::Answer;
 use super::{PreparedUse, Request, Worker};
 use crate::router::metrics::ReadOutcome;
 use crate::router::pool::connection::Connection;
+use crate::router::pool::place::Place;
 use crate::router::state::{Lease, Role, Sight, State, Written};
 
 /// How long a session's own writes are awaited on a replica, unless configured: replicas of a healthy cluster need a few
@@ -34,10 +35,14 @@ pub fn role_for(state: &State, request: &Request, declared: Role, at_primary: bo
         Role::Replica | Role::Split if at_primary => Role::Primary,
         Role::Replica => Role::Replica,
         // What it asks about is known where the statement before it ran.
-        Role::Split if request.traits.intersects(Traits::DEPENDS_ON_PREVIOUS) => {
+        Role::Split
+            if meant(state, request)
+                .1
+                .intersects(Traits::DEPENDS_ON_PREVIOUS) =>
+        {
             let at_replica = match &state.lease {
                 Some(lease) => !lease.place.is_primary(),
-                None => state.was_at_replica && request.traits.intersects(Traits::COUNTS),
+                None => state.was_at_replica && meant(state, request).1.intersects(Traits::COUNTS),
             };
             match at_replica {
                 true => Role::Replica,
@@ -49,20 +54,26 @@ pub fn role_for(state: &State, request: &Request, declared: Role, at_primary: bo
     }
 }
 
-/// Nothing may depend on the connection, on a transaction or on statements before it.
-fn may_leave_primary(state: &State, request: &Request) -> bool {
-    let (is_read_only, traits) = match request.prepared {
+/// Whether the statement only reads, and its traits. It is prepared where it would run.
+fn meant(state: &State, request: &Request) -> (bool, Traits) {
+    match request.prepared {
         Some(PreparedUse::Prepare(id)) => state
             .statements
             .get(&id)
             .map_or((false, Traits::NONE), |it| (it.is_read_only, it.traits)),
         _ => (request.is_read_only, request.traits),
-    };
+    }
+}
+
+/// Nothing may depend on the connection, on a transaction or on statements before it.
+fn may_leave_primary(state: &State, request: &Request) -> bool {
+    let (is_read_only, traits) = meant(state, request);
     is_read_only
         && !traits.intersects(
             Traits::DEPENDS_ON_PREVIOUS
                 | Traits::READS_USER_VARIABLE
                 | Traits::CONNECTION_ID
+                | Traits::SETS_LAST_INSERT_ID
                 | Traits::ASKS_FOR_LOCK,
         )
         && request.ends_transaction.is_none()
@@ -72,13 +83,16 @@ fn may_leave_primary(state: &State, request: &Request) -> bool {
 
 /// What a replica has to have applied before the statement is run there; `None`: it sees nothing of it, or nothing was written.
 #[must_use]
-pub fn awaited<'a>(state: &'a State, request: &Request) -> Option<&'a Written> {
+pub fn awaited(state: &State, request: &Request, place: &Place) -> Option<Written> {
+    if place.kind != Some(TabletKind::Replica) {
+        return None;
+    }
     let sees = match request.sight {
         Sight::Nothing => request.ends_transaction.is_some() && state.chains(),
         Sight::WithTemporaryTables => state.is_bound(),
         Sight::All => true,
     };
-    let written = state.written.as_ref();
+    let written = state.written.borrow().get(&place.replica_set).cloned();
     written.filter(|_| sees && !state.is_in_transaction())
 }
 
@@ -97,16 +111,15 @@ pub async fn has_own_writes(
     lease: &mut Lease,
     request: &Request,
 ) -> Result<bool, ()> {
-    let Some(written) = awaited(state, request) else {
+    let Some(written) = &awaited(state, request, &lease.place) else {
         return Ok(true);
     };
-    let is_at_replica = lease.place.kind == Some(TabletKind::Replica);
     let endpoint = lease.place.endpoint();
     let wait = state.variables.read_wait(&worker.reads);
     // To ask would make the server forget what the statement wants to know of the one before, which has waited already.
-    let goes_on =
-        request.traits.intersects(Traits::ASKS_BACK) && state.is_counted_by(&lease.connection);
-    if !is_at_replica || wait.is_zero() || goes_on || worker.applied.has(endpoint, written) {
+    let goes_on = meant(state, request).1.intersects(Traits::ASKS_BACK)
+        && state.is_counted_by(&lease.connection);
+    if wait.is_zero() || goes_on || worker.applied.has(endpoint, written) {
         return Ok(true);
     }
     let limit = wait + ANSWER_TIME;

@@ -17,7 +17,8 @@ use vt_wire::upload::UploadScanner;
 use vt_wire::{Capabilities, Malformed, ServerStatus};
 
 use super::Worker;
-use super::not_run::{NotRun, leaves_outcome_open, not_run, refuses_writes};
+use super::head::Head;
+use super::not_run::{NotRun, leaves_outcome_open, not_run, refuses_definer, refuses_writes};
 use super::sink::{Sink, TooLong};
 use crate::router::error::RouterError;
 use crate::router::pool::connection::Connection;
@@ -36,6 +37,9 @@ const REPLICA_GRACE: Duration = Duration::from_secs(1);
 
 /// How long a statement that was interrupted may take to end, where its session is to end with it.
 const ENDING_GRACE: Duration = Duration::from_secs(1);
+
+const DEFINER_ADVICE: &[u8] =
+    b"; vitrail: leave DEFINER out, or load a dump with: vtctl keyspace import NAME FILE";
 
 /// How an answer ended.
 #[derive(Debug)]
@@ -85,6 +89,9 @@ pub struct Relay<'a, 's> {
     pub is_late: bool,
     /// Names in errors that the client knows otherwise.
     pub names: Option<&'a Names>,
+    /// Of the columns that are still to come.
+    pub origins: &'a [Vec<u8>],
+    pub(super) head: Head,
 }
 
 /// Why the wait for more of an answer is over.
@@ -193,8 +200,17 @@ impl Relay<'_, '_> {
     }
 
     /// Sends the first bytes of the input to the client.
-    async fn send_on(&mut self, ready: usize) -> Result<(), Relayed> {
+    async fn send_on(&mut self, mut ready: usize) -> Result<(), Relayed> {
         let server = &mut self.connection.channel;
+        if let Some(names) = self.names {
+            ready = self.head.rename(
+                server,
+                ready,
+                names,
+                &mut self.origins,
+                self.connection.capabilities,
+            );
+        }
         let limit = self.worker.client_write_time_max;
         tokio::select! {
             biased;
@@ -244,7 +260,7 @@ impl Relay<'_, '_> {
                 Some(Event::Ok { ok, ends_rows })
                     if ok.status.contains(ServerStatus::SESSION_STATE_CHANGED) =>
                 {
-                    if self.state.record(ok.session_state) {
+                    if self.state.record(ok.session_state, &self.place.replica_set) {
                         self.connection.settings = std::rc::Rc::clone(&self.state.settings);
                     }
                     changed = told(&ok, ends_rows, self.state);
@@ -297,15 +313,23 @@ impl Relay<'_, '_> {
             None if is_all && self.is_late && is_interrupted => {
                 Judgement::Replace(self.worker.too_long().payload())
             }
+            None if is_interrupted
+                && let Some((limit_ms, setting)) = self.state.process.expired() =>
+            {
+                Judgement::Replace(RouterError::StatementTooLong { limit_ms, setting }.payload())
+            }
             _ => self
                 .renamed(error)
                 .map_or(Judgement::Pass, Judgement::Replace),
         }
     }
 
-    /// The error with the keyspace's name in place of its shard's schema.
+    /// The error with the keyspace's name in place of its shard's schema, or with what to do about a definer.
     fn renamed(&self, error: &ErrPacket<'_>) -> Option<Vec<u8>> {
-        let message = self.names?.renames.apply(error.message)?;
+        let message = match refuses_definer(error) {
+            true => [error.message, DEFINER_ADVICE].concat(),
+            false => self.names?.renames.apply(error.message)?,
+        };
         let mut payload = Vec::new();
         ErrPacket {
             message: &message,

@@ -21,7 +21,7 @@ use crate::router::shards::is_sharded;
 use crate::router::state::{Database, Role, State};
 
 /// Places that a session remembers for its plans.
-const AIMED_MAX: usize = 4;
+const AIMED_MAX: usize = 16;
 
 /// What is known of where to go.
 #[derive(Debug)]
@@ -137,7 +137,7 @@ fn known_place(
             let mut aimed = state.aimed.iter().rev();
             aimed.find(|place| {
                 place.kind == kind
-                    && place.replica_set == target.replica_set
+                    && place.replica_set == *target.replica_set
                     && place.schema.as_deref() == Some(&target.schema[..])
             })
         }
@@ -172,7 +172,7 @@ fn find_set<'a>(
         return find_replica_set(snapshot, state.database.as_ref(), &request.schemas);
     };
     let set = snapshot.replica_set(&target.replica_set);
-    set.map(|set| (set, Some(target.schema.as_str())))
+    set.map(|set| (set, Some(&*target.schema)))
         .ok_or(RouterError::NoKeyspace)
 }
 

@@ -2,7 +2,7 @@
 
 use std::io;
 
-use super::joint::Joint;
+use super::streams::Feed;
 use crate::router::socket::Channel;
 
 /// What is kept of an answer: counts, errors, descriptions of tables, and rows on their way to another server.
@@ -12,8 +12,8 @@ pub enum Sink<'a> {
     Client(&'a mut Channel),
     /// The client gets nothing of it.
     Kept(&'a mut Vec<u8>),
-    /// It is a part of what the client gets.
-    Joint(&'a mut Joint, &'a mut Channel),
+    /// It is one of several that are read at once.
+    Stream(&'a mut Feed),
 }
 
 /// The same as whoever asks says it, who has the client in another place.
@@ -21,7 +21,6 @@ pub enum Sink<'a> {
 pub enum Goal<'a> {
     Client,
     Kept(&'a mut Vec<u8>),
-    Joint(&'a mut Joint),
 }
 
 impl<'a> Goal<'a> {
@@ -29,7 +28,6 @@ impl<'a> Goal<'a> {
         match self {
             Self::Client => Sink::Client(client),
             Self::Kept(kept) => Sink::Kept(kept),
-            Self::Joint(joint) => Sink::Joint(joint, client),
         }
     }
 }
@@ -41,9 +39,8 @@ impl Sink<'_> {
     /// Forgets what came of an attempt before; nothing of one goes to a client that is repeated.
     pub fn begin(&mut self) {
         match self {
-            Self::Client(_) => {}
+            Self::Client(_) | Self::Stream(_) => {}
             Self::Kept(kept) => kept.clear(),
-            Self::Joint(joint, _) => joint.begin(),
         }
     }
 
@@ -61,9 +58,9 @@ impl Sink<'_> {
     /// Returns when nobody wants the answer any more.
     pub async fn closed(&mut self) {
         match self {
-            Self::Client(client) | Self::Joint(_, client) => client.closed().await,
+            Self::Client(client) => client.closed().await,
             // Whoever keeps answers watches the client.
-            Self::Kept(_) => std::future::pending().await,
+            Self::Kept(_) | Self::Stream(_) => std::future::pending().await,
         }
     }
 
@@ -75,14 +72,10 @@ impl Sink<'_> {
     ) -> Result<io::Result<()>, TooLong> {
         match self {
             Self::Client(client) => Ok(server.forward(ready, client).await),
-            Self::Joint(joint, client) => {
-                let bytes = joint.take(&server.input()[..ready]);
+            Self::Stream(feed) => {
+                let fed = feed.take(&server.input()[..ready]).await;
                 server.consume(ready);
-                Ok(match bytes {
-                    Ok(bytes) if bytes.is_empty() => Ok(()),
-                    Ok(bytes) => client.write(&bytes).await,
-                    Err(error) => Err(io::Error::other(error.0)),
-                })
+                Ok(fed.map_err(|error| io::Error::other(error.0)))
             }
             Self::Kept(kept) if kept.len() + ready > KEPT_LENGTH_MAX => Err(TooLong),
             Self::Kept(kept) => {

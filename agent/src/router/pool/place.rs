@@ -11,11 +11,11 @@ use vt_proto::topology::{Endpoint, TabletKind};
 
 use super::inner::{Bucket, Purpose};
 
-/// Where a part of a sharded keyspace lies.
+/// Where a part of a sharded keyspace lies. A clone allocates nothing.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Target {
-    pub replica_set: ReplicaSetName,
-    pub schema: String,
+    pub replica_set: Rc<ReplicaSetName>,
+    pub schema: Rc<str>,
 }
 
 /// A server for a session's statements, and the pool's bucket for it.

@@ -3,7 +3,7 @@
 //! It never looks into the text itself.
 
 use vt_planner::{
-    Access, Assignment, ClientCharset, Completion, Kind, LexOptions, Plan, Scope, Statement,
+    Access, Assignment, ClientCharset, Completion, Kind, LexOptions, Plan, Scope, Show, Statement,
     Traits, Transaction, classify, statements, unquote,
 };
 
@@ -35,6 +35,8 @@ pub struct Analysis {
     pub uploads: bool,
     /// PREPARE of a text that stands in a variable.
     pub prepares_variable: bool,
+    /// The sharding planner places it, even if none of its keyspaces is sharded.
+    pub is_planned: bool,
     /// The first statement, for those that the router answers itself.
     pub first: Statement,
 }
@@ -56,6 +58,7 @@ pub fn analyse(sql: &[u8], options: &LexOptions) -> Result<Analysis, RouterError
         ends_transaction: end_of(plan),
         uploads: uploads(&first),
         prepares_variable: prepared.variable,
+        is_planned: first.traits.contains(Traits::NEXT_VALUES) && first.rest.is_none(),
         first,
     };
     add_schemas(&mut analysis.schemas, &analysis.first, sql);
@@ -87,6 +90,9 @@ pub fn analyse(sql: &[u8], options: &LexOptions) -> Result<Analysis, RouterError
             analysis.schemas.extend(prepared.schemas);
             analysis.prepares_variable |= prepared.variable;
         }
+    }
+    if matches!(analysis.first.kind, Kind::Show(Show::Status)) && analysis.first.rest.is_none() {
+        analysis.traits |= Traits::STATUS;
     }
     keep_different(&mut analysis.schemas);
     Ok(analysis)

@@ -1,28 +1,29 @@
 //! Prepared statements of a sharded keyspace: where one goes follows from its values. So it is prepared in the first shard, for its columns and
-//! parameters; and with each execution the values go into the text, which is planned as any other.
+//! parameters; and with each execution the values go into the text, which is planned as any other. Where a cached plan finds one shard,
+//! the client's own packet goes there, to a statement that stays prepared.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use vt_planner::sharding::{Plan, Question, Refusal, Route, shape};
-use vt_planner::{Kind, Lexer, TokenKind};
+use vt_planner::{Kind, Lexer, TokenKind, Traits};
 use vt_wire::Malformed;
 use vt_wire::command::Command;
 use vt_wire::packet::{HEADER_LENGTH, Header, put_packet};
-use vt_wire::prepared::Parameters;
-use vt_wire::scanner::Answer;
+use vt_wire::prepared::{PARAMETER_COUNT_AVAILABLE, Parameters};
 use vt_wire::values::Value;
 
 use super::analysis::{Analysis, analyse};
 use super::gather::Text;
-use super::legs;
-use super::sharded::Sharded;
+use super::query::savepoint;
+use super::sharded::{Asked, Sharded, is_query};
 use super::{End, Incoming, Session};
 use crate::router::error::RouterError;
 use crate::router::executor::{Failure, PreparedUse, Request, Target};
 use crate::router::literal::Writer;
 use crate::router::metrics::QueryKind;
 use crate::router::shards::Seen;
+use crate::router::socket::{give_back, lend_buffer};
 use crate::router::state::Prepared;
 
 const COM_STMT_PREPARE: u8 = 0x16;
@@ -35,40 +36,90 @@ pub(super) struct Shaped {
     pub whole: Option<Rc<[u8]>>,
 }
 
+/// A statement's text with the values of one execution.
+struct Bound {
+    sql: Vec<u8>,
+    /// Up to here it is the client's text.
+    first: usize,
+    wants_cursor: bool,
+}
+
 impl Session {
     /// Puts the text by which the first shard knows the statement in the place of the client's, if it means tables of shards.
     pub(super) async fn prepare_in_shard(
         &mut self,
         incoming: &mut Incoming,
-        analysis: &Analysis,
+        analysis: &mut Analysis,
     ) -> Result<Shaped, Failure> {
-        let Some(mut seen) = self.seen_shards(&analysis.schemas) else {
+        self.check_shard(&analysis.first.kind)?;
+        let sql = &incoming.payload()[1..];
+        if let Some(text) = self.fill_facts(sql, analysis, false)? {
+            incoming.replace_text(sql.len(), &text);
+        }
+        let sql = &incoming.payload()[1..];
+        if self.seen_shards(analysis).is_none() && self.suspect(sql, &analysis.schemas).is_none() {
+            return Ok(Shaped::default());
+        }
+        // The statement keeps the client's names: the rules may be others when it runs.
+        let mut analysis = analyse(sql, &self.state.lex)?;
+        let routed = self.redirect(sql, &mut analysis)?;
+        let Some(mut seen) = self.seen_shards(&analysis) else {
             return Ok(Shaped::default());
         };
-        let whole = incoming.payload()[1..].to_vec();
-        let Some(text) = Box::pin(self.shape(&mut seen, analysis, &whole)).await? else {
-            return Ok(Shaped::default());
+        self.legs.names = seen.names();
+        let Some(text) =
+            Box::pin(self.shape(&mut seen, &analysis, routed.as_deref().unwrap_or(sql))).await?
+        else {
+            return Ok(Shaped {
+                target: self.state.lease_target(),
+                whole: None,
+            });
         };
+        let whole: Rc<[u8]> = Rc::from(sql);
         incoming.replace_text(whole.len(), &text.sql);
         Ok(Shaped {
             target: text.target,
-            whole: Some(Rc::from(whole)),
+            whole: Some(whole),
         })
     }
 
     /// None: the text means no table of a shard.
-    async fn shape(
+    pub(super) async fn shape(
         &mut self,
         seen: &mut Seen,
         analysis: &Analysis,
         sql: &[u8],
     ) -> Result<Option<Text>, Failure> {
-        if !super::sharded::is_query(&analysis.first.kind) {
-            return Ok(None);
-        }
         if analysis.first.rest.is_some() {
             return Err(RouterError::NotPreparable.into());
         }
+        let here = |sql: &[u8]| Text {
+            target: self.state.lease_target(),
+            sql: sql.to_vec(),
+        };
+        if analysis.traits.contains(Traits::NEXT_VALUES) {
+            return Ok(Some(here(b"SELECT 0 AS nextval")));
+        }
+        let needs_router = analysis.traits.intersects(Traits::ASKS_BACK)
+            || savepoint(&analysis.first.kind).is_some();
+        let plain = needs_router.then(|| here(sql));
+        if !is_query(&analysis.first.kind) || analysis.traits.contains(Traits::STORED_FUNCTION) {
+            return match self.plan_shards(seen, analysis, sql).await? {
+                Sharded::Anywhere => Ok(plain),
+                Sharded::Named(named) => Ok(Some(named.text)),
+                Sharded::Defined(defined) if !defined.has_rows => {
+                    Ok(defined.texts.into_iter().next())
+                }
+                _ => Err(RouterError::NotPreparable.into()),
+            };
+        }
+        let plain = self
+            .ask_about(seen, analysis, sql)?
+            .map(|it| it.text)
+            .or(plain);
+        self.worker
+            .shards
+            .add_sources(seen, &self.worker.topology.load());
         for _ in 0..super::sharded::QUESTIONS_MAX {
             let plan = shape(sql, &self.state.lex, self.state.modes(), seen);
             let Plan { route, .. } = plan.map_err(RouterError::OverShards)?;
@@ -77,96 +128,147 @@ impl Session {
                 Route::Ask(Question::Columns { keyspace, table }) => {
                     self.learn_columns(seen, &keyspace, &table).await?;
                 }
-                _ => return Ok(None),
+                _ => return Ok(plain),
             }
         }
         let refusal = Refusal::Construct("a statement with so many tables".to_owned());
         Err(RouterError::OverShards(refusal).into())
     }
 
-    /// Executes a statement by its text, with the values that came.
+    /// Executes a statement by its text, with the values that came. Returns a shard instead if the statement, as it is now prepared, is to
+    /// be executed there.
     pub(super) async fn execute_over_shards(
         &mut self,
         incoming: &Incoming,
         id: u32,
-        sql: &[u8],
-    ) -> Result<(), End> {
+        whole: &[u8],
+    ) -> Result<Option<Target>, End> {
         let sequence = incoming.reply_sequence;
-        let planned = self.bind_and_plan(incoming.payload(), id, sql).await;
-        let (analysis, sql, sharded) = match planned {
-            Ok(planned) => planned,
-            Err(failure) => {
-                self.end_own(true).await;
-                return self.answer_failure(failure, sequence).await;
-            }
-        };
-        let text = match sharded {
-            Sharded::One(text) => text,
-            Sharded::Appended(texts) => {
-                return self.execute_texts(&analysis, texts, sequence).await;
-            }
-            Sharded::Each(several) => return self.carry_out_each(several, sequence).await,
-            Sharded::Defined(defined) => {
-                return self.carry_out_definition(&defined, sequence).await;
-            }
-            Sharded::Named(named) => named.text,
-            Sharded::Anywhere => Text {
-                target: self.state.lease_target(),
-                sql,
-            },
-        };
-        if analysis.first.kind == Kind::Select {
-            return self.execute_texts(&analysis, vec![text], sequence).await;
+        let bound = self.bind(incoming.payload(), id, whole);
+        if let Ok(bound) = &bound
+            && let Some(target) = self.aim(id, whole, bound)
+        {
+            return Ok(Some(target));
         }
-        let mut request = match legs::request(&text.sql, &self.state) {
-            Ok(request) => request,
-            Err(error) => return self.reply_error(&error, sequence).await,
-        };
-        request.target = text.target;
-        self.carry_out(request, sequence, QueryKind::execute).await
+        let digest = self.state.statements.get(&id).and_then(|it| it.digest);
+        match bound.and_then(|bound| {
+            let mut analysis = analyse(&bound.sql, &self.state.lex)?;
+            Ok((
+                self.restate(&bound.sql, &mut analysis)?
+                    .unwrap_or(bound.sql),
+                analysis,
+            ))
+        }) {
+            Ok((sql, analysis)) => {
+                let asked = Asked {
+                    sequence,
+                    digest,
+                    is_binary: true,
+                };
+                Box::pin(self.execute_text(sql, &analysis, asked)).await?;
+            }
+            Err(error) => self.reply_error(&error, sequence).await?,
+        }
+        Ok(None)
     }
 
-    async fn bind_and_plan(
+    /// Turns the statement into that of the shard which a cached plan finds for these values.
+    fn aim(&mut self, id: u32, whole: &[u8], bound: &Bound) -> Option<Target> {
+        let statement = self.state.statements.get(&id)?;
+        let is_plain = !bound.wants_cursor
+            && statement.over_shards.is_some()
+            && statement.lex == self.state.lex
+            && !statement.traits.intersects(Traits::ASKS_BACK)
+            && self.suspect(whole, &statement.schemas).is_none();
+        let seen = self
+            .seen_named(&statement.schemas, false)
+            .filter(|_| is_plain)?;
+        let (target, mut text) = self.cached_text(&seen, &bound.sql)?;
+        // Such a plan changes only the table's name, which nearly always stands before the first value.
+        text.truncate(text.strip_suffix(&bound.sql[bound.first..])?.len());
+        text.extend_from_slice(&whole[bound.first..]);
+        text.insert(0, COM_STMT_PREPARE);
+        let statement = self.state.statements.get_mut(&id)?;
+        if statement.prepare_wire[HEADER_LENGTH..] != text {
+            let mut wire = lend_buffer();
+            put_packet(&mut wire, 0, &text);
+            (statement.prepare_wire, statement.content) = (Rc::from(&wire[..]), None);
+            give_back(wire);
+        }
+        give_back(text);
+        self.legs.names = seen.names();
+        Some(target)
+    }
+
+    async fn execute_text(
         &mut self,
-        payload: &[u8],
-        id: u32,
-        sql: &[u8],
-    ) -> Result<(Analysis, Vec<u8>, Sharded), Failure> {
+        sql: Vec<u8>,
+        analysis: &Analysis,
+        asked: Asked,
+    ) -> Result<(), End> {
+        if self.diagnostics.is_some() && analysis.traits.intersects(Traits::ASKS_BACK) {
+            return self
+                .reply_error(&RouterError::DiagnosticsLost, asked.sequence)
+                .await;
+        }
+        let text = match self.seen_shards(analysis) {
+            Some(seen) => self.place_over_shards(seen, &sql, analysis, asked).await?,
+            None => Some(Text { target: None, sql }),
+        };
+        let Some(text) = text else {
+            return Ok(());
+        };
+        // An answer without rows is the same in both protocols.
+        let has_no_rows = matches!(
+            analysis.first.kind,
+            Kind::Insert | Kind::Replace | Kind::Update | Kind::Delete
+        ) || savepoint(&analysis.first.kind).is_some();
+        let mut request = match self.request_in(&text, !has_no_rows) {
+            Ok(request) => request,
+            Err(error) => return self.reply_error(&error, asked.sequence).await,
+        };
+        request.digest = asked.digest;
+        let id = request.execution();
+        let result = self
+            .carry_out(request, asked.sequence, QueryKind::execute)
+            .await;
+        id.into_iter().for_each(|id| self.close_statement(id));
+        result
+    }
+
+    fn bind(&self, payload: &[u8], id: u32, sql: &[u8]) -> Result<Bound, RouterError> {
         let Some(statement) = self.state.statements.get(&id) else {
-            return Err(RouterError::UnknownStatement(id).into());
+            return Err(RouterError::UnknownStatement(id));
         };
         let capabilities = self.state.capabilities;
         let Command::StmtExecute {
             flags, parameters, ..
-        } = Command::parse(payload, capabilities).map_err(RouterError::from)?
+        } = Command::parse(payload, capabilities)?
         else {
-            return Err(RouterError::UnknownStatement(id).into());
+            return Err(RouterError::UnknownStatement(id));
         };
         let count = statement.parameters;
         let parsed = Parameters::parse(parameters, count, flags, capabilities);
-        let values = match parsed.map_err(RouterError::from)? {
+        let values = match parsed? {
             None => Vec::new(),
             Some(parsed) => {
                 let long = long_data(&statement.long_data);
                 let types = &statement.types;
                 let values = long.and_then(|long| parsed.values(count, types, &long, capabilities));
-                values.map_err(RouterError::from)?
+                values?
             }
         };
-        let sql = self.with_values(sql, &values);
-        let analysis = analyse(&sql, &self.state.lex)?;
-        let sharded = match self.seen_shards(&analysis.schemas) {
-            Some(mut seen) => {
-                self.legs.names = seen.home().map(|home| Rc::clone(home.names));
-                self.plan_shards(&mut seen, &analysis, &sql).await?
-            }
-            None => Sharded::Anywhere,
-        };
-        Ok((analysis, sql, sharded))
+        let (sql, first) = self.with_values(sql, &values);
+        Ok(Bound {
+            sql,
+            first,
+            wants_cursor: flags & !PARAMETER_COUNT_AVAILABLE != 0,
+        })
     }
 
-    /// The text with each `?` replaced.
-    fn with_values(&self, sql: &[u8], values: &[Value]) -> Vec<u8> {
+    /// The text with each `?` replaced, and where the first stood.
+    fn with_values(&self, sql: &[u8], values: &[Value]) -> (Vec<u8>, usize) {
+        let mut first = sql.len();
         let charset = self.state.charset();
         let writer = Writer {
             options: self.state.lex,
@@ -179,6 +281,7 @@ impl Session {
                 continue;
             }
             out.extend_from_slice(&sql[at..token.span.start]);
+            first = first.min(token.span.start);
             // `-?` must not become the beginning of a comment.
             out.push(b' ');
             out.extend(
@@ -189,11 +292,19 @@ impl Session {
             at = token.span.end;
         }
         out.extend_from_slice(&sql[at..]);
-        out
+        (out, first)
     }
 
-    /// A text without parameters, to be prepared and executed at once: its rows come as the client expects those of a prepared statement.
-    fn execution_of(&mut self, analysis: &Analysis, text: Text) -> (Request, u32) {
+    /// The request for a text. For binary rows it is prepared and executed at once, and the caller closes its statement.
+    pub(super) fn request_in(
+        &mut self,
+        text: &Text,
+        is_binary: bool,
+    ) -> Result<Request, RouterError> {
+        let mut request = self.request_for(text)?;
+        if !is_binary {
+            return Ok(request);
+        }
         let id = self.next_statement_id();
         let mut wire = Vec::with_capacity(text.sql.len() + HEADER_LENGTH + 1);
         put_packet(&mut wire, 0, &[&[COM_STMT_PREPARE], &text.sql[..]].concat());
@@ -201,37 +312,10 @@ impl Session {
         self.state.statements.insert(id, statement);
         // No cursor, once, no values.
         let execute = [&[COM_STMT_EXECUTE][..], &id.to_le_bytes(), &[0, 1, 0, 0, 0]].concat();
-        let mut wire = Vec::new();
-        put_packet(&mut wire, 0, &execute);
-        let mut request = Request::new(wire, Answer::Results);
-        request.is_read_only = analysis.is_read_only;
-        request.traits = analysis.traits;
-        request.sight = analysis.sight;
-        request.target = text.target;
+        request.wire.clear();
+        put_packet(&mut request.wire, 0, &execute);
         request.prepared = Some(PreparedUse::Execute(id));
-        (request, id)
-    }
-
-    async fn execute_texts(
-        &mut self,
-        analysis: &Analysis,
-        texts: Vec<Text>,
-        sequence: u8,
-    ) -> Result<(), End> {
-        let executions = texts.into_iter();
-        let executions = executions.map(|text| self.execution_of(analysis, text));
-        let (mut requests, ids): (Vec<_>, Vec<_>) = executions.unzip();
-        let result = match requests.len() {
-            1 => {
-                let request = requests.remove(0);
-                self.carry_out(request, sequence, QueryKind::execute).await
-            }
-            _ => self.append(requests, sequence).await,
-        };
-        for id in ids {
-            self.close_statement(id);
-        }
-        result
+        Ok(request)
     }
 }
 

@@ -4,16 +4,21 @@
 use std::rc::Rc;
 
 use vt_planner::catalogue::{Definition, Place, rewrite};
-use vt_planner::{Kind, Traits};
+use vt_planner::sharding::Refusal;
+use vt_planner::vschema::TableKind;
+use vt_planner::{Kind, Lexer, Show, Traits};
 use vt_wire::error_code::ErrorCode;
 use vt_wire::packet::HEADER_LENGTH;
 use vt_wire::response::ErrPacket;
+use vt_wire::result_set::TextResult;
 
 use super::analysis::Analysis;
 use super::gather::Text;
-use super::{End, Session};
+use super::{End, Session, sums};
 use crate::router::error::RouterError;
-use crate::router::executor::Failure;
+use crate::router::executor::sink::Goal;
+use crate::router::executor::{Failure, Request};
+use crate::router::metrics::QueryKind;
 use crate::router::renamed::renamed;
 use crate::router::shards::{Home, Names, Seen};
 
@@ -30,10 +35,14 @@ pub(super) struct Named {
 #[derive(Debug)]
 pub(super) struct Defined {
     keyspace: String,
-    texts: Vec<Text>,
+    pub texts: Vec<Text>,
     /// Errors that say that a shard has it already.
     done: Vec<ErrorCode>,
-    has_rows: bool,
+    /// The answer is the sum of the shards' rows.
+    pub has_rows: bool,
+    commits: bool,
+    /// The reference tables.
+    copied: Vec<Vec<u8>>,
     names: Rc<Names>,
 }
 
@@ -45,19 +54,80 @@ impl Session {
         analysis: &Analysis,
         sql: &[u8],
     ) -> Result<Option<Named>, RouterError> {
+        self.ask_shard_about(seen, analysis, sql, 0)
+    }
+
+    /// SHOW TABLE STATUS, as each shard takes it. None: it is another statement.
+    pub(super) fn table_status(
+        &self,
+        seen: &Seen,
+        analysis: &Analysis,
+        sql: &[u8],
+    ) -> Result<Option<Defined>, RouterError> {
+        let (Kind::Show(Show::TableLike), Some(home)) = (&analysis.first.kind, seen.home()) else {
+            return Ok(None);
+        };
+        let names = Lexer::new(sql, &self.state.lex).filter(|it| it.kind.is_name());
+        let names: Vec<_> = names.map(|it| it.span.name_of(sql)).collect();
+        let is_status = names
+            .get(1)
+            .is_some_and(|it| it.eq_ignore_ascii_case(b"table"));
+        if !is_status || analysis.schemas.iter().any(|it| it != home.keyspace) {
+            return Ok(None);
+        }
+        let varying = sums::SUMMED.into_iter().chain([
+            &b"Avg_row_length"[..],
+            b"Auto_increment",
+            b"Update_time",
+            b"Create_time",
+            b"Check_time",
+        ]);
+        if names
+            .iter()
+            .any(|name| varying.clone().any(|it| name.eq_ignore_ascii_case(it)))
+        {
+            let what = "SHOW TABLE STATUS with a condition on sizes or times; filter its rows in the client";
+            return Err(RouterError::OverShards(Refusal::Construct(what.to_owned())));
+        }
+        let mut texts = Vec::new();
+        for shard in 0..home.shards.len() {
+            texts.extend(
+                self.ask_shard_about(seen, analysis, sql, shard)?
+                    .map(|it| it.text),
+            );
+        }
+        Ok(Some(Defined {
+            keyspace: home.keyspace.to_owned(),
+            texts,
+            done: Vec::new(),
+            has_rows: true,
+            commits: false,
+            copied: copied(&home),
+            names: Rc::clone(home.names),
+        }))
+    }
+
+    fn ask_shard_about(
+        &self,
+        seen: &Seen,
+        analysis: &Analysis,
+        sql: &[u8],
+        shard: usize,
+    ) -> Result<Option<Named>, RouterError> {
         let Some(Home {
             keyspace,
-            shards: [first, ..],
+            shards,
             names,
             ..
         }) = seen.home()
         else {
             return Ok(None);
         };
+        let shard = shards.get(shard).ok_or(RouterError::NoKeyspace)?;
         let all: Vec<&str> = names.all.iter().map(String::as_str).collect();
         let place = Place {
             keyspace,
-            schema: &first.schema,
+            schema: &shard.schema,
             shards: &all,
         };
         let text = rewrite(sql, &self.state.lex, self.state.modes(), &place);
@@ -65,34 +135,49 @@ impl Session {
         let kind = &analysis.first.kind;
         let is_it = |name: &String| name.eq_ignore_ascii_case(INFORMATION_SCHEMA);
         let is_about = matches!(kind, Kind::Show(_) | Kind::Explain { .. })
-            && !analysis.traits.intersects(Traits::ASKS_BACK)
+            && !analysis.traits.contains(Traits::STATUS)
             || analysis.schemas.iter().any(is_it);
         if *text == *sql && !is_about {
             return Ok(None);
         }
         Ok(Some(Named {
             text: Text {
-                target: Some(self.worker.shards.target(first)?),
+                target: match analysis.traits.intersects(Traits::ASKS_BACK) {
+                    true => self.legs.aimed.clone(),
+                    false => Some(self.worker.shards.target(shard)?),
+                },
                 sql: text.into_owned(),
             },
             names: Rc::clone(names),
         }))
     }
 
-    pub(super) async fn answer_named(&mut self, named: Named, sequence: u8) -> Result<(), End> {
-        let Named { text, names } = named;
-        let answer = match self.ask(&text).await {
-            Ok((_, answer)) => answer,
-            Err(failure) => return self.answer_failure(failure, sequence).await,
-        };
-        match renamed(&answer, &names.renames) {
+    pub(super) async fn answer_named(
+        &mut self,
+        mut request: Request,
+        names: &Names,
+        sequence: u8,
+    ) -> Result<(), End> {
+        let mut answer = Vec::new();
+        if let Err(failure) = self
+            .run(&mut request, QueryKind::read, Goal::Kept(&mut answer))
+            .await
+        {
+            return self.answer_failure(failure, sequence).await;
+        }
+        match renamed(&answer, &names.renames, request.prepared.is_some()) {
             Ok(answer) => Ok(self.client.write(&answer).await?),
             Err(error) => self.reply_error(&error.into(), sequence).await,
         }
     }
 
     /// Reads a definition that was sent to a sharded keyspace.
-    pub(super) fn define(&self, seen: &Seen, sql: &[u8]) -> Result<Defined, RouterError> {
+    pub(super) fn define(
+        &self,
+        seen: &Seen,
+        traits: Traits,
+        sql: &[u8],
+    ) -> Result<Defined, RouterError> {
         let home = seen.home().ok_or(RouterError::NoKeyspace)?;
         let read = Definition::read(sql, &self.state.lex, home.keyspace, home.vschema);
         let definition = read.map_err(RouterError::OverShards)?;
@@ -107,6 +192,8 @@ impl Session {
             texts: texts.collect::<Result<_, RouterError>>()?,
             done: definition.done().to_vec(),
             has_rows: definition.has_rows,
+            copied: copied(&home),
+            commits: traits.intersects(Traits::IMPLICIT_COMMIT),
             names: Rc::clone(home.names),
         })
     }
@@ -118,12 +205,14 @@ impl Session {
         sequence: u8,
     ) -> Result<(), End> {
         let result = self.define_in_turn(defined).await;
-        self.worker.shards.forget(&defined.keyspace);
+        if !defined.has_rows {
+            self.worker.shards.forget(&defined.keyspace);
+        }
         let answer = match result {
             Ok(answer) => answer,
             Err(failure) => return self.answer_failure(failure, sequence).await,
         };
-        match renamed(&answer, &defined.names.renames) {
+        match renamed(&answer, &defined.names.renames, false) {
             Ok(answer) => Ok(self.client.write(&answer).await?),
             Err(error) => self.reply_error(&error.into(), sequence).await,
         }
@@ -131,10 +220,12 @@ impl Session {
 
     /// The answer for the client: that of the first shard that had something to do.
     async fn define_in_turn(&mut self, defined: &Defined) -> Result<Vec<u8>, Failure> {
-        if self.state.is_in_transaction() {
+        if defined.commits && self.state.is_in_transaction() {
             // As on a server, a definition commits what is open.
-            self.control("COMMIT").await?;
-            self.commit_legs().await?;
+            self.commit_all().await?;
+        }
+        if defined.has_rows {
+            return self.sum_in_turn(defined).await;
         }
         let (mut answered, mut known) = (None, None);
         let mut count = 0;
@@ -150,11 +241,38 @@ impl Session {
                 }
             }
         }
-        if defined.has_rows && defined.texts.len() > 1 {
-            tracing::debug!(keyspace = %defined.keyspace, "the rows of one shard are shown for all");
-        }
         Ok(answered.or(known).unwrap_or_default())
     }
+
+    async fn sum_in_turn(&mut self, defined: &Defined) -> Result<Vec<u8>, Failure> {
+        let mut sum = TextResult::default();
+        for text in &defined.texts {
+            let mut result = self.result_of(text).await?;
+            for field in result.rows.iter_mut().flatten().flatten() {
+                if let Some(renamed) = defined.names.renames.apply(field) {
+                    *field = renamed;
+                }
+            }
+            // Every shard has all rows of a reference table.
+            let is_copy = |row: &Vec<Option<Vec<u8>>>| {
+                let name = row.first().and_then(|it| it.as_deref()).unwrap_or_default();
+                let table = name.rsplit(|it| *it == b'.').next().unwrap_or_default();
+                defined.copied.iter().any(|it| it == table)
+            };
+            sums::add(&mut sum, result, is_copy);
+        }
+        let mut answer = Vec::new();
+        sum.put(&mut answer, 1, self.state.status, self.state.capabilities);
+        Ok(answer)
+    }
+}
+
+fn copied(home: &Home<'_>) -> Vec<Vec<u8>> {
+    let references = home
+        .vschema
+        .tables()
+        .filter(|(_, it)| matches!(it.kind, TableKind::Reference { .. }));
+    references.map(|(name, _)| name.to_vec()).collect()
 }
 
 /// Says where it stands, with the server's own error.

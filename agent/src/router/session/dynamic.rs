@@ -77,6 +77,7 @@ impl Session {
         let names: Vec<String> = names
             .map(|name| String::from_utf8_lossy(&name).into_owned())
             .collect();
+        self.check_unrouted(&text, &names)?;
         self.check_rights(rights::needs(&inner, &text), &names, &text)
     }
 

@@ -41,8 +41,10 @@ impl Session {
         let declared = self.state.role();
         let role = role_for(&self.state, &request, declared, false);
         facts.push(("target", target(declared, role)));
+        let mut written = None;
         match resolve(&self.worker, &mut self.state, &request, false) {
             Resolution::Ready(place) => {
+                written = awaited(&self.state, &request, &place);
                 facts.push(("replica set", place.replica_set.to_string()));
                 let endpoint = place.endpoint();
                 facts.push(("server", format!("{}:{}", endpoint.host, endpoint.port)));
@@ -61,8 +63,7 @@ impl Session {
             Resolution::Refuse(error) => facts.push(("refused", error.to_string())),
         }
         let wait = self.state.variables.read_wait(&self.worker.reads);
-        if role == Role::Replica
-            && let Some(written) = awaited(&self.state, &request)
+        if let Some(written) = written
             && !wait.is_zero()
         {
             let then = match may_go_to_primary(&self.state, &request) {

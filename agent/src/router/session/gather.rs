@@ -1,25 +1,27 @@
 //! What the router itself asks servers for a statement, and statements that are carried out as several.
 
-use vt_planner::sharding::{Part, StepKind};
-use vt_wire::packet::HEADER_LENGTH;
-use vt_wire::response::{ErrPacket, OK_BYTE, OkPacket};
+use vt_planner::sharding::{Part, Refusal, StepKind};
+use vt_wire::error_code::LOCK_DEADLOCK;
+use vt_wire::response::{OK_BYTE, OkPacket};
 use vt_wire::result_set::TextResult;
 use vt_wire::scanner::Summary;
 
 use super::analysis::analyse;
+use super::diagnostics::Diagnostics;
 use super::legs::{refused, request};
 use super::sharded::Sharded;
 use super::{End, Session};
 use crate::router::error::RouterError;
-use crate::router::executor::joint::Joint;
 use crate::router::executor::sink::Goal;
 use crate::router::executor::{Failure, Request, Savepoint, Target};
 use crate::router::metrics::QueryKind;
+use crate::router::state::Broken;
 
 /// To this a statement goes back that fails in one of its shards.
 const SAVEPOINT: &str = "`vitrail statement`";
 /// A transaction of the router's own that was lost with its primary begins anew so often.
 const ATTEMPTS: usize = 2;
+const MATCHED: &str = "Rows matched: ";
 
 /// A text as one server takes it.
 #[derive(Debug, Clone)]
@@ -53,11 +55,14 @@ pub(super) enum What {
     Statement(Vec<u8>),
 }
 
-/// How it ended.
-enum Done {
-    Answered(Summary),
-    /// A server's own error, as the client is to have it.
-    Refused(Vec<u8>),
+/// What the parts of a write have done so far.
+#[derive(Default)]
+struct Sum {
+    affected_rows: u64,
+    last_insert_id: u64,
+    /// Rows that an UPDATE matched and changed: drivers read them from the answer's text.
+    updated: Option<(u64, u64)>,
+    diagnostics: Diagnostics,
 }
 
 impl Session {
@@ -85,10 +90,33 @@ impl Session {
         })
     }
 
-    /// Carries a text out and keeps the answer.
-    pub(super) async fn ask(&mut self, text: &Text) -> Result<(Summary, Vec<u8>), Failure> {
+    pub(super) fn request_for(&self, text: &Text) -> Result<Request, RouterError> {
         let mut request = request(&text.sql, &self.state)?;
         request.target.clone_from(&text.target);
+        request.names.clone_from(&self.legs.names);
+        request.origins.clone_from(&self.legs.origins);
+        Ok(request)
+    }
+
+    /// A text of the router's own for an unsharded keyspace, which may lie at another replica set than the open transaction.
+    pub(super) fn unsharded(&self, named: &[String], sql: &[u8]) -> Text {
+        let snapshot = self.worker.topology.load();
+        let shard = named
+            .iter()
+            .find_map(|it| snapshot.keyspace(it)?.shards.first());
+        let target = shard.map(|it| Target {
+            replica_set: it.replica_set.clone().into(),
+            schema: it.schema.as_str().into(),
+        });
+        Text {
+            target,
+            sql: sql.to_vec(),
+        }
+    }
+
+    /// Carries a text out and keeps the answer.
+    pub(super) async fn ask(&mut self, text: &Text) -> Result<(Summary, Vec<u8>), Failure> {
+        let mut request = self.request_for(text)?;
         let mut answer = Vec::new();
         let kind = match request.is_read_only {
             true => QueryKind::read,
@@ -101,49 +129,13 @@ impl Session {
 
     /// The rows that answer a text of the router's own.
     pub(super) async fn result_of(&mut self, text: &Text) -> Result<TextResult, Failure> {
+        self.check_interrupt()?;
         let (summary, answer) = self.ask(text).await?;
         if let Some(code) = summary.error {
             return Err(refused(&answer, code).into());
         }
         let capabilities = self.state.shared_capabilities();
         Ok(TextResult::parse(&answer, capabilities).map_err(RouterError::from)?)
-    }
-
-    /// Sends the client the rows of several texts, one after the other.
-    pub(super) async fn answer_appended(
-        &mut self,
-        texts: Vec<Text>,
-        sequence: u8,
-    ) -> Result<(), End> {
-        let requests = texts.into_iter().map(|text| {
-            let mut request = request(&text.sql, &self.state)?;
-            request.target = text.target;
-            Ok(request)
-        });
-        match requests.collect::<Result<Vec<_>, RouterError>>() {
-            Ok(requests) => self.append(requests, sequence).await,
-            Err(error) => self.reply_error(&error, sequence).await,
-        }
-    }
-
-    /// The same of requests that are ready.
-    pub(super) async fn append(&mut self, requests: Vec<Request>, sequence: u8) -> Result<(), End> {
-        let mut joint = Joint::new(sequence, self.state.shared_capabilities());
-        let last = requests.len().saturating_sub(1);
-        for (index, mut request) in requests.into_iter().enumerate() {
-            joint.follow(index == last);
-            let goal = Goal::Joint(&mut joint);
-            let result = self.run(&mut request, QueryKind::read, goal).await;
-            let error = match result {
-                Ok(Summary { error: None, .. }) => continue,
-                // The client has it.
-                Ok(_) => return Ok(()),
-                Err(Failure::Client(error)) => return Err(End::Client(error)),
-                Err(Failure::Answer(error) | Failure::AnswerAfterPart(error, _)) => error,
-            };
-            return self.reply_error(&error, joint.sequence).await;
-        }
-        Ok(())
     }
 
     /// Carries a statement out that consists of several, in one transaction, and answers with their sum.
@@ -156,7 +148,11 @@ impl Session {
         let may_repeat = !self.legs.has_own;
         let mut attempt = 1;
         loop {
-            let done = match self.begin_own().await {
+            let first = several.steps.first().and_then(|step| match &step.what {
+                What::Text(text) => text.target.as_ref(),
+                What::Statement(_) => None,
+            });
+            let done = match self.begin_own(first).await {
                 Ok(true) => self.each_alone(&several.steps).await,
                 Ok(false) => self.each_within(&several.steps).await,
                 Err(failure) => Err(failure),
@@ -173,19 +169,12 @@ impl Session {
             // What the connection counts now is the end of the transaction, and no answer to ROW_COUNT().
             self.state.answered += 1;
             return match done {
-                Ok(Done::Answered(mut summary)) => {
+                Ok(mut sum) => {
                     if let Some(first) = several.insert_id {
-                        summary.last_insert_id = first;
+                        sum.last_insert_id = first;
                         self.state.insert_id.change(first);
                     }
-                    self.reply_sum(summary, sequence).await
-                }
-                Ok(Done::Refused(answer)) => {
-                    let payload = answer.get(HEADER_LENGTH..).unwrap_or_default();
-                    match ErrPacket::parse(payload) {
-                        Ok(error) => self.reply_error(&error.into(), sequence).await,
-                        Err(_) => self.send(payload, sequence).await,
-                    }
+                    self.reply_sum(sum, sequence).await
                 }
                 Err(failure) => self.answer_failure(failure, sequence).await,
             };
@@ -193,16 +182,23 @@ impl Session {
     }
 
     /// Begins a transaction for one statement, unless the client has one open. Returns whether there is one of the router's own.
-    pub(super) async fn begin_own(&mut self) -> Result<bool, Failure> {
-        if self.legs.has_own {
-            return Ok(true);
+    pub(super) async fn begin_own(&mut self, first: Option<&Target>) -> Result<bool, Failure> {
+        if !self.legs.has_own && !self.state.is_in_transaction() {
+            // Without autocommit it is the client's, which this statement would begin.
+            self.begin_at(first).await?;
+            self.legs.has_own = self.state.is_autocommit();
         }
-        if self.state.is_in_transaction() || !self.state.is_autocommit() {
-            return Ok(false);
-        }
-        self.control("START TRANSACTION").await?;
-        self.legs.has_own = true;
-        Ok(true)
+        Ok(self.legs.has_own)
+    }
+
+    /// Begins a transaction where its first part will run, unless the session is bound to a connection.
+    pub(super) async fn begin_at(&mut self, first: Option<&Target>) -> Result<(), Failure> {
+        let first = first.filter(|_| !self.state.is_bound()).cloned();
+        self.control_there(
+            "START TRANSACTION",
+            first.or_else(|| self.state.lease_target()),
+        )
+        .await
     }
 
     /// The statement is over, and the client knows of no transaction that it would have to end. Returns whether there was one.
@@ -211,6 +207,7 @@ impl Session {
             return false;
         }
         if has_failed && self.state.is_in_transaction() {
+            self.stop_interrupts();
             // Should that fail as well, the connection is gone, and with it the transaction.
             let _ = self.control("ROLLBACK").await;
         }
@@ -222,8 +219,12 @@ impl Session {
     }
 
     pub(super) async fn control(&mut self, sql: &str) -> Result<(), Failure> {
+        self.control_there(sql, self.state.lease_target()).await
+    }
+
+    async fn control_there(&mut self, sql: &str, target: Option<Target>) -> Result<(), Failure> {
         let text = Text {
-            target: self.state.lease_target(),
+            target,
             sql: sql.as_bytes().to_vec(),
         };
         let (summary, answer) = self.ask(&text).await?;
@@ -233,125 +234,159 @@ impl Session {
         }
     }
 
-    /// In a transaction of their own.
-    async fn each_alone(&mut self, steps: &[Step]) -> Result<Done, Failure> {
-        let done = self.each_in_turn(steps).await?;
-        match done {
-            Done::Refused(_) => {
-                self.control("ROLLBACK").await?;
-                self.release_legs();
-            }
-            Done::Answered(_) => {
-                self.control("COMMIT").await?;
-                self.commit_legs().await?;
-            }
-        }
-        Ok(done)
+    /// In a transaction of their own, which the caller rolls back if they fail.
+    async fn each_alone(&mut self, steps: &[Step]) -> Result<Sum, Failure> {
+        let mut sum = Sum::default();
+        self.each_in_turn(steps, 1, &mut sum).await?;
+        self.stop_interrupts();
+        self.commit_all().await?;
+        Ok(sum)
     }
 
     /// In the transaction that is open, of which only this statement is undone should it fail.
-    async fn each_within(&mut self, steps: &[Step]) -> Result<Done, Failure> {
-        let set = format!("SAVEPOINT {SAVEPOINT}");
-        self.mark(&set, Savepoint::Mark).await?;
-        let done = self.each_in_turn(steps).await?;
-        match done {
-            Done::Answered(_) => {
-                let release = format!("RELEASE SAVEPOINT {SAVEPOINT}");
-                self.mark(&release, Savepoint::Mark).await?;
-            }
-            // A deadlock has rolled everything back already; then there is nothing to undo.
-            Done::Refused(_) => {
-                let undo = format!("ROLLBACK TO SAVEPOINT {SAVEPOINT}");
-                self.mark(&undo, Savepoint::RollBack).await?;
-            }
+    async fn each_within(&mut self, steps: &[Step]) -> Result<Sum, Failure> {
+        let mut sum = Sum::default();
+        if let []
+        | [
+            Step {
+                what: What::Text(_),
+                ..
+            },
+        ] = steps
+        {
+            // A server undoes a single statement itself.
+            return self.each_in_turn(steps, 1, &mut sum).await.map(|()| sum);
         }
-        Ok(done)
+        // It replaces that of the statement before, so none is ever released.
+        self.mark("SAVEPOINT", Savepoint::Mark).await?;
+        let writer = self.legs.writer.clone();
+        let Err(failure) = self.each_in_turn(steps, 1, &mut sum).await else {
+            return Ok(sum);
+        };
+        self.stop_interrupts();
+        if matches!(&failure, Failure::Answer(error) if error.code() == LOCK_DEADLOCK)
+            || !self.state.is_in_transaction()
+        {
+            return Err(failure);
+        }
+        if self.mark("ROLLBACK TO", Savepoint::RollBack).await.is_err() {
+            // Half a statement must never be committed.
+            let replica_set = self.first_name();
+            self.release_all();
+            self.state.end_transaction(Broken::Replaced { replica_set });
+        }
+        self.legs.writer = writer;
+        Err(failure)
     }
 
-    /// Sets the savepoint, releases it or goes back to it wherever the transaction is open.
-    async fn mark(&mut self, sql: &str, what: Savepoint) -> Result<(), Failure> {
-        // Without autocommit a transaction begins with its first statement, and none may have come yet.
-        if let Some(target) = self.state.lease_target() {
-            let sql = sql.as_bytes().to_vec();
-            let target = Some(target);
-            self.ask(&Text { target, sql }).await?;
+    /// Sets the savepoint or goes back to it wherever the transaction is open.
+    async fn mark(&mut self, words: &str, what: Savepoint) -> Result<(), Failure> {
+        let sql = format!("{words} {SAVEPOINT}");
+        self.control(&sql).await?;
+        Ok(self.mark_legs(sql.as_bytes(), what).await?)
+    }
+
+    /// Each row that they change counts `weight` times.
+    async fn each_in_turn(
+        &mut self,
+        steps: &[Step],
+        weight: u64,
+        sum: &mut Sum,
+    ) -> Result<(), Failure> {
+        for step in steps {
+            self.check_interrupt()?;
+            let weight = weight * u64::from(step.counts) * (1 + u64::from(step.twice));
+            match &step.what {
+                What::Text(text) => self.carry_out_part(text, weight, sum).await?,
+                What::Statement(sql) => Box::pin(self.carry_out_inner(sql, weight, sum)).await?,
+            }
         }
-        self.mark_legs(sql.as_bytes(), what).await;
         Ok(())
     }
 
-    async fn each_in_turn(&mut self, steps: &[Step]) -> Result<Done, Failure> {
-        let mut sum = Summary::default();
-        for step in steps {
-            let done = match &step.what {
-                What::Text(text) => {
-                    let (summary, answer) = self.ask(text).await?;
-                    match summary.error {
-                        Some(_) => Done::Refused(answer),
-                        None => Done::Answered(summary),
-                    }
-                }
-                What::Statement(sql) => Box::pin(self.carry_out_inner(sql)).await?,
-            };
-            let Done::Answered(summary) = done else {
-                return Ok(done);
-            };
-            sum.warnings = sum.warnings.saturating_add(summary.warnings);
-            if !step.counts {
-                continue;
-            }
-            sum.affected_rows += summary.affected_rows * (1 + u64::from(step.twice));
-            if sum.last_insert_id == 0 {
-                sum.last_insert_id = summary.last_insert_id;
-            }
+    async fn carry_out_part(
+        &mut self,
+        text: &Text,
+        weight: u64,
+        sum: &mut Sum,
+    ) -> Result<(), Failure> {
+        let (summary, answer) = self.ask(text).await?;
+        if let Some(code) = summary.error {
+            return Err(refused(&answer, code).into());
         }
-        Ok(Done::Answered(sum))
+        if summary.warnings > 0 {
+            let show = Text {
+                target: text.target.clone(),
+                sql: b"SHOW WARNINGS".to_vec(),
+            };
+            sum.diagnostics
+                .warn(summary.warnings, self.result_of(&show).await?.rows);
+        }
+        sum.affected_rows += summary.affected_rows * weight;
+        if weight > 0 && sum.last_insert_id == 0 {
+            sum.last_insert_id = summary.last_insert_id;
+        }
+        if weight == 1
+            && let Some((matched, changed)) = updated(&answer)
+        {
+            let before = sum.updated.unwrap_or_default();
+            sum.updated = Some((before.0 + matched, before.1 + changed));
+        }
+        Ok(())
     }
 
     /// Plans a statement of the router's own and carries it out, within the transaction of the client's.
-    async fn carry_out_inner(&mut self, sql: &[u8]) -> Result<Done, Failure> {
-        let analysis = analyse(sql, &self.state.lex)?;
-        let steps = match self.seen_shards(&analysis.schemas) {
-            None => None,
-            Some(mut seen) => match self.plan_shards(&mut seen, &analysis, sql).await? {
-                Sharded::Anywhere => None,
-                Sharded::One(text) => Some(vec![Step {
-                    what: What::Text(text),
-                    counts: true,
-                    twice: false,
-                }]),
-                Sharded::Each(several) => Some(several.steps),
-                Sharded::Named(named) => Some(vec![Step {
-                    what: What::Text(named.text),
-                    counts: true,
-                    twice: false,
-                }]),
-                Sharded::Appended(_) | Sharded::Defined(_) => {
-                    return Err(RouterError::NoKeyspace.into());
-                }
-            },
-        };
-        let steps = steps.unwrap_or_else(|| {
-            let sql = sql.to_vec();
-            vec![Step {
-                what: What::Text(Text { target: None, sql }),
-                counts: true,
-                twice: false,
-            }]
-        });
-        self.each_in_turn(&steps).await
+    async fn carry_out_inner(
+        &mut self,
+        sql: &[u8],
+        weight: u64,
+        sum: &mut Sum,
+    ) -> Result<(), Failure> {
+        match self.plan_own(sql).await? {
+            Sharded::One(text) => self.carry_out_part(&text, weight, sum).await,
+            Sharded::Each(several) => self.each_in_turn(&several.steps, weight, sum).await,
+            _ => Err(RouterError::OverShards(Refusal::Confused).into()),
+        }
     }
 
-    async fn reply_sum(&mut self, sum: Summary, sequence: u8) -> Result<(), End> {
+    /// Plans a statement that the router has written as a client would.
+    pub(super) async fn plan_own(&mut self, sql: &[u8]) -> Result<Sharded, Failure> {
+        let analysis = analyse(sql, &self.state.lex)?;
+        let planned = match self.seen_shards(&analysis) {
+            Some(mut seen) => self.plan_shards(&mut seen, &analysis, sql).await?,
+            None => Sharded::Anywhere,
+        };
+        Ok(match planned {
+            Sharded::Anywhere => Sharded::One(self.unsharded(&analysis.schemas, sql)),
+            Sharded::Named(named) => Sharded::One(named.text),
+            planned => planned,
+        })
+    }
+
+    async fn reply_sum(&mut self, mut sum: Sum, sequence: u8) -> Result<(), End> {
+        let warnings = sum.diagnostics.warnings;
+        let info = sum.updated.map(|(matched, changed)| {
+            format!("{MATCHED}{matched}  Changed: {changed}  Warnings: {warnings}")
+        });
         let mut payload = Vec::new();
         let ok = OkPacket {
             affected_rows: sum.affected_rows,
             last_insert_id: sum.last_insert_id,
-            warnings: sum.warnings,
+            warnings,
             status: self.state.status,
+            info: info.as_deref().unwrap_or_default().as_bytes(),
             ..OkPacket::default()
         };
         ok.put(&mut payload, OK_BYTE, self.state.capabilities);
+        sum.diagnostics.affected_rows = Some(sum.affected_rows);
+        self.keep_diagnostics(sum.diagnostics);
         self.send(&payload, sequence).await
     }
+}
+
+/// The numbers in `Rows matched: 2  Changed: 1`.
+fn updated(answer: &[u8]) -> Option<(u64, u64)> {
+    let text = String::from_utf8_lossy(answer);
+    let mut words = text.split_once(MATCHED)?.1.split_whitespace();
+    Some((words.next()?.parse().ok()?, words.nth(1)?.parse().ok()?))
 }

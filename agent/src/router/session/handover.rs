@@ -20,7 +20,9 @@ use crate::router::digests::ThreadDigests;
 use crate::router::error::RouterError;
 use crate::router::pool::insert_id::LastInsertId;
 use crate::router::processlist::Process;
-use crate::router::state::{Broken, Database, Pins, Prepared, State, Written, parse_database};
+use crate::router::state::{
+    Broken, Database, Pins, Prepared, State, Writes, Written, parse_database,
+};
 use crate::router::variables::Variables;
 
 /// The session cannot be handed over now.
@@ -99,7 +101,11 @@ pub fn give(state: &State) -> Result<wire::Session, Bound> {
         collation: (*collation).into(),
         user: user.clone(),
         database: database.as_ref().map(give_database),
-        variables: settings.iter().map(variable).collect(),
+        variables: settings
+            .iter()
+            .map(variable)
+            .chain(give_own(variables))
+            .collect(),
         chooses_reports: *chooses_reports,
         replica_lag_max_ms: variables.replica_lag_max_ms,
         read_wait_ms: variables.read_wait_ms,
@@ -108,12 +114,46 @@ pub fn give(state: &State) -> Result<wire::Session, Bound> {
         text_options: Some(give_text_options(lex)),
         has_run: *answered > 0,
         written: written
-            .as_ref()
-            .map_or_else(String::new, |written| written.text().to_owned()),
+            .borrow()
+            .iter()
+            .map(|(set, it)| format!("{set}={};", it.text()))
+            .collect(),
         broken: broken.as_ref().map(give_broken),
         statements: statements.iter().map(give_statement).collect(),
         next_statement_id: *next_statement_id,
     })
+}
+
+/// The router's variables that have no field in the message travel among those of servers.
+fn give_own(variables: &Variables) -> impl Iterator<Item = wire::SessionVariable> {
+    let all = [
+        (
+            "query_timeout",
+            variables.query_timeout_ms.map(|it| it.to_string()),
+        ),
+        (
+            "vitrail_no_scatter",
+            variables.no_scatter.map(|it| it.to_string()),
+        ),
+        (
+            "transaction_mode",
+            variables.is_single.then(|| "single".to_owned()),
+        ),
+    ];
+    all.into_iter().filter_map(|(name, value)| {
+        Some(wire::SessionVariable {
+            name: name.into(),
+            value: value?.into(),
+        })
+    })
+}
+
+fn take_written(text: &str) -> Writes {
+    let each = text.split(';').filter_map(|it| {
+        let (set, gtids) = it.split_once('=')?;
+        Some((set.parse().ok()?, Written::parse(gtids.as_bytes())?))
+    });
+    Rc::new(std::cell::RefCell::new(each.collect()))
 }
 
 /// The state of a session that goes on here. Its user has still to be looked up.
@@ -128,7 +168,15 @@ pub fn take(
         .map_err(|_| out_of_range("collation", session.collation))?;
     let status =
         u16::try_from(session.status).map_err(|_| out_of_range("status", session.status))?;
-    let variables = session.variables.into_iter();
+    let mut own = Variables {
+        replica_lag_max_ms: session.replica_lag_max_ms,
+        read_wait_ms: session.read_wait_ms,
+        ..Variables::default()
+    };
+    let variables = session.variables.into_iter().filter(|it| {
+        let name = String::from_utf8_lossy(&it.name).into_owned();
+        own.assign(name, &it.value).is_err()
+    });
     let mut state = State {
         capabilities: Capabilities(session.capabilities),
         collation,
@@ -140,16 +188,13 @@ pub fn take(
             .transpose()?,
         settings: Rc::new(variables.map(|it| (it.name, it.value)).collect()),
         chooses_reports: session.chooses_reports,
-        variables: Variables {
-            replica_lag_max_ms: session.replica_lag_max_ms,
-            read_wait_ms: session.read_wait_ms,
-        },
+        variables: own,
         insert_id: LastInsertId::new(session.last_insert_id),
         status: ServerStatus(status),
         lex: take_text_options(session.text_options.unwrap_or_default()),
         pins: Pins::default(),
         answered: u64::from(session.has_run),
-        written: Written::parse(session.written.as_bytes()),
+        written: take_written(&session.written),
         broken: session.broken.map(take_broken),
         next_statement_id: session.next_statement_id.max(1),
         ..State::new(id, process)

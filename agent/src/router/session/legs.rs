@@ -18,29 +18,37 @@ use crate::router::executor::{
     Failure, PreparedUse, Request, Savepoint, Target, Worker, settle, single,
 };
 use crate::router::metrics::QueryKind;
-use crate::router::shards::Names;
-use crate::router::state::{State, TransactionEnd, Xa};
+use crate::router::renamed::packets;
+use crate::router::shards::{Names, Origins};
+use crate::router::state::{Broken, State, TransactionEnd, Xa};
 use vt_planner::Traits;
 
 pub(super) const COM_QUERY: u8 = 3;
+const NO_SUCH_SAVEPOINT: ErrorCode = 1305;
 
 /// The parts of a session beside its own state.
 #[derive(Default)]
 pub(super) struct Legs {
-    others: Vec<Leg>,
+    pub(super) others: Vec<Leg>,
     /// SET TRANSACTION, as it was sent for the transaction that is open: the others are to begin alike.
     opening: Option<Vec<u8>>,
     /// Names in errors of this command that its client knows otherwise.
     pub(super) names: Option<Rc<Names>>,
+    /// Of the columns that this command answers with.
+    pub(super) origins: Option<Origins>,
     /// The transaction that is open is the router's own, for one statement.
     pub(super) has_own: bool,
     /// The leg that answered last, if it was one of these: there is known what a statement asks about the one before it.
     last: Option<usize>,
+    /// Where the last statement was sent by its plan.
+    pub(super) aimed: Option<Target>,
+    /// Where the open transaction has written, with `transaction_mode = 'single'`.
+    pub(super) writer: Option<ReplicaSetName>,
 }
 
-struct Leg {
-    replica_set: ReplicaSetName,
-    state: State,
+pub(super) struct Leg {
+    replica_set: Rc<ReplicaSetName>,
+    pub state: State,
 }
 
 impl Legs {
@@ -69,19 +77,58 @@ impl Session {
         }
         let lease = main.lease.as_ref().filter(|_| main.is_bound())?;
         // A transaction with a name is one of one server, and what only its connection knows, another does not.
-        let is_elsewhere = lease.place.replica_set != target.replica_set
+        let is_elsewhere = lease.place.replica_set != *target.replica_set
             && main.pins.xa == Xa::None
             && !(main.pins.state && request.traits.intersects(Traits::READS_USER_VARIABLE));
         if !is_elsewhere {
             return None;
         }
-        Some(known.unwrap_or_else(|| {
-            self.legs.others.push(Leg {
-                replica_set: target.replica_set.clone(),
-                state: main.leg(),
+        Some(self.leg_at(target))
+    }
+
+    /// The leg at that replica set, made if there is none.
+    pub(super) fn leg_at(&mut self, target: &Target) -> usize {
+        let others = &mut self.legs.others;
+        let known = others
+            .iter()
+            .position(|leg| leg.replica_set == target.replica_set);
+        known.unwrap_or_else(|| {
+            others.push(Leg {
+                replica_set: Rc::clone(&target.replica_set),
+                state: self.state.leg(),
             });
-            self.legs.others.len() - 1
-        }))
+            others.len() - 1
+        })
+    }
+
+    /// Gives a leg what it needs of the session for a request. The caller takes the prepared statement back.
+    pub(super) fn equip(&mut self, index: usize, request: &Request) {
+        let leg = &mut self.legs.others[index].state;
+        leg.follow(&self.state);
+        let prepared = request.prepared.map(PreparedUse::id);
+        leg.statements
+            .extend(prepared.and_then(|id| self.state.statements.remove_entry(&id)));
+    }
+
+    /// The texts that begin the open transaction at one more replica set.
+    pub(super) fn beginning(&self) -> Vec<Vec<u8>> {
+        if !self.state.is_in_transaction() {
+            return Vec::new();
+        }
+        let begin: &[u8] = match self
+            .state
+            .status
+            .contains(ServerStatus::IN_TRANSACTION_READONLY)
+        {
+            true => b"START TRANSACTION READ ONLY",
+            false => b"START TRANSACTION",
+        };
+        self.legs
+            .opening
+            .iter()
+            .cloned()
+            .chain([begin.to_vec()])
+            .collect()
     }
 
     /// Carries a request out at another replica set, within the session's transaction.
@@ -91,16 +138,11 @@ impl Session {
         request: &mut Request,
         goal: Goal<'_>,
     ) -> Result<Summary, Failure> {
+        self.equip(index, request);
+        let beginning = self.beginning();
         let mut sink = goal.sink(&mut self.client);
         let leg = &mut self.legs.others[index];
-        leg.state.follow(&self.state);
-        let target = request.target.clone();
-        // What is prepared is known by the session, and by which connections know it.
-        let prepared = request.prepared.map(PreparedUse::id);
-        let prepared = prepared.and_then(|id| self.state.statements.remove_entry(&id));
-        leg.state.statements.extend(prepared);
-        let opening = self.legs.opening.as_deref();
-        let joined = join(&self.worker, &self.state, leg, target.as_ref(), opening).await;
+        let joined = join(&self.worker, &mut leg.state, request, &beginning).await;
         let result = match joined {
             Ok(()) => single::run(&self.worker, &mut leg.state, &mut sink, request).await,
             Err(failure) => Err(failure),
@@ -144,6 +186,7 @@ impl Session {
     /// Between two commands: whoever has nothing open, and nothing that may be asked for, is needed no more.
     pub(super) fn tidy_legs(&mut self) {
         self.legs.names = None;
+        self.legs.origins = None;
         if !self.state.is_in_transaction() && !self.state.pins.next_transaction {
             self.legs.opening = None;
         }
@@ -153,7 +196,7 @@ impl Session {
         let last = self.legs.last;
         let all = std::mem::take(&mut self.legs.others);
         for (index, mut leg) in all.into_iter().enumerate() {
-            if leg.state.is_in_transaction() || (last == Some(index) && leg.state.lease.is_some()) {
+            if leg.state.is_in_transaction() || last == Some(index) {
                 if last == Some(index) {
                     self.legs.last = Some(self.legs.others.len());
                 }
@@ -179,6 +222,8 @@ impl Session {
             Some(TransactionEnd::Rollback | TransactionEnd::RollbackAndChain)
         );
         let mut answer = Vec::new();
+        let first = self.first_name();
+        self.legs.last = None;
         // The others stay out of it until it is known how this one went.
         let others = std::mem::take(&mut self.legs.others);
         let result = self
@@ -203,22 +248,40 @@ impl Session {
         let fails_first = summary.error.is_some()
             && request.ends_transaction.is_some()
             && !request.traits.intersects(Traits::IMPLICIT_COMMIT);
+        // SET autocommit commits only when it switches autocommit on.
+        let goes_on = request.ends_transaction.is_none()
+            && !request.traits.intersects(Traits::IMPLICIT_COMMIT)
+            && self.state.is_in_transaction();
         if rolls_back || fails_first {
             self.release_legs();
-        } else if let Err(error) = self.commit_legs().await {
+        } else if !goes_on && let Err(error) = self.commit_legs(first).await {
             return self.reply_error(&error, sequence).await;
         }
         Ok(self.client.write(&answer).await?)
     }
 
+    /// The replica set where the open transaction began.
+    pub(super) fn first_name(&self) -> String {
+        let lease = self.state.lease.as_ref();
+        lease.map_or_else(
+            || "the first".to_owned(),
+            |it| it.place.replica_set.to_string(),
+        )
+    }
+
+    /// Commits everywhere, without a word to the client.
+    pub(super) async fn commit_all(&mut self) -> Result<(), Failure> {
+        let first = self.first_name();
+        if let Err(failure) = self.control("COMMIT").await {
+            self.release_legs();
+            return Err(failure);
+        }
+        Ok(self.commit_legs(first).await?)
+    }
+
     /// Commits what is open at the other replica sets, when the first has committed.
-    pub(super) async fn commit_legs(&mut self) -> Result<(), RouterError> {
-        let own = self
-            .state
-            .place
-            .as_ref()
-            .map(|it| it.replica_set.to_string());
-        let mut committed = vec![own.unwrap_or_else(|| "the first".to_owned())];
+    async fn commit_legs(&mut self, first: String) -> Result<(), RouterError> {
+        let mut committed = vec![first];
         let mut failed = None;
         for mut leg in std::mem::take(&mut self.legs.others) {
             if failed.is_some() || !leg.state.is_in_transaction() {
@@ -226,6 +289,7 @@ impl Session {
                 continue;
             }
             let mut answer = Vec::new();
+            self.stop_interrupts();
             match control(&self.worker, &mut leg.state, b"COMMIT", &mut answer).await {
                 Ok(()) => committed.push(leg.replica_set.to_string()),
                 Err(reason) => failed = Some(format!("{} ({reason})", leg.replica_set)),
@@ -268,44 +332,63 @@ impl Session {
             Ok(summary) => summary,
             Err(failure) => return self.answer_failure(failure, sequence).await,
         };
-        if summary.error.is_none() {
-            self.mark_legs(&text, what).await;
+        if summary.error.is_none()
+            && let Err(error) = self.mark_legs(&text, what).await
+        {
+            return self.reply_error(&error, sequence).await;
         }
         Ok(self.client.write(&answer).await?)
     }
 
     /// The same savepoint at the other replica sets.
-    pub(super) async fn mark_legs(&mut self, text: &[u8], what: Savepoint) {
+    pub(super) async fn mark_legs(
+        &mut self,
+        text: &[u8],
+        what: Savepoint,
+    ) -> Result<(), RouterError> {
         for mut leg in std::mem::take(&mut self.legs.others) {
+            if !leg.state.is_in_transaction() {
+                settle::release(&self.worker, &mut leg.state);
+                continue;
+            }
             let mut answer = Vec::new();
             let done = control(&self.worker, &mut leg.state, text, &mut answer).await;
             match (done, what) {
                 // It was begun after the savepoint: nothing of it stays.
-                (Err(_), Savepoint::RollBack) => settle::release(&self.worker, &mut leg.state),
+                (Err(error), Savepoint::RollBack) if error.code() == NO_SUCH_SAVEPOINT => {
+                    settle::release(&self.worker, &mut leg.state)
+                }
+                // What it did before the savepoint is lost, or can no longer be told from what came later.
+                (Err(error), _) if error.code() != NO_SUCH_SAVEPOINT => {
+                    let replica_set = leg.replica_set.to_string();
+                    settle::release(&self.worker, &mut leg.state);
+                    settle::release(&self.worker, &mut self.state);
+                    self.state.end_transaction(Broken::Replaced { replica_set });
+                }
                 _ => self.legs.others.push(leg),
             }
         }
+        self.legs.last = None;
+        let Some(error) = self.state.broken_error() else {
+            return Ok(());
+        };
+        self.release_legs();
+        Err(error)
     }
 }
 
 /// Begins the session's transaction at one more replica set, if one is open.
-async fn join(
+pub(super) async fn join(
     worker: &Worker,
-    main: &State,
-    leg: &mut Leg,
-    target: Option<&Target>,
-    opening: Option<&[u8]>,
+    state: &mut State,
+    request: &Request,
+    beginning: &[Vec<u8>],
 ) -> Result<(), Failure> {
-    if !main.is_in_transaction() || leg.state.is_in_transaction() {
+    if state.is_in_transaction() {
         return Ok(());
     }
-    let begin: &[u8] = match main.status.contains(ServerStatus::IN_TRANSACTION_READONLY) {
-        true => b"START TRANSACTION READ ONLY",
-        false => b"START TRANSACTION",
-    };
-    for text in opening.into_iter().chain([begin]) {
-        let mut answer = Vec::new();
-        control_at(worker, &mut leg.state, text, target.cloned(), &mut answer).await?;
+    for text in beginning {
+        control_at(worker, state, text, request.target.clone(), &mut Vec::new()).await?;
     }
     Ok(())
 }
@@ -328,7 +411,7 @@ async fn control(
     })
 }
 
-async fn control_at(
+pub(super) async fn control_at(
     worker: &Worker,
     state: &mut State,
     text: &[u8],
@@ -347,7 +430,8 @@ async fn control_at(
 
 /// A server's error, out of the answer that was kept.
 pub(super) fn refused(answer: &[u8], code: ErrorCode) -> RouterError {
-    let payload = answer.get(HEADER_LENGTH..).unwrap_or_default();
+    // Column definitions and rows may stand before it.
+    let (_, payload) = packets(answer).last().unwrap_or_default();
     match ErrPacket::parse(payload) {
         Ok(error) => error.into(),
         Err(_) => RouterError::OfServer {
@@ -376,6 +460,7 @@ pub(super) fn request(text: &[u8], state: &State) -> Result<Request, RouterError
     request.sight = analysis.sight;
     request.schemas = analysis.schemas;
     request.ends_transaction = analysis.ends_transaction;
+    request.savepoint = super::query::savepoint(&analysis.first.kind);
     request.only_ends = analysis.ends_transaction.is_some();
     Ok(request)
 }

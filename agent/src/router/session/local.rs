@@ -87,7 +87,7 @@ impl Session {
         self.send(&payload, sequence).await
     }
 
-    /// SHOW DATABASES: the keyspaces, and the schema that every client asks for its metadata.
+    /// SHOW DATABASES: the keyspaces, and the two schemas that a server lists to every account.
     pub(super) async fn show_keyspaces(&mut self, text: &[u8], sequence: u8) -> Result<(), End> {
         let Some(pattern) = like_pattern(text) else {
             return self.reply_error(&RouterError::ShowFilter, sequence).await;
@@ -102,7 +102,7 @@ impl Session {
                     .is_some_and(|user| rights::may_enter(user, name))
             })
             .collect();
-        names.push("information_schema");
+        names.extend(["information_schema", "performance_schema"]);
         names.sort_unstable();
         let rows = names
             .into_iter()
@@ -144,20 +144,28 @@ impl Session {
     pub(super) async fn show_variable(
         &mut self,
         variable: Variable,
+        title: &[u8],
         sequence: u8,
     ) -> Result<(), End> {
-        let (title, value) = self.state.variables.show(variable, &self.worker.reads);
+        let value = self.state.variables.show(variable, &self.worker.reads);
         let result = TextResult {
-            columns: vec![Column::number(title.as_bytes())],
-            rows: vec![vec![Some(value.to_string().into_bytes())]],
+            columns: vec![match variable {
+                Variable::TransactionMode => Column::text(title),
+                _ => Column::number(title),
+            }],
+            rows: vec![vec![Some(value.into_bytes())]],
         };
         self.reply_result(&result, sequence).await
     }
 
-    pub(super) async fn reply_connection_id(&mut self, sequence: u8) -> Result<(), End> {
+    pub(super) async fn reply_connection_id(
+        &mut self,
+        title: &[u8],
+        sequence: u8,
+    ) -> Result<(), End> {
         let number = self.connection_id().to_string().into_bytes();
         let result = TextResult {
-            columns: vec![Column::number(b"CONNECTION_ID()")],
+            columns: vec![Column::number(title)],
             rows: vec![vec![Some(number)]],
         };
         self.reply_result(&result, sequence).await
@@ -165,7 +173,7 @@ impl Session {
 
     /// The number under which the client knows its connection.
     pub(super) fn connection_id(&self) -> u32 {
-        self.state.id as u32
+        self.state.process.id
     }
 
     /// The status flags that a fresh session has.

@@ -67,7 +67,10 @@ fn kept(state: &State) -> usize {
     let statements = state.statements.values();
     let length = |it: &Prepared| {
         let prepared = kept_of_text(it.prepare_wire.len(), &it.schemas);
-        prepared + it.types.len() + it.long_data.len()
+        prepared
+            + it.over_shards.as_ref().map_or(0, |it| it.len())
+            + it.types.len()
+            + it.long_data.len()
     };
     statements.map(length).sum()
 }

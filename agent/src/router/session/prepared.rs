@@ -5,7 +5,7 @@
 
 use std::rc::Rc;
 
-use vt_planner::LexOptions;
+use vt_planner::{LexOptions, Traits, classify};
 use vt_wire::Capabilities;
 use vt_wire::command::Command;
 use vt_wire::packet::{HEADER_LENGTH, join_payload};
@@ -16,6 +16,7 @@ use super::analysis::{Analysis, analyse};
 use super::bound::Shaped;
 use super::memory::kept_of_text;
 use super::reports::keep_reports;
+use super::sharded::is_query;
 use super::{End, Incoming, Session};
 use crate::router::error::RouterError;
 use crate::router::executor::sink::Goal;
@@ -42,7 +43,7 @@ struct Elsewhere {
 impl Session {
     pub(super) async fn prepare(&mut self, incoming: &mut Incoming) -> Result<(), End> {
         let sequence = incoming.reply_sequence;
-        let analysis = match analyse(&incoming.payload()[COMMAND_LENGTH..], &self.state.lex) {
+        let mut analysis = match analyse(&incoming.payload()[COMMAND_LENGTH..], &self.state.lex) {
             Ok(analysis) => analysis,
             Err(error) => return self.reply_error(&error, sequence).await,
         };
@@ -76,7 +77,7 @@ impl Session {
                 Err(error) => return self.reply_error(&error, sequence).await,
             }
         }
-        let Shaped { target, whole } = match self.prepare_in_shard(incoming, &analysis).await {
+        let Shaped { target, whole } = match self.prepare_in_shard(incoming, &mut analysis).await {
             Ok(shaped) => shaped,
             Err(failure) => return self.answer_failure(failure, sequence).await,
         };
@@ -84,6 +85,7 @@ impl Session {
         let mut request = Request::new(std::mem::take(&mut incoming.wire), Answer::Prepare);
         request.is_read_only = true;
         request.target = target;
+        request.names.clone_from(&self.legs.names);
         request.schemas.clone_from(&analysis.schemas);
         request.prepared = Some(PreparedUse::Prepare(id));
         let statement = Prepared {
@@ -94,9 +96,12 @@ impl Session {
             ..analysed(&request.wire, self.state.lex, analysis)
         };
         self.state.statements.insert(id, statement);
+        // It may be about to ask for them.
+        let before = (self.diagnostics.take(), self.legs.aimed.take());
         let result = self
             .run(&mut request, QueryKind::prepare, Goal::Client)
             .await;
+        (self.diagnostics, self.legs.aimed) = before;
         if !matches!(&result, Ok(summary) if summary.error.is_none()) {
             self.state.statements.remove(&id);
         }
@@ -145,55 +150,63 @@ impl Session {
                 .reply_error(&RouterError::UnknownStatement(id), sequence)
                 .await;
         };
-        self.state
-            .process
-            .begin("Execute", &statement.prepare_wire[PREPARE_TEXT_OFFSET..]);
+        let (text, over_shards) = (
+            Rc::clone(&statement.prepare_wire),
+            statement.over_shards.clone(),
+        );
+        let sql = over_shards
+            .as_deref()
+            .unwrap_or(&text[PREPARE_TEXT_OFFSET..]);
+        self.state.process.begin("Execute", sql);
         let capabilities = self.state.capabilities;
         let types_length = statement.types.len();
         if let Err(error) = keep_types(statement, incoming.payload(), capabilities) {
             return self.reply_error(&error, sequence).await;
         }
         let keeps_other_length = statement.types.len() != types_length;
-        let (traits, untracked, sight) = (statement.traits, statement.untracked, statement.sight);
-        let schemas = statement.schemas.clone();
-        let (needs, digest) = (statement.needs, statement.digest);
-        let text = Rc::clone(&statement.prepare_wire);
-        let over_shards = statement.over_shards.clone();
+        let mut request = execution_of(statement, id, flags);
+        let (needs, parent) = (statement.needs, statement.parent.take());
         let is_read_anew = statement.lex != self.state.lex;
-        let parent = statement.parent.take();
-        let (is_read_only, ends_transaction) = (
-            statement.is_read_only && flags & !PARAMETER_COUNT_AVAILABLE == 0,
-            statement.ends_transaction,
-        );
         if keeps_other_length && let Err(error) = self.hold_types(id, incoming.wire.len()) {
             return self.reply_error(&error, sequence).await;
         }
         // They may have changed since it was prepared.
-        let mut checked = self.check_rights(needs, &schemas, &text);
+        let mut checked = self.check_rights(needs, &request.schemas, sql);
         if is_read_anew && checked.is_ok() {
             checked = self.check_reading(id);
+        }
+        if self.has_limits(request.traits)
+            && checked.is_ok()
+            && is_query(&classify(sql, &self.state.lex).kind)
+        {
+            checked = self.begin_limits(sql);
         }
         if let Err(error) = checked {
             return self.reply_error(&error, sequence).await;
         }
-        match self.state.leave_broken(ends_transaction, true) {
+        match self.state.leave_broken(request.ends_transaction, true) {
             Ok(false) => {}
             Ok(true) => return self.reply_ok(sequence).await,
             Err(error) => return self.reply_error(&error, sequence).await,
         }
-        if let Some(whole) = over_shards {
-            return Box::pin(self.execute_over_shards(incoming, id, &whole)).await;
+        let asks_router =
+            self.diagnostics.is_some() && request.traits.intersects(Traits::ASKS_BACK);
+        if over_shards.is_some() || asks_router || self.suspect(sql, &request.schemas).is_some() {
+            let whole =
+                over_shards.unwrap_or_else(|| Rc::from(&join_payload(&text)[COMMAND_LENGTH..]));
+            request.target = self.execute_over_shards(incoming, id, &whole).await?;
+            if request.target.is_none() {
+                return Ok(());
+            }
+            request.names.clone_from(&self.legs.names);
+        } else if let Some(lease) = &self.state.lease
+            && lease.place.is_sharded
+        {
+            // It names no table, and the transaction may have begun at any shard.
+            request.target = self.state.lease_target();
         }
-        let mut request = Request::new(std::mem::take(&mut incoming.wire), Answer::Results);
-        request.is_read_only = is_read_only;
-        request.traits = traits;
-        request.untracked = untracked;
-        request.sight = sight;
-        request.schemas = schemas;
-        request.ends_transaction = self.state.end_here(ends_transaction);
-        request.only_ends = ends_transaction.is_some();
-        request.digest = digest;
-        request.prepared = Some(PreparedUse::Execute(id));
+        request.wire = std::mem::take(&mut incoming.wire);
+        request.ends_transaction = self.state.end_here(request.ends_transaction);
         self.trace_execution(&mut request, id, parent);
         self.carry_out(request, sequence, QueryKind::execute).await
     }
@@ -204,8 +217,12 @@ impl Session {
             return Ok(());
         };
         let payload = join_payload(&statement.prepare_wire);
-        let analysis = analyse(&payload[COMMAND_LENGTH..], &self.state.lex)?;
-        self.check_rights(analysis.needs, &analysis.schemas, &payload)
+        let sql = statement
+            .over_shards
+            .as_deref()
+            .unwrap_or(&payload[COMMAND_LENGTH..]);
+        let analysis = analyse(sql, &self.state.lex)?;
+        self.check_rights(analysis.needs, &analysis.schemas, sql)
     }
 
     /// The command has no answer, so what is wrong with it is told by the execution, or ends the session.
@@ -319,6 +336,21 @@ impl Session {
         self.come_back(own);
         result
     }
+}
+
+/// What the executor has to know of an execution, without its packets.
+fn execution_of(statement: &Prepared, id: u32, flags: u8) -> Request {
+    let mut request = Request::new(Vec::new(), Answer::Results);
+    request.is_read_only = statement.is_read_only && flags & !PARAMETER_COUNT_AVAILABLE == 0;
+    request.traits = statement.traits;
+    request.untracked = statement.untracked;
+    request.sight = statement.sight;
+    request.schemas.clone_from(&statement.schemas);
+    request.ends_transaction = statement.ends_transaction;
+    request.only_ends = statement.ends_transaction.is_some();
+    request.digest = statement.digest;
+    request.prepared = Some(PreparedUse::Execute(id));
+    request
 }
 
 /// A statement of which is known what its text says.

@@ -6,11 +6,13 @@ use vt_wire::scanner::Answer;
 use super::analysis::{Analysis, analyse, end_of};
 use super::reports::keep_reports;
 use super::rights::{Asked, asked};
-use super::sharded::Placed;
-use super::{End, Incoming, Session};
+use super::sharded::{self, is_query};
+use super::{End, Incoming, Session, keyspaces};
+use crate::router::digests::DigestId;
 use crate::router::error::RouterError;
 use crate::router::executor::{Request, Savepoint};
 use crate::router::metrics::QueryKind;
+use crate::router::socket::give_back;
 use crate::router::state::{Role, State};
 use crate::router::variables::{self, Variable, Variables};
 
@@ -27,8 +29,11 @@ impl Session {
         }
         let payload = incoming.payload();
         let sql = &payload[payload.len() - length..];
-        let analysis = match analyse(sql, &self.state.lex) {
+        let mut analysis = match analyse(sql, &self.state.lex) {
             Ok(analysis) => analysis,
+            Err(error) if error == keyspaces::REFUSED => {
+                return Box::pin(self.create_database(sql, sequence)).await;
+            }
             Err(error) => return self.reply_error(&error, sequence).await,
         };
         let checked = self.check_rights(analysis.needs, &analysis.schemas, sql);
@@ -60,19 +65,76 @@ impl Session {
             Err(error) => return self.reply_error(&error, sequence).await,
         }
         if let Some(here) = here(&analysis, sql, &self.state) {
-            return self.answer_here(here, sequence).await;
+            return self
+                .answer_here(here, analysis.first.span.of(sql), sequence)
+                .await;
         }
-        let kind = analysis.kind();
         let digest = self.digest(sql);
         let mut length = length;
-        let (mut target, mut names) = (None, None);
-        if let Some(seen) = self.seen_shards(&analysis.schemas) {
-            // In a box: else each session would have room for all of this.
-            let placed = Box::pin(self.place_over_shards(seen, incoming, &mut length, &analysis));
-            match placed.await? {
-                Placed::At(found, renamed) => (target, names) = (found, renamed),
-                Placed::Answered => return Ok(()),
+        if self.has_limits(analysis.traits) || self.may_restate(analysis.traits) {
+            match self.adjust(incoming, length, &mut analysis) {
+                Ok(new) => length = new,
+                Err(error) => return self.reply_error(&error, sequence).await,
             }
+        }
+        self.send_query(incoming, length, analysis, digest).await
+    }
+
+    /// Sets the limits of a text and restates it. Returns its new length.
+    fn adjust(
+        &mut self,
+        incoming: &mut Incoming,
+        length: usize,
+        analysis: &mut Analysis,
+    ) -> Result<usize, RouterError> {
+        let payload = incoming.payload();
+        let sql = &payload[payload.len() - length..];
+        if self.has_limits(analysis.traits) && is_query(&analysis.first.kind) {
+            self.begin_limits(sql)?;
+        }
+        let Some(text) = self.restate(sql, analysis)? else {
+            return Ok(length);
+        };
+        incoming.replace_text(length, &text);
+        Ok(text.len())
+    }
+
+    async fn send_query(
+        &mut self,
+        incoming: &mut Incoming,
+        mut length: usize,
+        analysis: Analysis,
+        digest: DigestId,
+    ) -> Result<(), End> {
+        let sequence = incoming.reply_sequence;
+        let (kind, is_alone) = (analysis.kind(), analysis.first.rest.is_none());
+        let payload = incoming.payload();
+        let sql = &payload[payload.len() - length..];
+        if self.diagnostics.is_some() && analysis.traits.intersects(Traits::ASKS_BACK) && is_alone {
+            return Box::pin(self.show_diagnostics(&analysis.first.kind, sql, sequence)).await;
+        }
+        let (mut target, mut names) = (None, None);
+        if let Some(seen) = self.seen_shards(&analysis) {
+            names = seen.names();
+            let text;
+            (target, text) = match self.cached_text(&seen, sql) {
+                Some((target, text)) => (Some(target), text),
+                None => {
+                    let asked = sharded::Asked {
+                        sequence,
+                        digest: Some(digest),
+                        is_binary: false,
+                    };
+                    // In a box: else each session would have room for all of this.
+                    match Box::pin(self.place_over_shards(seen, sql, &analysis, asked)).await? {
+                        Some(text) => (text.target, text.sql),
+                        None => return Ok(()),
+                    }
+                }
+            };
+            incoming.replace_text(length, &text);
+            length = text.len();
+            give_back(text);
         }
         if analysis.asks_for_reports(self.state.chooses_reports) {
             length = match self.with_reports(incoming, length) {
@@ -85,6 +147,7 @@ impl Session {
         request.digest = Some(digest);
         request.target = target;
         request.names = names;
+        request.origins = self.legs.origins.take();
         self.trace_query(&mut request, length);
         self.carry_out(request, sequence, kind).await
     }
@@ -112,19 +175,21 @@ impl Session {
         request
     }
 
-    async fn answer_here(&mut self, here: Here, sequence: u8) -> Result<(), End> {
+    async fn answer_here(&mut self, here: Here, text: &[u8], sequence: u8) -> Result<(), End> {
+        // A server calls a column as it was typed.
+        let title = text
+            .rsplit(u8::is_ascii_whitespace)
+            .next()
+            .unwrap_or_default();
         self.worker.metrics.count_query(QueryKind::local);
         match here {
             Here::Use(name) => {
                 let result = self.select_database(&name);
                 self.reply_selected(result, sequence).await
             }
-            Here::Keyspace(name) => match self.expect_keyspace(&name) {
-                Ok(()) => self.reply_ok(sequence).await,
-                Err(error) => self.reply_error(&error, sequence).await,
-            },
+            Here::Keyspace(sql) => self.create_database(&sql, sequence).await,
             Here::Set(result) => self.set_variables(result, sequence).await,
-            Here::Variable(variable) => self.show_variable(variable, sequence).await,
+            Here::Variable(variable) => self.show_variable(variable, title, sequence).await,
             Here::Keyspaces(text) => self.show_keyspaces(&text, sequence).await,
             Here::Processlist { full } => self.show_processlist(full, sequence).await,
             Here::Queries => self.show_queries(sequence).await,
@@ -132,8 +197,8 @@ impl Session {
             Here::Grants => self.show_grants(sequence).await,
             Here::Explain(text) => self.explain(&text, sequence).await,
             Here::Kill(kill) => self.kill_by_text(kill, sequence).await,
-            Here::ConnectionId => self.reply_connection_id(sequence).await,
-            Here::User(asked) => self.reply_user(asked, sequence).await,
+            Here::ConnectionId => self.reply_connection_id(title, sequence).await,
+            Here::User(asked) => self.reply_user(asked, title, sequence).await,
         }
     }
 }
@@ -146,7 +211,7 @@ fn is_rare(kind: &Kind) -> bool {
     )
 }
 
-fn savepoint(kind: &Kind) -> Option<Savepoint> {
+pub(super) fn savepoint(kind: &Kind) -> Option<Savepoint> {
     match kind {
         Kind::Savepoint { .. } | Kind::ReleaseSavepoint { .. } => Some(Savepoint::Mark),
         Kind::RollbackToSavepoint { .. } => Some(Savepoint::RollBack),
@@ -179,7 +244,7 @@ fn here(analysis: &Analysis, sql: &[u8], state: &State) -> Option<Here> {
     let text = analysis.first.span.of(sql);
     Some(match analysis.plan {
         Plan::Use => Here::Use(named_database(&analysis.first, sql)),
-        Plan::ExpectKeyspace => Here::Keyspace(named_database(&analysis.first, sql)),
+        Plan::ExpectKeyspace => Here::Keyspace(sql.to_vec()),
         Plan::SetOfRouter => Here::Set(set_variables(analysis, sql, state)),
         Plan::ShowKeyspaces => Here::Keyspaces(text.to_vec()),
         Plan::ShowProcesslist { full } => Here::Processlist { full },
@@ -201,13 +266,15 @@ fn set_variables(analysis: &Analysis, sql: &[u8], state: &State) -> Result<Varia
     if let vt_planner::Kind::Set(assignments) = &analysis.first.kind {
         variables.set(assignments, sql)?;
     }
+    if variables.is_single != state.variables.is_single && state.is_in_transaction() {
+        return Err(RouterError::ModeInTransaction);
+    }
     Ok(variables)
 }
 
 fn named_database(statement: &Statement, sql: &[u8]) -> Vec<u8> {
     match &statement.kind {
-        vt_planner::Kind::Use { database: name }
-        | vt_planner::Kind::CreateDatabase { name, .. } => name.name_of(sql).into_owned(),
+        vt_planner::Kind::Use { database: name } => name.name_of(sql).into_owned(),
         _ => Vec::new(),
     }
 }

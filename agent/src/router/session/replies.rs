@@ -1,11 +1,18 @@
 //! What the router itself writes to its client, errors above all.
 
-use vt_wire::error_code;
-use vt_wire::packet::{HEADER_LENGTH, put_packet};
+use std::time::Duration;
 
+use tokio::time::timeout;
+use vt_wire::error_code;
+use vt_wire::packet::{FrameError, HEADER_LENGTH, Header, PAYLOAD_LENGTH_MAX, put_packet};
+
+use super::diagnostics::Diagnostics;
 use super::{End, Session};
 use crate::router::error::{self, RouterError};
 use crate::router::metrics::ErrorClass;
+
+/// A client that sends too much for longer gets its error without being heard to the end.
+const SKIP_TIME_MAX: Duration = Duration::from_secs(10);
 
 impl Session {
     pub(super) async fn send(&mut self, payload: &[u8], sequence: u8) -> Result<(), End> {
@@ -21,9 +28,16 @@ impl Session {
     ) -> Result<(), End> {
         self.count_error(error);
         let mut wire = Vec::new();
-        match self.renamed(error) {
-            Some(error) => error.put(&mut wire, sequence),
-            None => error.put(&mut wire, sequence),
+        let restated = match self.state.process.expired() {
+            Some((limit_ms, setting)) if error.code() == error_code::QUERY_INTERRUPTED => {
+                Some(RouterError::StatementTooLong { limit_ms, setting })
+            }
+            _ => self.renamed(error),
+        };
+        let error = restated.as_ref().unwrap_or(error);
+        error.put(&mut wire, sequence);
+        if self.legs.names.is_some() {
+            self.keep_diagnostics(Diagnostics::of_warning("Error", error));
         }
         Ok(self.client.write(&wire).await?)
     }
@@ -58,6 +72,40 @@ impl Session {
         match self.client.write(&wire).await {
             Ok(()) => End::Refused(error),
             Err(failed) => End::Client(failed),
+        }
+    }
+
+    /// Refuses a command that cannot be read. A client reads no answer before it has sent everything, so one that is too long is read and
+    /// dropped first.
+    pub(super) async fn refuse_command(&mut self, error: FrameError) -> End {
+        let mut sequence = 1;
+        if matches!(error, FrameError::TooLong { .. }) {
+            let _ = timeout(SKIP_TIME_MAX, self.skip_command(&mut sequence)).await;
+            self.client.begin_answer();
+        }
+        self.refuse(error.into(), sequence).await
+    }
+
+    async fn skip_command(&mut self, sequence: &mut u8) {
+        let (mut left, mut is_last) = (0, false);
+        loop {
+            let here = self.client.input().len().min(left);
+            self.client.consume(here);
+            left -= here;
+            if left == 0 && is_last {
+                return;
+            }
+            match Header::peek(self.client.input()) {
+                Some(header) => {
+                    (left, is_last) = (
+                        HEADER_LENGTH + header.length,
+                        header.length < PAYLOAD_LENGTH_MAX,
+                    );
+                    *sequence = header.sequence.wrapping_add(1);
+                }
+                None if matches!(self.client.fill().await, Ok(1..)) => {}
+                None => return,
+            }
         }
     }
 

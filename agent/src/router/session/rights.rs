@@ -5,8 +5,10 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use rustls::pki_types::UnixTime;
+use vt_planner::classify;
 use vt_wire::result_set::{Column, TextResult};
 
+use super::sharded::is_query;
 use super::{End, Session};
 use crate::router::Shared;
 use crate::router::error::RouterError;
@@ -94,7 +96,21 @@ impl Session {
         let Some(user) = self.known_user() else {
             return Err(RouterError::UserDropped(self.state.user.clone()));
         };
-        rights::check(user, needs, self.state.database.as_ref(), named, text)?;
+        rights::check(user, needs, self.state.database.as_ref(), named, text).map_err(|error| {
+            match error {
+                // A server refuses a query by its table (1142), also where the account has no right at all.
+                RouterError::DatabaseDenied { user, database }
+                    if is_query(&classify(text, &self.state.lex).kind) =>
+                {
+                    RouterError::RightMissing {
+                        user,
+                        lacking: needs.rights.to_string(),
+                        place: database,
+                    }
+                }
+                error => error,
+            }
+        })?;
         match self.leaves_schema(named) {
             true => rights::check_information(user, text),
             false => Ok(()),
@@ -156,14 +172,19 @@ impl Session {
     }
 
     /// `SELECT CURRENT_USER()` and its kin alone: a server would name the account of the router.
-    pub(super) async fn reply_user(&mut self, asked: Asked, sequence: u8) -> Result<(), End> {
-        let (title, host) = match asked {
-            Asked::CurrentUser => ("CURRENT_USER()", "%".to_owned()),
-            Asked::User => ("USER()", self.state.process.peer.ip().to_string()),
+    pub(super) async fn reply_user(
+        &mut self,
+        asked: Asked,
+        title: &[u8],
+        sequence: u8,
+    ) -> Result<(), End> {
+        let host = match asked {
+            Asked::CurrentUser => "%".to_owned(),
+            Asked::User => self.state.process.peer.ip().to_string(),
         };
         let value = format!("{}@{host}", self.state.user);
         let result = TextResult {
-            columns: vec![Column::text(title.as_bytes())],
+            columns: vec![Column::text(title)],
             rows: vec![vec![Some(value.into_bytes())]],
         };
         self.reply_result(&result, sequence).await

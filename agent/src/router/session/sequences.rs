@@ -5,8 +5,6 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use super::Session;
-use super::analysis::analyse;
-use super::gather::Text;
 use super::legs::{refused, request};
 use super::sharded::Sharded;
 use crate::router::error::RouterError;
@@ -14,13 +12,15 @@ use crate::router::executor::sink::Sink;
 use crate::router::executor::{Failure, settle, single};
 use crate::router::pool::insert_id::LastInsertId;
 use crate::router::pool::settings::Settings;
-use vt_planner::sharding::{Refusal, quoted};
+use crate::router::shards::{Seen, is_sharded};
+use vt_planner::sharding::{Catalog, Refusal, quoted};
 use vt_wire::ServerStatus;
 use vt_wire::result_set::TextResult;
 use vt_wire::scanner::Summary;
 
 /// While fewer are made in a second than this, a router takes no more numbers than it needs: so they rise in time over all routers.
 const CALM_RATE: u64 = 200;
+const NO_SUCH_TABLE: u16 = 1146;
 const RATE_TIME: Duration = Duration::from_secs(1);
 
 /// What a router has taken of a sequence and not given yet.
@@ -70,6 +70,53 @@ impl Block {
 }
 
 impl Session {
+    /// The keyspace of a sequence that a vschema names without one: the only unsharded keyspace that has such a table.
+    pub(super) async fn sequence_home(
+        &mut self,
+        seen: &Seen,
+        keyspace: &str,
+        sequence: &[u8],
+    ) -> Result<String, Failure> {
+        let vschema = seen
+            .keyspace(Some(keyspace.as_bytes()))
+            .and_then(|it| it.vschema);
+        if vschema.is_none_or(|it| it.table(sequence).is_some()) {
+            return Ok(keyspace.to_owned());
+        }
+        if let Some(home) = self.worker.shards.sequence_homes.borrow().get(sequence) {
+            return Ok(home.clone());
+        }
+        let unclear = || {
+            let name = String::from_utf8_lossy(sequence);
+            RouterError::OverShards(Refusal::Construct(format!(
+                "sequence {name}, whose keyspace is not clear; write KEYSPACE.{name} in the vschema"
+            )))
+        };
+        let mut home = None;
+        for route in self
+            .worker
+            .topology
+            .load()
+            .keyspaces
+            .iter()
+            .filter(|it| !is_sharded(it))
+        {
+            match self.cache_of(route.name.as_str(), sequence).await {
+                Ok(_) if home.is_none() => home = Some(route.name.to_string()),
+                Err(Failure::Answer(error)) if error.code() == NO_SUCH_TABLE => {}
+                // A second one, or one that this user may not see, could give the same numbers.
+                _ => return Err(unclear().into()),
+            }
+        }
+        let home = home.ok_or_else(unclear)?;
+        self.worker
+            .shards
+            .sequence_homes
+            .borrow_mut()
+            .insert(sequence.to_vec(), home.clone());
+        Ok(home)
+    }
+
     /// The first of so many numbers.
     pub(super) async fn numbers(
         &mut self,
@@ -127,17 +174,12 @@ impl Session {
 
     /// Carries a statement out on a connection that has nothing to do with the session's transaction.
     async fn apart(&mut self, sql: &[u8]) -> Result<(Summary, Vec<u8>), Failure> {
-        let analysis = analyse(sql, &self.state.lex)?;
-        let placed = match self.seen_shards(&analysis.schemas) {
-            None => Sharded::Anywhere,
-            Some(mut seen) => self.plan_shards(&mut seen, &analysis, sql).await?,
-        };
-        let text = match placed {
-            Sharded::One(text) => text,
-            _ => Text {
-                target: None,
-                sql: sql.to_vec(),
-            },
+        // The statement's own transaction must not draw this one in.
+        let has_own = std::mem::take(&mut self.legs.has_own);
+        let planned = self.plan_own(sql).await;
+        self.legs.has_own = has_own;
+        let Sharded::One(text) = planned? else {
+            return Err(RouterError::OverShards(Refusal::Confused).into());
         };
         let mut state = self.state.leg();
         state.insert_id = LastInsertId::new(0);

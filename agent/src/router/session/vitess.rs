@@ -116,9 +116,11 @@ impl Session {
             return Ok(keys.map_err(RouterError::OverShards)?);
         }
         let text = &sql[from..];
-        let analysis = analyse(text, &options)?;
+        let mut analysis = analyse(text, &options)?;
         self.check_rights(analysis.needs, &analysis.schemas, text)?;
-        let Some(mut seen) = self.seen_shards(&analysis.schemas) else {
+        let routed = self.redirect(text, &mut analysis)?;
+        let text = routed.as_deref().unwrap_or(text);
+        let Some(mut seen) = self.seen_shards(&analysis) else {
             return Err(RouterError::VexplainElsewhere.into());
         };
         match what {
@@ -134,7 +136,7 @@ impl Session {
                 let planned = self.plan_shards(&mut seen, &analysis, text).await?;
                 let texts = match planned {
                     Sharded::One(text) => vec![text],
-                    Sharded::Appended(texts) => texts,
+                    Sharded::Rows(texts, _) => texts,
                     Sharded::Named(named) => vec![named.text],
                     Sharded::Anywhere | Sharded::Each(_) | Sharded::Defined(_) => Vec::new(),
                 };
@@ -143,7 +145,7 @@ impl Session {
                     self.result_of(text).await?;
                     let target = text.target.as_ref();
                     let set = target.map(|it| it.replica_set.to_string());
-                    let schema = target.map(|it| it.schema.clone());
+                    let schema = target.map(|it| it.schema.to_string());
                     all.push(vec![
                         Some(index.to_string().into_bytes()),
                         set.map(String::into_bytes),

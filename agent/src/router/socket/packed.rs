@@ -7,7 +7,6 @@ use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
-use rustls::pki_types::CertificateDer;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use vt_wire::compression::{Algorithm, Compression, plain_length};
 
@@ -41,8 +40,8 @@ impl Packed {
         self.socket.is_encrypted()
     }
 
-    pub fn certificates(&self) -> &[CertificateDer<'static>] {
-        self.socket.certificates()
+    pub fn tls(&self) -> Option<&rustls::ServerConnection> {
+        self.socket.tls()
     }
 
     /// `received` came already.

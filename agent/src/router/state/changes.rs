@@ -5,6 +5,7 @@
 use std::rc::Rc;
 
 use vt_planner::ClientCharset;
+use vt_proto::ids::ReplicaSetName;
 use vt_wire::session_track::{SessionChange, SessionChanges};
 
 use super::{State, Written};
@@ -12,14 +13,15 @@ use crate::router::pool::settings::{Settings, is_replayable, is_told, is_tracked
 
 impl State {
     /// Keeps what an OK says that changed. Returns whether settings did.
-    pub fn record(&mut self, session_state: &[u8]) -> bool {
+    pub fn record(&mut self, session_state: &[u8], set: &ReplicaSetName) -> bool {
         let mut changed = None;
         let (mut has_character_set, mut has_collation) = (false, false);
         for change in SessionChanges::new(session_state).flatten() {
             let (name, value) = match change {
                 SessionChange::SystemVariable { name, value } => (name, value),
                 SessionChange::Gtids(gtids) => {
-                    self.written = Written::parse(gtids).or_else(|| self.written.take());
+                    let written = Written::parse(gtids).map(|it| (set.clone(), it));
+                    self.written.borrow_mut().extend(written);
                     continue;
                 }
                 // Variables come first, and their change is one as well.
@@ -114,19 +116,22 @@ mod tests {
         let listed = list.enter(1, "127.0.0.1:1".parse().unwrap());
         let mut state = State::new(1, Arc::clone(listed.process()));
         // That something has changed is said of the variable, too.
-        assert!(state.record(b"\x00\x14\x08sql_mode\x0aANSI,X____\x02\x011"));
+        assert!(state.record(
+            b"\x00\x14\x08sql_mode\x0aANSI,X____\x02\x011",
+            &"main".parse().unwrap()
+        ));
         assert_eq!(
             state.settings.get(&b"sql_mode"[..]),
             Some(&b"ANSI,X____".to_vec())
         );
         assert!(state.lex.ansi_quotes);
         assert!(!state.is_pinned());
-        assert!(!state.record(b"\x00\x0c\x09timestamp\x011"));
+        assert!(!state.record(b"\x00\x0c\x09timestamp\x011", &"main".parse().unwrap()));
         assert!(state.is_pinned());
         state.reset();
         assert!(!state.is_pinned() && state.settings.is_empty() && !state.lex.ansi_quotes);
         // A trigger has set a user variable.
-        assert!(!state.record(b"\x02\x011"));
+        assert!(!state.record(b"\x02\x011", &"main".parse().unwrap()));
         assert!(state.is_pinned());
     }
 
@@ -148,7 +153,7 @@ mod tests {
                 .iter()
                 .flat_map(|(name, value)| item(name, value))
                 .collect();
-            assert!(state.record(&told));
+            assert!(state.record(&told, &"main".parse().unwrap()));
             let (name, value) = expected;
             let kept = Settings::from([(name.as_bytes().to_vec(), value.as_bytes().to_vec())]);
             assert_eq!(*state.settings, kept);

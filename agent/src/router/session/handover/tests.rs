@@ -46,7 +46,10 @@ fn lived_in(digests: &ThreadDigests) -> (State, Listed) {
         b"SELECT name FROM other.t WHERE id = ? AND \"b\" = 'c'",
         state.lex,
     );
-    assert!(state.record(b"\x00\x1d\x08sql_mode\x13ANSI_QUOTES,REAL_AS"));
+    assert!(state.record(
+        b"\x00\x1d\x08sql_mode\x13ANSI_QUOTES,REAL_AS",
+        &"main".parse().unwrap()
+    ));
     let after = prepared(
         b"INSERT INTO \"u\" VALUES (?, LAST_INSERT_ID(9))",
         state.lex,
@@ -58,9 +61,16 @@ fn lived_in(digests: &ThreadDigests) -> (State, Listed) {
     state.variables = Variables {
         replica_lag_max_ms: Some(0),
         read_wait_ms: Some(3_000),
+        query_timeout_ms: Some(7),
+        no_scatter: Some(1),
+        is_single: true,
     };
     state.answered = 1;
-    state.written = Written::parse(b"3e11fa47-71ca-11e1-9e33-c80aa9429562:1-7");
+    let written = Written::parse(b"3e11fa47-71ca-11e1-9e33-c80aa9429562:1-7");
+    state
+        .written
+        .borrow_mut()
+        .insert("main".parse().unwrap(), written.unwrap());
     state.broken = Some(Broken::TooLong { limit_ms: 7_000 });
     for (id, statement) in [(3, before), (u32::MAX, after)] {
         let text = &join_payload(&statement.prepare_wire)[1..];
@@ -90,7 +100,7 @@ fn successor() {
     let listed = listed(session.id);
     let digests = Digests::default().join();
     let mut state = take(session, Arc::clone(listed.process()), &digests).unwrap();
-    assert!(state.record(TIME_ZONE_SET));
+    assert!(state.record(TIME_ZONE_SET, &"main".parse().unwrap()));
     let session = give(&state).unwrap();
     socket.write_all(&session.encode_to_vec()).unwrap();
 }
@@ -119,7 +129,7 @@ fn another_process_goes_on_with_it() {
     assert!(child.wait().unwrap().success());
 
     let session = wire::Session::decode(&bytes[..]).unwrap();
-    assert!(state.record(TIME_ZONE_SET));
+    assert!(state.record(TIME_ZONE_SET, &"main".parse().unwrap()));
     assert_eq!(session, give(&state).unwrap());
     // What does not travel is found again.
     let back = take(session, Arc::clone(&state.process), &digests).unwrap();

@@ -1,0 +1,232 @@
+//! Reads at several replica sets at once. The first error interrupts the others, and every answer is read to its end, so that connections and
+//! an open transaction survive.
+
+use std::cell::{Cell, RefCell};
+use std::pin::Pin;
+use std::task::Poll;
+use std::time::Instant;
+
+use vt_planner::Traits;
+use vt_wire::error_code;
+use vt_wire::scanner::Summary;
+
+use super::Session;
+use super::diagnostics::{Diagnostics, conditions};
+use super::legs::join;
+use crate::router::error::{RouterError, TRANSACTION_LOST};
+use crate::router::executor::sink::Sink;
+use crate::router::executor::streams::{Feed, Streams};
+use crate::router::executor::{Failure, Request, Worker, single};
+use crate::router::metrics::QueryKind;
+use crate::router::processlist::{Kill, Process};
+use crate::router::socket::Channel;
+use crate::router::state::State;
+
+/// The requests for one replica set: they share its connection, one after the other.
+struct Lane {
+    /// None: the session's own state.
+    leg: Option<usize>,
+    requests: Vec<(Request, Feed)>,
+}
+
+/// What the lanes of one statement share.
+struct Run<'a> {
+    worker: &'a Worker,
+    process: &'a Process,
+    beginning: Vec<Vec<u8>>,
+    failure: RefCell<Option<Failure>>,
+    /// The interrupt is the router's own, and no client's KILL.
+    has_interrupted: Cell<bool>,
+    diagnostics: RefCell<Diagnostics>,
+}
+
+impl Session {
+    /// Runs queries while `read` takes their rows, which come in streams by the order of the requests.
+    pub(super) async fn read_together<T>(
+        &mut self,
+        requests: Vec<Request>,
+        read: impl AsyncFnOnce(Streams, &mut Channel) -> Result<T, Failure>,
+    ) -> Result<(T, Diagnostics), Failure> {
+        self.check_interrupt()?;
+        if !self.state.is_autocommit() && !self.state.is_in_transaction() {
+            self.begin_at(requests.first().and_then(|it| it.target.as_ref()))
+                .await?;
+        }
+        // Locks are taken in one order: no server would see a deadlock that spans two of them.
+        let locks = requests
+            .iter()
+            .any(|it| it.traits.intersects(Traits::LOCKING_READ));
+        let mut streams = Streams::default();
+        let lanes = self.lanes(requests, &mut streams)?;
+        let run = Run {
+            worker: &self.worker,
+            process: self.listed.process(),
+            beginning: self.beginning(),
+            failure: RefCell::default(),
+            has_interrupted: Cell::default(),
+            diagnostics: RefCell::default(),
+        };
+        let legs = self.legs.others.iter_mut().map(|it| &mut it.state);
+        let mut states: Vec<_> = [&mut self.state]
+            .into_iter()
+            .chain(legs)
+            .map(Some)
+            .collect();
+        let lanes = lanes.into_iter().filter_map(|lane| {
+            let state = states[lane.leg.map_or(0, |it| it + 1)].take()?;
+            Some(Box::pin(run.lane(state, lane.requests)))
+        });
+        let reading = async {
+            read(streams, &mut self.client)
+                .await
+                .map_err(|it| run.fail(it))
+        };
+        let ((), read) = tokio::join!(finish(lanes.collect(), locks), reading);
+        if run.has_interrupted.get() && run.process.expired().is_none() {
+            run.process.go_on();
+        }
+        let (failure, diagnostics) = (run.failure.into_inner(), run.diagnostics.into_inner());
+        for leg in &mut self.legs.others {
+            self.state.statements.append(&mut leg.state.statements);
+        }
+        let error = failure.as_ref().and_then(code);
+        self.after_one(&Ok(Summary {
+            error,
+            ..Summary::default()
+        }))
+        .await;
+        match (failure, read) {
+            (None, Ok(read)) => Ok((read, diagnostics)),
+            (failure, _) => Err(failure.unwrap_or(RouterError::Interrupted.into())),
+        }
+    }
+
+    fn lanes(
+        &mut self,
+        requests: Vec<Request>,
+        streams: &mut Streams,
+    ) -> Result<Vec<Lane>, RouterError> {
+        let mut lanes: Vec<Lane> = Vec::new();
+        let mut own = None;
+        for request in requests {
+            let target = request.target.clone().ok_or(RouterError::NoKeyspace)?;
+            let leg = match self.leg_for(&request) {
+                Some(leg) => Some(leg),
+                None => match own.get_or_insert_with(|| target.replica_set.clone()) {
+                    own if *own == target.replica_set => None,
+                    own if self.state.is_bound() => {
+                        let (first, second) = (own.to_string(), target.replica_set.to_string());
+                        return Err(RouterError::SeveralReplicaSets { first, second });
+                    }
+                    _ => Some(self.leg_at(&target)),
+                },
+            };
+            if let Some(leg) = leg {
+                self.equip(leg, &request);
+            }
+            let part = (request, streams.add(self.state.shared_capabilities()));
+            match lanes.iter_mut().find(|it| it.leg == leg) {
+                Some(lane) => lane.requests.push(part),
+                None => lanes.push(Lane {
+                    leg,
+                    requests: vec![part],
+                }),
+            }
+        }
+        Ok(lanes)
+    }
+}
+
+impl Run<'_> {
+    async fn lane(&self, state: &mut State, requests: Vec<(Request, Feed)>) {
+        for (mut request, mut feed) in requests {
+            if self.process.order().is_some() {
+                return self.fail(RouterError::Interrupted.into());
+            }
+            if let Err(failure) = self.one(state, &mut request, &mut feed).await {
+                return self.fail(failure);
+            }
+        }
+    }
+
+    async fn one(
+        &self,
+        state: &mut State,
+        request: &mut Request,
+        feed: &mut Feed,
+    ) -> Result<(), Failure> {
+        self.worker.metrics.count_query(QueryKind::read);
+        join(self.worker, state, request, &self.beginning).await?;
+        let started = Instant::now();
+        let summary = single::run(self.worker, state, &mut Sink::Stream(feed), request).await?;
+        self.worker
+            .metrics
+            .latency
+            .observe(started.elapsed().as_secs_f64());
+        if let Some(error) = feed.error.take() {
+            return Err(error.into());
+        }
+        if summary.warnings > 0 {
+            let found = conditions(self.worker, state, request.target.clone()).await?;
+            self.diagnostics.borrow_mut().warn(summary.warnings, found);
+        }
+        Ok(())
+    }
+
+    /// Keeps the first failure, unless a later one has ended the transaction or the session.
+    fn fail(&self, failure: Failure) {
+        let failure = match failure {
+            // The client has nothing of that part's packets as they were numbered.
+            Failure::AnswerAfterPart(error, _) => Failure::Answer(error),
+            failure => failure,
+        };
+        let weight = |it: &Failure| match code(it) {
+            None => 2,
+            Some(error_code::LOCK_DEADLOCK | TRANSACTION_LOST) => 1,
+            Some(_) => 0,
+        };
+        let mut first = self.failure.borrow_mut();
+        if first
+            .as_ref()
+            .is_none_or(|it| weight(it) < weight(&failure))
+        {
+            *first = Some(failure);
+        }
+        if self.process.order().is_none() {
+            self.has_interrupted.set(true);
+            self.process.kill(Kill::Query);
+        }
+    }
+}
+
+fn code(failure: &Failure) -> Option<u16> {
+    match failure {
+        Failure::Answer(error) | Failure::AnswerAfterPart(error, _) => Some(error.code()),
+        Failure::Client(_) => None,
+    }
+}
+
+/// Runs all of them to their end.
+async fn finish<F: Future<Output = ()>>(mut all: Vec<Pin<Box<F>>>, in_turn: bool) {
+    std::future::poll_fn(|context| {
+        let mut waits = false;
+        all.retain_mut(|it| {
+            waits = (waits && in_turn) || it.as_mut().poll(context).is_pending();
+            waits
+        });
+        match all.is_empty() {
+            true => Poll::Ready(()),
+            false => Poll::Pending,
+        }
+    })
+    .await;
+}
+
+/// Waits for more rows, while the client is there.
+pub(super) async fn fill(streams: &mut Streams, client: &mut Channel) -> Result<(), Failure> {
+    tokio::select! {
+        biased;
+        filled = streams.fill() => Ok(filled?),
+        () = client.closed() => Err(Failure::Client(std::io::ErrorKind::ConnectionReset.into())),
+    }
+}

@@ -1,0 +1,70 @@
+//! What a session wrote at each replica set, so that its reads on replicas find it.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+use vt_proto::ids::ReplicaSetName;
+
+/// All legs of a session share it.
+pub type Writes = Rc<RefCell<BTreeMap<ReplicaSetName, Written>>>;
+
+/// The newest transaction that a session wrote, as its server named it: what replicas apply in order contains all before it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Written {
+    text: Rc<str>,
+}
+
+impl Written {
+    /// Reads a GTID or a set of them. `None`: it is neither.
+    #[must_use]
+    pub fn parse(text: &[u8]) -> Option<Self> {
+        let is_known = |byte: &u8| byte.is_ascii_alphanumeric() || b"-:,_ \n".contains(byte);
+        let text = std::str::from_utf8(text).ok()?;
+        let is_set = !text.is_empty() && text.bytes().all(|byte| is_known(&byte));
+        is_set.then(|| Self {
+            text: text.replace('\n', "").into(),
+        })
+    }
+
+    #[must_use]
+    pub fn text(&self) -> &str {
+        &self.text
+    }
+
+    /// The server and the number there, where it is one transaction.
+    #[must_use]
+    pub fn last(&self) -> Option<(&[u8], u64)> {
+        let (source, number) = self.text.rsplit_once(':')?;
+        let is_one = !source.contains(',');
+        let number = number.parse().ok().filter(|_| is_one)?;
+        Some((source.as_bytes(), number))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_was_written_last_is_kept() {
+        for (text, expected) in [
+            (&b"a-b:7"[..], Some(("a-b", 7))),
+            (b"a-b:tag:7", Some(("a-b:tag", 7))),
+            (b"a-b:1-7", None),
+            (b"a-b:1-7,\nc-d:4", None),
+        ] {
+            let written = Written::parse(text).unwrap();
+            let last = written.last();
+            let expected = expected.map(|(source, number)| (source.as_bytes(), number));
+            assert_eq!(last, expected);
+        }
+        assert_eq!(
+            Written::parse(b"a-b:1-7,\nc-d:4").unwrap().text(),
+            "a-b:1-7,c-d:4"
+        );
+        for text in [&b""[..], b"a'b", b"\xff"] {
+            assert_eq!(Written::parse(text), None);
+        }
+    }
+}
