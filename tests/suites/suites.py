@@ -229,9 +229,18 @@ class Programs:
 
 
 class Sharded:
-    """A program of sharded/ in a keyspace whose shards lie on two replica sets. Each of its steps must see what it sees at one server."""
+    """A program of sharded/ in a keyspace whose shards lie on two replica sets. Each of its steps must see what it sees at one server.
+    With `is_whole` the keyspace is not sharded."""
 
-    def __init__(self, program, version, **more):
+    RUN_BY = {
+        ".py": sys.executable,
+        ".rb": "ruby",
+        ".go": f"env GO111MODULE=off CGO_ENABLED=0 GOPATH=/usr/share/gocode GOCACHE={HOME}/go go run",
+        ".java": "java -cp /usr/share/java/mariadb-java-client.jar",
+    }
+
+    def __init__(self, program, version, is_whole=False, **more):
+        self.is_whole = is_whole
         self.program = HERE / "sharded" / program
         self.version = version
         self.more = more
@@ -242,21 +251,26 @@ class Sharded:
 
     def run(self, folder, path, log):
         # Several suites may be one program.
-        keyspace = folder.parent.name.replace("-", "_")
+        keyspace = folder.parent.name.replace("sharded", "s").replace("-", "_")
         if path.name == "direct":
             with connect(path) as connection:
                 connection.query(f"CREATE DATABASE {keyspace}")
+        elif self.is_whole:
+            places.vtctl(folder.parent.parent / "cluster", "keyspace", "create", keyspace, "--replica-set", REPLICA_SETS[0])
         else:
             self.make_keyspace(keyspace, folder, path)
-        run_by = {".py": sys.executable, ".rb": "ruby"}[self.program.suffix]
+        run_by = self.RUN_BY[self.program.suffix]
         seen = folder / "seen"
         # What it saw until it waits for ever counts.
         call = ["timeout", str(SECONDS_MAX // 2), "bash", "-c", f"exec {run_by} {self.program.name} >{seen}"]
-        start(call, folder, path, log, self.more | {"VT_DATABASE": keyspace, "LC_ALL": "C.UTF-8"})
+        status = start(call, folder, path, log, self.more | {"VT_DATABASE": keyspace, "LC_ALL": "C.UTF-8"})
         _, *steps = re.split(r"^== (.*)\n", seen.read_text(errors="backslashreplace"), flags=re.MULTILINE)
         # The plain server comes first, and says what is right.
         found = dict(zip(steps[::2], steps[1::2]))
-        return {step: PASSED if said == self.said.setdefault(step, said) else FAILED for step, said in found.items()} or None
+        if status != 0 and path.name == "direct":
+            return None
+        found["runs to its end"] = status
+        return {step: PASSED if said == self.said.setdefault(step, said) else FAILED for step, said in found.items()}
 
     def make_keyspace(self, keyspace, folder, path):
         cluster = folder.parent.parent / "cluster"
@@ -305,6 +319,10 @@ def said_by(*command):
     return lambda: subprocess.run(command, capture_output=True, text=True, timeout=TEST_SECONDS_MAX, check=True).stdout.split()[-1]
 
 
+def debian(name):
+    return said_by("dpkg-query", "--show", "--showformat=${source:Upstream-Version}", name)
+
+
 SUITES = {
     "pymysql": Pytest("pymysql", pymysql_itself),
     "mysqlclient": Pytest("mysqlclient", mysqlclient),
@@ -317,6 +335,12 @@ SUITES = {
     "sqlalchemy-mysqldb": Pytest("sqlalchemy", sqlalchemy("mysqldb")),
     "sqlalchemy-mysqlconnector": Pytest("sqlalchemy", sqlalchemy("mysqlconnector")),
     "sqlalchemy-asyncmy": Pytest("sqlalchemy", sqlalchemy("asyncmy")),
+    "django-tests": Sharded("django_tests.py", package("Django"), is_whole=True),
+    "activerecord-tests": Sharded("activerecord_tests.rb", debian("ruby-activerecord"), is_whole=True),
+    "go": Sharded("database_sql.go", debian("golang-github-go-sql-driver-mysql-dev"), is_whole=True),
+    "java": Sharded("Jdbc.java", debian("libmariadb-java"), is_whole=True),
+    "sharded-go": Sharded("database_sql.go", debian("golang-github-go-sql-driver-mysql-dev")),
+    "sharded-java": Sharded("Jdbc.java", debian("libmariadb-java")),
     "sharded-django": Sharded("django_orm.py", package("Django")),
     "sharded-sqlalchemy": Sharded("sqlalchemy_orm.py", package("SQLAlchemy")),
     "sharded-sqlalchemy-prepared": Sharded("sqlalchemy_orm.py", package("SQLAlchemy"), VT_DRIVER="mysqlconnector"),
