@@ -6,6 +6,8 @@ use prost::Message;
 
 const FILES: &[&str] = &[
     "topology.proto",
+    "tasks.proto",
+    "backups.proto",
     "records.proto",
     "agent.proto",
     "routing.proto",
@@ -33,6 +35,9 @@ fn main() -> Result<(), Box<dyn Error>> {
         .bytes(".vitrail.v1.RecordsUpdate.changes")
         // Encoded once and shared by all who watch.
         .bytes(".vitrail.v1.RoutingUpdate")
+        // Rare and large: they would enlarge every report and desired state.
+        .boxed(".vitrail.v1.Report.tasks")
+        .boxed(".vitrail.v1.Desired.tasks")
         .compile_fds(descriptors)?;
     Ok(())
 }

@@ -47,9 +47,10 @@ use crate::{
     spans,
     state_file::StateFile,
     supervisor::{Handle, Supervisor, host::Host, users::KnownUsers},
+    tasks::Runner,
     uplink::{
         kept::KeptOrder,
-        report::Uplink,
+        report::{TaskLine, Uplink},
         routing::{Publish, RoutingWatch, load},
         sessions::{Elsewhere, Leader, SessionLink, asking},
     },
@@ -84,11 +85,11 @@ pub async fn run(config: Config, config_path: PathBuf) -> anyhow::Result<()> {
 
     // What coordinators have said in this life, for the accounts of users.
     let news = watch::Sender::new(Arc::default());
-    let told = known_users(&config, &news)?;
     let supervised = start_supervisor(
         &config,
         &config_path,
-        told,
+        known_users(&config, &news)?,
+        line.tasks.clone(),
         &mut registry,
         &cancel,
         &mut tasks,
@@ -156,6 +157,7 @@ struct Line {
     connected: watch::Sender<bool>,
     /// The connection of the tablet to the leader.
     leader: watch::Sender<Option<Channel>>,
+    tasks: TaskLine,
 }
 
 impl Line {
@@ -167,6 +169,7 @@ impl Line {
             cluster_id: watch::Sender::new(String::new()),
             connected: watch::Sender::new(false),
             leader: watch::Sender::new(None),
+            tasks: TaskLine::default(),
         }
     }
 
@@ -198,6 +201,7 @@ fn uplink(
         cluster_id: line.cluster_id,
         connected: line.connected,
         leader: line.leader,
+        tasks: line.tasks,
         questions: prepared::serve(
             serve_lost(layout.lost_dir()),
             layout.socket(),
@@ -314,6 +318,7 @@ async fn start_supervisor(
     config: &Config,
     config_path: &Path,
     users: KnownUsers,
+    line: TaskLine,
     registry: &mut Registry,
     cancel: &CancellationToken,
     tasks: &mut JoinSet<()>,
@@ -351,6 +356,9 @@ async fn start_supervisor(
     let (arrivals, arrived) = watch::channel(None);
     let (supervisor, handle) = Supervisor::new(record, host, state, order, arrived, metrics);
     tasks.spawn(supervisor.run(cancel.clone()));
+    let host = (config, mysqld, std::path::absolute(config_path)?);
+    let runner = Runner::new(host, line, handle.reports.clone(), handle.installs.clone());
+    tasks.spawn(runner.run(cancel.clone()));
     tasks.spawn(error_log::look_after(
         Layout::new(&config.data_dir, Some(&mysqld.data_dir)),
         config.credentials.admin.clone(),

@@ -16,4 +16,6 @@ pub mod router;
 pub mod spans;
 pub mod state_file;
 pub mod supervisor;
+pub mod task;
+pub mod tasks;
 pub mod uplink;

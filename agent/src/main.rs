@@ -14,6 +14,7 @@ use vt_agent::{
     guard::{self, GuardConfig},
     logging,
     router::users,
+    task,
 };
 
 /// The exit code of mistakes in the command line or the configuration.
@@ -42,6 +43,15 @@ enum Command {
     Run(ConfigArgs),
     /// Run the parent of mysqld; started by the agent or by vt-mysqld.service
     Guard(ConfigArgs),
+    /// Archive, back up or restore; started by the agent
+    #[command(hide = true)]
+    Task {
+        #[command(flatten)]
+        args: ConfigArgs,
+        /// Run with a low priority
+        #[arg(long)]
+        background: bool,
+    },
     /// Check the configuration and the files that it names
     CheckConfig(ConfigArgs),
     /// Read a password on standard input and print the entry of a users file
@@ -63,6 +73,10 @@ fn main() -> ExitCode {
     match command {
         Command::Run(args) => with_config(args, run),
         Command::Guard(args) => with_config(args, run_guard),
+        Command::Task { args, background } => with_config(args, |config, _| {
+            logging::start(&config.log)?;
+            task::run(config, background)
+        }),
         Command::CheckConfig(args) => check_config(&args),
         Command::HashPassword { name } => finish(hash_password(&name)),
     }

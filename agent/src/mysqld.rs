@@ -20,6 +20,7 @@ pub mod prepared;
 pub mod probe;
 pub mod rewind;
 pub mod service;
+pub mod staged;
 pub mod unbegun;
 pub mod uncopied;
 pub mod users;
@@ -28,7 +29,7 @@ pub mod version;
 mod accounts;
 mod template;
 
-pub(crate) use accounts::{REPLICATION_RIGHTS, app_account, clone_account};
+pub(crate) use accounts::{REPLICATION_RIGHTS, after_restore, app_account, clone_account};
 
 #[cfg(test)]
 pub(crate) mod testing;
@@ -97,6 +98,16 @@ impl Layout {
 
     pub fn pid_file(&self) -> PathBuf {
         self.data_dir.join("mysqld.pid")
+    }
+
+    /// Where backups are verified and tables restored. It needs room for a copy of the data.
+    pub fn jobs_dir(&self) -> PathBuf {
+        self.data_dir.join("backup/jobs")
+    }
+
+    /// Where the archive waits while the store is away.
+    pub fn spool_dir(&self) -> PathBuf {
+        self.data_dir.join("backup/spool")
     }
 
     /// Where transactions that were cut off are kept.

@@ -20,6 +20,7 @@ use vt_proto::{
 
 use crate::{
     metrics::SupervisorMetrics,
+    mysqld::staged::Install,
     replication::status::Interest,
     state_file::StateFile,
     uplink::{desired::Arrival, kept::KeptOrder, report::Outgoing},
@@ -28,6 +29,7 @@ use crate::{
 use self::{
     host::Host,
     probes::Beside,
+    reporter::Reporter,
     starved::Starved,
     words::{detail, goal_name, work_name},
 };
@@ -38,8 +40,10 @@ mod actions;
 mod admin_pool;
 mod disk;
 mod door;
+mod install;
 mod probes;
 mod refusal;
+mod reporter;
 mod starved;
 mod tables;
 pub mod users;
@@ -68,6 +72,7 @@ const WORK_ENDS_MAX: usize = 4;
 #[derive(Clone, Debug)]
 pub struct Handle {
     pub reports: watch::Receiver<Option<Arc<Outgoing>>>,
+    pub installs: mpsc::Sender<Install>,
 }
 
 /// A piece of work and how it ended.
@@ -85,6 +90,7 @@ pub struct Supervisor {
     recalled: Option<Desired>,
     arrivals: watch::Receiver<Option<Arrival>>,
     reports: watch::Sender<Option<Arc<Outgoing>>>,
+    installs: mpsc::Receiver<Install>,
     work_ends: (mpsc::Sender<WorkEnd>, mpsc::Receiver<WorkEnd>),
     work: Option<JoinHandle<()>>,
     /// The newest push; one before it has nobody to tell.
@@ -112,6 +118,7 @@ impl Supervisor {
         metrics: SupervisorMetrics,
     ) -> (Self, Handle) {
         let (reports, receiver) = watch::channel(None);
+        let (installer, installs) = mpsc::channel(1);
         let now = Instant::now();
         let supervisor = Self {
             tablet,
@@ -123,6 +130,7 @@ impl Supervisor {
             recalled: None,
             arrivals,
             reports,
+            installs,
             work_ends: mpsc::channel(WORK_ENDS_MAX),
             work: None,
             push: None,
@@ -134,7 +142,13 @@ impl Supervisor {
             logged: (None, None),
             metrics,
         };
-        (supervisor, Handle { reports: receiver })
+        (
+            supervisor,
+            Handle {
+                reports: receiver,
+                installs: installer,
+            },
+        )
     }
 
     /// Works until cancelled. mysqld goes on.
@@ -158,6 +172,7 @@ impl Supervisor {
     /// Observe, decide, act or wait.
     async fn round(&mut self) {
         let is_ordered = self.take_arrival().await;
+        self.take_install().await;
         let has_worked = self.take_work_ends();
         // What work has done since it was seen must not be done again.
         let foreseen = self.foreseen.take().filter(|(_, seen)| {
@@ -543,34 +558,6 @@ impl Supervisor {
             Work::Confirm { .. } => self.confirm = None,
             _ => self.work = None,
         }
-    }
-}
-
-/// Reports while an action runs: the process may end under it.
-struct Reporter<'a> {
-    tablet: &'a Tablet,
-    state: &'a StateFile,
-    memory: &'a Memory,
-    desired: Option<&'a Desired>,
-    reports: &'a watch::Sender<Option<Arc<Outgoing>>>,
-}
-
-impl Reporter<'_> {
-    fn publish(&self, observed: &Observed, action: &Action) {
-        let step = Step {
-            action: Some(action.clone()),
-            blocked: None,
-        };
-        let report = report(
-            self.tablet,
-            observed,
-            self.state.state(),
-            self.memory,
-            self.desired,
-            &step,
-        );
-        self.reports
-            .send_replace(Some(Arc::new(Outgoing { report, hot: true })));
     }
 }
 

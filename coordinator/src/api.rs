@@ -9,13 +9,15 @@ use tonic::{Status, service::Routes};
 use vt_proto::cluster::{Kinship, kinship};
 use vt_proto::wire::{
     FILE_DESCRIPTOR_SET, admin_server::AdminServer, agent_uplink_server::AgentUplinkServer,
-    maintenance_server::MaintenanceServer, records_server::RecordsServer,
-    router_link_server::RouterLinkServer, routing_server::RoutingServer,
+    backups_server::BackupsServer, maintenance_server::MaintenanceServer,
+    records_server::RecordsServer, router_link_server::RouterLinkServer,
+    routing_server::RoutingServer,
 };
 
 use crate::{
     node::{Handle, NodeStatus},
     restore::Restores,
+    stores::Stores,
 };
 
 pub mod admin;
@@ -31,6 +33,7 @@ pub mod routers;
 pub mod routing;
 
 mod admission;
+mod backups;
 mod coordinators;
 mod leadership;
 mod lost;
@@ -58,12 +61,14 @@ const WATCH_BYTES_MAX: usize = 4 << 10;
 pub fn routes(
     node: &Handle,
     restores: Restores,
+    stores: Arc<Stores>,
     stop: &CancellationToken,
 ) -> anyhow::Result<Routes> {
     let streams = Arc::<Streams>::default();
     let admin = AdminServer::new(admin::Admin::new(node.clone(), streams.clone()));
     let maintenance = MaintenanceServer::new(maintenance::Maintenance::new(node.clone(), restores));
     let records = RecordsServer::new(records::Records::new(node.clone(), stop.clone()));
+    let backups = BackupsServer::new(backups::Backups::new(node.clone(), stores));
     let leadership = Leadership::of(node);
     let uplink = agent::Uplink::new(node.clone(), streams, leadership.clone(), stop.clone());
     let uplink = AgentUplinkServer::new(uplink);
@@ -81,6 +86,7 @@ pub fn routes(
         Routes::new(admin.max_decoding_message_size(ADMIN_BYTES_MAX))
             .add_service(maintenance.max_decoding_message_size(ADMIN_BYTES_MAX))
             .add_service(records.max_decoding_message_size(ADMIN_BYTES_MAX))
+            .add_service(backups.max_decoding_message_size(ADMIN_BYTES_MAX))
             .add_service(uplink.max_decoding_message_size(REPORT_BYTES_MAX))
             .add_service(routing.max_decoding_message_size(WATCH_BYTES_MAX))
             .add_service(routers.max_decoding_message_size(SESSIONS_BYTES_MAX))

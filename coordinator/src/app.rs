@@ -32,6 +32,7 @@ use crate::{
     relay::Relay,
     restore::{self, Wanted},
     storage::{DiskStorage, Storage},
+    stores::{self, Stores},
 };
 
 /// How a connection whose other end vanished is noticed.
@@ -111,7 +112,12 @@ impl App {
             metrics: self.metrics.clone(),
         };
         let (restores, wanted) = restore::wishes();
-        let routes = api::routes(&self.handle, restores, &stop_servers)?;
+        let stores = Arc::new(Stores::new(self.handle.clone()));
+        let _keeper = AbortOnDropHandle::new(tokio::spawn(stores::keep(
+            stores.clone(),
+            self.metrics.clone(),
+        )));
+        let routes = api::routes(&self.handle, restores, stores, &stop_servers)?;
         let routes = routes.add_service(raft.service());
         let grpc = serve_grpc(self.incoming, routes, stop_servers.clone());
         let grpc = spawn(grpc);

@@ -15,3 +15,4 @@ pub mod raft;
 pub mod relay;
 pub mod restore;
 pub mod storage;
+pub mod stores;

@@ -13,8 +13,10 @@ use prometheus_client::{
 };
 use vt_tls::metrics::TlsMetrics;
 
+mod backups;
 mod failover;
 
+pub use backups::BackupMetrics;
 pub use failover::FailoverMetrics;
 
 /// What Prometheus must be told about the text.
@@ -42,6 +44,7 @@ pub struct Metrics {
     pub tick_late_seconds: Gauge<f64, AtomicU64>,
     pub stalls: Counter,
     pub failover: FailoverMetrics,
+    pub backups: BackupMetrics,
     pub tls: TlsMetrics,
 }
 
@@ -138,6 +141,7 @@ impl Default for Metrics {
         disk.register(&mut registry);
         let failover = FailoverMetrics::default();
         failover.register(&mut registry);
+        let backups = BackupMetrics::new(&mut registry);
         let tls = TlsMetrics::default();
         tls.register(&mut registry);
         Self {
@@ -161,6 +165,7 @@ impl Default for Metrics {
             tick_late_seconds,
             stalls,
             failover,
+            backups,
             tls,
         }
     }

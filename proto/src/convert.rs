@@ -5,6 +5,7 @@
 use std::{fmt::Display, str::FromStr};
 
 mod agent;
+mod backups;
 mod routing;
 mod topology;
 mod user;

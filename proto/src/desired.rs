@@ -4,6 +4,7 @@ use crate::{
     epoch::{Epoch, Generation, Incarnation},
     gtid::GtidSet,
     ids::{ReplicaSetName, TabletAlias},
+    task::Tasks,
     topology::{Endpoint, FinishedEpoch},
 };
 
@@ -83,4 +84,6 @@ pub struct Desired {
     /// [`TABLETS_OF_A_SET_MAX`](crate::topology::TABLETS_OF_A_SET_MAX): they must exist wherever one may have to connect to.
     pub replicas: Vec<String>,
     pub goal: Goal,
+    /// None where the replica set is not backed up.
+    pub tasks: Option<Box<Tasks>>,
 }

@@ -85,6 +85,10 @@ name! {
     /// The tablets that replicate from one primary.
     ReplicaSetName, "replica set", "_-"
 }
+name! {
+    /// A place where backups are kept.
+    StoreName, "store", "_-"
+}
 
 /// Longest name of a user: MySQL's.
 pub const USER_NAME_LENGTH_MAX: usize = 32;

@@ -23,6 +23,12 @@ pub struct KeyRangeError {
 }
 
 impl KeyRange {
+    /// The first id, and the first that is not in it; empty: no bound.
+    #[must_use]
+    pub fn bounds(&self) -> (&[u8], &[u8]) {
+        (&self.from, &self.to)
+    }
+
     /// The range of an unsharded keyspace: everything.
     pub fn full() -> Self {
         Self::default()

@@ -10,6 +10,7 @@
 
 pub mod audit;
 pub mod backup;
+pub mod backups;
 pub mod certificate;
 pub mod cluster;
 #[cfg(feature = "rpc")]
@@ -23,6 +24,7 @@ pub mod keyrange;
 pub mod prepared;
 pub mod report;
 pub mod routing;
+pub mod task;
 pub mod text;
 pub mod topology;
 pub mod user;
@@ -30,6 +32,7 @@ pub mod user;
 /// What travels between processes, generated from `proto/*.proto`. Other code uses the domain types above.
 #[allow(
     clippy::too_many_lines,
+    clippy::large_enum_variant,
     reason = "generated code; what is generated depends on the features"
 )]
 pub mod wire {

@@ -3,6 +3,7 @@
 use crate::{
     epoch::{Epoch, Generation, Incarnation},
     gtid::GtidSet,
+    task::TaskReports,
     topology::{Endpoint, Tablet},
 };
 
@@ -216,6 +217,8 @@ pub struct Report {
     pub lacks_rows: bool,
     /// Its host has no processor time to give: whoever is late there may be well.
     pub starved: bool,
+    /// None until the agent is given tasks.
+    pub tasks: Option<Box<TaskReports>>,
 }
 
 impl Report {

@@ -164,6 +164,7 @@ mod tests {
                 generation: Generation(generation),
                 epoch: Epoch(epoch),
                 replicas: Vec::new(),
+                tasks: None,
                 goal: Goal::Standby,
             };
             let answer = accept(&persisted, &Memory::default(), &alias, cluster_id, &desired);

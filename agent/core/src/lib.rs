@@ -13,6 +13,7 @@ pub mod memory;
 pub mod observed;
 pub mod persisted;
 pub mod report;
+pub mod tasks;
 
 pub use accept::{OutOfDate, Refusal, accept, recall};
 pub use action::{Action, Failure, Work};

@@ -72,6 +72,7 @@ pub fn report(
         not_copied: observed.not_copied.tables.clone(),
         lacks_rows: observed.not_copied.lacks_rows,
         starved: observed.starved,
+        tasks: None,
     }
 }
 

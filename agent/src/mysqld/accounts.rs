@@ -8,6 +8,7 @@
 use std::fmt;
 
 use super::{ADMIN_USER, APP_USER, CLONE_USER, INTERNAL_SCHEMAS};
+use crate::config::Credentials;
 
 /// The passwords of the internal accounts. They are never printed.
 #[derive(Clone)]
@@ -65,6 +66,35 @@ pub fn statements(passwords: &Passwords) -> Result<String, PasswordError> {
     lines.push("ALTER USER 'root'@'localhost' IDENTIFIED WITH auth_socket".to_owned());
     lines.push("SHUTDOWN".to_owned());
     Ok(lines.iter().map(|line| format!("{line};\n")).collect())
+}
+
+/// Fits the accounts of restored data to this host, whose passwords may be others than at the time of the backup.
+pub(crate) fn after_restore(credentials: &Credentials) -> Result<Vec<String>, PasswordError> {
+    let mut lines = vec!["SET SESSION group_concat_max_len = 16777216".to_owned()];
+    for (user, host, password) in [
+        (ADMIN_USER, "localhost", &credentials.admin),
+        (CLONE_USER, "%", &credentials.replication),
+        (APP_USER, "%", &credentials.app),
+    ] {
+        let password = quoted(password.expose()).ok_or(PasswordError(user))?;
+        lines.push(format!("ALTER USER IF EXISTS '{user}'@'{host}' IDENTIFIED WITH caching_sha2_password BY {password}"));
+    }
+    // The supervisor makes the accounts of tablets again, and gives those of users their passwords when it unlocks them.
+    for (verb, end, which) in [
+        ("DROP", "", "LEFT(user, 4) = 'vtr_'"),
+        (
+            "ALTER",
+            " ACCOUNT LOCK",
+            "user_attributes->>'$.metadata.vitrail' IS NOT NULL",
+        ),
+    ] {
+        lines.push(format!(
+            "SET @accounts = (SELECT COALESCE(CONCAT('{verb} USER ', GROUP_CONCAT(QUOTE(user)), '{end}'), 'DO 0') \
+             FROM mysql.user WHERE host = '%' AND {which})"
+        ));
+        lines.extend(["PREPARE accounts FROM @accounts", "EXECUTE accounts"].map(str::to_owned));
+    }
+    Ok(lines)
 }
 
 fn create(account: &str, password: &str) -> Option<String> {

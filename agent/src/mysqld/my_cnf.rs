@@ -18,6 +18,8 @@ const INCLUDE_LENGTH_MAX: u64 = 1 << 20;
 /// Longer than any outage: with a finite time a primary would fall back to acknowledging alone.
 const SEMI_SYNC_TIMEOUT_MS: u64 = 1_000_000_000_000_000_000;
 
+/// So long a tablet may be away without needing a copy.
+const BINLOG_EXPIRE_S: &str = "604800";
 /// Connections that mysqld takes, unless a user's file says otherwise.
 const CONNECTIONS_MAX: &str = "512";
 /// So many of them one account cannot have. Commits that wait for an acknowledgement may hold all that the routers' account gets, and
@@ -119,7 +121,7 @@ impl Settings {
             ("max_prepared_stmt_count", "65536"),
             // A host that was cut off must never come back into a denial of service by its own retries.
             ("max_connect_errors", "1000000"),
-            ("binlog_expire_logs_seconds", "604800"),
+            ("binlog_expire_logs_seconds", BINLOG_EXPIRE_S),
             // The commits of many writers share one sync on the primary; an applier with fewer workers than writers falls behind, and
             // a failover waits for what it has not applied.
             ("replica_parallel_workers", "16"),
@@ -165,15 +167,7 @@ impl Settings {
 
     /// How many connections mysqld takes, by the user's file or by ours. What is wrong with the file is told where it is checked.
     fn connections_max(&self) -> u32 {
-        let text = self.include.as_ref().map(fs::read_to_string);
-        let text = text.and_then(Result::ok).unwrap_or_default();
-        let settings = text.lines().filter_map(|line| line.split_once('='));
-        let wanted = settings.filter(|(key, _)| plain_key(key) == "max_connections");
-        let mut numbers = wanted.filter_map(|(_, value)| value.trim().parse().ok());
-        numbers
-            .next_back()
-            .or_else(|| CONNECTIONS_MAX.parse().ok())
-            .unwrap_or_default()
+        number(self.include.as_deref(), "max_connections", CONNECTIONS_MAX)
     }
 
     fn owned(&self, purpose: Purpose) -> Result<Vec<(&'static str, String)>, MyCnfError> {
@@ -243,6 +237,23 @@ impl Settings {
             keys,
         })
     }
+}
+
+/// How long binary logs are kept, by the user's file or by ours.
+pub fn binlog_expire_s(include: Option<&Path>) -> u64 {
+    number(include, "binlog_expire_logs_seconds", BINLOG_EXPIRE_S)
+}
+
+fn number<T: std::str::FromStr + Default>(include: Option<&Path>, name: &str, ours: &str) -> T {
+    let text = include.map(fs::read_to_string);
+    let text = text.and_then(Result::ok).unwrap_or_default();
+    let settings = text.lines().filter_map(|line| line.split_once('='));
+    let wanted = settings.filter(|(key, _)| plain_key(key) == name);
+    let mut numbers = wanted.filter_map(|(_, value)| value.trim().parse().ok());
+    numbers
+        .next_back()
+        .or_else(|| ours.parse().ok())
+        .unwrap_or_default()
 }
 
 /// Settings that are the same everywhere and must be as they are.

@@ -52,8 +52,13 @@ pub struct KeptOrder {
 impl KeptOrder {
     /// The file in this data directory; nothing is read yet.
     pub fn new(data_dir: &Path) -> Self {
+        Self::named(data_dir, ORDER_FILE)
+    }
+
+    /// The same in another file.
+    pub fn named(data_dir: &Path, file: &str) -> Self {
         Self {
-            path: data_dir.join(ORDER_FILE),
+            path: data_dir.join(file),
             writes: DiskWrites::default(),
         }
     }
@@ -147,6 +152,7 @@ mod tests {
             generation: Generation(20),
             epoch: Epoch(4),
             replicas: vec!["vtr_zone1-101_0a1b2c3d".to_owned()],
+            tasks: None,
             goal: Goal::Replica {
                 source: Endpoint {
                     host: "h".into(),

@@ -11,6 +11,7 @@ use tokio_util::sync::CancellationToken;
 use tonic::{Status, transport::Channel};
 use vt_proto::{
     report::{Replication, Report},
+    task::TaskReports,
     topology::Endpoint,
     wire::{AgentMessage, LostAnswer, LostRequest, agent_uplink_client::AgentUplinkClient},
 };
@@ -45,6 +46,13 @@ pub struct Outgoing {
     pub hot: bool,
 }
 
+/// Tasks travel with desired states and reports, and pass the supervisor by.
+#[derive(Clone, Default)]
+pub struct TaskLine {
+    pub orders: watch::Sender<Option<Arrival>>,
+    pub reports: watch::Sender<Option<Box<TaskReports>>>,
+}
+
 /// The line of one tablet.
 pub struct Uplink {
     /// In the order in which this agent tries them.
@@ -53,6 +61,7 @@ pub struct Uplink {
     pub tls: Option<TlsFiles>,
     pub reports: watch::Receiver<Option<Arc<Outgoing>>>,
     pub arrivals: watch::Sender<Option<Arrival>>,
+    pub tasks: TaskLine,
     /// The cluster that the tablet belongs to; empty before the first contact.
     pub cluster_id: watch::Sender<String>,
     /// Whether a leader listens.
@@ -122,10 +131,7 @@ impl Uplink {
                             self.answer(request.clone(), &outbox);
                         }
                         match read(message) {
-                            Ok(Some(arrival)) => {
-                                learn(&self.cluster_id, &arrival.cluster_id);
-                                self.arrivals.send_replace(Some(arrival));
-                            }
+                            Ok(Some(arrival)) => self.hand_over(arrival),
                             Ok(None) => {}
                             Err(error) => tracing::error!(%error, "a desired state is not understood; upgrade this agent"),
                         }
@@ -146,6 +152,15 @@ impl Uplink {
                 }
             }
         }
+    }
+
+    /// The supervisor hears first: a job may ask it for something that only this order allows.
+    fn hand_over(&self, arrival: Arrival) {
+        learn(&self.cluster_id, &arrival.cluster_id);
+        let mut goal = arrival.clone();
+        goal.desired.tasks = None;
+        self.arrivals.send_replace(Some(goal));
+        self.tasks.orders.send_replace(Some(arrival));
     }
 
     /// From beside the stream: a disk may hang, and reports go on.
@@ -184,9 +199,13 @@ impl Uplink {
             pace.sent(None);
             return Ok(());
         };
+        let report = Report {
+            tasks: self.tasks.reports.borrow().clone(),
+            ..outgoing.report.clone()
+        };
         let message = AgentMessage {
             cluster_id: self.cluster_id.borrow().clone(),
-            report: Some(outgoing.report.clone().into()),
+            report: Some(report.into()),
             lost_answer: None,
         };
         pace.sent(Some(&outgoing.report));

@@ -9,6 +9,7 @@ use vt_proto::{
 };
 
 use crate::{
+    backup,
     failover::{self},
     members::Members,
     pending::{shards_on, told},
@@ -38,6 +39,7 @@ pub fn desired(state: &State, members: &Members, alias: &TabletAlias) -> Option<
             .filter_map(|other| account(state, other))
             .collect(),
         goal: goal(state, members, set, alias),
+        tasks: backup::tasks(state, set, alias).map(Box::new),
     })
 }
 

@@ -1,5 +1,5 @@
 //! What a leader looks after, and when. A duty looks at state, health and time, and proposes at most one commit for each record.
-//! The decisions themselves stand in `failover` and `schema`, which never import each other.
+//! The decisions themselves stand in `failover`, `schema` and `backup`, which never import each other.
 
 use vt_proto::{
     audit::EventKind,
@@ -10,6 +10,7 @@ use vt_proto::{
 
 use super::Core;
 use crate::{
+    backup,
     command::{Change, RecordKey, RecordValue},
     effect::Effect,
     event::Now,
@@ -18,6 +19,7 @@ use crate::{
         membership::{self, Registration},
         phase::revoking,
     },
+    intent::backups::Desk,
     schema,
 };
 
@@ -49,12 +51,50 @@ impl Core {
         ) {
             self.finish_schema_changes(now, effects);
         }
-        self.keep_a_primary(now, set, effects);
+        match backup::installing(&self.state, set) {
+            Some(why) => drop(self.blocked.insert(set.clone(), why)),
+            None => self.keep_a_primary(now, set, effects),
+        }
+        if occasion == Occasion::Turn {
+            self.keep_backups(now, set, effects);
+        }
+    }
+
+    /// What decisions about the backups of a replica set look at; None where it is not backed up.
+    pub fn backups(&self, set: &ReplicaSetName, now: Now) -> Option<backup::Scene<'_>> {
+        backup::Scene::of(&self.state, &self.members, &self.health, set, now)
+    }
+
+    /// What an operator's request about backups is checked against.
+    pub fn desk(&self, now: Now) -> Desk<'_> {
+        Desk {
+            state: &self.state,
+            members: &self.members,
+            health: &self.health,
+            now,
+        }
+    }
+
+    fn keep_backups(&mut self, now: Now, set: &ReplicaSetName, effects: &mut Vec<Effect>) {
+        let Some(scene) = self.backups(set, now) else {
+            return;
+        };
+        // One proposal at a time for each store: the limits on backups at once span its replica sets.
+        let key = RecordKey::Store(scene.policy.store.clone());
+        if !self.proposals.contains_key(&key)
+            && let Some(commit) = backup::decide(&scene)
+        {
+            self.propose(now, key, commit.changes, commit.events, effects);
+        }
     }
 
     /// Registers the sender of a report and puts its news into the audit. False where its reports are refused.
     pub(crate) fn admit(&mut self, now: Now, report: &Report, effects: &mut Vec<Effect>) -> bool {
         let alias = &report.tablet.alias;
+        if let Some(why) = backup::of_older_lineage(&self.state, report) {
+            self.refuse(now, alias, why, effects);
+            return false;
+        }
         match membership::register(&self.state, &self.health, now, report) {
             Registration::Known => drop(self.refused.remove(alias)),
             Registration::Propose { changes, event } => {

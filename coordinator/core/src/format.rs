@@ -28,8 +28,13 @@ pub const USERS: u32 = REFUSALS;
 pub const GIVING_UP: u32 = REFUSALS;
 /// A replica set names the server that writes: part of the same format.
 pub const WRITERS: u32 = REFUSALS;
+/// Stores, backups and restores are records. A group takes this format with its first store, so that a cluster without one can go
+/// back to the version before.
+pub const BACKUPS: u32 = 4;
+/// The newest format that a group takes by itself. Records of coordinators name no higher one before the group has it.
+pub const UNASKED: u32 = REFUSALS;
 /// The newest format that this member understands.
-pub const NEWEST: u32 = REFUSALS;
+pub const NEWEST: u32 = BACKUPS;
 
 /// Request ids that are remembered: far more than can be retried at one time.
 pub fn requests_max(format: u32) -> usize {

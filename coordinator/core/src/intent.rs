@@ -34,12 +34,14 @@ use crate::{
 };
 
 mod attempt;
+pub mod backups;
 pub mod coordinators;
 mod drains;
 pub mod join;
 mod lost;
 mod prepared;
 mod records;
+pub mod restores;
 mod rules;
 mod sharded;
 mod tablets;

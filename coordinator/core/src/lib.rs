@@ -14,7 +14,7 @@ use std::{
 use vt_proto::{
     audit::EventKind,
     desired::Desired,
-    epoch::Revision,
+    epoch::{Generation, Revision},
     ids::{ReplicaSetName, TabletAlias},
     report::Report,
     topology::AuditEvent,
@@ -22,6 +22,7 @@ use vt_proto::{
 
 pub mod apply;
 pub mod audit;
+pub mod backup;
 pub mod codec;
 pub mod command;
 pub mod deliveries;
@@ -465,6 +466,9 @@ impl Core {
             .health
             .get(alias)
             .is_some_and(|tablet| tablet.report.generation >= generation);
+        // Tasks change without a new generation.
+        let policy = self.state.backup_policies.get(set);
+        let generation = generation.max(Generation(policy.map_or(0, |it| it.revision.0)));
         if !self.deliveries.is_due(now, alias, generation, taken) {
             return;
         }

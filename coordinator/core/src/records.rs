@@ -7,8 +7,9 @@
 use std::{fmt, str::FromStr};
 
 use vt_proto::{
+    backups::{Backup, BackupPolicy, Restore, Store},
     convert::ConvertError,
-    ids::{CellName, KeyspaceName, ReplicaSetName, TabletAlias, UserName},
+    ids::{CellName, KeyspaceName, ReplicaSetName, StoreName, TabletAlias, UserName},
     keyrange::KeyRange,
     topology::{
         Cell, Coordinator, Drain, Keyspace, ReplicaSet, SchemaChange, Shard, Tablet, VschemaTable,
@@ -17,6 +18,7 @@ use vt_proto::{
     wire,
 };
 
+mod backups;
 mod cell;
 pub(crate) mod coordinator;
 mod drain;
@@ -43,6 +45,10 @@ macro_rules! kinds {
             Coordinator(id: u64), coordinators, "coordinator", next_coordinator;
             Drain(alias: TabletAlias), drains, "drain";
             User(name: UserName), users, "user";
+            Store(name: StoreName), stores, "store";
+            BackupPolicy(set: ReplicaSetName), backup_policies, "backup-policy";
+            Backup(set: ReplicaSetName, id: String), backups, "backup";
+            Restore(set: ReplicaSetName, id: String), restores, "restore";
         }
     };
 }
@@ -217,6 +223,7 @@ macro_rules! define_records {
 
         /// The content of one record.
         #[derive(Clone, Debug, PartialEq, Eq)]
+        #[allow(clippy::large_enum_variant, reason = "values only pass through: a state keeps each kind in its own table")]
         pub enum RecordValue {
             $($kind($kind),)+
         }

@@ -12,6 +12,7 @@ use vt_proto::{
 
 use crate::{
     apply::apply,
+    backup,
     codec::{self, CodecError},
     command::RecordValue,
     peer::Stored,
@@ -72,6 +73,7 @@ pub fn restored(
         let value = match value {
             RecordValue::Coordinator(_) => continue,
             RecordValue::ReplicaSet(set) => RecordValue::ReplicaSet(unknown(&old, set)),
+            RecordValue::Restore(it) => RecordValue::Restore(backup::interrupted(it)),
             value => value,
         };
         // Generations are made of revisions, and an agent refuses an older one.

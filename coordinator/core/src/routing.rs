@@ -287,7 +287,11 @@ impl Publisher {
             | RecordKey::Tablet(_)
             | RecordKey::SchemaChange(_)
             | RecordKey::Coordinator(_)
-            | RecordKey::Drain(_) => {}
+            | RecordKey::Drain(_)
+            | RecordKey::Store(_)
+            | RecordKey::BackupPolicy(_)
+            | RecordKey::Backup(..)
+            | RecordKey::Restore(..) => {}
         }
     }
 

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use vt_proto::{
+    backups::{Backup, BackupPolicy, Restore, Store},
     epoch::Revision,
     ids::{KeyspaceName, ReplicaSetName},
     keyrange::KeyRange,

@@ -16,6 +16,7 @@ use vt_proto::{
 use super::*;
 use crate::refusal::Refusal;
 
+mod backups;
 mod decisions;
 mod deletions;
 mod drains;
@@ -117,6 +118,7 @@ fn fresh_report(index: u32) -> Report {
         not_copied: Vec::new(),
         lacks_rows: false,
         starved: false,
+        tasks: None,
     }
 }
 

@@ -167,6 +167,15 @@ subjects! {
     ReplaceCoordinatorRequest: "coordinator" id request_id;
     SetCoordinatorAddressRequest: "coordinator" id request_id;
     TransferLeadershipRequest: "coordinator" to;
+    GetBackupsRequest: "replica-set" replica_set;
+    AddStoreRequest: "store" name request_id;
+    RemoveStoreRequest: "store" name request_id;
+    TendStoreRequest: "store" name;
+    SetBackupRulesRequest: "backup-policy" replica_set request_id;
+    CreateBackupRequest: "backup" target request_id;
+    ChangeBackupRequest: "backup" id request_id;
+    PlanRestoreRequest: "backup" backup;
+    CancelRestoreRequest: "restore" id request_id;
 }
 
 impl Subject for wire::ListCoordinatorsRequest {}
@@ -177,6 +186,12 @@ impl Subject for wire::GetClusterRequest {}
 impl Subject for wire::ListKeyspacesRequest {}
 
 impl Subject for wire::ApplyRoutingRulesRequest {
+    fn request_id(&self) -> &str {
+        &self.request_id
+    }
+}
+
+impl Subject for wire::StartRestoreRequest {
     fn request_id(&self) -> &str {
         &self.request_id
     }

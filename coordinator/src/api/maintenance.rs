@@ -17,6 +17,7 @@ use super::{caller, error};
 use crate::{
     node::{Handle, NodeStatus},
     restore::{Restores, Wanted},
+    stores::topology_file,
 };
 
 /// Bytes of a backup that travel in one message.
@@ -72,16 +73,7 @@ impl maintenance_server::Maintenance for Maintenance {
         let copied = self.node.read_anywhere(copy).await;
         let (state, time_unix_ms) = copied.map_err(error::of_read)?;
         // A large topology takes a while to encode, and nobody else is to wait for it.
-        let encode = move || {
-            let backup = Backup {
-                cluster_id: state.cluster_id.clone(),
-                index: state.applied,
-                time_unix_ms,
-                written_by: env!("CARGO_PKG_VERSION").to_owned(),
-                state: codec::encode_state(&state),
-            };
-            Bytes::from(backup.to_bytes())
-        };
+        let encode = move || Bytes::from(topology_file(&state, time_unix_ms));
         let bytes = spawn_blocking(encode).await;
         let bytes = bytes.map_err(|_| Status::internal("the topology could not be encoded"))?;
         let pieces = (0..bytes.len()).step_by(CHUNK_BYTES);

@@ -72,6 +72,17 @@ pub const TABLE: &[(&str, Right)] = &[
     ("vitrail.v1.Admin/ReplaceCoordinator", Right::Write),
     ("vitrail.v1.Admin/SetCoordinatorAddress", Right::Write),
     ("vitrail.v1.Admin/TransferLeadership", Right::Write),
+    ("vitrail.v1.Backups/GetBackups", Right::Read),
+    ("vitrail.v1.Backups/AddStore", Right::Write),
+    ("vitrail.v1.Backups/RemoveStore", Right::Write),
+    ("vitrail.v1.Backups/TendStore", Right::Write),
+    ("vitrail.v1.Backups/SetBackupRules", Right::Write),
+    ("vitrail.v1.Backups/CreateBackup", Right::Write),
+    ("vitrail.v1.Backups/ChangeBackup", Right::Write),
+    // It shows statements of users.
+    ("vitrail.v1.Backups/PlanRestore", Right::Write),
+    ("vitrail.v1.Backups/StartRestore", Right::Write),
+    ("vitrail.v1.Backups/CancelRestore", Right::Write),
     ("vitrail.v1.Maintenance/CoordinatorStatus", Right::Read),
     // Everything that operators see stands in it.
     ("vitrail.v1.Maintenance/BackupTopology", Right::Write),

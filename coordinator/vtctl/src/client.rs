@@ -11,7 +11,9 @@ use tonic::{
     Code, Request, Response, Status,
     transport::{Channel, Endpoint},
 };
-use vt_proto::wire::{admin_client::AdminClient, records_client::RecordsClient};
+use vt_proto::wire::{
+    admin_client::AdminClient, backups_client::BackupsClient, records_client::RecordsClient,
+};
 use vt_tls::{
     dial::{DialError, connect},
     files::TlsFiles,
@@ -39,6 +41,8 @@ pub struct Client {
     /// None: plaintext.
     tls: Option<TlsFiles>,
     timeout: Duration,
+    /// How long an answer may take, where that is longer than usual.
+    patience: Option<Duration>,
     /// Members in a row that do not accept our certificate, or whose certificate we do not accept.
     distrust: usize,
     /// The member that answered last, and the connection to it.
@@ -67,6 +71,7 @@ impl Client {
             addresses,
             tls,
             timeout,
+            patience: None,
             distrust: 0,
             connected: None,
             next: 0,
@@ -99,6 +104,27 @@ impl Client {
             send(records, request)
         };
         self.send(request, send).await
+    }
+
+    /// The same for the API of backups.
+    pub async fn call_backups<Q: Clone, A, R>(
+        &mut self,
+        request: Q,
+        send: impl Fn(BackupsClient<Channel>, Request<Q>) -> R,
+    ) -> Result<A, Failure>
+    where
+        R: Future<Output = Result<Response<A>, Status>>,
+    {
+        let api = |channel| BackupsClient::new(channel).max_decoding_message_size(ANSWER_BYTES_MAX);
+        self.send(request, |channel, request| send(api(channel), request))
+            .await
+    }
+
+    /// For calls that take long: the leader is still sought within the usual limit.
+    #[must_use]
+    pub fn patient(mut self, patience: Duration) -> Self {
+        self.patience = Some(patience);
+        self
     }
 
     async fn send<Q, A, F, R>(&mut self, request: Q, send: F) -> Result<A, Failure>
@@ -145,6 +171,7 @@ impl Client {
         let limit = deadline
             .saturating_duration_since(Instant::now())
             .min(ATTEMPT_TIMEOUT);
+        let limit = self.patience.unwrap_or(limit);
         let mut request = Request::new(request);
         request.set_timeout(limit);
         // The small extra lets the member's own answer to an expired deadline arrive.

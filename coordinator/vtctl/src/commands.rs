@@ -5,6 +5,8 @@ use serde::Serialize;
 
 use crate::cli::Global;
 
+pub mod archive;
+pub mod backup;
 pub mod cluster;
 pub mod completions;
 pub mod coordinator;
@@ -16,9 +18,11 @@ pub mod lost;
 pub mod pki;
 pub mod queries;
 pub mod replica_set;
+pub mod restore;
 pub mod schema;
 pub mod session;
 pub mod sql;
+pub mod store;
 pub mod tablet;
 pub mod topology;
 pub mod user;
@@ -53,6 +57,30 @@ pub enum Command {
     /// Hosts that are to be maintained
     #[command(subcommand)]
     Host(host::Command),
+    /// Copies of the rows: make, schedule, verify
+    #[command(subcommand)]
+    Backup(backup::Command),
+    /// Bring back a table, a keyspace, a tablet, a replica set or the whole cluster
+    #[command(subcommand)]
+    Restore(restore::Command),
+    /// The archive of the binary log, which reaches every moment between backups
+    #[command(subcommand)]
+    Archive(archive::Command),
+    /// Folders and buckets that hold backups
+    #[command(subcommand)]
+    Store(store::Command),
+    /// Vitess' name for `backup create`
+    #[command(name = "BackupShard", alias = "Backup", hide = true)]
+    BackupShard(backup::Create),
+    /// Vitess' name for `backup list`
+    #[command(name = "GetBackups", hide = true)]
+    GetBackups(backup::Sets),
+    /// Vitess' name for `backup delete`
+    #[command(name = "RemoveBackup", hide = true)]
+    RemoveBackup(backup::Delete),
+    /// Vitess' name for `restore tablet`
+    #[command(name = "RestoreFromBackup", hide = true)]
+    RestoreFromBackup(restore::Tablet),
     /// All records: as a document, checked, as they change
     #[command(subcommand)]
     Topology(topology::Command),
@@ -99,6 +127,14 @@ pub async fn run(command: Command, global: &Global) -> anyhow::Result<()> {
         Command::Tablet(command) => tablet::run(command, global).await,
         Command::User(command) => user::run(command, global).await,
         Command::Host(command) => host::run(command, global).await,
+        Command::Backup(command) => backup::run(command, global).await,
+        Command::Restore(command) => restore::run(command, global).await,
+        Command::Archive(command) => archive::run(command, global).await,
+        Command::Store(command) => store::run(command, global).await,
+        Command::BackupShard(it) => backup::run(backup::Command::Create(it), global).await,
+        Command::GetBackups(it) => backup::run(backup::Command::List(it), global).await,
+        Command::RemoveBackup(it) => backup::run(backup::Command::Delete(it), global).await,
+        Command::RestoreFromBackup(it) => restore::run(restore::Command::Tablet(it), global).await,
         Command::Topology(command) => topology::run(command, global).await,
         Command::Events(arguments) => events::run(arguments, global).await,
         Command::Why(arguments) => why::run(arguments, global).await,

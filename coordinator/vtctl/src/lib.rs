@@ -26,6 +26,7 @@ mod statements;
 mod tail;
 mod topology;
 mod views;
+mod when;
 pub mod writer;
 
 /// The whole program.

@@ -85,6 +85,11 @@ pub fn list(items: &[(&str, String)]) -> String {
     items.iter().map(line).collect::<Vec<_>>().join("\n")
 }
 
+/// The text of each, with empty lines between them.
+pub fn paragraphs<T>(all: &[T], text: impl Fn(&T) -> String) -> String {
+    all.iter().map(text).collect::<Vec<_>>().join("\n\n")
+}
+
 /// A value or a dash.
 pub fn or_dash<T: ToString>(value: Option<T>) -> String {
     value

@@ -44,6 +44,16 @@ impl Progress {
         }
     }
 
+    /// Waits for work, and says `text` once that takes a while.
+    pub async fn during<T>(text: &str, work: impl Future<Output = T>) -> T {
+        let mut work = Box::pin(work);
+        if let Ok(outcome) = tokio::time::timeout(QUIET, &mut work).await {
+            return outcome;
+        }
+        let _progress = Self::start(text);
+        work.await
+    }
+
     /// Says how far it is.
     pub fn step(&mut self, text: &str) {
         if self.last == text || Instant::now() < self.speaks_at {

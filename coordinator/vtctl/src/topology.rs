@@ -6,10 +6,14 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use vt_proto::wire::{self, record_value::Value};
 
+use crate::views::backup;
+
 pub mod check;
 
 /// What the first line of a document says.
 pub const FORMAT: &str = "vitrail-topology-1";
+/// The same where it has records of backups.
+pub const FORMAT_WITH_BACKUPS: &str = "vitrail-topology-2";
 
 /// All records of a cluster at one revision.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -37,6 +41,14 @@ pub struct Topology {
     pub drains: BTreeMap<String, Drain>,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub users: BTreeMap<String, User>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub stores: Vec<backup::Store>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub backup_policies: Vec<backup::Policy>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub backups: Vec<backup::Backup>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub restores: Vec<backup::Restore>,
 }
 
 /// Without a password: coordinators give none away.
@@ -206,6 +218,9 @@ impl Topology {
                 topology.add(record.revision, value);
             }
         }
+        if !topology.stores.is_empty() || !topology.backup_policies.is_empty() {
+            FORMAT_WITH_BACKUPS.clone_into(&mut topology.format);
+        }
         topology
     }
 
@@ -251,6 +266,10 @@ impl Topology {
                     .insert(id, Coordinator::of(revision, coordinator));
             }
             Value::Drain(drain) => drop(self.drains.insert(drain.tablet, Drain { revision })),
+            Value::Store(it) => self.stores.push(it.into()),
+            Value::BackupPolicy(it) => self.backup_policies.push(it.into()),
+            Value::Backup(it) => self.backups.push(it.into()),
+            Value::Restore(it) => self.restores.push(it.into()),
             Value::User(user) => {
                 let user_of = User {
                     revision,

@@ -1,5 +1,6 @@
 //! What the admin API answers, as it is printed: stable snake_case keys for scripts, tables for people.
 
+pub mod backup;
 pub mod cluster;
 pub mod coordinator;
 pub mod event;

@@ -54,6 +54,7 @@ impl From<Report> for wire::Report {
             not_copied: report.not_copied,
             lacks_rows: report.lacks_rows,
             starved: report.starved,
+            tasks: report.tasks.map(|it| Box::new((*it).into())),
         }
     }
 }
@@ -104,6 +105,7 @@ impl TryFrom<wire::Report> for Report {
             not_copied: report.not_copied,
             lacks_rows: report.lacks_rows,
             starved: report.starved,
+            tasks: understood(report.tasks),
         })
     }
 }
@@ -351,6 +353,7 @@ impl From<Desired> for wire::Desired {
             epoch: desired.epoch.0,
             replicas: desired.replicas,
             goal: Some(desired.goal.into()),
+            tasks: desired.tasks.map(|it| Box::new((*it).into())),
         }
     }
 }
@@ -366,8 +369,14 @@ impl TryFrom<wire::Desired> for Desired {
             epoch: Epoch(desired.epoch),
             replicas: accounts("replicas", desired.replicas)?,
             goal: required("goal", desired.goal)?,
+            tasks: understood(desired.tasks),
         })
     }
+}
+
+/// Tasks that only a newer version understands are left out: a failover needs the rest of the message.
+fn understood<W, D: TryFrom<W>>(tasks: Option<Box<W>>) -> Option<Box<D>> {
+    D::try_from(*tasks?).ok().map(Box::new)
 }
 
 /// Names that may stand in a statement as they are.

@@ -149,9 +149,14 @@ impl LocalCluster {
 
     /// Starts one agent alone, as its service manager would; what else does not run stays down.
     pub fn start_agent(&self, name: &str) -> anyhow::Result<()> {
+        self.start("vt-agent", name)
+    }
+
+    /// The same for any program of the cluster.
+    pub fn start(&self, program: &str, name: &str) -> anyhow::Result<()> {
         let log = self.dir().join(format!("log/{name}.log"));
         let output = File::options().append(true).open(&log)?;
-        let child = Command::new(self.vtctl.with_file_name("vt-agent"))
+        let child = Command::new(self.vtctl.with_file_name(program))
             .arg("--config")
             .arg(self.dir().join(format!("config/{name}.toml")))
             .stdin(Stdio::null())

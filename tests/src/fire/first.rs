@@ -110,5 +110,6 @@ fn report() -> Report {
         not_copied: Vec::new(),
         lacks_rows: false,
         starved: false,
+        tasks: None,
     }
 }

@@ -160,6 +160,7 @@ impl Host {
                 generation: Generation(20),
                 epoch: Epoch(4),
                 replicas: Vec::new(),
+                tasks: None,
                 goal: replica_goal(),
             },
             now_ms: 100_000,

@@ -24,6 +24,7 @@ fn desired(goal: Goal) -> Desired {
         generation: Generation(1),
         epoch: Epoch(1),
         replicas: Vec::new(),
+        tasks: None,
         goal,
     }
 }

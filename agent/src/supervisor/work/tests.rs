@@ -166,6 +166,7 @@ fn orders(server_uuid: &str) -> (Persisted, Desired) {
         generation,
         epoch,
         replicas: Vec::new(),
+        tasks: None,
         goal: Goal::Primary {
             start_gtid: GtidSet::new(),
             acks: 1,

@@ -93,6 +93,8 @@ pub enum Trigger {
     PrimaryOpen,
     /// The coordinators began again from a copy, and a tablet has promised an epoch that may come after the record's.
     PromiseAhead,
+    /// An operator restores the whole set from a backup, and its tablets have the restored data ready.
+    BackupRestored,
 }
 
 /// One way from a phase to the next.
@@ -365,7 +367,32 @@ pub const TABLE: &[Row] = &[
         Next,
         "Answers count for the epoch that was asked for, so they are asked for again in one above every promise.",
     ),
+    row(Forming, Trigger::BackupRestored, Forming, Next, NEW_LINEAGE),
+    row(Stable, Trigger::BackupRestored, Forming, Next, NEW_LINEAGE),
+    row(
+        Switching,
+        Trigger::BackupRestored,
+        Forming,
+        Next,
+        NEW_LINEAGE,
+    ),
+    row(
+        Revoking,
+        Trigger::BackupRestored,
+        Forming,
+        Next,
+        NEW_LINEAGE,
+    ),
+    row(
+        Establishing,
+        Trigger::BackupRestored,
+        Forming,
+        Next,
+        NEW_LINEAGE,
+    ),
 ];
+
+const NEW_LINEAGE: &str = "The set begins again on restored data, in an epoch above every promise.";
 
 /// The phase that follows; nothing if the table has no such row.
 pub fn next(from: PhaseName, trigger: Trigger) -> Option<PhaseName> {

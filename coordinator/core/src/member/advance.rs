@@ -148,7 +148,8 @@ impl Member {
             from: self.config.id,
             to,
             directory_id: self.config.directory_id.clone(),
-            formats: format::NEWEST,
+            formats: format::UNASKED,
+            formats_on_request: format::NEWEST,
             body: Some(body),
         };
         self.outputs.push(Output::Send(Box::new(message)));

@@ -12,9 +12,10 @@ use crate::{
 impl Member {
     /// Writes down what one of the members understands, if that is not known yet.
     pub(super) fn formats_turn(&mut self) {
+        let most = self.core.state().format.max(format::UNASKED);
         let mut records = self.core.state().coordinators.values();
         let news = records.find_map(|record| {
-            let formats = self.formats_of(record.value.id)?;
+            let formats = self.formats_of(record.value.id)?.min(most);
             (formats != record.value.formats).then(|| (record.clone(), formats))
         });
         if let Some((record, formats)) = news {
@@ -24,7 +25,7 @@ impl Member {
         }
     }
 
-    fn formats_of(&self, id: u64) -> Option<u32> {
+    pub(super) fn formats_of(&self, id: u64) -> Option<u32> {
         if id == self.config.id {
             return Some(format::NEWEST);
         }

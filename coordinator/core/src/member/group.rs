@@ -74,7 +74,8 @@ impl Member {
             None => {}
         }
         if message.formats >= format::FIRST {
-            self.heard_formats.insert(from, message.formats);
+            self.heard_formats
+                .insert(from, message.formats.max(message.formats_on_request));
         }
         self.note_address(from, message.address);
         match message.body.ok_or(MessageRefused::Empty)? {
@@ -294,6 +295,7 @@ impl Member {
             MemberStatus {
                 id,
                 address: address.to_owned(),
+                formats: self.formats_of(id),
                 part: match () {
                     () if leaving => Part::Leaving,
                     () if self.membership.votes(id) => Part::Voter,

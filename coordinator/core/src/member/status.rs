@@ -22,6 +22,8 @@ pub struct MemberStatus {
     /// Where it serves gRPC, as host:port.
     pub address: String,
     pub part: Part,
+    /// The newest format that it has said it understands.
+    pub formats: Option<u32>,
     /// The log index up to which it is known to have everything; zero where it is not known.
     pub matched: u64,
     /// Since when nothing was heard of it; None if nothing ever was.

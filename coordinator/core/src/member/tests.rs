@@ -51,7 +51,7 @@ fn record(id: u64, directory_id: &str) -> Coordinator {
         address: format!("c{id}:15100"),
         directory_id: directory_id.to_owned(),
         standing: Standing::Voter,
-        formats: format::NEWEST,
+        formats: format::UNASKED,
     }
 }
 
@@ -86,7 +86,7 @@ impl World {
             old: BTreeSet::new(),
         };
         for id in 1..=size {
-            world.add(id, initial(size, format::NEWEST));
+            world.add(id, initial(size, format::UNASKED));
         }
         world
     }
@@ -168,6 +168,7 @@ impl World {
                 Output::Send(mut message) => {
                     if self.old.contains(&id) {
                         message.formats = format::FIRST;
+                        message.formats_on_request = 0;
                     }
                     self.bytes_sent += prost::Message::encoded_len(&*message);
                     self.network.push(*message);
@@ -392,7 +393,7 @@ fn a_state_that_its_directory_does_not_name_is_refused() {
         limits: Limits::default(),
     };
     let logger = slog::Logger::root(slog::Discard, slog::o!());
-    let error = Member::new(config, initial(1, format::NEWEST), &logger).err();
+    let error = Member::new(config, initial(1, format::UNASKED), &logger).err();
     assert!(matches!(error, Some(MemberError::Halfway { .. })));
 }
 
@@ -419,7 +420,8 @@ fn whoever_is_new_is_answered() {
             from,
             to: follower,
             directory_id: format!("d{from}"),
-            formats: format::NEWEST,
+            formats: format::UNASKED,
+            formats_on_request: format::NEWEST,
             address: address.to_owned(),
             body: body.clone(),
         };
@@ -442,7 +444,8 @@ fn another_directory_under_the_same_id_is_not_listened_to() {
         from: wiped,
         to: leader,
         directory_id: "new".to_owned(),
-        formats: format::NEWEST,
+        formats: format::UNASKED,
+        formats_on_request: format::NEWEST,
         address: String::new(),
         body: None,
     };
@@ -534,6 +537,6 @@ fn the_format_grows_when_the_last_member_is_upgraded() {
     world.old.clear();
     world.rounds(20);
     for id in 1..=3 {
-        assert_eq!(format_of(&world, id), format::NEWEST, "member {id}");
+        assert_eq!(format_of(&world, id), format::UNASKED, "member {id}");
     }
 }

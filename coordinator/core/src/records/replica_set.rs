@@ -108,6 +108,8 @@ fn validate_epoch(old: &ReplicaSet, new: &ReplicaSet) -> Result<(), String> {
     let legal = match (&old.phase, &new.phase) {
         // A primaryship begins with an epoch of its own.
         (Forming, Establishing) => !same_epoch,
+        // A restore from a backup begins the set again.
+        (_, Forming) if !same_epoch && !new.history.is_empty() => true,
         (Forming, Forming)
         | (Stable, Stable | Switching { .. })
         | (Switching { .. }, Stable | Switching { .. })

@@ -31,6 +31,19 @@ fn keys_are_shown_by_kind_and_name() {
             "drain/zone1-100",
         ),
         (RecordKey::User("o'hara".parse().unwrap()), "user/o'hara"),
+        (RecordKey::Store("nfs".parse().unwrap()), "store/nfs"),
+        (
+            RecordKey::BackupPolicy("a".parse().unwrap()),
+            "backup-policy/a",
+        ),
+        (
+            RecordKey::Backup("a".parse().unwrap(), "b".to_owned()),
+            "backup/a/b",
+        ),
+        (
+            RecordKey::Restore("a".parse().unwrap(), "b".to_owned()),
+            "restore/a/b",
+        ),
     ];
     assert_eq!(cases.len(), RecordKind::ALL.len(), "every kind");
     for ((key, shown), kind) in cases.into_iter().zip(RecordKind::ALL) {

@@ -8,7 +8,7 @@ use vt_proto::wire::ListCoordinatorsRequest;
 
 use crate::{cli::Global, client::Client, failure::Failure, output, views::coordinator::Group};
 
-mod backup;
+pub(super) mod backup;
 mod change;
 mod status;
 

@@ -230,5 +230,9 @@ fn key_text(key: Option<Key>) -> String {
         Some(Key::Coordinator(id)) => format!("coordinator/{id}"),
         Some(Key::Drain(tablet)) => format!("drain/{tablet}"),
         Some(Key::User(name)) => format!("user/{name}"),
+        Some(Key::Store(name)) => format!("store/{name}"),
+        Some(Key::BackupPolicy(set)) => format!("backup-policy/{set}"),
+        Some(Key::Backup(key)) => format!("backup/{}/{}", key.replica_set, key.id),
+        Some(Key::Restore(key)) => format!("restore/{}/{}", key.replica_set, key.id),
     }
 }

@@ -10,7 +10,9 @@ use vt_proto::{
     keyrange::{KeyRange, check_cover},
 };
 
-use super::{Coordinator, FORMAT, Keyspace, ReplicaSet, SchemaChange, Tablet, Topology};
+use super::{
+    Coordinator, FORMAT, FORMAT_WITH_BACKUPS, Keyspace, ReplicaSet, SchemaChange, Tablet, Topology,
+};
 
 /// One broken rule.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -26,7 +28,7 @@ pub fn check(topology: &Topology) -> Vec<Mistake> {
         topology,
         mistakes: Vec::new(),
     };
-    if topology.format != FORMAT {
+    if topology.format != FORMAT && topology.format != FORMAT_WITH_BACKUPS {
         let what = format!("'{}' is not known: write {FORMAT}", topology.format);
         checker.add("format", what);
     }

@@ -15,7 +15,10 @@ use tokio::time::timeout;
 use tokio_stream::StreamExt as _;
 use vt_proto::{
     backup::{BACKUP_BYTES_MAX, Backup},
-    wire::{BackupTopologyRequest, TopologyChunk, maintenance_client::MaintenanceClient},
+    wire::{
+        BackupTopologyRequest, RestoreTopologyResponse, TopologyChunk,
+        maintenance_client::MaintenanceClient,
+    },
 };
 use vt_tls::files::TlsFiles;
 
@@ -113,7 +116,7 @@ async fn fetch(address: &str, tls: Option<&TlsFiles>) -> Result<Vec<u8>, Failure
 }
 
 /// Whole or not at all, for nobody else's eyes.
-fn write(file: &Path, bytes: &[u8]) -> anyhow::Result<()> {
+pub fn write(file: &Path, bytes: &[u8]) -> anyhow::Result<()> {
     let mut name = file.as_os_str().to_owned();
     name.push(".part");
     let part = Path::new(&name);
@@ -158,8 +161,12 @@ struct Restored {
     index: u64,
 }
 
-pub async fn restore(global: &Global, file: &Path, to: &str) -> anyhow::Result<()> {
-    let (bytes, _) = read(file)?;
+/// Gives a backup to the coordinator at `to`, which must be in no group.
+pub async fn send(
+    global: &Global,
+    bytes: &[u8],
+    to: &str,
+) -> anyhow::Result<RestoreTopologyResponse> {
     let chunks: Vec<TopologyChunk> = bytes
         .chunks(CHUNK_BYTES)
         .map(|data| TopologyChunk {
@@ -173,9 +180,14 @@ pub async fn restore(global: &Global, file: &Path, to: &str) -> anyhow::Result<(
     let answer = timeout(global.timeout_or(COPY_TIMEOUT), call).await;
     let late = || Failure::new(Kind::Unreachable, format!("{to} did not answer in time"));
     let answer = answer.map_err(|_| late())?;
-    let answer = answer
+    Ok(answer
         .map_err(|status| failure_of(to, &status))?
-        .into_inner();
+        .into_inner())
+}
+
+pub async fn restore(global: &Global, file: &Path, to: &str) -> anyhow::Result<()> {
+    let (bytes, _) = read(file)?;
+    let answer = send(global, &bytes, to).await?;
     let restored = Restored {
         cluster_id: answer.cluster_id,
         address: to.to_owned(),

@@ -1,0 +1,128 @@
+//! Decisions about a tablet's tasks: when a job may start, how fast a copy reads, when data may be replaced, which binary logs go.
+
+use vt_proto::{
+    desired::{Desired, Goal},
+    epoch::Epoch,
+    gtid::GtidSet,
+    report::{MysqldState, Report},
+    task::JobKind,
+    topology::TabletKind,
+};
+
+/// Bytes per second that a copy reads from a tablet that serves.
+const PACE: u64 = 200_000_000;
+/// With more lag a copy slows down to a tenth.
+const LAG_MS_MAX: u64 = 10_000;
+/// A disk with more free space is never short of it, however large it is.
+const PLENTY_BYTES: u64 = 8 << 30;
+/// Replicas and the archive may still need a younger file, so it stays even on a full disk.
+const YOUNG_S: u64 = 600;
+
+/// Whether an order may take the place of the one that is followed. A deposed leader may still send older ones.
+pub fn is_newer(new: &Desired, old: &Desired) -> bool {
+    let revisions = new.tasks.as_ref().zip(old.tasks.as_ref());
+    new.generation >= old.generation
+        && revisions.is_none_or(|(new, old)| new.revision >= old.revision)
+}
+
+/// An order may be older than the loss of this host's data: an empty server must not be stored as a backup.
+pub fn may_start(kind: JobKind, report: &Report) -> bool {
+    let is_whole = report.mysqld == MysqldState::Running && !report.amnesiac;
+    is_whole || !matches!(kind, JobKind::Copy | JobKind::Verify)
+}
+
+/// Bytes per second for a copy; 0 is no limit.
+pub fn pace(report: &Report) -> u64 {
+    let lag_ms = report.replication.as_ref().and_then(|it| it.lag_ms);
+    match report.tablet.kind {
+        _ if lag_ms > Some(LAG_MS_MAX) || report.has_bad_disk() => PACE / 10,
+        TabletKind::Replica => PACE,
+        TabletKind::Rdonly => 0,
+    }
+}
+
+/// Whether restored data may take the place of the tablet's. A later epoch may count on what the tablet has now.
+pub fn may_install(goal: &Goal, epoch: Epoch, ordered_in: Epoch) -> bool {
+    let is_spare = match goal {
+        Goal::Replica { candidacy, .. } => *candidacy == Default::default(),
+        goal => *goal == Goal::Standby,
+    };
+    is_spare && epoch == ordered_in
+}
+
+pub fn is_short_of_space(free_bytes: u64, total_bytes: u64) -> bool {
+    free_bytes < (total_bytes / 10).min(PLENTY_BYTES)
+}
+
+/// The oldest file of a binary log.
+#[derive(Clone, Debug)]
+pub struct OldestLog {
+    /// Since its last write.
+    pub age_s: u64,
+    /// Every transaction up to its end.
+    pub through: GtidSet,
+}
+
+/// Why a file is purged.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Purge {
+    Expired,
+    /// For space. A tablet that was away may need a copy.
+    Early,
+    /// For space. The archive may get a gap.
+    Unarchived,
+}
+
+/// `expire_s` is mysqld's configured `binlog_expire_logs_seconds`, where 0 means never.
+pub fn purge(
+    oldest: &OldestLog,
+    archived: &GtidSet,
+    expire_s: u64,
+    is_short: bool,
+) -> Option<Purge> {
+    match archived.contains(&oldest.through) {
+        true if expire_s > 0 && oldest.age_s >= expire_s => Some(Purge::Expired),
+        _ if !is_short || oldest.age_s < YOUNG_S => None,
+        true => Some(Purge::Early),
+        false => Some(Purge::Unarchived),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_full_disk_wins_over_the_archive() {
+        let until = |last: u32| {
+            format!("3e11fa47-71ca-11e1-9e33-c80aa9429562:1-{last}")
+                .parse()
+                .unwrap()
+        };
+        for (age_s, archived, expire_s, is_short, verdict) in [
+            (9_000, 10, 5_000, false, Some(Purge::Expired)),
+            (9_000, 9, 5_000, false, None),
+            (9_000, 10, 0, false, None),
+            (4_000, 10, 5_000, false, None),
+            (4_000, 10, 5_000, true, Some(Purge::Early)),
+            (4_000, 9, 5_000, true, Some(Purge::Unarchived)),
+            (60, 9, 5_000, true, None),
+        ] {
+            let oldest = OldestLog {
+                age_s,
+                through: until(10),
+            };
+            assert_eq!(
+                purge(&oldest, &until(archived), expire_s, is_short),
+                verdict
+            );
+        }
+    }
+
+    #[test]
+    fn data_stay_once_a_failover_has_begun() {
+        assert!(may_install(&Goal::Standby, Epoch(4), Epoch(4)));
+        assert!(!may_install(&Goal::Standby, Epoch(5), Epoch(4)));
+        assert!(!may_install(&Goal::Revoke, Epoch(4), Epoch(4)));
+    }
+}

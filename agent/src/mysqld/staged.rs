@@ -1,0 +1,117 @@
+//! A restored data directory that waits next to the tablet's own, and the two renames that put it in its place. Former data are
+//! never deleted.
+
+use std::{
+    fs, io,
+    os::unix::fs::MetadataExt,
+    path::{Path, PathBuf},
+};
+
+use prost::Message;
+use tokio::sync::oneshot;
+use vt_proto::{backups::RestoreFacts, epoch::Epoch, wire};
+
+use super::{Layout, init::OWNER_FILE};
+use crate::guard::{sync_parent, write_durably};
+
+/// Asks the supervisor to start mysqld on the staged data.
+#[derive(Debug)]
+pub struct Install {
+    pub staged: Staged,
+    pub epoch: Epoch,
+    pub outcome: oneshot::Sender<Result<RestoreFacts, String>>,
+}
+
+/// The data of one restore.
+#[derive(Clone, Debug)]
+pub struct Staged {
+    live: PathBuf,
+    id: String,
+}
+
+fn beside(live: &Path, ending: &str) -> PathBuf {
+    live.with_added_extension(ending)
+}
+
+/// What a restore that was given up may have left.
+pub fn leftovers(layout: &Layout) -> [PathBuf; 2] {
+    ["staged", "staged.restoring"].map(|ending| beside(&layout.mysql_dir, ending))
+}
+
+impl Staged {
+    pub fn new(layout: &Layout, id: &str) -> Self {
+        Self {
+            live: layout.mysql_dir.clone(),
+            id: id.replace('/', "_"),
+        }
+    }
+
+    pub fn dir(&self) -> PathBuf {
+        beside(&self.live, "staged")
+    }
+
+    /// Makes room for the restore. Refuses a data directory that cannot be renamed.
+    pub fn prepare(&self) -> io::Result<()> {
+        let parent = fs::metadata(self.live.parent().unwrap_or(&self.live))?;
+        if fs::symlink_metadata(&self.live)
+            .is_ok_and(|it| it.is_symlink() || it.dev() != parent.dev())
+        {
+            return Err(io::Error::other(format!(
+                "{} is a mount point or a link and cannot be set aside: set data_dir in [mysqld] to a folder inside the volume",
+                self.live.display()
+            )));
+        }
+        match fs::remove_dir_all(self.dir()) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+            outcome => outcome,
+        }
+    }
+
+    /// Marks the restored data as whole and as this tablet's.
+    pub fn seal(&self, owner: &str, facts: &RestoreFacts) -> io::Result<()> {
+        write_durably(&self.dir().join(OWNER_FILE), owner.as_bytes())?;
+        write_durably(
+            &self.marker(&self.dir()),
+            &wire::RestoreFacts::from(facts.clone()).encode_to_vec(),
+        )
+    }
+
+    /// What was restored, if it waits whole.
+    pub fn sealed(&self) -> Option<RestoreFacts> {
+        self.facts_in(&self.dir())
+    }
+
+    /// What was restored, if it is in the tablet's place already.
+    pub fn installed(&self) -> Option<RestoreFacts> {
+        self.facts_in(&self.live)
+    }
+
+    fn marker(&self, dir: &Path) -> PathBuf {
+        dir.join(format!("vitrail-{}", self.id))
+    }
+
+    fn facts_in(&self, dir: &Path) -> Option<RestoreFacts> {
+        let bytes = fs::read(self.marker(dir)).ok()?;
+        wire::RestoreFacts::decode(&bytes[..]).ok()?.try_into().ok()
+    }
+
+    /// Renames the tablet's directory. mysqld must be down.
+    pub fn set_aside(&self) -> io::Result<()> {
+        if !self.live.try_exists()? {
+            return Ok(());
+        }
+        let mut aside = beside(&self.live, &format!("before-{}", self.id));
+        // An agent that died between the renames may have made an empty directory since.
+        while aside.try_exists()? {
+            aside = beside(&aside, "again");
+        }
+        fs::rename(&self.live, &aside)?;
+        tracing::warn!(kept_in = %aside.display(), "the former data are set aside; remove them when you no longer need them");
+        sync_parent(&aside)
+    }
+
+    pub fn move_in(&self) -> io::Result<()> {
+        fs::rename(self.dir(), &self.live)?;
+        sync_parent(&self.live)
+    }
+}

@@ -1,0 +1,68 @@
+//! Puts restored data in the place of the tablet's own, between two actions of the loop. After a crash at any step it can be repeated.
+
+use std::io;
+
+use vt_agent_core::{Action, Memory, Record, tasks::may_install};
+use vt_proto::{backups::RestoreFacts, epoch::Epoch};
+
+use super::{Supervisor, actions};
+use crate::mysqld::{rewind::forget_start, staged::Staged};
+
+impl Supervisor {
+    pub(super) async fn take_install(&mut self) {
+        if let Ok(order) = self.installs.try_recv()
+            && !order.outcome.is_closed()
+        {
+            // The order that allows it may have come just now.
+            self.take_arrival().await;
+            let outcome = Box::pin(self.install(order.staged, order.epoch)).await;
+            // The job may have been withdrawn.
+            let _ = order.outcome.send(outcome);
+        }
+    }
+
+    async fn install(&mut self, staged: Staged, epoch: Epoch) -> Result<RestoreFacts, String> {
+        if let Some(facts) = staged.installed() {
+            return Ok(facts);
+        }
+        let facts = staged
+            .sealed()
+            .ok_or_else(|| format!("the restored data in {} are gone", staged.dir().display()))?;
+        let desired = self
+            .desired
+            .clone()
+            .filter(|it| may_install(&it.goal, it.epoch, epoch));
+        let desired =
+            desired.ok_or("the replica set changes its primary, so the tablet keeps its data")?;
+        self.foreseen = None;
+        self.stop_work();
+        // From here on no older order is followed, and no failover counts on what this tablet has acknowledged.
+        self.persist(&Record::Promise {
+            epoch,
+            generation: desired.generation,
+        })
+        .await?;
+        self.persist(&Record::InDoubt).await?;
+        actions::carry_out(&mut self.host, &Action::KillMysqld).await?;
+        let (former, layout) = (staged.clone(), self.host.layout.clone());
+        self.on_disk(move || former.set_aside().and_then(|()| forget_start(&layout)))
+            .await?;
+        self.persist(&Record::Cloned).await?;
+        actions::carry_out(&mut self.host, &Action::RemoveRoleMarker).await?;
+        self.on_disk(move || staged.move_in()).await?;
+        self.memory = Memory::default();
+        self.memory.follow(&desired, self.now_ms());
+        Ok(facts)
+    }
+
+    async fn on_disk(
+        &self,
+        work: impl FnOnce() -> io::Result<()> + Send + 'static,
+    ) -> Result<(), String> {
+        self.host
+            .marks
+            .run(work)
+            .await
+            .map_err(|error| format!("the data directory cannot be renamed: {error}"))
+    }
+}

@@ -1,0 +1,289 @@
+//! Each kind of task as a call of `vt_backup`, with this host's paths and accounts.
+
+use std::{path::PathBuf, time::Duration};
+
+use anyhow::Context as _;
+use tokio::{sync::watch, time::sleep};
+use vt_backup::{
+    Archive, ArchiveStatus, BackupError, Beside, Mysqld, Pace, Prove, Restore, Restored,
+    SPOOL_BYTES_MAX, Server, Take,
+    connection::{Account, Address},
+};
+use vt_proto::{
+    backups::{CopyFacts, RestoreFacts},
+    task::{Job, JobKind, JobReport, Reign, TaskProblem, Tasks},
+    topology::{Endpoint, replication_user},
+};
+use vt_store::{Moment, Plan, Progress, Shelf, Store, StoreConfig, StoreError};
+
+use crate::{
+    config::{Config, MysqldConfig, Secret, TabletConfig},
+    mysqld::{
+        ADMIN_USER, APP_USER, Layout, after_restore, binaries::Binaries, my_cnf::default_user,
+        staged::Staged,
+    },
+    router::server_tls::ServerTls,
+};
+
+/// As much of an error as goes into a record.
+const MESSAGE_LENGTH_MAX: usize = 1_000;
+const RETRY: Duration = Duration::from_secs(2);
+
+/// One task and its host.
+pub(super) struct Work {
+    pub cluster_id: String,
+    pub tasks: Tasks,
+    pub config: Config,
+    pub tablet: TabletConfig,
+    pub mysqld: MysqldConfig,
+    pub pace: Pace,
+    pub progress: Progress,
+}
+
+fn account(user: &str, password: &Secret) -> Account {
+    Account {
+        user: user.to_owned(),
+        password: password.expose().to_owned(),
+    }
+}
+
+fn facts(it: Restored) -> RestoreFacts {
+    RestoreFacts {
+        gtid: it.gtid,
+        tables: it.tables,
+        rows: it.rows,
+        took_ms: it.fetch_ms + it.start_ms + it.roll_ms,
+        compared: it.compared,
+    }
+}
+
+impl Work {
+    fn layout(&self) -> Layout {
+        Layout::new(&self.config.data_dir, Some(&self.mysqld.data_dir))
+    }
+
+    fn shelf(&self, lineage: u64) -> Shelf {
+        Shelf {
+            set: self.tablet.replica_set.to_string(),
+            lineage,
+        }
+    }
+
+    fn store_config(&self) -> StoreConfig {
+        let store = self.tasks.store.clone();
+        StoreConfig {
+            url: store.url,
+            credentials_file: store.credentials_file.map(PathBuf::from),
+            key_file: store.key_file.map(PathBuf::from),
+        }
+    }
+
+    async fn open(&self) -> Result<Store, StoreError> {
+        let store = Store::open(&self.store_config(), Some(&self.cluster_id)).await?;
+        if let Some(origin) = &self.tasks.origin {
+            store
+                .begin_lineage(
+                    &self.shelf(self.tasks.lineage),
+                    &self.shelf(origin.lineage),
+                    &origin.gtid,
+                )
+                .await?;
+        }
+        Ok(store)
+    }
+
+    fn own_server(&self) -> Server {
+        Server {
+            address: Address::Socket(self.layout().socket()),
+            account: account(ADMIN_USER, &self.config.credentials.admin),
+        }
+    }
+
+    fn reign(&self) -> anyhow::Result<&Reign> {
+        self.tasks
+            .reign
+            .as_ref()
+            .context("the replica set has no open primary")
+    }
+
+    /// Encrypted as replication is.
+    fn primary(&self, account: Account) -> anyhow::Result<Server> {
+        let tls = ServerTls::encrypt()?
+            .config()
+            .context("TLS cannot be configured")?;
+        Ok(Server {
+            address: Address::Tcp(self.reign()?.mysql.clone(), tls),
+            account,
+        })
+    }
+
+    async fn scratch(&self) -> anyhow::Result<Mysqld> {
+        let program = Binaries::find(self.mysqld.prefix.as_deref()).await?.mysqld;
+        Ok(Mysqld {
+            program,
+            user: default_user(&self.config.data_dir),
+            options: Vec::new(),
+        })
+    }
+
+    /// Returns only when the archive has diverged from the primary.
+    pub(super) async fn archive(&self, status: &watch::Sender<ArchiveStatus>) {
+        let archive = loop {
+            match self.archive_order().await {
+                Ok(archive) => break archive,
+                Err(error) => status.send_modify(|it| it.problem = Some(error.to_string())),
+            }
+            sleep(RETRY).await;
+        };
+        let error = Box::pin(vt_backup::archive(&self.store_config(), &archive, status)).await;
+        tracing::error!(%error, "the archive has stopped");
+        status.send_modify(|it| it.problem = Some(error.to_string()));
+    }
+
+    async fn archive_order(&self) -> anyhow::Result<Archive> {
+        if self.tasks.origin.is_some() {
+            self.open().await?;
+        }
+        let reign = self.reign()?;
+        // With the tablet's own account, so that a primary that locks the tablet out ends this connection too.
+        let user = replication_user(
+            &self.tablet.alias,
+            &Endpoint {
+                host: self.tablet.host.clone(),
+                port: self.mysqld.port,
+            },
+        );
+        let source = match reign.primary == self.tablet.alias {
+            true => self.own_server(),
+            false => self.primary(account(&user, &self.config.credentials.replication))?,
+        };
+        Ok(Archive {
+            cluster_id: self.cluster_id.clone(),
+            shelf: self.shelf(self.tasks.lineage),
+            epoch: reign.epoch.0,
+            ended: reign.ended().into_iter().collect(),
+            source,
+            spool_dir: self
+                .layout()
+                .spool_dir()
+                .join(self.tasks.store.name.as_str()),
+            spool_bytes_max: SPOOL_BYTES_MAX,
+        })
+    }
+
+    /// The last report of the job.
+    pub(super) async fn job(&self, job: &Job) -> JobReport {
+        let mut report = JobReport::begun(job.id.clone());
+        if let Err(error) = self.carry_out(job, &mut report).await {
+            let code = error
+                .downcast_ref()
+                .map(BackupError::code)
+                .or(error.downcast_ref().map(StoreError::code));
+            let message = error.to_string().chars().take(MESSAGE_LENGTH_MAX).collect();
+            report.problem = Some(TaskProblem {
+                code: code.unwrap_or("task.failed").to_owned(),
+                message,
+            });
+        }
+        report
+    }
+
+    async fn carry_out(&self, job: &Job, report: &mut JobReport) -> anyhow::Result<()> {
+        let store = self.open().await?;
+        let work_dir = self.layout().jobs_dir().join(format!(
+            "{}.{}",
+            job.id.name.replace('/', "_"),
+            job.id.attempt
+        ));
+        match job.id.kind {
+            JobKind::Copy => report.copy = Some(self.copy(&store, job, work_dir).await?),
+            JobKind::Verify => {
+                // A backup of an older lineage never reaches the live tablet's position.
+                let live = (job.lineage == self.tasks.lineage && self.tasks.archived.is_some())
+                    .then(|| self.own_server());
+                let prove = Prove {
+                    shelf: self.shelf(job.lineage),
+                    backup: job.id.name.clone(),
+                    mysqld: self.scratch().await?,
+                    work_dir,
+                    live,
+                };
+                report.restored = Some(facts(
+                    Box::pin(vt_backup::prove(&store, &prove, &self.progress)).await?,
+                ));
+            }
+            JobKind::Beside => {
+                let beside = Beside {
+                    plan: self.plan(&store, job).await?,
+                    mysqld: self.scratch().await?,
+                    work_dir,
+                    // The routers' account, which can write only while the primary is open.
+                    into: self.primary(account(APP_USER, &self.config.credentials.app))?,
+                    schemas: job
+                        .schemas
+                        .iter()
+                        .map(|it| (it.from.clone(), it.to.clone()))
+                        .collect(),
+                    tables: job.tables.clone(),
+                };
+                report.restored = Some(facts(
+                    Box::pin(vt_backup::restore_beside(&store, &beside, &self.progress)).await?,
+                ));
+            }
+            JobKind::Stage => report.restored = Some(self.stage(&store, job).await?),
+            JobKind::Install => anyhow::bail!("only the supervisor replaces a tablet's data"),
+        }
+        Ok(())
+    }
+
+    async fn copy(&self, store: &Store, job: &Job, work_dir: PathBuf) -> anyhow::Result<CopyFacts> {
+        let take = Take {
+            shelf: self.shelf(job.lineage),
+            id: job.id.name.clone(),
+            tablet: self.tablet.alias.to_string(),
+            epoch: job.epoch.0,
+            server: self.own_server(),
+            work_dir,
+            pace: self.pace.clone(),
+            local: false,
+        };
+        let it = Box::pin(vt_backup::take(store, &take, &self.progress)).await?;
+        Ok(CopyFacts {
+            tablet: it.tablet,
+            server_version: it.server_version,
+            gtid: it.gtid_low,
+            begin_ms: it.begin_ms,
+            end_ms: it.end_ms,
+            bytes_data: it.bytes_data,
+            bytes_stored: it.bytes_stored,
+        })
+    }
+
+    async fn plan(&self, store: &Store, job: &Job) -> anyhow::Result<Plan> {
+        let point = job.point.as_ref().context("the job names no position")?;
+        let moment = match point.with_log {
+            true => Moment::Set(point.gtid.clone()),
+            false => Moment::Backup,
+        };
+        Ok(store
+            .plan(&self.shelf(point.lineage), &moment, Some(&point.backup))
+            .await?)
+    }
+
+    async fn stage(&self, store: &Store, job: &Job) -> anyhow::Result<RestoreFacts> {
+        let staged = Staged::new(&self.layout(), &job.id.name);
+        if let Some(facts) = staged.sealed() {
+            return Ok(facts);
+        }
+        staged.prepare()?;
+        let restore = Restore {
+            plan: self.plan(store, job).await?,
+            mysqld: self.scratch().await?,
+            data_dir: staged.dir(),
+            statements: after_restore(&self.config.credentials)?,
+        };
+        let facts = facts(Box::pin(vt_backup::restore(store, &restore, &self.progress)).await?);
+        staged.seal(&self.tablet.alias.to_string(), &facts)?;
+        Ok(facts)
+    }
+}

@@ -1,0 +1,159 @@
+//! The child process of one task, as the agent sees it. It is killed when it is dropped, and ends by itself when the agent dies.
+
+use std::{
+    os::{fd::OwnedFd, unix::net},
+    path::PathBuf,
+    time::Duration,
+};
+
+use anyhow::{Context as _, bail, ensure};
+use tokio::{
+    net::UnixStream,
+    process::{Child, Command},
+    sync::watch,
+    time::{Instant, sleep, timeout},
+};
+use vt_proto::{
+    task::{ArchiveReport, JobReport, TaskProblem, TaskReports, Tasks},
+    wire,
+};
+
+use super::{PERIOD, frames};
+
+/// A child answers at once, unless its host has no processor time for it.
+const ANSWER_LIMIT: Duration = Duration::from_secs(300);
+/// A job that shows no progress for so long is given up. One ALTER TABLE in the log may take hours.
+const STANDSTILL_LIMIT: Duration = Duration::from_secs(12 * 3_600);
+const RESTART_PAUSE: Duration = Duration::from_secs(1);
+
+/// What every child is started with.
+#[derive(Clone)]
+pub(super) struct Launcher {
+    pub config_path: PathBuf,
+    pub cluster_id: String,
+    pub pace: watch::Sender<u64>,
+}
+
+struct Process {
+    child: Child,
+    line: UnixStream,
+    order: wire::TaskOrder,
+}
+
+impl Launcher {
+    fn start(&self, tasks: Tasks) -> anyhow::Result<Process> {
+        let (ours, theirs) = net::UnixStream::pair()?;
+        ours.set_nonblocking(true)?;
+        // The program of this process, also where an upgrade has replaced its file.
+        let child = Command::new("/proc/self/exe")
+            .arg0("vt-agent")
+            .args(["task", "--config"])
+            .arg(&self.config_path)
+            .args(tasks.jobs.first().map(|_| "--background"))
+            .env_remove("NOTIFY_SOCKET")
+            .stdin(OwnedFd::from(theirs))
+            .kill_on_drop(true)
+            .spawn()
+            .context("the task's process cannot be started")?;
+        let order = wire::TaskOrder {
+            cluster_id: self.cluster_id.clone(),
+            tasks: Some(tasks.into()),
+            bytes_per_second: 0,
+        };
+        Ok(Process {
+            child,
+            line: UnixStream::from_std(ours)?,
+            order,
+        })
+    }
+
+    async fn ask(&self, process: &mut Process) -> anyhow::Result<TaskReports> {
+        let order = wire::TaskOrder {
+            bytes_per_second: *self.pace.borrow(),
+            ..std::mem::take(&mut process.order)
+        };
+        let asking = async {
+            let sent = frames::send(&mut process.line, &order).await;
+            match sent.and(frames::receive::<wire::TaskReports>(&mut process.line).await) {
+                Ok(reports) => Ok(reports.try_into()?),
+                Err(_) => bail!(
+                    "the task's process has ended ({}): see the agent's log",
+                    process.child.wait().await?
+                ),
+            }
+        };
+        timeout(ANSWER_LIMIT, asking)
+            .await
+            .context("the task's process does not answer")?
+    }
+
+    /// Runs the one job of `tasks` to its end.
+    pub(super) async fn job(self, tasks: Tasks, says: watch::Sender<JobReport>) {
+        let following = async {
+            let (mut process, mut moved) = (self.start(tasks)?, Instant::now());
+            while !says.borrow().has_ended() {
+                let report = self
+                    .ask(&mut process)
+                    .await?
+                    .jobs
+                    .pop()
+                    .context("the task's process has no job")?;
+                if says.send_replace(report.clone()) != report {
+                    moved = Instant::now();
+                }
+                ensure!(
+                    moved.elapsed() < STANDSTILL_LIMIT,
+                    "the job has made no progress for hours in step '{}'",
+                    report.step
+                );
+                sleep(PERIOD).await;
+            }
+            Ok(())
+        };
+        if let Err(error) = following.await {
+            says.send_modify(|it| {
+                it.problem = Some(TaskProblem {
+                    code: "task.died".to_owned(),
+                    message: format!("{error:#}"),
+                })
+            });
+        }
+        let report = says.borrow();
+        match &report.problem {
+            Some(it) => tracing::warn!(
+                name = report.id.name,
+                code = it.code,
+                error = it.message,
+                "a job has failed"
+            ),
+            None => tracing::info!(kind = ?report.id.kind, name = report.id.name, "a job is done"),
+        }
+    }
+
+    /// Keeps an archiver running.
+    pub(super) async fn archive(self, tasks: Tasks, says: watch::Sender<ArchiveReport>) {
+        loop {
+            let Err(error) = self.follow_archiver(tasks.clone(), &says).await;
+            tracing::warn!(%error, "the archiver is started again");
+            says.send_modify(|it| it.problem = Some(format!("{error:#}")));
+            sleep(RESTART_PAUSE).await;
+        }
+    }
+
+    async fn follow_archiver(
+        &self,
+        tasks: Tasks,
+        says: &watch::Sender<ArchiveReport>,
+    ) -> anyhow::Result<std::convert::Infallible> {
+        let mut process = self.start(tasks)?;
+        loop {
+            says.send_replace(
+                self.ask(&mut process)
+                    .await?
+                    .archive
+                    .context("the task's process does not archive")?,
+            );
+            sleep(PERIOD).await;
+        }
+    }
+}

@@ -1,0 +1,30 @@
+//! Messages between an agent and the child process of a task: a length, then protobuf. The agent asks, and the child answers.
+
+use std::io;
+
+use prost::Message;
+use tokio::{
+    io::{AsyncReadExt, AsyncWriteExt},
+    net::UnixStream,
+};
+
+/// Far above the GTID sets and table names that a message holds.
+const LENGTH_MAX: u64 = 16 << 20;
+
+pub async fn send(line: &mut UnixStream, message: &impl Message) -> io::Result<()> {
+    let mut bytes = (message.encoded_len() as u64).to_be_bytes().to_vec();
+    message.encode(&mut bytes)?;
+    line.write_all(&bytes).await
+}
+
+pub async fn receive<M: Message + Default>(line: &mut UnixStream) -> io::Result<M> {
+    let length = line.read_u64().await?;
+    if length > LENGTH_MAX {
+        return Err(io::Error::other(format!(
+            "a message of {length} bytes is too long"
+        )));
+    }
+    let mut bytes = vec![0; length as usize];
+    line.read_exact(&mut bytes).await?;
+    Ok(M::decode(&bytes[..])?)
+}

@@ -1,0 +1,34 @@
+//! Decisions about backups: who archives, when and where a copy is made and verified, what expires, how a restore goes on.
+//!
+//! Unlike a failover, these decisions read the wall clock, because schedules and retention are in UTC. Only the restore of a whole
+//! replica set changes that set's record.
+
+mod alarms;
+mod archive;
+pub mod calendar;
+mod copies;
+mod orders;
+mod restores;
+pub mod retention;
+mod scene;
+mod schedule;
+mod stock;
+mod workers;
+
+pub use alarms::{ALARMS, Stocktaking, alarms};
+pub use copies::waits_for;
+pub use orders::{reign, tasks};
+pub(crate) use restores::{has_data, installing, interrupted, may_replace, of_older_lineage};
+pub use scene::{Commit, Scene, backups_of, restores_of};
+pub use schedule::next_ms;
+pub use stock::{COLLECT_MS_MAX, Finding, note};
+pub(crate) use workers::unfit;
+
+/// The next step for one replica set, if there is one.
+pub fn decide(scene: &Scene<'_>) -> Option<Commit> {
+    restores::decide(scene)
+        .or_else(|| archive::decide(scene))
+        .or_else(|| copies::decide(scene))
+        .or_else(|| schedule::decide(scene))
+        .or_else(|| retention::decide(scene))
+}

@@ -1,0 +1,137 @@
+//! What is wrong with the backups of a replica set, and what to do about it. `vtctl` and the metrics show the same list.
+
+use vt_proto::{
+    backups::{Backup, BackupState, HOUR_MS},
+    task::TaskProblem,
+};
+
+use super::Scene;
+
+/// A scheduled backup may take so long, with its proof.
+const LATE_MS: u64 = 2 * HOUR_MS;
+/// The archive may be so far behind.
+const LAG_MS_MAX: u64 = 30_000;
+
+/// What the leader saw when it looked into the store last.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Stocktaking {
+    /// Every moment between these two can be restored.
+    pub from_ms: Option<u64>,
+    pub until_ms: Option<u64>,
+    /// Transactions after the newest backup that the archive lacks.
+    pub gap_transactions: u64,
+    /// Why the leader cannot use the store.
+    pub problem: Option<String>,
+    /// The first problem that the last check found.
+    pub damage: Option<String>,
+}
+
+type Check = fn(&Scene<'_>, &Stocktaking) -> Option<String>;
+
+/// Every alarm by its code.
+pub const ALARMS: [(&str, Check); 9] = [
+    ("store.unusable", |_, stock| stock.problem.clone()),
+    ("store.damaged", |_, stock| stock.damage.clone()),
+    ("archive.diverged", diverged),
+    ("archive.gap", gap),
+    ("archive.behind", behind),
+    ("archive.space", space),
+    ("backup.failed", failed),
+    ("backup.overdue", overdue),
+    ("restore.slow", slow),
+];
+
+/// The alarms that are on.
+pub fn alarms(scene: &Scene<'_>, stock: &Stocktaking) -> Vec<TaskProblem> {
+    let raised = ALARMS.iter().filter_map(|(code, check)| {
+        Some(TaskProblem {
+            code: (*code).to_owned(),
+            message: check(scene, stock)?,
+        })
+    });
+    raised.collect()
+}
+
+fn diverged(scene: &Scene<'_>, _: &Stocktaking) -> Option<String> {
+    scene.archive().filter(|it| it.diverged)?.problem.clone()
+}
+
+fn gap(scene: &Scene<'_>, stock: &Stocktaking) -> Option<String> {
+    let (count, set) = (stock.gap_transactions, &scene.set.name);
+    (count > 0).then(|| format!("the archive lacks {count} transactions after the newest backup: run `vtctl backup create {set}`"))
+}
+
+impl Scene<'_> {
+    /// How far the archive is behind, at most; None where the set has none.
+    pub fn archive_lag_ms(&self, stock: &Stocktaking) -> Option<u64> {
+        let reported = self.archive().map(|it| it.fresh_ms).filter(|at| *at > 0);
+        let known = self
+            .policy
+            .archived_ms
+            .max(self.policy.since_ms)
+            .max(stock.until_ms.unwrap_or(0));
+        self.policy
+            .rules
+            .archive
+            .then(|| self.age_ms(reported.unwrap_or(known)))
+    }
+}
+
+fn behind(scene: &Scene<'_>, stock: &Stocktaking) -> Option<String> {
+    let seconds = scene
+        .archive_lag_ms(stock)
+        .filter(|lag| *lag > LAG_MS_MAX)?
+        / 1_000;
+    let why = match scene.archive() {
+        Some(report) => report.problem.as_deref().unwrap_or("it is catching up"),
+        None => "no tablet archives; see `vtctl tablet list`",
+    };
+    Some(format!("the archive is {seconds} s behind: {why}"))
+}
+
+fn space(scene: &Scene<'_>, _: &Stocktaking) -> Option<String> {
+    let mut reports = scene.tablets().filter_map(|it| scene.answer(&it.alias));
+    let short = reports.find(|it| it.tasks.as_ref().is_some_and(|it| it.short_of_space))?;
+    Some(format!(
+        "{} is short of disk space and purges binary logs early, even unarchived ones: make room",
+        short.tablet.alias
+    ))
+}
+
+fn failed(scene: &Scene<'_>, _: &Stocktaking) -> Option<String> {
+    let last = scene
+        .backups()
+        .filter(|it| !it.is_under_way() && it.state != BackupState::Deleting)
+        .last()?;
+    Some(format!("backup {}: {}", last.id, last.error.as_ref()?))
+}
+
+fn overdue(scene: &Scene<'_>, _: &Stocktaking) -> Option<String> {
+    let rules = &scene.policy.rules;
+    let (since_ms, allowed_ms) = match scene.newest_proven().map(Backup::time_ms) {
+        Some(time_ms) => (time_ms, rules.every_ms? + LATE_MS),
+        None if rules.archive || rules.every_ms.is_some() => (scene.policy.since_ms, LATE_MS),
+        None => return None,
+    };
+    let (age_ms, set) = (scene.age_ms(since_ms), &scene.set.name);
+    (age_ms > allowed_ms).then(|| {
+        format!(
+            "no verified backup for {} h: run `vtctl backup create {set}`",
+            age_ms / HOUR_MS
+        )
+    })
+}
+
+fn slow(scene: &Scene<'_>, _: &Stocktaking) -> Option<String> {
+    let (took_ms, wanted_ms) = (
+        scene.newest_proven()?.proof.as_ref()?.took_ms,
+        scene.policy.rules.restore_ms_max?,
+    );
+    (took_ms > wanted_ms).then(|| {
+        format!(
+            "the last test restore took {} s, and --rto is {} s",
+            took_ms / 1_000,
+            wanted_ms / 1_000
+        )
+    })
+}

@@ -1,0 +1,148 @@
+//! A backup from its request to its proof: it gets a tablet, is copied, gets a tablet again, and is verified.
+
+use vt_proto::{
+    audit::EventKind,
+    backups::{Backup, BackupState},
+    ids::TabletAlias,
+    task::TaskProblem,
+};
+
+use super::{Commit, Scene, orders, workers};
+
+/// After so many failures the copy or the proof is given up.
+const FAILURES_MAX: usize = 3;
+/// Between a failure and the next attempt.
+const RETRY_MS: u64 = 2_000;
+/// How long a copy waits for the archive to begin. A copy without a log is better than none.
+const ARCHIVE_PATIENCE_MS: u64 = 30_000;
+/// Another tablet would meet these too.
+const LASTING: [&str; 2] = ["backup.engine", "backup.encrypted"];
+/// These speak against the backup, and not against the host that verifies it.
+const DAMAGE: [&str; 5] = [
+    "store.damaged",
+    "store.missing",
+    "verify.start",
+    "verify.position",
+    "verify.content",
+];
+
+pub(super) fn decide(scene: &Scene<'_>) -> Option<Commit> {
+    let mut under_way = scene.backups().filter(|it| it.is_under_way());
+    under_way.find_map(|backup| match &backup.worker {
+        Some(worker) => follow(scene, backup, worker),
+        None => {
+            let worker = next_worker(scene, backup).ok()?;
+            let mut begun = Backup {
+                worker: Some(worker.clone()),
+                attempt: backup.attempt + 1,
+                ..backup.clone()
+            };
+            let mut what = format!("gets a test restore on {worker}");
+            if backup.state == BackupState::Copying {
+                begun.lineage = scene.policy.lineage;
+                what = format!("is copied from {worker}");
+            }
+            Some(scene.with_backup(begun, EventKind::BackupBegun, &what))
+        }
+    })
+}
+
+/// Why a backup of the set has no tablet yet.
+pub fn waits_for(scene: &Scene<'_>) -> Option<String> {
+    let mut waiting = scene
+        .backups()
+        .filter(|it| it.is_under_way() && it.worker.is_none());
+    waiting.find_map(|backup| next_worker(scene, backup).err())
+}
+
+fn next_worker<'a>(scene: &Scene<'a>, backup: &Backup) -> Result<&'a TabletAlias, String> {
+    let is_archived = scene
+        .archive()
+        .is_some_and(|it| it.fresh_ms > 0 || it.problem.is_some());
+    let why = if !scene.is_stable() {
+        "the replica set has no stable primary"
+    } else if scene.policy.collecting_until_ms > scene.now.unix_ms {
+        "unused objects are being deleted from the store"
+    } else if !backup.failed_on.is_empty() && scene.age_ms(backup.changed_ms) < RETRY_MS {
+        "the last attempt has just failed"
+    } else if scene.policy.rules.archive
+        && !is_archived
+        && scene.age_ms(backup.asked_ms) < ARCHIVE_PATIENCE_MS
+    {
+        "the archive is starting"
+    } else {
+        return workers::choose(scene, backup);
+    };
+    Err(why.to_owned())
+}
+
+fn follow(scene: &Scene<'_>, backup: &Backup, worker: &TabletAlias) -> Option<Commit> {
+    let mut next = Backup {
+        worker: None,
+        ..backup.clone()
+    };
+    let report = scene.job(worker, &orders::backup_job(backup));
+    if let Some(report) = report.filter(|it| it.has_ended()) {
+        if let Some(problem) = &report.problem {
+            return Some(failed(scene, next, worker, problem));
+        }
+        (next.error, next.failed_on) = (None, Vec::new());
+        if backup.state == BackupState::Copying {
+            (next.state, next.copy) = (BackupState::Verifying, report.copy.clone());
+            return Some(scene.with_backup(next, EventKind::BackupStored, "is stored"));
+        }
+        (next.state, next.proof) = (BackupState::Verified, report.restored.clone());
+        next.verified_ms = Some(scene.now.unix_ms);
+        return Some(scene.with_backup(
+            next,
+            EventKind::BackupVerified,
+            "has passed its test restore",
+        ));
+    }
+    if scene.is_gone(worker) {
+        let problem = TaskProblem {
+            code: "task.silent".to_owned(),
+            message: "the agent has stopped answering".to_owned(),
+        };
+        return Some(failed(scene, next, worker, &problem));
+    }
+    let promoted = orders::is_in_the_way(scene.set, backup, worker)
+        .then_some("takes part in a change of primary");
+    let why = promoted.or_else(|| workers::is_needed(scene, worker))?;
+    // The tablet that was asked for may never be free again.
+    next.asked_tablet = None;
+    Some(scene.with_backup(
+        next,
+        EventKind::BackupYielded,
+        &format!("starts again, because {worker} {why}"),
+    ))
+}
+
+fn failed(
+    scene: &Scene<'_>,
+    mut backup: Backup,
+    worker: &TabletAlias,
+    problem: &TaskProblem,
+) -> Commit {
+    let error = format!("{worker}: {} ({})", problem.message, problem.code);
+    let code = problem.code.as_str();
+    backup.failed_on.push(worker.clone());
+    let has_nobody = backup.state == BackupState::Copying && backup.asked_tablet.is_some();
+    if backup.failed_on.len() >= FAILURES_MAX || LASTING.contains(&code) || has_nobody {
+        backup.state = match backup.state {
+            BackupState::Copying => BackupState::Failed,
+            _ if DAMAGE.contains(&code) => BackupState::Damaged,
+            _ if backup.verified_ms.is_some() => BackupState::Verified,
+            _ => BackupState::Stored,
+        };
+    }
+    let (kind, what) = match backup.state {
+        BackupState::Damaged => (EventKind::BackupDamaged, "cannot be restored"),
+        BackupState::Failed => (EventKind::BackupFailed, "has failed"),
+        _ if backup.is_under_way() => (EventKind::BackupYielded, "is tried again"),
+        _ => (EventKind::BackupFailed, "could not be verified"),
+    };
+    let what = format!("{what}: {error}");
+    backup.error = Some(error);
+    scene.with_backup(backup, kind, &what)
+}

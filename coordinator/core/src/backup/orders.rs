@@ -1,0 +1,113 @@
+//! Records -> the tasks of one tablet. Never of health, like the rest of a desired state.
+
+use vt_proto::{
+    backups::{Backup, BackupState, Restore, RestoreKind, RestoreState},
+    ids::TabletAlias,
+    task::{Job, JobId, JobKind, Reign, SchemaPair, Tasks},
+    topology::{Phase, ReplicaSet},
+};
+
+use super::scene::{backups_of, restores_of};
+use crate::state::{State, Versioned};
+
+/// None where the tablet's replica set is not backed up.
+pub fn tasks(state: &State, record: &Versioned<ReplicaSet>, alias: &TabletAlias) -> Option<Tasks> {
+    let set = &record.value;
+    let Versioned {
+        revision,
+        value: policy,
+    } = state.backup_policies.get(&set.name)?;
+    let copies = backups_of(state, &set.name)
+        .filter(|it| it.worker.as_ref() == Some(alias) && !is_in_the_way(set, it, alias))
+        .map(|it| Job {
+            id: backup_job(it),
+            lineage: it.lineage,
+            epoch: set.epoch,
+            point: None,
+            schemas: Vec::new(),
+            tables: Vec::new(),
+        });
+    let restores = restores_of(state, &set.name)
+        .filter(|it| it.is_under_way() && it.workers.contains(alias))
+        .map(|it| Job {
+            id: restore_job(it),
+            lineage: it.point.lineage,
+            epoch: it.epoch,
+            point: Some(it.point.clone()),
+            schemas: schemas(state, it),
+            tables: it.side.iter().flat_map(|it| it.tables.clone()).collect(),
+        });
+    Some(Tasks {
+        revision: record.revision.max(*revision).0,
+        store: state.stores.get(&policy.store)?.value.clone(),
+        lineage: policy.lineage,
+        origin: policy.origin.clone(),
+        reign: reign(state, set),
+        archives: policy.archiver.as_ref() == Some(alias),
+        archived: policy.rules.archive.then(|| policy.archived.clone()),
+        jobs: copies.chain(restores).collect(),
+    })
+}
+
+/// Whether the tablet is primary or about to be. The order that promotes it ends its job too.
+pub(super) fn is_in_the_way(set: &ReplicaSet, backup: &Backup, alias: &TabletAlias) -> bool {
+    let is_primary = set.primary.as_ref() == Some(alias);
+    match &set.phase {
+        Phase::Stable => is_primary && !backup.allow_primary,
+        Phase::Switching { candidate, .. } => is_primary || candidate == alias,
+        Phase::Establishing => is_primary,
+        Phase::Revoking { previous, .. } => previous == alias,
+        Phase::Forming => true,
+    }
+}
+
+pub(super) fn backup_job(backup: &Backup) -> JobId {
+    let kind = match backup.state {
+        BackupState::Copying => JobKind::Copy,
+        _ => JobKind::Verify,
+    };
+    JobId {
+        kind,
+        name: backup.id.clone(),
+        attempt: backup.attempt,
+    }
+}
+
+pub(super) fn restore_job(restore: &Restore) -> JobId {
+    let kind = match (restore.kind, restore.state) {
+        (RestoreKind::Keyspace, _) => JobKind::Beside,
+        (_, RestoreState::Installing) => JobKind::Install,
+        _ => JobKind::Stage,
+    };
+    JobId {
+        kind,
+        name: restore.id.clone(),
+        attempt: restore.attempt,
+    }
+}
+
+/// None while the set has no open primary.
+pub fn reign(state: &State, set: &ReplicaSet) -> Option<Reign> {
+    let is_open = matches!(set.phase, Phase::Stable | Phase::Switching { .. });
+    let primary = set.primary.as_ref().filter(|_| is_open)?;
+    Some(Reign {
+        epoch: set.epoch,
+        primary: primary.clone(),
+        mysql: state.tablets.get(primary)?.value.mysql.clone(),
+        start_gtid: set.start_gtid.clone(),
+    })
+}
+
+fn schemas(state: &State, restore: &Restore) -> Vec<SchemaPair> {
+    let Some(side) = &restore.side else {
+        return Vec::new();
+    };
+    let shards = state.shards_in(&side.into).map(|it| &it.value);
+    shards
+        .filter(|shard| shard.replica_set == restore.set)
+        .map(|shard| SchemaPair {
+            from: shard.range.schema_name(&side.keyspace),
+            to: shard.schema_name(),
+        })
+        .collect()
+}

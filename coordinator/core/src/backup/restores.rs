@@ -1,0 +1,335 @@
+//! How a restore goes on.
+//!
+//! Tablets restore into a directory next to their own. Until all have done so, a failure or a cancellation changes nothing. Then one
+//! commit tells them to start on it; for a whole replica set that commit also begins a new lineage.
+
+use std::cmp::Reverse;
+
+use vt_proto::{
+    audit::EventKind,
+    backups::{BackupPolicy, Origin, Restore, RestoreFacts, RestoreKind, RestoreState},
+    epoch::Epoch,
+    gtid::GtidSet,
+    ids::{ReplicaSetName, TabletAlias},
+    report::Report,
+    task::JobReport,
+    topology::{FinishedEpoch, Phase, ReplicaSet},
+};
+
+use super::{Commit, Scene, orders::restore_job, restores_of, workers};
+use crate::{
+    command::{RecordKey, RecordValue},
+    state::State,
+};
+
+/// So often tables are restored again after a change of primary or the loss of the worker.
+const ATTEMPTS_MAX: u32 = 3;
+
+/// Why the set must not choose a primary now: some tablets may still have their former data.
+pub(crate) fn installing(state: &State, set: &ReplicaSetName) -> Option<String> {
+    state.backup_policies.get(set)?;
+    let restore = restores_of(state, set)
+        .find(|it| it.kind == RestoreKind::ReplicaSet && it.state == RestoreState::Installing)?;
+    Some(format!(
+        "its tablets start on the data of {}: see `vtctl restore list`, and delete a tablet that cannot",
+        restore.id
+    ))
+}
+
+/// Why a host that has missed the restore of its set is refused. As a replica it would lose its data to a copy.
+pub(crate) fn of_older_lineage(state: &State, report: &Report) -> Option<String> {
+    let tablet = &report.tablet;
+    let lineage = state
+        .backup_policies
+        .get(&tablet.replica_set)?
+        .value
+        .lineage;
+    let is_known = state
+        .tablets
+        .get(&tablet.alias)
+        .is_some_and(|it| it.value.mysql == tablet.mysql);
+    (!is_known && (1..lineage).contains(&report.promised.0)).then(|| {
+        format!("{} has data from before replica set {} was restored: stop its agent and mysqld, save what you need, and empty their data directories", tablet.alias, tablet.replica_set)
+    })
+}
+
+/// A restore in a copy of the topology. It may have ended since, and must not replace data a second time.
+pub(crate) fn interrupted(mut restore: Restore) -> Restore {
+    if restore.is_under_way() {
+        restore.state = RestoreState::Failed;
+        restore.error = Some("the coordinators began again from a copy of the topology".to_owned());
+    }
+    restore
+}
+
+/// Whether a tablet has transactions, or may have while its mysqld is down.
+pub(crate) fn has_data(report: &Report) -> bool {
+    match &report.gtid {
+        Some(gtid) => !gtid.executed.is_empty() || !gtid.received.is_empty(),
+        None => report.incarnation.0 > 0 && !report.amnesiac,
+    }
+}
+
+/// Whether the set can do without the data of this tablet.
+pub(crate) fn may_replace(scene: &Scene<'_>, alias: &TabletAlias) -> Result<(), String> {
+    let set = scene.set;
+    let primary = set.primary.as_ref().and_then(|it| scene.answer(it));
+    if !scene.is_stable() || primary.is_none_or(|it| it.serving != Some(set.epoch)) {
+        return Err(format!(
+            "replica set {} has no open primary: wait for one, or use `vtctl restore replica-set`",
+            set.name
+        ));
+    }
+    if scene.is_primary(alias) {
+        return Err(format!(
+            "{alias} is the primary: run `vtctl replica-set switchover {}` first",
+            set.name
+        ));
+    }
+    let others = set
+        .ackers
+        .iter()
+        .filter(|it| *it != alias)
+        .filter_map(|it| scene.answer(it));
+    let intact = others
+        .filter(|it| !it.amnesiac && it.replication.as_ref().is_some_and(|it| it.hears_source()));
+    if set.ackers.contains(alias) && intact.count() < set.durability.acks() as usize {
+        return Err(format!(
+            "writes need the acknowledgements of {alias}: add a replica first"
+        ));
+    }
+    Ok(())
+}
+
+pub(super) fn decide(scene: &Scene<'_>) -> Option<Commit> {
+    scene
+        .restores()
+        .filter(|it| it.is_under_way())
+        .find_map(|restore| {
+            let step = match (restore.kind, restore.state) {
+                (RestoreKind::Keyspace, _) => beside(scene, restore),
+                (_, RestoreState::Running) => stage(scene, restore),
+                _ => install(scene, restore),
+            };
+            step.unwrap_or_else(|error| {
+                let what = format!("has failed: {error}");
+                let failed = Restore {
+                    state: RestoreState::Failed,
+                    error: Some(error),
+                    ..restore.clone()
+                };
+                Some(scene.with_restore(failed, EventKind::RestoreFailed, &what))
+            })
+        })
+}
+
+/// A commit, nothing yet, or why the restore has failed.
+type Step = Result<Option<Commit>, String>;
+
+/// What one worker has restored; None while it works.
+fn outcome<'a>(
+    scene: &Scene<'a>,
+    restore: &Restore,
+    worker: &TabletAlias,
+) -> Result<Option<&'a RestoreFacts>, String> {
+    match scene.job(worker, &restore_job(restore)) {
+        Some(JobReport {
+            problem: Some(it), ..
+        }) => Err(format!("{worker}: {} ({})", it.message, it.code)),
+        _ if scene.is_gone(worker) => Err(format!("{worker} has stopped answering")),
+        report => Ok(report.and_then(|it| it.restored.as_ref())),
+    }
+}
+
+fn done(scene: &Scene<'_>, restore: &Restore, facts: &RestoreFacts) -> Commit {
+    let done = Restore {
+        state: RestoreState::Done,
+        facts: Some(facts.clone()),
+        ..restore.clone()
+    };
+    scene.with_restore(
+        done,
+        EventKind::RestoreDone,
+        &format!("is done, at {}", facts.gtid),
+    )
+}
+
+fn beside(scene: &Scene<'_>, restore: &Restore) -> Step {
+    if restore
+        .side
+        .as_ref()
+        .is_none_or(|it| !scene.state.keyspaces.contains_key(&it.into))
+    {
+        return Err("its keyspace was deleted".to_owned());
+    }
+    if let Some(worker) = restore.workers.first() {
+        let was_disturbed =
+            restore.epoch != scene.set.epoch || !scene.is_stable() || scene.is_gone(worker);
+        match outcome(scene, restore, worker) {
+            Ok(facts) => return Ok(facts.map(|facts| done(scene, restore, facts))),
+            Err(_) if was_disturbed && restore.attempt < ATTEMPTS_MAX => {}
+            Err(error) => return Err(error),
+        }
+    }
+    let able = scene
+        .tablets()
+        .filter(|it| scene.is_stable() && workers::takes_tasks(scene, &it.alias));
+    let best = able.min_by_key(|it| {
+        (
+            workers::rank(scene, it),
+            scene.jobs(&it.alias).len(),
+            Reverse(&it.alias),
+        )
+    });
+    Ok(best.map(|tablet| {
+        let begun = Restore {
+            workers: vec![tablet.alias.clone()],
+            attempt: restore.attempt + 1,
+            epoch: scene.set.epoch,
+            ..restore.clone()
+        };
+        scene.with_restore(
+            begun,
+            EventKind::RestoreBegun,
+            &format!("runs on {}", tablet.alias),
+        )
+    }))
+}
+
+fn stage(scene: &Scene<'_>, restore: &Restore) -> Step {
+    let outcomes = restore.workers.iter().map(|it| outcome(scene, restore, it));
+    let staged: Vec<_> = outcomes.collect::<Result<_, _>>()?;
+    let reports: Option<Vec<&Report>> = restore.workers.iter().map(|it| scene.answer(it)).collect();
+    let (Some(Some(facts)), Some(reports), false) =
+        (staged.first(), reports, staged.contains(&None))
+    else {
+        return Ok(None);
+    };
+    if staged.iter().flatten().any(|it| it.gtid != facts.gtid) {
+        return Err("the tablets have reached different positions".to_owned());
+    }
+    if let Some(report) = reports.iter().find(|it| !restore.replace && has_data(it)) {
+        return Err(format!(
+            "{} has got data meanwhile: use --replace to set them aside",
+            report.tablet.alias
+        ));
+    }
+    let mut next = Restore {
+        state: RestoreState::Installing,
+        facts: Some((*facts).clone()),
+        ..restore.clone()
+    };
+    if restore.kind == RestoreKind::ReplicaSet {
+        let promised = reports.iter().map(|it| it.promised);
+        next.epoch = promised
+            .fold(scene.set.epoch.max(restore.epoch), Epoch::max)
+            .next();
+        return begin_lineage(scene, next, &facts.gtid).map(Some);
+    }
+    may_replace(scene, &restore.workers[0])?;
+    let primary = scene
+        .set
+        .primary
+        .as_ref()
+        .and_then(|it| scene.answer(it)?.gtid.as_ref());
+    if primary.is_none_or(|it| !it.executed.contains(&facts.gtid)) {
+        return Err("the primary lacks transactions of the restored data: try again".to_owned());
+    }
+    next.epoch = scene.set.epoch;
+    Ok(Some(scene.with_restore(
+        next,
+        EventKind::RestoreInstalling,
+        "replaces the data of its tablet",
+    )))
+}
+
+/// The set forms again of the tablets that have the restored data. The others are deleted.
+fn begin_lineage(scene: &Scene<'_>, restore: Restore, gtid: &GtidSet) -> Result<Commit, String> {
+    let (state, epoch) = (scene.state, restore.epoch);
+    let what = format!("begins lineage {epoch} of {} at {gtid}", scene.set.name);
+    let mut commit = scene.with_restore(restore.clone(), EventKind::RestoreInstalling, &what);
+    for alias in scene
+        .tablets()
+        .map(|it| &it.alias)
+        .filter(|it| !restore.workers.contains(it))
+    {
+        if scene.answer(alias).is_some() {
+            return Err(format!(
+                "{alias} has appeared meanwhile and may have newer data: look at it, and restore again"
+            ));
+        }
+        commit.delete(state, RecordKey::Tablet(alias.clone()));
+        if state.drains.contains_key(alias) {
+            commit.delete(state, RecordKey::Drain(alias.clone()));
+        }
+    }
+    let set = ReplicaSet {
+        name: scene.set.name.clone(),
+        epoch,
+        phase: Phase::Forming,
+        primary: None,
+        durability: scene.set.durability,
+        ackers: Default::default(),
+        start_gtid: gtid.clone(),
+        restart_after: None,
+        leaving: None,
+        raising: None,
+        locked_out: Default::default(),
+        given_up: 0,
+        writer: None,
+        // A tablet whose former disk comes back learns from this which of its transactions do not count.
+        history: vec![FinishedEpoch {
+            epoch: Epoch(epoch.0 - 1),
+            primary: restore.workers[0].clone(),
+            kept: gtid.clone(),
+        }],
+    };
+    let policy = BackupPolicy {
+        lineage: epoch.0,
+        origin: Some(Origin {
+            lineage: restore.point.lineage,
+            gtid: gtid.clone(),
+        }),
+        archiver: None,
+        archived: GtidSet::new(),
+        archived_ms: 0,
+        since_ms: scene.now.unix_ms,
+        gap: GtidSet::new(),
+        ..scene.policy.clone()
+    };
+    commit.put(state, RecordValue::ReplicaSet(set));
+    commit.put(state, RecordValue::BackupPolicy(policy));
+    Ok(commit)
+}
+
+fn install(scene: &Scene<'_>, restore: &Restore) -> Step {
+    let facts = restore.facts.as_ref().ok_or("nothing was staged")?;
+    let is_whole_set = restore.kind == RestoreKind::ReplicaSet;
+    let left = || {
+        restore
+            .workers
+            .iter()
+            .filter(|it| scene.state.tablets.contains_key(it))
+    };
+    left().next().ok_or("its tablets were deleted")?;
+    for worker in left() {
+        let is_installed = match outcome(scene, restore, worker) {
+            // To give up would let the set form of old and restored data.
+            Err(_) if is_whole_set => false,
+            outcome => outcome?.is_some(),
+        };
+        let position = scene.answer(worker).and_then(|it| it.gtid.as_ref());
+        let runs = position.is_some_and(|it| {
+            it.executed == facts.gtid || !is_whole_set && it.executed.contains(&facts.gtid)
+        });
+        if !is_installed || !runs {
+            return Ok(None);
+        }
+    }
+    let mut commit = done(scene, restore, facts);
+    if is_whole_set {
+        // The new lineage gets a copy of its own, so that the old one can expire.
+        commit.put(scene.state, RecordValue::Backup(scene.new_backup()));
+    }
+    Ok(Some(commit))
+}

@@ -1,0 +1,95 @@
+//! Which backups expire. Only proven backups count, and ages are measured from the newest proven one: when backups stop or fail,
+//! nothing expires.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use vt_proto::{
+    audit::EventKind,
+    backups::{Backup, BackupRules, BackupState},
+};
+
+use super::{Commit, Scene, calendar};
+use crate::command::RecordKey;
+
+/// So many of the newest proven backups stay, however old they are.
+const PROVEN_MIN: usize = 2;
+/// Records of failed backups, and of restores that have ended, that are kept for people to read.
+const ENDED_MAX: usize = 10;
+
+/// The backups that may go. `backups` are oldest first.
+pub fn expired<'a>(rules: &BackupRules, backups: &[&'a Backup]) -> Vec<&'a Backup> {
+    let all = || backups.iter().copied().filter(|it| !it.pinned);
+    let failed = all().rev().filter(|it| it.state == BackupState::Failed);
+    let mut expired: Vec<&Backup> = failed.skip(ENDED_MAX).collect();
+    let proven: Vec<&Backup> = backups
+        .iter()
+        .copied()
+        .filter(|it| it.is_proven())
+        .collect();
+    let (Some(newest), Some(floor)) = (proven.last(), proven.iter().nth_back(PROVEN_MIN - 1))
+    else {
+        return expired;
+    };
+    let now_ms = newest.time_ms();
+    let mut kept = BTreeSet::new();
+    if rules.archive {
+        // The oldest moment that is promised needs a copy from before it.
+        let start = proven
+            .iter()
+            .rfind(|it| it.time_ms() + rules.log_ms <= now_ms);
+        kept.extend(start.or(proven.first()).map(|it| &it.id));
+        // That copy must be followed by others, or the log could never be shortened.
+        kept.extend(
+            proven
+                .iter()
+                .filter(|it| it.time_ms() + rules.log_ms > now_ms)
+                .map(|it| &it.id),
+        );
+    }
+    let periods = [
+        (calendar::week as fn(u64) -> u64, rules.keep_weekly),
+        (calendar::month, rules.keep_monthly),
+    ];
+    for (period, count) in periods.into_iter().filter(|(_, count)| *count > 0) {
+        let last: BTreeMap<u64, &String> = proven
+            .iter()
+            .map(|it| (period(it.time_ms()), &it.id))
+            .collect();
+        kept.extend(last.into_values().rev().take(count as usize));
+    }
+    let before_ms = now_ms.saturating_sub(rules.keep_ms).min(floor.time_ms());
+    expired.extend(all().filter(|it| {
+        it.time_ms() < before_ms
+            && !it.is_under_way()
+            && it.state != BackupState::Deleting
+            && !kept.contains(&it.id)
+    }));
+    expired
+}
+
+/// From when on the archive is kept.
+pub fn log_from_ms(scene: &Scene<'_>) -> u64 {
+    let newest_ms = scene.newest_proven().map_or(0, Backup::time_ms);
+    newest_ms.saturating_sub(scene.policy.rules.log_ms)
+}
+
+pub(super) fn decide(scene: &Scene<'_>) -> Option<Commit> {
+    let ended = || scene.restores().filter(|it| !it.is_under_way());
+    if ended().count() > ENDED_MAX {
+        let mut commit = scene.with_policy(|_| ());
+        commit.delete(
+            scene.state,
+            RecordKey::Restore(scene.set.name.clone(), ended().next()?.id.clone()),
+        );
+        return Some(commit);
+    }
+    let backups: Vec<&Backup> = scene.backups().collect();
+    let backup = expired(&scene.policy.rules, &backups)
+        .into_iter()
+        .find(|it| !scene.is_read(it))?;
+    let deleting = Backup {
+        state: BackupState::Deleting,
+        ..backup.clone()
+    };
+    Some(scene.with_backup(deleting, EventKind::BackupExpired, "has expired"))
+}

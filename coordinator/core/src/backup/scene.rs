@@ -1,0 +1,223 @@
+//! What decisions about the backups of one replica set look at, and the commits that they make.
+
+use vt_proto::{
+    audit::EventKind,
+    backups::{Backup, BackupPolicy, Restore},
+    ids::{ReplicaSetName, TabletAlias},
+    report::Report,
+    task::{ArchiveReport, JobId, JobReport},
+    topology::{AuditEvent, Phase, ReplicaSet, Tablet},
+};
+
+use super::calendar;
+use crate::{
+    command::{Change, Command, RecordKey, RecordValue},
+    event::Now,
+    health::Health,
+    members::Members,
+    state::State,
+};
+
+/// A worker that is silent for so long loses its job.
+const WORKER_SILENCE_MS: u64 = 60_000;
+
+/// The backups of a replica set, oldest first.
+pub fn backups_of<'a>(
+    state: &'a State,
+    set: &'a ReplicaSetName,
+) -> impl Iterator<Item = &'a Backup> {
+    let from = state.backups.range((set.clone(), String::new())..);
+    from.map(|(_, it)| &it.value)
+        .take_while(move |it| it.set == *set)
+}
+
+/// The restores of a replica set, oldest first.
+pub fn restores_of<'a>(
+    state: &'a State,
+    set: &'a ReplicaSetName,
+) -> impl Iterator<Item = &'a Restore> {
+    let from = state.restores.range((set.clone(), String::new())..);
+    from.map(|(_, it)| &it.value)
+        .take_while(move |it| it.set == *set)
+}
+
+/// Changes of records, and the events that explain them.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Commit {
+    pub changes: Vec<Change>,
+    pub events: Vec<AuditEvent>,
+}
+
+impl Commit {
+    /// Writes a record, in place of an earlier change of it in this commit.
+    pub(crate) fn put(&mut self, state: &State, value: RecordValue) {
+        let key = value.key();
+        self.changes.retain(|change| change.key != key);
+        self.changes
+            .push(Change::put(state.revision_of(&key), value));
+    }
+
+    pub(crate) fn delete(&mut self, state: &State, key: RecordKey) {
+        self.changes
+            .push(Change::delete(state.revision_of(&key), key));
+    }
+
+    pub(crate) fn append(&mut self, mut other: Commit) {
+        self.changes.append(&mut other.changes);
+        self.events.append(&mut other.events);
+    }
+
+    pub fn into_command(self, request_id: &str) -> Command {
+        Command::new(request_id.to_owned(), self.changes, self.events)
+    }
+}
+
+/// One replica set that is backed up.
+#[derive(Clone, Copy)]
+pub struct Scene<'a> {
+    pub state: &'a State,
+    pub members: &'a Members,
+    pub health: &'a Health,
+    pub set: &'a ReplicaSet,
+    pub policy: &'a BackupPolicy,
+    pub now: Now,
+}
+
+impl<'a> Scene<'a> {
+    /// None where the set has no policy, or the policy's store was removed.
+    pub fn of(
+        state: &'a State,
+        members: &'a Members,
+        health: &'a Health,
+        set: &ReplicaSetName,
+        now: Now,
+    ) -> Option<Self> {
+        let policy = &state.backup_policies.get(set)?.value;
+        state.stores.get(&policy.store)?;
+        let set = &state.replica_sets.get(set)?.value;
+        Some(Self {
+            state,
+            members,
+            health,
+            set,
+            policy,
+            now,
+        })
+    }
+
+    pub fn backups(&self) -> impl Iterator<Item = &'a Backup> + use<'a> {
+        backups_of(self.state, &self.set.name)
+    }
+
+    pub fn restores(&self) -> impl Iterator<Item = &'a Restore> + use<'a> {
+        restores_of(self.state, &self.set.name)
+    }
+
+    pub fn tablets(&self) -> impl Iterator<Item = &'a Tablet> + use<'a> {
+        let state = self.state;
+        let aliases = self.members.of_set(&self.set.name);
+        aliases.filter_map(move |alias| Some(&state.tablets.get(alias)?.value))
+    }
+
+    /// What the archiver said last of the current epoch.
+    pub fn archive(&self) -> Option<&'a ArchiveReport> {
+        let tasks = self
+            .last_report(self.policy.archiver.as_ref()?)?
+            .tasks
+            .as_ref()?;
+        tasks
+            .archive
+            .as_ref()
+            .filter(|it| it.epoch == self.set.epoch)
+    }
+
+    /// What a tablet said last of its jobs.
+    pub fn jobs(&self, alias: &TabletAlias) -> &'a [JobReport] {
+        let tasks = self.last_report(alias).and_then(|it| it.tasks.as_ref());
+        tasks.map_or(&[], |it| &it.jobs)
+    }
+
+    /// The newest backup that has passed a test restore.
+    pub fn newest_proven(&self) -> Option<&'a Backup> {
+        self.backups().filter(|it| it.is_proven()).last()
+    }
+
+    pub(super) fn job(&self, alias: &TabletAlias, id: &JobId) -> Option<&'a JobReport> {
+        self.jobs(alias).iter().find(|job| job.id == *id)
+    }
+
+    pub(crate) fn answer(&self, alias: &TabletAlias) -> Option<&'a Report> {
+        self.health.answer(alias, self.now)
+    }
+
+    pub(super) fn last_report(&self, alias: &TabletAlias) -> Option<&'a Report> {
+        self.health.get(alias).map(|it| &it.report)
+    }
+
+    pub(super) fn is_gone(&self, alias: &TabletAlias) -> bool {
+        !self.state.tablets.contains_key(alias)
+            || self.health.silent_ms(alias, self.now) > WORKER_SILENCE_MS
+    }
+
+    pub(super) fn is_stable(&self) -> bool {
+        self.set.phase == Phase::Stable
+    }
+
+    pub(super) fn is_primary(&self, alias: &TabletAlias) -> bool {
+        self.set.primary.as_ref() == Some(alias)
+    }
+
+    /// Whether a restore that is under way reads this backup.
+    pub(crate) fn is_read(&self, backup: &Backup) -> bool {
+        self.restores()
+            .any(|it| it.is_under_way() && it.point.backup == backup.id)
+    }
+
+    pub(super) fn age_ms(&self, unix_ms: u64) -> u64 {
+        self.now.unix_ms.saturating_sub(unix_ms)
+    }
+
+    /// A backup that waits for a tablet, under an id that is free.
+    pub(crate) fn new_backup(&self) -> Backup {
+        let (set, now_ms) = (&self.set.name, self.now.unix_ms);
+        let id = calendar::free_id(set.as_str(), now_ms, |id| {
+            self.backups().any(|it| it.id == id)
+        });
+        Backup::asked(set.clone(), id, self.policy.lineage, now_ms)
+    }
+
+    /// Every commit writes the policy: then two decisions about one set conflict, and agents hear of their tasks.
+    pub(crate) fn with_policy(&self, change: impl FnOnce(&mut BackupPolicy)) -> Commit {
+        let (mut commit, mut policy) = (Commit::default(), self.policy.clone());
+        change(&mut policy);
+        commit.put(self.state, RecordValue::BackupPolicy(policy));
+        commit
+    }
+
+    pub(crate) fn commit(&self, value: RecordValue, kind: EventKind, message: String) -> Commit {
+        let mut commit = self.with_policy(|_| ());
+        commit.events.push(AuditEvent {
+            time_unix_ms: self.now.unix_ms,
+            kind: kind.to_string(),
+            subject: value.key().to_string(),
+            message,
+            evidence: Vec::new(),
+        });
+        commit.put(self.state, value);
+        commit
+    }
+
+    /// `what` continues the sentence "backup ID ...".
+    pub(crate) fn with_backup(&self, mut backup: Backup, kind: EventKind, what: &str) -> Commit {
+        backup.changed_ms = self.now.unix_ms;
+        let message = format!("backup {} {what}", backup.id);
+        self.commit(RecordValue::Backup(backup), kind, message)
+    }
+
+    /// `what` continues the sentence "ID ...".
+    pub(crate) fn with_restore(&self, mut restore: Restore, kind: EventKind, what: &str) -> Commit {
+        restore.changed_ms = self.now.unix_ms;
+        let message = format!("{} {what}", restore.id);
+        self.commit(RecordValue::Restore(restore), kind, message)
+    }
+}

@@ -1,0 +1,53 @@
+//! When a backup or a proof is due. Schedules are in UTC; a time that was missed is made up for once.
+
+use vt_proto::{
+    audit::EventKind,
+    backups::{Backup, BackupRules, BackupState, DAY_MS, HOUR_MS},
+};
+
+use super::{Commit, Scene};
+
+/// After a backup or proof that was given up.
+const AGAIN_MS: u64 = HOUR_MS;
+/// The newest backup is verified at least so often.
+const PROOF_MS: u64 = 7 * DAY_MS;
+
+/// The first scheduled time after this one.
+pub fn next_ms(rules: &BackupRules, after_ms: u64) -> Option<u64> {
+    let every = rules.every_ms.filter(|every| *every > 0)?;
+    Some(after_ms + every - (after_ms + every - rules.at_ms % every) % every)
+}
+
+pub(super) fn decide(scene: &Scene<'_>) -> Option<Commit> {
+    let rules = &scene.policy.rules;
+    if !scene.is_stable() || scene.backups().any(Backup::is_under_way) {
+        return None;
+    }
+    let newest = scene.backups().filter(|it| it.is_usable()).last();
+    let is_due = next_ms(rules, newest.map_or(0, |it| it.asked_ms))
+        .is_some_and(|due| newest.is_none() || due <= scene.now.unix_ms);
+    let has_just_failed = scene.backups().last().is_some_and(|it| {
+        it.state != BackupState::Verified
+            && it.error.is_some()
+            && scene.age_ms(it.changed_ms) < AGAIN_MS.min(rules.every_ms.unwrap_or(AGAIN_MS))
+    });
+    if is_due && !has_just_failed {
+        return Some(scene.with_backup(
+            scene.new_backup(),
+            EventKind::BackupAsked,
+            "is due by the schedule",
+        ));
+    }
+    let newest = newest.filter(|_| rules.archive || rules.every_ms.is_some())?;
+    let is_stale = newest
+        .verified_ms
+        .is_none_or(|at| scene.age_ms(at) > PROOF_MS);
+    (is_stale && scene.age_ms(newest.changed_ms) >= AGAIN_MS).then(|| {
+        let again = Backup {
+            state: BackupState::Verifying,
+            failed_on: Vec::new(),
+            ..newest.clone()
+        };
+        scene.with_backup(again, EventKind::BackupChanged, "is due for a test restore")
+    })
+}

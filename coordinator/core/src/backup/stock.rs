@@ -1,0 +1,78 @@
+//! What the leader has found or done in the store -> changes of records.
+
+use vt_proto::{
+    audit::EventKind,
+    backups::{Backup, BackupState, CopyFacts, HOUR_MS},
+};
+
+use super::{Commit, Scene};
+use crate::command::RecordKey;
+
+/// So long no copy begins while unused objects are deleted. A copy might use one of them again.
+pub const COLLECT_MS_MAX: u64 = HOUR_MS;
+
+/// News from the store of one replica set.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Finding {
+    /// A backup lies in the store. Records lack it after the topology was restored, or the store was added again.
+    Present {
+        id: String,
+        lineage: u64,
+        copy: CopyFacts,
+    },
+    Damaged {
+        id: String,
+        why: String,
+    },
+    Deleted {
+        id: String,
+    },
+    /// The leader wants to delete unused objects, and does so only after this commit.
+    CollectionBegins,
+    CollectionEnds,
+}
+
+/// None where the records say so already, or do not allow it.
+pub fn note(scene: &Scene<'_>, finding: Finding) -> Option<Commit> {
+    let known = |id: &str| scene.backups().find(|it| it.id == id).cloned();
+    match finding {
+        Finding::Present { id, .. } if known(&id).is_some() => None,
+        Finding::Present { id, lineage, copy } => {
+            let mut backup = Backup::asked(scene.set.name.clone(), id, lineage, copy.begin_ms);
+            (backup.state, backup.copy) = (BackupState::Stored, Some(copy));
+            // Nobody knows whether it was pinned or kept as a monthly one, so retention leaves it to an operator.
+            backup.pinned = true;
+            Some(scene.with_backup(
+                backup,
+                EventKind::BackupFound,
+                "was found in the store, and is pinned",
+            ))
+        }
+        Finding::Damaged { id, why } => {
+            let backup = known(&id).filter(Backup::is_usable)?;
+            let what = format!("cannot be restored: {why}");
+            let backup = Backup {
+                state: BackupState::Damaged,
+                worker: None,
+                error: Some(why),
+                ..backup
+            };
+            Some(scene.with_backup(backup, EventKind::BackupDamaged, &what))
+        }
+        Finding::Deleted { id } => {
+            known(&id).filter(|it| it.state == BackupState::Deleting)?;
+            let mut commit = scene.with_policy(|_| ());
+            commit.delete(scene.state, RecordKey::Backup(scene.set.name.clone(), id));
+            Some(commit)
+        }
+        Finding::CollectionBegins => {
+            let is_used = scene.backups().any(Backup::is_under_way)
+                || scene.restores().any(|it| it.is_under_way());
+            let is_free = !is_used && scene.policy.collecting_until_ms <= scene.now.unix_ms;
+            is_free.then(|| {
+                scene.with_policy(|it| it.collecting_until_ms = scene.now.unix_ms + COLLECT_MS_MAX)
+            })
+        }
+        Finding::CollectionEnds => Some(scene.with_policy(|it| it.collecting_until_ms = 0)),
+    }
+}

@@ -1,0 +1,129 @@
+//! Which tablet does a job.
+
+use vt_proto::{
+    backups::{Backup, BackupState},
+    ids::TabletAlias,
+    report::MysqldState,
+    topology::{Tablet, TabletKind},
+};
+
+use super::Scene;
+
+/// A replica that lags more gives no copy.
+const LAG_MS_MAX: u64 = 60_000;
+/// Backups that are copied or verified at once for one store.
+const AT_ONCE_MAX: usize = 4;
+
+/// Smaller is better: `rdonly`, then replicas that no commit waits for, then ackers, the primary last.
+pub(super) fn rank(scene: &Scene<'_>, tablet: &Tablet) -> impl Ord + use<> {
+    let alias = &tablet.alias;
+    (
+        scene.is_primary(alias),
+        scene.state.drains.contains_key(alias),
+        tablet.kind != TabletKind::Rdonly,
+        scene.set.ackers.contains(alias),
+    )
+}
+
+/// Whether the tablet's agent answers, and is of a version that has tasks.
+pub(super) fn takes_tasks(scene: &Scene<'_>, alias: &TabletAlias) -> bool {
+    scene.answer(alias).is_some_and(|it| it.tasks.is_some())
+}
+
+/// Why a tablet must leave a backup to others, also one that it has begun.
+pub(super) fn is_needed(scene: &Scene<'_>, alias: &TabletAlias) -> Option<&'static str> {
+    let awaits_copy = |alias| scene.answer(alias).is_some_and(|it| it.awaits_copy);
+    if scene.state.drains.contains_key(alias) {
+        Some("is drained")
+    } else if awaits_copy(alias) {
+        Some("waits for new data")
+    } else if scene.answer(alias).is_some_and(|it| it.amnesiac) {
+        Some("has not caught up since its host or its data changed")
+    } else if scene.is_primary(alias) && scene.tablets().any(|it| awaits_copy(&it.alias)) {
+        Some("has to give another tablet a copy")
+    } else {
+        None
+    }
+}
+
+/// Why a tablet cannot begin to work on a backup.
+pub(crate) fn unfit(
+    scene: &Scene<'_>,
+    backup: &Backup,
+    alias: &TabletAlias,
+) -> Option<&'static str> {
+    if scene.is_primary(alias) && !backup.allow_primary {
+        return Some("is the primary (see --allow-primary)");
+    }
+    let Some(report) = scene.answer(alias) else {
+        return Some("does not answer");
+    };
+    let is_near = report.replication.as_ref().is_some_and(|it| {
+        it.hears_source()
+            && it.applier_error.is_none()
+            && it.lag_ms.is_none_or(|lag| lag <= LAG_MS_MAX)
+    });
+    if report.mysqld != MysqldState::Running || report.has_bad_disk() {
+        Some("has trouble with its mysqld or its disk")
+    } else if !scene.is_primary(alias) && !is_near {
+        Some("is not within a minute of the primary")
+    } else {
+        is_needed(scene, alias)
+    }
+}
+
+/// The tablet that is to copy or verify, or why none can now.
+pub(super) fn choose<'a>(scene: &Scene<'a>, backup: &Backup) -> Result<&'a TabletAlias, String> {
+    let state = scene.state;
+    let workers = state
+        .backups
+        .values()
+        .filter_map(|it| it.value.worker.as_ref());
+    let busy: Vec<&Tablet> = workers
+        .filter_map(|it| Some(&state.tablets.get(it)?.value))
+        .collect();
+    let policies = busy
+        .iter()
+        .filter_map(|it| state.backup_policies.get(&it.replica_set));
+    if policies
+        .filter(|it| it.value.store == scene.policy.store)
+        .count()
+        >= AT_ONCE_MAX
+    {
+        return Err(format!("{AT_ONCE_MAX} other backups use the store"));
+    }
+    let asked = backup
+        .asked_tablet
+        .as_ref()
+        .filter(|_| backup.state == BackupState::Copying);
+    let (mut fit, mut reasons) = (Vec::new(), Vec::new());
+    for tablet in scene
+        .tablets()
+        .filter(|it| asked.is_none_or(|asked| *asked == it.alias))
+    {
+        let alias = &tablet.alias;
+        match unfit(scene, backup, alias) {
+            Some(why) => reasons.push(format!("{alias} {why}")),
+            None if !takes_tasks(scene, alias) => reasons.push(format!(
+                "{alias} takes no tasks yet (an older agent needs an upgrade)"
+            )),
+            None if busy.iter().any(|it| it.mysql.host == tablet.mysql.host) => {
+                reasons.push(format!("the host of {alias} works on another backup"))
+            }
+            None => fit.push(tablet),
+        }
+    }
+    // Pages of two tablets differ even where their rows are equal, so another tablet costs a full copy.
+    let last = scene.backups().filter_map(|it| it.copy.as_ref()).last();
+    let best = fit.into_iter().min_by_key(|it| {
+        let is_other = last.is_none_or(|copy| copy.tablet != it.alias.to_string());
+        // Failovers and switchovers prefer the first alias among equals.
+        (
+            backup.failed_on.contains(&it.alias),
+            rank(scene, it),
+            is_other,
+            std::cmp::Reverse(&it.alias),
+        )
+    });
+    best.map(|it| &it.alias).ok_or_else(|| reasons.join("; "))
+}

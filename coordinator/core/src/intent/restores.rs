@@ -1,0 +1,262 @@
+//! Restores that operators ask for. None is begun over data: tables go into a new keyspace, and tablets set their data aside.
+
+use std::collections::BTreeMap;
+
+use vt_proto::{
+    audit::EventKind,
+    backups::{Restore, RestoreKind, RestorePoint, RestoreState, SideCopy},
+    epoch::Epoch,
+    ids::{ReplicaSetName, TabletAlias},
+    topology::{Keyspace, Shard, TabletKind, VschemaTable},
+};
+
+use super::{backups::Desk, list, missing, refuse};
+use crate::{
+    backup::{self, Commit, Scene, calendar},
+    command::RecordValue,
+    failover::restored,
+    refusal::Refusal,
+};
+
+/// What is to be restored.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum What {
+    Side(SideCopy),
+    Tablet(TabletAlias),
+    ReplicaSet(ReplicaSetName),
+}
+
+/// An operator's request.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Wish {
+    pub what: What,
+    /// Tablets that have data may set them aside.
+    pub replace: bool,
+    /// Tablets that do not answer are deleted.
+    pub accept_loss: bool,
+}
+
+/// What the leader has looked up for a request.
+#[derive(Clone, Debug, Default)]
+pub struct Planned {
+    pub points: BTreeMap<ReplicaSetName, RestorePoint>,
+    /// The highest epoch in the store; the records may be older.
+    pub newest_epoch: Epoch,
+    /// The parts of the new keyspace's vschema, by table.
+    pub vschema: Vec<(String, String)>,
+}
+
+impl<'a> Desk<'a> {
+    /// The replica sets that a restore concerns, each with the tablets that get new data; or why it cannot begin.
+    pub fn check_restore(
+        &self,
+        wish: &Wish,
+    ) -> Result<Vec<(Scene<'a>, Vec<TabletAlias>)>, Refusal> {
+        let sets = match &wish.what {
+            What::Side(side) => {
+                self.check_side(side)?;
+                self.sets(None, Some(&side.keyspace))?
+            }
+            What::ReplicaSet(set) => vec![set.clone()],
+            What::Tablet(alias) => match self.state.tablets.get(alias) {
+                Some(tablet) => vec![tablet.value.replica_set.clone()],
+                None => return missing(format!("there is no tablet {alias}")),
+            },
+        };
+        let check = |set| {
+            let scene = self.scene(set)?;
+            if let Some(other) = scene.restores().find(|it| it.is_under_way()) {
+                return refuse(format!(
+                    "{0} is under way at {set}: wait for it, or run `vtctl restore cancel {0}`",
+                    other.id
+                ));
+            }
+            Ok((scene, targets(&scene, wish).map_err(Refusal::invalid)?))
+        };
+        sets.iter().map(check).collect()
+    }
+
+    /// The new keyspace must not exist, unless the last restore into it has failed.
+    fn check_side(&self, side: &SideCopy) -> Result<(), Refusal> {
+        let restores = self.state.restores.values().map(|it| &it.value);
+        let into: Vec<&Restore> = restores
+            .filter(|it| it.side.as_ref().is_some_and(|it| it.into == side.into))
+            .collect();
+        let is_retry = !into.is_empty()
+            && into.iter().all(|it| {
+                it.state == RestoreState::Failed
+                    && it
+                        .side
+                        .as_ref()
+                        .is_some_and(|it| it.keyspace == side.keyspace)
+            });
+        if self.state.keyspaces.contains_key(&side.into) && !is_retry {
+            let reason = format!(
+                "keyspace {} exists already, and a restore never writes over data: give --as a new name",
+                side.into
+            );
+            return Err(Refusal::Exists { reason });
+        }
+        Ok(())
+    }
+
+    pub fn start_restore(&self, wish: &Wish, planned: &Planned) -> Result<Commit, Refusal> {
+        let now_ms = self.now.unix_ms;
+        let id = calendar::free_id("restore", now_ms, |id| {
+            self.state.restores.keys().any(|it| it.1 == id)
+        });
+        let (kind, side, what) = match &wish.what {
+            What::Side(it) => (
+                RestoreKind::Keyspace,
+                Some(it),
+                format!("keyspace {} as {}", it.keyspace, it.into),
+            ),
+            What::Tablet(alias) => (RestoreKind::Tablet, None, format!("tablet {alias}")),
+            What::ReplicaSet(set) => (RestoreKind::ReplicaSet, None, format!("replica set {set}")),
+        };
+        let mut commit = side
+            .map(|side| self.side_keyspace(side, planned))
+            .unwrap_or_default();
+        for (scene, workers) in self.check_restore(wish)? {
+            let set = &scene.set.name;
+            let Some(point) = planned.points.get(set) else {
+                return refuse(format!("there is no plan for replica set {set}: try again"));
+            };
+            let what = format!(
+                "restores {what} from backup {} to {}",
+                point.backup, point.gtid
+            );
+            let restore = Restore {
+                set: set.clone(),
+                id: id.clone(),
+                kind,
+                state: RestoreState::Running,
+                point: point.clone(),
+                side: side.cloned(),
+                replace: wish.replace,
+                workers,
+                attempt: 0,
+                epoch: scene.set.epoch.max(planned.newest_epoch),
+                asked_ms: now_ms,
+                changed_ms: now_ms,
+                facts: None,
+                error: None,
+            };
+            commit.append(scene.with_restore(restore, EventKind::RestoreAsked, &what));
+        }
+        commit.events.truncate(crate::apply::COMMAND_EVENTS_MAX);
+        Ok(commit)
+    }
+
+    /// A keyspace whose shards lie beside those of the live one.
+    fn side_keyspace(&self, side: &SideCopy, planned: &Planned) -> Commit {
+        let (mut commit, name) = (Commit::default(), &side.into);
+        commit.put(
+            self.state,
+            RecordValue::Keyspace(Keyspace { name: name.clone() }),
+        );
+        for shard in self.state.shards_in(&side.keyspace) {
+            commit.put(
+                self.state,
+                RecordValue::Shard(Shard {
+                    keyspace: name.clone(),
+                    ..shard.value.clone()
+                }),
+            );
+        }
+        for (table, spec_json) in planned.vschema.iter().cloned() {
+            commit.put(
+                self.state,
+                RecordValue::VschemaTable(VschemaTable {
+                    keyspace: name.clone(),
+                    table,
+                    spec_json,
+                }),
+            );
+        }
+        commit
+    }
+
+    pub fn cancel_restore(&self, id: &str) -> Result<Commit, Refusal> {
+        let mut commit = Commit::default();
+        let restores = self.state.restores.values().map(|it| &it.value);
+        for restore in restores.filter(|it| it.id == id && it.is_under_way()) {
+            if restore.state == RestoreState::Installing && restore.kind == RestoreKind::ReplicaSet
+            {
+                return refuse(format!(
+                    "the tablets of {id} start on the restored data already: wait for them, or delete a tablet that cannot"
+                ));
+            }
+            let cancelled = Restore {
+                state: RestoreState::Failed,
+                error: Some("it was cancelled".to_owned()),
+                ..restore.clone()
+            };
+            commit.append(self.scene(&restore.set)?.with_restore(
+                cancelled,
+                EventKind::RestoreFailed,
+                "is cancelled",
+            ));
+        }
+        if commit.changes.is_empty() {
+            return missing(format!(
+                "no restore {id} is under way: see `vtctl restore list`"
+            ));
+        }
+        commit.events.truncate(1);
+        Ok(commit)
+    }
+}
+
+/// The tablets whose data are replaced.
+fn targets(scene: &Scene<'_>, wish: &Wish) -> Result<Vec<TabletAlias>, String> {
+    let targets = match &wish.what {
+        What::Side(_) => Vec::new(),
+        What::Tablet(alias) => backup::may_replace(scene, alias).map(|()| vec![alias.clone()])?,
+        What::ReplicaSet(_) => whole_set(scene, wish.accept_loss)?,
+    };
+    for alias in &targets {
+        let Some(report) = scene.answer(alias).filter(|it| it.tasks.is_some()) else {
+            return Err(format!(
+                "the agent of {alias} takes no tasks: start or upgrade it"
+            ));
+        };
+        if backup::has_data(report) && !wish.replace {
+            return Err(format!(
+                "{alias} has data: use --replace to set them aside on its host, or restore beside them with `vtctl restore keyspace`"
+            ));
+        }
+    }
+    Ok(targets)
+}
+
+fn whole_set(scene: &Scene<'_>, accept_loss: bool) -> Result<Vec<TabletAlias>, String> {
+    let set = &scene.set.name;
+    let (present, absent): (Vec<_>, Vec<_>) = scene
+        .tablets()
+        .partition(|it| scene.answer(&it.alias).is_some());
+    let (count, needed) = (
+        present
+            .iter()
+            .filter(|it| it.kind == TabletKind::Replica)
+            .count(),
+        scene.set.durability.acks() as usize + 1,
+    );
+    if count < needed {
+        return Err(format!(
+            "replica set {set} needs {needed} tablets of kind replica, and {count} answer: start their agents"
+        ));
+    }
+    if restored::is_unknown(scene.set) {
+        return Err(format!(
+            "the coordinators still wait for the tablets of {set}: start them, or delete lost ones with `vtctl tablet delete --accept-loss`"
+        ));
+    }
+    if !absent.is_empty() && !accept_loss {
+        let absent = list(absent.iter().map(|it| &it.alias));
+        return Err(format!(
+            "these tablets do not answer and may have writes that the archive lacks: {absent}; start them, or switch their hosts off and use --accept-loss"
+        ));
+    }
+    Ok(present.into_iter().map(|it| it.alias.clone()).collect())
+}

@@ -1,0 +1,369 @@
+//! Backups and restores, from the operator's request through the tasks of agents to the records.
+
+use vt_proto::{
+    backups::{
+        Backup, BackupRules, BackupState, CopyFacts, DAY_MS, HOUR_MS, RestoreFacts, RestorePoint,
+        RestoreState, Store,
+    },
+    task::{ArchiveReport, Job, JobKind, JobReport, TaskProblem, TaskReports},
+    topology::{Coordinator, Standing},
+    wire,
+};
+
+use super::*;
+use crate::{
+    backup::{Commit, Finding, Scene, Stocktaking, retention::expired},
+    command::RecordValue,
+    intent::{
+        backups::{BackupChange, Desk},
+        restores::{Planned, What, Wish},
+    },
+};
+
+fn store() -> Store {
+    Store {
+        name: "nfs".parse().unwrap(),
+        url: "/backups".to_owned(),
+        credentials_file: None,
+        key_file: None,
+        key_id: None,
+    }
+}
+
+impl Stage {
+    /// A stable set with a daily schedule, whose first backup is being copied.
+    fn backed_up() -> Self {
+        let mut stage = Self::stable_in(format::BACKUPS);
+        stage.now.unix_ms = 20_000 * DAY_MS;
+        stage.wish(|desk| desk.add_store(&store(), &[])).unwrap();
+        stage
+            .wish(|desk| desk.set_rules(&[set_name(0)], None, |it| it.every_ms = Some(DAY_MS)))
+            .unwrap();
+        for index in 0..3 {
+            let archive = ArchiveReport {
+                epoch: Epoch(1),
+                fresh_ms: stage.now.unix_ms,
+                ..Default::default()
+            };
+            stage.report(index).tasks = Some(Box::new(TaskReports {
+                archive: Some(archive),
+                ..Default::default()
+            }));
+        }
+        stage.later(0);
+        stage
+    }
+
+    fn proven() -> Self {
+        let mut stage = Self::backed_up();
+        stage.end_jobs(2, None);
+        stage.end_jobs(2, None);
+        stage
+    }
+
+    fn wish(
+        &mut self,
+        make: impl Fn(Desk<'_>) -> Result<Commit, Refusal>,
+    ) -> Result<Revision, Refusal> {
+        let commit = make(self.core.desk(self.now))?;
+        self.submit(commit.into_command(&format!("wish-{}", self.index)))
+    }
+
+    /// The wall clock jumps, and the leader has time to decide.
+    fn later(&mut self, ms: u64) {
+        self.now.unix_ms += ms;
+        self.pass(600, &[]);
+    }
+
+    fn scene(&self) -> Scene<'_> {
+        self.core.backups(&set_name(0), self.now).unwrap()
+    }
+
+    fn states(&self) -> Vec<BackupState> {
+        self.scene().backups().map(|it| it.state).collect()
+    }
+
+    /// As they arrive at the agent.
+    fn jobs(&self, index: u32) -> Vec<Job> {
+        let sent = wire::Desired::from(self.core.desired(&alias(index)).unwrap());
+        Desired::try_from(sent).unwrap().tasks.unwrap().jobs
+    }
+
+    fn end_jobs(&mut self, index: u32, error: Option<&str>) {
+        let end = |job: Job| JobReport {
+            copy: Some(CopyFacts {
+                end_ms: self.now.unix_ms,
+                ..Default::default()
+            }),
+            restored: Some(RestoreFacts {
+                gtid: job.point.map(|it| it.gtid).unwrap_or_default(),
+                ..Default::default()
+            }),
+            problem: error.map(|code| TaskProblem {
+                code: code.to_owned(),
+                message: "no".to_owned(),
+            }),
+            ..JobReport::begun(job.id)
+        };
+        let ended: Vec<_> = self.jobs(index).into_iter().map(end).collect();
+        assert!(!ended.is_empty(), "tablet {index} has no job");
+        self.report(index).tasks.as_mut().unwrap().jobs = ended;
+        self.later(0);
+        self.later(3_000);
+    }
+
+    fn restore(
+        &mut self,
+        what: What,
+        replace: bool,
+        accept_loss: bool,
+    ) -> Result<Revision, Refusal> {
+        let point = RestorePoint {
+            lineage: 0,
+            backup: "b".to_owned(),
+            gtid: gtids("A:1-5"),
+            with_log: true,
+        };
+        let planned = Planned {
+            points: [(set_name(0), point)].into(),
+            newest_epoch: Epoch(8),
+            vschema: Vec::new(),
+        };
+        let wish = Wish {
+            what,
+            replace,
+            accept_loss,
+        };
+        self.wish(|desk| desk.start_restore(&wish, &planned))
+    }
+}
+
+#[test]
+fn a_group_takes_the_format_only_with_its_first_store() {
+    let mut stage = Stage::stable_in(format::UNASKED);
+    for id in [1, 2] {
+        let member = Coordinator {
+            id,
+            address: format!("c{id}:1"),
+            directory_id: String::new(),
+            standing: Standing::Voter,
+            formats: format::UNASKED,
+        };
+        stage
+            .core
+            .state
+            .put(Revision(1), RecordValue::Coordinator(member));
+    }
+    let refused = stage
+        .wish(|desk| desk.add_store(&store(), &[1]))
+        .unwrap_err();
+    assert!(refused.to_string().contains("coordinator 2"));
+    assert_eq!(stage.core.desired(&alias(1)).unwrap().tasks, None);
+    assert!(codec::state_from(&codec::encode_state(stage.core.state()), format::UNASKED).is_ok());
+    stage
+        .wish(|desk| desk.add_store(&store(), &[1, 2]))
+        .unwrap();
+    assert!(codec::state_from(&codec::encode_state(stage.core.state()), format::UNASKED).is_err());
+}
+
+#[test]
+fn a_backup_is_copied_verified_and_due_again_without_a_new_generation() {
+    let generation = |stage: &Stage| stage.core.desired(&alias(0)).unwrap().generation;
+    let mut stage = Stage::proven();
+    assert_eq!(
+        generation(&stage),
+        generation(&Stage::stable_in(format::BACKUPS))
+    );
+    stage.later(2 * HOUR_MS);
+    assert_eq!(stage.states(), [BackupState::Verified]);
+    let id = stage.scene().newest_proven().unwrap().id.clone();
+    assert!(
+        stage
+            .wish(|desk| desk.change_backup(&id, BackupChange::Delete { force: false }))
+            .is_err()
+    );
+    stage.later(HOUR_MS);
+    assert_eq!(
+        stage.states(),
+        [BackupState::Verified, BackupState::Copying]
+    );
+    let read = codec::decode_state(&codec::encode_state(stage.core.state())).unwrap();
+    assert!(read.records().eq(stage.core.state().records()));
+    stage.later(DAY_MS);
+    let alarms = backup::alarms(&stage.scene(), &Stocktaking::default());
+    assert!(
+        alarms
+            .iter()
+            .map(|it| &it.code)
+            .eq(["archive.behind", "backup.overdue"])
+    );
+}
+
+#[test]
+fn only_a_fault_of_the_backup_marks_it_damaged() {
+    for (code, state) in [
+        ("store.damaged", BackupState::Damaged),
+        ("restore.room", BackupState::Stored),
+    ] {
+        let mut stage = Stage::backed_up();
+        stage.end_jobs(2, None);
+        for index in [2, 1, 2] {
+            stage.end_jobs(index, Some(code));
+        }
+        assert_eq!(stage.states(), [state]);
+    }
+}
+
+#[test]
+fn a_backup_yields_to_a_switchover() {
+    let mut stage = Stage::backed_up();
+    assert_eq!(stage.jobs(2)[0].id.kind, JobKind::Copy);
+    let asked = intent::switchover(
+        stage.core.state(),
+        stage.core.health(),
+        &set_name(0),
+        Some(&alias(2)),
+        "s",
+        stage.now,
+    );
+    stage.submit(asked.unwrap()).unwrap();
+    assert_eq!(stage.jobs(2), []);
+    stage.pass(100, &[]);
+    assert_eq!(stage.scene().backups().next().unwrap().worker, None);
+}
+
+#[test]
+fn a_silent_tablet_loses_the_archive_and_then_its_job() {
+    let mut stage = Stage::backed_up();
+    assert_eq!(stage.scene().policy.archiver, Some(alias(2)));
+    stage.reports.remove(&2);
+    stage.pass(11_000, &[]);
+    assert_eq!(stage.scene().policy.archiver, Some(alias(1)));
+    stage.pass(50_000, &[]);
+    stage.later(3_000);
+    assert_eq!((stage.jobs(1).len(), stage.jobs(2).len()), (1, 0));
+}
+
+#[test]
+fn a_gap_starts_one_backup_which_waits_for_a_collection() {
+    let mut stage = Stage::proven();
+    let note = |stage: &mut Stage, finding| {
+        let commit = backup::note(&stage.scene(), finding)?;
+        stage.wish(|_| Ok(commit.clone())).ok()
+    };
+    note(&mut stage, Finding::CollectionBegins).unwrap();
+    stage
+        .report(2)
+        .tasks
+        .as_mut()
+        .unwrap()
+        .archive
+        .as_mut()
+        .unwrap()
+        .gap = gtids("A:3");
+    stage.later(0);
+    assert_eq!((stage.states().len(), stage.jobs(2).len()), (2, 0));
+    note(&mut stage, Finding::CollectionEnds).unwrap();
+    stage.later(0);
+    assert_eq!(note(&mut stage, Finding::CollectionBegins), None);
+    stage.end_jobs(2, None);
+    assert_eq!(
+        stage.states(),
+        [BackupState::Verified, BackupState::Verifying]
+    );
+}
+
+#[test]
+fn retention_counts_proven_backups_alone() {
+    // One backup a day from Thursday 1 January: Verified, Stored, Pinned. Days of keep and log, weeks. `-` expires.
+    for (days, keep, log, keep_weekly, left) in [
+        ("VVVVVV", 0, 0, 0, "----VV"),
+        ("VVVVVV", 2, 0, 0, "---VVV"),
+        ("VVSSSS", 0, 0, 0, "VVSSSS"),
+        ("SSVSSS", 0, 0, 0, "SSVSSS"),
+        ("PVSVVV", 0, 0, 0, "P---VV"),
+        ("VVSVVV", 0, 3, 0, "-V-VVV"),
+        ("VVVVVVVV", 0, 0, 2, "---V--VV"),
+    ] {
+        let backup = |(day, mark)| Backup {
+            state: BackupState::Stored,
+            verified_ms: (mark != 'S').then_some(0),
+            pinned: mark == 'P',
+            ..Backup::asked(set_name(0), format!("{day}"), 0, day * DAY_MS)
+        };
+        let all: Vec<Backup> = (0u64..).zip(days.chars()).map(backup).collect();
+        let rules = BackupRules {
+            keep_ms: keep * DAY_MS,
+            log_ms: log * DAY_MS,
+            keep_weekly,
+            ..Default::default()
+        };
+        let gone = expired(&rules, &all.iter().collect::<Vec<_>>());
+        let marks = all
+            .iter()
+            .zip(days.chars())
+            .map(|(it, mark)| if gone.contains(&it) { '-' } else { mark });
+        assert_eq!(marks.collect::<String>(), left);
+    }
+}
+
+#[test]
+fn a_restore_that_fails_leaves_the_set_as_it_was() {
+    let mut stage = Stage::proven();
+    let before = stage.set(0).clone();
+    assert!(stage.restore(What::Tablet(alias(0)), true, false).is_err());
+    stage
+        .restore(What::ReplicaSet(set_name(0)), true, false)
+        .unwrap();
+    stage.end_jobs(0, None);
+    stage.end_jobs(1, Some("restore.room"));
+    assert_eq!(
+        stage.scene().restores().next().unwrap().state,
+        RestoreState::Failed
+    );
+    assert_eq!((stage.set(0), stage.jobs(0)), (&before, Vec::new()));
+}
+
+#[test]
+fn a_restored_set_forms_only_of_restored_data_and_refuses_its_old_hosts() {
+    let mut stage = Stage::proven();
+    (0..3).for_each(|index| stage.position(index, "A:1-9", "A:1-9"));
+    let old = stage.reports.remove(&2).unwrap();
+    stage.pass(2_000, &[]);
+    for (replace, accept_loss, hint) in [(true, false, "--accept-loss"), (false, true, "--replace")]
+    {
+        let refused = stage
+            .restore(What::ReplicaSet(set_name(0)), replace, accept_loss)
+            .unwrap_err();
+        assert!(refused.to_string().contains(hint), "{refused}");
+    }
+    stage
+        .restore(What::ReplicaSet(set_name(0)), true, true)
+        .unwrap();
+    stage.end_jobs(0, None);
+    assert_eq!(stage.set(0).phase, Phase::Stable);
+    stage.end_jobs(1, None);
+    for index in [1, 0] {
+        stage.pass(11_000, &[]);
+        assert_eq!(
+            (&stage.set(0).phase, stage.scene().policy.lineage),
+            (&Phase::Forming, 9)
+        );
+        stage.report(index).serving = None;
+        stage.position(index, "A:1-5", "A:1-5");
+        stage.end_jobs(index, None);
+    }
+    assert_eq!(
+        (stage.set(0).epoch, &stage.set(0).start_gtid),
+        (Epoch(10), &gtids("A:1-5"))
+    );
+    stage.reports.insert(2, old);
+    stage.reports(2);
+    assert!(
+        stage
+            .core
+            .refused(&alias(2))
+            .unwrap()
+            .contains("was restored")
+    );
+}

@@ -1,0 +1,152 @@
+//! Requests that plan and start a restore.
+
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
+use tonic::Status;
+use vt_coordinator_core::{
+    backup::Scene,
+    intent::restores::{Planned, What, Wish},
+    vschema,
+};
+use vt_proto::{
+    convert::{ConvertError, parse, required},
+    wire::{self, plan_restore_request, restore_target},
+};
+use vt_store::Moment;
+
+use super::{Backups, Written, of_store, side_vschema, valid};
+use crate::{
+    node,
+    stores::{Ledger, apart, plan::Aim},
+};
+
+/// A search may read the whole archive.
+const PLAN_LIMIT: Duration = Duration::from_secs(3_600);
+/// How long a plan waits for the archive to reach the present.
+const ARCHIVE_PATIENCE: Duration = Duration::from_secs(10);
+const ARCHIVE_PAUSE: Duration = Duration::from_millis(100);
+
+impl Backups {
+    pub(super) async fn plan(
+        &self,
+        request: wire::PlanRestoreRequest,
+    ) -> Result<Vec<wire::RestorePlan>, Status> {
+        let (wish, aim) = (valid(wish(request.target))?, valid(aim(request.moment))?);
+        let backup = Some(request.backup).filter(|it| !it.is_empty());
+        let (now_ms, deadline) = (node::now().unix_ms, Instant::now() + ARCHIVE_PATIENCE);
+        // An operator who has just dropped a table is faster than the archive.
+        let sets = loop {
+            let wish = wish.clone();
+            let sets = self.read(move |desk| {
+                let sets = desk.check_restore(&wish)?.into_iter();
+                Ok(sets
+                    .map(|(it, _)| (Ledger::of(&it), schemas(&it, &wish), is_behind(&it, now_ms)))
+                    .collect::<Vec<_>>())
+            });
+            let sets = sets.await?;
+            if sets.iter().all(|(.., is_behind)| !is_behind) || Instant::now() >= deadline {
+                break sets;
+            }
+            sleep(ARCHIVE_PAUSE).await;
+        };
+        if sets.len() > 1
+            && (backup.is_some() || matches!(aim, Aim::At(Moment::Set(_) | Moment::Before(_))))
+        {
+            return Err(Status::invalid_argument(
+                "the keyspace lies on several replica sets, and a GTID or backup belongs to one: use a time or --find",
+            ));
+        }
+        let mut plans = Vec::new();
+        for (ledger, schemas, is_behind) in sets {
+            let planning = Box::pin(ledger.plan(aim.clone(), backup.clone(), schemas));
+            let mut plan = apart(PLAN_LIMIT, planning).await.map_err(of_store)?;
+            if is_behind {
+                plan.notes.push("the archive is behind, so it lacks the newest writes: see `vtctl archive status`".to_owned());
+            }
+            plans.push(plan);
+        }
+        Ok(plans)
+    }
+
+    pub(super) async fn start(
+        &self,
+        request: wire::StartRestoreRequest,
+    ) -> Result<Written, Status> {
+        let (wish, mut planned) = (valid(wish(request.target))?, Planned::default());
+        for plan in request.plans {
+            planned.points.insert(
+                valid(parse("replica_set", &plan.replica_set))?,
+                valid(required("point", plan.point))?,
+            );
+        }
+        match wish.what.clone() {
+            What::Side(side) => {
+                let parts = self.read(move |desk| {
+                    Ok(side_vschema::of(
+                        vschema::parts(desk.state, &side.keyspace),
+                        &side.tables,
+                    ))
+                });
+                planned.vschema = parts.await?;
+            }
+            What::ReplicaSet(set) => {
+                let ledger = self
+                    .read(move |desk| Ok(Ledger::of(&desk.scene(&set)?)))
+                    .await?;
+                planned.newest_epoch = apart(PLAN_LIMIT, Box::pin(ledger.newest_epoch()))
+                    .await
+                    .map_err(of_store)?;
+            }
+            What::Tablet(_) => {}
+        }
+        self.write(request.request_id, move |desk| {
+            desk.start_restore(&wish, &planned)
+        })
+        .await
+    }
+}
+
+/// Whether the set has a primary whose writes until `now_ms` are yet to be archived.
+fn is_behind(scene: &Scene<'_>, now_ms: u64) -> bool {
+    let is_written = scene.policy.rules.archive && scene.set.primary.is_some();
+    is_written && scene.archive().is_none_or(|it| it.fresh_ms < now_ms)
+}
+
+fn schemas(scene: &Scene<'_>, wish: &Wish) -> Vec<String> {
+    match &wish.what {
+        What::Side(side) => scene
+            .state
+            .shards_in(&side.keyspace)
+            .filter(|it| it.value.replica_set == scene.set.name)
+            .map(|it| it.value.schema_name())
+            .collect(),
+        What::Tablet(_) | What::ReplicaSet(_) => Vec::new(),
+    }
+}
+
+fn wish(target: Option<wire::RestoreTarget>) -> Result<Wish, ConvertError> {
+    let target = target.unwrap_or_default();
+    let what = match target.what.ok_or_else(|| ConvertError::missing("target"))? {
+        restore_target::What::Side(side) => What::Side(side.try_into()?),
+        restore_target::What::Tablet(alias) => What::Tablet(parse("tablet", &alias)?),
+        restore_target::What::ReplicaSet(set) => What::ReplicaSet(parse("replica_set", &set)?),
+    };
+    Ok(Wish {
+        what,
+        replace: target.replace,
+        accept_loss: target.accept_loss,
+    })
+}
+
+fn aim(moment: Option<plan_restore_request::Moment>) -> Result<Aim, ConvertError> {
+    use plan_restore_request::Moment as Asked;
+    Ok(match moment {
+        None => Aim::At(Moment::Latest),
+        Some(Asked::TimeUs(unix_us)) => Aim::At(Moment::Time { unix_us }),
+        Some(Asked::GtidSet(set)) => Aim::At(Moment::Set(parse("gtid_set", &set)?)),
+        Some(Asked::BeforeGtid(gtid)) => Aim::At(Moment::Before(parse("before_gtid", &gtid)?)),
+        Some(Asked::BackupAlone(_)) => Aim::At(Moment::Backup),
+        Some(Asked::Find(text)) => Aim::Find(text),
+    })
+}

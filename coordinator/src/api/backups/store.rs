@@ -1,0 +1,161 @@
+//! Requests that work in a store: adding it, changing its key, checking it, deleting what is unused.
+
+use std::{path::Path, time::Duration};
+
+use anyhow::ensure;
+use tonic::Status;
+use vt_coordinator_core::format;
+use vt_proto::{
+    backups,
+    convert::{parse, parse_unless_empty},
+    wire,
+};
+use vt_store::{Key, Store, check_url};
+
+use super::{Backups, Written, of_store, valid};
+use crate::stores::{apart, config};
+
+const ADD_LIMIT: Duration = Duration::from_secs(60);
+const TEND_LIMIT: Duration = Duration::from_secs(86_400);
+
+impl Backups {
+    pub(super) async fn add(&self, request: wire::AddStoreRequest) -> Result<Written, Status> {
+        check_url(&request.url).map_err(|error| Status::invalid_argument(error.to_string()))?;
+        if let Some(path) = request
+            .credentials_file
+            .iter()
+            .chain(&request.key_file)
+            .find(|it| !it.starts_with('/'))
+        {
+            return Err(Status::invalid_argument(format!(
+                "'{path}' is not an absolute path"
+            )));
+        }
+        let mut record = backups::Store {
+            name: valid(parse("name", &request.name))?,
+            url: request.url,
+            credentials_file: request.credentials_file,
+            key_file: request.key_file,
+            key_id: None,
+        };
+        let members = self.node.status().borrow().members.clone();
+        let upgraded: Vec<u64> = members
+            .iter()
+            .filter(|it| it.formats >= Some(format::BACKUPS))
+            .map(|it| it.id)
+            .collect();
+        let asked = (record.clone(), upgraded.clone());
+        // What the records refuse is refused before the store is touched.
+        let known = self.read(move |desk| {
+            desk.add_store(&asked.0, &asked.1)?;
+            Ok((
+                desk.state.cluster_id.clone(),
+                desk.store(Some(&asked.0.name)).ok().cloned(),
+            ))
+        });
+        let (cluster_id, old) = known.await?;
+        let preparing = prepare(
+            record.clone(),
+            old.clone(),
+            request.key_confirmation,
+            cluster_id,
+        );
+        let store = apart(ADD_LIMIT, Box::pin(preparing))
+            .await
+            .map_err(of_store)?;
+        record.key_id = store.key_id().map(str::to_owned);
+        let written = self
+            .write(request.request_id, move |desk| {
+                desk.add_store(&record, &upgraded)
+            })
+            .await?;
+        if let Some(id) = old
+            .and_then(|it| it.key_id)
+            .filter(|id| store.key_id() != Some(id))
+        {
+            let removed = apart(
+                ADD_LIMIT,
+                Box::pin(async move { Ok(store.remove_key(&id).await?) }),
+            )
+            .await;
+            removed.map_err(|error| {
+                Status::internal(format!(
+                    "the new key is in use, but the old one still opens the store: {error}"
+                ))
+            })?;
+        }
+        Ok(written)
+    }
+
+    pub(super) async fn tend(
+        &self,
+        request: wire::TendStoreRequest,
+    ) -> Result<wire::TendStoreResponse, Status> {
+        let name = valid(parse_unless_empty("name", &request.name))?;
+        let known = self.read(move |desk| {
+            let store = desk.store(name.as_ref())?;
+            let policies = desk
+                .state
+                .backup_policies
+                .values()
+                .filter(|it| it.value.store == store.name);
+            Ok((
+                config(store),
+                policies.map(|it| it.value.set.clone()).collect::<Vec<_>>(),
+            ))
+        });
+        let ((config, sets), stores) = (known.await?, self.stores.clone());
+        let work = apart(
+            TEND_LIMIT,
+            Box::pin(async move {
+                Store::open(&config, None).await?;
+                let mut sum = wire::TendStoreResponse::default();
+                for set in &sets {
+                    match request.collect {
+                        true => stores.collect(set, request.dry_run, &mut sum).await?,
+                        false => stores.check(set, request.read_all, &mut sum).await?,
+                    }
+                }
+                Ok(sum)
+            }),
+        );
+        // A collection goes on when its caller leaves, because backups wait until it has ended.
+        let outcome = match request.collect {
+            true => tokio::spawn(work)
+                .await
+                .unwrap_or_else(|error| Err(error.into())),
+            false => work.await,
+        };
+        outcome.map_err(of_store)
+    }
+}
+
+async fn prepare(
+    new: backups::Store,
+    old: Option<backups::Store>,
+    confirmation: String,
+    cluster_id: String,
+) -> anyhow::Result<Store> {
+    if let Some(path) = &new.key_file {
+        let key = Key::read(Path::new(path))?;
+        ensure!(
+            key.confirmation() == confirmation,
+            "--confirm is not the last 8 digits of the key in {path}: compare your copy with that file"
+        );
+        if let Some(old) = old.as_ref().filter(|old| old.key_id != Some(key.id())) {
+            let before = backups::Store {
+                key_file: old.key_file.clone(),
+                ..new.clone()
+            };
+            Store::open(&config(&before), Some(&cluster_id))
+                .await?
+                .add_key(&key)
+                .await?;
+        }
+    }
+    // A recorded store that is missing is a volume that is not mounted, and must not be made again.
+    Ok(match old {
+        Some(_) => Store::open(&config(&new), Some(&cluster_id)).await?,
+        None => Store::create(&config(&new), &cluster_id).await?,
+    })
+}

@@ -1,0 +1,74 @@
+//! The backups of replica sets as operators see them: records, reports and what the leader has seen in the store.
+
+use vt_coordinator_core::{
+    backup::{self, Scene, Stocktaking},
+    intent::backups::Desk,
+    refusal::Refusal,
+};
+use vt_proto::{ids::ReplicaSetName, wire};
+
+use crate::stores::Stores;
+
+pub(super) fn all(
+    desk: Desk<'_>,
+    stores: &Stores,
+    set: &str,
+) -> Result<wire::GetBackupsResponse, Refusal> {
+    let names = match set {
+        "" => desk.state.replica_sets.keys().cloned().collect(),
+        _ => vec![desk.target(set)?.0],
+    };
+    let view = |name: &ReplicaSetName| match desk.scene(name) {
+        Ok(scene) => of_set(&scene, &stores.stock(name)),
+        Err(_) => wire::SetBackups {
+            replica_set: name.to_string(),
+            ..Default::default()
+        },
+    };
+    Ok(wire::GetBackupsResponse {
+        stores: desk
+            .state
+            .stores
+            .values()
+            .map(|it| it.value.clone().into())
+            .collect(),
+        sets: names.iter().map(view).collect(),
+        now_ms: desk.now.unix_ms,
+    })
+}
+
+fn of_set(scene: &Scene<'_>, stock: &Stocktaking) -> wire::SetBackups {
+    // The store may still hold older copies that are damaged or about to be deleted.
+    let usable = scene
+        .backups()
+        .filter(|it| it.is_usable())
+        .map(|it| it.time_ms());
+    let from_ms = usable
+        .filter(|at| stock.from_ms.is_some_and(|from| from <= *at))
+        .min();
+    let is_unbroken = stock.gap_transactions == 0 && stock.problem.is_none();
+    let fresh_ms = scene
+        .archive()
+        .filter(|_| is_unbroken)
+        .map(|it| it.fresh_ms);
+    let proven = scene.newest_proven();
+    let jobs = scene.tablets().flat_map(|it| scene.jobs(&it.alias));
+    wire::SetBackups {
+        replica_set: scene.set.name.to_string(),
+        policy: Some(scene.policy.clone().into()),
+        backups: scene.backups().cloned().map(Into::into).collect(),
+        restores: scene.restores().cloned().map(Into::into).collect(),
+        archive: scene.archive().cloned().map(Into::into),
+        jobs: jobs.cloned().map(Into::into).collect(),
+        from_ms,
+        until_ms: from_ms.and(stock.until_ms.max(fresh_ms)),
+        verified_ms: proven.and_then(|it| it.verified_ms),
+        restore_ms: proven.and_then(|it| Some(it.proof.as_ref()?.took_ms)),
+        alarms: backup::alarms(scene, stock)
+            .into_iter()
+            .map(Into::into)
+            .collect(),
+        waits_for: backup::waits_for(scene),
+        next_backup_ms: backup::next_ms(&scene.policy.rules, scene.now.unix_ms),
+    }
+}

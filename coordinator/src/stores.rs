@@ -1,0 +1,191 @@
+//! The leader's work in backup stores: it prepares them, plans restores, saves the topology, checks and deletes. It moves no rows.
+//!
+//! All of it runs on threads of its own, so that a store that hangs never delays raft. They start with the first store.
+
+use std::{
+    collections::BTreeMap,
+    path::PathBuf,
+    sync::{Mutex, MutexGuard, OnceLock, PoisonError},
+    time::Duration,
+};
+
+use anyhow::{Context as _, anyhow};
+use tokio::{
+    runtime::{Builder, Runtime},
+    time::timeout,
+};
+use tokio_util::task::AbortOnDropHandle;
+use vt_coordinator_core::{
+    Core,
+    backup::{self, Finding, Scene, Stocktaking, retention},
+    codec,
+    state::State,
+};
+use vt_proto::{
+    backups::{self, Backup, BackupPolicy},
+    ids::ReplicaSetName,
+    task::Reign,
+};
+use vt_store::{Shelf, Store, StoreConfig, StoreError};
+
+use crate::node::{Handle, NodeStatus, WriteError};
+
+mod chores;
+mod keeper;
+pub mod plan;
+
+pub use keeper::keep;
+
+/// Threads that wait for a folder, or compress.
+const BLOCKING_THREADS_MAX: usize = 16;
+/// So often a finding is proposed when other commits come first.
+const CONFLICTS_MAX: usize = 5;
+
+/// The way to the stores, and what was last seen in them.
+pub struct Stores {
+    node: Handle,
+    stocks: Mutex<BTreeMap<ReplicaSetName, Stocktaking>>,
+}
+
+/// What the records say of one replica set, for work outside the node's loop.
+#[derive(Clone)]
+pub struct Ledger {
+    cluster_id: String,
+    store: backups::Store,
+    policy: BackupPolicy,
+    reign: Option<Reign>,
+    backups: Vec<Backup>,
+    log_from_ms: u64,
+}
+
+impl Ledger {
+    pub fn of(scene: &Scene<'_>) -> Self {
+        Self {
+            cluster_id: scene.state.cluster_id.clone(),
+            store: scene.state.stores[&scene.policy.store].value.clone(),
+            policy: scene.policy.clone(),
+            reign: backup::reign(scene.state, scene.set),
+            backups: scene.backups().cloned().collect(),
+            log_from_ms: retention::log_from_ms(scene),
+        }
+    }
+
+    fn shelf(&self, lineage: u64) -> Shelf {
+        Shelf {
+            set: self.policy.set.to_string(),
+            lineage,
+        }
+    }
+
+    /// Opens the store and tells it what counts of the past. Returns it with the set's lineages, oldest first.
+    async fn open(&self) -> Result<(Store, Vec<Shelf>), StoreError> {
+        let store = Store::open(&config(&self.store), Some(&self.cluster_id)).await?;
+        let current = self.shelf(self.policy.lineage);
+        if let Some(origin) = &self.policy.origin {
+            store
+                .begin_lineage(&current, &self.shelf(origin.lineage), &origin.gtid)
+                .await?;
+        }
+        if let Some((epoch, kept)) = self.reign.as_ref().and_then(Reign::ended) {
+            store.end_epoch(&current, epoch, &kept).await?;
+        }
+        let mut shelves = store.shelves().await?;
+        shelves.retain(|it| it.set == current.set);
+        Ok((store, shelves))
+    }
+}
+
+/// How a recorded store is opened.
+pub fn config(store: &backups::Store) -> StoreConfig {
+    let path = |text: &Option<String>| text.as_ref().map(PathBuf::from);
+    StoreConfig {
+        url: store.url.clone(),
+        credentials_file: path(&store.credentials_file),
+        key_file: path(&store.key_file),
+    }
+}
+
+/// The bytes of a backup of the topology.
+pub fn topology_file(state: &State, time_unix_ms: u64) -> Vec<u8> {
+    let backup = vt_proto::backup::Backup {
+        cluster_id: state.cluster_id.clone(),
+        index: state.applied,
+        time_unix_ms,
+        written_by: env!("CARGO_PKG_VERSION").to_owned(),
+        state: codec::encode_state(state),
+    };
+    backup.to_bytes()
+}
+
+/// Does work on the stores' threads. It ends at the limit, and when the caller stops waiting.
+pub async fn apart<T: Send + 'static>(
+    limit: Duration,
+    work: impl Future<Output = anyhow::Result<T>> + Send + 'static,
+) -> anyhow::Result<T> {
+    static RUNTIME: OnceLock<std::io::Result<Runtime>> = OnceLock::new();
+    let runtime = RUNTIME.get_or_init(|| {
+        Builder::new_multi_thread()
+            .worker_threads(1)
+            .max_blocking_threads(BLOCKING_THREADS_MAX)
+            .thread_name("stores")
+            .enable_all()
+            .build()
+    });
+    let runtime = runtime
+        .as_ref()
+        .map_err(|error| anyhow!("no thread for the store: {error}"))?;
+    let outcome = timeout(limit, AbortOnDropHandle::new(runtime.spawn(work))).await;
+    outcome.map_err(|_| anyhow!("the store did not answer within {} s", limit.as_secs()))??
+}
+
+impl Stores {
+    pub fn new(node: Handle) -> Self {
+        Self {
+            node,
+            stocks: Mutex::default(),
+        }
+    }
+
+    /// What was last seen of a replica set in its store.
+    pub fn stock(&self, set: &ReplicaSetName) -> Stocktaking {
+        self.stocks().get(set).cloned().unwrap_or_default()
+    }
+
+    fn stocks(&self) -> MutexGuard<'_, BTreeMap<ReplicaSetName, Stocktaking>> {
+        self.stocks.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The records as the group confirms them: a deposed leader gets none, and so deletes nothing.
+    async fn ledger(&self, set: &ReplicaSetName) -> anyhow::Result<Ledger> {
+        let name = set.clone();
+        let look = move |core: &Core, status: &NodeStatus| {
+            core.backups(&name, status.now).map(|it| Ledger::of(&it))
+        };
+        self.node
+            .read(true, look)
+            .await?
+            .with_context(|| format!("replica set {set} is no longer backed up"))
+    }
+
+    /// Puts a finding into the records. False where it changes nothing.
+    async fn note(&self, ledger: &Ledger, finding: Finding) -> anyhow::Result<bool> {
+        for _ in 0..CONFLICTS_MAX {
+            let (policy, finding) = (ledger.policy.clone(), finding.clone());
+            let id = format!("store-{:032x}", rand::random::<u128>());
+            let plan = move |core: &Core, status: &NodeStatus| {
+                let scene = core
+                    .backups(&policy.set, status.now)
+                    .filter(|it| it.policy.store == policy.store);
+                let commit = scene.and_then(|scene| backup::note(&scene, finding));
+                ((), commit.map(|it| it.into_command(&id)))
+            };
+            match self.node.plan(None, plan).await?.1 {
+                Some(Err(WriteError::Refused(_))) => {}
+                outcome => return Ok(outcome.transpose()?.is_some()),
+            }
+        }
+        Err(anyhow!(
+            "the records of the backups changed again and again"
+        ))
+    }
+}

@@ -1,0 +1,214 @@
+//! Each piece of the leader's housekeeping in a store. When it is due stands in `keeper`.
+
+use std::time::Duration;
+
+use anyhow::{Context as _, ensure};
+use tokio::time::{Instant, timeout_at};
+use vt_coordinator_core::{
+    Core,
+    backup::{COLLECT_MS_MAX, Finding},
+};
+use vt_proto::{
+    backups::{BackupState, CopyFacts, DAY_MS, MINUTE_MS},
+    ids::{ReplicaSetName, StoreName},
+    wire::TendStoreResponse,
+};
+use vt_store::{Collect, Manifest, Progress, Store};
+
+use super::{Ledger, Stores, config, topology_file};
+use crate::node::{self, NodeStatus};
+
+/// Backups of the topology that a store keeps.
+const TOPOLOGIES_KEPT: usize = 500;
+/// An unused object is deleted so long after it was first seen unused.
+const GRACE_MS: u64 = DAY_MS;
+
+impl Stores {
+    pub(super) async fn save_topology(&self, name: &StoreName) -> anyhow::Result<()> {
+        let copy = |core: &Core, status: &NodeStatus| (core.state().clone(), status.now.unix_ms);
+        let (state, now_ms) = self.node.read(true, copy).await?;
+        let record = state.stores.get(name).context("the store was removed")?;
+        let store = Store::open(&config(&record.value), Some(&state.cluster_id)).await?;
+        store
+            .put_topology(now_ms, topology_file(&state, now_ms))
+            .await?;
+        if let Err(error) = store.trim_topologies(TOPOLOGIES_KEPT).await {
+            tracing::debug!(%error, "old backups of the topology stay; the store may be locked");
+        }
+        Ok(())
+    }
+
+    /// Compares the records with the store, finds out how far back the set can go, and deletes expired backups.
+    pub(super) async fn take_stock(&self, set: &ReplicaSetName) -> anyhow::Result<()> {
+        let ledger = self.ledger(set).await?;
+        let (store, shelves) = ledger.open().await?;
+        let mut manifests = Vec::new();
+        for shelf in &shelves {
+            manifests.append(&mut store.backups(shelf).await?);
+        }
+        let coverage = store.coverage(&ledger.shelf(ledger.policy.lineage)).await?;
+        let gap = manifests
+            .last()
+            .map_or(0, |it| coverage.gaps.subtract(&it.gtid_low).count());
+        {
+            let mut stocks = self.stocks();
+            let stock = stocks.entry(set.clone()).or_default();
+            (stock.from_ms, stock.until_ms, stock.gap_transactions) =
+                (coverage.from_ms, coverage.until_ms, gap);
+        }
+        for backup in ledger.backups.iter().filter(|it| it.is_usable()) {
+            // A copy that ran through a failover looks diverged until the archive has passed it.
+            let is_passed = coverage.until_ms > Some(backup.time_ms() + MINUTE_MS);
+            let why = if !manifests.iter().any(|it| it.id == backup.id) {
+                "its manifest is missing or damaged"
+            } else if is_passed && coverage.diverged_backups.contains(&backup.id) {
+                "it may hold writes that a failover took back"
+            } else {
+                continue;
+            };
+            self.note(
+                &ledger,
+                Finding::Damaged {
+                    id: backup.id.clone(),
+                    why: why.to_owned(),
+                },
+            )
+            .await?;
+        }
+        manifests.retain(|found| ledger.backups.iter().all(|it| it.id != found.id));
+        for manifest in manifests {
+            self.note(&ledger, present(manifest)).await?;
+        }
+        for backup in ledger
+            .backups
+            .iter()
+            .filter(|it| it.state == BackupState::Deleting)
+        {
+            match store
+                .delete_backup(&ledger.shelf(backup.lineage), &backup.id)
+                .await
+            {
+                // A locked object is tried again later.
+                Err(error) if error.code() == "store.refused" => continue,
+                outcome => outcome?,
+            }
+            self.note(
+                &ledger,
+                Finding::Deleted {
+                    id: backup.id.clone(),
+                },
+            )
+            .await?;
+        }
+        Ok(())
+    }
+
+    /// Looks for missing and damaged objects, and adds what it finds to `sum`.
+    pub async fn check(
+        &self,
+        set: &ReplicaSetName,
+        read_all: bool,
+        sum: &mut TendStoreResponse,
+    ) -> anyhow::Result<()> {
+        let ledger = self.ledger(set).await?;
+        let (store, shelves) = ledger.open().await?;
+        let mut problems = Vec::new();
+        for shelf in shelves {
+            let mut checked = store.check(&shelf, read_all, &Progress::default()).await?;
+            checked.broken_backups.retain(|id| {
+                ledger
+                    .backups
+                    .iter()
+                    .any(|it| it.id == *id && it.is_usable())
+            });
+            for id in checked.broken_backups {
+                self.note(
+                    &ledger,
+                    Finding::Damaged {
+                        id,
+                        why: "objects of it are missing or damaged".to_owned(),
+                    },
+                )
+                .await?;
+            }
+            sum.objects += checked.objects;
+            sum.bytes += checked.bytes;
+            problems.append(&mut checked.problems);
+        }
+        let damage = problems
+            .first()
+            .map(|it| format!("{it}; see `vtctl store check`"));
+        self.stocks().entry(set.clone()).or_default().damage = damage;
+        sum.problems
+            .extend(problems.iter().map(|it| format!("{set}: {it}")));
+        Ok(())
+    }
+
+    /// Marks unused objects, deletes those whose grace has passed, and adds them to `sum`.
+    pub async fn collect(
+        &self,
+        set: &ReplicaSetName,
+        dry_run: bool,
+        sum: &mut TendStoreResponse,
+    ) -> anyhow::Result<()> {
+        let ledger = self.ledger(set).await?;
+        if dry_run {
+            return sweep(&ledger, true, sum).await;
+        }
+        // It ends well before copies may begin again, also by the clock of another leader.
+        let deadline = Instant::now() + Duration::from_millis(COLLECT_MS_MAX / 2);
+        ensure!(
+            self.note(&ledger, Finding::CollectionBegins).await?,
+            "a backup, restore or collection of {set} is under way: try again after it"
+        );
+        let swept = timeout_at(deadline, sweep(&ledger, false, sum)).await;
+        self.note(&ledger, Finding::CollectionEnds).await?;
+        swept.context("there was more to delete than one collection has time for")?
+    }
+}
+
+async fn sweep(ledger: &Ledger, dry_run: bool, sum: &mut TendStoreResponse) -> anyhow::Result<()> {
+    let (store, shelves) = ledger.open().await?;
+    let order = Collect {
+        now_ms: node::now().unix_ms,
+        grace_ms: GRACE_MS,
+        log_from_ms: ledger.log_from_ms,
+        dry_run,
+    };
+    for shelf in shelves {
+        let collected = store.collect(&shelf, &order).await?;
+        sum.objects += collected.deleted;
+        sum.bytes += collected.bytes_deleted;
+        sum.marked += collected.marked + collected.locked;
+    }
+    Ok(())
+}
+
+fn present(manifest: Manifest) -> Finding {
+    let Manifest {
+        id,
+        shelf,
+        tablet,
+        server_version,
+        gtid_low: gtid,
+        begin_ms,
+        end_ms,
+        bytes_data,
+        bytes_stored,
+        ..
+    } = manifest;
+    let copy = CopyFacts {
+        tablet,
+        server_version,
+        gtid,
+        begin_ms,
+        end_ms,
+        bytes_data,
+        bytes_stored,
+    };
+    Finding::Present {
+        id,
+        lineage: shelf.lineage,
+        copy,
+    }
+}

@@ -1,0 +1,180 @@
+//! When the leader does its housekeeping in the stores. It keeps nothing that the next leader would miss.
+
+use std::{collections::BTreeMap, mem::discriminant, sync::Arc, time::Duration};
+
+use tokio::{
+    task::JoinSet,
+    time::{Instant, sleep},
+};
+use vt_coordinator_core::Core;
+use vt_proto::{
+    epoch::Revision,
+    ids::{ReplicaSetName, StoreName},
+    wire::TendStoreResponse,
+};
+
+use super::{Stores, apart};
+use crate::{metrics::Metrics, node::NodeStatus};
+
+const TICK: Duration = Duration::from_millis(500);
+const MINUTE: Duration = Duration::from_secs(60);
+const HOUR: Duration = Duration::from_secs(3_600);
+/// Chores of one kind at a time.
+const AT_ONCE_MAX: usize = 2;
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Chore {
+    Topology(StoreName),
+    Stock(ReplicaSetName),
+    Sweep(ReplicaSetName),
+}
+
+impl Chore {
+    /// The pause after a success while no record changes, the pause after a failure, and the time limit.
+    fn times(&self) -> (Duration, Duration, Duration) {
+        match self {
+            Chore::Topology(_) => (HOUR, MINUTE / 4, 5 * MINUTE),
+            Chore::Stock(_) => (10 * MINUTE, MINUTE / 4, 10 * MINUTE),
+            Chore::Sweep(_) => (12 * HOUR, 10 * MINUTE, 2 * HOUR),
+        }
+    }
+
+    async fn run(self, stores: Arc<Stores>) -> anyhow::Result<()> {
+        match &self {
+            Chore::Topology(name) => stores.save_topology(name).await,
+            Chore::Stock(set) => stores.take_stock(set).await,
+            Chore::Sweep(set) => {
+                let mut sum = TendStoreResponse::default();
+                stores.collect(set, false, &mut sum).await?;
+                stores.check(set, false, &mut sum).await
+            }
+        }
+    }
+}
+
+/// Where a chore stands.
+struct Turn {
+    /// Of the records for which it ran last.
+    revision: Revision,
+    earliest: Instant,
+    latest: Instant,
+    running_since: Option<Instant>,
+    problem: Option<String>,
+}
+
+#[derive(Default)]
+struct Keeper {
+    turns: BTreeMap<Chore, Turn>,
+    running: JoinSet<(Chore, anyhow::Result<()>)>,
+    /// Up to this revision the records had no store.
+    idle_at: Option<Revision>,
+}
+
+/// Runs as long as the coordinator does.
+pub async fn keep(stores: Arc<Stores>, metrics: Arc<Metrics>) {
+    let mut keeper = Keeper::default();
+    loop {
+        sleep(TICK).await;
+        let revision = *stores.node.changes().newest().borrow();
+        if !stores.node.status().borrow().is_leader {
+            keeper = Keeper::default();
+            stores.stocks().clear();
+            metrics.backups.clear();
+        } else if keeper.idle_at != Some(revision) {
+            keeper.round(&stores, &metrics, revision).await;
+        }
+    }
+}
+
+impl Keeper {
+    async fn round(&mut self, stores: &Arc<Stores>, metrics: &Arc<Metrics>, revision: Revision) {
+        while let Some(Ok((chore, outcome))) = self.running.try_join_next() {
+            self.ended(&chore, outcome);
+        }
+        let (known, measured) = (stores.clone(), metrics.clone());
+        let look = move |core: &Core, status: &NodeStatus| {
+            let (state, mut sets) = (core.state(), Vec::new());
+            for (set, policy) in &state.backup_policies {
+                if let Some(scene) = core.backups(set, status.now) {
+                    measured.backups.observe(&scene, &known.stock(set));
+                    sets.push((set.clone(), policy.value.store.clone(), policy.revision));
+                }
+            }
+            (state.stores.keys().cloned().collect::<Vec<_>>(), sets)
+        };
+        let Ok((names, sets)) = stores.node.read(false, look).await else {
+            return;
+        };
+        self.idle_at = names.is_empty().then_some(revision);
+        let mut chores: BTreeMap<_, _> = names
+            .into_iter()
+            .map(|it| (Chore::Topology(it), revision))
+            .collect();
+        for (set, store, revision) in sets {
+            let problem = [Chore::Stock(set.clone()), Chore::Topology(store)]
+                .iter()
+                .find_map(|it| self.turns.get(it)?.problem.clone());
+            stores.stocks().entry(set.clone()).or_default().problem = problem;
+            chores.extend([
+                (Chore::Stock(set.clone()), revision),
+                (Chore::Sweep(set), Revision::ZERO),
+            ]);
+        }
+        if self.turns.keys().any(|it| !chores.contains_key(it)) {
+            self.turns.retain(|it, _| chores.contains_key(it));
+            metrics.backups.clear();
+        }
+        for (chore, revision) in chores {
+            self.start_if_due(stores, chore, revision);
+        }
+    }
+
+    fn start_if_due(&mut self, stores: &Arc<Stores>, chore: Chore, revision: Revision) {
+        let (now, (_, retry, limit)) = (Instant::now(), chore.times());
+        let first = Turn {
+            revision: Revision::ZERO,
+            earliest: now,
+            latest: now + retry,
+            running_since: None,
+            problem: None,
+        };
+        let turn = self.turns.entry(chore.clone()).or_insert(first);
+        let due = if turn.revision == revision {
+            turn.latest
+        } else {
+            turn.earliest
+        };
+        if turn.running_since.is_some() || now < due {
+            return;
+        }
+        let alike = self.turns.iter().filter(|(it, turn)| {
+            turn.running_since.is_some() && discriminant(*it) == discriminant(&chore)
+        });
+        if alike.count() < AT_ONCE_MAX
+            && let Some(turn) = self.turns.get_mut(&chore)
+        {
+            (turn.revision, turn.running_since) = (revision, Some(now));
+            let work = apart(limit, Box::pin(chore.clone().run(stores.clone())));
+            self.running.spawn(async move { (chore, work.await) });
+        }
+    }
+
+    fn ended(&mut self, chore: &Chore, outcome: anyhow::Result<()>) {
+        let Some(turn) = self.turns.get_mut(chore) else {
+            return;
+        };
+        let (now, (period, retry, _)) = (Instant::now(), chore.times());
+        let took = turn
+            .running_since
+            .take()
+            .map_or(Duration::ZERO, |it| it.elapsed());
+        let problem = outcome.err().map(|error| format!("{error:#}"));
+        if problem.is_some() && problem != turn.problem {
+            tracing::warn!(?chore, problem, "work in a backup store has failed");
+        }
+        // A large topology or archive is gone through less often.
+        turn.earliest = now + took * 4;
+        turn.latest = now + if problem.is_some() { retry } else { period };
+        turn.problem = problem;
+    }
+}

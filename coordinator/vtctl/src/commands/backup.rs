@@ -1,0 +1,274 @@
+//! `vtctl backup`.
+
+use std::time::{Duration, Instant};
+
+use clap::{Args, Subcommand};
+use vt_proto::wire::{
+    self, BackupState, ChangeBackupRequest, CreateBackupRequest, GetBackupsRequest,
+    GetBackupsResponse, change_backup_request::Change,
+};
+
+use super::Written;
+use crate::{
+    cli::Global,
+    client::{Client, request_id},
+    failure::{Failure, Kind},
+    output,
+    progress::Progress,
+    views::backup::{
+        Backup,
+        status::{Status, job_text},
+    },
+};
+
+mod key;
+mod schedule;
+
+/// Backups and restores of large servers take hours.
+pub(super) const WAIT: Duration = Duration::from_secs(86_400);
+pub(super) const POLL: Duration = Duration::from_millis(300);
+
+#[derive(Debug, Subcommand)]
+pub enum Command {
+    /// Show how far back each replica set can go, and what is wrong; ends with 1 while an alarm is on
+    Status(Sets),
+    /// Copy a replica set while it runs, and verify the copy by a test restore
+    ///
+    /// The first backup of a replica set also starts the archive of its binary log.
+    #[command(after_help = "Example:\n  vtctl backup create main")]
+    Create(Create),
+    /// List the backups
+    List(Sets),
+    /// Show one backup
+    Show { id: String },
+    /// Make a test restore of a backup
+    Verify {
+        id: String,
+        /// Return at once
+        #[arg(long)]
+        no_wait: bool,
+    },
+    /// Keep a backup beyond its time
+    Pin { id: String },
+    /// Let a pinned backup expire
+    Unpin { id: String },
+    /// Delete a backup, or end one that is under way
+    Delete(Delete),
+    /// Set when backups are made and how long they are kept; what you leave out stays as it is
+    #[command(
+        after_help = "Example:\n  vtctl backup schedule --at 03:00 --keep 7d --keep-monthly 12"
+    )]
+    Schedule(schedule::Arguments),
+    /// End the schedule and the archive of a replica set; its backups stay
+    Stop { replica_set: String },
+    /// The key that encrypts a store
+    #[command(subcommand)]
+    Key(key::Command),
+}
+
+#[derive(Debug, Args)]
+pub struct Sets {
+    /// A replica set, or KEYSPACE/SHARD [default: all]
+    replica_set: Option<String>,
+}
+
+#[derive(Debug, Args)]
+pub struct Create {
+    /// A replica set, a tablet, or KEYSPACE/SHARD [default: the only replica set]
+    target: Option<String>,
+    /// Copy this tablet [default: an rdonly one, else a replica]
+    #[arg(long, value_name = "ALIAS")]
+    tablet: Option<String>,
+    /// Use the primary where no other tablet is fit
+    #[arg(long)]
+    allow_primary: bool,
+    /// Return at once
+    #[arg(long)]
+    no_wait: bool,
+}
+
+#[derive(Debug, Args)]
+#[command(allow_missing_positional = true)]
+pub struct Delete {
+    /// Vitess names the shard first; the id is enough here
+    #[arg(hide = true, value_parser = shard)]
+    shard: Option<String>,
+    id: String,
+    /// Delete it even if it is the only verified backup
+    #[arg(long)]
+    force: bool,
+}
+
+fn shard(text: &str) -> Result<String, &'static str> {
+    text.contains('/')
+        .then(|| text.to_owned())
+        .ok_or("name one backup at a time")
+}
+
+pub async fn run(command: Command, global: &Global) -> anyhow::Result<()> {
+    match command {
+        Command::Status(sets) => status(sets, global).await,
+        Command::Create(arguments) => create(arguments, global).await,
+        Command::List(sets) => {
+            let sets = fetch(&mut global.client()?, sets.replica_set).await?.sets;
+            let all: Vec<Backup> = sets
+                .into_iter()
+                .flat_map(|it| it.backups)
+                .map(Into::into)
+                .collect();
+            output::print(global.output, &all, |all| Backup::table(all))
+        }
+        Command::Show { id } => show(&id, false, global).await,
+        Command::Verify { id, no_wait } => {
+            change(&id, Change::Verify, false, global).await?;
+            show(&id, !no_wait, global).await
+        }
+        Command::Pin { id } => output::print(
+            global.output,
+            &change(&id, Change::Pin, false, global).await?,
+            |_| format!("backup {id} is pinned"),
+        ),
+        Command::Unpin { id } => output::print(
+            global.output,
+            &change(&id, Change::Unpin, false, global).await?,
+            |_| format!("backup {id} is no longer pinned"),
+        ),
+        Command::Delete(Delete { id, force, .. }) => {
+            let written = change(&id, Change::Delete, force, global).await?;
+            output::print(global.output, &written, |_| {
+                format!("backup {id} is deleted; its space is freed within two days")
+            })
+        }
+        Command::Schedule(arguments) => schedule::run(arguments, global).await,
+        Command::Stop { replica_set } => schedule::stop(replica_set, global).await,
+        Command::Key(command) => key::run(&command, global),
+    }
+}
+
+/// The stores, and the backups of one replica set or of all.
+pub async fn fetch(
+    client: &mut Client,
+    replica_set: Option<String>,
+) -> Result<GetBackupsResponse, Failure> {
+    let request = GetBackupsRequest {
+        replica_set: replica_set.unwrap_or_default(),
+    };
+    client
+        .call_backups(
+            request,
+            |mut api, it| async move { api.get_backups(it).await },
+        )
+        .await
+}
+
+/// Shows the progress of the backup or restore `id` until `is_under_way` holds for no replica set.
+pub(super) async fn follow(
+    id: &str,
+    global: &Global,
+    is_under_way: impl Fn(&wire::SetBackups) -> bool,
+) -> anyhow::Result<Vec<wire::SetBackups>> {
+    let (mut client, mut progress) = (global.client()?, Progress::quietly());
+    let deadline = Instant::now() + global.timeout_or(WAIT);
+    let mut watched = None;
+    while Instant::now() < deadline {
+        let sets = fetch(&mut client, watched.clone()).await?.sets;
+        let Some(set) = sets.iter().find(|it| is_under_way(it)) else {
+            match watched.take() {
+                Some(_) => continue,
+                None => return Ok(sets),
+            }
+        };
+        watched = Some(set.replica_set.clone());
+        let mut jobs = set
+            .jobs
+            .iter()
+            .filter(|job| job.id.as_ref().is_some_and(|it| it.name == id));
+        let waits_for = set
+            .waits_for
+            .as_ref()
+            .filter(|_| set.backups.iter().any(|it| it.id == id));
+        if let Some(text) = jobs
+            .find_map(job_text)
+            .or(waits_for.map(|why| format!("{id} waits: {why}")))
+        {
+            progress.count(&text);
+        }
+        tokio::time::sleep(POLL).await;
+    }
+    Err(Failure::new(
+        Kind::Failed,
+        format!("{id} has not ended in time, and goes on"),
+    )
+    .next("watch it with `vtctl backup status`")
+    .into())
+}
+
+async fn status(sets: Sets, global: &Global) -> anyhow::Result<()> {
+    let answer = fetch(&mut global.client()?, sets.replica_set).await?;
+    let all: Vec<Status> = answer
+        .sets
+        .into_iter()
+        .map(|set| Status::of(set, answer.now_ms))
+        .collect();
+    output::print(global.output, &all, |all| {
+        output::paragraphs(all, Status::text)
+    })?;
+    anyhow::ensure!(all.iter().all(|it| it.alarms.is_empty()), "an alarm is on");
+    Ok(())
+}
+
+async fn create(create: Create, global: &Global) -> anyhow::Result<()> {
+    let request = CreateBackupRequest {
+        request_id: request_id(),
+        target: create.target.unwrap_or_default(),
+        tablet: create.tablet.unwrap_or_default(),
+        allow_primary: create.allow_primary,
+    };
+    let begun = global
+        .client()?
+        .call_backups(
+            request,
+            |mut api, it| async move { api.create_backup(it).await },
+        )
+        .await?;
+    show(&begun.id, !create.no_wait, global).await
+}
+
+/// With `waits`, it fails unless the backup ends verified.
+async fn show(id: &str, waits: bool, global: &Global) -> anyhow::Result<()> {
+    let is_awaited = |it: &wire::Backup| {
+        waits && it.id == id && matches!(it.state(), BackupState::Copying | BackupState::Verifying)
+    };
+    let sets = follow(id, global, |set| set.backups.iter().any(is_awaited)).await?;
+    let found = sets
+        .into_iter()
+        .flat_map(|it| it.backups)
+        .find(|it| it.id == id);
+    let backup = found.ok_or_else(|| {
+        Failure::new(Kind::NotFound, format!("there is no backup {id}"))
+            .next("see `vtctl backup list`")
+    })?;
+    let is_proven = backup.state() == BackupState::Verified && backup.error.is_none();
+    output::print(global.output, &Backup::from(backup), Backup::text)?;
+    anyhow::ensure!(is_proven || !waits, "backup {id} did not end verified");
+    Ok(())
+}
+
+async fn change(id: &str, change: Change, force: bool, global: &Global) -> anyhow::Result<Written> {
+    let request = ChangeBackupRequest {
+        request_id: request_id(),
+        id: id.to_owned(),
+        change: change.into(),
+        force,
+    };
+    let written = global
+        .client()?
+        .call_backups(
+            request,
+            |mut api, it| async move { api.change_backup(it).await },
+        )
+        .await?;
+    Ok(Written {
+        revision: written.revision,
+    })
+}

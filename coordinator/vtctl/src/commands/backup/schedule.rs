@@ -1,0 +1,94 @@
+//! `vtctl backup schedule` and `stop`.
+
+use vt_proto::wire::SetBackupRulesRequest;
+
+use super::fetch;
+use crate::{cli::Global, client::request_id, output, views::backup::Policy, when};
+
+#[derive(Debug, clap::Args)]
+pub struct Arguments {
+    /// [default: all that exist now]
+    replica_set: Option<String>,
+    /// The replica sets that hold this keyspace now
+    #[arg(long, conflicts_with = "replica_set")]
+    keyspace: Option<String>,
+    /// [default: the only store]
+    #[arg(long)]
+    store: Option<String>,
+    /// The time of day, in UTC [at first: 03:00]
+    #[arg(long, value_name = "HH:MM", value_parser = when::time_of_day)]
+    at: Option<u64>,
+    /// Between two backups; 0s: only on request [at first: 1d]
+    #[arg(long, value_name = "PERIOD", value_parser = when::period)]
+    every: Option<u64>,
+    /// Keep every backup so long; the newest two verified ones always stay [at first: 7d]
+    #[arg(long, value_name = "PERIOD", value_parser = when::period)]
+    keep: Option<u64>,
+    /// Keep the last verified backup of so many weeks too
+    #[arg(long, value_name = "COUNT")]
+    keep_weekly: Option<u32>,
+    /// Keep the last verified backup of so many months too
+    #[arg(long, value_name = "COUNT")]
+    keep_monthly: Option<u32>,
+    /// Keep every moment of so long a past reachable, with its backups; 0s: no archive [at first: 7d]
+    #[arg(long, value_name = "PERIOD", value_parser = when::period)]
+    log: Option<u64>,
+    /// Raise an alarm when a test restore takes longer; 0s: never
+    #[arg(long, value_name = "PERIOD", value_parser = when::period)]
+    rto: Option<u64>,
+}
+
+pub async fn run(it: Arguments, global: &Global) -> anyhow::Result<()> {
+    let request = SetBackupRulesRequest {
+        request_id: request_id(),
+        replica_set: it.replica_set.unwrap_or_default(),
+        keyspace: it.keyspace.unwrap_or_default(),
+        store: it.store.unwrap_or_default(),
+        every_ms: it.every,
+        at_ms: it.at,
+        archive: it.log.map(|ms| ms > 0),
+        keep_ms: it.keep,
+        keep_weekly: it.keep_weekly,
+        keep_monthly: it.keep_monthly,
+        log_ms: it.log.filter(|ms| *ms > 0),
+        restore_ms_max: it.rto,
+    };
+    send(request, global).await
+}
+
+pub async fn stop(replica_set: String, global: &Global) -> anyhow::Result<()> {
+    replica_set.parse::<vt_proto::ids::ReplicaSetName>()?;
+    send(
+        SetBackupRulesRequest {
+            request_id: request_id(),
+            replica_set,
+            every_ms: Some(0),
+            archive: Some(false),
+            ..Default::default()
+        },
+        global,
+    )
+    .await
+}
+
+async fn send(request: SetBackupRulesRequest, global: &Global) -> anyhow::Result<()> {
+    let (mut client, set) = (global.client()?, request.replica_set.clone());
+    client
+        .call_backups(request, |mut api, it| async move {
+            api.set_backup_rules(it).await
+        })
+        .await?;
+    let sets = fetch(&mut client, Some(set)).await?.sets;
+    let policies: Vec<Policy> = sets
+        .into_iter()
+        .filter_map(|it| it.policy)
+        .map(Into::into)
+        .collect();
+    output::print(global.output, &policies, |all| {
+        output::list(
+            &all.iter()
+                .map(|it| (it.replica_set.as_str(), it.text()))
+                .collect::<Vec<_>>(),
+        )
+    })
+}

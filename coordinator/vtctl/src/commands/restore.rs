@@ -1,0 +1,351 @@
+//! `vtctl restore`: shows the plan, starts the restore, waits for it.
+
+use chrono::Utc;
+use clap::{Args, Subcommand};
+use serde::Serialize;
+use vt_proto::{
+    gtid::GtidSet,
+    wire::{
+        self, CancelRestoreRequest, PlanRestoreRequest, RestorePlan, RestoreState, RestoreTarget,
+        SideCopy, StartRestoreRequest, plan_restore_request::Moment, restore_target::What,
+    },
+};
+
+use super::{
+    Written,
+    backup::{WAIT, fetch, follow},
+};
+use crate::{
+    cli::Global,
+    client::request_id,
+    failure::{Failure, Kind},
+    output::{self, Format},
+    progress::Progress,
+    views::backup::{Restore, plan::Plan},
+    when,
+};
+
+mod cluster;
+
+#[derive(Debug, Subcommand)]
+pub enum Command {
+    /// Restore tables into a new keyspace beside the live one
+    #[command(
+        after_help = "Example:\n  vtctl restore table shop.orders --as rescue --find 'DROP TABLE orders'"
+    )]
+    Table {
+        #[arg(required = true, value_name = "KEYSPACE.TABLE")]
+        tables: Vec<String>,
+        #[command(flatten)]
+        side: Side,
+    },
+    /// Restore all tables of a keyspace into a new keyspace beside it
+    #[command(
+        after_help = "Example:\n  vtctl restore keyspace shop --as shop_tuesday --to '2026-01-27 18:00'"
+    )]
+    Keyspace {
+        keyspace: String,
+        #[command(flatten)]
+        side: Side,
+    },
+    /// Give a replica its data from the store; it then catches up with the primary
+    Tablet(Tablet),
+    /// Begin a whole replica set again from the store
+    #[command(
+        after_help = "Example:\n  vtctl restore replica-set main --to '15m ago' --replace --dry-run"
+    )]
+    ReplicaSet {
+        replica_set: String,
+        /// Set the tablets' present data aside on their hosts; later writes are no longer served
+        #[arg(long)]
+        replace: bool,
+        /// Delete the tablets that do not answer; switch their hosts off first
+        #[arg(long)]
+        accept_loss: bool,
+        #[command(flatten)]
+        how: How,
+    },
+    /// Bring the topology and every replica set back on empty hosts
+    Cluster(cluster::Arguments),
+    /// List the recent restores
+    List,
+    /// End a restore that is under way
+    Cancel { id: String },
+}
+
+#[derive(Debug, Args)]
+pub struct Side {
+    /// The name of the new keyspace
+    #[arg(long = "as", value_name = "KEYSPACE")]
+    into: String,
+    #[command(flatten)]
+    how: How,
+}
+
+#[derive(Debug, Args)]
+pub struct Tablet {
+    alias: String,
+    /// Set the tablet's present data aside on its host
+    #[arg(long)]
+    replace: bool,
+    #[command(flatten)]
+    how: How,
+}
+
+#[derive(Debug, Default, Args)]
+pub struct How {
+    /// latest, a time in UTC ('2026-01-31 13:30:00', '15m ago'), a GTID set, or backup (without the archive)
+    /// [default: latest; with --backup: backup]
+    #[arg(long, group = "moment", value_name = "MOMENT", aliases = ["restore-to-pos", "restore-to-timestamp", "snapshot-timestamp"])]
+    to: Option<String>,
+    /// Stop before this transaction
+    #[arg(long, group = "moment", value_name = "GTID")]
+    before: Option<String>,
+    /// Stop before the newest DDL statement that has this text
+    #[arg(long, group = "moment", value_name = "TEXT", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    find: Option<String>,
+    /// Begin with this backup [default: the newest that reaches the moment]
+    #[arg(long, value_name = "ID")]
+    backup: Option<String>,
+    /// Show the plan, and restore nothing
+    #[arg(long)]
+    dry_run: bool,
+    /// Return once the restore has begun
+    #[arg(long)]
+    no_wait: bool,
+}
+
+impl How {
+    /// None is the latest.
+    fn moment(&self) -> Result<Option<Moment>, Failure> {
+        let Some(to) = self.to.as_deref() else {
+            let alone = self.backup.as_ref().map(|_| Moment::BackupAlone(true));
+            return Ok(self
+                .before
+                .clone()
+                .map(Moment::BeforeGtid)
+                .or(self.find.clone().map(Moment::Find))
+                .or(alone));
+        };
+        // Vitess writes the flavor in front of a position.
+        let gtids = to.trim_start_matches("MySQL56/").parse::<GtidSet>();
+        match (to, when::moment_us(to, Utc::now()), gtids) {
+            ("latest", ..) => Ok(None),
+            ("backup", ..) => Ok(Some(Moment::BackupAlone(true))),
+            (_, Some(time_us), _) => Ok(Some(Moment::TimeUs(time_us))),
+            (.., Ok(set)) if set.count() > 1 => Ok(Some(Moment::GtidSet(set.to_string()))),
+            _ => Err(Failure::new(Kind::Usage, format!("--to '{to}' is neither a time nor a GTID set"))
+                .next("write '2026-01-31 13:30:00' (UTC), '15m ago' or UUID:1-500; for one GTID use --before")),
+        }
+    }
+}
+
+#[derive(Debug, Default, Serialize)]
+struct Outcome {
+    plans: Vec<Plan>,
+    restores: Vec<Restore>,
+}
+
+pub async fn run(command: Command, global: &Global) -> anyhow::Result<()> {
+    let target = |what, replace, accept_loss| RestoreTarget {
+        what: Some(what),
+        replace,
+        accept_loss,
+    };
+    let beside = |(keyspace, tables), side: Side| {
+        (
+            target(
+                What::Side(SideCopy {
+                    keyspace,
+                    into: side.into,
+                    tables,
+                }),
+                false,
+                false,
+            ),
+            side.how,
+        )
+    };
+    let (target, how) = match command {
+        Command::Table { tables, side } => beside(split(&tables)?, side),
+        Command::Keyspace { keyspace, side } => beside((keyspace, Vec::new()), side),
+        Command::Tablet(it) if !matches!(it.how.moment()?, None | Some(Moment::BackupAlone(_))) => {
+            let failure = Failure::new(
+                Kind::Usage,
+                "a tablet always catches up with its primary, so it cannot stay at an earlier moment",
+            );
+            return Err(failure
+                .next("use `vtctl restore keyspace NAME --as NEW --to MOMENT` to read earlier data")
+                .into());
+        }
+        Command::Tablet(it) => (target(What::Tablet(it.alias), it.replace, false), it.how),
+        Command::ReplicaSet {
+            replica_set,
+            replace,
+            accept_loss,
+            how,
+        } => (
+            target(What::ReplicaSet(replica_set), replace, accept_loss),
+            how,
+        ),
+        Command::Cluster(arguments) => return Box::pin(cluster::run(arguments, global)).await,
+        Command::List => {
+            let sets = fetch(&mut global.client()?, None).await?.sets;
+            let all: Vec<Restore> = sets
+                .into_iter()
+                .flat_map(|it| it.restores)
+                .map(Into::into)
+                .collect();
+            return output::print(global.output, &all, |all| Restore::table(all));
+        }
+        Command::Cancel { id } => return cancel(id, global).await,
+    };
+    let plans =
+        Progress::during("looking through the archive", plan(&target, &how, global)).await?;
+    let mut outcome = Outcome::default();
+    outcome.show(&plans, global)?;
+    if !how.dry_run {
+        let id = start(target, plans, global).await?;
+        outcome.follow(&id, !how.no_wait, global).await?;
+    }
+    output::print(global.output, &outcome, Outcome::text)
+}
+
+async fn cancel(id: String, global: &Global) -> anyhow::Result<()> {
+    let request = CancelRestoreRequest {
+        request_id: request_id(),
+        id: id.clone(),
+    };
+    let revision = global
+        .client()?
+        .call_backups(request, |mut api, it| async move {
+            api.cancel_restore(it).await
+        })
+        .await?
+        .revision;
+    output::print(global.output, &Written { revision }, |_| {
+        format!("{id} is cancelled")
+    })
+}
+
+/// The keyspace and the tables of `keyspace.table ...`.
+fn split(names: &[String]) -> Result<(String, Vec<String>), Failure> {
+    let keyspace = names[0].split('.').next().unwrap_or_default();
+    let table = |name: &String| match name.split_once('.') {
+        Some((of, table)) if of == keyspace && !table.is_empty() => Ok(table.to_owned()),
+        _ => Err(
+            Failure::new(Kind::Usage, format!("'{name}' cannot be restored here"))
+                .next("write KEYSPACE.TABLE, with one keyspace for all tables"),
+        ),
+    };
+    Ok((
+        keyspace.to_owned(),
+        names.iter().map(table).collect::<Result<_, _>>()?,
+    ))
+}
+
+async fn plan(
+    target: &RestoreTarget,
+    how: &How,
+    global: &Global,
+) -> anyhow::Result<Vec<RestorePlan>> {
+    let request = PlanRestoreRequest {
+        target: Some(target.clone()),
+        moment: how.moment()?,
+        backup: how.backup.clone().unwrap_or_default(),
+    };
+    let mut client = global.client()?.patient(global.timeout_or(WAIT));
+    Ok(client
+        .call_backups(
+            request,
+            |mut api, it| async move { api.plan_restore(it).await },
+        )
+        .await?
+        .plans)
+}
+
+async fn start(
+    target: RestoreTarget,
+    plans: Vec<RestorePlan>,
+    global: &Global,
+) -> anyhow::Result<String> {
+    let request = StartRestoreRequest {
+        request_id: request_id(),
+        target: Some(target),
+        plans,
+    };
+    let mut client = global.client()?.patient(global.timeout_or(WAIT));
+    Ok(client
+        .call_backups(
+            request,
+            |mut api, it| async move { api.start_restore(it).await },
+        )
+        .await?
+        .id)
+}
+
+impl Outcome {
+    /// People see the plans before anything begins; JSON has them at the end.
+    fn show(&mut self, plans: &[RestorePlan], global: &Global) -> anyhow::Result<()> {
+        let mut plans: Vec<Plan> = plans.iter().cloned().map(Plan::of).collect();
+        if global.output == Format::Table {
+            output::print_text(&output::paragraphs(&plans, Plan::text))?;
+        }
+        self.plans.append(&mut plans);
+        Ok(())
+    }
+
+    async fn follow(&mut self, id: &str, waits: bool, global: &Global) -> anyhow::Result<()> {
+        let is_awaited = |it: &wire::Restore| {
+            waits
+                && it.id == id
+                && matches!(it.state(), RestoreState::Running | RestoreState::Installing)
+        };
+        let sets = follow(id, global, |set| set.restores.iter().any(is_awaited)).await?;
+        for restore in sets
+            .into_iter()
+            .flat_map(|it| it.restores)
+            .filter(|it| it.id == id)
+        {
+            if let Some(error) = &restore.error {
+                let next = restore.side.map(|it| format!("try again, or remove the new keyspace with `vtctl keyspace delete {} --force`", it.into));
+                return Err(
+                    Failure::new(Kind::Failed, format!("{id} has failed: {error}"))
+                        .next(next.unwrap_or_default())
+                        .into(),
+                );
+            }
+            self.restores.push(restore.into());
+        }
+        Ok(())
+    }
+
+    fn text(&self) -> String {
+        let line = |it: &Restore| match (&it.restored, it.kind.as_str()) {
+            (None, _) => format!(
+                "{} has begun at {}: see `vtctl restore list`",
+                it.id, it.replica_set
+            ),
+            (Some(found), "keyspace") => format!(
+                "restored {} rows into {}, on replica set {}",
+                found.rows,
+                it.target(),
+                it.replica_set
+            ),
+            (Some(_), _) => format!(
+                "restored {}; former data directories are kept as *.before-{}",
+                it.target(),
+                it.id
+            ),
+        };
+        match self.restores.is_empty() {
+            true => "nothing was restored".to_owned(),
+            false => self
+                .restores
+                .iter()
+                .map(line)
+                .collect::<Vec<_>>()
+                .join("\n"),
+        }
+    }
+}

@@ -1,0 +1,217 @@
+//! `vtctl restore cluster`: the topology from the store into a coordinator that is in no group, then every replica set that has no
+//! primary. It is the one command that reads a store itself, because no cluster is left to do so. It can be repeated.
+
+use std::{
+    path::PathBuf,
+    time::{Duration, Instant},
+};
+
+use anyhow::Context as _;
+use vt_proto::{
+    backup::Backup,
+    cluster::{Kinship, kinship},
+    wire::{
+        CoordinatorStatusRequest, ListReplicaSetsRequest, RestorePlan, RestoreState, RestoreTarget,
+        maintenance_client::MaintenanceClient, restore_target::What,
+    },
+};
+use vt_store::{Store, StoreConfig};
+
+use super::{How, Outcome, plan, start};
+use crate::{
+    cli::Global,
+    client::{dial, failure_of},
+    commands::{
+        backup::{POLL, fetch},
+        coordinator::backup as topology,
+    },
+    failure::{Failure, Kind},
+    output,
+    progress::Progress,
+    when,
+};
+
+/// How long the agents of a replica set may take to come.
+const AGENTS_TIMEOUT: Duration = Duration::from_secs(120);
+const STATUS_TIMEOUT: Duration = Duration::from_secs(10);
+
+#[derive(Debug, clap::Args)]
+#[command(
+    after_help = "Start the agents and only the first of --coordinators, all with empty data directories.\n\nExample:\n  vtctl restore cluster --store /mnt/backups --key-file /etc/vitrail/backup.key"
+)]
+pub struct Arguments {
+    /// The folder or bucket, as it was given to `vtctl store add`
+    #[arg(long, value_name = "URL")]
+    store: String,
+    /// The store's key
+    #[arg(long, value_name = "FILE")]
+    key_file: Option<PathBuf>,
+    /// For S3
+    #[arg(long, value_name = "FILE")]
+    credentials_file: Option<PathBuf>,
+    /// Restore the rows of this time in UTC; the topology is always the newest [default: latest]
+    #[arg(long, value_name = "TIME")]
+    to: Option<String>,
+    /// Delete the tablets that do not answer; switch their hosts off first
+    #[arg(long)]
+    accept_loss: bool,
+    /// Only show which topology the store has
+    #[arg(long)]
+    dry_run: bool,
+    /// Only write the topology to a file, for `vt-coordinator restore`
+    #[arg(long, value_name = "FILE", conflicts_with = "dry_run")]
+    save_topology: Option<PathBuf>,
+}
+
+pub async fn run(it: Arguments, global: &Global) -> anyhow::Result<()> {
+    let how = How {
+        to: it.to,
+        ..How::default()
+    };
+    how.moment()?;
+    let config = StoreConfig {
+        url: it.store,
+        credentials_file: it.credentials_file,
+        key_file: it.key_file,
+    };
+    let (bytes, backup) = Progress::during("reading the store", newest_topology(&config)).await?;
+    output::note(&format!(
+        "the store has the topology of cluster {} as of {}",
+        backup.cluster_id,
+        when::text(backup.time_unix_ms)
+    ));
+    if let Some(file) = &it.save_topology {
+        anyhow::ensure!(
+            !file.exists(),
+            "{} exists already: name another file",
+            file.display()
+        );
+        topology::write(file, &bytes)?;
+        return topology::verify(global, file);
+    }
+    let (mut outcome, mut ids) = (Outcome::default(), Vec::new());
+    if it.dry_run {
+        return output::print(global.output, &outcome, Outcome::text);
+    }
+    restore_topology(&bytes, &backup, global).await?;
+    for set in fetch(&mut global.client()?, None).await?.sets {
+        let name = set.replica_set;
+        let target = RestoreTarget {
+            what: Some(What::ReplicaSet(name.clone())),
+            replace: false,
+            accept_loss: it.accept_loss,
+        };
+        if let Some(begun) = set
+            .restores
+            .iter()
+            .find(|it| matches!(it.state(), RestoreState::Running | RestoreState::Installing))
+        {
+            ids.push(begun.id.clone());
+        } else if set.policy.is_none() {
+            output::note(&format!(
+                "replica set {name} was not backed up, and is left out"
+            ));
+        } else if let Some(plans) = plan_when_ready(&name, &target, &how, global).await? {
+            outcome.show(&plans, global)?;
+            ids.push(start(target, plans, global).await?);
+        } else {
+            output::note(&format!(
+                "replica set {name} has a primary, and is left as it is"
+            ));
+        }
+    }
+    for id in ids {
+        outcome.follow(&id, true, global).await?;
+    }
+    output::print(global.output, &outcome, |it| {
+        format!(
+            "{}\nnow add the other coordinators: `vtctl coordinator add HOST:PORT`",
+            it.text()
+        )
+    })
+}
+
+async fn newest_topology(config: &StoreConfig) -> anyhow::Result<(Vec<u8>, Backup)> {
+    let store = Store::open(config, None).await?;
+    for time_ms in store.topologies().await?.into_iter().rev() {
+        match store.topology(time_ms).await {
+            Err(error) if error.code() == "store.damaged" => {
+                output::note(&format!("{error}; an older topology is tried"))
+            }
+            read => {
+                let bytes = read?;
+                return Ok((bytes.clone(), Backup::from_bytes(&bytes)?));
+            }
+        }
+    }
+    Err(Failure::new(
+        Kind::NotFound,
+        format!("the store {} has no topology", config.url),
+    )
+    .into())
+}
+
+async fn restore_topology(bytes: &[u8], backup: &Backup, global: &Global) -> anyhow::Result<()> {
+    let (addresses, tls) = global.reach()?;
+    let first = addresses.first().context("no coordinator is named")?;
+    let mut client = MaintenanceClient::new(dial(first, tls.as_ref()).await?);
+    let status = tokio::time::timeout(
+        STATUS_TIMEOUT,
+        client.coordinator_status(CoordinatorStatusRequest {}),
+    )
+    .await;
+    let status = status.with_context(|| format!("{first} does not answer"))?;
+    let theirs = status
+        .map_err(|it| failure_of(first, &it))?
+        .into_inner()
+        .cluster_id;
+    if theirs.is_empty() {
+        topology::send(global, bytes, first).await?;
+        output::note(&format!("the coordinator at {first} has taken it"));
+    } else if kinship(&theirs, &backup.cluster_id) == Kinship::Foreign {
+        let failure = Failure::new(
+            Kind::Refused,
+            format!("the coordinator at {first} belongs to another cluster, {theirs}"),
+        );
+        return Err(failure.next("use hosts with empty data directories, and start only one coordinator, so that they form no new cluster").into());
+    }
+    Ok(())
+}
+
+/// Asks for a plan until the set's agents have come. None where the set has a primary.
+async fn plan_when_ready(
+    name: &str,
+    target: &RestoreTarget,
+    how: &How,
+    global: &Global,
+) -> anyhow::Result<Option<Vec<RestorePlan>>> {
+    let (deadline, mut progress) = (
+        Instant::now() + global.timeout_or(AGENTS_TIMEOUT),
+        Progress::quietly(),
+    );
+    loop {
+        let request = ListReplicaSetsRequest {
+            name: name.to_owned(),
+            ..Default::default()
+        };
+        let sets = global
+            .client()?
+            .call(request, |mut admin, it| async move {
+                admin.list_replica_sets(it).await
+            })
+            .await?;
+        if sets
+            .replica_sets
+            .iter()
+            .filter_map(|it| it.replica_set.as_ref())
+            .any(|it| !it.primary.is_empty())
+        {
+            return Ok(None);
+        }
+        match plan(target, how, global).await {
+            Err(error) if Instant::now() < deadline => progress.step(&format!("waiting: {error}")),
+            planned => return planned.map(Some),
+        }
+        tokio::time::sleep(3 * POLL).await;
+    }
+}

@@ -1,0 +1,217 @@
+//! `vtctl store`.
+
+use std::{
+    path::{self, PathBuf},
+    time::Duration,
+};
+
+use clap::{Args, Subcommand};
+use indicatif::BinaryBytes;
+use serde::Serialize;
+use vt_proto::wire::{AddStoreRequest, RemoveStoreRequest, TendStoreRequest};
+
+use super::{
+    Written,
+    backup::{WAIT, fetch},
+};
+use crate::{
+    cli::Global,
+    client::request_id,
+    failure::{Failure, Kind},
+    output::{self, table},
+    progress::Progress,
+    views::backup::Store,
+};
+
+/// A little longer than the leader waits for a store.
+const ADD_TIMEOUT: Duration = Duration::from_secs(70);
+
+#[derive(Debug, Subcommand)]
+pub enum Command {
+    /// Prepare a folder or bucket for backups; for a known store, change its credentials or key
+    ///
+    /// Every agent and coordinator must reach the store, and must have the named files at the same paths.
+    #[command(
+        after_help = "Examples:\n  vtctl store add nfs /mnt/backups --key-file /etc/vitrail/backup.key --confirm 5f3a9c01\n  vtctl store add s3 's3://bucket/prod?region=eu-west-1' --credentials-file /etc/vitrail/store.credentials --no-encryption"
+    )]
+    Add(Add),
+    /// List the stores
+    List,
+    /// Look for missing and damaged objects, and for gaps in the archive
+    Check {
+        /// [default: the only store]
+        name: Option<String>,
+        /// Read every byte, and not only names and sizes
+        #[arg(long)]
+        read_all: bool,
+    },
+    /// Delete what no backup has needed for a day; the coordinators do this by themselves too
+    Collect {
+        /// [default: the only store]
+        name: Option<String>,
+        /// Only count
+        #[arg(long)]
+        dry_run: bool,
+    },
+    /// Forget a store; what lies in it stays
+    Remove { name: String },
+}
+
+#[derive(Debug, Args)]
+pub struct Add {
+    name: String,
+    /// /path/of/a/folder, or s3://bucket/prefix?region=REGION&endpoint=URL
+    url: String,
+    /// For S3: a file with aws_access_key_id and aws_secret_access_key
+    #[arg(long, value_name = "FILE")]
+    credentials_file: Option<PathBuf>,
+    /// The key that `vtctl backup key new` has made
+    #[arg(
+        long,
+        value_name = "FILE",
+        required_unless_present = "no_encryption",
+        requires = "confirm"
+    )]
+    key_file: Option<PathBuf>,
+    /// The last 8 digits of the key, read from the copy that you keep outside the cluster
+    #[arg(
+        long,
+        value_name = "DIGITS",
+        env = "VT_KEY_CONFIRM",
+        hide_env_values = true
+    )]
+    confirm: Option<String>,
+    /// Store rows and password hashes readable for everybody who can read the store
+    #[arg(long, conflicts_with = "key_file")]
+    no_encryption: bool,
+}
+
+#[derive(Debug, Serialize)]
+struct Tended {
+    objects: u64,
+    bytes: u64,
+    marked: u64,
+    problems: Vec<String>,
+}
+
+pub async fn run(command: Command, global: &Global) -> anyhow::Result<()> {
+    match command {
+        Command::Add(arguments) => add(arguments, global).await,
+        Command::List => {
+            let stores = fetch(&mut global.client()?, None).await?.stores;
+            let stores: Vec<Store> = stores.into_iter().map(Into::into).collect();
+            output::print(global.output, &stores, |all| {
+                let rows = all.iter().cloned().map(|it| {
+                    [
+                        it.name,
+                        it.url,
+                        it.key_id.unwrap_or("not encrypted".to_owned()),
+                    ]
+                });
+                table(["NAME", "URL", "KEY"], rows)
+            })
+        }
+        Command::Check { name, read_all } => {
+            tend(
+                TendStoreRequest {
+                    name: name.unwrap_or_default(),
+                    read_all,
+                    ..Default::default()
+                },
+                global,
+            )
+            .await
+        }
+        Command::Collect { name, dry_run } => {
+            tend(
+                TendStoreRequest {
+                    name: name.unwrap_or_default(),
+                    collect: true,
+                    dry_run,
+                    read_all: false,
+                },
+                global,
+            )
+            .await
+        }
+        Command::Remove { name } => {
+            let request = RemoveStoreRequest {
+                request_id: request_id(),
+                name: name.clone(),
+            };
+            let revision = global
+                .client()?
+                .call_backups(
+                    request,
+                    |mut api, it| async move { api.remove_store(it).await },
+                )
+                .await?
+                .revision;
+            output::print(global.output, &Written { revision }, |_| {
+                format!("store {name} is forgotten; its objects stay")
+            })
+        }
+    }
+}
+
+async fn add(add: Add, global: &Global) -> anyhow::Result<()> {
+    let absolute = |file: Option<PathBuf>| {
+        file.map(|it| path::absolute(it).map(|it| it.display().to_string()))
+            .transpose()
+    };
+    let request = AddStoreRequest {
+        request_id: request_id(),
+        name: add.name.clone(),
+        url: add.url,
+        credentials_file: absolute(add.credentials_file)?,
+        key_file: absolute(add.key_file)?,
+        key_confirmation: add.confirm.unwrap_or_default(),
+    };
+    let mut client = global.client()?.patient(global.timeout_or(ADD_TIMEOUT));
+    let adding = client.call_backups(
+        request,
+        |mut api, it| async move { api.add_store(it).await },
+    );
+    let revision = Progress::during("preparing the store", adding)
+        .await?
+        .revision;
+    output::print(global.output, &Written { revision }, |_| {
+        format!(
+            "store {} is ready for `vtctl backup schedule` and `vtctl backup create`",
+            add.name
+        )
+    })
+}
+
+async fn tend(request: TendStoreRequest, global: &Global) -> anyhow::Result<()> {
+    let mut client = global.client()?.patient(global.timeout_or(WAIT));
+    let tending = client.call_backups(request.clone(), |mut api, it| async move {
+        api.tend_store(it).await
+    });
+    let it = Progress::during("going through the store", tending).await?;
+    let tended = Tended {
+        objects: it.objects,
+        bytes: it.bytes,
+        marked: it.marked,
+        problems: it.problems,
+    };
+    output::print(global.output, &tended, |it| {
+        let objects = format!("{} objects ({})", it.objects, BinaryBytes(it.bytes));
+        let verb = if request.dry_run { "would be" } else { "are" };
+        match request.collect {
+            true => format!(
+                "{objects} {verb} deleted; {} unused ones wait for a day",
+                it.marked
+            ),
+            false if it.problems.is_empty() => format!("{objects} are in order"),
+            false => it.problems.join("\n"),
+        }
+    })?;
+    if !tended.problems.is_empty() {
+        let failure = Failure::new(Kind::Failed, "the store is damaged");
+        return Err(failure
+            .next("make a new backup with `vtctl backup create`, then delete the damaged ones")
+            .into());
+    }
+    Ok(())
+}
