@@ -132,3 +132,28 @@ groups:
         for: 0s
         annotations:
           runbook: 'docs/operations.md, Alerts: outcome unknown'
+      - alert: BackupMissing
+        expr: 'vt_coordinator_backup_alarm{alarm=~"backup[.].*"} == 1'
+        for: 5m
+        annotations:
+          runbook: 'docs/operations.md, Alerts: backup missing'
+      - alert: ArchiveBehind
+        expr: 'vt_coordinator_backup_alarm{alarm=~"archive[.](behind|space)"} == 1'
+        for: 60s
+        annotations:
+          runbook: 'docs/operations.md, Alerts: archive behind'
+      - alert: ArchiveBroken
+        expr: 'vt_coordinator_backup_alarm{alarm=~"archive[.](gap|diverged)"} == 1'
+        for: 0s
+        annotations:
+          runbook: 'docs/operations.md, Alerts: archive broken'
+      - alert: StoreUnusable
+        expr: 'vt_coordinator_backup_alarm{alarm=~"store[.].*"} == 1'
+        for: 5m
+        annotations:
+          runbook: 'docs/operations.md, Alerts: store unusable'
+      - alert: RestoreSlow
+        expr: 'vt_coordinator_backup_alarm{alarm=~"restore[.]slow"} == 1'
+        for: 0s
+        annotations:
+          runbook: 'docs/operations.md, Alerts: restore slow'

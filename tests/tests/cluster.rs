@@ -20,6 +20,8 @@ use vt_tests::cluster::{
 
 #[path = "cluster/alone.rs"]
 mod alone;
+#[path = "cluster/backups.rs"]
+mod backups;
 #[path = "cluster/disk.rs"]
 mod disk;
 #[path = "cluster/lost_acker.rs"]

@@ -127,6 +127,7 @@ fn every_alert_has_its_line_and_its_metrics() {
             "vt_coordinator_",
             [
                 "coordinator/src/metrics.rs",
+                "coordinator/src/metrics/backups.rs",
                 "coordinator/src/metrics/failover.rs",
                 "proto/tls/src/metrics.rs",
             ]
