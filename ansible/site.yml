@@ -12,6 +12,8 @@
     is_tablet: "{{ is_agent and vitrail_alias is defined }}"
   roles:
     - role: common
+    - role: backup
+      when: vitrail_backup_store != '' and (is_coordinator or is_tablet)
     - role: coordinator
       when: is_coordinator
     - role: mysql
@@ -26,6 +28,9 @@
   any_errors_fatal: true
   gather_facts: false
   tasks:
+    - name: Wait for nothing before a restore
+      ansible.builtin.meta: end_play
+      when: vitrail_restoring | default(false) | bool
     - name: Wait until the coordinator knows a leader
       ansible.builtin.include_role:
         name: common
@@ -84,3 +89,13 @@
       vars:
         program: agent
       when: vitrail_restart_agent
+
+- name: Set up backups
+  hosts: coordinators[0]
+  gather_facts: false
+  tasks:
+    - name: Add the store and set the schedule
+      ansible.builtin.include_role:
+        name: common
+        tasks_from: backups
+      when: vitrail_backup_store | default('') != '' and not (vitrail_restoring | default(false) | bool) and not ansible_check_mode

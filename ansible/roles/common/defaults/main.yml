@@ -39,6 +39,19 @@ vitrail_buffer_pool_size: 128M
 # Lines for mysqld's own configuration, for example "max_connections = 500".
 vitrail_my_cnf: ""
 
+# Backups (docs/backups.md): a folder that every host has mounted, or s3://bucket/prefix?region=REGION. Empty: none.
+vitrail_backup_store: ""
+vitrail_backup_store_name: main
+# Made on the controller at the first run. Without it no backup can be restored.
+vitrail_backup_key: "{{ vitrail_secrets }}/backup.key"
+# For S3. Hosts that are not coordinators need no right to delete.
+vitrail_backup_access_key_id: ""
+vitrail_backup_secret_access_key: ""
+# Arguments of `vtctl backup schedule`.
+vitrail_backup_schedule: --at 03:00 --keep 7d
+# True prepares empty hosts for `vtctl restore cluster`: only the first coordinator starts.
+vitrail_restoring: false
+
 # For hosts whose distribution has no MySQL >= 8.0.26; see inventory.example.
 vitrail_mysql_prefix: /opt/vitrail/mysql
 vitrail_mysql_archive: ""

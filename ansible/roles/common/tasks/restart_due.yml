@@ -5,7 +5,8 @@
     cmd: |
       began=$(TZ=UTC systemctl show --property=ExecMainStartTimestamp --value {{ unit }}) || exit
       systemctl is-active --quiet {{ unit }} || exit 0
-      find {{ files | map('quote') | join(' ') }} -newerct "@$(($(date --date="$began" +%s) + 1))"
+      store=$(ls /etc/systemd/system/{{ unit }}.service.d/backup-store.conf 2>/dev/null)
+      find {{ files | map('quote') | join(' ') }} $store -newerct "@$(($(date --date="$began" +%s) + 1))"
   register: newer
   changed_when: false
   check_mode: false

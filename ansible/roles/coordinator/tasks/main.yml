@@ -24,6 +24,8 @@
   register: coordinator_unit
 
 - name: Start the coordinator
+  # All of them together would form a new cluster.
+  when: not (vitrail_restoring | bool) or (inventory_hostname == groups['coordinators'][0] and groups['coordinators'] | length > 1)
   ansible.builtin.systemd:
     name: vt-coordinator
     enabled: true

@@ -1,0 +1,62 @@
+# What a host needs to use the backup store: the key, the credentials, and the right of its units to write there.
+- name: Make the folder of the backup key
+  delegate_to: localhost
+  become: false
+  throttle: 1
+  ansible.builtin.command:
+    argv: [mkdir, -p, -m, "0700", "{{ vitrail_backup_key | dirname }}"]
+    creates: "{{ vitrail_backup_key | dirname }}"
+
+- name: Make the backup key
+  when: not (vitrail_restoring | bool)
+  delegate_to: localhost
+  become: false
+  throttle: 1
+  ansible.builtin.command:
+    argv: ["{{ vitrail_binaries }}/vtctl", backup, key, new, "{{ vitrail_backup_key }}"]
+    creates: "{{ vitrail_backup_key }}"
+
+- name: Copy the backup key
+  no_log: true
+  ansible.builtin.copy:
+    src: "{{ vitrail_backup_key }}"
+    dest: "/etc/vitrail/{{ vitrail_backup_key | basename }}"
+    owner: vitrail
+    group: vitrail
+    mode: "0600"
+    # The host may have the last copy of the store's key. A new key gets a new name.
+    force: false
+
+- name: Write the store's credentials
+  when: vitrail_backup_store.startswith('s3://')
+  no_log: true
+  ansible.builtin.copy:
+    content: |
+      aws_access_key_id = {{ vitrail_backup_access_key_id }}
+      aws_secret_access_key = {{ vitrail_backup_secret_access_key }}
+    dest: /etc/vitrail/store.credentials
+    owner: vitrail
+    group: vitrail
+    mode: "0600"
+
+- name: Let the units write the store's folder
+  when: not vitrail_backup_store.startswith('s3://')
+  vars:
+    units: "{{ (['vt-coordinator'] if is_coordinator else []) + (['vt-agent'] if is_tablet else []) }}"
+  block:
+    - name: Make the folders for the units' settings
+      ansible.builtin.file:
+        path: "/etc/systemd/system/{{ item }}.service.d"
+        state: directory
+        mode: "0755"
+      loop: "{{ units }}"
+
+    - name: Name the store's folder
+      ansible.builtin.copy:
+        # With the dash, a unit starts also while the folder is missing.
+        content: |
+          [Service]
+          ReadWritePaths="-{{ vitrail_backup_store | regex_replace('^file://', '') }}"
+        dest: "/etc/systemd/system/{{ item }}.service.d/backup-store.conf"
+        mode: "0644"
+      loop: "{{ units }}"
