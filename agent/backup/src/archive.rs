@@ -57,7 +57,8 @@ fn complain(status: &Status, error: &dyn std::fmt::Display) {
     }
 }
 
-/// Runs until it is dropped, and tries again whatever fails. It returns only where primary and archive contradict each other.
+/// Runs until it is dropped, and tries again whatever fails. It returns only where primary and archive contradict each other; the
+/// store then has a note of that, and the next call goes on.
 pub async fn archive(config: &StoreConfig, order: &Archive, status: &Status) -> BackupError {
     loop {
         let Err(error) = Box::pin(go_on_from_the_store(config, order, status)).await;

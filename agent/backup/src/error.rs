@@ -45,7 +45,7 @@ pub enum BackupError {
     )]
     PageDamaged { file: String, page: u64 },
     #[error(
-        "the primary and the archive hold different transactions under the GTID {0}: take a backup now, and do not restore an older one past this transaction"
+        "the primary and the archive hold different transactions under the GTID {0}: take a backup now, because older ones cannot be restored to later moments"
     )]
     Diverged(GtidSet),
     #[error("{} is not empty, and a restore never writes over data: move its content away first", .0.display())]

@@ -20,7 +20,7 @@ use crate::{
     folder::{in_folder, tree},
     scratch::{DATA, Mysqld, Scratch},
     tables::Table,
-    unpack::unpack,
+    unpack::{room_runs_out, unpack},
 };
 
 #[derive(Clone)]
@@ -89,7 +89,10 @@ pub(crate) async fn revive(
         });
     }
     restored.start_ms = lap(&mut clock);
-    let rolled = roll_forward(store, plan, &mut scratch.connection, progress).await;
+    let rolled = tokio::select! {
+        rolled = roll_forward(store, plan, &mut scratch.connection, progress) => rolled,
+        error = room_runs_out(folder) => Err(error),
+    };
     scratch.explain(rolled).await?;
     restored.gtid = scratch.connection.executed().await?;
     if plan.exact && restored.gtid != plan.target {

@@ -9,6 +9,10 @@ use std::{
 };
 
 use futures_util::{StreamExt, TryStreamExt, stream};
+use nix::{
+    errno::Errno,
+    fcntl::{FallocateFlags, fallocate},
+};
 use vt_store::{Manifest, Map, Pack, Progress, Run, Store, blocking};
 
 use crate::{
@@ -65,6 +69,41 @@ pub(crate) async fn unpack(
         .await
 }
 
+fn require_room(path: &Path, needed: u64) -> Result<()> {
+    let disk = nix::sys::statvfs::statvfs(path)
+        .map_err(io::Error::from)
+        .map_err(at(path))?;
+    let free = disk.blocks_available().saturating_mul(disk.fragment_size());
+    if needed > free {
+        Err(BackupError::Room {
+            path: path.to_owned(),
+            needed,
+            free,
+        })
+    } else {
+        Ok(())
+    }
+}
+
+/// Returns when the disk is nearly full. Nobody knows beforehand how much the data grow while they are rolled forward.
+pub(crate) async fn room_runs_out(folder: &Path) -> BackupError {
+    loop {
+        let folder = folder.to_owned();
+        if let Err(error) = blocking(move || require_room(&folder, SPARE_BYTES / 2)).await {
+            return error;
+        }
+        tokio::time::sleep(std::time::Duration::from_millis(500)).await;
+    }
+}
+
+/// Pages of zeros are not written, but InnoDB counts on having their room.
+fn allocate(file: &File, size: u64) -> io::Result<()> {
+    match fallocate(file, FallocateFlags::empty(), 0, size.cast_signed()) {
+        Err(Errno::EOPNOTSUPP | Errno::EINVAL) => file.set_len(size),
+        other => Ok(other?),
+    }
+}
+
 impl Target {
     fn lay_out(&self) -> Result<()> {
         let root = &self.root;
@@ -72,34 +111,27 @@ impl Target {
             .mode(0o750)
             .create(root)
             .map_err(at(root))?;
-        let disk = nix::sys::statvfs::statvfs(root)
-            .map_err(io::Error::from)
-            .map_err(at(root))?;
-        let free = disk.blocks_available().saturating_mul(disk.fragment_size());
-        let needed = self
-            .map
-            .files
-            .iter()
-            .fold(SPARE_BYTES, |sum, file| sum.saturating_add(file.size));
-        if needed > free {
-            return Err(BackupError::Room {
-                path: root.clone(),
-                needed,
-                free,
-            });
-        }
+        require_room(
+            root,
+            self.map
+                .files
+                .iter()
+                .fold(SPARE_BYTES, |sum, file| sum.saturating_add(file.size)),
+        )?;
         // The dictionary does not start without this folder, though no copied file lies in it.
         fs::create_dir(root.join("mysql")).map_err(at(root))?;
         for file in &self.map.files {
             let path = root.join(&file.name);
             let create = || {
                 fs::create_dir_all(path.parent().unwrap_or(root))?;
-                File::options()
-                    .write(true)
-                    .create_new(true)
-                    .mode(0o640)
-                    .open(&path)?
-                    .set_len(file.size)
+                allocate(
+                    &File::options()
+                        .write(true)
+                        .create_new(true)
+                        .mode(0o640)
+                        .open(&path)?,
+                    file.size,
+                )
             };
             create().map_err(at(&path))?;
         }

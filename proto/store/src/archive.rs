@@ -1,14 +1,15 @@
 //! Reads the archive's shape from the store, and searches it. It reads heads and indexes, never events.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::{StreamExt, TryStreamExt, stream};
 use vt_proto::gtid::GtidSet;
 
 use crate::{
     error::{Result, StoreError, unless_lost},
-    history::{Coverage, History, Stretch, common, counted},
-    progress::Progress,
+    history::{Break, Coverage, History, Stretch, common, counted},
+    progress::{Progress, now_ms},
+    sealed::encode,
     segment::{Head, Transaction, epoch_of},
     shelf::{READS_AT_ONCE, Shelf},
     store::Store,
@@ -102,7 +103,9 @@ impl Store {
             stretches.extend(found);
             problems.extend(lost);
         }
-        let mut history = History::new(stretches, backups, &self.epoch_ends(shelf).await?);
+        let ends = self.epoch_ends(shelf).await?;
+        let mut history = History::new(stretches, backups, &ends);
+        history.breaks = self.breaks(shelf, &ends).await?;
         history.problems.extend(problems);
         Ok(history)
     }
@@ -124,6 +127,33 @@ impl Store {
 
     pub async fn coverage(&self, shelf: &Shelf) -> Result<Coverage> {
         Ok(self.history(shelf).await?.coverage())
+    }
+
+    /// Records that the primary contradicts the archive, which ends at `position`. The next archiver goes on from there, and later moments
+    /// need a later backup.
+    pub async fn note_break(&self, shelf: &Shelf, epoch: u64, position: GtidSet) -> Result<()> {
+        let time_ms = now_ms();
+        self.put_head(
+            &break_name(shelf, time_ms)?,
+            encode(&Break {
+                epoch,
+                position,
+                time_ms,
+            }),
+        )
+        .await
+    }
+
+    async fn breaks(&self, shelf: &Shelf, ends: &BTreeMap<u64, GtidSet>) -> Result<Vec<Break>> {
+        let mut breaks = Vec::new();
+        for time_ms in self.numbers(&shelf.name("breaks")?).await? {
+            let found: Break = self.document(&break_name(shelf, time_ms)?).await?;
+            breaks.push(Break {
+                position: counted(&found.position, found.epoch, ends),
+                ..found
+            });
+        }
+        Ok(breaks)
     }
 
     pub async fn archive_end(&self, shelf: &Shelf) -> Result<ArchiveEnd> {
@@ -157,7 +187,11 @@ impl Store {
             let mut recent = index
                 .map(|(_, transactions)| transactions)
                 .unwrap_or_default();
-            recent.retain(|transaction| position.contains(&transaction.gtid));
+            let breaks = self.breaks(shelf, &ends).await?;
+            let trusted = breaks
+                .iter()
+                .fold(position.clone(), |rest, each| rest.subtract(&each.position));
+            recent.retain(|transaction| trusted.contains(&transaction.gtid));
             return Ok(ArchiveEnd {
                 position: Some(position),
                 recent,
@@ -253,6 +287,10 @@ impl Store {
         }
         Ok(found)
     }
+}
+
+fn break_name(shelf: &Shelf, time_ms: u64) -> Result<String> {
+    shelf.name(&format!("breaks/{time_ms:020}"))
 }
 
 fn words(text: &str) -> Vec<String> {

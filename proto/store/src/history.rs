@@ -46,12 +46,24 @@ pub struct Coverage {
     pub log_bytes: u64,
 }
 
+/// The primary had other transactions than the archive under the same GTIDs. Sets alone no longer say what a server holds, so no restore
+/// leads from one side of it to the other.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Break {
+    pub epoch: u64,
+    /// The end of the archive when it was found.
+    #[serde(with = "gtid_text")]
+    pub position: GtidSet,
+    pub time_ms: u64,
+}
+
 /// What counts of a lineage, oldest first.
 #[derive(Debug, Default)]
 pub(crate) struct History {
     pub stretches: Vec<Stretch>,
     pub backups: Vec<Manifest>,
     pub diverged: Vec<String>,
+    pub breaks: Vec<Break>,
     /// What the newest finished epoch kept.
     pub kept: GtidSet,
     pub problems: Vec<String>,
@@ -144,6 +156,10 @@ impl History {
         ancestor
             .backups
             .retain(|backup| start.contains(&backup.gtid_high));
+        ancestor
+            .breaks
+            .retain(|each| !each.position.contains(start));
+        self.breaks.extend(ancestor.breaks);
         self.stretches.splice(..0, ancestor.stretches);
         self.backups.splice(..0, ancestor.backups);
     }
@@ -166,6 +182,19 @@ impl History {
     pub fn missing(&self, wanted: &GtidSet) -> GtidSet {
         self.stretches.iter().fold(wanted.clone(), |rest, stretch| {
             rest.subtract(&stretch.holds())
+        })
+    }
+
+    /// As much of `target` as lies on the copy's side of every break.
+    pub fn short_of_breaks(&self, base: &Manifest, target: &GtidSet) -> GtidSet {
+        self.breaks.iter().fold(target.clone(), |target, each| {
+            if base.begin_ms < each.time_ms {
+                common(&target, &each.position.union(&base.gtid_low))
+            } else if base.gtid_low.contains(&each.position) {
+                target
+            } else {
+                common(&target, &base.gtid_low)
+            }
         })
     }
 
@@ -211,14 +240,15 @@ impl History {
             ..Coverage::default()
         };
         if let Some(newest) = self.backups.last() {
+            let latest = self.short_of_breaks(newest, &latest);
             let end = self
                 .route(&newest.gtid_low, &latest)
                 .err()
                 .unwrap_or(latest);
-            let oldest = self
-                .backups
-                .iter()
-                .find(|backup| self.route(&backup.gtid_low, &end).is_ok());
+            let oldest = self.backups.iter().find(|backup| {
+                self.short_of_breaks(backup, &end) == end
+                    && self.route(&backup.gtid_low, &end).is_ok()
+            });
             let reached = self
                 .stretches
                 .iter()

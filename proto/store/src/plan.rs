@@ -127,6 +127,11 @@ impl Store {
         let mut refusals = Vec::new();
         for (base, exact) in candidates {
             let target = if exact { &plan.target } else { &base.gtid_low };
+            let limit = history.short_of_breaks(base, target);
+            if limit != *target {
+                refusals.push(format!("the archive and the primary have diverged: take a new backup. Backup {} can be restored up to {limit}", base.id));
+                continue;
+            }
             let route = match history.route(&base.gtid_low, target) {
                 Ok(route) => route,
                 Err(reached) => {

@@ -83,6 +83,13 @@ impl<'a> Follower<'a> {
                     complain(self.status, &error);
                     sleep(RETRY_PAUSE).await;
                 }
+                Err(error @ BackupError::Diverged(_)) => {
+                    let position = self.end.position.take().unwrap_or_default();
+                    self.store
+                        .note_break(&self.order.shelf, self.order.epoch, position)
+                        .await?;
+                    return Err(error);
+                }
                 Err(error) => return Err(error),
             }
             self.wait_for_room().await;

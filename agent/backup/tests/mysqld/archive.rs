@@ -260,11 +260,15 @@ async fn gaps_and_contradictions_are_told(bed: &Bed, next: &Running, order: Arch
     ))
     .await;
     assert_eq!(
-        timeout(PATIENCE, bed.archive(order).task)
+        timeout(PATIENCE, bed.archive(order.clone()).task)
             .await
             .unwrap()
             .unwrap()
             .code(),
         "archive.diverged"
     );
+    next.sql(&write("behind the break")).await;
+    let mut archiver = bed.archive(order);
+    archiver.catch_up(next).await;
+    archiver.stop().await;
 }

@@ -4,7 +4,7 @@ use std::{fs, os::unix::fs::FileExt, time::Duration};
 
 use tokio::time::{sleep, timeout};
 use vt_backup::{BackupError, Prove, Restore, Restored, Take};
-use vt_store::{Moment, Progress};
+use vt_store::{Map, MappedFile, Moment, Progress};
 
 use crate::bed::{Bed, PATIENCE, Running, Session, mysqld};
 
@@ -201,6 +201,16 @@ async fn a_restore_that_fails_leaves_nothing(bed: &Bed) {
         () = until(async || runs()) => {}
     }
     until(async || !runs() && !bed.path("never.restoring").exists()).await;
+    let mut too_large = order.clone();
+    too_large.plan.base.id = "large".into();
+    let map = Map {
+        packs: Vec::new(),
+        files: vec![MappedFile::new("large.ibd".into(), 1 << 62, 16384, &[])],
+    };
+    bed.store
+        .finish_backup(&too_large.plan.base, map)
+        .await
+        .unwrap();
     let (mut other_series, mut bad_option) = (order.clone(), order);
     other_series.plan.base.server_version = "5.7.44".into();
     bad_option
@@ -208,6 +218,7 @@ async fn a_restore_that_fails_leaves_nothing(bed: &Bed) {
         .options
         .push("--innodb-page-size=4k".into());
     for (order, code) in [
+        (too_large, "restore.room"),
         (other_series, "restore.version"),
         (bad_option, "verify.start"),
     ] {

@@ -228,3 +228,32 @@ async fn every_promised_moment_survives_overlaps_and_collection() {
     }
     assert!(deleted > 0);
 }
+
+#[tokio::test]
+async fn no_restore_crosses_a_contradiction() {
+    let bed = Bed::new().await;
+    bed.back_up(5, "A:1-5", &[]).await;
+    bed.archive(1, "", "A", 1..=20).await;
+    bed.store
+        .note_break(&bed.shelf, 1, set("A:1-20"))
+        .await
+        .unwrap();
+    bed.archive(1, "A:1-20", "A", 21..=40).await;
+    for second in [19, 25] {
+        refuses(&bed, Moment::Latest, "diverged").await;
+        let manifest = Manifest {
+            begin_ms: u64::MAX,
+            ..bed.manifest(second, &format!("A:1-{second}"))
+        };
+        bed.store
+            .finish_backup(&manifest, Map::default())
+            .await
+            .unwrap();
+    }
+    reaches(&bed, at(20), "at5", "A:1-20").await;
+    reaches(&bed, Moment::Latest, "at25", "A:1-40").await;
+    assert_eq!(
+        bed.store.coverage(&bed.shelf).await.unwrap().from_ms,
+        Some(25_000)
+    );
+}
