@@ -6,14 +6,18 @@ use std::collections::BTreeMap;
 use super::given::{Given, is_literal};
 use super::identity;
 use super::insert::Insert;
+use super::keys::{Key, stored_literal};
 use super::owned::owned;
 use super::places::owners;
+use super::read::Target;
 use super::refusal::construct;
 use super::splice::{Splices, qualified, quoted};
-use super::{Refusal, Route, Settled, Step, StepKind, computed, unique};
+use super::{
+    ColumnKind, Refusal, Route, Settled, Step, StepKind, Written, computed, literal, unique,
+};
 use crate::syntax::names::{Owner, Source};
 use crate::syntax::{Function, NodeId, NodeKind};
-use crate::token::Span;
+use crate::token::{Span, unquote};
 use crate::vindex::Destination;
 use crate::vschema::CompiledTable;
 
@@ -122,7 +126,8 @@ pub fn route(
             let text = update(insert, given, changes, &conflicts.condition(insert))?;
             let mut step = Step::new(StepKind::Statement(text), true);
             step.twice = true;
-            Ok(Route::Steps(vec![step]))
+            let trial = trial(insert, &conflicts, changes)?;
+            Ok(Route::Steps(trial.into_iter().chain([step]).collect()))
         }
     }
 }
@@ -171,6 +176,8 @@ struct Conflicts<'a> {
     rows: Vec<&'a [Vec<u8>]>,
     /// Where they lie.
     shards: Vec<Vec<usize>>,
+    /// A unique key of the table has found one, and not only a lookup vindex.
+    is_by_own_key: bool,
 }
 
 impl<'a> Conflicts<'a> {
@@ -183,6 +190,8 @@ impl<'a> Conflicts<'a> {
         let identity = identity::columns(statement, insert.table)?;
         let names: Vec<_> = identity.iter().map(|it| quoted(it.as_bytes())).collect();
         let mut found = BTreeMap::new();
+        let own = &unique::keys(statement, insert.table)?.unique;
+        let mut is_by_own_key = false;
         for key in keys {
             let Some(values) = values(insert, given, key)? else {
                 continue;
@@ -204,6 +213,7 @@ impl<'a> Conflicts<'a> {
                         .position(|it| it.eq_ignore_ascii_case(column));
                     row.get(place?).map(Vec::as_slice)
                 };
+                is_by_own_key |= own.iter().any(|it| it.columns == *key);
                 let id = identity::id(statement, insert.table, value)?;
                 found.insert(row.as_slice(), owners(insert.table, Destination::One(id)));
             }
@@ -213,6 +223,7 @@ impl<'a> Conflicts<'a> {
             identity,
             rows,
             shards,
+            is_by_own_key,
         })
     }
 
@@ -236,12 +247,94 @@ fn values(
         let is_numbered = columns.any(|it| it.is_numbered && it.name.eq_ignore_ascii_case(column));
         match value {
             Some(value) if value.eq_ignore_ascii_case(b"NULL") => return Ok(None),
-            Some(value) => values.push(value.to_vec()),
+            Some(value) => values.push(as_stored(insert, column, value)?),
             None if is_numbered => return Ok(None),
             None => return Err(Refusal::NoKey(column.clone())),
         }
     }
     Ok(Some(values))
+}
+
+/// A literal that finds only the rows which have what the column makes of this one: 1 would find '01' too, and 1.6 not the 2.
+fn as_stored(insert: &Insert<'_, '_>, name: &str, value: &[u8]) -> Result<Vec<u8>, Refusal> {
+    let refuse = || {
+        construct(format!(
+            "REPLACE, IGNORE or ON DUPLICATE KEY UPDATE with a value that the unique column {name} would change; write it as it is stored"
+        ))
+    };
+    let Some(column) = insert.table.column(insert.statement, name.as_bytes()) else {
+        return refuse();
+    };
+    let is_quoted = value.ends_with(b"'");
+    Ok(
+        match (
+            stored_literal(value, insert.statement.options, column.kind),
+            column.kind,
+        ) {
+            (Key::Integer(number), _) => number.to_string().into_bytes(),
+            (Key::Text(text), _) if !column.holds(&text) => return refuse(),
+            (Key::Text(text), ColumnKind::Binary | ColumnKind::FixedBinary(_)) => {
+                literal(Written::Bytes, Some(&text))
+            }
+            (Key::Text(text), _) if text.is_ascii() && *unquote(value) != *text || !is_quoted => {
+                literal(Written::Text, Some(&text))
+            }
+            (_, ColumnKind::Text | ColumnKind::FixedText) if is_quoted => value.to_vec(),
+            (
+                _,
+                ColumnKind::Decimal
+                | ColumnKind::Date
+                | ColumnKind::Time
+                | ColumnKind::DateTime
+                | ColumnKind::Year,
+            ) => {
+                let kind = column
+                    .definition
+                    .split(' ')
+                    .next()
+                    .unwrap_or_default()
+                    .replace("timestamp", "datetime");
+                [b"CAST(", value, b" AS ", kind.as_bytes(), b")"].concat()
+            }
+            (_, ColumnKind::Named | ColumnKind::Bit | ColumnKind::Double) => value.to_vec(),
+            _ => return refuse(),
+        },
+    )
+}
+
+/// The statement in the shard of the row in the way, with an update that changes nothing: there the server checks the new row, as it
+/// does before it updates. None: no key of the table itself would stop the new row.
+fn trial(
+    insert: &Insert<'_, '_>,
+    conflicts: &Conflicts<'_>,
+    changes: NodeId,
+) -> Result<Option<Step>, Refusal> {
+    let (statement, tree) = (insert.statement, insert.statement.tree);
+    let ([shard], Some(first), true) = (
+        &conflicts.shards[0][..],
+        tree.children(changes).next(),
+        conflicts.is_by_own_key,
+    ) else {
+        return Ok(None);
+    };
+    let target = Target::at(&insert.table.keyspace, *shard);
+    let mut splices = target.splices(statement, insert.all, Some(*shard))?;
+    let column = quoted(conflicts.identity[0].as_bytes());
+    splices.replace(
+        Span::new(tree.span(first).start, tree.span(changes).end),
+        [
+            &column[..],
+            b" = ",
+            &quoted(&insert.table.name),
+            b".",
+            &column,
+        ]
+        .concat(),
+    );
+    Ok(Some(Step::new(
+        StepKind::Part(target.spliced(statement, splices)),
+        false,
+    )))
 }
 
 /// Whether the update changes what leads to the row.

@@ -3,6 +3,7 @@
 //!
 //! It is done where it cannot change the answer. Everywhere else tables are read row by row, and the server groups those.
 
+mod average;
 mod source;
 
 use std::cell::RefCell;
@@ -378,7 +379,15 @@ impl<'s, 'a> Groups<'s, 'a> {
             Function::Avg => {
                 let sum = gather(b"SUM", &part(of(b"SUM"), self.sum(argument)));
                 let count = gather(b"SUM", &part(of(b"COUNT"), Some(count())));
-                [b"(", &sum[..], b" / NULLIF(", &count, b", 0))"].concat()
+                let is_double = self
+                    .sum(argument)
+                    .is_some_and(|it| it.kind == ColumnKind::Double);
+                let digits = if is_double {
+                    b""
+                } else {
+                    average::digits(self.statement, call)?
+                };
+                [b"(", &sum[..], digits, b" / NULLIF(", &count, b", 0))"].concat()
             }
             Function::Min => gather(b"MIN", &part(whole, self.column(argument))),
             Function::Max => gather(b"MAX", &part(whole, self.column(argument))),

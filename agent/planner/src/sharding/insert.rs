@@ -27,6 +27,9 @@ pub struct Insert<'s, 'a> {
 }
 
 pub fn route(statement: &Statement<'_>) -> Result<Route, Refusal> {
+    if let Some(text) = with_empty_list(statement) {
+        return statement.again(&text, Settled::default());
+    }
     if let Some(text) = sequence::numbered(statement)? {
         return statement.again(&text, Settled::default());
     }
@@ -59,6 +62,19 @@ pub fn route(statement: &Statement<'_>) -> Result<Route, Refusal> {
             None => selected::route(&insert, vschema),
         },
     }
+}
+
+/// `INSERT INTO t VALUES ()` as `INSERT INTO t () VALUES ()`: without the list it would seem to give all columns.
+fn with_empty_list(statement: &Statement<'_>) -> Option<Vec<u8>> {
+    let tree = statement.tree;
+    let child = |kind| tree.child(tree.root(), |it| it == kind);
+    let is_empty = tree
+        .children(child(NodeKind::Values)?)
+        .all(|it| tree.children(it).next().is_none());
+    let (before, after) = statement
+        .sql
+        .split_at(tree.span(child(NodeKind::Table)?).end);
+    (is_empty && child(NodeKind::Columns).is_none()).then(|| [before, b" ()", after].concat())
 }
 
 /// The shard of a table that lies in one.

@@ -115,7 +115,7 @@ pub fn table(lookup: &Lookup, used: &Used<'_>) -> Vec<u8> {
 
 /// The id that an answer tells.
 fn id(statement: &Statement<'_>, lookup: &Lookup, literal: &[u8]) -> Option<KeyspaceId> {
-    let kind = match lookup.holds_numbers {
+    let kind = match lookup.holds_numbers && !literal.starts_with(b"x") {
         true => ColumnKind::Integer {
             min: 0,
             max: i128::from(u64::MAX),

@@ -4,8 +4,8 @@
 use super::keys::Key;
 use super::places::{Used, facts, owners};
 use super::{Column, ColumnKind, Statement};
-use crate::syntax::names::Value;
-use crate::syntax::{NodeId, NodeKind, Operator};
+use crate::syntax::names::{Place, Value};
+use crate::syntax::{Literal, NodeId, NodeKind, Operator};
 use crate::vindex::{Function, Reads};
 
 /// Lists for several columns are multiplied up to so many combinations.
@@ -17,6 +17,7 @@ type Choices<'a> = Vec<Vec<Key<'a>>>;
 /// None: the conditions leave all shards.
 pub fn shards(
     statement: &Statement<'_>,
+    all: &[Used<'_>],
     used: &Used<'_>,
     columns: &[String],
     function: &Function,
@@ -31,7 +32,21 @@ pub fn shards(
     let tree = statement.tree;
     let mut choices = reader.open();
     for (place, column) in reader.columns.iter().enumerate() {
-        for fact in facts(statement, used.id, &column.name) {
+        let own = || facts(statement, used.id, &column.name);
+        // `a = b AND b = 5`. Only integers are equal in one way alone.
+        let is_integer = |it: &Column| matches!(it.kind, ColumnKind::Integer { .. });
+        let equals = own().filter_map(|fact| {
+            let Value::Column(other) = fact.value else {
+                return None;
+            };
+            let found = all
+                .iter()
+                .find(|it| it.id == other.table)?
+                .column(statement, &other.name.name_of(statement.sql))?;
+            (is_integer(column) && is_integer(found))
+                .then(|| facts(statement, other.table, &found.name))
+        });
+        for fact in own().chain(equals.flatten()) {
             let found = match fact.value {
                 Value::Constant(node) => reader.value(place, node),
                 Value::OneOf(list) => tree
@@ -64,6 +79,32 @@ pub fn shards(
         shards.extend(owners(used, function.map(&values?)));
     }
     Some(shards)
+}
+
+/// Whether WHERE holds for no row at all, as ORMs write it for an empty list: `1 = 0`, `a = NULL`, `a IN (NULL)`.
+pub fn is_impossible(statement: &Statement<'_>, used: &Used<'_>) -> bool {
+    let Statement { tree, names, .. } = statement;
+    let is_null = |it: NodeId| tree.kind(it) == NodeKind::Literal(Literal::Null);
+    let number = |it: NodeId| {
+        std::str::from_utf8(statement.text(it))
+            .ok()?
+            .parse::<i32>()
+            .ok()
+    };
+    let conditions = names.block(names.table(used.id).block).conditions.iter();
+    conditions.filter(|it| it.place == Place::Where).any(|it| {
+        let mut sides = tree.children(it.node);
+        match (tree.kind(it.node), sides.next(), sides.next()) {
+            (NodeKind::Operator(Operator::Equal), Some(left), Some(right)) => {
+                is_null(right)
+                    || number(left)
+                        .zip(number(right))
+                        .is_some_and(|it| it.0 != it.1)
+            }
+            (NodeKind::In { .. }, _, Some(list)) => tree.children(list).all(is_null),
+            (kind, ..) => kind == NodeKind::Literal(Literal::False),
+        }
+    })
 }
 
 fn is_closed(choices: &Choices<'_>) -> bool {
@@ -133,8 +174,10 @@ impl<'a> Reader<'_, 'a> {
             (_, Some(place)) => self.value(place, left),
             _ if tree.kind(left) == NodeKind::Row && tree.kind(right) == NodeKind::Row => {
                 let pairs = tree.children(left).zip(tree.children(right));
+                // In a row MySQL rounds 1.5 before it compares it with an integer.
                 pairs
                     .map(|(left, right)| self.equal(left, right))
+                    .filter(|it| !it.is_empty())
                     .fold(self.open(), both)
             }
             _ => self.open(),

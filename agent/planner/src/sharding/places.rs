@@ -1,13 +1,15 @@
 //! In which shards the rows of each table lie that matter to a statement. Too many shards are never wrong.
 
 use super::column::{Column, ColumnKind};
+use super::groups::value_of;
 use super::{Keyspace, Question, Refusal, Statement, lookup, narrow};
-use crate::syntax::names::{Block, ColumnName, Fact, Source, TableId, Value};
+use crate::syntax::names::{Block, ColumnName, Fact, Owner, Place, Source, TableId, Value};
 use crate::syntax::{JoinKind, NodeId, NodeKind};
-use crate::vindex::{Destination, Function};
+use crate::vindex::{Destination, Function, Lookup};
 use crate::vschema::{CompiledTable, TableKind};
 
 /// A table of a keyspace where the statement uses it.
+#[derive(Clone)]
 pub struct Used<'a> {
     pub id: TableId,
     pub keyspace: Keyspace<'a>,
@@ -58,8 +60,10 @@ pub fn unknown(statement: &Statement<'_>) -> Option<Question> {
 /// The tables of all keyspaces, with the shards that matter.
 pub fn used<'a>(statement: &Statement<'a>) -> Result<Vec<Used<'a>>, Refusal> {
     let mut all = stored(statement)?;
-    for used in &mut all {
-        limit(statement, used);
+    for index in 0..all.len() {
+        let mut used = all[index].clone();
+        limit(statement, &all, &mut used);
+        all[index] = used;
     }
     follow_joins(statement, &mut all);
     let is_insert = matches!(
@@ -116,7 +120,7 @@ pub fn stored<'a>(statement: &Statement<'a>) -> Result<Vec<Used<'a>>, Refusal> {
 }
 
 /// Leaves the shards that constants of the statement lead to.
-fn limit(statement: &Statement<'_>, used: &mut Used<'_>) {
+fn limit(statement: &Statement<'_>, all: &[Used<'_>], used: &mut Used<'_>) {
     let Some(table) = used.table else {
         return;
     };
@@ -124,11 +128,15 @@ fn limit(statement: &Statement<'_>, used: &mut Used<'_>) {
         used.shards = (used.keyspace.owners)(id, &id.next());
         return;
     }
+    if !used.is_copied && narrow::is_impossible(statement, used) {
+        used.shards.clear();
+        return;
+    }
     for candidate in &table.candidates {
         let vindex = &table.vindexes[candidate.vindex];
         let columns = &vindex.columns[..candidate.column_count];
         let found = match vindex.vindex.function() {
-            Some(function) => narrow::shards(statement, used, columns, function),
+            Some(function) => narrow::shards(statement, all, used, columns, function),
             None => lookup::shards(statement, used, vindex),
         };
         if let Some(found) = found {
@@ -172,17 +180,15 @@ pub fn owners(used: &Used<'_>, destination: Destination) -> Vec<usize> {
 
 /// Rows that are joined by their keys lie in the same shard, where both tables are sharded by them in the same way.
 pub fn follow_joins(statement: &Statement<'_>, all: &mut [Used<'_>]) {
+    let links = links(statement);
     loop {
         let mut has_changed = false;
-        for fact in &statement.names.facts {
-            let Value::Column(other) = fact.value else {
-                continue;
-            };
+        for &(column, other) in &links {
             let Statement {
                 sql, tree, names, ..
             } = statement;
             let (column, other) = (
-                names.limited(tree, sql, fact.column),
+                names.limited(tree, sql, column),
                 names.origin(tree, sql, other),
             );
             let find = |table: TableId| all.iter().position(|it| it.id == table);
@@ -194,7 +200,8 @@ pub fn follow_joins(statement: &Statement<'_>, all: &mut [Used<'_>]) {
                 key(statement, &all[two], other),
             ) {
                 (Some(one), Some(two)) => one == two,
-                _ => false,
+                _ => unique_lookup(statement, &all[one], column)
+                    .is_some_and(|it| Some(it) == unique_lookup(statement, &all[two], other)),
             };
             if !is_alike || all[one].keyspace.name != all[two].keyspace.name {
                 continue;
@@ -212,6 +219,61 @@ pub fn follow_joins(statement: &Statement<'_>, all: &mut [Used<'_>]) {
             return;
         }
     }
+}
+
+/// Pairs of columns: a row of the first matters only with a value that the second has. From `a = b` and `a IN (SELECT b ..)`.
+fn links(statement: &Statement<'_>) -> Vec<(ColumnName, ColumnName)> {
+    let Statement { tree, names, .. } = statement;
+    let equal = names.facts.iter().filter_map(|fact| match fact.value {
+        Value::Column(other) => Some((fact.column, other)),
+        _ => None,
+    });
+    let own = |node: NodeId| {
+        let column = names
+            .column(tree.bare(node))
+            .filter(|it| !names.is_correlated(it))?;
+        let Owner::Table(table) = column.owner else {
+            return None;
+        };
+        Some(ColumnName {
+            table,
+            name: tree.span(tree.children(column.node).last()?),
+        })
+    };
+    let conditions = names.blocks.iter().flat_map(|it| &it.conditions);
+    let among = conditions
+        .filter(|it| {
+            it.place == Place::Where && tree.kind(it.node) == NodeKind::In { negated: false }
+        })
+        .filter_map(|it| {
+            let query = tree
+                .children(tree.child(it.node, |it| it == NodeKind::Subquery)?)
+                .next()?;
+            let select = tree.child(query, |it| matches!(it, NodeKind::Select { .. }))?;
+            let item = tree
+                .children(tree.child(select, |it| it == NodeKind::SelectList)?)
+                .next()?;
+            own(tree.children(it.node).next()?).zip(own(value_of(tree, item)))
+        });
+    equal.chain(among).collect()
+}
+
+/// The lookup vindex that has one place for each number of the column.
+fn unique_lookup<'a>(
+    statement: &Statement<'_>,
+    used: &Used<'a>,
+    column: ColumnName,
+) -> Option<&'a Lookup> {
+    let column = used
+        .column(statement, &column.name.name_of(statement.sql))
+        .filter(|it| matches!(it.kind, ColumnKind::Integer { .. }))?;
+    let vindexes =
+        used.table?.vindexes.iter().filter(
+            |it| matches!(&it.columns[..], [only] if only.eq_ignore_ascii_case(&column.name)),
+        );
+    vindexes
+        .filter_map(|it| it.vindex.lookup())
+        .find(|it| it.is_unique && !it.write_only)
 }
 
 /// What makes a key of the column, if it alone decides where a row lies. Equal numbers have equal ids; equal texts need not.

@@ -8,7 +8,9 @@ use super::arms::{Arms, locks_table};
 use super::dependents::put_dependents;
 use super::groups::put_groups;
 use super::places::{Used, used};
+use super::refusal::construct;
 use super::splice::{Splices, qualified, quoted};
+use super::types::put_sums;
 use super::{Keyspace, Part, Refusal, Route, Statement};
 use crate::syntax::names::TableId;
 use crate::syntax::{NodeId, NodeKind, Tree};
@@ -19,10 +21,45 @@ pub fn route(statement: &Statement<'_>) -> Result<Route, Refusal> {
     if all.is_empty() {
         return Ok(Route::Anywhere);
     }
+    check_named_locks(statement, &all)?;
     if let Some(parts) = appended::parts(statement, &all, false)? {
         return Ok(Route::Appended(parts));
     }
     Ok(Route::One(Target::of(&all).part(statement, &all, None)?))
+}
+
+/// A named lock excludes nobody who asks another server for it.
+fn check_named_locks(statement: &Statement<'_>, all: &[Used<'_>]) -> Result<(), Refusal> {
+    const FUNCTIONS: [&str; 5] = [
+        "GET_LOCK",
+        "RELEASE_LOCK",
+        "RELEASE_ALL_LOCKS",
+        "IS_FREE_LOCK",
+        "IS_USED_LOCK",
+    ];
+    let tree = statement.tree;
+    let mut sets = all
+        .iter()
+        .flat_map(|it| it.keyspace.shards)
+        .map(|it| it.set);
+    let first = sets.next();
+    let calls = tree
+        .descendants(tree.root())
+        .filter(|it| matches!(tree.kind(*it), NodeKind::Call { .. }));
+    let mut called = calls
+        .filter_map(|it| tree.children(it).next())
+        .map(|it| statement.text(it));
+    match sets.any(|it| Some(it) != first)
+        && called.any(|name| {
+            FUNCTIONS
+                .iter()
+                .any(|it| it.as_bytes().eq_ignore_ascii_case(name))
+        }) {
+        true => construct(
+            "named locks in a query of tables on several replica sets; ask for them without FROM",
+        ),
+        false => Ok(()),
+    }
 }
 
 /// The server that answers, and where names without a schema are meant there.
@@ -106,6 +143,7 @@ impl Target {
                 .filter(|it| !grouped.contains(it))
                 .collect();
             put_dependents(statement, all, &rows, self.set, &mut splices)?;
+            put_sums(statement, all, &mut splices);
             put_locks(statement, all, &united, &mut splices);
         }
         unqualify(statement, all, &mut splices);

@@ -129,7 +129,19 @@ impl Rules {
             .values()
             .any(|it| it.tables.contains_key(&name.table));
         if name.keyspace.is_some() || !is_known {
-            return Ok(name.clone());
+            let mut homes = self
+                .vschema
+                .keyspaces
+                .iter()
+                .filter(|it| it.1.vindexes.contains_key(&name.table));
+            let of_vindex = homes
+                .next()
+                .filter(|_| homes.next().is_none())
+                .map(|it| it.0.clone());
+            return Ok(TableName {
+                keyspace: name.keyspace.clone().or(of_vindex),
+                table: name.table.clone(),
+            });
         }
         let (keyspace, _) = self.vschema.find_table(name).map_err(Refusal::Unrouted)?;
         Ok(TableName {

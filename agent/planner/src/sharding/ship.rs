@@ -51,11 +51,21 @@ pub fn as_row(columns: &[&Column]) -> Result<Vec<u8>, Refusal> {
 /// A SELECT of the rows of a fetch, or of none.
 pub fn arrived(columns: &[&Column], fetch: Option<usize>) -> Text {
     let (mut list, mut types, mut zeros) = (Vec::new(), Vec::new(), Vec::new());
+    let (mut bytes, mut binaries) = (Vec::new(), Vec::new());
     for (at, column) in columns.iter().enumerate() {
         let kind = type_of(column);
         types.push(format!("c{at} {kind} PATH '$[{at}]' ERROR ON ERROR"));
         let value = match column.kind {
-            ColumnKind::Binary | ColumnKind::FixedBinary(_) => format!("UNHEX(c{at})"),
+            ColumnKind::Binary | ColumnKind::FixedBinary(_) => {
+                // JSON as a text has no bytes, so they pass through a second table.
+                binaries.push(format!(
+                    "b{at} {} PATH '$[{}]' ERROR ON ERROR",
+                    column.definition,
+                    bytes.len()
+                ));
+                bytes.push(format!("UNHEX(sent.c{at})"));
+                format!("b{at}")
+            }
             ColumnKind::Json => format!("CAST(c{at} AS JSON)"),
             // A strict session takes 0000-00-00 from no text, but from an EXISTS that is false. That warns, so only rows that need it get one.
             _ if is_date(column) => {
@@ -83,7 +93,14 @@ pub fn arrived(columns: &[&Column], fetch: Option<usize>) -> Text {
     if let Some(fetch) = fetch {
         text.push_hole(fetch);
     }
-    text.push(format!("5D', '$[*]' COLUMNS ({})) AS sent)", types.join(", ")).as_bytes());
+    text.push(format!("5D', '$[*]' COLUMNS ({})) AS sent", types.join(", ")).as_bytes());
+    if !bytes.is_empty() {
+        let (bytes, types) = (bytes.join(", "), binaries.join(", "));
+        text.push(
+            format!(", JSON_TABLE(JSON_ARRAY({bytes}), '$' COLUMNS ({types})) AS bytes").as_bytes(),
+        );
+    }
+    text.push(b")");
     text
 }
 

@@ -28,7 +28,7 @@ fn shop() -> Shop {
         "country code:char(2);",
         "visit id;place",
         "desk owner;place",
-        "file digest:binary(2);day:date is_new:tinyint(1)",
+        "file digest:binary(2);day:date is_new:tinyint(1) price:decimal(5,2)",
     ];
     Shop::new(
         VSCHEMA,

@@ -84,6 +84,13 @@ pub fn check_targets(statement: &Statement<'_>) -> Result<(), Refusal> {
         let Some((name, alias)) = stored(target) else {
             continue;
         };
+        // An unsharded table stays as it is, and its server objects.
+        if catalog
+            .keyspace(Some(name.0.as_bytes()))
+            .is_some_and(|it| it.vschema.is_none())
+        {
+            continue;
+        }
         let is_same = |it: &TableUse| {
             stored(it).is_some_and(|it| it.0 == name && (!is_insert || it.1 == alias))
         };
@@ -114,7 +121,13 @@ fn one_server(all: &[Used<'_>], changed: &[&Used<'_>]) -> Option<Target> {
         }
         target.get_or_insert(own);
     }
-    Some(target.unwrap_or_else(|| Target::of(all)))
+    // No row changes, and a server that has the table says so.
+    let any = || {
+        changed
+            .first()
+            .map_or_else(|| Target::of(all), |it| Target::at(&it.keyspace, 0))
+    };
+    Some(target.unwrap_or_else(any))
 }
 
 /// One text for each shard, where what it does there is what all do together: no limit counts over them, none reads what another one changes,
@@ -136,7 +149,7 @@ fn for_each_shard(
     let is_changed = |used: &Used<'_>| changed.iter().any(|it| it.id == used.id);
     for base in changed {
         let with_shard = |shard: usize| {
-            let mut here: Vec<Used<'_>> = all.iter().map(copy).collect();
+            let mut here: Vec<Used<'_>> = all.to_vec();
             for used in here.iter_mut().filter(|it| it.id == base.id) {
                 used.shards = vec![shard];
             }
@@ -186,14 +199,6 @@ pub fn part(statement: &Statement<'_>, target: Target, all: &[Used<'_>]) -> Resu
         }
     }
     Ok(target.spliced(statement, splices))
-}
-
-fn copy<'a>(used: &Used<'a>) -> Used<'a> {
-    Used {
-        name: used.name.clone(),
-        shards: used.shards.clone(),
-        ..*used
-    }
 }
 
 /// Whether a row may have to lie elsewhere afterwards. Refuses a change of columns that other vindexes find rows by.
