@@ -25,6 +25,9 @@ enum Command {
         seed: u64,
         #[arg(long, default_value_t = 2000)]
         statements: usize,
+        /// After so many statements come the tables and rows of the next seed.
+        #[arg(long, default_value_t = 500)]
+        block: usize,
         /// In how many shards the rows lie; several are tried in turn.
         #[arg(long, value_delimiter = ',', default_value = "2,4,16")]
         shards: Vec<usize>,
@@ -95,6 +98,7 @@ async fn judge(command: Command) -> Result<bool> {
         Command::Generate {
             seed,
             statements,
+            block,
             shards,
             sets,
             seconds,
@@ -111,6 +115,7 @@ async fn judge(command: Command) -> Result<bool> {
                     .transpose()?,
                 seed,
                 statements,
+                block,
                 shards,
                 sets,
                 time_max: Duration::from_secs(seconds),

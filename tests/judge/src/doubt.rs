@@ -41,6 +41,9 @@ pub enum Judgement {
     Right,
     /// The server's own answers differ, and this one is none of them.
     Open(String),
+    /// The server contradicts itself: it has this answer too when it reads the whole tables through derived ones, or both answers are the
+    /// same once it does not transform subqueries.
+    Fault,
     Wrong,
 }
 
@@ -49,7 +52,14 @@ impl Doubt {
     pub async fn new(mut conn: Conn, tables: Vec<String>) -> Result<Self> {
         conn.query_drop("DROP DATABASE IF EXISTS doubt; CREATE DATABASE doubt; USE doubt")
             .await?;
+        conn.query_drop("CREATE DATABASE IF NOT EXISTS derived")
+            .await?;
         for table in &tables {
+            conn.query_drop(format!(
+                "CREATE OR REPLACE VIEW derived.{} AS SELECT * FROM {table} LIMIT 1000000",
+                bare(table)
+            ))
+            .await?;
             conn.query_drop(format!(
                 "CREATE TABLE {} AS SELECT * FROM {table} LIMIT 0",
                 bare(table)
@@ -66,6 +76,12 @@ impl Doubt {
         expected: &Outcome,
         found: &Outcome,
     ) -> Result<Judgement> {
+        // Of several mistakes in a statement, the server tells of the one that it meets first.
+        if expected.code().is_some() && found.code().is_some() {
+            return Ok(Judgement::Open(
+                "a query fails with another error".to_owned(),
+            ));
+        }
         if let Some(reason) = by_chance(expected, found) {
             return Ok(Judgement::Open(reason));
         }
@@ -106,7 +122,13 @@ impl Doubt {
             }
         }
         if !is_open {
-            return Ok(Judgement::Wrong);
+            self.conn.query_drop("USE derived").await?;
+            let other = run(&mut self.conn, text.as_bytes()).await?;
+            self.conn.query_drop("USE doubt").await?;
+            return Ok(match other.is_like(found) && !other.is_like(expected) {
+                true => Judgement::Fault,
+                false => Judgement::Wrong,
+            });
         }
         Ok(match is_folded {
             true => Judgement::Right,

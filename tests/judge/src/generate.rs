@@ -21,12 +21,11 @@ use dice::Dice;
 use expression::Writer;
 pub use tables::vschema;
 
-/// With these many, other tables and rows come.
-const BLOCK: usize = 500;
-
 pub struct Wish {
     pub seed: u64,
     pub statements: usize,
+    /// After so many, other tables and rows come.
+    pub block: usize,
     pub shards: Vec<usize>,
     pub sets: Vec<usize>,
     /// It answers in place of the judge's own carrier; shards and sets are then those of its cluster.
@@ -64,8 +63,8 @@ pub async fn generate(wish: &Wish) -> Result<Report> {
             aliases: 0,
         };
         court.fill(&mut writer).await?;
-        for index in
-            (0..BLOCK.min(wish.statements - done)).take_while(|_| started.elapsed() < wish.time_max)
+        for index in (0..wish.block.max(1).min(wish.statements - done))
+            .take_while(|_| started.elapsed() < wish.time_max)
         {
             let sets = wish.sets[index % wish.sets.len()];
             court.spread(

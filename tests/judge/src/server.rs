@@ -74,7 +74,7 @@ impl Server {
             .prefer_socket(true)
             .stmt_cache_size(0)
             // Recursive queries over odd rows may go on for ever.
-            .setup(vec!["SET max_execution_time = 5000, time_zone = '+00:00'"]);
+            .setup(vec!["SET max_execution_time = 2000, time_zone = '+00:00'"]);
         Ok(Conn::new(options).await?)
     }
 
@@ -123,7 +123,7 @@ const SETTINGS: [&str; 20] = [
     "--skip-log-bin",
     "--performance-schema=OFF",
     "--innodb-buffer-pool-size=64M",
-    "--innodb-redo-log-capacity=32M",
+    "--loose-innodb-redo-log-capacity=32M",
     "--innodb-flush-log-at-trx-commit=0",
     "--innodb-doublewrite=OFF",
     // One file for all tables: there are hundreds, and they come and go.

@@ -9,6 +9,7 @@ async fn shards_answer_as_one_server() -> anyhow::Result<()> {
     let statements = 1_500;
     let report = generate(&Wish {
         seed: 1,
+        block: 500,
         statements,
         shards: vec![2, 4, 16],
         sets: vec![1, 2],

@@ -172,16 +172,19 @@ impl Court {
         let mut has_rows = true;
         loop {
             self.make(&tables, has_rows).await?;
-            self.control(&format!("BEGIN; SET @number = {FIRST_NUMBER} - 1"))
-                .await?;
+            self.control(&format!(
+                "DO RELEASE_ALL_LOCKS(); BEGIN; SET @number = {FIRST_NUMBER} - 1"
+            ))
+            .await?;
             let expected = run(&mut self.whole, plain.as_bytes()).await?;
+            self.whole.query_drop("DO RELEASE_ALL_LOCKS()").await?;
             match expected.code() {
                 // Columns that several tables have now were clear to who wrote it.
                 Some(1052 | 1054 | 1060 | 1136 | 1222 | 1241) if tables != exact => {
                     tables.clone_from(&exact)
                 }
-                // Our rows are in the way of new ones, or too many for a subquery.
-                Some(1062 | 1242) if has_rows => has_rows = false,
+                // Our rows are in the way of new ones, too many for a subquery, no JSON, or a circle for a recursion.
+                Some(1062 | 1242 | 3024 | 3146 | 3636) if has_rows => has_rows = false,
                 _ => {
                     let found = self
                         .compare((&sql, &plain), &expected, plan, &tables)
@@ -332,11 +335,24 @@ impl Court {
         let count = |it: &Outcome| it.clone().into_rows().len();
         let difference = expected.difference(found);
         for order in 0..ORDERS {
-            self.whole.query_drop("ROLLBACK AND CHAIN").await?;
+            self.whole
+                .query_drop(format!(
+                    "ROLLBACK AND CHAIN; SET @number = {FIRST_NUMBER} - 1"
+                ))
+                .await?;
             for table in tables {
+                let place = self
+                    .carrier
+                    .world
+                    .place(&table.keyspace)
+                    .context("keyspace")?;
+                let number = match order {
+                    0 => format!("FIELD(`row`, {}) - 100", Maker::new(table, place).order()),
+                    _ => format!("-(CRC32(SHA2(`row` + {order}00, 256)) >> 2)"),
+                };
                 self.whole
                     .query_drop(format!(
-                        "UPDATE `{}`.{} SET `row` = -(CRC32(SHA2(`row` + {order}00, 256)) >> 2)",
+                        "UPDATE `{}`.{} SET `row` = {number}",
                         table.keyspace,
                         table.quoted()
                     ))
@@ -371,7 +387,16 @@ pub fn with_values(sql: &str) -> String {
             && !rest[..at].ends_with(|it: char| it.is_alphanumeric() || it == '"' || it == '\'');
         match (is_parameter, colons) {
             (true, 1) => text.push('1'),
-            (true, _) => text += "(1, 2)",
+            (true, _) => {
+                let row = text
+                    .strip_suffix(") in ")
+                    .and_then(|it| it.rsplit('(').next());
+                let more = ", 1".repeat(row.map_or(0, |it| it.matches(',').count()));
+                text += &match more.is_empty() {
+                    true => "(1, 2)".to_owned(),
+                    false => format!("((1{more}), (2{more}))"),
+                };
+            }
             _ => text += &rest[at..at + colons + length],
         }
         rest = &name[length..];

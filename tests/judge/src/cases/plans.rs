@@ -73,7 +73,7 @@ fn by_values(operator: &Json, place: &Place, tables: &[Table]) -> Option<Vec<usi
     for row in rows {
         if !row
             .iter()
-            .all(|it| it.starts_with('\'') || it.parse::<i64>().is_ok())
+            .all(|it| it.ends_with('\'') || it.parse::<i64>().is_ok())
         {
             return None;
         }

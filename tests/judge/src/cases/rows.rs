@@ -1,7 +1,7 @@
 //! The statements that make a table of a case, with the same rows whole and in shards, and with what its lookup vindexes need.
 
 use vt_planner::sharding::{Written, literal};
-use vt_planner::vindex::{Destination, KeyspaceId, Value};
+use vt_planner::vindex::{Destination, KeyspaceId, Params, Value, Vindex};
 use vt_planner::vschema::{CompiledTable, TableKind};
 
 use super::tables::Table;
@@ -15,6 +15,10 @@ const NUMBERS: [&str; 7] = ["1", "2", "3", "4", "5", "42", "12"];
 const TEXTS: [&str; 7] = ["'1'", "'2'", "'abc'", "'bb'", "'5'", "'foo'", "'aa'"];
 
 pub fn value(text: &str) -> Value<'_> {
+    // So Vitess prints 0x04.
+    if let Some([byte, b'\'']) = text.as_bytes().strip_prefix(b"_binary'") {
+        return Value::Signed(i64::from(*byte));
+    }
     text.parse().map_or(
         Value::Bytes(text.trim_matches('\'').as_bytes()),
         Value::Signed,
@@ -89,12 +93,13 @@ impl<'a> Maker<'a> {
                 .iter()
                 .any(|it| it.is_owned && it.name == primary.name)
         });
+        let hash = Vindex::new("hash", &Params::new()).ok()?;
         let (function, keys) = match primary.vindex.function() {
             Some(function) => (function, keys),
-            None => (
-                owner?.primary()?.vindex.function()?,
-                vec![value(TEXTS[row])],
-            ),
+            None => match owner {
+                Some(owner) => (owner.primary()?.vindex.function()?, vec![value(TEXTS[row])]),
+                None => (hash.function()?, keys),
+            },
         };
         match function.map(&keys) {
             Destination::One(id) => Some(id),
@@ -136,7 +141,18 @@ impl<'a> Maker<'a> {
         {
             parts.push(format!("UNIQUE ({})", vindex.columns.join(", ")));
         }
-        parts.join(", ")
+        // Hints name them.
+        parts.join(", ") + ", KEY a (`row`), KEY b (`row`)"
+    }
+
+    /// The numbers of its rows, shard by shard.
+    pub fn order(&self) -> String {
+        let mut rows: Vec<usize> = (0..NUMBERS.len()).collect();
+        rows.sort_by_key(|row| self.id(*row).map(|id| self.place.owners(&id, &id.next())));
+        rows.iter()
+            .map(|it| (it + 1).to_string())
+            .collect::<Vec<_>>()
+            .join(", ")
     }
 
     /// Makes it anew, with rows or without.
@@ -221,11 +237,9 @@ impl<'a> Maker<'a> {
                     written(lookup.to_value(&self.id(row)?))
                 ))
             });
-            if has_rows {
-                all.push(format!(
-                    "INSERT INTO {name} VALUES {}",
-                    rows.collect::<Vec<_>>().join(", ")
-                ));
+            let rows: Vec<String> = rows.filter(|_| has_rows).collect();
+            if !rows.is_empty() {
+                all.push(format!("INSERT INTO {name} VALUES {}", rows.join(", ")));
             }
         }
         all

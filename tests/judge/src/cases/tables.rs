@@ -103,8 +103,16 @@ pub fn needed(sql: &str, world: &World, known: &Known, is_certain: bool) -> Opti
         ));
     }
     add_keys(world, &mut tables);
-    for (table, column) in named_columns(&tree, text, &names, is_certain) {
+    for (table, column) in named_columns(&tree, text, &names, true) {
         add_column(&mut tables, table, &column);
+    }
+    for (table, column) in named_columns(&tree, text, &names, is_certain) {
+        let mut beside = tables
+            .iter()
+            .filter(|it| names.table(it.0).block == names.table(table).block);
+        if !beside.any(|it| it.1.columns.iter().any(|it| it.0 == column)) {
+            add_column(&mut tables, table, &column);
+        }
     }
     let mut all: Vec<Table> = Vec::new();
     for (_, table) in tables {
@@ -137,13 +145,17 @@ fn add_keys(world: &World, tables: &mut [(TableId, Table)]) {
         );
         for vindex in &described.vindexes {
             for (index, column) in vindex.columns.iter().enumerate() {
-                if table.columns.iter().any(|it| it.0 == *column) {
+                let reads = vindex.vindex.function().map(|it| it.reads(index));
+                if let Some(known) = table.columns.iter_mut().find(|it| it.0 == *column) {
+                    // Else most of our texts would have no shard.
+                    if reads == Some(Reads::Numbers) {
+                        known.1 = "BIGINT".to_owned();
+                    }
                     continue;
                 }
-                let reads = vindex.vindex.function().map(|it| it.reads(index));
                 let kind = match reads {
                     Some(Reads::Numbers) => "BIGINT",
-                    None if column.ends_with("id") => "BIGINT",
+                    None if column.ends_with("id") || column.ends_with("key") => "BIGINT",
                     _ => "VARCHAR(255)",
                 };
                 table.columns.push((column.clone(), kind.to_owned()));

@@ -2,7 +2,7 @@
 
 use anyhow::{Context, Result, ensure};
 use mysql_async::prelude::Queryable;
-use mysql_async::{Conn, Opts};
+use mysql_async::{Conn, Opts, OptsBuilder};
 use vt_planner::vschema;
 
 use super::expression::Writer;
@@ -86,6 +86,8 @@ impl Court {
         let side = match router {
             None => Side::Carrier(Box::new(Carrier::new(world, server.connect("").await?))),
             Some(router) => {
+                // The client would go on to the socket of the server behind the router.
+                let router = OptsBuilder::from_opts(router).prefer_socket(false);
                 let mut conn = Conn::new(router).await.context("connect to the router")?;
                 conn.query_drop("SET time_zone = '+00:00'").await?;
                 for keyspace in [UNSHARDED, KEYSPACE] {
@@ -192,6 +194,14 @@ impl Court {
         };
         match self.judge(sql, &expected, &found).await? {
             Judgement::Right => {}
+            Judgement::Fault => {
+                report.add_open("MySQL contradicts itself", sql);
+                println!(
+                    "FAULT OF MYSQL ({})\n{sql}\n{}",
+                    self.origin,
+                    expected.beside(&found)
+                );
+            }
             Judgement::Open(reason) => report.add_open(&reason, sql),
             Judgement::Wrong => {
                 let small = self.shrink(sql, (expected.code(), found.code())).await?;
@@ -211,8 +221,22 @@ impl Court {
             None => Ok(Judgement::Right),
             Some(Difference::Order) if !has_order(sql.as_bytes()) => Ok(Judgement::Right),
             Some(Difference::Columns) => Ok(Judgement::Wrong),
-            _ => self.doubt.judge(sql.as_bytes(), expected, found).await,
+            _ => Ok(
+                match self.doubt.judge(sql.as_bytes(), expected, found).await? {
+                    Judgement::Wrong if self.agree_untransformed(sql).await? => Judgement::Fault,
+                    other => other,
+                },
+            ),
         }
+    }
+
+    async fn agree_untransformed(&mut self, sql: &str) -> Result<bool> {
+        self.control("SET optimizer_switch = 'semijoin=off,materialization=off'")
+            .await?;
+        let (expected, found) = self.both(sql).await?;
+        self.control("SET optimizer_switch = DEFAULT").await?;
+        Ok(expected.difference(&found).is_none()
+            || expected.is_like(&found) && !has_order(sql.as_bytes()))
     }
 
     /// A statement that is wrong like this one, with the same errors, and perhaps shorter.

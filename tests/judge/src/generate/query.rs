@@ -10,7 +10,9 @@ pub struct Query {
     pub columns: Vec<(String, Kind)>,
 }
 
-const AGGREGATES: [(&str, Class, Kind); 14] = [
+const AGGREGATES: [(&str, Class, Kind); 16] = [
+    ("AVG(@) * 1000", Class::Number, Kind::Decimal),
+    ("ROUND(AVG(@), 3)", Class::Number, Kind::Decimal),
     ("COUNT(@)", Class::Number, Kind::Integer),
     ("COUNT(DISTINCT @)", Class::Text, Kind::Integer),
     ("SUM(@)", Class::Number, Kind::Decimal),
