@@ -427,6 +427,7 @@ fn start_router(
     routing.client_write_time_max = section
         .client_write_time_max
         .unwrap_or(routing.client_write_time_max);
+    routing.no_scatter = section.no_scatter;
     routing.is_tls_required = section.is_tls_required;
     if let Some(version) = &section.server_version {
         routing.server_version.clone_from(version);

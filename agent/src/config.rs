@@ -120,6 +120,8 @@ pub struct RouterConfig {
     pub replica_lag_max: Option<Duration>,
     /// Clients without TLS are refused.
     pub is_tls_required: bool,
+    /// Statements that need all shards of a table are refused.
+    pub no_scatter: bool,
     /// Clients are offered no TLS.
     pub is_tls_off: bool,
     /// What clients are told instead of the router's own word for the servers' version.
@@ -339,6 +341,7 @@ fn resolve_router(
     let read_wait = section.milliseconds("read_wait_ms");
     let slow_statement = section.milliseconds("slow_statement_ms");
     let log_one_of = section.positive("log_one_of");
+    let no_scatter = section.flag("no_scatter");
     let is_tls_required = section.flag("tls_required");
     let is_tls_off = section.flag("tls_off");
     if is_tls_required && is_tls_off {
@@ -362,6 +365,7 @@ fn resolve_router(
         statement_time_max,
         transaction_time_max,
         is_tls_required,
+        no_scatter,
         is_tls_off,
         server_version,
         limits,
