@@ -6,6 +6,7 @@ use std::{
     os::{fd::AsFd, unix::net},
     sync::Arc,
     thread,
+    time::Duration,
 };
 
 use anyhow::Context as _;
@@ -25,6 +26,8 @@ mod work;
 
 /// Of a job and the mysqld that it starts: the tablet and the router get the processors first.
 const NICE: i32 = 10;
+/// A copy that is cancelled ends its session at the donor, which would else wait for minutes.
+const FAREWELL: Duration = Duration::from_millis(300);
 /// When memory runs out, the kernel ends a task before the tablet's mysqld.
 const OOM_SCORE: &str = "800";
 
@@ -89,9 +92,13 @@ async fn serve(config: Config, mut line: UnixStream) -> anyhow::Result<()> {
         let sent = frames::send(&mut line, &wire::TaskReports::from(reports)).await;
         match sent.and(frames::receive(&mut line).await) {
             Ok(next) => order = next,
-            Err(_) => return Ok(()),
+            Err(_) => break,
         }
     }
+    running.abort();
+    // Not by a timer: the thread that drives timers may hang in a folder.
+    thread::sleep(FAREWELL);
+    Ok(())
 }
 
 fn reports(

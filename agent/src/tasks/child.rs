@@ -1,4 +1,4 @@
-//! The child process of one task, as the agent sees it. It is killed when it is dropped, and ends by itself when the agent dies.
+//! The child process of one task, as the agent sees it. It ends by itself when its socket closes, also when the agent dies.
 
 use std::{
     os::{fd::OwnedFd, unix::net},
@@ -24,6 +24,8 @@ use super::{PERIOD, frames};
 const ANSWER_LIMIT: Duration = Duration::from_secs(300);
 /// A job that shows no progress for so long is given up. One ALTER TABLE in the log may take hours.
 const STANDSTILL_LIMIT: Duration = Duration::from_secs(12 * 3_600);
+/// An archiver that has diverged reports it so long, for the alarm to be seen. The next one goes on after the break.
+const DIVERGED_PAUSE: Duration = Duration::from_secs(120);
 const RESTART_PAUSE: Duration = Duration::from_secs(1);
 
 /// What every child is started with.
@@ -52,7 +54,8 @@ impl Launcher {
             .args(tasks.jobs.first().map(|_| "--background"))
             .env_remove("NOTIFY_SOCKET")
             .stdin(OwnedFd::from(theirs))
-            .kill_on_drop(true)
+            // Two archivers must not share a spool. A job needs a moment to release its donor.
+            .kill_on_drop(tasks.jobs.is_empty())
             .spawn()
             .context("the task's process cannot be started")?;
         let order = wire::TaskOrder {
@@ -146,7 +149,15 @@ impl Launcher {
         says: &watch::Sender<ArchiveReport>,
     ) -> anyhow::Result<std::convert::Infallible> {
         let mut process = self.start(tasks)?;
+        let mut in_order = Instant::now();
         loop {
+            if !says.borrow().diverged {
+                in_order = Instant::now();
+            }
+            ensure!(
+                in_order.elapsed() < DIVERGED_PAUSE,
+                "the archive had diverged from the primary"
+            );
             says.send_replace(
                 self.ask(&mut process)
                     .await?

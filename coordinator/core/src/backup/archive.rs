@@ -34,6 +34,13 @@ pub(super) fn decide(scene: &Scene<'_>) -> Option<Commit> {
     }
     let report = scene.archive()?;
     let is_copying = scene.backups().any(|it| it.state == BackupState::Copying);
+    let break_ms = report
+        .fresh_ms
+        .max(scene.now.unix_ms.saturating_sub(CHECKPOINT_MS));
+    if report.diverged && !is_copying && scene.backups().all(|it| it.asked_ms <= break_ms) {
+        let what = "begins because the archive has diverged from the primary";
+        return Some(scene.with_backup(scene.new_backup(), EventKind::ArchiveGap, what));
+    }
     if !scene.policy.gap.contains(&report.gap) && !is_copying {
         let what = format!(
             "begins because {} were purged before they were archived",

@@ -274,6 +274,17 @@ fn a_gap_starts_one_backup_which_waits_for_a_collection() {
 }
 
 #[test]
+fn a_diverged_archive_starts_one_backup() {
+    let mut stage = Stage::proven();
+    let tasks = stage.report(2).tasks.as_mut().unwrap();
+    tasks.archive.as_mut().unwrap().diverged = true;
+    stage.later(0);
+    stage.end_jobs(2, None);
+    stage.end_jobs(2, None);
+    assert_eq!(stage.states(), [BackupState::Verified; 2]);
+}
+
+#[test]
 fn retention_counts_proven_backups_alone() {
     // One backup a day from Thursday 1 January: Verified, Stored, Pinned. Days of keep and log, weeks. `-` expires.
     for (days, keep, log, keep_weekly, left) in [
