@@ -433,7 +433,7 @@ def main():
     with places.Place() as place:
         direct_path = plain_server()
         _, router_path = places.cluster(place, KEYSPACES, ("--replica-sets", str(len(REPLICA_SETS)), "--tablets", "2"))
-        print(f"{'suite':<32}{'tests':>7}{'direct':>9}{'router':>9}{'accepted':>10}")
+        print(f"{'suite':<40}{'tests':>7}{'direct':>9}{'router':>9}{'accepted':>10}")
         for suite in wanted:
             direct, router = run(place, suite, direct_path), run(place, suite, router_path)
             differs, new, gone = compare(direct, router, known[suite])
@@ -450,7 +450,7 @@ def main():
             }
             table.append(row)
             name = f"{suite} {version}"
-            print(f"{name:<32}{row['tests']:>7}{row['passed_direct']:>9}{row['passed_through_router']:>9}{row['accepted']:>10}", flush=True)
+            print(f"{name:<40}{row['tests']:>7}{row['passed_direct']:>9}{row['passed_through_router']:>9}{row['accepted']:>10}", flush=True)
             complaints += [f"{suite}\t{test}: passes directly and not through the router" for test in new]
             complaints += [f"{suite}\t{test}: differs no longer; remove the line from accepted.txt" for test in gone]
         if complaints and os.environ.get("BENCH_KEEP") == "1":
