@@ -24,6 +24,8 @@ mod alone;
 mod backups;
 #[path = "cluster/disk.rs"]
 mod disk;
+#[path = "cluster/import.rs"]
+mod import;
 #[path = "cluster/lost_acker.rs"]
 mod lost_acker;
 #[path = "cluster/lost_rows.rs"]

@@ -28,6 +28,8 @@ impl Settings {
         let text = value.unwrap_or_default();
         match name {
             "character_set_client" => text.clone_into(&mut self.charset),
+            // Older versions of mydumper name a character set here.
+            "collation_connection" if !text.contains('_') => self.collation.clear(),
             "collation_connection" => text.clone_into(&mut self.collation),
             "time_zone" => text.clone_into(&mut self.time_zone),
             "sql_mode" => {

@@ -137,7 +137,7 @@ fn a_dump_that_is_cut_off_anywhere_is_not_loaded() {
 
 #[test]
 fn settings_follow_the_dump() {
-    let text = "SET NAMES latin1; SET @a = @@sql_mode, sql_mode = 'ANSI_QUOTES,NO_AUTO_CREATE_USER', TIME_ZONE='+00:00';
+    let text = "SET NAMES latin1; SET collation_connection = latin1; SET @a = @@sql_mode, sql_mode = 'ANSI_QUOTES,NO_AUTO_CREATE_USER', TIME_ZONE='+00:00';
         CREATE VIEW \"a\" AS SELECT 1; SET sql_mode = @a; CREATE VIEW b AS SELECT 1;";
     let found = survey(&piped(text)).definitions;
     let expected = |mode| {

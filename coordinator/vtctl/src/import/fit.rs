@@ -74,6 +74,9 @@ fn refusal(
     if let Plan::Refuse(why) = Plan::unsharded(&classify(&definition.sql, &options)) {
         return Some(why.to_string());
     }
+    if definition.thing == Thing::View && vschema.is_some() {
+        return Some("routers do not read views of a sharded keyspace yet; put its query into the application".to_owned());
+    }
     let read = catalogue::Definition::read(&definition.sql, &options, keyspace, vschema?);
     read.err().map(|why| why.to_string())
 }
