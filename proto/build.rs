@@ -14,6 +14,7 @@ const FILES: &[&str] = &[
     "session.proto",
     "router.proto",
     "admin.proto",
+    "oncall.proto",
     "maintenance.proto",
     "raft.proto",
     "storage.proto",
@@ -29,8 +30,13 @@ fn main() -> Result<(), Box<dyn Error>> {
         .build_client(rpc)
         .build_server(rpc)
         .codec_path("crate::codec::Codec")
-        // Their hashes are for no log.
-        .skip_debug(["User", "CreateUserRequest", "ChangeUserRequest"])
+        // Their hashes and tickets are for no log.
+        .skip_debug([
+            "PageRequest",
+            "User",
+            "CreateUserRequest",
+            "ChangeUserRequest",
+        ])
         // One encoding of a change is sent to every subscriber.
         .bytes(".vitrail.v1.RecordsUpdate.changes")
         // Encoded once and shared by all who watch.

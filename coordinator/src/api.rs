@@ -22,18 +22,19 @@ use crate::{
 
 pub mod admin;
 pub mod agent;
+pub mod backups;
 pub mod caller;
 pub mod error;
 pub mod guard;
 pub mod maintenance;
 pub mod members;
+pub mod oncall;
 pub mod records;
 pub mod roles;
 pub mod routers;
 pub mod routing;
 
 mod admission;
-mod backups;
 mod coordinators;
 mod leadership;
 mod lost;

@@ -22,7 +22,9 @@ use vt_tls::{
 
 use crate::{
     api::{self, members::RaftTransport},
+    board::Board,
     config::Config,
+    console::Console,
     dial::Dialer,
     first::{self, Found, introduction},
     http,
@@ -56,6 +58,7 @@ pub struct App {
     inbox: mpsc::Sender<MemberMessage>,
     incoming: Incoming,
     http_incoming: Incoming,
+    tls: Option<Live>,
 }
 
 impl App {
@@ -64,7 +67,7 @@ impl App {
         let listener = bind(config.listen, "listen").await?;
         let http_listener = bind(config.http_listen, "http_listen").await?;
         let metrics = Arc::new(Metrics::default());
-        let (incoming, http_incoming) =
+        let (incoming, http_incoming, tls) =
             open_doors(&config, listener, http_listener, &metrics).await?;
         let (data_dir, member_id) = (config.data_dir.clone(), config.member_id);
         let storage = spawn_blocking(move || DiskStorage::open(&data_dir, member_id)).await??;
@@ -87,6 +90,7 @@ impl App {
             inbox,
             incoming,
             http_incoming,
+            tls,
         })
     }
 
@@ -117,11 +121,18 @@ impl App {
             stores.clone(),
             self.metrics.clone(),
         )));
+        let dialer = Dialer::new(self.config.tls.clone());
+        let board = Arc::new(Board::new(stores.clone(), self.tls));
+        let looking = board
+            .clone()
+            .keep(self.handle.clone(), self.metrics.clone());
+        let _looking = AbortOnDropHandle::new(tokio::spawn(looking));
+        let listen = self.config.http_listen;
+        let console = Console::new(self.handle.clone(), board, listen, dialer.clone());
         let routes = api::routes(&self.handle, restores, stores, &stop_servers)?;
-        let routes = routes.add_service(raft.service());
+        let routes = console.add_services(routes.add_service(raft.service()));
         let grpc = serve_grpc(self.incoming, routes, stop_servers.clone());
         let grpc = spawn(grpc);
-        let dialer = Dialer::new(self.config.tls.clone());
         let beginning = Beginning {
             alone: restore::alone(&self.config, &me.directory_id),
             me,
@@ -136,7 +147,7 @@ impl App {
         let relay = Relay::new(self.handle.clone(), dialer);
         let relay = relay.run(stop_servers.clone());
         let _relay = AbortOnDropHandle::new(tokio::spawn(relay));
-        let page = http::Page::new(self.config, self.handle, self.metrics);
+        let page = http::Page::new(console, self.handle, self.metrics);
         let http = spawn(http::serve(self.http_incoming, page, stop_servers.clone()));
         let node = spawn(beginning.run(group, stop));
         let mut parts = Parts { grpc, http };
@@ -303,9 +314,9 @@ async fn open_doors(
     listener: TcpListener,
     http_listener: TcpListener,
     metrics: &Metrics,
-) -> anyhow::Result<(Incoming, Incoming)> {
-    let (mode, http_mode) = match &config.tls {
-        None => (Mode::Plaintext, Mode::Plaintext),
+) -> anyhow::Result<(Incoming, Incoming, Option<Live>)> {
+    let (mode, http_mode, live) = match &config.tls {
+        None => (Mode::Plaintext, Mode::Plaintext, None),
         Some(files) => {
             let live = Live::start(files.clone(), Role::Coordinator, metrics.tls.clone());
             let live = live.await.context("[tls]")?;
@@ -313,7 +324,7 @@ async fn open_doors(
                 true => Mode::Plaintext,
                 false => Mode::ServerOnly(live.clone()),
             };
-            (Mode::Mutual(live), http_mode)
+            (Mode::Mutual(live.clone()), http_mode, Some(live))
         }
     };
     let (limits, tls) = (config.limits, &metrics.tls);
@@ -324,7 +335,7 @@ async fn open_doors(
     };
     let grpc = Incoming::start(listener, mode, limits, "grpc", tls.clone());
     let http = Incoming::start(http_listener, http_mode, http_limits, "http", tls.clone());
-    Ok((grpc.context("listen")?, http.context("http_listen")?))
+    Ok((grpc.context("listen")?, http.context("http_listen")?, live))
 }
 
 async fn serve_grpc(

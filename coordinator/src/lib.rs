@@ -2,7 +2,9 @@
 
 pub mod api;
 pub mod app;
+pub mod board;
 pub mod config;
+pub mod console;
 pub mod dial;
 pub mod first;
 pub mod http;

@@ -6,10 +6,11 @@ use prometheus_client::{
     encoding::text::encode,
     metrics::{
         counter::Counter,
+        family::Family,
         gauge::Gauge,
         histogram::{Histogram, exponential_buckets},
     },
-    registry::Registry,
+    registry::{Metric, Registry},
 };
 use vt_tls::metrics::TlsMetrics;
 
@@ -45,6 +46,8 @@ pub struct Metrics {
     pub stalls: Counter,
     pub failover: FailoverMetrics,
     pub backups: BackupMetrics,
+    /// By id and severity; only the leader has them.
+    pub findings: Family<[(&'static str, &'static str); 2], Gauge>,
     pub tls: TlsMetrics,
 }
 
@@ -99,14 +102,16 @@ impl DiskMetrics {
     }
 }
 
+fn registered<M: Metric + Clone + Default>(registry: &mut Registry, name: &str, help: &str) -> M {
+    let metric = M::default();
+    registry.register(name, help, metric.clone());
+    metric
+}
+
 impl Default for Metrics {
     fn default() -> Self {
         let mut registry = Registry::with_prefix("vt_coordinator");
-        let mut counter = |name: &str, help: &str| {
-            let counter = Counter::default();
-            registry.register(name, help, counter.clone());
-            counter
-        };
+        let mut counter = |name, help| registered(&mut registry, name, help);
         let proposals = counter("proposals", "Commands proposed to raft by this member");
         let commands_refused = counter("commands_refused", "Committed commands without effect");
         let reads = counter("reads", "Reads answered");
@@ -119,11 +124,7 @@ impl Default for Metrics {
             "stalls",
             "Ticks of the node's loop that were more than 0.3 s late",
         );
-        let mut gauge = |name: &str, help: &str| {
-            let gauge = Gauge::default();
-            registry.register(name, help, gauge.clone());
-            gauge
-        };
+        let mut gauge = |name, help| registered(&mut registry, name, help);
         let leader = gauge("leader", "1 if this member leads");
         let term = gauge("raft_term", "The raft term");
         let applied_index = gauge("applied_index", "The log index applied last");
@@ -131,17 +132,15 @@ impl Default for Metrics {
         let snapshot_index = gauge("snapshot_index", "The log index of the newest snapshot");
         let tablets = gauge("tablets", "Tablets in the topology");
         let log_entries = gauge("log_entries", "Entries in the log");
-        let tick_late_seconds = Gauge::default();
-        registry.register(
-            "tick_late_seconds",
-            "How late the newest tick of the node's loop was",
-            tick_late_seconds.clone(),
-        );
+        let help = "How late the newest tick of the node's loop was";
+        let tick_late_seconds = registered(&mut registry, "tick_late_seconds", help);
         let disk = DiskMetrics::default();
         disk.register(&mut registry);
         let failover = FailoverMetrics::default();
         failover.register(&mut registry);
         let backups = BackupMetrics::new(&mut registry);
+        let help = "What `vtctl status` finds, by id and severity";
+        let findings = registered(&mut registry, "findings", help);
         let tls = TlsMetrics::default();
         tls.register(&mut registry);
         Self {
@@ -166,6 +165,7 @@ impl Default for Metrics {
             stalls,
             failover,
             backups,
+            findings,
             tls,
         }
     }

@@ -1,4 +1,4 @@
-//! The words of the audit that programs read. An event stores them as text, so a member keeps the events of a newer version too.
+//! The words of the audit and of findings that programs read. An event stores them as text, so a member keeps the events of a newer version too.
 //! Scripts and alerts depend on these words: add new ones, change none.
 
 use std::fmt;
@@ -6,12 +6,14 @@ use std::fmt;
 macro_rules! words {
     ($(#[$about:meta])* $name:ident { $($(#[$doc:meta])* $variant:ident = $word:literal,)+ }) => {
         $(#[$about])*
-        #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
         pub enum $name {
             $($(#[$doc])* $variant,)+
         }
 
         impl $name {
+            pub const ALL: &[Self] = &[$(Self::$variant,)+];
+
             /// As it is stored and shown.
             pub const fn word(self) -> &'static str {
                 match self {
@@ -83,6 +85,8 @@ words! {
         FailoverRestartInPlace = "failover.restart_in_place",
         FailoverReveal = "failover.reveal",
         FailoverRevoke = "failover.revoke",
+        HoldBegun = "hold.begun",
+        HoldEnded = "hold.ended",
         KeyspaceCreated = "keyspace.created",
         KeyspaceDeleted = "keyspace.deleted",
         LostForget = "lost.forget",
@@ -143,5 +147,57 @@ words! {
         Directory = "directory",
         Tables = "tables",
         Deaths = "primaries that ended lately",
+    }
+}
+
+words! {
+    /// What is wrong; causes stand before what follows from them. docs/findings.md has a heading for each.
+    FindingId {
+        NoPrimary = "no-primary",
+        WritesWait = "writes-wait",
+        DiskFull = "disk-full",
+        DiskFailing = "disk-failing",
+        TabletSilent = "tablet-silent",
+        MysqldDown = "mysqld-down",
+        ReplicationStopped = "replication-stopped",
+        Lag = "lag",
+        Blocked = "blocked",
+        OneLossStopsWrites = "one-loss-stops-writes",
+        DiskSoonFull = "disk-soon-full",
+        TransactionsLost = "transactions-lost",
+        TablesNotCopied = "tables-not-copied",
+        CoordinatorMissing = "coordinator-missing",
+        CertificateSoon = "certificate-soon",
+        RestoreGap = "restore-gap",
+        BackupOld = "backup-old",
+        BackupTrouble = "backup-trouble",
+        Held = "held",
+        Drained = "drained",
+        VersionMixed = "version-mixed",
+        NotBackedUp = "not-backed-up",
+    }
+}
+
+words! {
+    /// Of a finding, worst first.
+    Severity {
+        /// Applications are affected now.
+        Severe = "severe",
+        /// Somebody is needed before the next fault.
+        Warning = "warning",
+        Note = "note",
+    }
+}
+
+impl FindingId {
+    /// Its section of the manual, as one paragraph.
+    pub fn explanation(self) -> String {
+        let mut sections = include_str!("../../docs/findings.md").split("\n## ");
+        let text = sections.find_map(|it| it.strip_prefix(self.word())?.strip_prefix('\n'));
+        text.unwrap_or_default()
+            .trim()
+            .replace('\n', " ")
+            .replace('[', "")
+            .replace("](", " (docs/")
     }
 }

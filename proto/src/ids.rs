@@ -2,7 +2,9 @@
 
 use std::{fmt, str::FromStr};
 
-/// Longest name: a schema name made of it must fit MySQL's 64 characters (`keyspace$from_to` with 16 hex digits each).
+/// Longest name of a keyspace, and of a shard's schema: MySQL's.
+pub const SCHEMA_LENGTH_MAX: usize = 64;
+/// Longest name of anything else.
 pub const NAME_LENGTH_MAX: usize = 24;
 
 /// A name that cannot be used, and why.
@@ -43,8 +45,40 @@ fn check_name(kind: &'static str, text: &str, extra: &str) -> Result<(), NameErr
     Ok(())
 }
 
+/// `$`, `@`, `:`, `/` and `.` separate a keyspace from what follows it.
+fn check_keyspace(text: &str) -> Result<(), NameError> {
+    let reason = if text.is_empty() {
+        "it is empty"
+    } else if text.len() > SCHEMA_LENGTH_MAX {
+        "it is longer than 64 characters"
+    } else if text.starts_with('-')
+        || !text
+            .chars()
+            .all(|c| c.is_ascii_alphanumeric() || "_-".contains(c))
+    {
+        "use letters A-Z and a-z, digits, _ and -, and do not start with -"
+    } else {
+        return Ok(());
+    };
+    Err(NameError {
+        kind: "keyspace",
+        given: text.to_owned(),
+        reason,
+    })
+}
+
+impl KeyspaceName {
+    /// Whether the first version refuses this name: it takes 24 small letters, digits and `_`.
+    pub fn is_wide(&self) -> bool {
+        check_name("keyspace", &self.0, "_").is_err()
+    }
+}
+
 macro_rules! name {
     ($(#[$doc:meta])* $name:ident, $kind:literal, $extra:literal) => {
+        name! { $(#[$doc])* $name, |text| check_name($kind, text, $extra) }
+    };
+    ($(#[$doc:meta])* $name:ident, $check:expr) => {
         $(#[$doc])*
         #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
         pub struct $name(String);
@@ -60,7 +94,7 @@ macro_rules! name {
             type Err = NameError;
 
             fn from_str(text: &str) -> Result<Self, NameError> {
-                check_name($kind, text, $extra)?;
+                $check(text)?;
                 Ok(Self(text.to_owned()))
             }
         }
@@ -79,7 +113,7 @@ name! {
 }
 name! {
     /// A logical database as applications see it.
-    KeyspaceName, "keyspace", "_"
+    KeyspaceName, check_keyspace
 }
 name! {
     /// The tablets that replicate from one primary.
@@ -202,9 +236,15 @@ mod tests {
             ("commerce", true),
             ("a_1", true),
             ("", false),
-            ("Commerce", false),
-            ("1a", false),
-            ("a-b", false),
+            ("MyShop", true),
+            ("1a", true),
+            ("my-shop", true),
+            (&"x".repeat(64), true),
+            (&"x".repeat(65), false),
+            ("-a", false),
+            ("a$b", false),
+            ("a@b", false),
+            ("a`b", false),
         ] {
             assert_eq!(text.parse::<KeyspaceName>().is_ok(), good, "{text}");
         }

@@ -165,6 +165,15 @@ impl fmt::Display for Reason {
     }
 }
 
+/// An operator wants no failover of this replica set for a while.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Hold {
+    pub set: ReplicaSetName,
+    /// By the leader's clock.
+    pub until_unix_ms: u64,
+    pub reason: String,
+}
+
 /// How an epoch ended: what a returning tablet compares itself with.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FinishedEpoch {

@@ -47,7 +47,10 @@ const LAYERS: &[Layers] = &[
             &["main"],
             &["lib"],
             &["app"],
-            &["api", "http", "relay"],
+            &["http"],
+            &["console"],
+            &["api", "relay"],
+            &["board"],
             &["restore", "stores"],
             &["node"],
             &["news", "raft", "storage", "first"],
@@ -60,7 +63,7 @@ const LAYERS: &[Layers] = &[
         groups: &[
             &["lib"],
             &["listen"],
-            &["live", "dial"],
+            &["live", "dial", "ticket"],
             &["files"],
             &["trust"],
             &["role", "metrics"],
@@ -69,6 +72,7 @@ const LAYERS: &[Layers] = &[
     Layers {
         source: "coordinator/core/src",
         groups: &[
+            &["findings"],
             &["member", "joining"],
             &["lib"],
             &["duties"],

@@ -32,6 +32,8 @@ mod lost_acker;
 mod lost_rows;
 #[path = "cluster/missing_data.rs"]
 mod missing_data;
+#[path = "cluster/on_call.rs"]
+mod on_call;
 #[path = "cluster/policy.rs"]
 mod policy;
 #[path = "cluster/sessions.rs"]

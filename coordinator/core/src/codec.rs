@@ -2,7 +2,7 @@
 //! refused by name, never guessed at.
 
 use prost::Message;
-use vt_proto::{convert::ConvertError, epoch::Revision, topology::ReplicaSet, wire};
+use vt_proto::{convert::ConvertError, epoch::Revision, topology::ReplicaSet, user::Place, wire};
 
 use crate::{
     command::{Change, Command, RecordKey, RecordValue},
@@ -39,19 +39,38 @@ pub enum CodecError {
 }
 
 /// The lowest format in which a command can be said.
-fn format_of(command: &Command) -> u32 {
+pub(crate) fn format_of(command: &Command) -> u32 {
     if command.refusal.is_some() {
         return format::REFUSALS;
     }
     let needed = command.changes.iter().map(|change| {
         let of_key = change.key.kind().format();
         let of_value = match &change.value {
+            _ if has_wide_name(change) => format::WIDE_NAMES,
             Some(RecordValue::ReplicaSet(set)) => of_replica_set(set),
             _ => format::FIRST,
         };
         of_key.max(of_value)
     });
     needed.max().unwrap_or(format::FIRST)
+}
+
+/// Whether a change names a keyspace as the first version could not.
+pub(crate) fn has_wide_name(change: &Change) -> bool {
+    match (&change.key, &change.value) {
+        (
+            RecordKey::Keyspace(name)
+            | RecordKey::Shard(name, _)
+            | RecordKey::VschemaTable(name, _),
+            _,
+        ) => name.is_wide(),
+        (_, Some(RecordValue::SchemaChange(change))) => change.keyspace.is_wide(),
+        (_, Some(RecordValue::User(user))) => user
+            .grants
+            .keys()
+            .any(|place| matches!(place, Place::Keyspace(name) if name.is_wide())),
+        _ => false,
+    }
 }
 
 /// A member that does not know a field would drop it without a word, and hold another state than the others.

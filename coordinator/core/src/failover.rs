@@ -86,6 +86,12 @@ impl<'a> Situation<'a> {
             .filter(move |event| event.subject == subject)
     }
 
+    /// Whether an operator wants its primary to stay. A change that has begun is finished all the same.
+    pub fn is_held(&self) -> bool {
+        let record = self.record();
+        record.phase == Phase::Stable && self.state.hold(&record.name, self.now.unix_ms).is_some()
+    }
+
     /// The tablets of the set, in order of their aliases.
     pub fn tablets(&self) -> impl Iterator<Item = &'a Tablet> + use<'a> {
         let state = self.state;

@@ -31,6 +31,9 @@ pub const WRITERS: u32 = REFUSALS;
 /// Stores, backups and restores are records. A group takes this format with its first store, so that a cluster without one can go
 /// back to the version before.
 pub const BACKUPS: u32 = 4;
+/// Keyspaces have the names that databases have, and replica sets are held: parts of the same format, taken with their first use.
+pub const WIDE_NAMES: u32 = BACKUPS;
+pub const HOLDS: u32 = BACKUPS;
 /// The newest format that a group takes by itself. Records of coordinators name no higher one before the group has it.
 pub const UNASKED: u32 = REFUSALS;
 /// The newest format that this member understands.

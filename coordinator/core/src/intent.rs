@@ -37,6 +37,8 @@ mod attempt;
 pub mod backups;
 pub mod coordinators;
 mod drains;
+mod formats;
+mod holds;
 pub mod join;
 mod lost;
 mod prepared;
@@ -50,6 +52,8 @@ mod vschema;
 
 pub use attempt::{Attempt, Plan, plan};
 pub use drains::set_drained;
+pub use formats::within_format;
+pub use holds::set_hold;
 pub use lost::forget_lost;
 pub use prepared::{end_prepared, holder};
 pub use records::write_records;
@@ -137,11 +141,7 @@ pub fn create_keyspace(
     request_id: &str,
     now: Now,
 ) -> Result<Command, Refusal> {
-    if state.keyspaces.contains_key(name) {
-        return Err(Refusal::Exists {
-            reason: format!("keyspace {name} exists already"),
-        });
-    }
+    check_new_name(state, name)?;
     let set = the_set(state, replica_set)?;
     let key = RecordKey::Keyspace(name.clone());
     let event = event(
@@ -161,6 +161,31 @@ pub fn create_keyspace(
         Change::put(Revision::ZERO, RecordValue::Shard(shard)),
     ];
     Ok(command(request_id, changes, event))
+}
+
+fn check_new_name(state: &State, name: &KeyspaceName) -> Result<(), Refusal> {
+    let same = |other: &str| other.eq_ignore_ascii_case(name.as_str());
+    // Servers with lower_case_table_names would take both for one schema.
+    if let Some(name) = state.keyspaces.keys().find(|it| same(it.as_str())) {
+        return Err(Refusal::Exists {
+            reason: format!("keyspace {name} exists already"),
+        });
+    }
+    if [
+        "mysql",
+        "sys",
+        "information_schema",
+        "performance_schema",
+        "vitrail",
+    ]
+    .into_iter()
+    .any(same)
+    {
+        return refuse(format!(
+            "every server has a schema {name} of its own: take another name"
+        ));
+    }
+    Ok(())
 }
 
 fn the_set<'a>(

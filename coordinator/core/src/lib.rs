@@ -32,6 +32,7 @@ mod duties;
 pub mod effect;
 pub mod event;
 pub mod failover;
+pub mod findings;
 pub mod format;
 pub mod health;
 pub mod intent;

@@ -12,7 +12,8 @@ use vt_proto::{
     ids::{CellName, KeyspaceName, ReplicaSetName, StoreName, TabletAlias, UserName},
     keyrange::KeyRange,
     topology::{
-        Cell, Coordinator, Drain, Keyspace, ReplicaSet, SchemaChange, Shard, Tablet, VschemaTable,
+        Cell, Coordinator, Drain, Hold, Keyspace, ReplicaSet, SchemaChange, Shard, Tablet,
+        VschemaTable,
     },
     user::User,
     wire,
@@ -22,6 +23,7 @@ mod backups;
 mod cell;
 pub(crate) mod coordinator;
 mod drain;
+mod hold;
 mod keyspace;
 mod replica_set;
 mod schema_change;
@@ -49,6 +51,7 @@ macro_rules! kinds {
             BackupPolicy(set: ReplicaSetName), backup_policies, "backup-policy";
             Backup(set: ReplicaSetName, id: String), backups, "backup";
             Restore(set: ReplicaSetName, id: String), restores, "restore";
+            Hold(set: ReplicaSetName), holds, "hold";
         }
     };
 }

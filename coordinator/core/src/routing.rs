@@ -287,6 +287,7 @@ impl Publisher {
             | RecordKey::Tablet(_)
             | RecordKey::SchemaChange(_)
             | RecordKey::Coordinator(_)
+            | RecordKey::Hold(_)
             | RecordKey::Drain(_)
             | RecordKey::Store(_)
             | RecordKey::BackupPolicy(_)

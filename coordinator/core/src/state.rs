@@ -8,7 +8,8 @@ use vt_proto::{
     ids::{KeyspaceName, ReplicaSetName},
     keyrange::KeyRange,
     topology::{
-        Cell, Coordinator, Drain, Keyspace, ReplicaSet, SchemaChange, Shard, Tablet, VschemaTable,
+        Cell, Coordinator, Drain, Hold, Keyspace, ReplicaSet, SchemaChange, Shard, Tablet,
+        VschemaTable,
     },
     user::User,
     wire,
@@ -186,6 +187,11 @@ impl State {
         }
         state.raise_format();
         state
+    }
+
+    /// The hold of a replica set, while it lasts.
+    pub fn hold(&self, set: &ReplicaSetName, unix_ms: u64) -> Option<&Hold> {
+        Some(&self.holds.get(set)?.value).filter(|hold| unix_ms < hold.until_unix_ms)
     }
 
     /// The group's format follows the records of its members.

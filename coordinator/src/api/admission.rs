@@ -31,7 +31,8 @@ const RUNNING_MAX: usize = 1_024;
 /// How long a call waits for its turn: beyond, its caller has better things to do than to wait.
 const TURN_TIMEOUT: Duration = Duration::from_secs(5);
 /// The services whose calls pass here.
-const SERVICES: [&str; 3] = [
+const SERVICES: [&str; 4] = [
+    "/vitrail.v1.OnCall/",
     "/vitrail.v1.Admin/",
     "/vitrail.v1.Backups/",
     "/vitrail.v1.Records/",

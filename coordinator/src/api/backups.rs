@@ -31,6 +31,8 @@ mod side_vschema;
 mod store;
 mod view;
 
+pub use view::of_set;
+
 /// The leader's own decisions write the same records, several in a row when a backup begins.
 const CONFLICTS_MAX: usize = 8;
 

@@ -21,6 +21,8 @@ tokio::task_local! {
 pub struct Call {
     peer: Peer,
     method: &'static str,
+    /// Why, where the caller was asked for that.
+    pub reason: Option<String>,
     /// Its request id and what it is about, once the request has been read.
     noted: Mutex<(String, String)>,
 }
@@ -30,6 +32,7 @@ impl Call {
         Self {
             peer,
             method,
+            reason: None,
             noted: Mutex::default(),
         }
     }
@@ -102,6 +105,11 @@ pub fn signed(mut command: Command, call: Option<&Call>) -> Command {
         let who = call.who();
         for event in &mut command.events {
             event.evidence.push((REQUESTED_BY.to_owned(), who.clone()));
+            event.evidence.extend(
+                call.reason
+                    .iter()
+                    .map(|it| ("reason".to_owned(), it.clone())),
+            );
         }
     }
     command
@@ -153,6 +161,7 @@ subjects! {
     ListPreparedRequest: "replica-set" replica_set;
     EndPreparedRequest: "replica-set" replica_set request_id;
     SwitchoverRequest: "replica-set" replica_set request_id;
+    SetHoldRequest: "replica-set" replica_set request_id;
     SetDurabilityRequest: "replica-set" replica_set request_id;
     ApplySchemaRequest: "keyspace" keyspace request_id;
     GetSchemaChangeRequest: "schema-change" id;

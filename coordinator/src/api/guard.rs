@@ -60,6 +60,30 @@ async fn guard(
     response
 }
 
+/// A call that the console makes for somebody, under the same roles and audit as one by gRPC.
+pub async fn on_behalf(
+    peer: Peer,
+    method: &str,
+    reason: &str,
+    serving: impl Future<Output = Result<(), Status>>,
+) -> Result<(), Status> {
+    let (method, right) = right(method).ok_or_else(|| Status::unimplemented(method))?;
+    let (refused, began) = (refusal(&peer, right, method), Instant::now());
+    let mut call = Call::new(peer, method);
+    call.reason = Some(reason.to_owned());
+    let call = Arc::new(call);
+    let outcome = match refused {
+        Some(refused) => Err(refused),
+        None => caller::within(call.clone(), serving).await,
+    };
+    write_down(
+        &call,
+        outcome.as_ref().map_or_else(Status::code, |()| Code::Ok),
+        began,
+    );
+    outcome
+}
+
 /// Why this caller may not.
 fn refusal(peer: &Peer, right: Right, method: &str) -> Option<Status> {
     // In plaintext nobody can say who he is; it is for loopback alone.

@@ -144,7 +144,9 @@ where
 {
     super::require_leader(status)?;
     let make = || {
-        let made = make(core, &attempt.request_id, status.now);
+        let made = make(core, &attempt.request_id, status.now)?;
+        let understood = |id| status.members.iter().find(|it| it.id == id)?.formats;
+        let made = intent::within_format(core.state(), core.health(), understood, made);
         made.map(|command| signed(command, call))
     };
     Ok(intent::plan(core.state(), attempt, make))

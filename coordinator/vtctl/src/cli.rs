@@ -30,6 +30,7 @@ Exit codes:
 
 Examples:
   vtctl local up                          a cluster of three tablets on this machine
+  vtctl status                            is anything wrong, and what to do
   vtctl replica-set show main             who is primary, who acknowledges, who lags
   vtctl keyspace create commerce --replica-set main
   vtctl schema apply --keyspace commerce schema.sql
@@ -63,22 +64,20 @@ pub struct Global {
     )]
     pub coordinators: Option<String>,
 
-    /// The directory of the local cluster [default: ${XDG_STATE_HOME:-~/.local/state}/vitrail/local]
+    /// The directory of the local cluster [env: VT_LOCAL_DIR] [default: ${XDG_STATE_HOME:-~/.local/state}/vitrail/local]
     #[arg(
         long,
         global = true,
         value_name = "DIR",
-        env = "VT_LOCAL_DIR",
         help_heading = "Global options"
     )]
     pub dir: Option<PathBuf>,
 
-    /// The directory with certificate.pem, key.pem and ca.pem for the coordinators [default: those of the local cluster]
+    /// The directory with certificate.pem, key.pem and ca.pem for the coordinators [env: VT_TLS_DIR] [default: those of the local cluster]
     #[arg(
         long,
         global = true,
         value_name = "DIR",
-        env = "VT_TLS_DIR",
         help_heading = "Global options"
     )]
     pub tls_dir: Option<PathBuf>,
@@ -99,6 +98,15 @@ pub struct Global {
     pub timeout: Option<Duration>,
 }
 
+/// The flag's directory, else the variable's. An empty variable counts as unset.
+pub fn named(flag: Option<&PathBuf>, variable: &str) -> Option<PathBuf> {
+    flag.cloned().or_else(|| {
+        env::var_os(variable)
+            .filter(|it| !it.is_empty())
+            .map(PathBuf::from)
+    })
+}
+
 impl Global {
     /// A client of the coordinators that flag, environment or local cluster name.
     pub fn client(&self) -> anyhow::Result<Client> {
@@ -117,7 +125,7 @@ impl Global {
 
     /// The directory of the local cluster.
     pub fn local_dir(&self) -> anyhow::Result<PathBuf> {
-        if let Some(dir) = &self.dir {
+        if let Some(dir) = named(self.dir.as_ref(), "VT_LOCAL_DIR") {
             return Ok(std::path::absolute(dir)?);
         }
         let state = user_dir("XDG_STATE_HOME", ".local/state").ok_or_else(|| {
@@ -143,8 +151,13 @@ impl Global {
 
     /// The certificate with which coordinators are asked: the named one, else that of the local cluster; none in plaintext.
     pub fn tls(&self) -> anyhow::Result<Option<TlsFiles>> {
-        if let Some(dir) = &self.tls_dir {
-            return Ok(Some(files_in(dir)));
+        if let Some(dir) = named(self.tls_dir.as_ref(), "VT_TLS_DIR") {
+            let files = files_in(&dir);
+            files.read().map_err(|error| {
+                Failure::new(Kind::Usage, error)
+                    .next("give --tls-dir or VT_TLS_DIR a folder of `vtctl pki issue`")
+            })?;
+            return Ok(Some(files));
         }
         if !self.is_local() {
             return Ok(None);

@@ -12,7 +12,8 @@ use tonic::{
     transport::{Channel, Endpoint},
 };
 use vt_proto::wire::{
-    admin_client::AdminClient, backups_client::BackupsClient, records_client::RecordsClient,
+    admin_client::AdminClient, backups_client::BackupsClient, on_call_client::OnCallClient,
+    records_client::RecordsClient,
 };
 use vt_tls::{
     dial::{DialError, connect},
@@ -116,6 +117,20 @@ impl Client {
         R: Future<Output = Result<Response<A>, Status>>,
     {
         let api = |channel| BackupsClient::new(channel).max_decoding_message_size(ANSWER_BYTES_MAX);
+        self.send(request, |channel, request| send(api(channel), request))
+            .await
+    }
+
+    /// The same for what whoever is on call asks.
+    pub async fn call_on_call<Q: Clone, A, R>(
+        &mut self,
+        request: Q,
+        send: impl Fn(OnCallClient<Channel>, Request<Q>) -> R,
+    ) -> Result<A, Failure>
+    where
+        R: Future<Output = Result<Response<A>, Status>>,
+    {
+        let api = |channel| OnCallClient::new(channel).max_decoding_message_size(ANSWER_BYTES_MAX);
         self.send(request, |channel, request| send(api(channel), request))
             .await
     }

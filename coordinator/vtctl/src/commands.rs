@@ -9,8 +9,11 @@ pub mod archive;
 pub mod backup;
 pub mod cluster;
 pub mod completions;
+pub mod console;
 pub mod coordinator;
+pub mod doctor;
 pub mod events;
+pub mod hold;
 pub mod host;
 pub mod keyspace;
 pub mod local;
@@ -22,7 +25,9 @@ pub mod restore;
 pub mod schema;
 pub mod session;
 pub mod sql;
+pub mod status;
 pub mod store;
+pub mod support_bundle;
 pub mod tablet;
 pub mod topology;
 pub mod user;
@@ -33,6 +38,16 @@ pub mod xa;
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
+    /// Is anything wrong, and what to do; exit code 1 if somebody is needed
+    Status(status::Arguments),
+    /// Every finding with its id; exit code 1 if one is severe
+    Doctor(doctor::Arguments),
+    /// Print a link that signs you in to the web console
+    Console,
+    /// Pause the failovers of a replica set for a while
+    Hold(hold::Arguments),
+    /// Write what the coordinators know into one archive, without secrets
+    SupportBundle(support_bundle::Arguments),
     /// Run a whole cluster on this machine
     #[command(subcommand)]
     Local(local::Command),
@@ -119,6 +134,11 @@ pub enum Command {
 /// Runs one command.
 pub async fn run(command: Command, global: &Global) -> anyhow::Result<()> {
     match command {
+        Command::Status(arguments) => status::run(arguments, global).await,
+        Command::Doctor(arguments) => doctor::run(arguments, global).await,
+        Command::Hold(arguments) => hold::run(arguments, global).await,
+        Command::SupportBundle(arguments) => support_bundle::run(arguments, global).await,
+        Command::Console => console::run(global).await,
         Command::Local(command) => local::run(command, global).await,
         Command::Cluster(command) => cluster::run(&command, global).await,
         Command::Coordinator(command) => coordinator::run(command, global).await,

@@ -23,6 +23,7 @@ mod pki;
 mod progress;
 mod routers;
 mod statements;
+mod synonyms;
 mod tail;
 mod topology;
 mod views;
@@ -38,6 +39,10 @@ pub fn main() -> ExitCode {
         .is_some_and(|word| word == local::process::DETACH_COMMAND)
     {
         return report(&local::process::detach(&words[2..]));
+    }
+    if let Some(ours) = words.get(1).and_then(|word| synonyms::here(word.to_str()?)) {
+        output::note(&format!("here: vtctl {ours}"));
+        return ExitCode::from(failure::Kind::Usage.exit_code());
     }
     // Mistakes on the command line end here, with clap's own message and exit code 2.
     let cli = cli::Cli::parse_from(words);

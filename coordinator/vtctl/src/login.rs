@@ -13,7 +13,10 @@ use mysql_async::{Conn, prelude::Queryable as _};
 use crate::{
     cli::Global,
     failure::{Failure, Kind},
-    local::{cluster::Cluster, login::Login},
+    local::{
+        cluster::{Cluster, HOST, MemberKind},
+        login::Login,
+    },
 };
 
 /// The password, where no file holds it.
@@ -37,7 +40,11 @@ pub fn login(
     router: Option<&str>,
     global: &Global,
 ) -> anyhow::Result<Login> {
-    let mut login = credentials(arguments, router.is_some(), global)?;
+    let mut login = credentials(
+        arguments,
+        router.is_some_and(|it| !is_local_router(it, global)),
+        global,
+    )?;
     if let Some(address) = router {
         (login.host, login.port) = host_and_port(address)?;
     }
@@ -50,6 +57,17 @@ pub fn login(
         .into());
     }
     Ok(login)
+}
+
+/// The local cluster's password goes to its own routers only.
+fn is_local_router(address: &str, global: &Global) -> bool {
+    let cluster = global
+        .local_dir()
+        .and_then(|dir| Cluster::load(&dir))
+        .ok()
+        .flatten();
+    let is_there = |kind| matches!(kind, MemberKind::Agent { router, .. } if address == format!("{HOST}:{router}"));
+    cluster.is_some_and(|it| it.agents().any(|agent| is_there(agent.kind)))
 }
 
 /// The parts of host:port.
@@ -89,7 +107,9 @@ pub fn credentials(
     if let Some(user) = &arguments.user {
         user.clone_into(&mut login.user);
     }
-    if let Ok(password) = env::var(PASSWORD_ENV) {
+    if let Ok(password) = env::var(PASSWORD_ENV)
+        && !password.is_empty()
+    {
         login.password = password;
     }
     Ok(login)

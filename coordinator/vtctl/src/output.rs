@@ -6,6 +6,7 @@ use anyhow::Context as _;
 use clap::ValueEnum;
 use comfy_table::{ContentArrangement, Table, presets};
 use serde::Serialize;
+pub use vt_proto::text::{duration_text, or_dash};
 
 /// Narrower terminals are taken for none.
 const WIDTH_MIN: u16 = 40;
@@ -88,24 +89,6 @@ pub fn list(items: &[(&str, String)]) -> String {
 /// The text of each, with empty lines between them.
 pub fn paragraphs<T>(all: &[T], text: impl Fn(&T) -> String) -> String {
     all.iter().map(text).collect::<Vec<_>>().join("\n\n")
-}
-
-/// A value or a dash.
-pub fn or_dash<T: ToString>(value: Option<T>) -> String {
-    value
-        .map(|value| value.to_string())
-        .filter(|text| !text.is_empty())
-        .unwrap_or_else(|| "-".to_owned())
-}
-
-/// A duration as people say it.
-pub fn duration_text(milliseconds: u64) -> String {
-    match milliseconds {
-        0..1_000 => format!("{milliseconds} ms"),
-        1_000..120_000 => format!("{}.{} s", milliseconds / 1_000, milliseconds % 1_000 / 100),
-        120_000..7_200_000 => format!("{} min", milliseconds / 60_000),
-        _ => format!("{} h", milliseconds / 3_600_000),
-    }
 }
 
 fn trim_lines(text: &str) -> String {

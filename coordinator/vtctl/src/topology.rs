@@ -12,7 +12,7 @@ pub mod check;
 
 /// What the first line of a document says.
 pub const FORMAT: &str = "vitrail-topology-1";
-/// The same where it has records of backups.
+/// The same where it has records of backups, or holds.
 pub const FORMAT_WITH_BACKUPS: &str = "vitrail-topology-2";
 
 /// All records of a cluster at one revision.
@@ -49,6 +49,8 @@ pub struct Topology {
     pub backups: Vec<backup::Backup>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub restores: Vec<backup::Restore>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub holds: Vec<Hold>,
 }
 
 /// Without a password: coordinators give none away.
@@ -204,6 +206,15 @@ pub struct Coordinator {
     pub formats: u32,
 }
 
+/// No failover of a replica set until then.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Hold {
+    pub replica_set: String,
+    pub until_unix_ms: u64,
+    pub reason: String,
+}
+
 impl Topology {
     /// The document of these records.
     pub fn of(answer: wire::ReadRecordsResponse) -> Self {
@@ -218,7 +229,10 @@ impl Topology {
                 topology.add(record.revision, value);
             }
         }
-        if !topology.stores.is_empty() || !topology.backup_policies.is_empty() {
+        if !topology.holds.is_empty()
+            || !topology.stores.is_empty()
+            || !topology.backup_policies.is_empty()
+        {
             FORMAT_WITH_BACKUPS.clone_into(&mut topology.format);
         }
         topology
@@ -266,6 +280,11 @@ impl Topology {
                     .insert(id, Coordinator::of(revision, coordinator));
             }
             Value::Drain(drain) => drop(self.drains.insert(drain.tablet, Drain { revision })),
+            Value::Hold(it) => self.holds.push(Hold {
+                replica_set: it.replica_set,
+                until_unix_ms: it.until_unix_ms,
+                reason: it.reason,
+            }),
             Value::Store(it) => self.stores.push(it.into()),
             Value::BackupPolicy(it) => self.backup_policies.push(it.into()),
             Value::Backup(it) => self.backups.push(it.into()),

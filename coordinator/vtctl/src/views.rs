@@ -9,6 +9,7 @@ pub mod lost;
 pub mod query;
 pub mod replica_set;
 pub mod session;
+pub mod status;
 pub mod tablet;
 pub mod tail;
 pub mod user;

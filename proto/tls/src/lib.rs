@@ -7,6 +7,7 @@ pub mod listen;
 pub mod live;
 pub mod metrics;
 pub mod role;
+pub mod ticket;
 pub mod trust;
 
 #[cfg(test)]

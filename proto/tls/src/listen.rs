@@ -123,6 +123,12 @@ impl axum::serve::Listener for Incoming {
     }
 }
 
+impl axum::extract::connect_info::Connected<axum::serve::IncomingStream<'_, Incoming>> for Peer {
+    fn connect_info(stream: axum::serve::IncomingStream<'_, Incoming>) -> Self {
+        stream.io().peer().clone()
+    }
+}
+
 /// What the accepting task and its handshakes share.
 struct Door {
     mode: Mode,

@@ -15,11 +15,15 @@ use super::{KEYSPACE, on_a_cluster, primary};
 const ROWS: u64 = 24_000;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn dumps_come_whole_through_interruptions() -> anyhow::Result<()> {
+async fn dumps_come_whole_through_interruptions_and_the_console_shows_it() -> anyhow::Result<()> {
     on_a_cluster(async |cluster| {
         whole(cluster).await.context("an unsharded keyspace")?;
         sharded(cluster).await.context("a sharded keyspace")?;
-        interrupted(cluster).await.context("an interrupted import")
+        interrupted(cluster)
+            .await
+            .context("an interrupted import")?;
+        // By now the cluster has shards and a failover to show.
+        super::on_call::sees_and_acts(cluster).await
     })
     .await
 }
@@ -38,15 +42,23 @@ async fn ask(cluster: &LocalCluster, keyspace: &str, sql: &str) -> anyhow::Resul
 }
 
 async fn whole(cluster: &LocalCluster) -> anyhow::Result<()> {
-    let import = ["keyspace", "import", "shop", &example("old-shop.sql")];
+    let import = ["keyspace", "import", "My-Shop", &example("old-shop.sql")];
     let told = cluster
         .vtctl(&[&import[..], &["--dry-run"]].concat())
         .await?;
     ensure!(told.contains("visit becomes InnoDB"), "{told}");
-    ensure!(!cluster.vtctl(&["keyspace", "list"]).await?.contains("shop"));
+    ensure!(
+        !cluster
+            .vtctl(&["keyspace", "list"])
+            .await?
+            .contains("My-Shop")
+    );
     cluster.vtctl(&import).await?;
     for agent in cluster.overview().await?.agents() {
-        let mut server = mysql_async::Conn::new(cluster.admin(&agent.name, "shop")?).await?;
+        let mut server = mysql_async::Conn::new(
+            cluster.admin(agent.tablet.as_ref().context("a tablet")?, "My-Shop")?,
+        )
+        .await?;
         let name: Option<String> = server
             .query_first("SELECT name FROM customer WHERE id = 1")
             .await?;
@@ -68,7 +80,7 @@ async fn whole(cluster: &LocalCluster) -> anyhow::Result<()> {
         ),
         ("SELECT item FROM orders ORDER BY id", "Lamp Chair Desk NEW"),
     ] {
-        let found = ask(cluster, "shop", sql).await?;
+        let found = ask(cluster, "My-Shop", sql).await?;
         ensure!(found == expected, "{sql}: {found}");
     }
     Ok(())
@@ -85,21 +97,28 @@ async fn sharded(cluster: &LocalCluster) -> anyhow::Result<()> {
         ])
         .await?;
     cluster
-        .vtctl(&["keyspace", "create", "spread", "--sharded", "--shards", "4"])
+        .vtctl(&[
+            "keyspace",
+            "create",
+            "Far-Apart",
+            "--sharded",
+            "--shards",
+            "4",
+        ])
         .await?;
     cluster
         .vtctl(&[
             "vschema",
             "apply",
             "--keyspace",
-            "spread",
+            "Far-Apart",
             &example("shop/vschema.json"),
         ])
         .await?;
     let import = [
         "keyspace",
         "import",
-        "spread",
+        "Far-Apart",
         &example("old-shop.sql"),
         "--skip-unsupported",
     ];
@@ -109,7 +128,7 @@ async fn sharded(cluster: &LocalCluster) -> anyhow::Result<()> {
     );
     ask(
         cluster,
-        "spread",
+        "Far-Apart",
         "ALTER VSCHEMA ON visit ADD VINDEX xxhash(page) USING xxhash",
     )
     .await?;
@@ -120,11 +139,11 @@ async fn sharded(cluster: &LocalCluster) -> anyhow::Result<()> {
     );
     ask(
         cluster,
-        "spread",
+        "Far-Apart",
         "INSERT INTO customer (name) VALUES ('next')",
     )
     .await?;
-    let ids = ask(cluster, "spread", "SELECT id FROM customer ORDER BY id").await?;
+    let ids = ask(cluster, "Far-Apart", "SELECT id FROM customer ORDER BY id").await?;
     ensure!(ids == "1 2 7 8", "{ids}");
     Ok(())
 }

@@ -18,6 +18,7 @@ use vt_proto::{
     audit::EventKind,
     epoch::Generation,
     ids::TabletAlias,
+    text::or_dash,
     topology::{Leaving, ReplicaSet},
 };
 
@@ -371,8 +372,8 @@ fn evidence(
                 .map(|replication| replication.io);
             let age_ms = situation.health.silent_ms(alias, situation.now);
             let words = format!(
-                "{:?}, IO thread {io:?}, silent {:?}, locked out {:?}, confirmed {:?}, said {age_ms} ms ago{sets}",
-                report.mysqld, report.silent, report.locked_out, report.confirmed
+                "{:?}, IO thread {}, silent {}, locked out {}, confirmed {}, said {age_ms} ms ago{sets}",
+                report.mysqld, or_dash(io.map(|io| format!("{io:?}"))), or_dash(report.silent), or_dash(report.locked_out), or_dash(report.confirmed)
             );
             Some((format!("{role} {alias}"), words))
         });

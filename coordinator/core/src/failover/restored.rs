@@ -10,6 +10,7 @@ use vt_proto::{
     audit::EventKind,
     epoch::Epoch,
     ids::TabletAlias,
+    text::or_dash,
     topology::{Phase, Reason, ReplicaSet},
 };
 
@@ -156,7 +157,11 @@ fn again(situation: &Situation<'_>, record: ReplicaSet, promised: Epoch) -> Verd
         let report = situation.last_report(&tablet.alias)?;
         Some((
             format!("tablet {}", tablet.alias),
-            format!("promised {}, serving {:?}", report.promised, report.serving),
+            format!(
+                "promised {}, serving {}",
+                report.promised,
+                or_dash(report.serving)
+            ),
         ))
     });
     let event = situation.event(

@@ -3,7 +3,7 @@
 use vt_proto::{
     audit::EventKind,
     epoch::Revision,
-    ids::{KeyspaceName, ReplicaSetName},
+    ids::{KeyspaceName, ReplicaSetName, SCHEMA_LENGTH_MAX},
     keyrange::KeyRange,
     topology::{Keyspace, Shard, VschemaTable},
 };
@@ -29,11 +29,7 @@ pub fn create_sharded_keyspace(
     request_id: &str,
     now: Now,
 ) -> Result<Command, Refusal> {
-    if state.keyspaces.contains_key(name) {
-        return Err(Refusal::Exists {
-            reason: format!("keyspace {name} exists already"),
-        });
-    }
+    super::check_new_name(state, name)?;
     let Some(ranges) = u16::try_from(count)
         .ok()
         .filter(|_| (1..=SHARDS_MAX).contains(&count))
@@ -43,6 +39,12 @@ pub fn create_sharded_keyspace(
             "a keyspace has 1 to {SHARDS_MAX} shards and not {count}"
         ));
     };
+    let mut schemas = ranges.iter().map(|range| range.schema_name(name));
+    if let Some(schema) = schemas.find(|it| it.len() > SCHEMA_LENGTH_MAX) {
+        return refuse(format!(
+            "the name of the schema {schema} is too long for MySQL: take a shorter name"
+        ));
+    }
     let homes = match sets {
         [] => vec![the_set(state, None)?],
         _ => {

@@ -44,6 +44,7 @@ fn keys_are_shown_by_kind_and_name() {
             RecordKey::Restore("a".parse().unwrap(), "b".to_owned()),
             "restore/a/b",
         ),
+        (RecordKey::Hold("a".parse().unwrap()), "hold/a"),
     ];
     assert_eq!(cases.len(), RecordKind::ALL.len(), "every kind");
     for ((key, shown), kind) in cases.into_iter().zip(RecordKind::ALL) {

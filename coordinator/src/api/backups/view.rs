@@ -37,7 +37,8 @@ pub(super) fn all(
     })
 }
 
-fn of_set(scene: &Scene<'_>, stock: &Stocktaking) -> wire::SetBackups {
+/// Of one replica set that is backed up.
+pub fn of_set(scene: &Scene<'_>, stock: &Stocktaking) -> wire::SetBackups {
     // The store may still hold older copies that are damaged or about to be deleted.
     let usable = scene
         .backups()

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use clap::Subcommand;
 use serde::Serialize;
-use vt_proto::wire::SetDrainedRequest;
+use vt_proto::wire::{MayStopRequest, SetDrainedRequest};
 
 use super::{replica_set::fetch_one, tablet::fetch};
 use crate::{
@@ -31,9 +31,16 @@ pub enum Command {
         /// The host as its tablets name it, or the alias of one tablet
         #[arg(value_name = "HOST|TABLET")]
         host: String,
-        /// Return once none of its tablets is primary
+        /// Return once other primaries serve in the place of its own
         #[arg(long)]
         wait: bool,
+    },
+    /// Whether a host can stop now without a failover and without stopping writes; exit code 4 if not
+    ///
+    /// It reserves nothing: ask for one host at a time.
+    MayStop {
+        #[arg(value_name = "HOST|TABLET")]
+        host: String,
     },
     /// Let primaries come to a host again
     Undrain {
@@ -56,6 +63,7 @@ pub async fn run(command: Command, global: &Global) -> anyhow::Result<()> {
     let mut client = global.client()?;
     let (host, drained, wait) = match command {
         Command::Drain { host, wait } => (host, true, wait),
+        Command::MayStop { host } => return may_stop(&mut client, global, host).await,
         Command::Undrain { host } => (host, false, false),
     };
     let tablets = on_host(fetch(&mut client, String::new()).await?, &host);
@@ -65,6 +73,7 @@ pub async fn run(command: Command, global: &Global) -> anyhow::Result<()> {
             .next("`vtctl tablet list -o json` shows where their mysqlds are")
             .into());
     }
+    let before = primaries(&mut client, &tablets).await?;
     let request = SetDrainedRequest {
         tablets: tablets.clone(),
         drained,
@@ -76,7 +85,7 @@ pub async fn run(command: Command, global: &Global) -> anyhow::Result<()> {
         })
         .await?;
     let primaries = match wait {
-        true => wait_until_moved(&mut client, global, &tablets).await?,
+        true => wait_until_moved(&mut client, global, &tablets, before).await?,
         false => primaries(&mut client, &tablets)
             .await?
             .into_iter()
@@ -90,6 +99,25 @@ pub async fn run(command: Command, global: &Global) -> anyhow::Result<()> {
         primaries,
     };
     output::print(global.output, &answer, text)
+}
+
+async fn may_stop(client: &mut Client, global: &Global, host: String) -> anyhow::Result<()> {
+    let request = MayStopRequest { host: host.clone() };
+    let objections = client
+        .call_on_call(request, |mut api, it| async move { api.may_stop(it).await })
+        .await?
+        .objections;
+    let may = objections.is_empty();
+    let answer = serde_json::json!({ "host": host, "may_stop": may, "objections": objections });
+    output::print(global.output, &answer, |_| match may {
+        true => format!("yes: {host} may stop"),
+        false => format!("no: {}", objections.join("\nno: ")),
+    })?;
+    anyhow::ensure!(
+        may,
+        Failure::new(Kind::Refused, format!("{host} must not stop now"))
+    );
+    Ok(())
 }
 
 fn text(answer: &Drained) -> String {
@@ -126,15 +154,22 @@ async fn wait_until_moved(
     client: &mut Client,
     global: &Global,
     aliases: &[String],
+    mut left: Vec<Tablet>,
 ) -> anyhow::Result<Vec<String>> {
     let deadline = Instant::now() + global.timeout_or(DRAIN_TIMEOUT);
     let mut progress = Progress::quietly();
     loop {
-        let left = primaries(client, aliases).await?;
-        let Some(first) = left.first() else {
+        if left.is_empty() {
+            left = primaries(client, aliases).await?;
+        }
+        let Some(first) = left.last() else {
             return Ok(Vec::new());
         };
         let set = fetch_one(client, &first.replica_set).await?;
+        if set.serving && set.primary.as_ref().is_some_and(|it| !aliases.contains(it)) {
+            left.pop();
+            continue;
+        }
         let why = set.blocked.unwrap_or_else(|| set.phase.to_owned());
         let text = format!(
             "{} of {} tablets are primary yet; {}: {why}",

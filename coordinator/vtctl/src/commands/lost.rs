@@ -199,6 +199,14 @@ async fn forget(
     directory: String,
     gtids: String,
 ) -> Result<Forgotten, Failure> {
+    // `vtctl lost list` prints the whole path, and the GTIDs in short.
+    let (directory, gtids) = match find(client, &tablet, Some(&directory)).await {
+        Ok(kept) if gtids == crate::views::tablet::short_gtid(&kept.gtids) => {
+            (name(&kept), kept.gtids)
+        }
+        Ok(kept) => (name(&kept), gtids),
+        Err(_) => (directory, gtids),
+    };
     let request = ForgetLostRequest {
         tablet: tablet.clone(),
         directory: directory.clone(),

@@ -8,7 +8,7 @@ use serde::Serialize;
 use vt_tls::role::Leaf;
 
 use crate::{
-    cli::Global,
+    cli::{Global, named},
     output::{self, table},
     pki::{self, Entry, Pki},
 };
@@ -21,10 +21,10 @@ const SECONDS_PER_DAY: i64 = 86_400;
 
 #[derive(Debug, clap::Args)]
 pub struct Arguments {
-    /// The directory of the PKI [default: pki in the directory that --dir names, else ./pki]
+    /// The directory of the PKI [env: VT_PKI_DIR] [default: pki in the directory that --dir names, else ./pki]
     ///
     /// It holds the CA's key: keep it where only operators are, and have a copy of it.
-    #[arg(long, global = true, value_name = "DIR", env = "VT_PKI_DIR")]
+    #[arg(long, global = true, value_name = "DIR")]
     pki_dir: Option<PathBuf>,
     #[command(subcommand)]
     command: Command,
@@ -44,8 +44,11 @@ enum Command {
 
 /// Runs one of them.
 pub async fn run(arguments: Arguments, global: &Global) -> anyhow::Result<()> {
-    let dir = match (&arguments.pki_dir, &global.dir) {
-        (Some(dir), _) => dir.clone(),
+    let dir = match (
+        named(arguments.pki_dir.as_ref(), "VT_PKI_DIR"),
+        named(global.dir.as_ref(), "VT_LOCAL_DIR"),
+    ) {
+        (Some(dir), _) => dir,
         (None, Some(dir)) => dir.join("pki"),
         (None, None) => PathBuf::from("pki"),
     };

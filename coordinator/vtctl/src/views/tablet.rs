@@ -1,7 +1,7 @@
 //! A tablet: who it is, what it reports, what is desired of it.
 
 use serde::Serialize;
-use vt_proto::wire;
+use vt_proto::{text::version_text, wire};
 
 use super::{endpoint, lost::LostTransactions, unless_empty};
 use crate::output::{duration_text, or_dash};
@@ -248,15 +248,6 @@ impl From<wire::Replication> for Replication {
             error: replication.error.and_then(unless_empty),
         }
     }
-}
-
-fn version_text(number: u32) -> String {
-    format!(
-        "{}.{}.{}",
-        number / 10_000,
-        number / 100 % 100,
-        number % 100
-    )
 }
 
 fn thread(state: wire::ThreadState) -> &'static str {

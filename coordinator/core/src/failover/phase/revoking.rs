@@ -9,6 +9,7 @@ use vt_proto::{
     gtid::GtidSet,
     ids::TabletAlias,
     report::{MysqldState, Report, ThreadState},
+    text::or_dash,
     topology::{Phase, Reason, ReplicaSet},
 };
 
@@ -329,8 +330,12 @@ fn establish(
             let report = situation.last_report(&tablet.alias)?;
             let gtid = report.gtid.as_ref()?;
             let words = format!(
-                "received {}, executed {}, revoked {:?}, fenced {:?}, amnesiac {}",
-                gtid.received, gtid.executed, report.revoked, report.fenced, report.amnesiac
+                "received {}, executed {}, revoked {}, fenced {}, amnesiac {}",
+                gtid.received,
+                gtid.executed,
+                or_dash(report.revoked),
+                or_dash(report.fenced),
+                report.amnesiac
             );
             Some((format!("tablet {}", tablet.alias), words))
         })

@@ -33,7 +33,9 @@ pub fn stable(situation: &Situation<'_>) -> Verdict {
 
 /// Another acker may be what commits wait for, so it comes before the alarm.
 fn alive(situation: &Situation<'_>, primary: &TabletAlias) -> Verdict {
-    if let Some(hand_over) = writes::hand_over(situation, primary) {
+    if !situation.is_held()
+        && let Some(hand_over) = writes::hand_over(situation, primary)
+    {
         return hand_over;
     }
     if let Some(hand_over) = drain::hand_over(situation, primary) {

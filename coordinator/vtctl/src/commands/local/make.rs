@@ -130,9 +130,11 @@ pub fn make(dir: &Path, arguments: Arguments, count: Option<u16>) -> anyhow::Res
         .next("choose an empty or new directory with --dir")
         .into());
     }
-    let prefix = arguments
-        .mysql_prefix
-        .or_else(|| env::var_os(MYSQL_PREFIX_ENV).map(PathBuf::from));
+    let prefix = arguments.mysql_prefix.or_else(|| {
+        env::var_os(MYSQL_PREFIX_ENV)
+            .filter(|it| !it.is_empty())
+            .map(PathBuf::from)
+    });
     let cluster = Cluster {
         dir: dir.to_owned(),
         settings: Settings {

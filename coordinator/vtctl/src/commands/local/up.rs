@@ -241,6 +241,10 @@ fn farewell(cluster: &Cluster, global: &Global) -> String {
             ),
         ),
         ("look", format!("vtctl{dir} local status")),
+        ("console", {
+            let port = cluster.coordinators().next().map_or(0, |it| it.kind.http());
+            format!("http://{HOST}:{port}/  (to sign in: vtctl{dir} console)")
+        }),
         ("stop", format!("vtctl{dir} local down")),
         ("logs", cluster.dir.join("log").display().to_string()),
     ])

@@ -1,0 +1,177 @@
+//! Everything that is wrong in a cluster, and what to do about it. `vtctl status`, `doctor`, the console and one metric all show this list.
+
+use std::collections::BTreeSet;
+
+use vt_proto::{
+    audit::{FindingId, Severity},
+    backups::DAY_MS,
+    ids::{ReplicaSetName, TabletAlias},
+    report::Report,
+    topology::Tablet,
+};
+
+use super::Core;
+use crate::{
+    backup::Stocktaking,
+    command::RecordKey,
+    member::{MemberStatus, NodeStatus, Part},
+};
+
+mod set;
+mod stop;
+mod tablet;
+
+pub use stop::objections_to_stop;
+
+/// An agent or a coordinator restarts within this time, and a new leader has heard everybody.
+const SILENT_MS: u64 = 3_000;
+const CERTIFICATE_SOON_MS: u64 = 14 * DAY_MS;
+
+/// One thing that is wrong. They sort worst first.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Finding {
+    pub severity: Severity,
+    pub id: FindingId,
+    pub subject: RecordKey,
+    pub set: Option<ReplicaSetName>,
+    pub sentence: String,
+    pub next_step: String,
+}
+
+/// What the leader knows.
+#[derive(Clone, Copy)]
+pub struct Sight<'a> {
+    pub core: &'a Core,
+    pub status: &'a NodeStatus,
+}
+
+/// Gathers the findings about one subject.
+struct About<'a> {
+    subject: RecordKey,
+    set: Option<&'a ReplicaSetName>,
+    all: &'a mut Vec<Finding>,
+}
+
+impl About<'_> {
+    fn add(&mut self, severity: Severity, id: FindingId, sentence: String, next_step: String) {
+        self.all.push(Finding {
+            severity,
+            id,
+            subject: self.subject.clone(),
+            set: self.set.cloned(),
+            sentence,
+            next_step,
+        });
+    }
+
+    fn warn(&mut self, id: FindingId, sentence: String, next_step: String) {
+        self.add(Severity::Warning, id, sentence, next_step);
+    }
+}
+
+impl<'a> Sight<'a> {
+    pub fn tablets(self, set: &ReplicaSetName) -> impl Iterator<Item = &'a Tablet> {
+        let aliases = self.core.members().of_set(set);
+        aliases.filter_map(move |alias| Some(&self.core.state().tablets.get(alias)?.value))
+    }
+
+    /// The tablets of a host, or the one with this alias.
+    pub fn tablets_on(self, host: &str) -> impl Iterator<Item = &'a Tablet> {
+        let alias = host.parse::<TabletAlias>().ok();
+        let tablets = self.core.state().tablets.values().map(|it| &it.value);
+        tablets.filter(move |it| it.mysql.host == host || Some(&it.alias) == alias.as_ref())
+    }
+
+    /// The report of a tablet that is not silent: what a silent one said last is never shown as true.
+    pub fn report(self, alias: &TabletAlias) -> Option<&'a Report> {
+        let heard = self
+            .core
+            .health()
+            .get(alias)
+            .filter(|_| self.silent_ms(alias).is_none());
+        heard.map(|it| &it.report)
+    }
+
+    fn silent_ms(self, alias: &TabletAlias) -> Option<u64> {
+        Some(self.core.health().silent_ms(alias, self.status.now)).filter(|ms| *ms > SILENT_MS)
+    }
+
+    pub fn hears(self, member: &MemberStatus) -> bool {
+        member.id == self.status.id || member.last_heard_ms.is_some_and(|ms| ms <= SILENT_MS)
+    }
+
+    /// How many more coordinators may be lost before the majority is.
+    pub fn spare_coordinators(self) -> usize {
+        let voters = self
+            .status
+            .members
+            .iter()
+            .filter(|it| it.part == Part::Voter);
+        let heard = voters.clone().filter(|it| self.hears(it)).count();
+        heard.saturating_sub(voters.count() / 2 + 1)
+    }
+}
+
+/// All findings, worst first. `stock` says what was seen in a set's store; `certificate_ms` is what remains of the leader's certificate.
+pub fn findings(
+    sight: Sight<'_>,
+    stock: &dyn Fn(&ReplicaSetName) -> Stocktaking,
+    certificate_ms: Option<u64>,
+) -> Vec<Finding> {
+    let mut all = Vec::new();
+    for (name, record) in &sight.core.state().replica_sets {
+        let mut about = About {
+            subject: RecordKey::ReplicaSet(name.clone()),
+            set: Some(name),
+            all: &mut all,
+        };
+        set::look(sight, &record.value, &mut about);
+        set::backups(sight, name, stock, &mut about);
+        for tablet in sight.tablets(name) {
+            about.subject = RecordKey::Tablet(tablet.alias.clone());
+            tablet::look(sight, &record.value, tablet, &mut about);
+        }
+    }
+    for member in &sight.status.members {
+        let (id, address) = (member.id, &member.address);
+        let mut about = About {
+            subject: RecordKey::Coordinator(id),
+            set: None,
+            all: &mut all,
+        };
+        if !sight.hears(member) && member.part != Part::Leaving {
+            let sentence = format!(
+                "coordinator {id} does not answer; {} more may be lost before failovers stop",
+                sight.spare_coordinators()
+            );
+            about.warn(FindingId::CoordinatorMissing, sentence, format!("Start vt-coordinator at {address}. If its data are lost: `vtctl coordinator replace {id} {address}`"));
+        }
+        if let Some(ms) =
+            certificate_ms.filter(|ms| id == sight.status.id && *ms < CERTIFICATE_SOON_MS)
+        {
+            let sentence = format!(
+                "the certificate of coordinator {id} expires in {} days",
+                ms / DAY_MS
+            );
+            about.warn(
+                FindingId::CertificateSoon,
+                sentence,
+                "Run `vtctl pki rotate --expire-within 30`, then the playbook".to_owned(),
+            );
+        }
+    }
+    all.sort();
+    all
+}
+
+/// The answer to "is anything wrong?", of findings that are sorted.
+pub fn headline(worst: Option<&Finding>) -> Option<String> {
+    let worst = worst.filter(|it| it.severity < Severity::Note)?;
+    worst.sentence.split([':', ';']).next().map(str::to_owned)
+}
+
+/// The replica sets that need somebody.
+pub fn troubled(findings: &[Finding]) -> BTreeSet<&ReplicaSetName> {
+    let serious = findings.iter().filter(|it| it.severity < Severity::Note);
+    serious.filter_map(|it| it.set.as_ref()).collect()
+}

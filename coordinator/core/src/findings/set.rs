@@ -1,0 +1,190 @@
+//! Findings about a replica set as a whole.
+
+use vt_proto::{
+    audit::{
+        FindingId as Id,
+        Severity::{Note, Severe},
+    },
+    ids::{ReplicaSetName, TabletAlias},
+    report::{Replication, WriteCause, WriteFailure},
+    text::{duration_text, version_text},
+    topology::{Phase, ReplicaSet},
+};
+
+use super::{About, Sight};
+use crate::backup::{self, Stocktaking};
+
+/// A write that takes longer is no slow one any more.
+const WRITES_WAIT_MS: u64 = 3_000;
+
+impl<'a> Sight<'a> {
+    /// The ackers that hear their primary now.
+    pub fn acknowledging(self, set: &'a ReplicaSet) -> impl Iterator<Item = &'a TabletAlias> {
+        set.ackers.iter().filter(move |alias| {
+            let report = self.report(alias).filter(|it| !it.has_bad_disk());
+            report.is_some_and(|it| {
+                it.replication
+                    .as_ref()
+                    .is_some_and(Replication::hears_source)
+            })
+        })
+    }
+
+    /// A mysqld serves without its agent too: then its replicas tell.
+    fn has_primary(self, set: &'a ReplicaSet) -> bool {
+        let (Phase::Stable, Some(primary)) = (&set.phase, &set.primary) else {
+            return matches!(set.phase, Phase::Switching { .. });
+        };
+        match self.report(primary) {
+            Some(report) => report.serving == Some(set.epoch),
+            None => self.silent_ms(primary).is_none() || self.acknowledging(set).next().is_some(),
+        }
+    }
+}
+
+pub(super) fn look(sight: Sight<'_>, set: &ReplicaSet, about: &mut About<'_>) {
+    let (name, now_ms) = (&set.name, sight.status.now.unix_ms);
+    let primary = set.primary.as_ref().and_then(|alias| sight.report(alias));
+    let failure = primary.and_then(|it| it.write_probe.as_ref()?.failure.as_ref());
+    let blocked = sight.core.blocked(name);
+    let explained =
+        || format!("Bring back what it waits for. `vtctl why {name}` tells what happened");
+    if !sight.has_primary(set) {
+        let why = blocked
+            .as_deref()
+            .unwrap_or("one is being chosen or opened");
+        about.add(
+            Severe,
+            Id::NoPrimary,
+            format!("{name} has no primary: {why}"),
+            explained(),
+        );
+    } else if let Some(failure) = failure.filter(|it| it.since_ms >= WRITES_WAIT_MS) {
+        writes_wait(set, failure, about);
+    } else {
+        if let Some(why) = blocked {
+            about.warn(
+                Id::Blocked,
+                format!("{name} is blocked: {why}"),
+                explained(),
+            );
+        }
+        let (count, needed) = (
+            sight.acknowledging(set).count(),
+            set.durability.acks() as usize,
+        );
+        let is_known = |alias| !sight.core.health().is_yet_to_come(alias, sight.status.now);
+        if set.phase == Phase::Stable && count <= needed && set.ackers.iter().all(is_known) {
+            let sentence = format!(
+                "{name} has no replica to spare: each write needs {needed}, and {count} can acknowledge"
+            );
+            about.warn(
+                Id::OneLossStopsWrites,
+                sentence,
+                "Bring its missing tablet back, or add one. Stop none of its hosts until then"
+                    .to_owned(),
+            );
+        }
+    }
+    if let Some(hold) = sight.core.state().hold(name, now_ms) {
+        let sentence = format!(
+            "{name} will not fail over for {}: {}",
+            duration_text(hold.until_unix_ms - now_ms),
+            hold.reason
+        );
+        about.warn(
+            Id::Held,
+            sentence,
+            format!("When that work is done: `vtctl hold {name} --end`"),
+        );
+    }
+    versions(sight, name, about);
+}
+
+fn versions(sight: Sight<'_>, name: &ReplicaSetName, about: &mut About<'_>) {
+    let versions = || {
+        sight
+            .tablets(name)
+            .filter_map(|it| sight.report(&it.alias)?.mysql_version)
+    };
+    if let Some((old, new)) = versions()
+        .min()
+        .zip(versions().max())
+        .filter(|(old, new)| old < new)
+    {
+        let sentence = format!(
+            "{name} runs MySQL {} and {}",
+            version_text(old),
+            version_text(new)
+        );
+        about.add(
+            Note,
+            Id::VersionMixed,
+            sentence,
+            "Finish the upgrade, the primary last. `vtctl tablet list` shows the versions"
+                .to_owned(),
+        );
+    }
+}
+
+fn writes_wait(set: &ReplicaSet, failure: &WriteFailure, about: &mut About<'_>) {
+    let name = &set.name;
+    let (why, next) = match failure.cause {
+        WriteCause::Acknowledgements => (
+            "too few replicas acknowledge",
+            "Bring a replica back, and the writes go on. Never turn semi-sync off",
+        ),
+        WriteCause::DiskSpace => (
+            "the primary's disk is full",
+            "Make room on the primary's host, and the writes go on",
+        ),
+        WriteCause::Unknown | WriteCause::Refused => (
+            failure.detail.as_str(),
+            "Look for what holds the primary up: `vtctl session list --holding`",
+        ),
+    };
+    let sentence = format!(
+        "writes to {name} wait: {why}, for {}; nothing acknowledged is lost",
+        duration_text(failure.since_ms)
+    );
+    about.add(Severe, Id::WritesWait, sentence, next.to_owned());
+}
+
+pub(super) fn backups(
+    sight: Sight<'_>,
+    name: &ReplicaSetName,
+    stock: &dyn Fn(&ReplicaSetName) -> Stocktaking,
+    about: &mut About<'_>,
+) {
+    let Some(scene) = sight.core.backups(name, sight.status.now) else {
+        if sight
+            .core
+            .members()
+            .shards_of(sight.core.state(), name)
+            .next()
+            .is_some()
+        {
+            about.add(
+                Note,
+                Id::NotBackedUp,
+                format!("{name} is not backed up"),
+                format!("Add a store with `vtctl store add`, then `vtctl backup schedule {name}`"),
+            );
+        }
+        return;
+    };
+    for alarm in backup::alarms(&scene, &stock(name)) {
+        let (id, what) = match alarm.code.as_str() {
+            "backup.overdue" => (Id::BackupOld, "has no recent backup"),
+            "archive.gap" | "archive.behind" | "archive.diverged" => {
+                (Id::RestoreGap, "cannot be restored to every moment")
+            }
+            _ => (Id::BackupTrouble, "has trouble with its backups"),
+        };
+        about.warn(
+            id,
+            format!("{name} {what}: {}", alarm.message),
+            format!("Mend that. `vtctl backup status {name}` shows what can be restored"),
+        );
+    }
+}

@@ -1,0 +1,147 @@
+//! Findings about one tablet.
+
+use vt_proto::{
+    audit::{FindingId as Id, Severity},
+    report::{DiskState, MysqldState, Report, ThreadState},
+    text::{bytes_text, duration_text},
+    topology::{Phase, ReplicaSet, Tablet},
+};
+
+use super::{About, Sight};
+
+/// As in docs/alerts.yml.
+const LAG_MS_MAX: u64 = 10_000;
+const DISK_FREE_BYTES_MIN: u64 = 5_000_000_000;
+
+pub(super) fn look(sight: Sight<'_>, set: &ReplicaSet, tablet: &Tablet, about: &mut About<'_>) {
+    let (alias, host) = (&tablet.alias, &tablet.mysql.host);
+    if sight.core.state().drains.contains_key(alias) {
+        about.add(
+            Severity::Note,
+            Id::Drained,
+            format!("{alias} is drained"),
+            format!("When the work on {host} is done: `vtctl host undrain {alias}`"),
+        );
+    }
+    if let Some(ms) = sight.silent_ms(alias) {
+        let next = match sight.core.refused(alias) {
+            Some(why) => format!("Its reports are refused: {why}"),
+            None => format!(
+                "On {host}: `systemctl start vt-agent`. If the host is gone for good: `vtctl tablet delete {alias}`"
+            ),
+        };
+        about.warn(
+            Id::TabletSilent,
+            format!("{alias} is silent for {}", duration_text(ms)),
+            next,
+        );
+    }
+    let Some(report) = sight.report(alias) else {
+        return;
+    };
+    disk(report, about);
+    server(set, report, about);
+    if !report.lost.kept.is_empty() {
+        let count: u64 = report.lost.kept.iter().map(|it| it.transactions).sum();
+        let sentence = format!(
+            "{alias} gave up {count} transactions that no replica had acknowledged; it keeps them in a file"
+        );
+        about.add(
+            Severity::Note,
+            Id::TransactionsLost,
+            sentence,
+            format!("Read them with `vtctl lost show {alias}`, then `vtctl lost forget`"),
+        );
+    }
+    if set.primary.as_ref() == Some(alias) && !report.not_copied.is_empty() {
+        let sentence = format!(
+            "{alias} has tables that copies and backups leave empty: {}",
+            report.not_copied.join(", ")
+        );
+        about.warn(
+            Id::TablesNotCopied,
+            sentence,
+            "Convert each with `ALTER TABLE ... ENGINE = InnoDB`".to_owned(),
+        );
+    }
+}
+
+fn disk(report: &Report, about: &mut About<'_>) {
+    let (alias, host) = (&report.tablet.alias, &report.tablet.mysql.host);
+    let room = || format!("Make room on {host}; never remove MySQL's own files by hand");
+    match (
+        report.disk_probe.as_ref().map(|it| it.state),
+        report.disk_free_bytes,
+    ) {
+        (Some(DiskState::Full), _) => {
+            about.warn(Id::DiskFull, format!("the disk of {alias} is full"), room())
+        }
+        (Some(DiskState::Stalled | DiskState::Failed), _) => {
+            about.warn(
+                Id::DiskFailing,
+                format!("the disk of {alias} takes no writes"),
+                format!("On {host}, `dmesg` names the device: repair or replace it"),
+            );
+        }
+        (_, Some(free @ ..DISK_FREE_BYTES_MIN)) => about.warn(
+            Id::DiskSoonFull,
+            format!("the disk of {alias} has {} left", bytes_text(free)),
+            room(),
+        ),
+        _ => {}
+    }
+}
+
+/// Only the first cause: a mysqld that is down does not replicate either.
+fn server(set: &ReplicaSet, report: &Report, about: &mut About<'_>) {
+    let alias = &report.tablet.alias;
+    let next = || {
+        format!(
+            "Its agent tries again by itself. If this lasts, `vtctl tablet show {alias}` says what it waits for"
+        )
+    };
+    let down = match &report.mysqld {
+        MysqldState::Running => None,
+        MysqldState::Starting => Some("it is starting"),
+        MysqldState::Unresponsive { .. } => Some("it does not answer"),
+        MysqldState::Exited { how: why } | MysqldState::Held { why } => Some(why.as_str()),
+    };
+    let is_replica = set.phase == Phase::Stable && set.primary.as_ref() != Some(alias);
+    let replication = report.replication.as_ref();
+    let replicates =
+        replication.is_some_and(|it| it.io == ThreadState::On && it.sql == ThreadState::On);
+    if let Some(why) = down {
+        about.warn(
+            Id::MysqldDown,
+            format!("the mysqld of {alias} is down: {why}"),
+            next(),
+        );
+    } else if is_replica && !replicates {
+        let why = replication
+            .and_then(|it| it.error.as_deref())
+            .or(report.blocked.as_deref());
+        about.warn(
+            Id::ReplicationStopped,
+            format!(
+                "{alias} does not replicate: {}",
+                why.unwrap_or("it is not connected to the primary")
+            ),
+            next(),
+        );
+    } else if let Some(lag) = replication
+        .and_then(|it| it.lag_ms)
+        .filter(|lag| is_replica && *lag > LAG_MS_MAX)
+    {
+        about.warn(
+            Id::Lag,
+            format!("{alias} is {} behind", duration_text(lag)),
+            "Slow down or split the largest writes: `vtctl queries top --by rows`".to_owned(),
+        );
+    } else if let Some(why) = report
+        .blocked
+        .as_ref()
+        .filter(|_| set.phase == Phase::Stable)
+    {
+        about.warn(Id::Blocked, format!("{alias} is blocked: {why}"), next());
+    }
+}

@@ -1,0 +1,62 @@
+//! A pause of failovers that ends by itself.
+
+use vt_proto::{
+    audit::EventKind, backups::DAY_MS, ids::ReplicaSetName, text::duration_text, topology::Hold,
+};
+
+use super::{command, event, missing, refuse, the_set};
+use crate::{
+    command::{Change, Command, RecordKey, RecordValue},
+    event::Now,
+    refusal::Refusal,
+    state::State,
+};
+
+const REASON_BYTES_MAX: usize = 500;
+
+/// Holds a replica set for so long; zero ends its hold.
+pub fn set_hold(
+    state: &State,
+    set: &ReplicaSetName,
+    (duration_ms, reason): (u64, &str),
+    request_id: &str,
+    now: Now,
+) -> Result<Command, Refusal> {
+    the_set(state, Some(set))?;
+    let key = RecordKey::Hold(set.clone());
+    let revision = state.revision_of(&key);
+    let (change, kind, message) = match duration_ms {
+        0 if !state.holds.contains_key(set) => return missing(format!("{set} is not held")),
+        0 => (
+            Change::delete(revision, key),
+            EventKind::HoldEnded,
+            "it may fail over again".to_owned(),
+        ),
+        _ if duration_ms > DAY_MS => {
+            return refuse("a hold lasts at most 24 hours: renew it then".to_owned());
+        }
+        _ if reason.trim().is_empty() || reason.len() > REASON_BYTES_MAX => {
+            return refuse(format!(
+                "give a reason of at most {REASON_BYTES_MAX} bytes, for whoever is on call"
+            ));
+        }
+        _ => {
+            let hold = Hold {
+                set: set.clone(),
+                until_unix_ms: now.unix_ms + duration_ms,
+                reason: reason.to_owned(),
+            };
+            let message = format!("no failover for {}: {reason}", duration_text(duration_ms));
+            (
+                Change::put(revision, RecordValue::Hold(hold)),
+                EventKind::HoldBegun,
+                message,
+            )
+        }
+    };
+    Ok(command(
+        request_id,
+        vec![change],
+        event(now, kind, &RecordKey::ReplicaSet(set.clone()), message),
+    ))
+}

@@ -1,0 +1,199 @@
+//! Each fault gives its findings and no others; what may stop; holds.
+
+use vt_proto::{
+    audit::FindingId,
+    report::{DiskProbe, DiskState, WriteCause, WriteFailure, WriteProbe},
+};
+
+use super::*;
+use crate::{
+    findings::{Sight, findings, objections_to_stop},
+    member::{MemberStatus, NodeStatus, Part},
+};
+
+/// Three coordinators, of which the last was heard so long ago.
+fn group(stage: &Stage, last_ms: u64) -> NodeStatus {
+    let member = |(id, ms)| MemberStatus {
+        id,
+        address: format!("c{id}:1"),
+        part: Part::Voter,
+        last_heard_ms: Some(ms),
+        ..MemberStatus::default()
+    };
+    NodeStatus {
+        id: 1,
+        members: [(1, 0), (2, 0), (3, last_ms)].map(member).into(),
+        now: stage.now,
+        ..NodeStatus::default()
+    }
+}
+
+fn found(stage: &Stage, status: &NodeStatus, certificate_ms: Option<u64>) -> String {
+    let all = findings(
+        Sight {
+            core: &stage.core,
+            status,
+        },
+        &|_| Default::default(),
+        certificate_ms,
+    );
+    Vec::from_iter(all.iter().map(|it| it.id.word())).join(" ")
+}
+
+fn hold(stage: &mut Stage, duration_ms: u64) {
+    let command = intent::set_hold(
+        stage.core.state(),
+        &set_name(0),
+        (duration_ms, "new switches"),
+        &format!("hold-{duration_ms}"),
+        stage.now,
+    );
+    stage.submit(command.unwrap()).unwrap();
+}
+
+fn disk(stage: &mut Stage, state: DiskState) {
+    stage.report(2).disk_probe = Some(DiskProbe {
+        state,
+        success_age_ms: None,
+        detail: String::new(),
+    });
+}
+
+fn commits_wait(stage: &mut Stage) {
+    let failure = Some(WriteFailure {
+        since_ms: 9_000,
+        cause: WriteCause::Acknowledgements,
+        detail: String::new(),
+    });
+    stage.report(0).write_probe = Some(WriteProbe {
+        success_age_ms: None,
+        failure,
+    });
+}
+
+#[test]
+fn each_fault_has_its_findings() {
+    type Fault = fn(&mut Stage);
+    let cases: [(Fault, &str); 13] = [
+        (|_| {}, ""),
+        (|it| it.exit(0), "no-primary mysqld-down"),
+        (commits_wait, "writes-wait"),
+        (
+            |it| disk(it, DiskState::Full),
+            "disk-full one-loss-stops-writes",
+        ),
+        (
+            |it| disk(it, DiskState::Stalled),
+            "disk-failing one-loss-stops-writes",
+        ),
+        (
+            |it| it.report(1).disk_free_bytes = Some(1 << 30),
+            "disk-soon-full",
+        ),
+        (
+            |it| it.replication(1).sql = ThreadState::Off,
+            "replication-stopped",
+        ),
+        (|it| it.replication(1).lag_ms = Some(48_000), "lag"),
+        (|it| it.replication(1).lag_ms = Some(2_000), ""),
+        (
+            |it| it.report(1).blocked = Some("a copy".to_owned()),
+            "blocked",
+        ),
+        (
+            |it| it.report(0).not_copied = vec!["a.b (MyISAM)".to_owned()],
+            "tables-not-copied",
+        ),
+        (
+            |it| (0..2).for_each(|n| it.report(n).mysql_version = Some(80_400 + n)),
+            "version-mixed",
+        ),
+        (|it| hold(it, 1_000), "held"),
+    ];
+    for (fault, expected) in cases {
+        let mut stage = Stage::stable_in(format::NEWEST);
+        fault(&mut stage);
+        stage.everybody_reports();
+        assert_eq!(found(&stage, &group(&stage, 0), None), expected);
+    }
+    let stage = Stage::stable(1);
+    assert_eq!(
+        found(&stage, &group(&stage, 9_000), Some(5)),
+        "coordinator-missing certificate-soon"
+    );
+}
+
+#[test]
+fn a_silent_agent_is_no_dead_primary_and_a_new_leader_raises_no_alarm() {
+    for (silent, is_severe) in [(&[0][..], false), (&[0, 1, 2], true)] {
+        let mut stage = Stage::stable(1);
+        stage.pass(4_000, silent);
+        let all = found(&stage, &group(&stage, 0), None);
+        assert!(
+            all.contains("tablet-silent") && all.contains("no-primary") == is_severe,
+            "{all}"
+        );
+    }
+    let mut stage = Stage::stable(1);
+    stage.step(Event::LeadershipGained);
+    assert_eq!(found(&stage, &group(&stage, 0), None), "");
+}
+
+#[test]
+fn the_manual_explains_every_finding() {
+    for id in FindingId::ALL {
+        assert!(id.explanation().ends_with('.'), "{id}");
+    }
+}
+
+#[test]
+fn a_host_may_stop_while_others_carry_its_work() {
+    let mut stage = Stage::stable(1);
+    let may = |stage: &Stage, last_ms| {
+        let sight = Sight {
+            core: &stage.core,
+            status: &group(stage, last_ms),
+        };
+        assert_eq!(objections_to_stop(sight, "elsewhere"), None);
+        let hosts = ["h", "zone1-100", "zone1-101", "zone1-102", "c1", "c3"].into_iter();
+        Vec::from_iter(hosts.filter(|host| objections_to_stop(sight, host) == Some(Vec::new())))
+    };
+    assert_eq!(may(&stage, 0), ["zone1-101", "zone1-102", "c1", "c3"]);
+    stage.pass(4_000, &[2]);
+    assert_eq!(may(&stage, 9_000), ["zone1-102", "c3"]);
+}
+
+#[test]
+fn a_held_primary_starts_again_in_place() {
+    let mut stage = Stage::stable_in(format::HOLDS);
+    hold(&mut stage, 60_000);
+    stage.exit(0);
+    stage.everybody_reports();
+    assert_eq!(
+        (stage.set(0).epoch, stage.set(0).restart_after),
+        (Epoch(1), Some(Incarnation(1)))
+    );
+}
+
+#[test]
+fn a_lost_primary_is_replaced_when_its_hold_ends() {
+    let ends: [fn(&mut Stage); 2] = [|it| hold(it, 0), |it| it.now.unix_ms += 60_000];
+    for end in ends {
+        let mut stage = Stage::stable_in(format::HOLDS);
+        hold(&mut stage, 60_000);
+        for replica in [1, 2] {
+            stage.replication(replica).heartbeat_age_ms = Some(5_000);
+        }
+        stage.pass(5_000, &[0]);
+        assert!(
+            stage
+                .core
+                .blocked(&set_name(0))
+                .unwrap()
+                .contains("on hold")
+        );
+        end(&mut stage);
+        stage.pass(400, &[0]);
+        assert_eq!(stage.set(0).epoch, Epoch(2));
+    }
+}

@@ -1,0 +1,53 @@
+//! Names of keyspaces: none of the servers' own, and none that an older program could not read.
+
+use vt_proto::topology::{Coordinator, Standing};
+
+use super::*;
+use crate::command::RecordValue;
+
+fn create(stage: &mut Stage, name: &str, understood: u32) -> Result<Revision, String> {
+    let (state, health) = (stage.core.state(), stage.core.health());
+    let command = intent::create_keyspace(state, &name.parse().unwrap(), None, name, stage.now)
+        .and_then(|it| intent::within_format(state, health, |_| Some(understood), it));
+    command
+        .and_then(|it| stage.submit(it))
+        .map_err(|why| why.to_string())
+}
+
+#[test]
+fn a_wide_name_waits_for_every_program_and_raises_the_format() {
+    let (old, new) = (format::UNASKED, format::WIDE_NAMES);
+    let mut stage = Stage::stable_in(old);
+    let member = Coordinator {
+        id: 1,
+        address: "c:1".to_owned(),
+        directory_id: "d".to_owned(),
+        standing: Standing::Voter,
+        formats: old,
+    };
+    stage
+        .core
+        .state
+        .put(Revision(1), RecordValue::Coordinator(member));
+    create(&mut stage, "shop", new).unwrap();
+    for (name, words) in [
+        ("Shop", "shop exists"),
+        ("sys", "of its own"),
+        ("my-shop", "agent of zone1-100"),
+    ] {
+        assert!(
+            create(&mut stage, name, new).unwrap_err().contains(words),
+            "{name}"
+        );
+    }
+    (0..3).for_each(|index| stage.report(index).mysql_version = Some(80_402));
+    stage.everybody_reports();
+    assert!(
+        create(&mut stage, "my-shop", old)
+            .unwrap_err()
+            .contains("coordinator 1")
+    );
+    assert_eq!(stage.core.state().format, old);
+    create(&mut stage, "my-shop", new).unwrap();
+    assert_eq!(stage.core.state().format, new);
+}

@@ -1,0 +1,126 @@
+//! The leader's findings: made anew each second, with the time since which each is there.
+
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
+
+use vt_coordinator_core::{
+    command::RecordKey,
+    findings::{Finding, Sight, findings},
+};
+use vt_proto::audit::FindingId;
+use vt_tls::live::Live;
+
+use crate::{metrics::Metrics, node::Handle, stores::Stores};
+
+const LOOK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The findings of one look.
+#[derive(Default)]
+pub struct Found {
+    pub findings: Vec<Finding>,
+    since_ms: BTreeMap<(FindingId, RecordKey), u64>,
+    at_ms: u64,
+}
+
+impl Found {
+    /// The look after this one.
+    #[must_use]
+    pub fn followed_by(&self, findings: Vec<Finding>, at_ms: u64) -> Self {
+        let since = |it: &Finding| {
+            let key = (it.id, it.subject.clone());
+            let since_ms = self.since_ms.get(&key).copied().unwrap_or(at_ms);
+            (key, since_ms)
+        };
+        Self {
+            since_ms: findings.iter().map(since).collect(),
+            findings,
+            at_ms,
+        }
+    }
+
+    pub fn age_ms(&self, finding: &Finding) -> u64 {
+        let since_ms = self.since_ms.get(&(finding.id, finding.subject.clone()));
+        since_ms.map_or(0, |since_ms| self.at_ms.saturating_sub(*since_ms))
+    }
+}
+
+pub struct Board {
+    pub stores: Arc<Stores>,
+    /// This member's certificate and CAs. None: plaintext.
+    pub tls: Option<Live>,
+    last: Mutex<Arc<Found>>,
+}
+
+impl Board {
+    pub fn new(stores: Arc<Stores>, tls: Option<Live>) -> Self {
+        Self {
+            stores,
+            tls,
+            last: Mutex::default(),
+        }
+    }
+
+    fn kept(&self) -> MutexGuard<'_, Arc<Found>> {
+        self.last.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// At most a second old.
+    pub fn last(&self) -> Arc<Found> {
+        self.kept().clone()
+    }
+
+    /// Looks now. A member that does not lead hears no agent, and finds nothing.
+    pub fn look(&self, sight: Sight<'_>) -> Arc<Found> {
+        let remaining_ms = |tls: &Live| {
+            u64::try_from(tls.current().remaining_s())
+                .unwrap_or(0)
+                .saturating_mul(1_000)
+        };
+        let all = match sight.status.is_leader {
+            true => findings(
+                sight,
+                &|set| self.stores.stock(set),
+                self.tls.as_ref().map(remaining_ms),
+            ),
+            false => Vec::new(),
+        };
+        let mut kept = self.kept();
+        *kept = Arc::new(kept.followed_by(all, sight.status.now.monotonic_ms));
+        kept.clone()
+    }
+
+    /// Runs as long as the coordinator does.
+    pub async fn keep(self: Arc<Self>, node: Handle, metrics: Arc<Metrics>) {
+        let mut counts = BTreeMap::new();
+        loop {
+            tokio::time::sleep(LOOK_INTERVAL).await;
+            let board = self.clone();
+            let Ok(found) = node
+                .read(false, move |core, status| {
+                    board.look(Sight { core, status })
+                })
+                .await
+            else {
+                continue;
+            };
+            counts.values_mut().for_each(|count| *count = 0);
+            for finding in &found.findings {
+                *counts
+                    .entry([
+                        ("id", finding.id.word()),
+                        ("severity", finding.severity.word()),
+                    ])
+                    .or_default() += 1;
+            }
+            for (labels, count) in &counts {
+                match count {
+                    0 => drop(metrics.findings.remove(labels)),
+                    _ => drop(metrics.findings.get_or_create(labels).set(*count)),
+                }
+            }
+        }
+    }
+}

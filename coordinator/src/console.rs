@@ -1,0 +1,166 @@
+//! The web console. Any coordinator takes a browser's request and lets the leader answer it, from one read of its memory.
+//! Pages are pure functions; a form calls the admin API with the role of whoever is signed in.
+
+use std::{net::SocketAddr, sync::Arc, time::Duration};
+
+use tokio::{
+    sync::Mutex,
+    time::{sleep, timeout},
+};
+use tonic::{Request, Response, Status, service::Routes};
+use vt_coordinator_core::findings::Sight;
+use vt_proto::wire::{
+    PageRequest, PageResponse,
+    on_call_server::OnCallServer,
+    pages_client::PagesClient,
+    pages_server::{Pages, PagesServer},
+};
+use vt_tls::role::Role;
+
+use crate::{
+    api::{error, oncall::OnCall},
+    board::Board,
+    dial::Dialer,
+    node::Handle,
+};
+
+mod act;
+mod ask;
+mod browser;
+mod pages;
+mod parts;
+#[cfg(test)]
+mod tests;
+mod view;
+
+use view::{View, Visitor};
+
+/// How long a page waits for the leader, and for its turn.
+const PAGE_TIMEOUT: Duration = Duration::from_secs(3);
+const FORM_TIMEOUT: Duration = Duration::from_secs(15);
+/// Pages are made in the loop that decides failovers, which gets so long for itself after each.
+const PAUSE: Duration = Duration::from_millis(20);
+
+pub struct Console {
+    api: OnCall,
+    dialer: Dialer,
+    turn: Mutex<()>,
+}
+
+impl Console {
+    pub fn new(
+        node: Handle,
+        board: Arc<Board>,
+        http_listen: SocketAddr,
+        dialer: Dialer,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            api: OnCall {
+                node,
+                board,
+                http_listen,
+            },
+            dialer,
+            turn: Mutex::default(),
+        })
+    }
+
+    /// Adds the services for `vtctl` and for the other coordinators' consoles.
+    pub fn add_services(self: &Arc<Self>, routes: Routes) -> Routes {
+        routes
+            .add_service(OnCallServer::new(self.api.clone()))
+            .add_service(PagesServer::from_arc(self.clone()))
+    }
+
+    /// The leader's answer. Without a leader, this member shows what it knows.
+    async fn answer(&self, request: PageRequest) -> Result<PageResponse, Status> {
+        let status = self.api.node.status().borrow().clone();
+        if let Some(leader) = status
+            .leader_address
+            .filter(|_| status.leader_id != Some(status.id))
+        {
+            let passed = async {
+                // One connection at a time: the leader limits those of an address, and raft needs its own.
+                let _turn = self.turn.lock().await;
+                let mut client = PagesClient::new(self.dialer.dial(&leader).await.ok()?);
+                client.get_page(request.clone()).await.ok()
+            };
+            match timeout(
+                if request.is_post {
+                    FORM_TIMEOUT
+                } else {
+                    PAGE_TIMEOUT
+                },
+                passed,
+            )
+            .await
+            {
+                Ok(Some(answer)) => return Ok(answer.into_inner()),
+                _ if request.is_post => {
+                    return Err(Status::unavailable(format!(
+                        "The leader at {leader} did not answer. Send the form again: it is carried out only once"
+                    )));
+                }
+                _ => {}
+            }
+        }
+        self.answer_here(request).await
+    }
+
+    fn visitor(&self, ticket: &str) -> Visitor {
+        let Some(tls) = &self.api.board.tls else {
+            return Visitor::Local;
+        };
+        let holder = tls.current().holder_of(ticket);
+        holder
+            .filter(|it| matches!(it.role, Some(Role::Operator | Role::Viewer)))
+            .map_or(Visitor::Unknown, Visitor::Holder)
+    }
+
+    async fn answer_here(&self, request: PageRequest) -> Result<PageResponse, Status> {
+        let (visitor, mut refusal) = (self.visitor(&request.ticket), None);
+        if request.is_post {
+            match act::carry_out(&self.api, &visitor, &request).await {
+                Ok(location) => {
+                    return Ok(PageResponse {
+                        status: 303,
+                        location,
+                        html: String::new(),
+                    });
+                }
+                Err(status) => refusal = Some(status.message().to_owned()),
+            }
+        }
+        let turn = timeout(PAGE_TIMEOUT, self.turn.lock()).await;
+        let _turn = turn.map_err(|_| Status::unavailable("The console is busy. Try again"))?;
+        sleep(PAUSE).await;
+        let (board, request_id) = (
+            self.api.board.clone(),
+            format!("console-{:032x}", rand::random::<u128>()),
+        );
+        let page = self.api.node.read(false, move |core, status| {
+            pages::render(&View {
+                sight: Sight { core, status },
+                found: &board.last(),
+                stock: &|set| board.stores.stock(set),
+                visitor,
+                request: &request,
+                request_id,
+                refusal,
+            })
+        });
+        page.await.map_err(error::of_read)
+    }
+}
+
+#[tonic::async_trait]
+impl Pages for Console {
+    async fn get_page(
+        &self,
+        request: Request<PageRequest>,
+    ) -> Result<Response<PageResponse>, Status> {
+        self.answer_here(request.into_inner())
+            .await
+            .map(Response::new)
+    }
+}

@@ -1,0 +1,128 @@
+//! Carries out a form: each is one call of the admin API.
+
+use std::sync::Arc;
+
+use tonic::{Request, Status};
+use vt_proto::{
+    backups::MINUTE_MS,
+    wire::{
+        self, PageRequest, admin_server::Admin as _, backups_server::Backups as _,
+        on_call_server::OnCall as _,
+    },
+};
+use vt_tls::listen::Peer;
+
+use super::{
+    parts::encoded,
+    view::{Visitor, field},
+};
+use crate::api::{admin::Admin, backups::Backups, guard::on_behalf, oncall::OnCall};
+
+pub const REASON_BYTES_MAX: usize = 500;
+
+/// The address of the page that shows the outcome.
+pub async fn carry_out(
+    api: &OnCall,
+    visitor: &Visitor,
+    form: &PageRequest,
+) -> Result<String, Status> {
+    let identity = match visitor {
+        Visitor::Unknown => return Err(Status::unauthenticated("sign in first")),
+        Visitor::Local => None,
+        Visitor::Holder(holder) => Some(holder.clone()),
+    };
+    let address = form
+        .address
+        .parse()
+        .map_err(|_| Status::invalid_argument("the browser's address is missing"))?;
+    let (reason, of) = (field(form, "reason"), encoded(field(form, "of")));
+    if reason.is_empty() || reason.len() > REASON_BYTES_MAX {
+        return Err(Status::invalid_argument(format!(
+            "Give a reason of at most {REASON_BYTES_MAX} bytes"
+        )));
+    }
+    let action = form.path.strip_prefix("/do/").unwrap_or_default();
+    let (method, page) = match action {
+        "switchover" => ("Admin/Switchover", format!("/replica-set/{of}")),
+        "durability" => ("Admin/SetDurability", format!("/replica-set/{of}")),
+        "hold" | "release" => ("OnCall/SetHold", format!("/replica-set/{of}")),
+        "drain" | "undrain" => ("Admin/SetDrained", format!("/tablet/{of}")),
+        "backup" => ("Backups/CreateBackup", format!("/backups?q={of}")),
+        "drop-user" => ("Admin/DropUser", "/users".to_owned()),
+        _ => return Err(Status::not_found("there is no such form")),
+    };
+    on_behalf(
+        Peer { address, identity },
+        &format!("vitrail.v1.{method}"),
+        reason,
+        call(api, action, form),
+    )
+    .await?;
+    Ok(page)
+}
+
+async fn call(api: &OnCall, action: &str, form: &PageRequest) -> Result<(), Status> {
+    let text = |name| field(form, name).to_owned();
+    let number = || {
+        text("number")
+            .parse::<u32>()
+            .map_err(|_| Status::invalid_argument("Give a whole number"))
+    };
+    let (of, request_id) = (text("of"), text("request_id"));
+    // No form asks an agent, so this one needs none of their streams.
+    let admin = Admin::new(api.node.clone(), Arc::default());
+    match action {
+        "switchover" => {
+            let request = wire::SwitchoverRequest {
+                replica_set: of,
+                candidate: text("to"),
+                request_id,
+            };
+            admin.switchover(Request::new(request)).await.map(drop)
+        }
+        "durability" => {
+            let request = wire::SetDurabilityRequest {
+                replica_set: of,
+                acks: Some(number()?),
+                cross_cell: None,
+                request_id,
+            };
+            admin.set_durability(Request::new(request)).await.map(drop)
+        }
+        "hold" | "release" => {
+            let minutes = if action == "hold" { number()? } else { 0 };
+            let request = wire::SetHoldRequest {
+                replica_set: of,
+                duration_ms: u64::from(minutes) * MINUTE_MS,
+                reason: text("reason"),
+                request_id,
+            };
+            api.set_hold(Request::new(request)).await.map(drop)
+        }
+        "drain" | "undrain" => {
+            let request = wire::SetDrainedRequest {
+                tablets: vec![of],
+                drained: action == "drain",
+                request_id,
+            };
+            admin.set_drained(Request::new(request)).await.map(drop)
+        }
+        "backup" => {
+            let request = wire::CreateBackupRequest {
+                target: of,
+                request_id,
+                ..Default::default()
+            };
+            let backups = Backups::new(api.node.clone(), api.board.stores.clone());
+            backups.create_backup(Request::new(request)).await.map(drop)
+        }
+        "drop-user" if text("name") == of => {
+            let request = wire::DropUserRequest {
+                name: of,
+                request_id,
+            };
+            admin.drop_user(Request::new(request)).await.map(drop)
+        }
+        _ => Err(Status::invalid_argument(format!("Type {of} to confirm"))),
+    }
+}

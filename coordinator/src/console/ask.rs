@@ -1,0 +1,129 @@
+//! The page behind a button: it shows what will happen, names the same command of `vtctl`, and asks for a reason.
+
+use maud::{Markup, html};
+use vt_coordinator_core::findings::objections_to_stop;
+use vt_proto::{text::duration_text, topology::ReplicaSet};
+
+use super::{
+    act::REASON_BYTES_MAX,
+    parts::{or_dash, sentence},
+    view::{Page, View},
+};
+
+/// The title, the command, and what the form shows.
+type Question = (String, String, Markup);
+
+pub fn page(view: &View<'_>, action: &str) -> Option<Page> {
+    let of = view.field("of");
+    let (title, command, form) = match action {
+        "drain" | "undrain" => of_tablet(view, action, of)?,
+        "drop-user" => of_user(view, of)?,
+        _ => of_set(
+            view,
+            action,
+            &view.state().replica_sets.get(&of.parse().ok()?)?.value,
+        )?,
+    };
+    let body = html! {
+        @if let Some(refusal) = &view.refusal { p.bad role="alert" { (sentence(refusal)) } }
+        form.ask method="post" {
+            input type="hidden" name="of" value=(of);
+            input type="hidden" name="request_id" value=(view.request_id);
+            (form)
+            label { "Reason, for the log " input name="reason" value=(view.field("reason")) size="40" maxlength=(REASON_BYTES_MAX) required; }
+            p { button.go { (title) } " " a.button href="/" { "Leave it" } }
+        }
+    };
+    Some(Page {
+        title: format!("{title}?"),
+        summary: format!("The same in a terminal: `vtctl {command}`."),
+        body,
+        ..Page::default()
+    })
+}
+
+fn of_set(view: &View<'_>, action: &str, set: &ReplicaSet) -> Option<Question> {
+    let (sight, name) = (view.sight, &set.name);
+    let lag = |alias| {
+        or_dash(
+            sight
+                .report(alias)
+                .and_then(|it| it.replication.as_ref()?.lag_ms)
+                .map(duration_text),
+        )
+    };
+    Some(match action {
+        "switchover" => (
+            format!("Move the primary of {name}"),
+            format!("replica-set switchover {name} --to ALIAS"),
+            html! {
+                p { "Writes pause for a moment, and none is lost. Transactions that stay open are rolled back. "
+                    (or_dash(set.primary.as_ref())) " goes on as a replica." }
+                label { "To " select name="to" {
+                    option value="" { "the best replica" }
+                    @for alias in sight.acknowledging(set) { option value=(alias) { (alias) ", " (lag(alias)) " behind" } }
+                } }
+            },
+        ),
+        "durability" => (
+            format!("Change the durability of {name}"),
+            format!("replica-set durability {name} --acks N"),
+            html! {
+                p { "Now each write needs " (set.durability.acks()) " of the " (sight.acknowledging(set).count())
+                    " replicas that acknowledge. Writes wait whenever fewer replicas are left than they need." }
+                label { "Acknowledgements " input type="number" name="number" min="1" value=(set.durability.acks()) required; }
+            },
+        ),
+        "hold" => (
+            format!("Hold failovers of {name}"),
+            format!("hold {name} --for 1h --reason TEXT"),
+            html! {
+                p { "If the primary's host fails in this time, writes stop until the hold ends." }
+                label { "Minutes " input type="number" name="number" min="1" max="1440" value="60" required; }
+            },
+        ),
+        "release" => (
+            format!("End the hold of {name}"),
+            format!("hold {name} --end"),
+            html! { p { "A primary that is dead now is replaced at once." } },
+        ),
+        "backup" => (
+            format!("Back up {name}"),
+            format!("backup create {name}"),
+            html! { p { "A replica copies its data into the store, and a test restore follows. Writes go on." } },
+        ),
+        _ => return None,
+    })
+}
+
+fn of_tablet(view: &View<'_>, action: &str, alias: &str) -> Option<Question> {
+    let objections = objections_to_stop(view.sight, alias)?;
+    let (verb, form) = match action {
+        "drain" => (
+            "Drain",
+            html! {
+                p { "If it is primary, it hands over as soon as another tablet is fit. It goes on replicating." }
+                @for objection in objections { p { "It may not stop yet: " (sentence(&objection)) "." } }
+            },
+        ),
+        _ => ("Undrain", html! { p { "It may become primary again." } }),
+    };
+    Some((
+        format!("{verb} {alias}"),
+        format!("host {action} {alias}"),
+        form,
+    ))
+}
+
+fn of_user(view: &View<'_>, name: &str) -> Option<Question> {
+    view.state().users.get(&name.parse().ok()?)?;
+    let form = html! {
+        p { "Its sessions end at once, and their transactions are rolled back. This cannot be undone." }
+        label { "Type its name " input name="name" autocomplete="off" required; }
+    };
+    Some((
+        format!("Drop the user {name}"),
+        "user drop NAME".to_owned(),
+        form,
+    ))
+}

@@ -1,0 +1,51 @@
+//! Could we lose a coordinator now?
+
+use maud::html;
+use vt_coordinator_core::member::Part;
+use vt_proto::text::duration_text;
+
+use crate::console::{
+    parts::{events, facts, notes, or_dash, table},
+    view::{Page, View},
+};
+
+pub fn page(view: &View<'_>) -> Page {
+    let (sight, status) = (view.sight, view.sight.status);
+    let heard = status.members.iter().filter(|it| sight.hears(it)).count();
+    Page {
+        title: format!(
+            "{heard} of {} coordinators answer; {} may be lost",
+            status.members.len(),
+            sight.spare_coordinators()
+        ),
+        summary: "Add, replace and back them up with `vtctl coordinator`.".to_owned(),
+        body: html! {
+            (notes(view, |it| it.set.is_none()))
+            (facts(&[
+                ("Cluster", status.cluster_id.clone()),
+                ("Term", status.term.to_string()),
+                ("Applied", format!("{} of {}", status.applied, status.commit)),
+                ("Format", view.state().format.to_string()),
+                ("Version", env!("CARGO_PKG_VERSION").to_owned()),
+            ]))
+            @if let Some(waits) = &status.membership_waits { p { (waits) } }
+            (table("Members", "Id|Address|Part|Heard|Has the log up to", &status.members, |member| html! {
+                th scope="row" { (member.id) }
+                td { (member.address) }
+                td {
+                    (match member.part {
+                        _ if status.leader_id == Some(member.id) => "leads",
+                        Part::Voter => "votes",
+                        Part::Joining => "joins",
+                        Part::Learner => "catches up",
+                        Part::Leaving => "leaves",
+                    })
+                }
+                td.nw { (or_dash(member.last_heard_ms.map(|ms| format!("{} ago", duration_text(ms))))) }
+                td { (member.matched) }
+            }))
+            (events(view, "What happened", 10, |it| it.kind.starts_with("coordinator.")))
+        },
+        ..Page::default()
+    }
+}

@@ -1,0 +1,99 @@
+//! Where do my rows live, and is my schema change through?
+
+use std::collections::BTreeSet;
+
+use maud::html;
+use vt_coordinator_core::{findings::Finding, vschema};
+use vt_proto::{
+    ids::{KeyspaceName, ReplicaSetName},
+    topology::SchemaChangeStatus,
+};
+
+use crate::console::{
+    parts::{condition, filter, link, notes, sentence, table},
+    view::{Page, View},
+};
+
+fn homes<'a>(view: &View<'a>, name: &'a KeyspaceName) -> BTreeSet<&'a ReplicaSetName> {
+    view.state()
+        .shards_in(name)
+        .map(|it| &it.value.replica_set)
+        .collect()
+}
+
+fn is_of(finding: &Finding, homes: &BTreeSet<&ReplicaSetName>) -> bool {
+    finding.set.as_ref().is_some_and(|set| homes.contains(set))
+}
+
+pub fn all(view: &View<'_>) -> Page {
+    let state = view.state();
+    let names = state
+        .keyspaces
+        .keys()
+        .filter(|it| view.shows(|| it.to_string()));
+    Page {
+        title: format!(
+            "Keyspaces: {}, shards: {}",
+            state.keyspaces.len(),
+            state.shards.len()
+        ),
+        summary:
+            "Make one with `vtctl keyspace create`, or from a dump with `vtctl keyspace import`."
+                .to_owned(),
+        tools: filter(view),
+        body: html! {
+            (table("Keyspaces", "Name|State|Shards|Replica sets", names, |name| html! {
+                @let homes = homes(view, name);
+                th scope="row" { (link("keyspace", name)) }
+                td { (condition(view, view.found.findings.iter().find(|it| is_of(it, &homes)))) }
+                td { (state.shards_in(name).count()) }
+                td { (sentence(&Vec::from_iter(homes.iter().map(|it| it.as_str())).join(", "))) }
+            }))
+            (table("Routing rules", "Name|Means", vschema::rules(state), |rule| html! {
+                td { (rule.from_table) } td { (rule.to_tables.first().map_or("disabled", String::as_str)) }
+            }))
+        },
+    }
+}
+
+pub fn one(view: &View<'_>, name: &KeyspaceName) -> Option<Page> {
+    let state = view.state();
+    state.keyspaces.get(name)?;
+    let (homes, shards) = (homes(view, name), state.shards_in(name).map(|it| &it.value));
+    let changes = state
+        .schema_changes
+        .values()
+        .rev()
+        .map(|it| &it.value)
+        .filter(|it| it.keyspace == *name);
+    Some(Page {
+        title: match (homes.first(), homes.len()) {
+            (Some(home), 1) => format!("{name} lives on {home}"),
+            (_, count) => format!("{name} lives on {count} replica sets"),
+        },
+        summary: format!(
+            "The same in a terminal: `vtctl keyspace list`, `vtctl vschema show {name}`."
+        ),
+        body: html! {
+            (notes(view, |it| is_of(it, &homes)))
+            (table("Schema changes", "Number|State|Statements", changes.take(10), |change| html! {
+                td { (change.id) }
+                td {
+                    @match &change.status {
+                        SchemaChangeStatus::Pending => span.warn { "under way" },
+                        SchemaChangeStatus::Done => "done on all shards",
+                        SchemaChangeStatus::Failed { error } => { span.bad { "failed: " } (sentence(error)) },
+                    }
+                }
+                td.mono.long { (sentence(&change.statements.join("; "))) }
+            }))
+            (table("Shards", "Range|Replica set|Schema", shards, |shard| html! {
+                td { (shard.range) } td { (link("replica-set", &shard.replica_set)) } td.mono { (shard.schema_name()) }
+            }))
+            (table("Vschema", "Table|Specification", vschema::parts(state, name), |(table, spec)| html! {
+                td { (table) } td.mono.long { (sentence(spec)) }
+            }))
+        },
+        ..Page::default()
+    })
+}

@@ -1,0 +1,115 @@
+//! Who is primary, why, and can it happen again?
+
+use maud::{Markup, html};
+use vt_coordinator_core::{
+    command::RecordKey,
+    failover::{table::PhaseName, timeline::PHASES_MS},
+    findings::{Finding, headline},
+};
+use vt_proto::{
+    audit::EvidenceName,
+    ids::ReplicaSetName,
+    text::duration_text,
+    topology::{AuditEvent, ReplicaSet},
+};
+
+use super::{fleet::serves, tablet};
+use crate::console::{
+    parts::{button, events, facts, link, notes, or_dash, table},
+    view::{Page, View},
+};
+
+/// Of the picture of a change of primary.
+const BAR_WIDTH: u64 = 240;
+
+pub fn page(view: &View<'_>, name: &ReplicaSetName) -> Option<Page> {
+    let set = &view.state().replica_sets.get(name)?.value;
+    let is_own = |it: &Finding| it.set.as_ref() == Some(name);
+    let subject = RecordKey::ReplicaSet(name.clone()).to_string();
+    let acks = set.durability.acks() as usize;
+    let is_held = view
+        .state()
+        .hold(name, view.sight.status.now.unix_ms)
+        .is_some();
+    Some(Page {
+        title: headline(view.found.findings.iter().find(|it| is_own(it)))
+            .unwrap_or_else(|| format!("{name} is well")),
+        summary: format!("The same in a terminal: `vtctl status {name}`, `vtctl why {name}`."),
+        tools: html! {
+            (button(view, "switchover", name, "Move the primary"))
+            (button(view, "durability", name, "Durability"))
+            @if is_held { (button(view, "release", name, "End the hold")) } @else { (button(view, "hold", name, "Hold failovers")) }
+        },
+        body: html! {
+            (notes(view, is_own))
+            (facts(&[
+                ("Primary", or_dash(set.primary.as_ref())),
+                ("Phase", PhaseName::of(&set.phase).to_string()),
+                ("Epoch", set.epoch.to_string()),
+                ("Each write is on", format!("{} hosts", acks + 1)),
+                ("Replicas to spare", view.sight.acknowledging(set).count().saturating_sub(acks).to_string()),
+                ("Serves", serves(view, set)),
+            ]))
+            (table("Tablets", tablet::COLUMNS, view.sight.tablets(name), |it| tablet::row(view, set, it)))
+            .two {
+                section { (last_change(view, set, &subject)) }
+                section {
+                    (table("Primaries before", "Epoch|Primary", set.history.iter().rev().take(5), |it| html! {
+                        td { (it.epoch) } td { (link("tablet", &it.primary)) }
+                    }))
+                }
+            }
+            (events(view, "What was decided, and why", 20, |it| it.subject == subject))
+        },
+    })
+}
+
+fn said(event: &AuditEvent, name: EvidenceName) -> Option<u64> {
+    event
+        .evidence
+        .iter()
+        .find(|(it, _)| *it == name)?
+        .1
+        .parse()
+        .ok()
+}
+
+/// How long each phase took until the present epoch was open.
+fn last_change(view: &View<'_>, set: &ReplicaSet, subject: &str) -> Markup {
+    let own = view
+        .state()
+        .events
+        .iter()
+        .map(|(_, event)| event)
+        .filter(|it| it.subject == subject);
+    let (mut phases, mut total) = (Vec::new(), 0);
+    for event in own.filter(|it| said(it, EvidenceName::Epoch) == Some(set.epoch.0)) {
+        for (name, ms) in PHASES_MS
+            .into_iter()
+            .filter_map(|name| Some((name, said(event, name)?)))
+        {
+            phases.push((name, total, ms));
+            total += ms;
+        }
+        if said(event, EvidenceName::EstablishingMs).is_some() {
+            break;
+        }
+    }
+    let scaled = |ms: u64| ms * BAR_WIDTH / total.max(1);
+    table(
+        &format!("How epoch {} began", set.epoch),
+        "Phase|Took|Share",
+        phases,
+        |(name, start, ms)| {
+            html! {
+                td { (name.word().trim_end_matches("_ms")) }
+                td.nw { (duration_text(ms)) }
+                td {
+                    svg width=(BAR_WIDTH + 1) height="18" aria-hidden="true" {
+                        rect.bar x=(scaled(start)) y="4" width=(scaled(ms).max(1)) height="10" {}
+                    }
+                }
+            }
+        },
+    )
+}

@@ -1,0 +1,30 @@
+//! Who may do what?
+
+use maud::html;
+
+use crate::console::{
+    parts::{button, filter, or_dash, table},
+    view::{Page, View},
+};
+
+pub fn page(view: &View<'_>) -> Page {
+    let users = view
+        .state()
+        .users
+        .values()
+        .map(|it| &it.value)
+        .filter(|it| view.shows(|| it.name.to_string()));
+    Page {
+        title: format!("Users of the routers: {}", view.state().users.len()),
+        summary: "Each router also has those of its users file. Make users and change their rights with `vtctl user`.".to_owned(),
+        tools: filter(view),
+        body: table("Users", "Name|May|Certificate|Connections|Statements/s|Change", users, |user| html! {
+            th scope="row" { (user.name) }
+            td { @for (place, rights) in &user.grants { div { (rights) " in " (place) } } }
+            td { (or_dash(user.certificate.as_ref())) }
+            td { (or_dash(user.connections_max)) }
+            td { (or_dash(user.statements_per_second_max)) }
+            td { (button(view, "drop-user", &user.name, "Drop")) }
+        }),
+    }
+}

@@ -1,0 +1,129 @@
+//! Pages of a large cluster in which every tablet is silent.
+
+use std::time::Instant;
+
+use vt_coordinator_core::{
+    Core,
+    event::Now,
+    failover::membership::forming_set,
+    findings::findings,
+    member::NodeStatus,
+    state::{State, Versioned},
+};
+use vt_proto::{
+    epoch::Revision,
+    topology::{AuditEvent, Endpoint, Tablet, TabletKind},
+};
+
+use super::*;
+use crate::board::Found;
+
+fn core(tablets: u32) -> Core {
+    let (mut state, revision) = (State::new("test-1".to_owned()), Revision(1));
+    for number in 0..tablets {
+        let value = Tablet {
+            alias: format!("zone1-{}", number + 1).parse().unwrap(),
+            kind: TabletKind::Replica,
+            replica_set: format!("rs-{}", number / 3).parse().unwrap(),
+            mysql: Endpoint {
+                host: "<script>".to_owned(),
+                port: 1,
+            },
+            router: None,
+        };
+        let set = Versioned {
+            revision,
+            value: forming_set(value.replica_set.clone()),
+        };
+        state.replica_sets.insert(value.replica_set.clone(), set);
+        state
+            .tablets
+            .insert(value.alias.clone(), Versioned { revision, value });
+        let event = AuditEvent {
+            time_unix_ms: 1,
+            kind: "a.b".to_owned(),
+            subject: "replica-set/rs-0".to_owned(),
+            message: "`<script>` and more ".repeat(30),
+            evidence: Vec::new(),
+        };
+        state.events.push(number.into(), event);
+    }
+    Core::new(state)
+}
+
+fn render(core: &Core, is_leader: bool, visitor: &Visitor, paths: &[&str]) -> Vec<PageResponse> {
+    let now = Now {
+        monotonic_ms: 60_000,
+        unix_ms: 60_000,
+    };
+    let sight = Sight {
+        core,
+        status: &NodeStatus {
+            is_leader,
+            now,
+            ..NodeStatus::default()
+        },
+    };
+    let stock = &|_: &_| Default::default();
+    let found = &Found::default().followed_by(findings(sight, stock, None), 0);
+    let page = |path: &&str| {
+        let request = &PageRequest {
+            path: (*path).to_owned(),
+            fields: [("of".to_owned(), "rs-0".to_owned())].into(),
+            ..PageRequest::default()
+        };
+        let began = Instant::now();
+        let page = pages::render(&View {
+            sight,
+            found,
+            stock,
+            visitor: visitor.clone(),
+            request,
+            request_id: String::new(),
+            refusal: None,
+        });
+        println!("{path}: {} bytes in {:?}", page.html.len(), began.elapsed());
+        page
+    };
+    paths.iter().map(page).collect()
+}
+
+#[test]
+fn pages_of_ten_thousand_tablets_are_small_and_escaped() {
+    let paths = [
+        "/",
+        "/replica-set/rs-0",
+        "/tablet/zone1-1",
+        "/keyspaces",
+        "/backups",
+        "/events",
+        "/event/7",
+        "/users",
+        "/coordinators",
+        "/do/switchover",
+    ];
+    for (page, path) in render(&core(10_000), true, &Visitor::Local, &paths)
+        .iter()
+        .zip(paths)
+    {
+        assert_eq!(page.status, 200, "{path}");
+        assert!(
+            page.html.len() < 300_000 && !page.html.contains("<script>"),
+            "{path}"
+        );
+    }
+}
+
+#[test]
+fn strangers_see_the_first_page_and_nobody_acts_without_a_leader() {
+    let paths = ["/", "/users", "/do/hold", "/tablet/none"];
+    for (is_leader, visitor, expected) in [
+        (true, Visitor::Unknown, [200, 403, 403, 403]),
+        (true, Visitor::Local, [200, 200, 200, 404]),
+        (false, Visitor::Local, [200, 200, 403, 404]),
+    ] {
+        let pages = render(&core(3), is_leader, &visitor, &paths);
+        assert_eq!(Vec::from_iter(pages.iter().map(|it| it.status)), expected);
+        assert_eq!(pages[0].html.contains("No leading coordinator"), !is_leader);
+    }
+}

@@ -1,0 +1,62 @@
+//! `vtctl doctor`.
+
+use vt_proto::audit::{FindingId, Severity};
+
+use super::status;
+use crate::{
+    cli::Global,
+    failure::{Failure, Kind},
+    output::{self, duration_text},
+    views::status::{Finding, wrapped},
+};
+
+#[derive(Debug, clap::Args)]
+pub struct Arguments {
+    /// Only what concerns this one
+    #[arg(value_name = "SET|TABLET|HOST")]
+    about: Option<String>,
+    /// Print what the manual says of a finding
+    #[arg(long, value_name = "ID", value_parser = finding_id, conflicts_with = "about")]
+    explain: Option<FindingId>,
+}
+
+fn finding_id(text: &str) -> Result<FindingId, String> {
+    let all = || FindingId::ALL.iter().copied();
+    all().find(|id| text == *id).ok_or_else(|| {
+        format!(
+            "there is: {}",
+            Vec::from_iter(all().map(FindingId::word)).join(", ")
+        )
+    })
+}
+
+pub async fn run(arguments: Arguments, global: &Global) -> anyhow::Result<()> {
+    if let Some(id) = arguments.explain {
+        return output::print(global.output, &id.explanation(), |text| {
+            wrapped("", text).join("\n")
+        });
+    }
+    let status = status::fetch(&mut global.client()?, arguments.about).await?;
+    let text = |it: &Finding| {
+        format!(
+            "{} ({}, for {})  {}\n{}",
+            it.id,
+            it.severity,
+            duration_text(it.age_ms),
+            it.subject,
+            it.lines().join("\n")
+        )
+    };
+    output::print(global.output, &status.findings, |all| {
+        match all.is_empty() {
+            true => status.headline.clone(),
+            false => output::paragraphs(all, text),
+        }
+    })?;
+    match status.count(Severity::Severe) {
+        0 => Ok(()),
+        _ => Err(Failure::new(Kind::Failed, status.headline)
+            .next("`vtctl doctor --explain ID` says more")
+            .into()),
+    }
+}

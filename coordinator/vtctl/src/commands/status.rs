@@ -1,0 +1,65 @@
+//! `vtctl status`.
+
+use std::{io::IsTerminal as _, time::Duration};
+
+use vt_proto::{audit::Severity, wire::GetStatusRequest};
+
+use super::{backup, replica_set};
+use crate::{
+    cli::Global,
+    client::Client,
+    failure::{Failure, Kind},
+    output::{self, Format},
+    views::{self, status::Status},
+};
+
+const WATCH_INTERVAL: Duration = Duration::from_secs(2);
+const CLEAR_SCREEN: &str = "\x1b[H\x1b[2J";
+
+#[derive(Debug, clap::Args)]
+pub struct Arguments {
+    /// Only this replica set, with its tablets
+    replica_set: Option<String>,
+    /// Show it anew every two seconds
+    #[arg(long)]
+    watch: bool,
+}
+
+pub async fn run(arguments: Arguments, global: &Global) -> anyhow::Result<()> {
+    let mut client = global.client()?;
+    let clears =
+        arguments.watch && global.output == Format::Table && std::io::stdout().is_terminal();
+    loop {
+        let mut status = fetch(&mut client, arguments.replica_set.clone()).await?;
+        if let Some(name) = &arguments.replica_set {
+            status.replica_set = Some(replica_set::fetch_one(&mut client, name).await?);
+        }
+        let backups = backup::fetch(&mut client, arguments.replica_set.clone()).await?;
+        for set in backups.sets.iter().filter(|it| it.policy.is_some()) {
+            status.backups.insert(
+                set.replica_set.clone(),
+                views::backup::status::line(set, backups.now_ms),
+            );
+        }
+        output::print(global.output, &status, |it| {
+            format!("{}{}", if clears { CLEAR_SCREEN } else { "" }, it.text())
+        })?;
+        match status.count(Severity::Severe) + status.count(Severity::Warning) {
+            _ if arguments.watch => tokio::time::sleep(WATCH_INTERVAL).await,
+            0 => return Ok(()),
+            _ => return Err(Failure::new(Kind::Failed, "somebody is needed").into()),
+        }
+    }
+}
+
+/// The findings about a replica set, a tablet or a host, or all.
+pub async fn fetch(client: &mut Client, about: Option<String>) -> Result<Status, Failure> {
+    let request = GetStatusRequest {
+        about: about.unwrap_or_default(),
+    };
+    let answer = client.call_on_call(
+        request,
+        |mut api, it| async move { api.get_status(it).await },
+    );
+    answer.await.map(Status::from)
+}

@@ -1,0 +1,62 @@
+//! What users of Vitess, Orchestrator, MySQL Shell and Patroni type, and the command that does it here.
+
+const SYNONYMS: [(&str, &str); 19] = [
+    ("GetTablets GetTablet ListAllTablets", "tablet list"),
+    (
+        "GetKeyspaces GetKeyspace GetShard FindAllShardsInKeyspace",
+        "keyspace list",
+    ),
+    ("CreateKeyspace", "keyspace create NAME"),
+    ("DeleteKeyspace", "keyspace delete NAME"),
+    ("DeleteTablets forget", "tablet delete ALIAS"),
+    ("ApplySchema", "schema apply --keyspace NAME FILE"),
+    ("ApplyVSchema", "vschema apply --keyspace NAME FILE"),
+    ("GetVSchema", "vschema show KEYSPACE"),
+    ("ApplyRoutingRules", "vschema apply-rules FILE"),
+    ("GetRoutingRules", "vschema show-rules"),
+    (
+        "PlannedReparentShard switchover setPrimaryInstance graceful-master-takeover graceful-master-takeover-auto",
+        "replica-set switchover SET",
+    ),
+    (
+        "EmergencyReparentShard failover recover force-master-failover history",
+        "why SET",
+    ),
+    ("list clusters describe", "status"),
+    ("Validate replication-analysis", "doctor"),
+    (
+        "pause disable-global-recoveries",
+        "hold SET --for 1h --reason TEXT",
+    ),
+    ("resume enable-global-recoveries", "hold SET --end"),
+    ("begin-downtime begin-maintenance", "host drain HOST"),
+    ("end-downtime end-maintenance", "host undrain HOST"),
+    ("top", "queries top"),
+];
+
+/// The words behind `vtctl` for a command of another system.
+pub fn here(word: &str) -> Option<&'static str> {
+    let found = SYNONYMS
+        .iter()
+        .find(|(theirs, _)| theirs.split(' ').any(|it| it.eq_ignore_ascii_case(word)));
+    found.map(|(_, ours)| *ours)
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser as _;
+
+    use super::*;
+    use crate::cli::Cli;
+
+    #[test]
+    fn every_answer_is_a_command() {
+        for (_, ours) in SYNONYMS {
+            Cli::try_parse_from(format!("vtctl {ours}").split(' ')).unwrap();
+        }
+        assert_eq!(
+            here("plannedreparentshard"),
+            Some("replica-set switchover SET")
+        );
+    }
+}

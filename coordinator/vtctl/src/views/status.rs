@@ -1,0 +1,183 @@
+//! The findings of a cluster, as `vtctl status` and `doctor` show them.
+
+use std::collections::BTreeMap;
+
+use serde::Serialize;
+use vt_proto::{audit::Severity, wire};
+
+use super::replica_set::ReplicaSet;
+
+const COLUMNS: usize = 80;
+/// With the lines around them, the findings of `status` fit a terminal of 24 lines.
+const FINDING_LINES_MAX: usize = 16;
+const BACKUP_LINES_MAX: usize = 2;
+
+#[derive(Debug, Serialize)]
+pub struct Finding {
+    pub id: String,
+    pub severity: String,
+    pub subject: String,
+    pub replica_set: Option<String>,
+    pub sentence: String,
+    pub next_step: String,
+    pub age_ms: u64,
+}
+
+#[derive(Debug, Serialize)]
+pub struct Count {
+    well: u32,
+    all: u32,
+}
+
+#[derive(Debug, Serialize)]
+pub struct Status {
+    pub cluster_id: String,
+    pub headline: String,
+    pub findings: Vec<Finding>,
+    pub replica_sets: Count,
+    pub tablets: Count,
+    pub coordinators: Count,
+    pub leader_id: u64,
+    pub console_url: String,
+    /// How far back each replica set can go.
+    pub backups: BTreeMap<String, String>,
+    /// The one that was asked for.
+    pub replica_set: Option<ReplicaSet>,
+}
+
+impl From<wire::StatusView> for Status {
+    fn from(view: wire::StatusView) -> Self {
+        let count = |count: Option<wire::Count>| {
+            let wire::Count { well, all } = count.unwrap_or_default();
+            Count { well, all }
+        };
+        let finding = |it: wire::Finding| Finding {
+            id: it.id,
+            severity: it.severity,
+            subject: it.subject,
+            replica_set: Some(it.replica_set).filter(|it| !it.is_empty()),
+            sentence: it.sentence,
+            next_step: it.next_step,
+            age_ms: it.age_ms,
+        };
+        Self {
+            cluster_id: view.cluster_id,
+            headline: view.headline,
+            findings: view.findings.into_iter().map(finding).collect(),
+            replica_sets: count(view.replica_sets),
+            tablets: count(view.tablets),
+            coordinators: count(view.coordinators),
+            leader_id: view.leader_id,
+            console_url: view.console_url,
+            backups: BTreeMap::new(),
+            replica_set: None,
+        }
+    }
+}
+
+/// Lines that fit a terminal, indented as far as `lead` is long. A command in backticks stays on one line.
+pub fn wrapped(lead: &str, text: &str) -> Vec<String> {
+    let (mut lines, mut line, mut is_code) = (Vec::new(), lead.to_owned(), false);
+    let words = text.split(|letter| {
+        is_code ^= letter == '`';
+        letter == ' ' && !is_code
+    });
+    for word in words {
+        if line.len() + word.len() > COLUMNS && line.len() > lead.len() {
+            lines.push(line.trim_end().to_owned());
+            line = " ".repeat(lead.len());
+        }
+        line.extend([word, " "]);
+    }
+    lines.push(line.trim_end().to_owned());
+    lines
+}
+
+impl Finding {
+    pub fn lines(&self) -> Vec<String> {
+        let lead = match &self.severity {
+            it if *it == Severity::Severe => "  ! ",
+            it if *it == Severity::Warning => "  ~ ",
+            _ => "  - ",
+        };
+        [
+            wrapped(lead, &self.sentence),
+            wrapped("    ", &self.next_step),
+        ]
+        .concat()
+    }
+}
+
+impl Status {
+    pub fn count(&self, severity: Severity) -> usize {
+        self.findings
+            .iter()
+            .filter(|it| it.severity == severity)
+            .count()
+    }
+
+    pub fn text(&self) -> String {
+        let cluster = self
+            .cluster_id
+            .rsplit_once('-')
+            .map_or("cluster", |(name, _)| name);
+        let mut lines = wrapped("", &format!("{cluster}: {}", self.headline));
+        for (shown, finding) in self.findings.iter().enumerate() {
+            let more = finding.lines();
+            if shown > 0 && lines.len() + more.len() > FINDING_LINES_MAX {
+                lines.push(format!(
+                    "  and {} more: vtctl doctor",
+                    self.findings.len() - shown
+                ));
+                break;
+            }
+            lines.extend(more);
+        }
+        let [sets, tablets, coordinators] = [&self.replica_sets, &self.tablets, &self.coordinators]
+            .map(|it| format!("{} of {}", it.well, it.all));
+        lines.extend(wrapped("", &format!("{sets} replica sets are well; {tablets} tablets and {coordinators} coordinators answer")));
+        match self.backups.len() {
+            ..=BACKUP_LINES_MAX => lines.extend(
+                self.backups
+                    .iter()
+                    .flat_map(|(set, line)| wrapped("", &format!("{set}: {line}"))),
+            ),
+            count => lines.push(format!(
+                "{count} replica sets are backed up: vtctl backup status"
+            )),
+        }
+        lines.extend(
+            self.replica_set
+                .iter()
+                .map(|set| format!("\n{}", set.text())),
+        );
+        lines.join("\n")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn many_findings_fit_a_terminal() {
+        let finding = wire::Finding {
+            sentence: "long ".repeat(30),
+            next_step: format!("{}`vtctl why main`", "word ".repeat(13)),
+            ..Default::default()
+        };
+        let text = Status::from(wire::StatusView {
+            findings: vec![finding; 50],
+            ..Default::default()
+        })
+        .text();
+        assert!(
+            text.lines().count() <= 24 && text.lines().all(|it| it.len() <= COLUMNS),
+            "{text}"
+        );
+        assert!(
+            text.contains("`vtctl why main`") && text.contains("and 47 more"),
+            "{text}"
+        );
+    }
+}

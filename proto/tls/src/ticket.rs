@@ -1,0 +1,128 @@
+//! Tickets let a browser act for the holder of a certificate, for some hours. The holder signs the end of that time with its key;
+//! every coordinator can check that against its CAs, and keeps nothing.
+
+use base64::{Engine as _, prelude::BASE64_URL_SAFE_NO_PAD as BASE64};
+use rustls::{crypto::aws_lc_rs, pki_types::CertificateDer};
+
+use crate::{
+    files::{Loaded, unix_now_s},
+    role::{Identity, Leaf},
+};
+
+/// One shift.
+pub const LASTS_S: i64 = 12 * 3_600;
+/// By so much the signer's clock may be ahead.
+const SKEW_S: i64 = 600;
+/// What a cookie holds.
+const BYTES_MAX: usize = 4_000;
+
+/// No handshake of TLS signs such a text.
+fn message(ends_unix_s: i64) -> String {
+    format!("vitrail console ticket 1, until {ends_unix_s}")
+}
+
+impl Loaded {
+    /// A ticket of this certificate's holder; None where its key cannot sign.
+    pub fn ticket(&self) -> Option<String> {
+        self.ticket_until(unix_now_s() + LASTS_S)
+    }
+
+    fn ticket_until(&self, ends: i64) -> Option<String> {
+        let schemes = aws_lc_rs::default_provider()
+            .signature_verification_algorithms
+            .supported_schemes();
+        let own = self
+            .client
+            .client_auth_cert_resolver
+            .resolve(&[], &schemes)?;
+        let signature = own
+            .key
+            .choose_scheme(&schemes)?
+            .sign(message(ends).as_bytes())
+            .ok()?;
+        let mut parts = vec![ends.to_string(), BASE64.encode(signature)];
+        parts.extend(own.cert.iter().map(|it| BASE64.encode(it)));
+        Some(parts.join("."))
+    }
+
+    /// Who signed a ticket, if it lasts and that certificate is accepted.
+    pub fn holder_of(&self, ticket: &str) -> Option<Identity> {
+        let mut parts = ticket.split('.');
+        let ends: i64 = parts.next()?.parse().ok()?;
+        if ticket.len() > BYTES_MAX
+            || !(0..=LASTS_S + SKEW_S).contains(&ends.checked_sub(unix_now_s())?)
+        {
+            return None;
+        }
+        let signature = BASE64.decode(parts.next()?).ok()?;
+        let chain = parts
+            .map(|it| BASE64.decode(it).ok().map(CertificateDer::from))
+            .collect::<Option<Vec<_>>>()?;
+        let leaf = chain.first().filter(|_| self.accepts(&chain))?;
+        let signer = webpki::EndEntityCert::try_from(leaf).ok()?;
+        let mut algorithms = aws_lc_rs::default_provider()
+            .signature_verification_algorithms
+            .all
+            .iter();
+        algorithms.find(|it| {
+            signer
+                .verify_signature(**it, message(ends).as_bytes(), &signature)
+                .is_ok()
+        })?;
+        Some(Leaf::read(leaf).ok()?.identity)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::tests::Ca;
+
+    #[test]
+    fn only_a_fresh_ticket_of_an_accepted_holder_counts() {
+        let (ca, other, dir) = (Ca::new(), Ca::new(), tempfile::tempdir().unwrap());
+        let holder = |ca: &Ca, role, seconds| {
+            ca.leaf(role, "x", &[], seconds)
+                .write(dir.path(), &[ca])
+                .load()
+                .unwrap()
+        };
+        let (server, operator) = (
+            holder(&ca, "coordinator", 600),
+            holder(&ca, "operator", 600),
+        );
+        let good = operator.ticket().unwrap();
+        assert_eq!(
+            server.holder_of(&good),
+            Some(operator.leaf.identity.clone())
+        );
+        let viewer = holder(&ca, "viewer", 600).ticket().unwrap();
+        for (what, ticket) in [
+            ("empty", String::new()),
+            ("over", operator.ticket_until(unix_now_s() - 5).unwrap()),
+            (
+                "too long",
+                operator.ticket_until(unix_now_s() + 2 * LASTS_S).unwrap(),
+            ),
+            (
+                "another time",
+                format!("{}.{}", unix_now_s() + 60, good.split_once('.').unwrap().1),
+            ),
+            (
+                "another's certificate",
+                format!(
+                    "{}.{}",
+                    viewer.rsplit_once('.').unwrap().0,
+                    good.rsplit_once('.').unwrap().1
+                ),
+            ),
+            (
+                "another CA",
+                holder(&other, "operator", 600).ticket().unwrap(),
+            ),
+            ("expired", holder(&ca, "operator", -60).ticket().unwrap()),
+        ] {
+            assert_eq!(server.holder_of(&ticket), None, "{what}");
+        }
+    }
+}

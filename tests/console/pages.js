@@ -1,0 +1,92 @@
+// Uses the console of a local cluster as an operator and as a viewer would, through a coordinator that does not lead.
+"use strict";
+const assert = require("node:assert/strict");
+const { execFileSync, spawnSync } = require("node:child_process");
+const axe = require("axe-core");
+const { chromium } = require("playwright-core");
+
+const pictures = process.argv[2] ?? process.env.VT_PICTURES;
+// All rules of axe-core once; then those that depend on colours or on the width.
+const LOOKS = {
+  light: ["light", 1280, {}],
+  dark: ["dark", 1280, { runOnly: ["color-contrast", "link-in-text-block"] }],
+  narrow: ["light", 500, { runOnly: ["scrollable-region-focusable"] }],
+};
+// The exit code of some commands tells of the cluster, not of the command.
+const vtctl = (...words) => JSON.parse(spawnSync("vtctl", ["-o", "json", ...words]).stdout);
+const local = vtctl("local", "status");
+
+async function signIn(browser, options, ...flags) {
+  const link = new URL(vtctl("console", ...flags).url);
+  const others = local.processes.filter((it) => !it.tablet && it.pid).map((it) => new URL(it.status_page).origin);
+  const page = await browser.newPage({ baseURL: others.find((it) => it !== link.origin) ?? link.origin, ...options });
+  assert.equal((await page.goto("/users")).status(), 403);
+  await page.goto(link.pathname + link.search);
+  return page;
+}
+
+async function everyPageIsClean(page) {
+  const complaints = [];
+  page.on("console", (message) => /Content.Security.Policy/.test(message.text()) && complaints.push(message.text()));
+  page.on("pageerror", (error) => complaints.push(error.message));
+  const paths = ["", "replica-set/main", "tablet/zone1-100", "keyspaces", `keyspace/${vtctl("keyspace", "list")[0].name}`, "backups", "events"];
+  for (const path of [...paths, "event/5", "users", "coordinators", "findings", "do/switchover?of=main"]) {
+    assert.equal((await page.goto(`/${path}`)).status(), 200, path);
+    await page.evaluate(axe.source);
+    for (const [look, [colorScheme, width, rules]] of Object.entries(LOOKS)) {
+      await page.emulateMedia({ colorScheme });
+      await page.setViewportSize({ width, height: 760 });
+      const violations = await page.evaluate(async (it) => (await axe.run({ ...it, resultTypes: ["violations"] })).violations, rules);
+      const found = violations.map((it) => `${it.id}: ${it.nodes[0].html}`);
+      if (await page.evaluate(() => document.documentElement.scrollWidth > innerWidth)) found.push("wider than the window");
+      complaints.push(...found.map((it) => `/${path}, ${look}: ${it}`));
+      if (pictures) await page.screenshot({ path: `${pictures}/${path.split("/")[0] || "fleet"}-${look}.png` });
+    }
+  }
+  assert.deepEqual(complaints, []);
+}
+
+async function send(page, from, button, reason) {
+  await page.goto(from);
+  await page.getByRole("link", { name: button }).press("Enter");
+  await page.getByLabel("Reason").fill(reason);
+  await page.getByLabel("Reason").press("Enter");
+  await page.waitForURL(from);
+}
+
+async function formsWorkWithoutScript(page, watching) {
+  await watching.goto("/");
+  await send(page, "/replica-set/main", "Hold failovers", "<b>new switches</b>");
+  await watching.getByText("will not fail over").filter({ hasText: "<b>new switches</b>" }).first().waitFor();
+  await send(page, "/replica-set/main", "End the hold", "they are in");
+  assert.match(JSON.stringify(vtctl("events", "--subject", "replica-set/main")), /hold\.ended.*requested_by.*operator.*they are in/);
+}
+
+async function othersChangeNothing(operator, viewer) {
+  await viewer.goto("/replica-set/main");
+  assert.equal(await viewer.locator("a.button").count(), 0);
+  const form = { of: "main", number: "5", reason: "not allowed" };
+  for (const [page, site] of [[viewer, "same-origin"], [operator, "same-site"]]) {
+    assert.equal((await page.request.post("/do/hold", { form, headers: { "sec-fetch-site": site } })).status(), 403);
+  }
+  assert.ok(!vtctl("doctor").some((it) => it.id === "held"));
+}
+
+async function main() {
+  const name = `browser${process.pid}`;
+  const dir = process.env.VT_LOCAL_DIR ?? local.dir;
+  execFileSync("vtctl", ["--dir", dir, "pki", "issue", "viewer", name]);
+  const args = ["--disable-gpu", "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1"];
+  const browser = await chromium.launch({ executablePath: process.env.CHROMIUM, args });
+  try {
+    const operator = await signIn(browser, {});
+    await formsWorkWithoutScript(await signIn(browser, { javaScriptEnabled: false }), operator);
+    await othersChangeNothing(operator, await signIn(browser, {}, "--tls-dir", `${dir}/pki/issued/viewer-${name}`));
+    await everyPageIsClean(operator);
+    console.log("console: all pages and forms are right");
+  } finally {
+    await browser.close();
+  }
+}
+
+main();
