@@ -44,6 +44,7 @@ async fn tools_get_the_answers_of_a_server() {
         assert_eq!(text[0].1.starts_with("TLS_"), is_secure);
         assert_eq!(text, session.exec(cipher, ()).await.unwrap());
     }
+    assert_eq!(code(app.query_drop("USE shop\nDO 1").await), 1049);
     assert_eq!(code(app.query_drop("CREATE DATABASE shop").await), 1007);
     app.query_drop("CREATE DATABASE IF NOT EXISTS shop")
         .await

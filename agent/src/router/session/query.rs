@@ -194,6 +194,7 @@ impl Session {
             Here::Processlist { full } => self.show_processlist(full, sequence).await,
             Here::Queries => self.show_queries(sequence).await,
             Here::Sessions => self.show_sessions(sequence).await,
+            Here::Events => self.show_events(sequence).await,
             Here::Grants => self.show_grants(sequence).await,
             Here::Explain(text) => self.explain(&text, sequence).await,
             Here::Kill(kill) => self.kill_by_text(kill, sequence).await,
@@ -234,6 +235,7 @@ enum Here {
     Queries,
     Sessions,
     Grants,
+    Events,
     Explain(Vec<u8>),
     Kill(vt_planner::Kill),
     ConnectionId,
@@ -254,6 +256,7 @@ fn here(analysis: &Analysis, sql: &[u8], state: &State) -> Option<Here> {
         Plan::Vexplain { from } => Here::Explain(sql[from..analysis.first.span.end].to_vec()),
         Plan::Kill(kill) => Here::Kill(kill),
         _ if analysis.first.rest.is_some() => return None,
+        _ if text.eq_ignore_ascii_case(b"show events") && state.database.is_some() => Here::Events,
         _ if is_connection_id(analysis, sql) => Here::ConnectionId,
         _ if let Some(variable) = variables::asked(text) => Here::Variable(variable),
         _ => Here::User(asked(text)?),
@@ -274,6 +277,10 @@ fn set_variables(analysis: &Analysis, sql: &[u8], state: &State) -> Result<Varia
 
 fn named_database(statement: &Statement, sql: &[u8]) -> Vec<u8> {
     match &statement.kind {
+        // `USE shop:-80` is one name, and a statement behind a forgotten `;` must not vanish.
+        vt_planner::Kind::Use { database: name } if name.end < statement.span.end => {
+            sql[name.start..statement.span.end].to_vec()
+        }
         vt_planner::Kind::Use { database: name } => name.name_of(sql).into_owned(),
         _ => Vec::new(),
     }
