@@ -1,4 +1,4 @@
-//! What docs/operations.md tells operators of the coordinators' group, walked with real processes by the commands that stand there.
+//! What docs/coordinators.md tells operators of the coordinators' group, walked with real processes by the commands that stand there.
 
 use std::process::{Command, Stdio};
 

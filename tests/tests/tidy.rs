@@ -101,12 +101,8 @@ fn every_alert_has_its_line_and_its_metrics() {
     let root = tidy::root();
     let read = |path: &str| fs::read_to_string(root.join(path)).unwrap();
     let rules = rules(&read("docs/alerts.yml"));
-    let operations = read("docs/operations.md");
-    let alerts = operations.split_once("## Alerts\n").unwrap().1;
+    let alerts = read("docs/monitoring.md");
     let lines: Vec<&str> = alerts
-        .split_once("\n## ")
-        .unwrap()
-        .0
         .lines()
         .filter(|line| line.starts_with("| ") && !line.starts_with("| alert |"))
         .collect();

@@ -13,7 +13,7 @@ vitrail_users:
   - name: app
     password: "{{ lookup('ansible.builtin.password', vitrail_secrets ~ '/user_app', length=32, chars=['ascii_letters', 'digits']) }}"
 
-# The certificates of all programs, kept on the controller; made at the first run. See docs/operations.md.
+# The certificates of all programs, kept on the controller; made at the first run. See docs/certificates.md.
 vitrail_pki: "{{ inventory_dir }}/pki"
 vitrail_certificate_days: 365
 
@@ -23,7 +23,7 @@ vitrail_agent_http_port: 15201
 vitrail_mysqld_port: 15206
 # The routers' port, on every address of the host: applications connect here.
 vitrail_router_listen: 0.0.0.0:15306
-# More keys of [router] in agent.toml, as docs/operations.md has them: {server_connections_max: 200, slow_statement_ms: 500}
+# More keys of [router] in agent.toml, as docs/router-settings.md has them: {server_connections_max: 200, slow_statement_ms: 500}
 vitrail_router_settings: {}
 # [tracing] in agent.toml, for example {collector: '127.0.0.1:4317', one_of: 1000}
 vitrail_tracing: {}
