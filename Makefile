@@ -2,11 +2,11 @@
 # Every target honours CARGO_TARGET_DIR (default: target) and VT_MYSQL_PREFIX (see install-mysql).
 
 .DEFAULT_GOAL := help
-.PHONY: help demo demo-stop run build build-tools test test-long versions upgrade-mysql upgrade-test check sim judge bench bench-coordinator bench-failover suites chaos soak router-soak fire fuzz hosts-test install-mysql
+.PHONY: help demo demo-stop run build build-tools test test-long versions upgrade-mysql upgrade-test check sim judge bench bench-coordinator bench-failover bench-sharding bench-backup restore-test suites chaos soak router-soak fire fuzz hosts-test install-mysql
 
 scripts := tests/scripts
 # What measures, and what runs for long, takes the optimised programs.
-bench bench-failover suites chaos soak router-soak fire hosts-test: export VT_BIN_DIR ?= $(abspath $(or $(CARGO_TARGET_DIR),target)/release)
+bench bench-sharding bench-failover suites chaos soak router-soak fire hosts-test: export VT_BIN_DIR ?= $(abspath $(or $(CARGO_TARGET_DIR),target)/release)
 
 help: ## this list
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-18s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -61,6 +61,15 @@ bench-coordinator: build-tools ## vt-coordinator side by side with etcd; figures
 
 bench-failover: build-tools ## TRIALS=20 EVENTS="": how long clients wait when hosts, servers and disks fail; needs root
 	BENCH_TRIALS=$(or $(TRIALS),20) BENCH_EVENTS="$(EVENTS)" tests/bench/failover
+
+bench-sharding: build ## a sharded keyspace beside the same work unsharded
+	tests/bench/sharding
+
+bench-backup: ## MIB=2048 ROUNDS=5: backups, restores and the archive beside MySQL's own tools
+	$(scripts)/bench-backup $(or $(MIB),2048) $(or $(ROUNDS),5)
+
+restore-test: ## a table, a tablet, a replica set and a wiped cluster come back from a store
+	$(scripts)/restore-test
 
 suites: build ## SUITES="": clients' own test suites through the router and directly, failures compared; figures into target/bench
 	tests/suites/run $(SUITES)
