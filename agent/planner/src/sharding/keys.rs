@@ -7,7 +7,7 @@ use super::{ColumnKind, Statement};
 use crate::LexOptions;
 use crate::lexer::Lexer;
 use crate::options::ClientCharset;
-use crate::syntax::{Literal, Modes, NodeId, NodeKind, Prefix, Tree, parse};
+use crate::syntax::{Literal, Modes, NodeId, NodeKind, Operator, Prefix, Tree, parse};
 use crate::token::{TokenKind, string_value};
 use crate::vindex::Value;
 
@@ -80,6 +80,9 @@ impl<'a> Literals<'a> {
                     _ => Key::Anywhere,
                 }
             }
+            (NodeKind::Operator(_), ColumnKind::Integer { min, max }) => self
+                .computed(node)
+                .map_or(Key::Anywhere, |it| within(it.into(), min, max)),
             (NodeKind::Literal(literal), ColumnKind::Integer { min, max }) => {
                 number(literal, text, options, min, max)
             }
@@ -88,6 +91,24 @@ impl<'a> Literals<'a> {
             }
             _ => Key::Anywhere,
         }
+    }
+
+    /// Sums, differences and products of integers, as far as a server computes them without an error.
+    fn computed(self, node: NodeId) -> Option<i64> {
+        let node = self.tree.bare(node);
+        let apply = match self.tree.kind(node) {
+            NodeKind::Literal(Literal::Number) => {
+                let text = self.tree.span(node).of(self.sql);
+                return std::str::from_utf8(text).ok()?.parse().ok();
+            }
+            NodeKind::Operator(Operator::Add) => i64::checked_add,
+            NodeKind::Operator(Operator::Subtract) => i64::checked_sub,
+            NodeKind::Operator(Operator::Multiply) => i64::checked_mul,
+            _ => return None,
+        };
+        let mut parts = self.tree.children(node).map(|it| self.computed(it));
+        let first = parts.next()??;
+        parts.try_fold(first, |so_far, it| apply(so_far, it?))
     }
 
     /// Reads it as the column would store it. A number finds many texts, and becomes one.
@@ -156,6 +177,13 @@ fn number<'a>(
         Literal::False => Number::Whole(0),
         // Blanks around it do not matter, anything else behind it would be cut off.
         Literal::Text | Literal::JoinedText => match bytes(literal, text, options) {
+            // A server reads no digit of it.
+            Some((value, _))
+                if literal == Literal::Text
+                    && value.first().is_some_and(u8::is_ascii_alphabetic) =>
+            {
+                Number::Whole(0)
+            }
             Some((value, _)) => match exact(value.trim_ascii()) {
                 Number::Broken => Number::None,
                 number => number,

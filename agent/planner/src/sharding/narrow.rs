@@ -85,21 +85,24 @@ pub fn shards(
 pub fn is_impossible(statement: &Statement<'_>, used: &Used<'_>) -> bool {
     let Statement { tree, names, .. } = statement;
     let is_null = |it: NodeId| tree.kind(it) == NodeKind::Literal(Literal::Null);
-    let number = |it: NodeId| {
-        std::str::from_utf8(statement.text(it))
-            .ok()?
-            .parse::<i32>()
-            .ok()
+    // Beyond these a server may compare doubles.
+    let kind = ColumnKind::Integer {
+        min: i32::MIN.into(),
+        max: i32::MAX.into(),
+    };
+    let differs = |left: NodeId, right: NodeId| {
+        let values = [left, right].map(|it| statement.literals().read(it, kind));
+        is_null(right)
+            || tree.kind(left) == NodeKind::Literal(Literal::Number)
+                && matches!(values, [Key::Integer(one), Key::Integer(other)] if one != other)
     };
     let conditions = names.block(names.table(used.id).block).conditions.iter();
     conditions.filter(|it| it.place == Place::Where).any(|it| {
         let mut sides = tree.children(it.node);
         match (tree.kind(it.node), sides.next(), sides.next()) {
-            (NodeKind::Operator(Operator::Equal), Some(left), Some(right)) => {
-                is_null(right)
-                    || number(left)
-                        .zip(number(right))
-                        .is_some_and(|it| it.0 != it.1)
+            (NodeKind::Operator(Operator::Equal), Some(left), Some(right)) => differs(left, right),
+            (NodeKind::In { negated: false }, Some(left), Some(list)) => {
+                tree.children(list).all(|it| differs(left, it))
             }
             (NodeKind::In { .. }, _, Some(list)) => tree.children(list).all(is_null),
             (kind, ..) => kind == NodeKind::Literal(Literal::False),

@@ -96,7 +96,32 @@ impl Walker<'_> {
         let join = self.joins[block.0].iter().find(|join| join.node == node);
         join.is_some_and(|join| {
             let right = &self.names.block(block).tables[join.right.clone()];
-            limits_side(join, right.contains(&table))
+            self.limits_side(join, right.contains(&table), block)
+        })
+    }
+
+    /// An outer join keeps the rows of one side whatever its condition says, unless WHERE drops those that it has filled with NULL.
+    fn limits_side(&self, join: &Joined, is_right: bool, block: BlockId) -> bool {
+        let supplied = match join.kind {
+            JoinKind::Left | JoinKind::NaturalLeft if !is_right => &join.right,
+            JoinKind::Right | JoinKind::NaturalRight if is_right => &join.left,
+            _ => return true,
+        };
+        let block = self.names.block(block);
+        let supplied = &block.tables[supplied.clone()];
+        let is_supplied = |node| {
+            let column = self.column(self.tree.bare(node));
+            column.is_some_and(|it| supplied.contains(&it.table))
+        };
+        let mut conditions = block.conditions.iter();
+        conditions.any(|it| {
+            let mut sides = self.tree.children(it.node);
+            it.place == Place::Where
+                && match self.tree.kind(it.node) {
+                    NodeKind::Operator(Operator::Equal) => sides.any(is_supplied),
+                    NodeKind::In { negated: false } => sides.next().is_some_and(is_supplied),
+                    _ => false,
+                }
         })
     }
 
@@ -148,7 +173,7 @@ impl Walker<'_> {
                 continue;
             }
             for (column, other, is_right) in [(left, right, false), (right, left, true)] {
-                if limits_side(join, is_right) {
+                if self.limits_side(join, is_right, block) {
                     facts.push(Fact {
                         column,
                         value: Value::Column(other),
@@ -157,14 +182,5 @@ impl Walker<'_> {
                 }
             }
         }
-    }
-}
-
-/// An outer join keeps the rows of one side whatever its condition says.
-fn limits_side(join: &Joined, is_right: bool) -> bool {
-    match join.kind {
-        JoinKind::Left | JoinKind::NaturalLeft => is_right,
-        JoinKind::Right | JoinKind::NaturalRight => !is_right,
-        _ => true,
     }
 }
