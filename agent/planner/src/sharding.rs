@@ -24,6 +24,7 @@ mod moved;
 mod narrow;
 mod owned;
 mod places;
+mod quirks;
 mod read;
 mod refusal;
 mod rename;

@@ -1,7 +1,7 @@
 //! Columns that a group determines without being grouped by: `SELECT c.name .. GROUP BY c.id`. A server sees that by the keys of the table. A
 //! union of shards has none, so it is told; and one shard's own tables are asked before whether it is so.
 
-use super::groups::{is_same, value_of};
+use super::groups::{is_same, key_of};
 use super::places::Used;
 use super::read::{path, unqualify};
 use super::refusal::construct;
@@ -10,7 +10,7 @@ use super::stars::Named;
 use super::types::{Usage, usage};
 use super::{Column, ColumnKind, Fetch, Part, Refusal, Statement};
 use crate::syntax::names::{Block, Owner, Source, TableId};
-use crate::syntax::{Function, Literal, NodeId, NodeKind};
+use crate::syntax::{Function, NodeId, NodeKind};
 use crate::token::Span;
 
 /// Marks them in all blocks that read unions.
@@ -81,24 +81,13 @@ impl<'s, 'a> Dependents<'s, 'a> {
 
     /// What tells the server that there is one value, and what is grouped by. None: nothing is grouped.
     fn marks(&self) -> Option<(Splices, Vec<NodeId>)> {
-        let Statement { tree, names, .. } = self.statement;
+        let tree = self.statement.tree;
         let child = |kind: NodeKind| tree.child(self.block.node, |it| it == kind);
         let group = child(NodeKind::GroupBy { rollup: false })?;
         let list: Vec<NodeId> = tree.children(child(NodeKind::SelectList)?).collect();
-        let keys = tree.children(group).map(|node| {
-            let node = tree.bare(node);
-            match (tree.kind(node), names.column(node).map(|it| it.owner)) {
-                (_, Some(Owner::Item(item))) => value_of(tree, item),
-                (NodeKind::Literal(Literal::Number), _) => {
-                    let text = tree.span(node).of(self.statement.sql);
-                    let place = std::str::from_utf8(text).ok();
-                    let place = place.and_then(|it| it.parse::<usize>().ok()?.checked_sub(1));
-                    let item = place.and_then(|it| list.get(it));
-                    item.map_or(node, |item| value_of(tree, *item))
-                }
-                _ => node,
-            }
-        });
+        let keys = tree
+            .children(group)
+            .map(|it| key_of(self.statement, self.block, it));
         let keys: Vec<NodeId> = keys.collect();
         let mut splices = Splices::default();
         let clauses = [child(NodeKind::Having), self.order()];
@@ -230,9 +219,13 @@ impl<'s, 'a> Dependents<'s, 'a> {
             if span.start < inside.start || span.end > inside.end {
                 continue;
             }
-            let Source::Stored { .. } = table.source else {
-                return None;
-            };
+            match table.source {
+                Source::Stored { .. } => {}
+                Source::Query { definition, .. } if inside.contains(tree.span(definition)) => {
+                    continue;
+                }
+                _ => return None,
+            }
             let used = self.all.iter().find(|it| it.id == TableId(index))?;
             let shard = used.keyspace.shards.iter().find(|it| it.set == set)?;
             home.get_or_insert((&shard.schema, &used.name));

@@ -468,6 +468,25 @@ pub fn value_of(tree: &Tree, item: NodeId) -> NodeId {
     tree.bare(value)
 }
 
+/// The expression that an entry of GROUP BY stands for: that of the item whose name or number it is, or itself.
+pub fn key_of(statement: &Statement<'_>, block: &Block, node: NodeId) -> NodeId {
+    let Statement { tree, names, .. } = statement;
+    let node = tree.bare(node);
+    let numbered = || {
+        let place: usize = std::str::from_utf8(statement.text(node))
+            .ok()?
+            .parse()
+            .ok()?;
+        tree.children(tree.child(block.node, is_list)?)
+            .nth(place.checked_sub(1)?)
+    };
+    let item = match names.column(node).map(|it| it.owner) {
+        Some(Owner::Item(item)) => Some(item),
+        _ => numbered(),
+    };
+    item.map_or(node, |it| value_of(tree, it))
+}
+
 /// Whether two expressions are one: the same column, or the same text with the same columns.
 pub fn is_same(statement: &Statement<'_>, one: NodeId, other: NodeId) -> bool {
     let Statement {

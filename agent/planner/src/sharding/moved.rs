@@ -6,6 +6,7 @@ use super::column::{Column, ColumnKind};
 use super::owned::uncounted;
 use super::places::{Used, owners};
 use super::refusal::construct;
+use super::selected::check_copy;
 use super::splice::{qualified, quoted};
 use super::{Refusal, Route, Settled, Statement, Step, StepKind, unique};
 use crate::syntax::NodeKind;
@@ -58,6 +59,12 @@ pub fn change(
             "UPDATE IGNORE of {}, by which rows of {name} would move to other shards",
             primary.join(", ")
         ));
+    }
+    for (place, column) in stored.iter().enumerate() {
+        let kept = moving
+            .iter()
+            .filter(|it| change.new_value(it, &column.name).is_none());
+        check_copy(column, kept.map(|it| &it.more[place][..]))?;
     }
     let table = qualified(used.keyspace.name, &used.name);
     let mut steps = Vec::new();

@@ -8,9 +8,9 @@ use super::arms::{Arms, locks_table};
 use super::dependents::put_dependents;
 use super::groups::put_groups;
 use super::places::{Used, used};
+use super::quirks::put_remedies;
 use super::refusal::construct;
 use super::splice::{Splices, qualified, quoted};
-use super::types::put_sums;
 use super::{Keyspace, Part, Refusal, Route, Statement};
 use crate::syntax::names::TableId;
 use crate::syntax::{NodeId, NodeKind, Tree};
@@ -143,7 +143,7 @@ impl Target {
                 .filter(|it| !grouped.contains(it))
                 .collect();
             put_dependents(statement, all, &rows, self.set, &mut splices)?;
-            put_sums(statement, all, &mut splices);
+            put_remedies(statement, all, &mut splices)?;
             put_locks(statement, all, &united, &mut splices);
         }
         unqualify(statement, all, &mut splices);

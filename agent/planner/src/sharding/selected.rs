@@ -1,12 +1,12 @@
 //! INSERT of what a query gives: whole where the rows stay in the shard that they come from, else they are read first and inserted as VALUES.
 
-use super::column::ColumnKind;
+use super::column::{Column, ColumnKind};
 use super::given::visible;
 use super::insert::Insert;
 use super::places::Used;
 use super::refusal::construct;
 use super::splice::Splices;
-use super::{Refusal, Route, Settled};
+use super::{Refusal, Route, Settled, Written, literal};
 use crate::syntax::names::{Owner, Source, TableId};
 use crate::syntax::{NodeId, NodeKind};
 use crate::token::Span;
@@ -37,12 +37,22 @@ pub fn as_values(insert: &Insert<'_, '_>) -> Result<Route, Refusal> {
     if rows.is_empty() {
         return Ok(Route::Steps(Vec::new()));
     }
-    let count = match tree.child(root, |it| it == NodeKind::Columns) {
-        Some(named) => tree.children(named).count(),
-        None => visible(insert.table.columns(statement)).count(),
+    let names: Vec<Vec<u8>> = match tree.child(root, |it| it == NodeKind::Columns) {
+        Some(named) => {
+            let names = tree.children(named).map(|it| statement.column_name(it));
+            names
+                .map(|it| it.unwrap_or_default().into_owned())
+                .collect()
+        }
+        None => visible(insert.table.columns(statement)).collect(),
     };
-    if rows[0].len() != count {
+    if rows[0].len() != names.len() {
         return Err(Refusal::ColumnCount(1));
+    }
+    for (place, name) in names.iter().enumerate() {
+        if let Some(column) = insert.table.column(statement, name) {
+            check_copy(column, rows.iter().map(|it| &it[place][..]))?;
+        }
     }
     let rows = rows
         .iter()
@@ -52,6 +62,25 @@ pub fn as_values(insert: &Insert<'_, '_>) -> Result<Route, Refusal> {
     let values = [b"VALUES ", &rows.join(&b", "[..])[..]].concat();
     splices.replace(tree.span(query), values);
     statement.again(&splices.apply(statement.sql).bytes, Settled::default())
+}
+
+/// A server copies the empty text that stands for a wrong value of an ENUM, but takes it from no literal.
+pub fn check_copy<'v>(
+    column: &Column,
+    mut values: impl Iterator<Item = &'v [u8]>,
+) -> Result<(), Refusal> {
+    let definition = &column.definition;
+    let has_empty = ["('',", ",'',", ",'')", "('')"]
+        .iter()
+        .any(|it| definition.contains(it));
+    let empty = literal(Written::Text, Some(b""));
+    match definition.starts_with("enum(") && !has_empty && values.any(|it| it == empty) {
+        true => construct(format!(
+            "a copy of rows between shards whose ENUM {} has the empty value of an error; correct these rows first",
+            column.name
+        )),
+        false => Ok(()),
+    }
 }
 
 /// Behind ON DUPLICATE KEY UPDATE the columns of the query can be named; of its values nothing is left but those.

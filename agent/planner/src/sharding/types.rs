@@ -3,10 +3,9 @@
 //! row passes through one.
 
 use super::groups::value_of;
-use super::places::Used;
-use super::splice::{Splices, Text, quoted_name};
+use super::splice::{Text, quoted_name};
 use super::{Column, ColumnKind, Statement};
-use crate::syntax::names::{ColumnName, Owner, Value};
+use crate::syntax::names::Owner;
 use crate::syntax::{Literal, NodeId, NodeKind};
 
 /// Ends a derived table. Without the limit MySQL would ask the statement's conditions inside once more, in words of its own: there a 0
@@ -61,45 +60,6 @@ fn lost_type(statement: &Statement<'_>, column: &Column) -> Option<String> {
     match &definition[..] {
         "tinyint(1)" => Some("BOOL".to_owned()),
         _ => definition.ends_with("zerofill").then(|| definition.clone()),
-    }
-}
-
-/// MySQL gives a derived table keys of its own, and in one of numbers it fails to look up a text that is no clean number, though both
-/// may be equal. A sum has no key.
-pub fn put_sums(statement: &Statement<'_>, all: &[Used<'_>], splices: &mut Splices) {
-    use ColumnKind::{Bit, Decimal, Double, Float, Named};
-    let Statement {
-        tree, sql, names, ..
-    } = statement;
-    let kind = |column: ColumnName| {
-        let origin = names.origin(tree, sql, column);
-        Some(
-            all.iter()
-                .find(|it| it.id == origin.table)?
-                .column(statement, &origin.name.name_of(sql))?
-                .kind,
-        )
-    };
-    for fact in names
-        .facts
-        .iter()
-        .filter(|it| tree.kind(it.condition.node) != NodeKind::Using)
-    {
-        let Value::Column(other) = fact.value else {
-            continue;
-        };
-        for (own, other) in [(fact.column, other), (other, fact.column)] {
-            let misses = match (kind(own), kind(other)) {
-                (Some(Bit | Decimal), None) | (Some(Bit), Some(Decimal | Double | Float)) => true,
-                (Some(Bit | Decimal | Double | Float), Some(other)) => {
-                    other.is_string() || other == Named
-                }
-                _ => false,
-            };
-            if misses && own.table != other.table {
-                splices.replace(own.name, [own.name.of(sql), b" + 0"].concat());
-            }
-        }
     }
 }
 

@@ -1,0 +1,112 @@
+//! Forms that MySQL answers otherwise over a derived table than over a stored one. Each is written so that it does not, or refused.
+
+use super::groups::{key_of, value_of};
+use super::places::Used;
+use super::refusal::construct;
+use super::splice::Splices;
+use super::stars::Named as Columns;
+use super::{ColumnKind, Refusal, Statement};
+use crate::syntax::NodeKind;
+use crate::syntax::names::{ColumnName, Value};
+
+/// For a statement that reads a union of shards.
+pub fn put_remedies(
+    statement: &Statement<'_>,
+    all: &[Used<'_>],
+    splices: &mut Splices,
+) -> Result<(), Refusal> {
+    put_sums(statement, all, splices);
+    put_decimals(statement, all, splices);
+    check_rollups(statement)
+}
+
+/// MySQL gives a derived table keys of its own, and in one of numbers it fails to look up a text that is no clean number, though both
+/// may be equal. A sum has no key.
+fn put_sums(statement: &Statement<'_>, all: &[Used<'_>], splices: &mut Splices) {
+    use ColumnKind::{Bit, Decimal, Double, Float, Named};
+    let Statement {
+        tree, sql, names, ..
+    } = statement;
+    let kind = |column: ColumnName| {
+        let origin = names.origin(tree, sql, column);
+        Some(
+            all.iter()
+                .find(|it| it.id == origin.table)?
+                .column(statement, &origin.name.name_of(sql))?
+                .kind,
+        )
+    };
+    for fact in names
+        .facts
+        .iter()
+        .filter(|it| tree.kind(it.condition.node) != NodeKind::Using)
+    {
+        let Value::Column(other) = fact.value else {
+            continue;
+        };
+        for (own, other) in [(fact.column, other), (other, fact.column)] {
+            let misses = match (kind(own), kind(other)) {
+                (Some(Bit | Decimal), None) | (Some(Bit), Some(Decimal | Double | Float)) => true,
+                (Some(Bit | Decimal | Double | Float), Some(other)) => {
+                    other.is_string() || other == Named
+                }
+                _ => false,
+            };
+            if misses && own.table != other.table {
+                splices.replace(own.name, [own.name.of(sql), b" + 0"].concat());
+            }
+        }
+    }
+}
+
+/// Where the column of `> ALL (..)` may be NULL, as those of a union may, MySQL takes the upper half of BIGINT UNSIGNED for negative.
+fn put_decimals(statement: &Statement<'_>, all: &[Used<'_>], splices: &mut Splices) {
+    let tree = statement.tree;
+    let nodes = tree.descendants(tree.root());
+    for node in nodes.filter(|it| matches!(tree.kind(*it), NodeKind::Quantified { .. })) {
+        let mut inner = tree.descendants(node);
+        let list = inner.find(|it| tree.kind(*it) == NodeKind::SelectList);
+        let Some(item) = list.and_then(|it| tree.children(it).next()) else {
+            continue;
+        };
+        let value = value_of(tree, item);
+        let Some((table, column)) = (Columns { statement, all }).stored(value) else {
+            continue;
+        };
+        // One server does the same with a column that may be NULL anyway.
+        let is_nullable =
+            column.default.as_deref() == Some("NULL") || statement.names.table(table).null_supplied;
+        let is_wide =
+            matches!(column.kind, ColumnKind::Integer { max, .. } if max > i64::MAX.into());
+        if is_wide && !is_nullable {
+            splices.insert(tree.span(value).start, "CAST(");
+            splices.insert(tree.span(value).end, " AS DECIMAL(20))");
+        }
+    }
+}
+
+/// The sums of a constant key get NULL or the constant, and times in a union their date or none, by the server's plan.
+fn check_rollups(statement: &Statement<'_>) -> Result<(), Refusal> {
+    let tree = statement.tree;
+    for block in &statement.names.blocks {
+        let Some(group) = tree.child(block.node, |it| it == NodeKind::GroupBy { rollup: true })
+        else {
+            continue;
+        };
+        let is_constant = |node| {
+            let mut parts = tree.descendants(key_of(statement, block, node));
+            !parts.any(|it| matches!(tree.kind(it), NodeKind::Column | NodeKind::Star))
+        };
+        if tree.children(group).any(is_constant) {
+            return construct(
+                "WITH ROLLUP of a constant, over several shards; leave it out of GROUP BY",
+            );
+        }
+        if !tree.children(block.query).any(|it| it == block.node) {
+            return construct(
+                "WITH ROLLUP in a part of UNION, over several shards; write that part as SELECT * FROM (..) AS part",
+            );
+        }
+    }
+    Ok(())
+}
