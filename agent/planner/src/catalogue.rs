@@ -37,7 +37,7 @@ use crate::statement::{Kind, Statement};
 use crate::syntax::Modes;
 use crate::token::{Span, TokenKind};
 
-pub use definition::Definition;
+pub use definition::{Definition, defined_table};
 pub use renames::Renames;
 pub use session::{Fact, with_facts};
 

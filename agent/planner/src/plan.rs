@@ -112,7 +112,7 @@ fn access(statement: &Statement) -> Access {
 #[must_use]
 pub fn is_of_router(assignment: &Assignment) -> bool {
     let name = assignment.name.as_slice();
-    let is_of_vitess = matches!(name, b"transaction_mode" | b"query_timeout");
+    let is_of_vitess = matches!(name, b"transaction_mode" | b"query_timeout" | b"workload");
     assignment.scope != Scope::User && (is_of_vitess || name.starts_with(b"vitrail_"))
 }
 

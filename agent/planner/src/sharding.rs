@@ -9,6 +9,7 @@ mod by_key;
 mod column;
 mod computed;
 mod conflict;
+mod consistent;
 mod copies;
 mod dependents;
 mod dialogue;
@@ -57,6 +58,7 @@ use crate::vschema::CompiledKeyspace;
 
 pub use arms::ROWS_SHIPPED_MAX;
 pub use column::{Column, ColumnKind};
+pub use consistent::{Entries, Leftovers};
 pub use dialogue::ROWS_ASKED_MAX;
 use dialogue::{Dialogue, Settled};
 pub use literal::{Written, literal};
@@ -116,6 +118,11 @@ pub trait Catalog {
     /// Whether a statement may go to all shards because no condition narrows it.
     fn may_scatter(&self, _keyspace: &str) -> bool {
         true
+    }
+
+    /// Whether a query of several shards does without those of this replica set.
+    fn is_left_out(&self, _set: usize) -> bool {
+        false
     }
 }
 
@@ -218,6 +225,12 @@ pub enum StepKind {
     /// A statement as a client might send it, to be planned in its turn, when those before it are done. It may name keyspaces that the
     /// client's text does not.
     Statement(Vec<u8>),
+    /// The same for the table of a consistent lookup, in a transaction that commits ahead of the client's.
+    Lookup(Vec<u8>),
+    /// These are to be deleted after the commit: see [`Leftovers`].
+    Leave(Entries),
+    /// These will lead to other places.
+    TakeOver(Entries),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -234,6 +247,8 @@ pub enum Question {
     },
     /// The rows of a query as a client might send it, in the statement's own transaction; [`ROWS_ASKED_MAX`] at most.
     Rows(Vec<u8>),
+    /// The same in the transaction of [`StepKind::Lookup`].
+    Lookup(Vec<u8>),
 }
 
 /// What was found out, in the order of the questions; columns and keys are in the catalog.
@@ -353,7 +368,7 @@ impl Context<'_> {
             if let Some(next) = sequence::next(statement) {
                 return next;
             }
-            if let Some(text) = copies::with_sources(statement)? {
+            if let Some(text) = restated(statement)? {
                 return statement.again(&text, Settled::default());
             }
             if let Some(answer) = vindex_table::route(statement) {
@@ -369,6 +384,22 @@ impl Context<'_> {
                 _ => read::route(statement),
             }
         })
+    }
+}
+
+/// The text that is planned in the place of this one, if there is another.
+fn restated(statement: &Statement<'_>) -> Result<Option<Vec<u8>>, Refusal> {
+    // No server knows `USE VINDEX (a)`, and every vindex that can narrow the shards does.
+    let tree = statement.tree;
+    let mut splices = splice::Splices::default();
+    for node in tree.descendants(tree.root()) {
+        if tree.kind(node) == NodeKind::VindexHints {
+            splices.replace(tree.span(node), Vec::new());
+        }
+    }
+    match splices.is_empty() {
+        true => copies::with_sources(statement),
+        false => Ok(Some(splices.apply(statement.sql).bytes)),
     }
 }
 
@@ -422,7 +453,7 @@ struct Known<'a>(&'a dyn Catalog);
 
 impl Columns for Known<'_> {
     fn has(&self, schema: Option<&[u8]>, table: &[u8], column: &[u8]) -> Option<bool> {
-        let keyspace = self.0.keyspace(schema)?;
+        let (keyspace, _) = places::home(self.0, schema)?;
         let columns = self.0.columns(keyspace.name, table)?;
         let is_same = |it: &Column| it.name.as_bytes().eq_ignore_ascii_case(column);
         Some(columns.iter().any(is_same))

@@ -27,7 +27,7 @@ pub use directive::Directives;
 pub use explain::plan;
 pub use like::Like;
 pub use listing::{keyspaces, table_vindexes, tables, vindexes};
-pub use target::{Place, Target};
+pub use target::{Place, Target, in_shard};
 pub use usage::keys;
 pub use vindex_query::{ShardRange, VindexQuery};
 

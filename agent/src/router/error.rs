@@ -51,6 +51,8 @@ pub enum RouterError {
         "vitrail: the transaction was rolled back because the primary of {replica_set} was replaced; send ROLLBACK and repeat the transaction"
     )]
     TransactionLost { replica_set: String },
+    #[error("vitrail: {0} has no server that answers; rows of its shards may be missing")]
+    LeftOut(String),
     #[error(
         "vitrail: it is not known whether the transaction was committed when the connection to the primary of {replica_set} broke; send ROLLBACK, and read before you repeat anything"
     )]
@@ -301,7 +303,7 @@ impl RouterError {
             Self::TransactionLost { .. } => TRANSACTION_LOST,
             Self::TransactionTooLong { .. } => TRANSACTION_TOO_LONG,
             Self::SessionStateLost { .. } => SESSION_STATE_LOST,
-            Self::NoPrimary { .. } => NO_PRIMARY,
+            Self::NoPrimary { .. } | Self::LeftOut(_) => NO_PRIMARY,
             Self::HoldFull { .. } => HOLD_FULL,
             Self::PoolExhausted { .. } | Self::QueueTooLong { .. } => POOL_EXHAUSTED,
             Self::NoReplica { .. } => NO_REPLICA,

@@ -5,6 +5,7 @@
 pub mod analysis;
 pub mod bound;
 pub mod catalogue;
+mod chosen;
 pub mod diagnostics;
 pub mod dynamic;
 pub mod explain;
@@ -17,12 +18,14 @@ pub mod keyspaces;
 pub mod legs;
 pub mod limits;
 pub mod local;
+mod lookups;
 pub mod memory;
 pub mod merge;
 pub mod origins;
 pub mod prepared;
 pub mod processes;
 pub mod query;
+mod questions;
 pub mod replies;
 pub mod reports;
 pub mod restate;
@@ -51,7 +54,7 @@ use vt_wire::scanner::{Answer, Summary};
 use super::Shared;
 use super::digests::{DigestId, Outcome};
 use super::error::RouterError;
-use super::executor::route::shard;
+use super::executor::route::shards;
 use super::executor::sink::Goal;
 use super::executor::{Failure, Request, Worker, settle, single};
 use super::memory::Share;
@@ -377,7 +380,7 @@ impl Session {
             // Another may begin by the same text.
             self.transaction_since = None;
         }
-        if !self.legs.is_empty() {
+        if !self.legs.is_empty() || self.legs.leftovers.is_some() {
             if let Some(what) = request.savepoint {
                 return Box::pin(self.savepoint_on_legs(request, what, sequence)).await;
             }
@@ -416,7 +419,9 @@ impl Session {
     ) -> Result<Summary, Failure> {
         let started = Instant::now();
         self.worker.metrics.count_query(kind);
-        if self.state.variables.is_single {
+        // What is committed ahead changes no answer without the rows.
+        let is_single = self.state.variables.is_single && !self.legs.is_ahead;
+        if is_single {
             self.check_writer(request)?;
         }
         self.diagnostics = None;
@@ -432,7 +437,7 @@ impl Session {
         if !self.legs.is_empty() {
             Box::pin(self.after_one(&result)).await;
         }
-        if self.state.variables.is_single {
+        if is_single {
             self.note_writer(request);
         }
         let elapsed = started.elapsed();
@@ -510,7 +515,7 @@ impl Session {
             keyspace, range, ..
         } = &database
         {
-            shard(&self.worker.topology.load(), keyspace, range)?;
+            shards(&self.worker.topology.load(), keyspace, range)?;
         }
         if self.state.pins.diagnostics && !self.state.is_bound() {
             // As on a server, nothing of the statement before can be asked for any more.

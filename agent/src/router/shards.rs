@@ -5,6 +5,7 @@ pub mod rules;
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, HashMap};
+use std::ops::Range;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -120,6 +121,8 @@ impl Shards {
             named: named.iter().filter_map(|name| find(name)).collect(),
             sources: Vec::new(),
             may_scatter: true,
+            left_out: Vec::new(),
+            chosen: None,
             rows_shipped_max: ROWS_SHIPPED_MAX,
         }
     }
@@ -171,8 +174,12 @@ impl Shards {
     ) -> Known {
         let text = route.vschema.as_deref();
         let compiled = text.and_then(|text| {
-            let parsed = vschema::Keyspace::parse(text).ok()?;
-            parsed.document.compile().ok()
+            let mut document = vschema::Keyspace::parse(text).ok()?.document;
+            if document.tables.values().any(|it| !it.source.is_empty()) {
+                let all = rules::Ready::of(snapshot);
+                all.rules.qualify_sources(&mut document);
+            }
+            document.compile().ok()
         });
         let shards = route.shards.iter().map(|shard| Shard {
             schema: shard.schema.clone(),
@@ -373,9 +380,13 @@ impl Shards {
 pub struct Seen {
     own: Option<Rc<Known>>,
     named: Vec<Rc<Known>>,
-    /// Those in which reference tables have their sources.
+    /// Those in which reference tables have their sources, and lookups their tables.
     sources: Vec<Rc<Known>>,
     pub may_scatter: bool,
+    /// Replica sets that a query of several shards does without.
+    pub left_out: Vec<usize>,
+    /// The shards of its own keyspace that the session's database names.
+    pub chosen: Option<Range<usize>>,
     pub rows_shipped_max: usize,
 }
 
@@ -420,12 +431,27 @@ impl Seen {
         self.named
             .iter()
             .all(|it| it.route.name == first.route.name)
-            .then_some(first)
+            .then_some(&**first)
+            .filter(|_| self.chosen.is_none())
     }
 
     fn find(&self, keyspace: &str) -> Option<&Rc<Known>> {
         let mut all = self.own.iter().chain(&self.named).chain(&self.sources);
         all.find(|it| it.route.name.as_str() == keyspace)
+    }
+
+    #[must_use]
+    pub fn has(&self, keyspace: &str) -> bool {
+        self.find(keyspace).is_some()
+    }
+
+    /// Where the shards of sharded keyspaces are, with the numbers of their replica sets.
+    #[must_use]
+    pub fn targets(&self) -> Vec<(usize, Target)> {
+        let all = self.own.iter().chain(&self.named);
+        let sharded = all.filter(|it| it.vschema.is_some());
+        let shards = sharded.flat_map(|it| it.shards.iter().zip(&*it.targets));
+        shards.map(|(shard, it)| (shard.set, it.clone())).collect()
     }
 
     /// What to rename in answers, if a keyspace is sharded.
@@ -441,14 +467,17 @@ impl Seen {
     pub fn home(&self) -> Option<Home<'_>> {
         let own = self.own.as_ref().filter(|it| it.vschema.is_some());
         let known = match &self.named[..] {
-            [only] => Some(only),
+            [only] if self.chosen.is_none() => Some(only),
             _ => own,
         };
         let known = known.filter(|it| it.vschema.is_some()).or(own)?;
         Some(Home {
             keyspace: known.route.name.as_str(),
             vschema: known.vschema.as_deref()?,
-            shards: &known.shards,
+            shards: match &self.chosen {
+                Some(chosen) => known.shards.get(chosen.clone())?,
+                None => &known.shards,
+            },
             names: &known.names,
         })
     }
@@ -493,19 +522,16 @@ impl Catalog for Seen {
 
     fn range(&self, keyspace: &str, shard: usize) -> Option<(Vec<u8>, Vec<u8>)> {
         let range = &self.find(keyspace)?.route.shards.get(shard)?.range;
-        let bytes = |hex: &str| {
-            (0..hex.len())
-                .step_by(2)
-                .map(|at| u8::from_str_radix(hex.get(at..at + 2)?, 16).ok())
-                .collect::<Option<_>>()
-        };
-        let range = range.to_string();
-        let (from, to) = range.split_once('-')?;
-        bytes(from).zip(bytes(to))
+        let (from, to) = range.bounds();
+        Some((from.to_vec(), to.to_vec()))
     }
 
     fn may_scatter(&self, _keyspace: &str) -> bool {
         self.may_scatter
+    }
+
+    fn is_left_out(&self, set: usize) -> bool {
+        self.left_out.contains(&set)
     }
 
     fn rows_shipped_max(&self) -> usize {

@@ -21,6 +21,10 @@ pub struct Variables {
     pub no_scatter: Option<u64>,
     /// `transaction_mode = 'single'`: a transaction writes to one replica set.
     pub is_single: bool,
+    /// 1: a session that has chosen a shard may insert there.
+    pub targeted_writes: Option<u64>,
+    /// One of [`WORKLOADS`]. Vitess streams by it; here answers always stream.
+    pub workload: Option<&'static str>,
 }
 
 /// How the router is configured.
@@ -37,12 +41,15 @@ const REPLICA_LAG: &str = "vitrail_replica_lag_max_ms";
 const READ_WAIT: &str = "vitrail_read_wait_ms";
 /// As `max_execution_time` of a server.
 const QUERY_TIMEOUT_MS_MAX: u64 = u32::MAX as u64;
-const NAMES: [(&str, Variable); 5] = [
+const WORKLOADS: [&str; 3] = ["OLTP", "OLAP", "DBA"];
+const NAMES: [(&str, Variable); 7] = [
     (REPLICA_LAG, Variable::ReplicaLag),
     (READ_WAIT, Variable::ReadWait),
     ("query_timeout", Variable::QueryTimeout),
     ("vitrail_no_scatter", Variable::NoScatter),
     ("transaction_mode", Variable::TransactionMode),
+    ("vitrail_targeted_writes", Variable::TargetedWrites),
+    ("workload", Variable::Workload),
 ];
 /// Longer texts ask for more than one variable.
 const ASKED_LENGTH_MAX: usize = 64;
@@ -72,6 +79,16 @@ impl Variables {
             Some(Variable::ReadWait) => (&mut self.read_wait_ms, READ_WAIT_MS_MAX),
             Some(Variable::QueryTimeout) => (&mut self.query_timeout_ms, QUERY_TIMEOUT_MS_MAX),
             Some(Variable::NoScatter) => (&mut self.no_scatter, 1),
+            Some(Variable::TargetedWrites) => (&mut self.targeted_writes, 1),
+            Some(Variable::Workload) => {
+                let choices = "'oltp', 'olap' or 'dba'";
+                let value = unquote(value).to_ascii_uppercase();
+                self.workload = match WORKLOADS.iter().find(|it| it.as_bytes() == value) {
+                    None if value == b"DEFAULT" => None,
+                    found => Some(found.ok_or(RouterError::WrongChoice { name, choices })?),
+                };
+                return Ok(());
+            }
             Some(Variable::TransactionMode) => {
                 let choices = "'single' or 'multi'";
                 self.is_single = match &unquote(value).to_ascii_lowercase()[..] {
@@ -117,6 +134,8 @@ impl Variables {
             Variable::ReadWait => self.read_wait(defaults).as_millis() as u64,
             Variable::QueryTimeout => self.query_timeout_ms.unwrap_or(0),
             Variable::NoScatter => self.no_scatter(defaults).into(),
+            Variable::TargetedWrites => self.targeted_writes.unwrap_or(0),
+            Variable::Workload => return self.workload.unwrap_or(WORKLOADS[0]).to_owned(),
             Variable::TransactionMode if self.is_single => return "SINGLE".to_owned(),
             Variable::TransactionMode => return "MULTI".to_owned(),
         };
@@ -132,6 +151,8 @@ pub enum Variable {
     QueryTimeout,
     NoScatter,
     TransactionMode,
+    TargetedWrites,
+    Workload,
 }
 
 /// Whether a text is `SELECT @@name` of one of them and nothing else.

@@ -465,8 +465,13 @@ impl TestRouter {
                 replica_set: snapshot.replica_sets[set].name.clone(),
             });
         }
-        let vschema = r#"{"sharded": true, "vindexes": {"hash": {"type": "hash"}}, "tables": {"product": {
-            "column_vindexes": [{"column": "id", "name": "hash"}], "auto_increment": {"column": "id", "sequence": "ids"}}}}"#;
+        let vschema = r#"{"sharded": true,
+            "vindexes": {"hash": {"type": "hash"}, "by_login": {"type": "consistent_lookup_unique", "owner": "member",
+                "params": {"table": "by_login", "from": "login", "to": "place"}}},
+            "tables": {
+                "product": {"column_vindexes": [{"column": "id", "name": "hash"}], "auto_increment": {"column": "id", "sequence": "ids"}},
+                "member": {"column_vindexes": [{"column": "id", "name": "hash"}, {"column": "login", "name": "by_login"}]},
+                "by_login": {"column_vindexes": [{"column": "login", "name": "hash"}]}}}"#;
         snapshot.keyspaces.push(Arc::new(KeyspaceRoute {
             name,
             shards,

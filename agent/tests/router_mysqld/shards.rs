@@ -1,8 +1,13 @@
 //! A keyspace of four shards on two servers, beside the same table whole. Rows 1, 2 and 3 lie on the first server, 4 and 6 on the second.
 
+#[path = "shards/lookups.rs"]
+mod lookups;
+#[path = "shards/targets.rs"]
+mod targets;
+
 use std::sync::Arc;
 
-use mysql_async::prelude::Queryable;
+use mysql_async::prelude::{FromValue, Queryable};
 use mysql_async::{Column, Conn, Row, Value};
 
 use crate::server::{Mysqld, TestRouter, code};
@@ -110,6 +115,7 @@ async fn shards_answer_as_one_server() {
     names_and_sizes(&mut bed).await;
     prepared_statements(&mut bed).await;
     long_orders(&mut bed).await;
+    lookups::follow_their_rows(&mut bed).await;
 }
 
 #[tokio::test]
@@ -117,6 +123,7 @@ async fn limits_and_errors_reach_every_server() {
     let mut bed = Bed::start().await;
     interrupts(&mut bed).await;
     failed_statements_leave_nothing(&mut bed).await;
+    lookups::outlast_half_a_commit(&mut bed).await;
     guards(&mut bed).await;
     one_replica_set_is_enough(&mut bed).await;
 }
@@ -124,6 +131,8 @@ async fn limits_and_errors_reach_every_server() {
 #[tokio::test]
 async fn rules_and_sequences_hold_in_any_keyspace() {
     let mut bed = Bed::start().await;
+    targets::choose_shards(&mut bed).await;
+    targets::do_without_a_database(&mut bed).await;
     routing_rules(&mut bed).await;
     sequences(&mut bed).await;
 }
@@ -148,6 +157,7 @@ async fn counts_and_warnings(bed: &mut Bed) {
             "SHOW WARNINGS",
             "INSERT INTO product (id) VALUES (5), (4)",
             "SHOW ERRORS",
+            "SELECT id FROM product LIMIT 1 + 1",
             end,
         ])
         .await;
@@ -375,6 +385,10 @@ async fn one_replica_set_is_enough(bed: &mut Bed) {
         .await,
         5
     );
+    let partial = "SELECT /*vt+ ALLOW_SCATTER SCATTER_ERRORS_AS_WARNINGS */ COUNT(*) FROM product";
+    assert_eq!(number(&mut bed.spread, partial).await, 2);
+    let warnings = run(&mut bed.spread, "SHOW WARNINGS").await;
+    assert!(format!("{:?}", String::from_value(warnings[0][2].clone())).contains("rs0"));
 }
 
 async fn routing_rules(bed: &mut Bed) {

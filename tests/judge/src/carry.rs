@@ -7,8 +7,8 @@ use mysql_async::Conn;
 use mysql_async::prelude::Queryable;
 use vt_planner::LexOptions;
 use vt_planner::sharding::{
-    Answer, Column, Keys, Merged, Part, Plan, Question, Refusal, Route, Step, StepKind, Written,
-    literal, merged, route,
+    Answer, Column, Keys, Leftovers, Merged, Part, Plan, Question, Refusal, Route, Step, StepKind,
+    Written, literal, merged, route,
 };
 use vt_planner::syntax::Modes;
 
@@ -31,6 +31,7 @@ pub struct Carrier {
     pub reached: BTreeSet<String>,
     /// The planner ended the last statement itself.
     pub has_refused: bool,
+    leftovers: Leftovers,
 }
 
 /// Why a statement ends early.
@@ -56,6 +57,7 @@ impl Carrier {
             sent: Vec::new(),
             reached: BTreeSet::new(),
             has_refused: false,
+            leftovers: Leftovers::default(),
         }
     }
 
@@ -64,12 +66,25 @@ impl Carrier {
         self.sent.clear();
         self.reached.clear();
         self.numbers = FIRST_NUMBER;
-        let done = self.statement(sql).await;
+        self.leftovers = Leftovers::default();
+        let mut done = self.statement(sql).await;
+        if done.is_ok() {
+            done = self.tidy().await.and(done);
+        }
         self.has_refused = matches!(done, Err(End::Refused(_)));
+        let mut syntax_error = None;
+        if let Err(End::Refused(Refusal::Syntax(_))) = done {
+            let said = run(&mut self.conn, &[b"EXPLAIN ", sql].concat()).await?;
+            syntax_error = Some(said).filter(|it| it.code() == Some(1064));
+        }
         let failed = match done {
             Ok(outcome) => return Ok(outcome),
             Err(End::Broken(error)) => return Err(error),
             Err(End::Failed(outcome)) => outcome,
+            Err(End::Refused(Refusal::Syntax(_))) if let Some(error) = &syntax_error => {
+                self.has_refused = false;
+                error.clone()
+            }
             Err(End::Refused(refusal)) => Outcome::Failed {
                 code: refusal.code(),
                 message: refusal.to_string(),
@@ -87,8 +102,31 @@ impl Carrier {
             .collect()
     }
 
+    async fn tidy(&mut self) -> Result<(), End> {
+        let reached = self.reached.clone();
+        for entries in std::mem::take(&mut self.leftovers).into_entries() {
+            let plan = self.plan(|world, answers| {
+                entries.tidy(&LexOptions::default(), Modes::default(), world, answers)
+            });
+            if let Route::Steps(steps) = plan.await?.route {
+                self.steps(&steps, &[]).await?;
+            }
+        }
+        self.reached = reached;
+        Ok(())
+    }
+
     async fn statement(&mut self, sql: &[u8]) -> Result<Outcome, End> {
-        let plan = self.plan(sql).await?;
+        let plan = self.plan(|world, answers| {
+            route(
+                sql,
+                &LexOptions::default(),
+                Modes::default(),
+                world,
+                answers,
+            )
+        });
+        let plan = plan.await?;
         // Routers merge where rows are too many to travel. Here they never are, so every other such statement is merged.
         if !plan.fetches.is_empty()
             && sql.len().is_multiple_of(2)
@@ -133,7 +171,17 @@ impl Carrier {
         for step in steps {
             let done = match &step.what {
                 StepKind::Part(part) => self.part(part, fetched).await?,
-                StepKind::Statement(sql) => Box::pin(self.statement(sql)).await?,
+                StepKind::Statement(sql) | StepKind::Lookup(sql) => {
+                    Box::pin(self.statement(sql)).await?
+                }
+                StepKind::Leave(entries) => {
+                    self.leftovers.add(entries).map_err(End::Refused)?;
+                    continue;
+                }
+                StepKind::TakeOver(entries) => {
+                    self.leftovers.check(entries).map_err(End::Refused)?;
+                    continue;
+                }
             };
             if let (Outcome::Changed(rows), true) = (done, step.counts) {
                 sum += rows * (1 + u64::from(step.twice));
@@ -165,17 +213,13 @@ impl Carrier {
         })
     }
 
-    async fn plan(&mut self, sql: &[u8]) -> Result<Plan, End> {
+    async fn plan(
+        &mut self,
+        plan: impl Fn(&World, &[Answer]) -> Result<Plan, Refusal>,
+    ) -> Result<Plan, End> {
         let mut answers = Vec::new();
         for _ in 0..QUESTIONS_MAX {
-            let plan = route(
-                sql,
-                &LexOptions::default(),
-                Modes::default(),
-                &self.world,
-                &answers,
-            )
-            .map_err(End::Refused)?;
+            let plan = plan(&self.world, &answers).map_err(End::Refused)?;
             match plan.route {
                 Route::Ask(Question::Columns { keyspace, table }) => {
                     let rows = self.describe(Column::query, &keyspace, &table).await?;
@@ -200,7 +244,7 @@ impl Carrier {
                     answers.push(Answer::Numbers(self.numbers));
                     self.numbers += count;
                 }
-                Route::Ask(Question::Rows(sql)) => {
+                Route::Ask(Question::Rows(sql) | Question::Lookup(sql)) => {
                     let Outcome::Rows { columns, rows } = Box::pin(self.statement(&sql)).await?
                     else {
                         return Err(anyhow!("a question has no rows").into());

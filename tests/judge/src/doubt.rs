@@ -26,6 +26,31 @@ pub fn by_chance(expected: &Outcome, found: &Outcome) -> Option<String> {
         })
 }
 
+/// The same of an UPDATE or DELETE that fails to store a value in a column which it does not set: the server has tried to look that value
+/// up in an index, as it does or not by the number of rows.
+pub fn by_index(sql: &str, expected: &Outcome, found: &Outcome) -> Option<String> {
+    let is_lookup = |outcome: &Outcome| {
+        let Outcome::Failed {
+            code: 1264 | 1265 | 1366,
+            message,
+        } = outcome
+        else {
+            return None;
+        };
+        let column = message.rsplit_once("for column '")?.1.split_once('\'')?.0;
+        let set = sql.split_once(" SET ").map_or("", |it| it.1);
+        let is_set = set
+            .split(" WHERE ")
+            .next()?
+            .contains(&format!("{column} = "));
+        Some(!is_set && (sql.starts_with("UPDATE") || sql.starts_with("DELETE")))
+    };
+    [expected, found]
+        .iter()
+        .any(|it| is_lookup(it) == Some(true))
+        .then(|| "a change fails where the server looks a value up in an index".to_owned())
+}
+
 fn bare(table: &str) -> &str {
     table.rsplit('.').next().unwrap_or(table)
 }

@@ -85,6 +85,15 @@ impl<'a> Definition<'a> {
     }
 }
 
+/// The first table that a definition names, without its schema.
+pub fn defined_table(sql: &[u8], options: &LexOptions) -> Option<Vec<u8>> {
+    let items: Vec<_> = Cursor::new(sql, 0, options).of_one_statement().collect();
+    let text = Words { sql, items: &items };
+    let thing = text.thing();
+    let has_table = matches!(thing, Keyword::Table | Keyword::View | Keyword::Index);
+    text.tables(thing).into_iter().next().filter(|_| has_table)
+}
+
 fn refuse<T>(what: impl Into<String>) -> Result<T, Refusal> {
     Err(Refusal::Construct(what.into()))
 }
@@ -110,6 +119,8 @@ fn refused(statement: &Statement, text: &Words<'_>, thing: Keyword) -> Option<&'
             Some("triggers that read or write other rows: these may lie in other shards")
         }
         (Kind::Ddl, K::Table | K::View | K::Index | K::Trigger) => None,
+        // A session that has chosen shards may have made them.
+        (Kind::Ddl, K::Procedure | K::Function) if text.is(0, "drop") => None,
         (Kind::Ddl, _) => Some("stored procedures, functions and events"),
         _ => Some("this statement, which changes no table"),
     }
@@ -243,6 +254,7 @@ impl Words<'_> {
             (K::Drop, K::Table | K::View) => vec![1051],
             (K::Drop, K::Index) => vec![1091],
             (K::Drop, K::Trigger) => vec![1360],
+            (K::Drop, K::Procedure | K::Function) => vec![1305],
             (K::Rename, _) => vec![1050, 1146],
             (K::Alter, K::Table) => self.done_by_actions(),
             _ => Vec::new(),

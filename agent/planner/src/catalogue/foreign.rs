@@ -36,7 +36,8 @@ fn judge(key: &ForeignKey, child: &[u8], vschema: &CompiledKeyspace) -> Result<(
         return Err("foreign_key_mode of the vschema is `disallow`");
     }
     let (Some(child), Some(parent)) = (vschema.table(child), vschema.table(&key.parent)) else {
-        return Err("the vschema does not say how both tables are sharded; apply that first");
+        // Migrations make tables before a vschema names them. Should their rows lie apart then, the server refuses those rows.
+        return Ok(());
     };
     match share_shard(key, child, parent) {
         true => Ok(()),

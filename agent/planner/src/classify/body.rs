@@ -30,7 +30,7 @@ struct Name {
     first: Span,
     parts: u32,
     expected: Expected,
-    /// Behind AS or a closing parenthesis nothing is called.
+    /// Behind AS, a closing parenthesis or the first word of a table's hint nothing is called.
     is_alias: bool,
     /// A column may stand behind the token before it.
     may_be_column: bool,
@@ -212,7 +212,8 @@ impl<'a> Scanner<'a> {
             first: item.span,
             parts: 1,
             expected,
-            is_alias: self.previous == Keyword::As || self.previous_symbol == b')',
+            is_alias: matches!(self.previous, Keyword::As | Keyword::Use | Keyword::Ignore)
+                || self.previous_symbol == b')',
             may_be_column,
         });
         if item.keyword == Keyword::None {

@@ -80,6 +80,11 @@ impl<'a> Dialogue<'a> {
         self.rows_of(self.ask(Question::Rows(sql), true)?)
     }
 
+    /// The same of the table of a consistent lookup.
+    pub fn lookup_rows(&self, sql: Vec<u8>) -> Result<&'a [Vec<Vec<u8>>], Refusal> {
+        self.rows_of(self.ask(Question::Lookup(sql), true)?)
+    }
+
     /// The same of a query that answers otherwise each time, as `SELECT UUID()` does.
     pub fn new_rows(&self, sql: Vec<u8>) -> Result<&'a [Vec<Vec<u8>>], Refusal> {
         self.rows_of(self.ask(Question::Rows(sql), false)?)

@@ -2,6 +2,7 @@
 //! collation of the table that has them.
 
 use super::column::ColumnKind;
+use super::consistent::is_apart;
 use super::given::Given;
 use super::insert::{Insert, disagreement};
 use super::keys::{Key, stored_literal};
@@ -47,9 +48,8 @@ pub fn shards(
         b" IN (",
         &found.join(&b", "[..]),
         b")",
-        lock(statement, lookup),
     ];
-    let rows = statement.dialogue.rows(sql.concat()).ok()?;
+    let rows = ask(statement, used, lookup, sql.concat()).ok()?;
     let mut shards: Vec<usize> = rows
         .iter()
         .filter_map(|row| id(statement, lookup, row.first()?))
@@ -87,19 +87,27 @@ fn written(value: crate::vindex::Value<'_>) -> Option<Vec<u8>> {
     }
 }
 
-/// How a statement that writes holds what it was told.
-fn lock(statement: &Statement<'_>, lookup: &Lookup) -> &'static [u8] {
+/// The rows of a query of the vindex's table. A statement that writes or locks holds them.
+fn ask<'a>(
+    statement: &Statement<'a>,
+    used: &Used<'_>,
+    lookup: &Lookup,
+    mut sql: Vec<u8>,
+) -> Result<&'a [Entry], Refusal> {
     let tree = statement.tree;
-    let writes = match tree.kind(tree.root()) {
-        NodeKind::Query => tree
-            .child(tree.root(), |it| matches!(it, NodeKind::Lock { .. }))
-            .is_some(),
-        _ => true,
-    };
-    match lookup.read_lock {
-        ReadLock::Exclusive if writes => b" FOR UPDATE",
-        ReadLock::Shared if writes => b" FOR SHARE",
+    let is_apart = is_apart(statement, used, lookup);
+    // NOWAIT and SKIP LOCKED need no lock to see the newest rows where those are read apart.
+    let is_lock = |it| matches!(it, NodeKind::Lock { waits, .. } if waits || !is_apart);
+    let holds =
+        tree.kind(tree.root()) != NodeKind::Query || tree.child(tree.root(), is_lock).is_some();
+    sql.extend_from_slice(match lookup.read_lock {
+        ReadLock::Exclusive if holds => b" FOR UPDATE",
+        ReadLock::Shared if holds => b" FOR SHARE",
         _ => b"",
+    });
+    match is_apart {
+        true => statement.dialogue.lookup_rows(sql),
+        false => statement.dialogue.rows(sql),
     }
 }
 
@@ -114,7 +122,7 @@ pub fn table(lookup: &Lookup, used: &Used<'_>) -> Vec<u8> {
 }
 
 /// The id that an answer tells.
-fn id(statement: &Statement<'_>, lookup: &Lookup, literal: &[u8]) -> Option<KeyspaceId> {
+pub fn id(statement: &Statement<'_>, lookup: &Lookup, literal: &[u8]) -> Option<KeyspaceId> {
     let kind = match lookup.holds_numbers && !literal.starts_with(b"x") {
         true => ColumnKind::Integer {
             min: 0,
@@ -197,9 +205,8 @@ fn found(
         b" AS l ON l.",
         &quoted(lookup.from[0].as_bytes()),
         b" = v.k",
-        lock(statement, lookup),
     ];
-    for row in statement.dialogue.rows(sql.concat())? {
+    for row in ask(statement, insert.table, lookup, sql.concat())? {
         let [index, to] = &row[..] else {
             return Err(Refusal::Confused);
         };

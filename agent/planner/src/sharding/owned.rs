@@ -1,9 +1,11 @@
 //! The tables of lookup vindexes follow the table that owns them, in its own transaction: what led to rows that are gone is deleted, then what
 //! leads to new ones is inserted, and then the rows themselves change. A value that is taken is a duplicate key there, error 1062.
+//! Consistent ones over several replica sets are kept otherwise: see `consistent`.
 
 use std::collections::BTreeSet;
 
 use super::by_key::{Change, Found, assigned};
+use super::consistent::{Keeper, ahead};
 use super::given::Given;
 use super::identity::condition;
 use super::insert::Insert;
@@ -17,7 +19,7 @@ use crate::vindex::{KeyspaceId, Lookup};
 use crate::vschema::{CompiledTable, TableVindex};
 
 /// Rows of a vindex's table in one statement.
-const ENTRIES_PER_STATEMENT: usize = 1_000;
+pub const ENTRIES_PER_STATEMENT: usize = 1_000;
 
 pub fn owned(vschema: &CompiledTable) -> impl Iterator<Item = (&TableVindex, &Lookup)> {
     let owned = vschema.vindexes.iter().filter(|it| it.is_owned);
@@ -43,12 +45,23 @@ pub fn inserted(
             let values: Vec<&[u8]> = values.collect::<Result<_, _>>()?;
             entries.extend(entry(statement, vindex, &values, id)?);
         }
-        insertion(lookup, insert.table, entries, &mut steps);
+        match Keeper::of(statement, insert.table, vindex) {
+            Some(keeper) => {
+                steps.extend(keeper.make_room(&entries, b"")?);
+                steps.extend(insertion(lookup, insert.table, entries).map(ahead));
+            }
+            None => steps.extend(insertion(lookup, insert.table, entries).map(uncounted)),
+        }
     }
     Ok(steps)
 }
 
-fn insertion(lookup: &Lookup, used: &Used<'_>, mut entries: Vec<Entry>, steps: &mut Vec<Step>) {
+fn insertion(
+    lookup: &Lookup,
+    used: &Used<'_>,
+    mut entries: Vec<Entry>,
+) -> impl Iterator<Item = Vec<u8>> {
+    let mut texts = Vec::new();
     // Two that insert the same rows do not wait for each other in a circle.
     entries.sort();
     let columns: Vec<_> = columns(lookup).map(|it| quoted(it.as_bytes())).collect();
@@ -71,23 +84,26 @@ fn insertion(lookup: &Lookup, used: &Used<'_>, mut entries: Vec<Entry>, steps: &
             let to = quoted(lookup.to.as_bytes());
             sql.extend([b" ON DUPLICATE KEY UPDATE ", &to[..], b" = ", &to].concat());
         }
-        steps.push(uncounted(sql));
+        texts.push(sql);
     }
+    texts.into_iter()
 }
 
-fn deletion(lookup: &Lookup, used: &Used<'_>, entries: &[Entry], steps: &mut Vec<Step>) {
+pub fn deletion(
+    lookup: &Lookup,
+    used: &Used<'_>,
+    entries: &[Entry],
+) -> impl Iterator<Item = Vec<u8>> {
     let columns: Vec<String> = columns(lookup).map(str::to_owned).collect();
-    for entries in entries.chunks(ENTRIES_PER_STATEMENT) {
+    let table = table(lookup, used);
+    entries.chunks(ENTRIES_PER_STATEMENT).map(move |entries| {
         let rows: Vec<&[Vec<u8>]> = entries.iter().map(Vec::as_slice).collect();
         let condition = condition(&columns, &columns[..1], &rows);
-        let table = table(lookup, used);
-        steps.push(uncounted(
-            [b"DELETE FROM ", &table[..], b" WHERE ", &condition].concat(),
-        ));
-    }
+        [b"DELETE FROM ", &table[..], b" WHERE ", &condition].concat()
+    })
 }
 
-fn columns(lookup: &Lookup) -> impl Iterator<Item = &str> {
+pub fn columns(lookup: &Lookup) -> impl Iterator<Item = &str> {
     let from = lookup.from.iter().map(String::as_str);
     from.chain([lookup.to.as_str()])
 }
@@ -157,9 +173,24 @@ pub fn change(
             columns: &columns,
             rows: &rows,
         };
-        let (gone, new) = follower.entries()?;
-        deletion(lookup, used, &gone, &mut steps);
-        insertion(lookup, used, new, &mut insertions);
+        let mut turn = follower.turn()?;
+        if let Some(keeper) = Keeper::of(statement, used, vindex) {
+            let leaving = match &turn.leaving[..] {
+                [] => Vec::new(),
+                rows => change.condition(rows),
+            };
+            steps.extend(keeper.leave(&turn.gone));
+            insertions.extend(keeper.make_room(&turn.new, &leaving)?);
+            insertions.extend(insertion(lookup, used, turn.new).map(ahead));
+            continue;
+        }
+        if !lookup.is_unique && !turn.gone.is_empty() {
+            turn.kept.extend(follower.kept()?);
+            let is_free = |it: &Entry| it.last().is_none_or(|id| !turn.kept.contains(id));
+            turn.gone.retain(is_free);
+        }
+        steps.extend(deletion(lookup, used, &turn.gone).map(uncounted));
+        insertions.extend(insertion(lookup, used, turn.new).map(uncounted));
     }
     steps.extend(insertions);
     let settled = Settled {
@@ -179,25 +210,36 @@ struct Follower<'s, 'a> {
     rows: &'s [Found<'a>],
 }
 
-impl Follower<'_, '_> {
+/// What becomes of the rows of a vindex's table.
+#[derive(Default)]
+struct Turn<'s, 'a> {
+    /// They lead to rows no more.
+    gone: Vec<Entry>,
+    /// The rows that they led to.
+    leaving: Vec<&'s Found<'a>>,
+    new: Vec<Entry>,
+    /// The ids of rows whose entry stays.
+    kept: BTreeSet<Vec<u8>>,
+}
+
+impl<'s, 'a> Follower<'s, 'a> {
     fn old_value<'v>(&self, row: &'v Found<'_>, column: &str) -> &'v [u8] {
         let place = self.columns.iter().position(|it| it == column);
         let value = place.and_then(|it| row.more.get(it));
         value.map(Vec::as_slice).unwrap_or_default()
     }
 
-    /// What leads to rows no more, and what has to lead to them.
-    fn entries(&self) -> Result<(Vec<Entry>, Vec<Entry>), Refusal> {
+    fn turn(&self) -> Result<Turn<'s, 'a>, Refusal> {
         let Follower { change, vindex, .. } = self;
         let statement = change.statement;
-        let (mut gone, mut new, mut kept) = (Vec::new(), Vec::new(), BTreeSet::new());
+        let mut turn = Turn::default();
         for row in self.rows {
             let id = change.id(row)?;
             let names = vindex.columns.iter();
             let before: Vec<_> = names.map(|it| self.old_value(row, it)).collect();
             let before = entry(statement, vindex, &before, &id)?;
             if change.is_delete() {
-                gone.extend(before);
+                turn.gone.extend(before);
                 continue;
             }
             let id = change.new_id(row)?;
@@ -208,18 +250,15 @@ impl Follower<'_, '_> {
             });
             let after = entry(statement, vindex, &after.collect::<Vec<_>>(), &id)?;
             match before == after {
-                true => kept.extend(before.and_then(|mut it| it.pop())),
+                true => turn.kept.extend(before.and_then(|mut it| it.pop())),
                 false => {
-                    gone.extend(before);
-                    new.extend(after);
+                    turn.gone.extend(before);
+                    turn.leaving.push(row);
+                    turn.new.extend(after);
                 }
             }
         }
-        if !vindex.vindex.is_unique() && !gone.is_empty() {
-            kept.extend(self.kept()?);
-            gone.retain(|it| it.last().is_none_or(|id| !kept.contains(id)));
-        }
-        Ok((gone, new))
+        Ok(turn)
     }
 
     /// The ids at which other rows with such a value stay: what leads there has to stay, too. It may lead to nothing; that does no harm.

@@ -1,11 +1,14 @@
 //! In which shards the rows of each table lie that matter to a statement. Too many shards are never wrong.
 
 use super::column::{Column, ColumnKind};
-use super::groups::value_of;
-use super::{Keyspace, Question, Refusal, Statement, lookup, narrow};
-use crate::syntax::names::{Block, ColumnName, Fact, Owner, Place, Source, TableId, Value};
+use super::refusal::construct;
+use super::{Catalog, Keyspace, Question, Refusal, Statement, lookup, narrow};
+use crate::syntax::names::{
+    Block, ColumnName, Fact, Owner, Place, Source, TableId, Value, gathers,
+};
 use crate::syntax::{JoinKind, NodeId, NodeKind};
 use crate::vindex::{Destination, Function, Lookup};
+use crate::vitess::Target;
 use crate::vschema::{CompiledTable, TableKind};
 
 /// A table of a keyspace where the statement uses it.
@@ -66,6 +69,14 @@ pub fn used<'a>(statement: &Statement<'a>) -> Result<Vec<Used<'a>>, Refusal> {
         all[index] = used;
     }
     follow_joins(statement, &mut all);
+    for used in all.iter_mut().filter(|it| it.shards.len() > 1) {
+        let shards = used.keyspace.shards;
+        let is_there = |it: &usize| !statement.catalog.is_left_out(shards[*it].set);
+        // With nothing left, the statement fails as any other.
+        if used.shards.iter().any(is_there) {
+            used.shards.retain(is_there);
+        }
+    }
     let is_insert = matches!(
         statement.tree.kind(statement.tree.root()),
         NodeKind::Insert { .. }
@@ -94,7 +105,7 @@ pub fn stored<'a>(statement: &Statement<'a>) -> Result<Vec<Used<'a>>, Refusal> {
             continue;
         };
         let schema = schema.map(|it| it.name_of(statement.sql));
-        let Some(keyspace) = statement.catalog.keyspace(schema.as_deref()) else {
+        let Some((keyspace, chosen)) = home(statement.catalog, schema.as_deref()) else {
             continue;
         };
         let name = name.name_of(statement.sql).into_owned();
@@ -105,7 +116,7 @@ pub fn stored<'a>(statement: &Statement<'a>) -> Result<Vec<Used<'a>>, Refusal> {
                 table: String::from_utf8_lossy(&name).into_owned(),
             })?),
         };
-        let used = Used {
+        let mut used = Used {
             is_narrowed: false,
             id: TableId(index),
             keyspace,
@@ -114,9 +125,53 @@ pub fn stored<'a>(statement: &Statement<'a>) -> Result<Vec<Used<'a>>, Refusal> {
             shards: (0..keyspace.shards.len()).collect(),
             is_copied: table.is_some_and(|it| matches!(it.kind, TableKind::Reference { .. })),
         };
+        if let Some(target) = chosen {
+            choose(statement, &mut used, &target)?;
+        }
         all.push(used);
     }
     Ok(all)
+}
+
+/// The keyspace that a qualifier means, and the qualifier if it names some of its shards: `shop:-80`, `shop[40-c0]`.
+pub fn home<'a>(
+    catalog: &'a dyn Catalog,
+    schema: Option<&[u8]>,
+) -> Option<(Keyspace<'a>, Option<Target>)> {
+    if let Some(keyspace) = catalog.keyspace(schema) {
+        return Some((keyspace, None));
+    }
+    let target = Target::of_shards(schema?)?;
+    Some((
+        catalog.keyspace(Some(target.keyspace.as_bytes()))?,
+        Some(target),
+    ))
+}
+
+/// Leaves the shards that a qualifier names. They have to be whole.
+fn choose(statement: &Statement<'_>, used: &mut Used<'_>, target: &Target) -> Result<(), Refusal> {
+    let Statement { tree, names, .. } = statement;
+    let is_insert = matches!(tree.kind(tree.root()), NodeKind::Insert { .. });
+    if is_insert || names.tables.len() > 1 || used.is_copied {
+        return construct(
+            "shards in the name of a table, unless a SELECT, UPDATE or DELETE names this table alone and it is no reference",
+        );
+    }
+    let keyspace = used.keyspace;
+    let whole = target.place.bounds().and_then(|(from, to)| {
+        let shards = (keyspace.owners)(&from, &to);
+        let range = |shard: &usize| statement.catalog.range(keyspace.name, *shard);
+        let (first, last) = (range(shards.first()?)?, range(shards.last()?)?);
+        (first.0 == *from && last.1 == *to).then_some(shards)
+    });
+    used.shards = whole.ok_or_else(|| {
+        Refusal::Unrouted(format!(
+            "no shards of {} make up the range in the table's name; see SHOW VITESS_SHARDS",
+            keyspace.name
+        ))
+    })?;
+    used.is_narrowed = true;
+    Ok(())
 }
 
 /// Leaves the shards that constants of the statement lead to.
@@ -125,7 +180,8 @@ fn limit(statement: &Statement<'_>, all: &[Used<'_>], used: &mut Used<'_>) {
         return;
     };
     if let Some(id) = &table.pinned {
-        used.shards = (used.keyspace.owners)(id, &id.next());
+        let own = (used.keyspace.owners)(id, &id.next());
+        used.shards.retain(|it| own.contains(it));
         return;
     }
     if !used.is_copied && narrow::is_impossible(statement, used) {
@@ -240,22 +296,26 @@ fn links(statement: &Statement<'_>) -> Vec<(ColumnName, ColumnName)> {
             name: tree.span(tree.children(column.node).last()?),
         })
     };
+    let mut links: Vec<_> = equal.collect();
     let conditions = names.blocks.iter().flat_map(|it| &it.conditions);
-    let among = conditions
-        .filter(|it| {
-            it.place == Place::Where && tree.kind(it.node) == NodeKind::In { negated: false }
-        })
-        .filter_map(|it| {
-            let query = tree
-                .children(tree.child(it.node, |it| it == NodeKind::Subquery)?)
-                .next()?;
-            let select = tree.child(query, |it| matches!(it, NodeKind::Select { .. }))?;
-            let item = tree
-                .children(tree.child(select, |it| it == NodeKind::SelectList)?)
-                .next()?;
-            own(tree.children(it.node).next()?).zip(own(value_of(tree, item)))
-        });
-    equal.chain(among).collect()
+    for condition in conditions.filter(|it| it.place == Place::Where) {
+        let sides: Vec<NodeId> = tree.children(condition.node).collect();
+        let (NodeKind::In { negated: false }, [left, right]) =
+            (tree.kind(condition.node), &sides[..])
+        else {
+            continue;
+        };
+        let is_query = tree.kind(*right) == NodeKind::Subquery;
+        let (true, Some(outer), Some(inner)) = (is_query, own(*left), names.listed(tree, *right))
+        else {
+            continue;
+        };
+        links.push((outer, inner));
+        if !gathers(tree, *right) {
+            links.push((inner, outer));
+        }
+    }
+    links
 }
 
 /// The lookup vindex that has one place for each number of the column.

@@ -8,7 +8,7 @@ use super::rename::{Rename, renamed};
 use super::splice::qualified;
 use crate::syntax::names::{Names, Source, TableId};
 use crate::syntax::{Modes, Problem, parse_from};
-use crate::vschema::{TableName, Vschema};
+use crate::vschema::{Keyspace, TableName, Vschema};
 use crate::{LexOptions, Lexer, Span};
 
 /// So many words tell what a statement is about.
@@ -115,6 +115,39 @@ impl Rules {
         Ok((!renames.is_empty()).then(|| renamed(sql, &tree, &names, &renames)))
     }
 
+    /// The keyspace that a session without a database means where there is no other.
+    pub fn only(&self) -> Option<&str> {
+        let mut all = self.vschema.keyspaces.iter();
+        let first = all.next().filter(|it| !it.1.require_explicit_routing)?;
+        all.next().is_none().then_some(first.0)
+    }
+
+    /// The keyspace of a definition in a session without a database: that which has the table, or the only one.
+    pub fn home(&self, table: Option<&[u8]>) -> Option<&str> {
+        let found = table.and_then(|it| {
+            let name = TableName {
+                keyspace: None,
+                table: String::from_utf8_lossy(it).into_owned(),
+            };
+            self.vschema.find_table(&name).ok()
+        });
+        found.map(|it| it.0).or(self.only())
+    }
+
+    /// Gives the sources of a keyspace's reference tables their keyspaces, where these are left out.
+    pub fn qualify_sources(&self, keyspace: &mut Keyspace) {
+        for table in keyspace.tables.values_mut() {
+            let source = table.source.parse::<TableName>().ok();
+            let Some(source) = source.filter(|it| it.keyspace.is_none()) else {
+                continue;
+            };
+            if let Ok((home, _)) = self.vschema.find_table(&source) {
+                let keyspace = Some(home.to_owned());
+                table.source = TableName { keyspace, ..source }.to_string();
+            }
+        }
+    }
+
     /// The table that one name means.
     pub fn find(&self, name: &TableName, role: &str) -> Result<TableName, Refusal> {
         let rule = |role: &str| self.targets.get(&(name.clone(), role.to_owned()));
@@ -139,7 +172,11 @@ impl Rules {
                 .filter(|_| homes.next().is_none())
                 .map(|it| it.0.clone());
             return Ok(TableName {
-                keyspace: name.keyspace.clone().or(of_vindex),
+                keyspace: name
+                    .keyspace
+                    .clone()
+                    .or(of_vindex)
+                    .or(self.only().map(str::to_owned)),
                 table: name.table.clone(),
             });
         }

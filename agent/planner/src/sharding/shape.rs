@@ -2,7 +2,7 @@
 
 use super::places;
 use super::read::Target;
-use super::{Catalog, Plan, Refusal, Route, Statement, converse, copies, write};
+use super::{Catalog, Plan, Refusal, Route, Statement, converse, restated, write};
 use crate::LexOptions;
 use crate::syntax::Modes;
 
@@ -14,8 +14,11 @@ pub fn shape(
     catalog: &dyn Catalog,
 ) -> Result<Plan, Refusal> {
     let mut plan = converse(options, modes, catalog, &[], |context| {
-        let text = context.with(sql, copies::with_sources)?;
-        context.with(text.as_deref().unwrap_or(sql), in_first_shard)
+        let mut text = sql.to_vec();
+        while let Some(next) = context.with(&text, restated)? {
+            text = next;
+        }
+        context.with(&text, in_first_shard)
     })?;
     // Rows of other servers would change nothing of it.
     plan.fetches.clear();

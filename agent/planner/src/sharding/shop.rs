@@ -29,7 +29,7 @@ impl Shop {
     }
 }
 
-/// A name and its columns, those of the primary key up to `;`. One without a type is a BIGINT.
+/// A name and its columns, those of the primary key up to `;`. One without a type is a BIGINT; `!` means UNSIGNED NOT NULL.
 fn table(text: &str) -> (String, Vec<Column>, Keys) {
     let (name, columns) = text.split_once(' ').unwrap();
     let (key, rest) = columns.split_once(';').unwrap();
@@ -40,7 +40,11 @@ fn table(text: &str) -> (String, Vec<Column>, Keys) {
             "timestamp" => "on update CURRENT_TIMESTAMP",
             _ => "",
         };
-        Column::described(name, kind, whole, "", extra).with_default(Some("NULL"))
+        let (whole, default) = match whole.strip_suffix('!') {
+            Some(signed) => (format!("{signed} unsigned"), None),
+            None => (whole.to_owned(), Some("NULL")),
+        };
+        Column::described(name, kind.trim_end_matches('!'), &whole, "", extra).with_default(default)
     };
     let pairs = key.split_whitespace().map(|it| {
         let name = it.split(':').next().unwrap_or_default();

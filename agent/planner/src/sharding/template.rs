@@ -105,7 +105,7 @@ impl Template {
         let [column] = &primary.columns[..] else {
             return None;
         };
-        if names.tables.len() != 1 || changes_keys(statement, table.table?) {
+        if names.tables.len() != 1 || table.is_narrowed || changes_keys(statement, table.table?) {
             return None;
         }
         let decides = literal(tree, deciding(statement, table, column)?, skeleton)?;

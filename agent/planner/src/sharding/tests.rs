@@ -13,6 +13,7 @@ const VSCHEMA: &str = r#"{
         "orders": {"column_vindexes": [{"column": "customer_id", "name": "hash"}]},
         "session": {"column_vindexes": [{"column": "token", "name": "xxhash"}]},
         "file": {"column_vindexes": [{"column": "digest", "name": "binary"}]},
+        "counter": {"column_vindexes": [{"column": "id", "name": "hash"}]},
         "country": {"type": "reference"},
         "visit": {
             "column_vindexes": [{"column": "id", "name": "hash"}],
@@ -29,6 +30,7 @@ fn shop() -> Shop {
         "visit id;place",
         "desk owner;place",
         "file digest:binary(2);day:date is_new:tinyint(1) price:decimal(5,2)",
+        "counter id;hits:bigint!",
     ];
     Shop::new(
         VSCHEMA,

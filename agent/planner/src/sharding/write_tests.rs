@@ -11,8 +11,10 @@ const VSCHEMA: &str = r#"{
         "xxhash": {"type": "xxhash"},
         "by_email": {"type": "lookup_unique", "owner": "user",
             "params": {"table": "office.by_email", "from": "email", "to": "keyspace_id", "ignore_nulls": "true"}},
-        "by_town": {"type": "consistent_lookup", "owner": "user",
+        "by_town": {"type": "lookup", "owner": "user",
             "params": {"table": "office.by_town", "from": "town", "to": "keyspace_id"}},
+        "by_login": {"type": "consistent_lookup_unique", "owner": "member",
+            "params": {"table": "office.by_login", "from": "login", "to": "keyspace_id"}},
         "by_number": {"type": "lookup_hash_unique", "owner": "orders",
             "params": {"table": "by_number", "from": "number", "to": "customer_id"}},
         "by_label": {"type": "lookup_unicodeloosemd5_hash", "owner": "tag",
@@ -25,11 +27,15 @@ const VSCHEMA: &str = r#"{
         "invoice": {"column_vindexes": [{"column": "customer_id", "name": "hash"}]},
         "archive": {"column_vindexes": [{"column": "customer_id", "name": "hash"}]},
         "session": {"column_vindexes": [{"column": "token", "name": "xxhash"}]},
+        "lamp": {"column_vindexes": [{"column": "id", "name": "hash"}]},
         "log": {"column_vindexes": [{"column": "id", "name": "hash"}]},
         "user": {"column_vindexes": [
             {"column": "id", "name": "hash"},
             {"column": "email", "name": "by_email"},
             {"column": "town", "name": "by_town"}]},
+        "member": {"column_vindexes": [
+            {"column": "id", "name": "hash"},
+            {"column": "login", "name": "by_login"}]},
         "orders": {"column_vindexes": [
             {"column": "customer_id", "name": "hash"},
             {"column": "number", "name": "by_number"}]},
@@ -54,7 +60,8 @@ const VSCHEMA: &str = r#"{
     }
 }"#;
 
-const TABLES: [&str; 20] = [
+const TABLES: [&str; 22] = [
+    "member id;login:varchar",
     "paper id;customer_id total",
     "desk owner;place:varchar",
     "money code:varchar;name:varchar",
@@ -75,6 +82,7 @@ const TABLES: [&str; 20] = [
     "currency code:varchar;name:varchar",
     "setting name:varchar;value:varchar",
     "visit id;place",
+    "lamp id;state:enum('on','off')",
 ];
 
 fn answer(question: &Question, text: &str) -> Answer {
@@ -102,6 +110,7 @@ fn describe(sql: &str, given: &[&str]) -> String {
         };
         shown += &match question {
             Question::Rows(sql) => format!("? {}\n", String::from_utf8_lossy(sql)),
+            Question::Lookup(sql) => format!("? ahead: {}\n", String::from_utf8_lossy(sql)),
             Question::Numbers {
                 keyspace,
                 sequence,
@@ -147,6 +156,11 @@ fn show(plan: &Plan) -> String {
                         StepKind::Statement(sql) => {
                             format!("{}\n", String::from_utf8_lossy(sql))
                         }
+                        StepKind::Lookup(sql) => {
+                            format!("ahead: {}\n", String::from_utf8_lossy(sql))
+                        }
+                        StepKind::Leave(it) => format!("after the commit: {}\n", it.vindex),
+                        StepKind::TakeOver(it) => format!("takes over: {}\n", it.vindex),
                     };
                     format!("{counts}{what}")
                 })

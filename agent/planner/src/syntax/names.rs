@@ -23,6 +23,7 @@ mod owner;
 mod walk;
 
 pub(crate) use filters::is_repeatable;
+pub(crate) use origin::gathers;
 
 use super::node::NodeId;
 use super::tree::Tree;

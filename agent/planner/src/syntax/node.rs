@@ -131,6 +131,8 @@ pub enum NodeKind {
     Partitions,
     /// `USE INDEX ..`, without children
     IndexHints,
+    /// `USE VINDEX ..` of Vitess, likewise
+    VindexHints,
     /// `[Name*]`; of INSERT `[Column*]`
     Columns,
 

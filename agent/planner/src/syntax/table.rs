@@ -337,7 +337,11 @@ impl Parser<'_> {
     fn index_hint(&mut self) -> Step {
         let start = self.here();
         self.step();
-        if !self.accept(Word::Index) {
+        let mut kind = NodeKind::IndexHints;
+        if self.text(self.token()).eq_ignore_ascii_case(b"vindex") {
+            kind = NodeKind::VindexHints;
+            self.step();
+        } else if !self.accept(Word::Index) {
             self.expect(Word::Key, "INDEX")?;
         }
         if self.accept(Word::For) && !self.accept(Word::Join) {
@@ -358,6 +362,6 @@ impl Parser<'_> {
             }
         }
         self.close()?;
-        self.finish(NodeKind::IndexHints, start, Children::default())
+        self.finish(kind, start, Children::default())
     }
 }

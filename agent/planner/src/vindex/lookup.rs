@@ -95,6 +95,11 @@ impl Lookup {
         }))
     }
 
+    /// That of its table, if it is given.
+    pub fn keyspace(&self) -> Option<&str> {
+        Some(self.table.split_once('.')?.0.trim_matches('`'))
+    }
+
     /// What the first column of `from` holds for a value. `None`: it can hold none for it.
     pub fn key<'a>(&self, value: Value<'a>) -> Option<Value<'a>> {
         if !self.is_of_loose_text {

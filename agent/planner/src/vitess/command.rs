@@ -30,6 +30,8 @@ pub enum Command {
     VschemaKeyspaces,
     /// SHOW VSCHEMA VINDEXES: [`super::vindexes`], of one table [`super::table_vindexes`]
     VschemaVindexes(Option<TableName>),
+    /// SHOW GLOBAL GTID_EXECUTED, perhaps FROM a keyspace: `db_name`, `gtid_executed`, `shard`
+    GtidExecuted(Option<String>),
     AlterVschema(AlterVschema),
     Vexplain {
         /// `None`: nothing was said.
@@ -89,6 +91,9 @@ impl Words<'_> {
             b"vitess_target" => Command::Target,
             b"vitess_metadata" if cursor.accept(Keyword::Variables) => {
                 Command::Metadata(self.like(cursor))
+            }
+            b"global" if self.is(cursor.next(), "gtid_executed") => {
+                Command::GtidExecuted(self.table(cursor).map(|it| it.table))
             }
             b"keyspaces" | b"vitess_keyspaces" => Command::Keyspaces(self.like(cursor)),
             b"vschema" => match cursor.next()? {

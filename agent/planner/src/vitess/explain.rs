@@ -52,10 +52,7 @@ pub fn plan(sql: &[u8], plan: &Plan, sets: &dyn Fn(usize) -> String) -> Rows {
 fn route(sql: &[u8], plan: &Plan, sets: &dyn Fn(usize) -> String) -> Operator {
     let own = |part_of: &Part| part("OneServer", part_of, plan, sets);
     match &plan.route {
-        Route::Anywhere => Operator {
-            query: Some(text(sql)),
-            ..Operator::new("AnyServer")
-        },
+        Route::Anywhere => asking("AnyServer", sql),
         Route::One(part) => own(part),
         Route::Each(parts) => Operator {
             inputs: parts.iter().map(own).collect(),
@@ -68,10 +65,10 @@ fn route(sql: &[u8], plan: &Plan, sets: &dyn Fn(usize) -> String) -> Operator {
         Route::Steps(steps) => {
             let step = |kind: &StepKind| match kind {
                 StepKind::Part(part) => own(part),
-                StepKind::Statement(sql) => Operator {
-                    query: Some(text(sql)),
-                    ..Operator::new("Statement")
-                },
+                StepKind::Statement(sql) => asking("Statement", sql),
+                StepKind::Lookup(sql) => asking("LookupAhead", sql),
+                StepKind::Leave(it) => asking("DeleteAfterCommit", it.vindex.as_bytes()),
+                StepKind::TakeOver(it) => asking("TakeOver", it.vindex.as_bytes()),
             };
             Operator {
                 inputs: steps.iter().map(|it| step(&it.what)).collect(),
@@ -84,13 +81,17 @@ fn route(sql: &[u8], plan: &Plan, sets: &dyn Fn(usize) -> String) -> Operator {
                 Question::Columns { table, .. } => ("ColumnsFirst", table),
                 Question::Keys { table, .. } => ("KeysFirst", table),
                 Question::Numbers { sequence, .. } => ("NumbersFirst", sequence),
-                Question::Rows(query) => ("RowsFirst", query),
+                Question::Rows(query) | Question::Lookup(query) => ("RowsFirst", query),
             };
-            Operator {
-                query: Some(text(asked)),
-                ..Operator::new(operator_type)
-            }
+            asking(operator_type, asked)
         }
+    }
+}
+
+fn asking(operator_type: &'static str, query: &[u8]) -> Operator {
+    Operator {
+        query: Some(text(query)),
+        ..Operator::new(operator_type)
     }
 }
 

@@ -1,6 +1,9 @@
 //! Where a session or a name points to: `shop`, `shop@replica`, `shop:-80`, `shop[40-80]@rdonly`. It says nothing of whether that is
 //! there.
 
+use crate::Statement;
+use crate::sharding::quoted;
+use crate::sharding::splice::Splices;
 use crate::vindex::KeyspaceId;
 
 /// Read from the back, for keyspaces may have a `:` in their own names.
@@ -28,7 +31,38 @@ pub enum Place {
     },
 }
 
+impl Place {
+    /// The first id of shards that are named by their range, and the first behind them; an empty one is no bound.
+    pub fn bounds(&self) -> Option<(KeyspaceId, KeyspaceId)> {
+        match self {
+            Place::Shard(name) if name == "0" => in_brackets("-")?.bounds(),
+            Place::Shard(name) => in_brackets(name)?.bounds(),
+            Place::Range { from, to } => Some((from.clone(), to.clone())),
+            Place::Whole | Place::Id(_) => None,
+        }
+    }
+}
+
+/// The text for one shard of those that a session has chosen: where it names their keyspace, it means that shard.
+pub fn in_shard(sql: &[u8], statement: &Statement, keyspace: &str, schema: &str) -> Vec<u8> {
+    let mut splices = Splices::default();
+    for span in &statement.schemas {
+        if *span.name_of(sql) == *keyspace.as_bytes() {
+            splices.replace(*span, quoted(schema.as_bytes()));
+        }
+    }
+    splices.apply(sql).bytes
+}
+
 impl Target {
+    /// Reads the qualifier of a table, if it names shards.
+    pub fn of_shards(name: &[u8]) -> Option<Self> {
+        if !name.iter().any(|it| matches!(it, b':' | b'/' | b'[')) {
+            return None;
+        }
+        Self::parse(std::str::from_utf8(name).ok()?).filter(|it| it.role.is_none())
+    }
+
     /// Reads the name of a database, without quotes. `None`: it is written in no such way.
     pub fn parse(text: &str) -> Option<Self> {
         let (rest, role) = match text.rsplit_once('@') {

@@ -87,12 +87,15 @@ impl CompiledKeyspace {
         self.vindexes.get(name)
     }
 
-    /// The keyspaces in which its reference tables have their sources.
+    /// The keyspaces in which its reference tables have their sources, and its consistent lookups their tables.
     pub fn source_keyspaces(&self) -> impl Iterator<Item = &str> {
-        self.tables.values().filter_map(|table| match &table.kind {
+        let sources = self.tables.values().filter_map(|table| match &table.kind {
             TableKind::Reference { source } => source.as_ref()?.keyspace.as_deref(),
             _ => None,
-        })
+        });
+        let lookups = self.vindexes.values().filter_map(|it| it.lookup());
+        let consistent = lookups.filter(|it| it.is_consistent);
+        sources.chain(consistent.filter_map(|it| it.keyspace()))
     }
 
     pub fn tables(&self) -> impl Iterator<Item = (&[u8], &CompiledTable)> {

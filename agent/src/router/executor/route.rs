@@ -2,6 +2,7 @@
 //!
 //! It reads the snapshot and never waits; that a primary moves is one of its answers.
 
+use std::ops::Range;
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -158,6 +159,9 @@ type Found<'a> = (&'a ReplicaSetRoute, Option<&'a str>);
 fn is_in_shards(snapshot: &RoutingSnapshot, state: &State) -> bool {
     match &state.database {
         Some(Database::Keyspace { name, .. }) => snapshot.keyspace(name).is_none_or(is_sharded),
+        Some(Database::Shard {
+            keyspace, range, ..
+        }) => shards(snapshot, keyspace, range).is_ok_and(|it| it.len() > 1),
         _ => false,
     }
 }
@@ -191,7 +195,10 @@ pub fn find_replica_set<'a>(
         }
         Some(Database::Shard {
             keyspace, range, ..
-        }) => Some(shard(snapshot, keyspace, range)?),
+        }) => {
+            let first = shards(snapshot, keyspace, range)?.start;
+            snapshot.keyspace(keyspace).map(|it| &it.shards[first])
+        }
         _ => None,
     };
     let mut named: Option<(&ShardRoute, &str)> = None;
@@ -245,15 +252,24 @@ fn first_shard(keyspace: &KeyspaceRoute) -> Result<&ShardRoute, RouterError> {
     shard.ok_or_else(|| RouterError::UnknownDatabase(keyspace.name.to_string()))
 }
 
-/// The one with exactly that range.
-pub fn shard<'a>(
-    snapshot: &'a RoutingSnapshot,
+/// The places of the shards that make up exactly that range, among those of their keyspace.
+pub fn shards(
+    snapshot: &RoutingSnapshot,
     keyspace: &str,
     range: &KeyRange,
-) -> Result<&'a ShardRoute, RouterError> {
-    let known = snapshot.keyspace(keyspace);
-    let mut shards = known.iter().flat_map(|it| &it.shards);
-    let found = shards.find(|it| it.range == *range);
+) -> Result<Range<usize>, RouterError> {
+    let found = snapshot.keyspace(keyspace).and_then(|known| {
+        let (from, to) = range.bounds();
+        let first = known
+            .shards
+            .iter()
+            .position(|it| it.range.bounds().0 == from)?;
+        let last = known
+            .shards
+            .iter()
+            .position(|it| it.range.bounds().1 == to)?;
+        (first <= last).then_some(first..last + 1)
+    });
     found.ok_or_else(|| RouterError::UnknownDatabase(format!("{keyspace}:{range}")))
 }
 

@@ -7,6 +7,8 @@ use vt_planner::{
     Traits, Transaction, classify, statements, unquote,
 };
 
+use vt_planner::vitess::Target;
+
 use super::dynamic::{self, Source};
 use super::reports;
 use crate::router::error::RouterError;
@@ -294,7 +296,10 @@ fn add_schemas(schemas: &mut Vec<String>, statement: &Statement, sql: &[u8]) {
             keep_different(schemas);
             schemas.reserve(schemas.len() + 1);
         }
-        schemas.push(String::from_utf8_lossy(&name).into_owned());
+        schemas.push(match Target::of_shards(&name) {
+            Some(target) => target.keyspace,
+            None => String::from_utf8_lossy(&name).into_owned(),
+        });
     }
 }
 

@@ -93,6 +93,9 @@ impl Session {
         if analysis.first.rest.is_some() {
             return Err(RouterError::NotPreparable.into());
         }
+        if seen.chosen.is_some() && is_query(&analysis.first.kind) {
+            return Ok(self.chosen_texts(seen, analysis, sql)?.into_iter().next());
+        }
         let here = |sql: &[u8]| Text {
             target: self.state.lease_target(),
             sql: sql.to_vec(),
@@ -106,6 +109,7 @@ impl Session {
         if !is_query(&analysis.first.kind) || analysis.traits.contains(Traits::STORED_FUNCTION) {
             return match self.plan_shards(seen, analysis, sql).await? {
                 Sharded::Anywhere => Ok(plain),
+                Sharded::One(text) => Ok(Some(text)),
                 Sharded::Named(named) => Ok(Some(named.text)),
                 Sharded::Defined(defined) if !defined.has_rows => {
                     Ok(defined.texts.into_iter().next())
@@ -120,7 +124,7 @@ impl Session {
         self.worker
             .shards
             .add_sources(seen, &self.worker.topology.load());
-        for _ in 0..super::sharded::QUESTIONS_MAX {
+        for _ in 0..super::questions::QUESTIONS_MAX {
             let plan = shape(sql, &self.state.lex, self.state.modes(), seen);
             let Plan { route, .. } = plan.map_err(RouterError::OverShards)?;
             match route {

@@ -28,17 +28,20 @@ pub(super) struct Diagnostics {
 
 impl Diagnostics {
     pub fn of_warning(level: &str, error: &RouterError) -> Self {
+        let mut diagnostics = Self::default();
+        diagnostics.add(level, error);
+        diagnostics
+    }
+
+    /// A condition of the router's own.
+    pub fn add(&mut self, level: &str, error: &RouterError) {
         let row = [
             level.to_owned(),
             error.code().to_string(),
             error.to_string(),
         ];
-        Self {
-            warnings: 1,
-            is_error: level == "Error",
-            conditions: vec![row.map(|it| Some(it.into_bytes())).to_vec()],
-            ..Self::default()
-        }
+        self.is_error |= level == "Error";
+        self.warn(1, vec![row.map(|it| Some(it.into_bytes())).to_vec()]);
     }
 
     pub fn warn(&mut self, count: u16, conditions: Vec<Condition>) {

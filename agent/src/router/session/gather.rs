@@ -1,6 +1,6 @@
 //! What the router itself asks servers for a statement, and statements that are carried out as several.
 
-use vt_planner::sharding::{Part, Refusal, StepKind};
+use vt_planner::sharding::{Entries, Part, Refusal, StepKind};
 use vt_wire::error_code::LOCK_DEADLOCK;
 use vt_wire::response::{OK_BYTE, OkPacket};
 use vt_wire::result_set::TextResult;
@@ -53,11 +53,15 @@ pub(super) enum What {
     Text(Text),
     /// A statement as a client might send it: it is planned when those before it have run.
     Statement(Vec<u8>),
+    /// The same on the legs of lookups.
+    Lookup(Vec<u8>),
+    Leave(Entries),
+    TakeOver(Entries),
 }
 
 /// What the parts of a write have done so far.
 #[derive(Default)]
-struct Sum {
+pub(super) struct Sum {
     affected_rows: u64,
     last_insert_id: u64,
     /// Rows that an UPDATE matched and changed: drivers read them from the answer's text.
@@ -84,6 +88,9 @@ impl Session {
             what: match &step.what {
                 StepKind::Part(part) => What::Text(self.text(part, rows)?),
                 StepKind::Statement(sql) => What::Statement(sql.clone()),
+                StepKind::Lookup(sql) => What::Lookup(sql.clone()),
+                StepKind::Leave(entries) => What::Leave(entries.clone()),
+                StepKind::TakeOver(entries) => What::TakeOver(entries.clone()),
             },
             counts: step.counts,
             twice: step.twice,
@@ -150,7 +157,7 @@ impl Session {
         loop {
             let first = several.steps.first().and_then(|step| match &step.what {
                 What::Text(text) => text.target.as_ref(),
-                What::Statement(_) => None,
+                _ => None,
             });
             let done = match self.begin_own(first).await {
                 Ok(true) => self.each_alone(&several.steps).await,
@@ -165,6 +172,9 @@ impl Session {
             if was_own && is_lost && may_repeat && attempt < ATTEMPTS {
                 attempt += 1;
                 continue;
+            }
+            if was_own && done.is_ok() {
+                self.tidy_lookups().await;
             }
             // What the connection counts now is the end of the transaction, and no answer to ROW_COUNT().
             self.state.answered += 1;
@@ -235,7 +245,7 @@ impl Session {
     }
 
     /// In a transaction of their own, which the caller rolls back if they fail.
-    async fn each_alone(&mut self, steps: &[Step]) -> Result<Sum, Failure> {
+    pub(super) async fn each_alone(&mut self, steps: &[Step]) -> Result<Sum, Failure> {
         let mut sum = Sum::default();
         self.each_in_turn(steps, 1, &mut sum).await?;
         self.stop_interrupts();
@@ -299,6 +309,18 @@ impl Session {
             match &step.what {
                 What::Text(text) => self.carry_out_part(text, weight, sum).await?,
                 What::Statement(sql) => Box::pin(self.carry_out_inner(sql, weight, sum)).await?,
+                What::Lookup(sql) => {
+                    let work = async |it: &mut Self| it.carry_out_inner(sql, weight, sum).await;
+                    Box::pin(self.ahead(work)).await?;
+                }
+                What::Leave(entries) => {
+                    let leftovers = self.legs.leftovers.get_or_insert_default();
+                    leftovers.add(entries).map_err(RouterError::OverShards)?;
+                }
+                What::TakeOver(entries) => {
+                    let checked = self.legs.leftovers.as_ref().map(|it| it.check(entries));
+                    checked.transpose().map_err(RouterError::OverShards)?;
+                }
             }
         }
         Ok(())

@@ -139,6 +139,11 @@ fn give_own(variables: &Variables) -> impl Iterator<Item = wire::SessionVariable
             "transaction_mode",
             variables.is_single.then(|| "single".to_owned()),
         ),
+        (
+            "vitrail_targeted_writes",
+            variables.targeted_writes.map(|it| it.to_string()),
+        ),
+        ("workload", variables.workload.map(str::to_owned)),
     ];
     all.into_iter().filter_map(|(name, value)| {
         Some(wire::SessionVariable {

@@ -11,7 +11,7 @@ use vt_wire::scanner::{Answer, Summary};
 use vt_wire::{Capabilities, ServerStatus};
 
 use super::analysis::analyse;
-use super::{End, Session};
+use super::{End, Session, lookups};
 use crate::router::error::RouterError;
 use crate::router::executor::sink::{Goal, Sink};
 use crate::router::executor::{
@@ -22,6 +22,7 @@ use crate::router::renamed::packets;
 use crate::router::shards::{Names, Origins};
 use crate::router::state::{Broken, State, TransactionEnd, Xa};
 use vt_planner::Traits;
+use vt_planner::sharding::Leftovers;
 
 pub(super) const COM_QUERY: u8 = 3;
 const NO_SUCH_SAVEPOINT: ErrorCode = 1305;
@@ -39,15 +40,20 @@ pub(super) struct Legs {
     /// The transaction that is open is the router's own, for one statement.
     pub(super) has_own: bool,
     /// The leg that answered last, if it was one of these: there is known what a statement asks about the one before it.
-    last: Option<usize>,
+    pub(super) last: Option<usize>,
     /// Where the last statement was sent by its plan.
     pub(super) aimed: Option<Target>,
     /// Where the open transaction has written, with `transaction_mode = 'single'`.
     pub(super) writer: Option<ReplicaSetName>,
+    /// What is sent now concerns the table of a consistent lookup.
+    pub(super) is_ahead: bool,
+    pub(super) leftovers: Option<Box<Leftovers>>,
 }
 
 pub(super) struct Leg {
-    replica_set: Rc<ReplicaSetName>,
+    pub replica_set: Rc<ReplicaSetName>,
+    /// It is for consistent lookups, beside whatever else is open at its replica set.
+    pub is_ahead: bool,
     pub state: State,
 }
 
@@ -69,7 +75,10 @@ impl Session {
             let asks_back = request.traits.intersects(Traits::ASKS_BACK);
             return last.filter(|_| asks_back);
         };
-        let is_it = |leg: &Leg| leg.replica_set == target.replica_set;
+        if self.goes_ahead() {
+            return Some(self.leg_at(target));
+        }
+        let is_it = |leg: &Leg| leg.replica_set == target.replica_set && !leg.is_ahead;
         let known = self.legs.others.iter().position(is_it);
         let is_open = |index: &usize| self.legs.others[*index].state.is_in_transaction();
         if known.as_ref().is_some_and(is_open) {
@@ -86,15 +95,22 @@ impl Session {
         Some(self.leg_at(target))
     }
 
+    /// A transaction with a name is one of one server, lookups included.
+    fn goes_ahead(&self) -> bool {
+        self.legs.is_ahead && self.state.is_in_transaction() && self.state.pins.xa == Xa::None
+    }
+
     /// The leg at that replica set, made if there is none.
     pub(super) fn leg_at(&mut self, target: &Target) -> usize {
+        let is_ahead = self.goes_ahead();
         let others = &mut self.legs.others;
         let known = others
             .iter()
-            .position(|leg| leg.replica_set == target.replica_set);
+            .position(|leg| leg.replica_set == target.replica_set && leg.is_ahead == is_ahead);
         known.unwrap_or_else(|| {
             others.push(Leg {
                 replica_set: Rc::clone(&target.replica_set),
+                is_ahead,
                 state: self.state.leg(),
             });
             others.len() - 1
@@ -114,6 +130,9 @@ impl Session {
     pub(super) fn beginning(&self) -> Vec<Vec<u8>> {
         if !self.state.is_in_transaction() {
             return Vec::new();
+        }
+        if self.goes_ahead() {
+            return lookups::BEGINNING.map(<[u8]>::to_vec).into();
         }
         let begin: &[u8] = match self
             .state
@@ -181,6 +200,7 @@ impl Session {
             settle::release(&self.worker, &mut leg.state);
         }
         self.legs.last = None;
+        self.legs.leftovers = None;
     }
 
     /// Between two commands: whoever has nothing open, and nothing that may be asked for, is needed no more.
@@ -189,6 +209,7 @@ impl Session {
         self.legs.origins = None;
         if !self.state.is_in_transaction() && !self.state.pins.next_transaction {
             self.legs.opening = None;
+            self.legs.leftovers = None;
         }
         if self.legs.is_empty() {
             return;
@@ -221,6 +242,9 @@ impl Session {
             request.ends_transaction,
             Some(TransactionEnd::Rollback | TransactionEnd::RollbackAndChain)
         );
+        if !rolls_back && let Err(error) = self.commit_ahead().await {
+            return self.reply_error(&error, sequence).await;
+        }
         let mut answer = Vec::new();
         let first = self.first_name();
         self.legs.last = None;
@@ -254,8 +278,13 @@ impl Session {
             && self.state.is_in_transaction();
         if rolls_back || fails_first {
             self.release_legs();
-        } else if !goes_on && let Err(error) = self.commit_legs(first).await {
-            return self.reply_error(&error, sequence).await;
+        } else if !goes_on {
+            if let Err(error) = self.commit_legs(first).await {
+                return self.reply_error(&error, sequence).await;
+            }
+            if summary.error.is_none() && summary.warnings == 0 {
+                self.tidy_lookups().await;
+            }
         }
         Ok(self.client.write(&answer).await?)
     }
@@ -271,6 +300,7 @@ impl Session {
 
     /// Commits everywhere, without a word to the client.
     pub(super) async fn commit_all(&mut self) -> Result<(), Failure> {
+        self.commit_ahead().await?;
         let first = self.first_name();
         if let Err(failure) = self.control("COMMIT").await {
             self.release_legs();
@@ -394,7 +424,7 @@ pub(super) async fn join(
 }
 
 /// Carries out a text of the router's own where the leg is.
-async fn control(
+pub(super) async fn control(
     worker: &Worker,
     state: &mut State,
     text: &[u8],

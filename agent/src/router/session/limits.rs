@@ -1,5 +1,6 @@
 //! What a statement may not exceed: its time, the shards that it reads, the replica sets that its transaction writes to.
 
+use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,11 +10,12 @@ use vt_planner::vitess::Directives;
 use vt_proto::ids::ReplicaSetName;
 
 use super::Session;
+use super::diagnostics::Diagnostics;
 use crate::router::error::RouterError;
 use crate::router::executor::Request;
 use crate::router::processlist::{Kill, Process};
-use crate::router::shards::Seen;
-use crate::router::state::Sight;
+use crate::router::shards::{Seen, is_open};
+use crate::router::state::{Role, Sight};
 
 /// With IGNORE_MAX_MEMORY_ROWS. The bound on their bytes stays.
 const ROWS_SHIPPED_LIFTED: usize = 1_000_000;
@@ -24,6 +26,8 @@ pub(super) struct Limits {
     /// Interrupts the session wherever it waits, as KILL QUERY does.
     alarm: Option<JoinHandle<()>>,
     process: Arc<Process>,
+    /// The replica sets that a query does without.
+    left_out: Vec<Rc<ReplicaSetName>>,
 }
 
 impl Drop for Limits {
@@ -75,6 +79,7 @@ impl Session {
             directives,
             alarm,
             process,
+            left_out: Vec::new(),
         }));
         Ok(())
     }
@@ -102,6 +107,35 @@ impl Session {
             || directives.is_some_and(|it| it.allow_scatter);
         if directives.is_some_and(|it| it.ignore_max_memory_rows) {
             seen.rows_shipped_max = ROWS_SHIPPED_LIFTED;
+        }
+    }
+
+    /// With SCATTER_ERRORS_AS_WARNINGS: tells the planner which replica sets have no server to answer.
+    pub(super) fn leave_out(&mut self, seen: &mut Seen) {
+        let Some(limits) = self
+            .limits
+            .as_mut()
+            .filter(|it| it.directives.scatter_errors_as_warnings)
+        else {
+            return;
+        };
+        let snapshot = self.worker.topology.load();
+        let takes_replicas = self.state.role() != Role::Primary;
+        for (number, target) in seen.targets() {
+            let set = snapshot.replica_set(&target.replica_set);
+            let has_replica = set.is_some_and(|set| set.replicas.iter().any(|it| it.healthy));
+            let answers = is_open(&snapshot, &target) || takes_replicas && has_replica;
+            if !answers && !seen.left_out.contains(&number) {
+                seen.left_out.push(number);
+                limits.left_out.push(target.replica_set);
+            }
+        }
+    }
+
+    /// A warning for each replica set that the answer lacks.
+    pub(super) fn warn_of_left_out(&self, diagnostics: &mut Diagnostics) {
+        for set in self.limits.iter().flat_map(|it| &it.left_out) {
+            diagnostics.add("Warning", &RouterError::LeftOut(set.to_string()));
         }
     }
 

@@ -77,6 +77,7 @@ impl Session {
             Ok(((), diagnostics)) => diagnostics,
             Err(failure) => return self.answer_failure(failure, merge.sequence).await,
         };
+        self.warn_of_left_out(&mut diagnostics);
         let mut end = Vec::new();
         put_rows_end(
             &mut end,

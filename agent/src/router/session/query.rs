@@ -13,7 +13,7 @@ use crate::router::error::RouterError;
 use crate::router::executor::{Request, Savepoint};
 use crate::router::metrics::QueryKind;
 use crate::router::socket::give_back;
-use crate::router::state::{Role, State};
+use crate::router::state::{Database, Role, State};
 use crate::router::variables::{self, Variable, Variables};
 
 impl Session {
@@ -36,6 +36,11 @@ impl Session {
             }
             Err(error) => return self.reply_error(&error, sequence).await,
         };
+        if self.state.database.is_none()
+            && let Some(home) = self.home_of(&analysis, sql)
+        {
+            return Box::pin(self.query_in(home, incoming, length)).await;
+        }
         let checked = self.check_rights(analysis.needs, &analysis.schemas, sql);
         if let Err(error) = checked.and_then(|()| self.check_shard(&analysis.first.kind)) {
             return self.reply_error(&error, sequence).await;
@@ -74,10 +79,30 @@ impl Session {
         if self.has_limits(analysis.traits) || self.may_restate(analysis.traits) {
             match self.adjust(incoming, length, &mut analysis) {
                 Ok(new) => length = new,
-                Err(error) => return self.reply_error(&error, sequence).await,
+                Err(error) => {
+                    let payload = incoming.payload();
+                    let sql = &payload[payload.len() - length..];
+                    return Box::pin(self.refuse_text(error, &analysis, sql, sequence)).await;
+                }
             }
         }
         self.send_query(incoming, length, analysis, digest).await
+    }
+
+    /// Carries one text out as if the keyspace were selected, in a session without a database.
+    async fn query_in(
+        &mut self,
+        name: String,
+        incoming: &mut Incoming,
+        length: usize,
+    ) -> Result<(), End> {
+        let role = Role::Primary;
+        self.state.database = Some(Database::Keyspace { name, role });
+        self.state.forget_places();
+        let done = self.query(incoming, length).await;
+        self.state.database = None;
+        self.state.forget_places();
+        done
     }
 
     /// Sets the limits of a text and restates it. Returns its new length.

@@ -1,6 +1,6 @@
 //! A client's text as servers have to get it, sharded or not: with the tables that routing rules name, and the values that only the router knows.
 
-use vt_planner::catalogue::{Fact, with_facts};
+use vt_planner::catalogue::{Fact, defined_table, with_facts};
 use vt_planner::{Kind, Traits};
 
 use super::Session;
@@ -81,6 +81,17 @@ impl Session {
         }
         let ready = self.worker.shards.rules.of(self.worker.topology.load());
         ready.suspect(sql, &self.state.lex, self.state.database_name(), named)
+    }
+
+    /// The keyspace of a definition that names none, in a session without a database.
+    pub(super) fn home_of(&self, analysis: &Analysis, sql: &[u8]) -> Option<String> {
+        let first = &analysis.first;
+        if first.kind != Kind::Ddl || first.rest.is_some() || !analysis.schemas.is_empty() {
+            return None;
+        }
+        let ready = self.worker.shards.rules.of(self.worker.topology.load());
+        let table = defined_table(sql, &self.state.lex);
+        ready.rules.home(table.as_deref()).map(str::to_owned)
     }
 
     /// For texts that a server prepares itself, which no rule can reach.

@@ -2,33 +2,25 @@
 
 use std::time::Instant;
 
-use vt_planner::sharding::{
-    Answer, Column, Fetch, Keys, Merged, Part, Plan, Question, Refusal, Route, Step as PlannedStep,
-    StepKind, merged, route,
-};
+use vt_planner::sharding::{Merged, Part, Refusal, Route, Step as PlannedStep, StepKind, merged};
 use vt_planner::{Kind, Statement, Traits};
-use vt_wire::Reader;
 use vt_wire::error_code::TOO_BIG_SELECT;
 
 use super::analysis::Analysis;
 use super::catalogue::{Defined, Named};
 use super::gather::{Several, Text};
-use super::together::fill;
 use super::{End, Session};
 use crate::router::digests::{DigestId, Outcome};
 use crate::router::error::RouterError;
-use crate::router::executor::sink::KEPT_LENGTH_MAX;
+use crate::router::executor::route::shards;
 use crate::router::executor::{Failure, Target};
-use crate::router::literal::field;
 use crate::router::shards::Seen;
 use crate::router::socket::{give_back, lend_buffer};
 use crate::router::state::{Database, Sight};
 use crate::router::users::Needs;
 
-/// Questions that one statement may have: most of them are for the columns of its tables.
-pub(super) const QUESTIONS_MAX: usize = 256;
-
 const UNKNOWN_COLUMN: u16 = 1054;
+const SYNTAX_ERROR: u16 = 1064;
 
 /// How the client asked.
 #[derive(Debug, Clone, Copy)]
@@ -62,7 +54,7 @@ pub(super) fn is_query(kind: &Kind) -> bool {
 }
 
 /// What means the same at each server, and changes no table.
-fn is_of_session(kind: &Kind) -> bool {
+pub(super) fn is_of_session(kind: &Kind) -> bool {
     matches!(
         kind,
         Kind::Empty
@@ -81,20 +73,6 @@ fn is_of_session(kind: &Kind) -> bool {
 }
 
 impl Session {
-    /// A row that is put into one shard by name may lie where its keyspace never looks for it.
-    pub(super) fn check_shard(&self, kind: &Kind) -> Result<(), RouterError> {
-        let is_there = matches!(self.state.database, Some(Database::Shard { .. }));
-        let inserts = matches!(kind, Kind::Insert | Kind::Replace | Kind::LoadData { .. });
-        match is_there && inserts {
-            true => Err(RouterError::OverShards(Refusal::Construct(
-                "INSERT into one shard by its name, where the keyspace might not find the row; \
-                 select the keyspace without the shard"
-                    .to_owned(),
-            ))),
-            false => Ok(()),
-        }
-    }
-
     /// The keyspaces that a text means, if one of them is sharded.
     pub(super) fn seen_shards(&self, analysis: &Analysis) -> Option<Seen> {
         self.seen_named(&analysis.schemas, analysis.is_planned)
@@ -110,11 +88,25 @@ impl Session {
         {
             return None;
         }
+        let snapshot = self.worker.topology.load();
         let own = match &self.state.database {
             Some(Database::Keyspace { name, .. }) => Some(name.as_str()),
+            Some(Database::Shard {
+                keyspace, range, ..
+            }) => {
+                let chosen = shards(&snapshot, keyspace, range).unwrap_or_default();
+                // One shard takes any other text as it comes.
+                if chosen.len() > 1
+                    || !chosen.is_empty() && named.contains(keyspace) && !range.is_full()
+                {
+                    let mut seen = self.worker.shards.seen(&snapshot, Some(keyspace), named);
+                    seen.chosen = Some(chosen);
+                    return Some(seen);
+                }
+                None
+            }
             _ => None,
         };
-        let snapshot = self.worker.topology.load();
         let is_sharded = |name: &str| {
             snapshot
                 .keyspace(name)
@@ -143,6 +135,7 @@ impl Session {
     pub(super) fn anywhere(&self, seen: &Seen, analysis: &Analysis) -> Option<Target> {
         match analysis.traits.intersects(Traits::ASKS_BACK) {
             true => self.legs.aimed.clone(),
+            false if seen.chosen.is_some() => None,
             false => self.state.lease_target().or_else(|| {
                 let shard =
                     seen.any_shard(self.state.database_name(), &self.worker.topology.load())?;
@@ -187,6 +180,9 @@ impl Session {
             {
                 return Ok(Some(self.unsharded(&analysis.schemas, sql)));
             }
+            Err(Failure::Answer(error @ RouterError::OverShards(Refusal::Syntax(_)))) => {
+                self.refuse_text(error, analysis, sql, sequence).await
+            }
             Ok(Sharded::One(text)) => return Ok(Some(text)),
             Ok(Sharded::Rows(texts, order)) => {
                 match texts.iter().map(|it| request(self, it)).collect() {
@@ -212,6 +208,30 @@ impl Session {
         answered.map(|()| None)
     }
 
+    /// Answers with the error. Where the router cannot read a query and a server cannot either, the mistake is the client's and no gap of
+    /// the router: it hears the server's own words.
+    pub(super) async fn refuse_text(
+        &mut self,
+        mut error: RouterError,
+        analysis: &Analysis,
+        sql: &[u8],
+        sequence: u8,
+    ) -> Result<(), End> {
+        let is_unread = matches!(error, RouterError::OverShards(Refusal::Syntax(_)));
+        if is_unread && is_query(&analysis.first.kind) && analysis.first.rest.is_none() {
+            let text = Text {
+                target: self.state.lease_target(),
+                sql: [b"EXPLAIN ", sql].concat(),
+            };
+            if let Err(Failure::Answer(said)) = self.result_of(&text).await
+                && said.code() == SYNTAX_ERROR
+            {
+                error = said;
+            }
+        }
+        self.reply_error(&error, sequence).await
+    }
+
     /// Counts a statement that ran as several under the client's text.
     fn count_whole(&self, digest: DigestId, started: Instant) {
         let kept = self.diagnostics.as_deref();
@@ -232,6 +252,9 @@ impl Session {
         analysis: &Analysis,
         sql: &[u8],
     ) -> Result<Sharded, Failure> {
+        if seen.chosen.is_some() {
+            return Ok(self.plan_chosen(seen, analysis, sql)?);
+        }
         let statement = &analysis.first;
         let refuse = |what: &str| {
             let refusal = Refusal::Construct(what.to_owned());
@@ -287,6 +310,9 @@ impl Session {
         self.begin_limits(sql)?;
         self.worker.metrics.plans_made.inc();
         self.limit_plan(seen);
+        if statement.is_read_only() {
+            self.leave_out(seen);
+        }
         let plan = self.plan_query(seen, sql, writes).await?;
         let rows = match self.read_for_others(seen, &plan.fetches).await {
             Err(Failure::Answer(error))
@@ -313,6 +339,10 @@ impl Session {
         let is_whole = writes && self.legs.has_own || plan.insert_id.is_some();
         let steps: Vec<PlannedStep> = match plan.route {
             Route::Anywhere | Route::Ask(_) => return Ok(Sharded::Anywhere),
+            // The answer needs a warning of the router's.
+            Route::One(part) if !seen.left_out.is_empty() => {
+                return Ok(Sharded::Rows(vec![self.text(&part, &rows)?], None));
+            }
             Route::One(part) if !is_whole => {
                 if plan.fetches.is_empty() {
                     let read_so = (&self.state.lex, self.state.modes());
@@ -358,175 +388,5 @@ impl Session {
             }
         }
         Ok(Sharded::Named(named))
-    }
-
-    /// Plans until everything is known that the plan needs.
-    pub(super) async fn plan_query(
-        &mut self,
-        seen: &mut Seen,
-        sql: &[u8],
-        writes: bool,
-    ) -> Result<Plan, Failure> {
-        self.worker
-            .shards
-            .add_sources(seen, &self.worker.topology.load());
-        let mut answers = Vec::new();
-        for _ in 0..QUESTIONS_MAX {
-            let (options, modes) = (self.state.lex, self.state.modes());
-            let plan = route(sql, &options, modes, seen, &answers);
-            let plan = plan.map_err(RouterError::OverShards)?;
-            let Route::Ask(question) = &plan.route else {
-                return Ok(plan);
-            };
-            match question {
-                Question::Columns { keyspace, table } => {
-                    self.learn_columns(seen, keyspace, table).await?;
-                }
-                Question::Keys { keyspace, table } => {
-                    self.learn_keys(seen, keyspace, table).await?;
-                }
-                Question::Numbers {
-                    keyspace,
-                    sequence,
-                    count,
-                } => {
-                    let home = Box::pin(self.sequence_home(seen, keyspace, sequence)).await?;
-                    let first = Box::pin(self.numbers(&home, sequence, *count)).await?;
-                    answers.push(Answer::Numbers(first));
-                }
-                Question::Rows(query) => {
-                    if writes {
-                        self.begin_own(None).await?;
-                    }
-                    let rows = Box::pin(self.literal_rows(query)).await?;
-                    answers.push(Answer::Rows(rows));
-                }
-            }
-        }
-        let refusal = Refusal::Construct("a statement that asks for so much".to_owned());
-        Err(RouterError::OverShards(refusal).into())
-    }
-
-    /// The rows of a query as a client might send it, as literals.
-    async fn literal_rows(&mut self, query: &[u8]) -> Result<Vec<Vec<Vec<u8>>>, Failure> {
-        let texts = match self.plan_own(query).await? {
-            Sharded::One(text) => vec![text],
-            Sharded::Rows(texts, None) => texts,
-            Sharded::Rows(..) => {
-                return Err(RouterError::OverShards(Refusal::TooManyAnswers).into());
-            }
-            _ => return Err(RouterError::OverShards(Refusal::Confused).into()),
-        };
-        let mut all = Vec::new();
-        for text in texts {
-            all.extend(self.literals(&text).await?);
-        }
-        Ok(all)
-    }
-
-    async fn literals(&mut self, text: &Text) -> Result<Vec<Vec<Vec<u8>>>, Failure> {
-        let result = self.result_of(text).await?;
-        let charset = self.state.charset();
-        let row = |row: &Vec<Option<Vec<u8>>>| {
-            let fields = result.columns.iter().zip(row);
-            let fields = fields.map(|(column, value)| field(column, value.as_deref(), &charset));
-            fields.collect::<Result<Vec<_>, _>>()
-        };
-        let rows: Result<_, _> = result.rows.iter().map(row).collect();
-        Ok(rows.map_err(RouterError::OverShards)?)
-    }
-
-    /// Asks a server for the columns of a table.
-    pub(super) async fn learn_columns(
-        &mut self,
-        seen: &mut Seen,
-        keyspace: &str,
-        table: &[u8],
-    ) -> Result<(), Failure> {
-        let unknown = || RouterError::UnknownDatabase(keyspace.to_owned());
-        let shard = seen
-            .any_shard(keyspace, &self.worker.topology.load())
-            .ok_or_else(unknown)?;
-        let sql = Column::query(&shard.schema, table);
-        let text = Text {
-            target: Some(self.worker.shards.target(shard)?),
-            sql: sql.into_bytes(),
-        };
-        let result = self.result_of(&text).await?;
-        let columns = result.rows.into_iter().filter_map(Column::of_row).collect();
-        self.worker
-            .shards
-            .learn_columns(seen, keyspace, table, columns);
-        Ok(())
-    }
-
-    /// Asks a server what tells the rows of a table apart.
-    async fn learn_keys(
-        &mut self,
-        seen: &mut Seen,
-        keyspace: &str,
-        table: &[u8],
-    ) -> Result<(), Failure> {
-        let unknown = || RouterError::UnknownDatabase(keyspace.to_owned());
-        let shard = seen
-            .any_shard(keyspace, &self.worker.topology.load())
-            .ok_or_else(unknown)?;
-        let text = Text {
-            target: Some(self.worker.shards.target(shard)?),
-            sql: Keys::query(&shard.schema, table).into_bytes(),
-        };
-        let rows = self.result_of(&text).await?.rows;
-        let as_text = |value: Option<Vec<u8>>| {
-            String::from_utf8_lossy(&value.unwrap_or_default()).into_owned()
-        };
-        let pair = |row: Vec<Option<Vec<u8>>>| {
-            let mut row = row.into_iter().map(as_text);
-            Some((row.next()?, row.next()?))
-        };
-        let keys = Keys::of_rows(rows.into_iter().filter_map(pair));
-        self.worker.shards.learn_keys(seen, keyspace, table, keys);
-        Ok(())
-    }
-
-    /// Reads what servers have for another, at all of them at once.
-    async fn read_for_others(
-        &mut self,
-        seen: &Seen,
-        fetches: &[Fetch],
-    ) -> Result<Vec<Vec<Vec<u8>>>, Failure> {
-        if fetches.is_empty() {
-            return Ok(Vec::new());
-        }
-        let requests = fetches
-            .iter()
-            .map(|it| self.request_for(&self.text(&it.part, &[])?));
-        let requests = requests.collect::<Result<_, _>>()?;
-        let read = self.read_together(requests, async |mut streams, client| {
-            let mut all = vec![(Vec::new(), 0); fetches.len()];
-            while !streams.is_over() {
-                fill(&mut streams, client).await?;
-                for ((stream, fetch), (rows, length)) in
-                    streams.all.iter_mut().zip(fetches).zip(&mut all)
-                {
-                    for row in stream.rows.drain(..) {
-                        *length += row.len();
-                        // NULL: a server found the row longer than its max_allowed_packet.
-                        let text = Reader::new(&row)
-                            .lenenc_bytes()
-                            .ok()
-                            .filter(|_| *length <= KEPT_LENGTH_MAX);
-                        rows.push(
-                            text.ok_or(RouterError::AnswerTooLong(KEPT_LENGTH_MAX))?
-                                .to_vec(),
-                        );
-                    }
-                    fetch
-                        .check_against(rows.len(), seen.rows_shipped_max)
-                        .map_err(RouterError::OverShards)?;
-                }
-            }
-            Ok(all.into_iter().map(|(rows, _)| rows).collect())
-        });
-        Ok(Box::pin(read).await?.0)
     }
 }

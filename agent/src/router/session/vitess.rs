@@ -7,10 +7,11 @@ use vt_proto::topology::TabletKind;
 use vt_wire::result_set::{Column, TextResult};
 
 use super::analysis::analyse;
+use super::gather::Text;
 use super::sharded::Sharded;
 use super::{End, Session};
 use crate::router::error::RouterError;
-use crate::router::executor::Failure;
+use crate::router::executor::{Failure, Target};
 use crate::router::state::Database;
 
 type Cells = Vec<Option<Vec<u8>>>;
@@ -36,6 +37,7 @@ impl Session {
                 what: Some(what),
                 from,
             })) => self.vexplain(what, sql, from).await,
+            Ok(Some(Command::GtidExecuted(keyspace))) => self.gtid_executed(keyspace).await,
             Ok(Some(command)) => self.rows_of(&command).map_err(Failure::from),
             Err(error) => Err(self.unreadable(&error).into()),
         };
@@ -103,10 +105,38 @@ impl Session {
                     })
                 })?
             }
-            Command::Keyspaces(_) | Command::AlterVschema(_) | Command::Vexplain { .. } => {
-                Rows::default()
-            }
+            Command::Keyspaces(_)
+            | Command::GtidExecuted(_)
+            | Command::AlterVschema(_)
+            | Command::Vexplain { .. } => Rows::default(),
         })
+    }
+
+    /// Where each shard of a keyspace stands.
+    async fn gtid_executed(&mut self, keyspace: Option<String>) -> Result<Rows, Failure> {
+        let own = self.state.database.as_ref().map(|it| it.name().to_owned());
+        let name = keyspace.or(own).ok_or(RouterError::NoDatabase)?;
+        let role = self.state.role();
+        self.check_entry(&Database::Keyspace {
+            name: name.clone(),
+            role,
+        })?;
+        let snapshot = self.worker.topology.load();
+        let unknown = || RouterError::UnknownDatabase(name.clone());
+        let mut all = Vec::new();
+        for shard in &snapshot.keyspace(&name).ok_or_else(unknown)?.shards {
+            let text = Text {
+                target: Some(Target {
+                    replica_set: shard.replica_set.clone().into(),
+                    schema: shard.schema.as_str().into(),
+                }),
+                sql: b"SELECT @@global.gtid_executed".to_vec(),
+            };
+            let executed = self.result_of(&text).await?.rows.concat().pop().flatten();
+            let range = shard.range.to_string().into_bytes();
+            all.push(vec![Some(name.clone().into_bytes()), executed, Some(range)]);
+        }
+        Ok(rows(&["db_name", "gtid_executed", "shard"], all))
     }
 
     async fn vexplain(&mut self, what: Vexplain, sql: &[u8], from: usize) -> Result<Rows, Failure> {

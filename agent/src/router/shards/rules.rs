@@ -36,7 +36,7 @@ impl Cache {
 }
 
 impl Ready {
-    fn of(snapshot: &RoutingSnapshot) -> Self {
+    pub(super) fn of(snapshot: &RoutingSnapshot) -> Self {
         let mut whole = Vschema::default();
         let mut redirected = BTreeMap::<_, BTreeSet<_>>::new();
         let mut note = |table: &str, keyspace: Option<String>| {
@@ -52,7 +52,10 @@ impl Ready {
                 .and_then(|it| Keyspace::parse(it).ok());
             let keyspace = parsed.map(|it| it.document).unwrap_or_default();
             keyspace.tables.keys().for_each(|table| note(table, None));
-            whole.keyspaces.insert(route.name.to_string(), keyspace);
+            // The only keyspace is meant by sessions without a database once it has a vschema. Until then they hear what a server says.
+            if route.vschema.is_some() || snapshot.keyspaces.len() > 1 {
+                whole.keyspaces.insert(route.name.to_string(), keyspace);
+            }
             match route.routing_rules.as_deref().map(Vschema::parse) {
                 Some(Ok(parsed)) => whole
                     .routing_rules
@@ -85,6 +88,9 @@ impl Ready {
         own: &str,
         named: &[String],
     ) -> Option<String> {
+        if let (Some(only), "") = (self.rules.only(), own) {
+            return Some(only.to_owned());
+        }
         if self.redirected.is_empty() {
             return None;
         }

@@ -34,7 +34,7 @@ pub enum Database {
     },
     /// One of the server's own schemas, on any primary.
     System(String),
-    /// One shard of a keyspace: texts go there as they are.
+    /// One shard of a keyspace, or several that follow each other: texts go there as they are.
     Shard {
         keyspace: String,
         range: KeyRange,
@@ -55,7 +55,7 @@ impl Database {
 /// The server's own schemas.
 pub const SYSTEM_SCHEMAS: [&str; 4] = ["information_schema", "mysql", "performance_schema", "sys"];
 
-/// Reads `keyspace`, `keyspace@role`, `keyspace:-80` or the name of a system schema. `None`: no such role, or it means several shards.
+/// Reads `keyspace`, `keyspace@role`, `keyspace:-80`, `keyspace[40-c0]` or the name of a system schema. `None`: no such role or range.
 #[must_use]
 pub fn parse_database(text: &[u8]) -> Option<Database> {
     let text = std::str::from_utf8(text).ok()?;
@@ -73,9 +73,9 @@ pub fn parse_database(text: &[u8]) -> Option<Database> {
     };
     if name.contains([':', '/', '[']) {
         let target = vitess::Target::parse(name)?;
-        let vitess::Place::Shard(range) = target.place else {
-            return None;
-        };
+        let (from, to) = target.place.bounds()?;
+        let hex = |id: &[u8]| id.iter().map(|it| format!("{it:02x}")).collect::<String>();
+        let range = format!("{}-{}", hex(&from), hex(&to));
         return Some(Database::Shard {
             keyspace: target.keyspace,
             range: range.parse().ok()?,
@@ -123,7 +123,11 @@ mod tests {
                 role: Role::Replica,
             })
         );
-        assert_eq!(parse_database(b"shop[40-80]"), None);
+        assert_eq!(
+            parse_database(b"shop[40-80]"),
+            parse_database(b"shop:40-80")
+        );
+        assert_eq!(parse_database(b"shop[40]"), None);
         assert_eq!(parse_database(b"\xff"), None);
         assert_eq!(
             parse_database(b"SYS"),

@@ -7,7 +7,8 @@ use anyhow::{Context, Result, anyhow};
 use mysql_async::Conn;
 use mysql_async::prelude::Queryable;
 use serde_json::Value as Json;
-use vt_planner::sharding::Rules;
+use vt_planner::catalogue::defined_table;
+use vt_planner::sharding::{Refusal, Rules};
 use vt_planner::syntax::Modes;
 use vt_planner::vschema::{Keyspace, RoutingRule, Vschema};
 use vt_planner::{Kind, LexOptions, Plan, classify};
@@ -50,7 +51,9 @@ impl Court {
             .replace("lookup_cost", "lookup");
         let document = Vschema::parse(&text).ok().context("vschema")?.document;
         let (mut world, mut sources) = (World::default(), Vschema::default());
-        for (name, mut keyspace) in document.keyspaces.clone() {
+        let rules = Rules::of(document.clone());
+        for (name, mut keyspace) in document.keyspaces {
+            rules.qualify_sources(&mut keyspace);
             complete(&mut keyspace);
             let compiled = keyspace.compile().map_err(|it| anyhow!("{name}: {it:?}"))?;
             world.add(&name, keyspace.sharded.then_some(compiled), SHARDS);
@@ -89,7 +92,7 @@ impl Court {
         Ok(Court {
             whole,
             carrier: Carrier::new(world, parts),
-            rules: Rules::of(document),
+            rules,
             sources: Rules::of(sources),
             widest: BTreeMap::new(),
             made: BTreeMap::new(),
@@ -98,7 +101,7 @@ impl Court {
     }
 
     /// The statement as the planner gets it, and as one server does.
-    fn prepared(&mut self, sql: &str, file: &File<'_>) -> Result<(String, String), String> {
+    fn prepared(&mut self, sql: &str, file: &File<'_>) -> Result<(String, String), Refusal> {
         self.carrier.world.default = file.default.map(str::to_owned);
         let apply = |rules: &Rules, sql: String| {
             let found = rules.apply(
@@ -108,12 +111,15 @@ impl Court {
                 file.default,
                 "primary",
             );
-            found
-                .map(|it| it.map_or(sql, |it| String::from_utf8_lossy(&it).into_owned()))
-                .map_err(|it| it.to_string())
+            match found {
+                // The planner finds the same, and a server is asked whose mistake it is.
+                Ok(None) | Err(Refusal::Syntax(_)) => Ok(sql),
+                Ok(Some(text)) => Ok(String::from_utf8_lossy(&text).into_owned()),
+                Err(refusal) => Err(refusal),
+            }
         };
         let sql = apply(&self.rules, with_values(sql))?;
-        Ok((sql.clone(), apply(&self.sources, sql)?))
+        Ok((sql.clone(), apply(&self.sources, for_one_server(&sql))?))
     }
 
     /// Adds the columns of a case to its tables, so that they serve for others, too.
@@ -140,23 +146,19 @@ impl Court {
         let plan = &case["plan"];
         let (sql, plain) = match self.prepared(sql_of(case), file) {
             Ok(texts) => texts,
-            Err(reason) => return Ok((Verdict::Refused, reason)),
+            Err(reason) => return Ok((Verdict::Refused, reason.to_string())),
         };
         let statement = classify(sql.as_bytes(), &LexOptions::default());
         if let Plan::Refuse(reason) = Plan::unsharded(&statement) {
             return Ok((Verdict::Refused, format!("{reason:?}")));
         }
-        if file.target.starts_with("range") {
-            return Ok((
-                Verdict::Refused,
-                "a range of shards as the database".to_owned(),
-            ));
+        // With `vitrail_targeted_writes`, one shard takes an INSERT.
+        if file.target.starts_with("range") && statement.kind == Kind::Insert {
+            return Ok((Verdict::Refused, "INSERT into a range of shards".to_owned()));
         }
-        if file.target != "-" && statement.kind == Kind::Insert {
-            return Ok((
-                Verdict::Refused,
-                "INSERT into a shard by its name".to_owned(),
-            ));
+        if statement.kind == Kind::Ddl && file.default.is_none() && statement.schemas.is_empty() {
+            let table = defined_table(sql.as_bytes(), &LexOptions::default());
+            self.carrier.world.default = self.rules.home(table.as_deref()).map(str::to_owned);
         }
         if file.target != "-" || !others::is_query(&sql) {
             return self.judge_other(&sql, plan).await;
@@ -247,6 +249,10 @@ impl Court {
         let is_same =
             plans::is_same(plan, &self.carrier.reached, &self.carrier.world, tables) == Some(true);
         let verdict = |other| if is_same { Verdict::Same } else { other };
+        // The text itself is at fault, whatever tables there are, and the client hears what one server says.
+        if matches!(expected.code(), Some(1064 | 1241)) && expected.code() == found.code() {
+            return Ok((verdict(Verdict::Better), said));
+        }
         if expected.code().is_some() && found.code().is_some() {
             return Ok((verdict(Verdict::Invalid), said));
         }
@@ -370,6 +376,16 @@ impl Court {
         }
         Ok(false)
     }
+}
+
+/// Without what only routers know: the range of all shards in a name, and hints for vindexes.
+fn for_one_server(sql: &str) -> String {
+    let sql = sql.replace("[-]`", "`");
+    let hint = ["use vindex (", "ignore vindex ("].iter().find_map(|it| {
+        let (before, rest) = sql.split_once(it)?;
+        Some(format!("{before}{}", rest.split_once(')')?.1))
+    });
+    hint.unwrap_or(sql)
 }
 
 /// Parameters have no values in the cases.

@@ -4,7 +4,7 @@ use serde_json::Value as Json;
 use vt_planner::catalogue::{self, Definition};
 use vt_planner::syntax::Modes;
 use vt_planner::vitess::{Command, Target};
-use vt_planner::{Kind, LexOptions, Plan, classify};
+use vt_planner::{Kind, LexOptions, Plan, Show, classify};
 
 use super::Verdict;
 use crate::world::World;
@@ -27,11 +27,17 @@ pub fn is_query(sql: &str) -> bool {
 /// Or why it is refused.
 pub fn reach<'a>(sql: &str, world: &'a World) -> Result<Reach<'a>, String> {
     let (sql, options) = (sql.as_bytes(), &LexOptions::default());
-    if Command::find(sql, options)
-        .map_err(|it| it.to_string())?
-        .is_some()
-    {
-        return Ok(Reach::Session);
+    match Command::find(sql, options).map_err(|it| it.to_string())? {
+        Some(Command::GtidExecuted(name)) => {
+            let name = name.as_ref().or(world.default.as_ref());
+            let place = name.and_then(|it| world.place(it)).ok_or("no keyspace")?;
+            return Ok(match place.vschema {
+                Some(_) => Reach::All(&place.name),
+                None => Reach::One(&place.name),
+            });
+        }
+        Some(_) => return Ok(Reach::Session),
+        None => {}
     }
     let statement = classify(sql, options);
     match (Plan::unsharded(&statement), &statement.kind) {
@@ -40,6 +46,9 @@ pub fn reach<'a>(sql: &str, world: &'a World) -> Result<Reach<'a>, String> {
             let target = Target::parse(&String::from_utf8_lossy(&name.name_of(sql)));
             return target.map(|_| Reach::Session).ok_or("no target".to_owned());
         }
+        // These ask the server that the session is at about itself, or about the statement before.
+        (_, Kind::Show(Show::Warnings | Show::Errors)) => return Ok(Reach::Session),
+        _ if [&b"show plugins"[..], b"show engines"].contains(&sql) => return Ok(Reach::Session),
         (Plan::Forward(_), _) => {}
         _ => return Ok(Reach::Session),
     }

@@ -29,7 +29,7 @@ pub fn is_same(
     }
     let place = world.place(operator["Keyspace"]["Name"].as_str()?)?;
     let shards = match variant {
-        "Scatter" | "Unsharded" => (0..place.shards.len()).collect(),
+        "Scatter" | "Unsharded" | "ByDestination" => (0..place.shards.len()).collect(),
         "EqualUnique" | "Equal" | "IN" | "MultiEqual" | "SubShard" => {
             by_values(operator, place, tables)?
         }

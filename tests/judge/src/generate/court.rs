@@ -7,9 +7,9 @@ use vt_planner::vschema;
 
 use super::expression::Writer;
 use super::reason;
-use super::tables::{self, LOOKUPS, Table};
+use super::tables::{self, Table};
 use crate::carry::Carrier;
-use crate::doubt::{Doubt, Judgement, by_chance, has_order};
+use crate::doubt::{Doubt, Judgement, by_chance, by_index, has_order};
 use crate::outcome::{Difference, Outcome, run};
 use crate::report::Report;
 use crate::server::Server;
@@ -279,6 +279,7 @@ impl Court {
         match both_fail
             .then(|| "a change fails with another error".to_owned())
             .or(by_chance(&expected, &found))
+            .or(by_index(sql, &expected, &found))
         {
             Some(reason) => report.add_open(&reason, sql),
             None => self.tell(
@@ -313,7 +314,7 @@ async fn create(conn: &mut Conn, schema: &str, tables: &[Table]) -> Result<()> {
     let all = tables
         .iter()
         .map(|it| (it.path(), it.definition()))
-        .chain(LOOKUPS.map(|(path, it)| (path.to_owned(), it.to_owned())));
+        .chain(tables::lookups());
     for (path, definition) in all {
         let Some((_, name)) = path.split_once('.').filter(|it| schema.starts_with(it.0)) else {
             continue;

@@ -38,9 +38,10 @@ type Form = (
     usize,
 );
 
-const FORMS: [Form; 13] = [
+const FORMS: [Form; 14] = [
     ("device", "xxhash", &[("serial", Kind::FixedBytes)], 0),
     ("account", "hash", &[("id", Kind::Integer)], 0),
+    ("member", "hash", &[("id", Kind::Integer)], 0),
     ("setting", "", &[("id", Kind::Integer)], 0),
     ("office.rate", "", &[("id", Kind::Small)], 0),
     ("customer", "hash", &[("id", Kind::Integer)], 0),
@@ -69,17 +70,37 @@ const FORMS: [Form; 13] = [
     ("country", "", &[("id", Kind::Small)], 0),
 ];
 
-/// The tables of the two lookup vindexes that `account` owns.
-pub const LOOKUPS: [(&str, &str); 2] = [
+/// The tables that own two lookup vindexes each, with what the types of these begin with.
+const OWNERS: [(&str, &str); 2] = [("account", ""), ("member", "consistent_")];
+
+/// The column, the type, and the keyspace and definition of the table.
+const LOOKUPS: [(&str, &str, &str, &str); 2] = [
     (
-        "judge.by_total",
+        "total",
+        "lookup",
+        "judge",
         "total BIGINT, place VARBINARY(8), PRIMARY KEY (total, place)",
     ),
     (
-        "office.by_label",
+        "label",
+        "lookup_unique",
+        "office",
         "label VARCHAR(40) COLLATE utf8mb4_0900_bin PRIMARY KEY, place VARBINARY(8)",
     ),
 ];
+
+fn is_owner(table: &str) -> bool {
+    OWNERS.iter().any(|it| it.0 == table)
+}
+
+/// The paths and definitions of the tables of all lookup vindexes.
+pub fn lookups() -> impl Iterator<Item = (String, String)> {
+    OWNERS.iter().flat_map(|(_, prefix)| {
+        LOOKUPS.map(|(column, _, keyspace, it)| {
+            (format!("{keyspace}.{prefix}by_{column}"), it.to_owned())
+        })
+    })
+}
 
 const OTHERS: [(&str, Kind); 23] = [
     ("is_new", Kind::Boolean),
@@ -121,7 +142,7 @@ fn table(form: &Form, dice: &mut Dice) -> Table {
             is_nullable: false,
         })
         .collect();
-    if name == "account" {
+    if is_owner(name) {
         columns.extend(
             [("total", Kind::Integer), ("label", Kind::Exact)].map(|(name, kind)| Column {
                 name,
@@ -185,7 +206,7 @@ impl Table {
         {
             parts.push(format!("KEY (`{}`)", other.name));
         }
-        if self.name == "account" {
+        if is_owner(self.name) {
             parts.push("UNIQUE KEY (label)".to_owned());
         }
         parts.join(", ")
@@ -212,17 +233,21 @@ pub fn vschema() -> String {
         vindexes[vindex]["type"] = json!(vindex);
     }
     vindexes["multicol"]["params"] = json!({"column_count": "2"});
-    let mut owned = vec![by("hash", &["id"])];
-    for ((table, _), (column, kind)) in LOOKUPS
-        .iter()
-        .zip([("total", "lookup"), ("label", "lookup_unique")])
-    {
-        let params = json!({"table": table, "from": column, "to": "place", "ignore_nulls": "true"});
-        vindexes[kind] = json!({"type": kind, "owner": "account", "params": params});
-        owned.push(by(kind, &[column]));
+    for (owner, prefix) in OWNERS {
+        let mut owned = vec![by("hash", &["id"])];
+        for (column, kind, keyspace, _) in LOOKUPS {
+            let (kind, table) = (
+                format!("{prefix}{kind}"),
+                format!("{keyspace}.{prefix}by_{column}"),
+            );
+            let params =
+                json!({"table": table, "from": column, "to": "place", "ignore_nulls": "true"});
+            vindexes[&kind] = json!({"type": kind, "owner": owner, "params": params});
+            owned.push(by(&kind, &[column]));
+        }
+        tables[owner]["column_vindexes"] = json!(owned);
+        tables[format!("{prefix}by_total")]["column_vindexes"] = json!([by("hash", &["total"])]);
     }
-    tables["account"]["column_vindexes"] = json!(owned);
-    tables["by_total"]["column_vindexes"] = json!([by("hash", &["total"])]);
     json!({"sharded": true, "vindexes": vindexes, "tables": tables}).to_string()
 }
 

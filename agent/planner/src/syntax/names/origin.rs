@@ -1,6 +1,6 @@
 //! Columns of derived tables, followed to the stored tables that their values come from.
 
-use super::super::node::{NodeId, NodeKind};
+use super::super::node::{Function, NodeId, NodeKind};
 use super::super::tree::Tree;
 use super::{ColumnName, Names, Owner, Source};
 
@@ -32,16 +32,8 @@ impl Names {
             else {
                 break;
             };
-            let gathers = |node| match tree.kind(node) {
-                NodeKind::Limit { .. }
-                | NodeKind::Over
-                | NodeKind::GroupBy { .. }
-                | NodeKind::UserVariable => true,
-                NodeKind::Call { function, .. } => function.is_aggregate(),
-                _ => false,
-            };
             if self.tables.iter().filter(|it| it.source == source).count() > 1
-                || tree.descendants(definition).any(gathers)
+                || gathers(tree, definition)
             {
                 break;
             }
@@ -102,12 +94,63 @@ impl Names {
             NodeKind::Aliased => tree.bare(tree.children(item).next()?),
             _ => item,
         };
+        self.picked(tree, value)
+    }
+
+    /// The column that each value of an expression is taken from: itself, or what MIN and MAX read.
+    fn picked(&self, tree: &Tree, value: NodeId) -> Option<ColumnName> {
+        let value = match tree.kind(value) {
+            NodeKind::Call {
+                function: Function::Min | Function::Max,
+                ..
+            } => tree.bare(tree.children(value).last()?),
+            _ => value,
+        };
         let Owner::Table(table) = self.column(value)?.owner else {
             return None;
         };
         let name = tree.span(tree.children(value).last()?);
         Some(ColumnName { table, name })
     }
+
+    /// The column that the values of a subquery's first column are taken from, if it is of the subquery's own tables.
+    pub fn listed(&self, tree: &Tree, subquery: NodeId) -> Option<ColumnName> {
+        let query = tree.children(subquery).next()?;
+        let select = tree.child(query, |it| matches!(it, NodeKind::Select { .. }))?;
+        let block = self.blocks.iter().find(|it| it.node == select)?;
+        let list = tree.child(select, |it| it == NodeKind::SelectList)?;
+        let item = tree.children(list).next()?;
+        let value = match (tree.kind(item), &block.tables[..]) {
+            (NodeKind::Star, [only]) => {
+                let Source::Query {
+                    definition,
+                    first: Some(_),
+                } = self.table(*only).source
+                else {
+                    return None;
+                };
+                let is_inside = tree.span(select).contains(tree.span(definition));
+                let inner = tree.child(definition, |it| it == NodeKind::Subquery && is_inside);
+                return self.listed(tree, inner?);
+            }
+            (NodeKind::Aliased, _) => tree.children(item).next()?,
+            _ => item,
+        };
+        let column = self.picked(tree, tree.bare(value))?;
+        block.tables.contains(&column.table).then_some(column)
+    }
+}
+
+/// Whether a row of a query may depend on other rows than those that it is made of.
+pub(crate) fn gathers(tree: &Tree, query: NodeId) -> bool {
+    tree.descendants(query).any(|node| match tree.kind(node) {
+        NodeKind::Limit { .. }
+        | NodeKind::Over
+        | NodeKind::GroupBy { .. }
+        | NodeKind::UserVariable => true,
+        NodeKind::Call { function, .. } => function.is_aggregate(),
+        _ => false,
+    })
 }
 
 /// Whether the query of a derived table is one SELECT and nothing else.

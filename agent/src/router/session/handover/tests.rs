@@ -64,6 +64,8 @@ fn lived_in(digests: &ThreadDigests) -> (State, Listed) {
         query_timeout_ms: Some(7),
         no_scatter: Some(1),
         is_single: true,
+        targeted_writes: Some(1),
+        workload: Some("OLAP"),
     };
     state.answered = 1;
     let written = Written::parse(b"3e11fa47-71ca-11e1-9e33-c80aa9429562:1-7");

@@ -1,0 +1,206 @@
+//! What a plan has to know first: columns, keys, numbers of sequences, and rows that servers have.
+
+use vt_planner::sharding::{Answer, Column, Fetch, Keys, Plan, Question, Refusal, Route, route};
+use vt_wire::Reader;
+
+use super::Session;
+use super::gather::Text;
+use super::sharded::Sharded;
+use super::together::fill;
+use crate::router::error::RouterError;
+use crate::router::executor::Failure;
+use crate::router::executor::sink::KEPT_LENGTH_MAX;
+use crate::router::literal::field;
+use crate::router::shards::Seen;
+
+/// Questions that one statement may have: most of them are for the columns of its tables.
+pub(super) const QUESTIONS_MAX: usize = 256;
+
+impl Session {
+    /// Plans until everything is known that the plan needs.
+    pub(super) async fn plan_query(
+        &mut self,
+        seen: &mut Seen,
+        sql: &[u8],
+        writes: bool,
+    ) -> Result<Plan, Failure> {
+        let (options, modes) = (self.state.lex, self.state.modes());
+        let plan = |seen: &Seen, answers: &[Answer]| route(sql, &options, modes, seen, answers);
+        self.converse(seen, writes, plan).await
+    }
+
+    pub(super) async fn converse(
+        &mut self,
+        seen: &mut Seen,
+        writes: bool,
+        plan: impl Fn(&Seen, &[Answer]) -> Result<Plan, Refusal>,
+    ) -> Result<Plan, Failure> {
+        self.worker
+            .shards
+            .add_sources(seen, &self.worker.topology.load());
+        let mut answers = Vec::new();
+        for _ in 0..QUESTIONS_MAX {
+            let plan = plan(seen, &answers).map_err(RouterError::OverShards)?;
+            let Route::Ask(question) = &plan.route else {
+                return Ok(plan);
+            };
+            match question {
+                Question::Columns { keyspace, table } => {
+                    self.learn_columns(seen, keyspace, table).await?;
+                }
+                Question::Keys { keyspace, table } => {
+                    self.learn_keys(seen, keyspace, table).await?;
+                }
+                Question::Numbers {
+                    keyspace,
+                    sequence,
+                    count,
+                } => {
+                    let home = Box::pin(self.sequence_home(seen, keyspace, sequence)).await?;
+                    let first = Box::pin(self.numbers(&home, sequence, *count)).await?;
+                    answers.push(Answer::Numbers(first));
+                }
+                Question::Rows(query) => {
+                    if writes {
+                        self.begin_own(None).await?;
+                    }
+                    let rows = Box::pin(self.literal_rows(query)).await?;
+                    answers.push(Answer::Rows(rows));
+                }
+                Question::Lookup(query) => {
+                    // Else the query itself would begin the client's transaction, and hold its locks there.
+                    if writes || !self.state.is_autocommit() {
+                        self.begin_own(None).await?;
+                    }
+                    let work = async |it: &mut Self| it.literal_rows(query).await;
+                    answers.push(Answer::Rows(Box::pin(self.ahead(work)).await?));
+                }
+            }
+        }
+        let refusal = Refusal::Construct("a statement that asks for so much".to_owned());
+        Err(RouterError::OverShards(refusal).into())
+    }
+
+    /// The rows of a query as a client might send it, as literals.
+    async fn literal_rows(&mut self, query: &[u8]) -> Result<Vec<Vec<Vec<u8>>>, Failure> {
+        let texts = match self.plan_own(query).await? {
+            Sharded::One(text) => vec![text],
+            Sharded::Rows(texts, None) => texts,
+            Sharded::Rows(..) => {
+                return Err(RouterError::OverShards(Refusal::TooManyAnswers).into());
+            }
+            _ => return Err(RouterError::OverShards(Refusal::Confused).into()),
+        };
+        let mut all = Vec::new();
+        for text in texts {
+            all.extend(self.literals(&text).await?);
+        }
+        Ok(all)
+    }
+
+    async fn literals(&mut self, text: &Text) -> Result<Vec<Vec<Vec<u8>>>, Failure> {
+        let result = self.result_of(text).await?;
+        let charset = self.state.charset();
+        let row = |row: &Vec<Option<Vec<u8>>>| {
+            let fields = result.columns.iter().zip(row);
+            let fields = fields.map(|(column, value)| field(column, value.as_deref(), &charset));
+            fields.collect::<Result<Vec<_>, _>>()
+        };
+        let rows: Result<_, _> = result.rows.iter().map(row).collect();
+        Ok(rows.map_err(RouterError::OverShards)?)
+    }
+
+    /// Asks a server for the columns of a table.
+    pub(super) async fn learn_columns(
+        &mut self,
+        seen: &mut Seen,
+        keyspace: &str,
+        table: &[u8],
+    ) -> Result<(), Failure> {
+        let unknown = || RouterError::UnknownDatabase(keyspace.to_owned());
+        let shard = seen
+            .any_shard(keyspace, &self.worker.topology.load())
+            .ok_or_else(unknown)?;
+        let sql = Column::query(&shard.schema, table);
+        let text = Text {
+            target: Some(self.worker.shards.target(shard)?),
+            sql: sql.into_bytes(),
+        };
+        let result = self.result_of(&text).await?;
+        let columns = result.rows.into_iter().filter_map(Column::of_row).collect();
+        self.worker
+            .shards
+            .learn_columns(seen, keyspace, table, columns);
+        Ok(())
+    }
+
+    /// Asks a server what tells the rows of a table apart.
+    async fn learn_keys(
+        &mut self,
+        seen: &mut Seen,
+        keyspace: &str,
+        table: &[u8],
+    ) -> Result<(), Failure> {
+        let unknown = || RouterError::UnknownDatabase(keyspace.to_owned());
+        let shard = seen
+            .any_shard(keyspace, &self.worker.topology.load())
+            .ok_or_else(unknown)?;
+        let text = Text {
+            target: Some(self.worker.shards.target(shard)?),
+            sql: Keys::query(&shard.schema, table).into_bytes(),
+        };
+        let rows = self.result_of(&text).await?.rows;
+        let as_text = |value: Option<Vec<u8>>| {
+            String::from_utf8_lossy(&value.unwrap_or_default()).into_owned()
+        };
+        let pair = |row: Vec<Option<Vec<u8>>>| {
+            let mut row = row.into_iter().map(as_text);
+            Some((row.next()?, row.next()?))
+        };
+        let keys = Keys::of_rows(rows.into_iter().filter_map(pair));
+        self.worker.shards.learn_keys(seen, keyspace, table, keys);
+        Ok(())
+    }
+
+    /// Reads what servers have for another, at all of them at once.
+    pub(super) async fn read_for_others(
+        &mut self,
+        seen: &Seen,
+        fetches: &[Fetch],
+    ) -> Result<Vec<Vec<Vec<u8>>>, Failure> {
+        if fetches.is_empty() {
+            return Ok(Vec::new());
+        }
+        let requests = fetches
+            .iter()
+            .map(|it| self.request_for(&self.text(&it.part, &[])?));
+        let requests = requests.collect::<Result<_, _>>()?;
+        let read = self.read_together(requests, async |mut streams, client| {
+            let mut all = vec![(Vec::new(), 0); fetches.len()];
+            while !streams.is_over() {
+                fill(&mut streams, client).await?;
+                for ((stream, fetch), (rows, length)) in
+                    streams.all.iter_mut().zip(fetches).zip(&mut all)
+                {
+                    for row in stream.rows.drain(..) {
+                        *length += row.len();
+                        // NULL: a server found the row longer than its max_allowed_packet.
+                        let text = Reader::new(&row)
+                            .lenenc_bytes()
+                            .ok()
+                            .filter(|_| *length <= KEPT_LENGTH_MAX);
+                        rows.push(
+                            text.ok_or(RouterError::AnswerTooLong(KEPT_LENGTH_MAX))?
+                                .to_vec(),
+                        );
+                    }
+                    fetch
+                        .check_against(rows.len(), seen.rows_shipped_max)
+                        .map_err(RouterError::OverShards)?;
+                }
+            }
+            Ok(all.into_iter().map(|(rows, _)| rows).collect())
+        });
+        Ok(Box::pin(read).await?.0)
+    }
+}
