@@ -1,8 +1,11 @@
 //! The same rows in a keyspace of one schema and in one of several shards: each statement has the same answer in both, or is refused in the
 //! second by an error that names what is not there yet. So on one replica set, and on two.
 
+use std::time::Duration;
+
 use anyhow::{Context as _, ensure};
 use mysql_async::{Conn, Params, Row, Value, prelude::Queryable};
+use vt_judge::generate::{self, Wish};
 use vt_tests::cluster::{
     local::{LocalCluster, REPLICA_SET, SECOND_SET},
     login::Login,
@@ -89,22 +92,59 @@ pub async fn lies_on_two_sets(cluster: &LocalCluster) -> anyhow::Result<()> {
     let mut session = router.connect(Some(SHARDED)).await?;
     go_together(&mut session).await?;
     prepared_goes_along(&mut session).await?;
-    numbers_are_made(&mut session).await
+    numbers_are_made(&mut session).await?;
+    generated_statements(cluster, router).await
 }
 
-async fn compare(cluster: &LocalCluster, whole: &str, sets: &[&str]) -> anyhow::Result<()> {
-    let create = ["keyspace", "create", OFFICE, "--replica-set", REPLICA_SET];
-    cluster.vtctl(&create).await?;
-    let create = ["keyspace", "create", SHARDED, "--sharded", "--shards", "4"];
+/// The judge's statements through a real router, beside a server of the judge's own. `VT_JUDGE_STATEMENTS` asks for more of them.
+async fn generated_statements(cluster: &LocalCluster, router: &Login) -> anyhow::Result<()> {
+    create(
+        cluster,
+        "judge",
+        &[REPLICA_SET, SECOND_SET],
+        &generate::vschema(),
+    )
+    .await?;
+    let statements = std::env::var("VT_JUDGE_STATEMENTS").map_or(Ok(600), |it| it.parse())?;
+    let wish = Wish {
+        seed: 7,
+        statements,
+        block: 2_000,
+        shards: vec![4],
+        sets: vec![2],
+        router: Some(router.options(None)),
+        time_max: Duration::MAX,
+    };
+    let report = generate::generate(&wish).await?;
+    println!("{report}");
+    ensure!(
+        report.wrong == 0 && report.refused() <= statements / 10,
+        "{report}"
+    );
+    Ok(())
+}
+
+async fn create(
+    cluster: &LocalCluster,
+    name: &str,
+    sets: &[&str],
+    vschema: &str,
+) -> anyhow::Result<()> {
+    let create = ["keyspace", "create", name, "--sharded", "--shards", "4"];
     let sets = sets.iter().flat_map(|set| ["--replica-set", set]);
     let create: Vec<&str> = create.into_iter().chain(sets).collect();
     cluster.vtctl(&create).await?;
     let file = cluster.dir().join("vschema.json");
-    std::fs::write(&file, VSCHEMA)?;
+    std::fs::write(&file, vschema)?;
     let file = file.to_str().context("a path of ASCII")?;
-    cluster
-        .vtctl(&["vschema", "apply", "--keyspace", SHARDED, file])
-        .await?;
+    let apply = ["vschema", "apply", "--keyspace", name, file];
+    cluster.vtctl(&apply).await.map(drop)
+}
+
+async fn compare(cluster: &LocalCluster, whole: &str, sets: &[&str]) -> anyhow::Result<()> {
+    let office = ["keyspace", "create", OFFICE, "--replica-set", REPLICA_SET];
+    cluster.vtctl(&office).await?;
+    create(cluster, SHARDED, sets, VSCHEMA).await?;
     for keyspace in [whole, SHARDED] {
         let apply = ["schema", "apply", "--keyspace", keyspace, "--sql", TABLES];
         cluster.vtctl(&apply).await?;
