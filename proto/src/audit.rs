@@ -50,6 +50,7 @@ words! {
         AckerLost = "acker.lost",
         AckerRemoved = "acker.removed",
         AckerSilent = "acker.silent",
+        ArchiveForked = "archive.forked",
         ArchiveGap = "archive.gap",
         ArchiveMoved = "archive.moved",
         BackupAsked = "backup.asked",

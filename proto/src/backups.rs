@@ -90,7 +90,7 @@ pub struct BackupPolicy {
     pub rules: BackupRules,
     /// When the rules were changed last.
     pub since_ms: u64,
-    /// 0, or the epoch with which the last restore of the whole set began.
+    /// 0, or the epoch with which the set went on after a restore or an accepted loss.
     pub lineage: u64,
     pub origin: Option<Origin>,
     pub archiver: Option<TabletAlias>,
@@ -101,6 +101,8 @@ pub struct BackupPolicy {
     pub gap: GtidSet,
     /// The leader deletes unused objects until then, and no copy may begin.
     pub collecting_until_ms: u64,
+    /// An operator has accepted a loss: the first open epoch from this one on begins a lineage. Zero: none is due.
+    pub forks_at: Epoch,
 }
 
 /// What a base copy holds, and what it cost.
@@ -202,6 +204,29 @@ impl Default for BackupRules {
             keep_monthly: 0,
             log_ms: 7 * DAY_MS,
             restore_ms_max: None,
+        }
+    }
+}
+
+impl BackupPolicy {
+    /// Whether a set in this epoch may lack acknowledged writes of the lineage, so that nothing of it belongs there.
+    pub fn is_left_by(&self, epoch: Epoch) -> bool {
+        self.forks_at != Epoch::ZERO && epoch >= self.forks_at
+    }
+
+    /// The same rules for a new lineage, which has no archive yet.
+    #[must_use]
+    pub fn forked(&self, epoch: Epoch, origin: Origin, now_ms: u64) -> Self {
+        Self {
+            lineage: epoch.0,
+            origin: Some(origin),
+            archiver: None,
+            archived: GtidSet::new(),
+            archived_ms: 0,
+            since_ms: now_ms,
+            gap: GtidSet::new(),
+            forks_at: Epoch::ZERO,
+            ..self.clone()
         }
     }
 }

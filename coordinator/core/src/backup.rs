@@ -7,6 +7,7 @@ mod alarms;
 mod archive;
 pub mod calendar;
 mod copies;
+mod fork;
 mod orders;
 mod restores;
 pub mod retention;
@@ -17,6 +18,7 @@ mod workers;
 
 pub use alarms::{ALARMS, Stocktaking, alarms};
 pub use copies::waits_for;
+pub(crate) use fork::loss_accepted;
 pub use orders::{reign, tasks};
 pub(crate) use restores::{has_data, installing, interrupted, may_replace, of_older_lineage};
 pub use scene::{Commit, Scene, backups_of, restores_of};
@@ -26,7 +28,8 @@ pub(crate) use workers::unfit;
 
 /// The next step for one replica set, if there is one.
 pub fn decide(scene: &Scene<'_>) -> Option<Commit> {
-    restores::decide(scene)
+    fork::decide(scene)
+        .or_else(|| restores::decide(scene))
         .or_else(|| archive::decide(scene))
         .or_else(|| copies::decide(scene))
         .or_else(|| schedule::decide(scene))

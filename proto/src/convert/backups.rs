@@ -131,7 +131,7 @@ messages! {
     BackupRules: every_ms at_ms archive keep_ms keep_weekly keep_monthly log_ms restore_ms_max;
     Origin: lineage gtid;
     BackupPolicy: set store rules since_ms lineage origin archiver archived archived_ms gap
-        collecting_until_ms;
+        collecting_until_ms forks_at;
     CopyFacts: tablet server_version gtid begin_ms end_ms bytes_data bytes_stored;
     RestoreFacts: gtid tables rows took_ms compared;
     Backup: set id lineage state asked_ms changed_ms asked_tablet allow_primary worker attempt

@@ -18,6 +18,7 @@ pub fn tasks(state: &State, record: &Versioned<ReplicaSet>, alias: &TabletAlias)
         value: policy,
     } = state.backup_policies.get(&set.name)?;
     let copies = backups_of(state, &set.name)
+        .filter(|_| !policy.is_left_by(set.epoch))
         .filter(|it| it.worker.as_ref() == Some(alias) && !is_in_the_way(set, it, alias))
         .map(|it| Job {
             id: backup_job(it),
@@ -86,10 +87,12 @@ pub(super) fn restore_job(restore: &Restore) -> JobId {
     }
 }
 
-/// None while the set has no open primary.
+/// None while the set has no open primary, or has one that belongs to no lineage yet.
 pub fn reign(state: &State, set: &ReplicaSet) -> Option<Reign> {
     let is_open = matches!(set.phase, Phase::Stable | Phase::Switching { .. });
-    let primary = set.primary.as_ref().filter(|_| is_open)?;
+    let policy = state.backup_policies.get(&set.name);
+    let has_left = policy.is_some_and(|it| it.value.is_left_by(set.epoch));
+    let primary = set.primary.as_ref().filter(|_| is_open && !has_left)?;
     Some(Reign {
         epoch: set.epoch,
         primary: primary.clone(),

@@ -7,7 +7,7 @@ use std::cmp::Reverse;
 
 use vt_proto::{
     audit::EventKind,
-    backups::{BackupPolicy, Origin, Restore, RestoreFacts, RestoreKind, RestoreState},
+    backups::{Origin, Restore, RestoreFacts, RestoreKind, RestoreState},
     epoch::Epoch,
     gtid::GtidSet,
     ids::{ReplicaSetName, TabletAlias},
@@ -49,7 +49,7 @@ pub(crate) fn of_older_lineage(state: &State, report: &Report) -> Option<String>
         .get(&tablet.alias)
         .is_some_and(|it| it.value.mysql == tablet.mysql);
     (!is_known && (1..lineage).contains(&report.promised.0)).then(|| {
-        format!("{} has data from before replica set {} was restored: stop its agent and mysqld, save what you need, and empty their data directories", tablet.alias, tablet.replica_set)
+        format!("{} has data from before replica set {} was restored or lost writes: stop its agent and mysqld, save what you need, and empty their data directories", tablet.alias, tablet.replica_set)
     })
 }
 
@@ -284,19 +284,11 @@ fn begin_lineage(scene: &Scene<'_>, restore: Restore, gtid: &GtidSet) -> Result<
             kept: gtid.clone(),
         }],
     };
-    let policy = BackupPolicy {
-        lineage: epoch.0,
-        origin: Some(Origin {
-            lineage: restore.point.lineage,
-            gtid: gtid.clone(),
-        }),
-        archiver: None,
-        archived: GtidSet::new(),
-        archived_ms: 0,
-        since_ms: scene.now.unix_ms,
-        gap: GtidSet::new(),
-        ..scene.policy.clone()
+    let origin = Origin {
+        lineage: restore.point.lineage,
+        gtid: gtid.clone(),
     };
+    let policy = scene.policy.forked(epoch, origin, scene.now.unix_ms);
     commit.put(state, RecordValue::ReplicaSet(set));
     commit.put(state, RecordValue::BackupPolicy(policy));
     Ok(commit)

@@ -216,6 +216,7 @@ impl<'a> Desk<'a> {
             archived_ms: 0,
             gap: GtidSet::new(),
             collecting_until_ms: 0,
+            forks_at: old.map(|it| it.forks_at).unwrap_or_default(),
         })
     }
 

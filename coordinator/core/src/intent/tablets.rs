@@ -10,6 +10,7 @@ use vt_proto::{
 
 use super::{event, missing, refuse};
 use crate::{
+    backup,
     command::{Change, Command, RecordKey, RecordValue},
     event::Now,
     failover::{invariants, restored},
@@ -47,6 +48,8 @@ pub fn delete_tablet(
                 ));
             }
             message = format!("{alias} is given up: {loss}");
+            let fork = backup::loss_accepted(state, &record.value);
+            command.changes.extend(fork);
         }
         command.changes.push(without(state, health, record, alias)?);
     }

@@ -335,6 +335,44 @@ fn a_restore_that_fails_leaves_the_set_as_it_was() {
     assert_eq!((stage.set(0), stage.jobs(0)), (&before, Vec::new()));
 }
 
+/// Only the archive still has A:10-12. Were the old lineage told what the failover kept, no restore would reach them.
+#[test]
+fn an_accepted_loss_takes_nothing_back_from_the_archive() {
+    for kept in ["A:1-9", ""] {
+        let mut stage = Stage::proven();
+        stage.position(1, kept, kept);
+        stage.position(2, "A:1-12", "A:1-12");
+        stage.everybody_reports();
+        deletions::lose_source(&mut stage, 1);
+        stage.pass(4_000, &[0, 2]);
+        deletions::delete(&mut stage, 2, true).unwrap();
+        let old = stage.reports.remove(&2).unwrap();
+        stage.pass(200, &[0]);
+        stage.revoke(1);
+        stage.pass(400, &[0]);
+        stage.serve(1);
+        let mut reigns = 0;
+        for _ in 0..20 {
+            let tasks = stage.core.desired(&alias(1)).unwrap().tasks.unwrap();
+            if let Some(reign) = tasks.reign {
+                assert_eq!((reign.epoch, tasks.lineage), (Epoch(2), 2));
+                let origin = tasks.origin.unwrap();
+                assert_eq!((origin.lineage, origin.gtid), (0, gtids(kept)));
+                reigns += 1;
+            }
+            stage.pass(50, &[0]);
+        }
+        assert!(reigns > 0, "{:?}", stage.set(0));
+        let scene = stage.scene();
+        let backups = scene.backups().map(|it| (it.lineage, it.state));
+        assert!(backups.eq([(0, BackupState::Verified), (2, BackupState::Copying)]));
+        // Its data are not given to a copy of the new primary.
+        stage.reports.insert(2, old);
+        stage.reports(2);
+        assert!(stage.core.refused(&alias(2)).is_some());
+    }
+}
+
 #[test]
 fn a_restored_set_forms_only_of_restored_data_and_refuses_its_old_hosts() {
     let mut stage = Stage::proven();

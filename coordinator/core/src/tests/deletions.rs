@@ -2,7 +2,7 @@
 
 use super::*;
 
-fn delete(stage: &mut Stage, index: u32, accept_loss: bool) -> Result<Revision, Refusal> {
+pub(super) fn delete(stage: &mut Stage, index: u32, accept_loss: bool) -> Result<Revision, Refusal> {
     let (state, health) = (stage.core.state(), stage.core.health());
     let id = format!("delete-{}", stage.index);
     let command = intent::delete_tablet(state, health, &alias(index), accept_loss, &id, stage.now)?;
@@ -86,7 +86,7 @@ fn a_failover_goes_on_without_what_is_given_up() {
     );
 }
 
-fn lose_source(stage: &mut Stage, index: u32) {
+pub(super) fn lose_source(stage: &mut Stage, index: u32) {
     stage.replication(index).heartbeat_age_ms = Some(60_000);
     stage.replication(index).io = ThreadState::Connecting;
 }

@@ -189,6 +189,22 @@ async fn a_lineage_builds_on_its_parent_and_never_mixes_with_it() {
 }
 
 #[tokio::test]
+async fn a_lineage_that_begins_without_data_leaves_its_parent_whole() {
+    let mut bed = Bed::new().await;
+    bed.back_up(5, "A:1-5", &[]).await;
+    bed.archive(1, "", "A", 1..=50).await;
+    let parent = bed.shelf.clone();
+    bed.shelf.lineage = 2;
+    let (store, child) = (&bed.store, &bed.shelf);
+    store.begin_lineage(child, &parent, &set("")).await.unwrap();
+    bed.archive(2, "", "B", 1..=5).await;
+    store.end_epoch(child, 2, &set("B:1-5")).await.unwrap();
+    reaches(&bed, at(99), "at5", "A:1-50").await;
+    let coverage = store.coverage(&parent).await.unwrap();
+    assert_eq!(coverage.diverged_backups, [""; 0]);
+}
+
+#[tokio::test]
 async fn every_promised_moment_survives_overlaps_and_collection() {
     let mut deleted = 0;
     for seed in 0..6 {

@@ -1,0 +1,59 @@
+//! A replica set that goes on after an accepted loss begins a new lineage.
+//!
+//! Within a lineage, whatever a failover does not keep was never acknowledged, and is in no restore. After an accepted loss the archive may
+//! have the only copy of acknowledged writes, so the old lineage must not hear how its last epoch ended.
+
+use vt_proto::{
+    audit::EventKind,
+    backups::{Backup, BackupPolicy, BackupState, Origin},
+    epoch::Epoch,
+    topology::{Phase, ReplicaSet},
+};
+
+use super::{Commit, Scene};
+use crate::{
+    command::{Change, RecordValue},
+    state::State,
+};
+
+/// What goes into the commit that accepts a loss. None where the set was never backed up, or knows of a loss already.
+pub(crate) fn loss_accepted(state: &State, set: &ReplicaSet) -> Option<Change> {
+    let record = state.backup_policies.get(&set.name)?;
+    let forks_at = match set.phase {
+        Phase::Stable => set.epoch.next(),
+        _ => set.epoch,
+    };
+    let policy = BackupPolicy {
+        forks_at,
+        ..record.value.clone()
+    };
+    (record.value.forks_at == Epoch::ZERO)
+        .then(|| Change::put(record.revision, RecordValue::BackupPolicy(policy)))
+}
+
+pub(super) fn decide(scene: &Scene<'_>) -> Option<Commit> {
+    let (set, old) = (scene.set, scene.policy);
+    if !old.is_left_by(set.epoch) || !scene.is_stable() {
+        return None;
+    }
+    let origin = Origin {
+        lineage: old.lineage,
+        gtid: set.start_gtid.clone(),
+    };
+    let policy = old.forked(set.epoch, origin, scene.now.unix_ms);
+    let message = format!(
+        "{} begins lineage {} after an accepted loss: `vtctl restore --to TIME` with a time before now reaches the archived writes",
+        set.name, set.epoch
+    );
+    let policy = RecordValue::BackupPolicy(policy);
+    let mut commit = scene.commit(policy, EventKind::ArchiveForked, message);
+    // A copy that was under way begins again, as the first one of the new lineage.
+    let copying = scene.backups().find(|it| it.state == BackupState::Copying);
+    let first = Backup {
+        lineage: set.epoch.0,
+        worker: None,
+        ..copying.cloned().unwrap_or_else(|| scene.new_backup())
+    };
+    commit.put(scene.state, RecordValue::Backup(first));
+    Some(commit)
+}
