@@ -231,6 +231,26 @@ pub struct ReplicaSet {
 }
 
 impl ReplicaSet {
+    /// A replica set before its first primary.
+    pub fn forming(name: ReplicaSetName, durability: Durability) -> Self {
+        Self {
+            name,
+            epoch: Epoch::ZERO,
+            phase: Phase::Forming,
+            primary: None,
+            durability,
+            ackers: Default::default(),
+            start_gtid: GtidSet::new(),
+            restart_after: None,
+            leaving: None,
+            raising: None,
+            locked_out: Default::default(),
+            given_up: 0,
+            writer: None,
+            history: Vec::new(),
+        }
+    }
+
     /// This record without the steps that are taken only while a set is stable.
     pub fn without_steps(&self) -> Self {
         let raising = self.raising.map(|raising| Raising {

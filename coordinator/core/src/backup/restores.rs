@@ -13,7 +13,7 @@ use vt_proto::{
     ids::{ReplicaSetName, TabletAlias},
     report::Report,
     task::JobReport,
-    topology::{FinishedEpoch, Phase, ReplicaSet},
+    topology::{FinishedEpoch, ReplicaSet},
 };
 
 use super::{Commit, Scene, orders::restore_job, restores_of, workers};
@@ -264,25 +264,15 @@ fn begin_lineage(scene: &Scene<'_>, restore: Restore, gtid: &GtidSet) -> Result<
         }
     }
     let set = ReplicaSet {
-        name: scene.set.name.clone(),
         epoch,
-        phase: Phase::Forming,
-        primary: None,
-        durability: scene.set.durability,
-        ackers: Default::default(),
         start_gtid: gtid.clone(),
-        restart_after: None,
-        leaving: None,
-        raising: None,
-        locked_out: Default::default(),
-        given_up: 0,
-        writer: None,
         // A tablet whose former disk comes back learns from this which of its transactions do not count.
         history: vec![FinishedEpoch {
             epoch: Epoch(epoch.0 - 1),
             primary: restore.workers[0].clone(),
             kept: gtid.clone(),
         }],
+        ..ReplicaSet::forming(scene.set.name.clone(), scene.set.durability)
     };
     let origin = Origin {
         lineage: restore.point.lineage,

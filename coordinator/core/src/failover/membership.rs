@@ -3,7 +3,6 @@
 use vt_proto::{
     audit::EventKind,
     epoch::{Epoch, Revision},
-    gtid::GtidSet,
     ids::{ReplicaSetName, TabletAlias},
     report::{Report, ThreadState},
     topology::{AuditEvent, Cell, Durability, Phase, ReplicaSet, TABLETS_OF_A_SET_MAX, Tablet},
@@ -170,27 +169,13 @@ fn with_stranger(state: &State, set: &ReplicaSet, tablet: &Tablet) -> Option<Rep
     Some(set)
 }
 
-/// A replica set before its first primary.
+/// A replica set that registers itself.
 pub fn forming_set(name: ReplicaSetName) -> ReplicaSet {
-    ReplicaSet {
-        name,
-        epoch: Epoch::ZERO,
-        phase: Phase::Forming,
-        primary: None,
-        durability: Durability::SemiSync {
-            acks: ACKS_DEFAULT,
-            cross_cell: false,
-        },
-        ackers: Default::default(),
-        start_gtid: GtidSet::new(),
-        restart_after: None,
-        leaving: None,
-        raising: None,
-        locked_out: Default::default(),
-        given_up: 0,
-        writer: None,
-        history: Vec::new(),
-    }
+    let durability = Durability::SemiSync {
+        acks: ACKS_DEFAULT,
+        cross_cell: false,
+    };
+    ReplicaSet::forming(name, durability)
 }
 
 /// Whether the host that is registered under the alias was heard a moment ago, or may be on its way to a new leader while another one asks

@@ -5,7 +5,6 @@ use vt_proto::{
     backups::{Backup, BackupPolicy, BackupRules, BackupState, DAY_MS, MINUTE_MS, Store},
     gtid::GtidSet,
     ids::{KeyspaceName, ReplicaSetName, StoreName, TabletAlias},
-    topology::Coordinator,
 };
 
 use super::{event, known_keyspace, list, missing, refuse, the_set};
@@ -13,7 +12,6 @@ use crate::{
     backup::{self, Commit, Scene, backups_of, restores_of},
     command::{RecordKey, RecordValue},
     event::Now,
-    format,
     health::Health,
     members::Members,
     refusal::Refusal,
@@ -72,8 +70,8 @@ impl<'a> Desk<'a> {
         }
     }
 
-    /// Records a store. `upgraded` are the coordinators that have said that they understand backups.
-    pub fn add_store(&self, store: &Store, upgraded: &[u64]) -> Result<Commit, Refusal> {
+    /// Records a store.
+    pub fn add_store(&self, store: &Store) -> Result<Commit, Refusal> {
         let (state, name) = (self.state, &store.name);
         let mut commit = Commit::default();
         for other in state.stores.values().map(|it| &it.value) {
@@ -85,25 +83,6 @@ impl<'a> Desk<'a> {
                     reason: format!("store {} at {} exists already", other.name, other.url),
                 });
             }
-        }
-        for record in state
-            .coordinators
-            .values()
-            .filter(|_| state.format < format::BACKUPS)
-        {
-            let id = record.value.id;
-            if !upgraded.contains(&id) {
-                return refuse(format!(
-                    "coordinator {id} is down or too old for backups: start or upgrade it first"
-                ));
-            }
-            commit.put(
-                state,
-                RecordValue::Coordinator(Coordinator {
-                    formats: format::BACKUPS,
-                    ..record.value.clone()
-                }),
-            );
         }
         for policy in self.users_of(name) {
             commit.put(state, RecordValue::BackupPolicy(policy.clone()));

@@ -52,51 +52,34 @@ impl Record for BackupPolicy {
     }
 }
 
-impl Record for Backup {
-    type Key = (ReplicaSetName, String);
-    type Wire = wire::Backup;
-    type WireKey = wire::SetKey;
-    const NOUN: &'static str = "backup";
-    const FORMAT: u32 = format::BACKUPS;
-    const WRITTEN_BY: Option<&'static str> = Some("`vtctl backup`");
+/// A record that is found by its replica set and its id.
+macro_rules! of_a_set {
+    ($kind:ident, $noun:literal, $command:literal) => {
+        impl Record for $kind {
+            type Key = (ReplicaSetName, String);
+            type Wire = wire::$kind;
+            type WireKey = wire::SetKey;
+            const NOUN: &'static str = $noun;
+            const FORMAT: u32 = format::BACKUPS;
+            const WRITTEN_BY: Option<&'static str> = Some($command);
 
-    fn concerns(&self) -> Concerns<'_> {
-        Concerns::Set(&self.set)
-    }
+            fn concerns(&self) -> Concerns<'_> {
+                Concerns::Set(&self.set)
+            }
 
-    fn key_to_wire(key: Self::Key) -> Self::WireKey {
-        set_key(key)
-    }
+            fn key_to_wire((set, id): Self::Key) -> Self::WireKey {
+                wire::SetKey {
+                    replica_set: set.to_string(),
+                    id,
+                }
+            }
 
-    fn key_from_wire(key: Self::WireKey) -> Result<Self::Key, ConvertError> {
-        Ok((parse("key.replica_set", &key.replica_set)?, key.id))
-    }
+            fn key_from_wire(key: Self::WireKey) -> Result<Self::Key, ConvertError> {
+                Ok((parse("key.replica_set", &key.replica_set)?, key.id))
+            }
+        }
+    };
 }
 
-impl Record for Restore {
-    type Key = (ReplicaSetName, String);
-    type Wire = wire::Restore;
-    type WireKey = wire::SetKey;
-    const NOUN: &'static str = "restore";
-    const FORMAT: u32 = format::BACKUPS;
-    const WRITTEN_BY: Option<&'static str> = Some("`vtctl restore`");
-
-    fn concerns(&self) -> Concerns<'_> {
-        Concerns::Set(&self.set)
-    }
-
-    fn key_to_wire(key: Self::Key) -> Self::WireKey {
-        set_key(key)
-    }
-
-    fn key_from_wire(key: Self::WireKey) -> Result<Self::Key, ConvertError> {
-        Ok((parse("key.replica_set", &key.replica_set)?, key.id))
-    }
-}
-
-fn set_key((set, id): (ReplicaSetName, String)) -> wire::SetKey {
-    wire::SetKey {
-        replica_set: set.to_string(),
-        id,
-    }
-}
+of_a_set!(Backup, "backup", "`vtctl backup`");
+of_a_set!(Restore, "restore", "`vtctl restore`");

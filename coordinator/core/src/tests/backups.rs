@@ -35,7 +35,7 @@ impl Stage {
     fn backed_up() -> Self {
         let mut stage = Self::stable_in(format::BACKUPS);
         stage.now.unix_ms = 20_000 * DAY_MS;
-        stage.wish(|desk| desk.add_store(&store(), &[])).unwrap();
+        stage.wish(|desk| desk.add_store(&store())).unwrap();
         stage
             .wish(|desk| desk.set_rules(&[set_name(0)], None, |it| it.every_ms = Some(DAY_MS)))
             .unwrap();
@@ -154,15 +154,18 @@ fn a_group_takes_the_format_only_with_its_first_store() {
             .state
             .put(Revision(1), RecordValue::Coordinator(member));
     }
-    let refused = stage
-        .wish(|desk| desk.add_store(&store(), &[1]))
-        .unwrap_err();
+    let add = |stage: &mut Stage, upgraded: &[u64]| {
+        let desk = stage.core.desk(stage.now);
+        let command = desk.add_store(&store())?.into_command("store");
+        let understood = |id| upgraded.contains(&id).then_some(format::BACKUPS);
+        let command = intent::within_format(desk.state, desk.health, understood, command)?;
+        stage.submit(command)
+    };
+    let refused = add(&mut stage, &[1]).unwrap_err();
     assert!(refused.to_string().contains("coordinator 2"));
     assert_eq!(stage.core.desired(&alias(1)).unwrap().tasks, None);
     assert!(codec::state_from(&codec::encode_state(stage.core.state()), format::UNASKED).is_ok());
-    stage
-        .wish(|desk| desk.add_store(&store(), &[1, 2]))
-        .unwrap();
+    add(&mut stage, &[1, 2]).unwrap();
     assert!(codec::state_from(&codec::encode_state(stage.core.state()), format::UNASKED).is_err());
 }
 

@@ -4,7 +4,7 @@ use std::{path::Path, time::Duration};
 
 use anyhow::ensure;
 use tonic::Status;
-use vt_coordinator_core::format;
+use vt_coordinator_core::intent;
 use vt_proto::{
     backups,
     convert::{parse, parse_unless_empty},
@@ -38,19 +38,16 @@ impl Backups {
             key_file: request.key_file,
             key_id: None,
         };
+        let asked = record.clone();
         let members = self.node.status().borrow().members.clone();
-        let upgraded: Vec<u64> = members
-            .iter()
-            .filter(|it| it.formats >= Some(format::BACKUPS))
-            .map(|it| it.id)
-            .collect();
-        let asked = (record.clone(), upgraded.clone());
         // What the records refuse is refused before the store is touched.
         let known = self.read(move |desk| {
-            desk.add_store(&asked.0, &asked.1)?;
+            let command = desk.add_store(&asked)?.into_command("");
+            let understood = |id| members.iter().find(|it| it.id == id)?.formats;
+            intent::within_format(desk.state, desk.health, understood, command)?;
             Ok((
                 desk.state.cluster_id.clone(),
-                desk.store(Some(&asked.0.name)).ok().cloned(),
+                desk.store(Some(&asked.name)).ok().cloned(),
             ))
         });
         let (cluster_id, old) = known.await?;
@@ -66,7 +63,7 @@ impl Backups {
         record.key_id = store.key_id().map(str::to_owned);
         let written = self
             .write(request.request_id, move |desk| {
-                desk.add_store(&record, &upgraded)
+                desk.add_store(&record)
             })
             .await?;
         if let Some(id) = old
