@@ -282,6 +282,7 @@ mod tests {
             "host drain db1.example --wait",
             "host undrain zone1-100",
             "tablet delete zone1-103 --accept-loss",
+            "backup export shop@replica shop.sql",
             "sql -e SELECT --timeout 3",
             "completions bash",
             "coordinator add db4:15100 --no-wait",

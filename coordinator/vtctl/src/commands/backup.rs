@@ -21,6 +21,7 @@ use crate::{
     },
 };
 
+mod export;
 mod key;
 mod schedule;
 
@@ -61,6 +62,8 @@ pub enum Command {
     Schedule(schedule::Arguments),
     /// End the schedule and the archive of a replica set; its backups stay
     Stop { replica_set: String },
+    /// Write a keyspace as SQL, which any MySQL or `vtctl keyspace import` loads
+    Export(export::Arguments),
     /// The key that encrypts a store
     #[command(subcommand)]
     Key(key::Command),
@@ -141,6 +144,7 @@ pub async fn run(command: Command, global: &Global) -> anyhow::Result<()> {
         }
         Command::Schedule(arguments) => schedule::run(arguments, global).await,
         Command::Stop { replica_set } => schedule::stop(replica_set, global).await,
+        Command::Export(arguments) => Box::pin(export::run(arguments, global)).await,
         Command::Key(command) => key::run(&command, global),
     }
 }

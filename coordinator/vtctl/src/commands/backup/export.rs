@@ -1,0 +1,283 @@
+//! `vtctl backup export`: one snapshot of a keyspace as SQL. It reads through a router, so shards come out as one database.
+
+use std::{
+    io::{BufWriter, Write},
+    path::{Path, PathBuf},
+    time::Duration,
+};
+
+use anyhow::Context as _;
+use mysql_async::{Conn, Row, Value, prelude::Queryable as _};
+use serde::Serialize;
+
+use crate::{
+    cli::Global,
+    dump::quoted,
+    failure::{Failure, Kind},
+    login::{self, CONNECT_TIMEOUT, LoginArguments},
+    output,
+    progress::Progress,
+};
+
+/// For one statement, or for the next row.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(600);
+/// An INSERT ends behind the row that makes it so long.
+const INSERT_BYTES: usize = 1 << 20;
+/// Under these the text is written, and read again.
+const SESSION: &str = "SET NAMES utf8mb4;\nSET time_zone = '+00:00', sql_mode = 'NO_AUTO_VALUE_ON_ZERO', foreign_key_checks = 0;\n";
+
+#[derive(Debug, clap::Args)]
+#[command(after_help = "\
+For an earlier moment, restore the keyspace under another name first, and export that.
+
+Example:
+  vtctl backup export shop@replica shop.sql")]
+pub struct Arguments {
+    /// The keyspace, as in shop or shop@replica
+    keyspace: String,
+    /// A new file
+    file: PathBuf,
+    /// A router, as host:port
+    #[arg(long, value_name = "ADDRESS")]
+    router: Option<String>,
+    #[command(flatten)]
+    login: LoginArguments,
+}
+
+#[derive(Debug, Default, Serialize)]
+struct Exported {
+    tables: u64,
+    rows: u64,
+    /// Views, routines and triggers.
+    programs: u64,
+}
+
+struct Export<W> {
+    session: Conn,
+    limit: Duration,
+    out: W,
+    done: Exported,
+    progress: Progress,
+}
+
+pub async fn run(arguments: Arguments, global: &Global) -> anyhow::Result<()> {
+    let path = &arguments.file;
+    if path.symlink_metadata().is_ok() {
+        let failure = Failure::new(Kind::Refused, format!("{} exists", path.display()));
+        return Err(failure.next("name a new file").into());
+    }
+    // Only its owner can read it, and it gets its name when it is whole.
+    let folder = path.parent().filter(|it| !it.as_os_str().is_empty());
+    let mut file = tempfile::NamedTempFile::new_in(folder.unwrap_or(Path::new(".")))
+        .with_context(|| format!("make {}", path.display()))?;
+    let login = login::login(&arguments.login, arguments.router.as_deref(), global)?;
+    let mut export = Export {
+        session: login::connect(&login, &arguments.keyspace, CONNECT_TIMEOUT).await?,
+        limit: global.timeout_or(ANSWER_TIMEOUT),
+        out: BufWriter::new(file.as_file_mut()),
+        done: Exported::default(),
+        progress: Progress::quietly(),
+    };
+    export.all().await?;
+    export.out.flush()?;
+    let done = std::mem::take(&mut export.done);
+    drop(export);
+    file.as_file().sync_all()?;
+    file.persist_noclobber(path)?;
+    output::print(global.output, &done, |it| {
+        let (tables, rows, programs) = (it.tables, it.rows, it.programs);
+        format!(
+            "{} has {tables} tables with {rows} rows, and {programs} views, routines and triggers",
+            path.display()
+        )
+    })
+}
+
+fn text(row: &Row, column: usize) -> String {
+    match row.as_ref(column) {
+        Some(Value::Bytes(bytes)) => String::from_utf8_lossy(bytes).into_owned(),
+        _ => String::new(),
+    }
+}
+
+async fn within<T>(
+    limit: Duration,
+    answer: impl Future<Output = mysql_async::Result<T>>,
+) -> anyhow::Result<T> {
+    let answer = tokio::time::timeout(limit, answer).await;
+    Ok(answer.context("the router does not answer; --timeout gives it more time")??)
+}
+
+impl<W: Write> Export<W> {
+    async fn ask(&mut self, sql: &str) -> anyhow::Result<Vec<Row>> {
+        let rows = within(self.limit, self.session.query(sql)).await;
+        rows.with_context(|| sql.to_owned())
+    }
+
+    async fn all(&mut self) -> anyhow::Result<()> {
+        let snapshot = "SET SESSION TRANSACTION ISOLATION LEVEL REPEATABLE READ;\nSTART TRANSACTION WITH CONSISTENT SNAPSHOT";
+        for sql in SESSION.split_terminator(";\n").chain(snapshot.split(";\n")) {
+            self.ask(sql).await?;
+        }
+        self.out.write_all(SESSION.as_bytes())?;
+        let mut views = Vec::new();
+        for row in self.ask("SHOW FULL TABLES").await? {
+            let name = quoted(&text(&row, 0));
+            if text(&row, 1) == "VIEW" {
+                let shown = self.show_create("VIEW", &name, 1).await?;
+                views.push((name, text(&shown, 1)));
+            } else {
+                self.table(&name)
+                    .await
+                    .with_context(|| format!("export {name}"))?;
+            }
+        }
+        let routines = "SELECT routine_type, routine_name FROM information_schema.routines WHERE routine_schema = DATABASE()";
+        for row in self.ask(routines).await? {
+            self.program(&text(&row, 0), &text(&row, 1)).await?;
+        }
+        self.out.write_all(SESSION.as_bytes())?;
+        for view in in_order(views) {
+            writeln!(self.out, "{view};")?;
+            self.done.programs += 1;
+        }
+        // Behind the rows, so that loading fires none.
+        for row in self.ask("SHOW TRIGGERS").await? {
+            self.program("TRIGGER", &text(&row, 0)).await?;
+        }
+        Ok(writeln!(self.out, "-- Dump completed")?)
+    }
+
+    async fn show_create(&mut self, kind: &str, name: &str, column: usize) -> anyhow::Result<Row> {
+        let shown = self.ask(&format!("SHOW CREATE {kind} {name}")).await?.pop();
+        shown.filter(|row| !text(row, column).is_empty()).with_context(|| {
+            format!("the server does not show {kind} {name} to this user: export as the user who made it")
+        })
+    }
+
+    async fn program(&mut self, kind: &str, name: &str) -> anyhow::Result<()> {
+        let shown = self.show_create(kind, &quoted(name), 2).await?;
+        let (mode, body) = (text(&shown, 1), text(&shown, 2));
+        writeln!(
+            self.out,
+            "SET sql_mode = '{mode}';\nDELIMITER ;;\n{body}\n;;\nDELIMITER ;"
+        )?;
+        self.done.programs += 1;
+        Ok(())
+    }
+
+    async fn table(&mut self, name: &str) -> anyhow::Result<()> {
+        let shown = self.show_create("TABLE", name, 1).await?;
+        writeln!(self.out, "{};", text(&shown, 1))?;
+        let mut columns = self.ask(&format!("SHOW COLUMNS FROM {name}")).await?;
+        columns.retain(|it| !text(it, 5).contains(" GENERATED"));
+        let names: Vec<String> = columns.iter().map(|it| quoted(&text(it, 0))).collect();
+        let forms: Vec<Form> = columns.iter().map(|it| Form::of(&text(it, 1))).collect();
+        let values = names
+            .iter()
+            .zip(&forms)
+            .map(|(name, form)| form.exact(name));
+        // The last value is for a table with generated columns alone.
+        let values: Vec<String> = values.chain(["0".to_owned()]).collect();
+        let select = format!("SELECT {} FROM {name}", values.join(", "));
+        let mut insert = format!("INSERT INTO {name} ({}) VALUES ", names.join(", ")).into_bytes();
+        let start = insert.len();
+        let mut rows = within(self.limit, self.session.query_iter(select)).await?;
+        loop {
+            let row = within(self.limit, rows.next()).await?;
+            if insert.len() > start && (row.is_none() || insert.len() >= INSERT_BYTES) {
+                insert.pop();
+                insert.extend(b";\n");
+                self.out.write_all(&insert)?;
+                insert.truncate(start);
+                self.progress
+                    .count(&format!("{name}: {} rows in all", self.done.rows));
+            }
+            let Some(row) = row else { break };
+            insert.push(b'(');
+            for (value, form) in row.unwrap().iter().zip(&forms) {
+                form.put(value, &mut insert);
+                insert.push(b',');
+            }
+            insert.pop_if(|last| *last == b',');
+            insert.extend(b"),");
+            self.done.rows += 1;
+        }
+        self.done.tables += 1;
+        Ok(())
+    }
+}
+
+/// How the values of a column are written.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Form {
+    Number,
+    /// A server prints six digits of it, and all of a double.
+    Float,
+    Text,
+    Bytes,
+}
+
+impl Form {
+    /// `kind` as SHOW COLUMNS spells it.
+    fn of(kind: &str) -> Self {
+        match kind.split(['(', ' ']).next().unwrap_or_default() {
+            "float" => Self::Float,
+            "tinyint" | "smallint" | "mediumint" | "int" | "bigint" | "decimal" | "double"
+            | "year" => Self::Number,
+            "char" | "varchar" | "enum" | "set" | "json" | "date" | "time" | "datetime"
+            | "timestamp" => Self::Text,
+            other if other.ends_with("text") => Self::Text,
+            _ => Self::Bytes,
+        }
+    }
+
+    fn exact(self, name: &str) -> String {
+        match self {
+            Self::Float => format!("{name} + 0e0"),
+            _ => name.to_owned(),
+        }
+    }
+
+    fn put(self, value: &Value, out: &mut Vec<u8>) {
+        let Value::Bytes(bytes) = value else {
+            return out.extend(b"NULL");
+        };
+        match self {
+            Self::Number | Self::Float => out.extend(bytes),
+            Self::Bytes => {
+                let digits = bytes.iter().flat_map(|byte| [byte >> 4, byte & 15]);
+                out.extend(b"X'");
+                out.extend(digits.map(|it| b"0123456789ABCDEF"[usize::from(it)]));
+                out.push(b'\'');
+            }
+            Self::Text => {
+                out.push(b'\'');
+                for byte in bytes {
+                    match byte {
+                        0 => out.extend(b"\\0"),
+                        b'\n' => out.extend(b"\\n"),
+                        b'\r' => out.extend(b"\\r"),
+                        b'\'' | b'\\' => out.extend([b'\\', *byte]),
+                        _ => out.push(*byte),
+                    }
+                }
+                out.push(b'\'');
+            }
+        }
+    }
+}
+
+/// The definitions, each behind those of the views that it names. Where names of columns feign a circle, the first one goes first.
+fn in_order(mut views: Vec<(String, String)>) -> Vec<String> {
+    let mut ordered = Vec::new();
+    while !views.is_empty() {
+        let is_free = |(own, text): &(String, String)| {
+            let mut others = views.iter().filter(|(name, _)| name != own);
+            others.all(|(name, _)| !text.contains(name))
+        };
+        let next = views.iter().position(is_free).unwrap_or(0);
+        ordered.push(views.remove(next).1);
+    }
+    ordered
+}
