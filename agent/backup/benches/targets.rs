@@ -3,6 +3,8 @@
 
 #[path = "../tests/mysqld/bed.rs"]
 mod bed;
+#[path = "targets/costs.rs"]
+mod costs;
 
 use std::{
     collections::BTreeMap,
@@ -293,6 +295,9 @@ async fn main() {
         Box::pin(first_copy(&bed, &mut figures)).await;
         Box::pin(archive_and_roll(&bed, &mut figures)).await;
         run(&bed, "rm -r copy* store/sets").await;
+        Box::pin(costs::writers_and_disk(&bed, &mut figures)).await;
+        Box::pin(costs::loss_and_dropped_table(&bed, &mut figures)).await;
+        run(&bed, "rm -r copy* store/sets").await;
     }
     figures.add(
         "T11 peak memory of all of it, MiB / bound",
@@ -307,7 +312,7 @@ async fn main() {
     for ((line, target), values) in figures.0 {
         let [ours, peer] = values.map(|mut values| percentile(&mut values, 50));
         println!(
-            "{line:<58}{ours:>9.2}{peer:>9.2}{:>7.2}{target:>9}",
+            "{line:<58}{ours:>9.2}{peer:>9.2}{:>7.3}{target:>9}",
             ours / peer
         );
     }
