@@ -1,6 +1,7 @@
 //! Whole clusters on hosts that fail: each host is a network namespace with a coordinator, an agent, a mysqld and a disk of its own.
 //! Writers go through the router of one more host, and keep account of what they were promised. Needs root; leaves nothing behind.
 
+pub mod backups;
 pub mod bed;
 pub mod bench;
 pub mod fault;

@@ -1,5 +1,6 @@
 //! Whole clusters on hosts that fail. `chaos bench [TRIALS [EVENT...]]` tells how long clients wait; `chaos matrix [ROW...]` plays the
-//! rows of the fault matrix; `chaos soak MINUTES [SEED]` draws from them. VT_BIN_DIR is where the programs lie, VT_MYSQL_PREFIX where MySQL lies. Needs root; leaves nothing behind
+//! rows of the fault matrix; `chaos soak [--restore-every MINUTES] MINUTES [SEED]` draws from them.
+//! VT_BIN_DIR is where the programs lie, VT_MYSQL_PREFIX where MySQL lies. Needs root; leaves nothing behind
 //! but, after a failure, what everybody said.
 
 use std::{env, fs, mem, path::Path, process::ExitCode};
@@ -17,7 +18,9 @@ const INSIDE: &str = "--inside";
 /// Trials of each event, unless another number is given.
 const TRIALS: usize = 20;
 /// What can be asked for.
-const USAGE: &str = "usage: chaos bench [TRIALS [EVENT...]] | chaos matrix [--list | --fresh | --unhurried] [ROW...] | chaos soak MINUTES [SEED]";
+const USAGE: &str = "usage: chaos bench [TRIALS [EVENT...]] | chaos matrix [--list | --fresh | --unhurried] [ROW...] | chaos soak [--restore-every MINUTES] MINUTES [SEED]";
+/// Minutes between two restores of a soak, unless another number is given.
+const RESTORE_EVERY: &str = "10";
 
 fn main() -> ExitCode {
     let arguments: Vec<String> = env::args().skip(1).collect();
@@ -34,8 +37,8 @@ fn main() -> ExitCode {
         // What takes too long is told, and is no failure.
         ["matrix", "--unhurried", ..] => run_matrix(&arguments[2..], false, true),
         ["matrix", ..] => run_matrix(&arguments[1..], false, false),
-        ["soak", minutes] => run_soak(minutes, &rand::random::<u32>().to_string()),
-        ["soak", minutes, seed] => run_soak(minutes, seed),
+        ["soak", "--restore-every", every, ..] => run_soak(every, &words[3..]),
+        ["soak", ..] => run_soak(RESTORE_EVERY, &words[1..]),
         _ => Err(anyhow::anyhow!(USAGE)),
     };
     match outcome {
@@ -107,10 +110,17 @@ fn run_matrix(arguments: &[String], is_fresh: bool, is_unhurried: bool) -> anyho
     Ok(lines.iter().all(is_good))
 }
 
-fn run_soak(minutes: &str, seed: &str) -> anyhow::Result<bool> {
-    let number: u64 = seed.parse().context("read SEED")?;
-    println!("chaos: soak of {minutes} minutes, seed {number}");
-    let found: Vec<soak::Line> = on_a_bed(&["soak", minutes, seed])?;
+fn run_soak(every: &str, words: &[&str]) -> anyhow::Result<bool> {
+    let (minutes, seed): (_, u64) = match words {
+        [minutes] => (minutes, rand::random::<u32>().into()),
+        [minutes, seed] => (minutes, seed.parse().context("read SEED")?),
+        _ => bail!(USAGE),
+    };
+    for text in [*minutes, every] {
+        text.parse::<u32>().context("read MINUTES")?;
+    }
+    println!("chaos: soak of {minutes} minutes, seed {seed}");
+    let found: Vec<soak::Line> = on_a_bed(&["soak", minutes, every, &seed.to_string()])?;
     let line = found.first().context("its bed ended before it")?;
     println!("{}", soak::summary(line));
     fs::write("soak.json", serde_json::to_string_pretty(line)?)?;
@@ -152,8 +162,8 @@ async fn play(arguments: &[String]) -> anyhow::Result<bool> {
     let mut bed = Bed::make(Path::new(programs), directory).await?;
     let all_kept = match (what.as_str(), rest) {
         ("bench", [trials, event]) => bench::run(&mut bed, event, trials.parse()?, &found).await,
-        ("soak", [minutes, seed]) => {
-            let minutes = minutes.parse().context("read MINUTES")?;
+        ("soak", [minutes, every, seed]) => {
+            let minutes = (minutes.parse()?, every.parse()?);
             soak::run(&mut bed, minutes, seed.parse()?, &found).await
         }
         ("matrix", rows) => matrix::run(&mut bed, &matrix::chosen(rows)?, &found).await,

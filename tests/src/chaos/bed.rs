@@ -200,18 +200,27 @@ impl Bed {
 
     /// Runs `vtctl` on this cluster; its output is the answer, a failure an error that has its words.
     pub async fn vtctl(&self, arguments: &[&str]) -> anyhow::Result<String> {
+        self.vtctl_within(arguments, ANSWER_TIMEOUT).await
+    }
+
+    /// The same for what takes its time.
+    pub async fn vtctl_within(
+        &self,
+        arguments: &[&str],
+        limit: Duration,
+    ) -> anyhow::Result<String> {
         let running = Command::new(self.files.programs.join("vtctl"))
             .arg("--coordinators")
             .arg(self.files.coordinators())
             .arg("--tls-dir")
             .arg(self.files.operator())
             .arg("--timeout")
-            .arg(ANSWER_TIMEOUT.as_secs().to_string())
+            .arg(limit.as_secs().to_string())
             .args(arguments)
             .stdin(std::process::Stdio::null())
             .kill_on_drop(true)
             .output();
-        let output = tokio::time::timeout(2 * ANSWER_TIMEOUT, running).await;
+        let output = tokio::time::timeout(2 * limit, running).await;
         let output = output.context("vtctl does not end")??;
         let words = String::from_utf8_lossy(&output.stderr);
         ensure!(
@@ -223,7 +232,7 @@ impl Bed {
         Ok(String::from_utf8_lossy(&output.stdout).into_owned())
     }
 
-    async fn json<T: DeserializeOwned>(&self, arguments: &[&str]) -> anyhow::Result<T> {
+    pub(super) async fn json<T: DeserializeOwned>(&self, arguments: &[&str]) -> anyhow::Result<T> {
         let answer = self.vtctl(&[&["-o", "json"], arguments].concat()).await?;
         serde_json::from_str(&answer).context("read what vtctl says")
     }

@@ -10,7 +10,7 @@ use anyhow::{Context, bail, ensure};
 use chrono::{DateTime, SecondsFormat, Utc};
 
 use super::{
-    FRONT, KEYSPACE,
+    FRONT, KEYSPACE, backups,
     bed::{Bed, Event, PATIENCE, primary},
     reader::Readers,
     row::Row,
@@ -19,7 +19,10 @@ use super::{
     step::{Step, Who},
     verdict::{self, Promises},
 };
-use crate::cluster::{view::ReplicaSet, writer::Writers};
+use crate::cluster::{
+    view::ReplicaSet,
+    writer::{Ledger, Writers},
+};
 
 /// On a machine that has other things to do, all hosts on two processors, so many times the bound of a row is accepted.
 pub const LOADED_FACTOR: u32 = 2;
@@ -51,6 +54,8 @@ pub struct Outcome {
     pub whole: Duration,
     pub acknowledged: usize,
     pub unknown: usize,
+    /// What each client was told, and when.
+    pub ledger: Ledger,
     /// What does not hold.
     pub wrong: Vec<String>,
     /// What took too long.
@@ -214,6 +219,11 @@ impl<'a> Scene<'a> {
                 bed.wait(words, SAID_LIMIT, says).await?;
             }
             Step::Told(kind) => self.wait_until_told(kind).await?,
+            Step::BackedUp => {
+                // A test restore has a low priority, and writers who never pause would leave it no processor.
+                self.writers.slow_down();
+                backups::verified(bed).await?;
+            }
             Step::Refused => self.stage.refusal()?,
             Step::Repaired(time_ms) => {
                 let limit = LOADED_FACTOR * Duration::from_millis(time_ms);
@@ -310,6 +320,7 @@ impl<'a> Scene<'a> {
             after = now;
         };
         outcome.wrong.extend(wrong);
+        outcome.ledger = promises.ledger;
         let epochs = after.epoch - promises.before.epoch;
         let (fewest, most) = bounds.epochs;
         if !(fewest..=most).contains(&epochs) {

@@ -2,6 +2,7 @@
 
 use super::row::Row;
 
+mod backups;
 mod clients;
 mod control;
 mod crashes;
@@ -22,6 +23,7 @@ pub const ALL: &[&[Row]] = &[
     disks::ROWS,
     load::ROWS,
     clients::ROWS,
+    backups::ROWS,
 ];
 
 /// Scenarios that are not played, and why.
@@ -38,10 +40,6 @@ pub const OUT: &[(&str, &str)] = &[
     (
         "39",
         "a foreign replica needs the password of the replication account; one that has it is not watched for",
-    ),
-    (
-        "57",
-        "a copy that runs while its donor dies is row 63; there are no backups yet",
     ),
     (
         "58",

@@ -2,6 +2,9 @@
 //!
 //! A phase is a few rows whose steps overlap, then healing, then everything that was promised is looked for. The ledger and its table
 //! begin anew with each phase, so that neither grows with the time it takes.
+//!
+//! Backups and the archive run through all faults. Now and then the table is restored to a random moment of an earlier phase, and compared
+//! with what its clients had been told by then.
 
 use std::{
     path::Path,
@@ -11,6 +14,7 @@ use std::{
 use serde::{Deserialize, Serialize};
 
 use super::{
+    backups::{self, Moment},
     bed::Bed,
     matrix,
     play::{self, Outcome},
@@ -30,6 +34,8 @@ const LOOK_MS: (u64, u64) = (0, 2_500);
 const UNHEALED_MS: (u64, u64) = (0, 6_000);
 /// A pause of a row is cut to this, so that a soak sees many of them.
 const PAUSE_MS_MAX: u64 = 12_000;
+/// Between two base copies, so that faults hit some.
+const BACKUP_PERIOD: &str = "10m";
 
 /// A step and when it comes, from the beginning of its phase.
 #[derive(Clone, Debug, PartialEq)]
@@ -56,6 +62,7 @@ pub struct Line {
     pub injections: usize,
     pub acknowledged: usize,
     pub unknown: usize,
+    pub restores: usize,
     pub gap_ms: u128,
     pub whole_ms: u128,
     pub wrong: Vec<String>,
@@ -121,14 +128,26 @@ fn rows_of_a_phase(random: &mut Random, deck: &[&'static Row]) -> Vec<&'static R
     rows
 }
 
-/// Plays phases for so long, or until something is wrong.
-pub async fn run(bed: &mut Bed, minutes: u64, seed: u64, file: &Path) -> anyhow::Result<bool> {
+/// Plays phases for so long, or until something is wrong. It restores after each `restore_minutes` and at its end; with 0 it has no store.
+pub async fn run(
+    bed: &mut Bed,
+    (minutes, restore_minutes): (u64, u64),
+    seed: u64,
+    file: &Path,
+) -> anyhow::Result<bool> {
+    if restore_minutes > 0 {
+        backups::add_store(bed).await?;
+        bed.vtctl(&["backup", "schedule", "--every", BACKUP_PERIOD])
+            .await?;
+        backups::verified(bed).await?;
+    }
     let began = Instant::now();
     let end = began + Duration::from_secs(60 * minutes);
     let mut line = Line {
         seed,
         ..Line::default()
     };
+    let (mut random, mut moment, mut phases) = (Random::new(!seed), None, 0);
     for phase in plan(seed) {
         if Instant::now() >= end || !line.wrong.is_empty() {
             break;
@@ -142,6 +161,23 @@ pub async fn run(bed: &mut Bed, minutes: u64, seed: u64, file: &Path) -> anyhow:
         line.gap_ms = line.gap_ms.max(outcome.gap.as_millis());
         line.whole_ms = line.whole_ms.max(outcome.whole.as_millis());
         line.wrong.extend(outcome.wrong);
+        // Each phase since the last restore is as likely to be the chosen one, and only one ledger is kept.
+        phases += 1;
+        if random.between(1, phases) == 1 {
+            moment = Moment::of(&outcome.ledger, random.between(0, 1_000) as u32);
+        }
+        let next = Duration::from_secs(60 * restore_minutes * (line.restores as u64 + 1));
+        let is_due = restore_minutes > 0 && Instant::now() >= end.min(began + next);
+        if let Some(moment) = moment.take_if(|_| is_due && line.wrong.is_empty()) {
+            (line.restores, phases) = (line.restores + 1, 0);
+            let told = backups::restore(bed, &moment)
+                .await
+                .unwrap_or_else(|error| {
+                    line.wrong.push(format!("{error:#}"));
+                    format!("WRONG: {error:#}")
+                });
+            println!("{}  {told}", stamp(began));
+        }
     }
     matrix::append(file, &line)?;
     Ok(line.wrong.is_empty())
@@ -171,12 +207,13 @@ pub fn summary(line: &Line) -> String {
         _ => "FAILED",
     };
     format!(
-        "seed {}: {} phases, {} injections, {} acknowledged, {} unknown, longest gap {} ms, whole after {} ms at most: {verdict}",
+        "seed {}: {} phases, {} injections, {} acknowledged, {} unknown, {} restores, longest gap {} ms, whole after {} ms at most: {verdict}",
         line.seed,
         line.phases,
         line.injections,
         line.acknowledged,
         line.unknown,
+        line.restores,
         line.gap_ms,
         line.whole_ms
     )

@@ -12,7 +12,7 @@ use nix::sys::signal::Signal;
 use tokio::task::JoinSet;
 
 use super::{
-    FRONT, HOSTS, KEYSPACE, REPLICA_SET, alias,
+    FRONT, HOSTS, KEYSPACE, REPLICA_SET, alias, backups,
     bed::{Bed, EVERYTHING, PATIENCE, primary},
     files::MYSQLD_PORT,
     prepared::Prepared,
@@ -72,6 +72,7 @@ impl<'a> Stage<'a> {
             Who::Replicas => vec![next(1), next(2)],
             Who::All => (0..HOSTS).collect(),
             Who::Front => vec![FRONT],
+            Who::Donor => vec![backups::donor(self.bed).await?],
             Who::Leader => vec![self.bed.leader().await?],
             Who::Present => vec![primary(&self.bed.replica_set().await?)?],
         })
@@ -112,6 +113,7 @@ impl<'a> Stage<'a> {
                 ensure!(self.bed.vtctl(&words).await.is_err(), "it was carried out");
                 return Ok(());
             }
+            Step::BeginBackup => return backups::begin(self.bed).await,
             Step::Switchover(who) => return self.switch_over(who).await,
             Step::SwitchoverWhenFit(who) => return self.switchover_when_fit(who).await,
             Step::BeginSwitchover(who) => {

@@ -18,6 +18,8 @@ pub enum Who {
     Present,
     /// Whose coordinator leads now.
     Leader,
+    /// Whose tablet was told last to give a backup.
+    Donor,
     /// All three.
     All,
     /// The application's, with a router alone.
@@ -89,6 +91,8 @@ pub enum Step {
     SwitchoverWhenFit(Who),
     /// Returns at once.
     BeginSwitchover(Who),
+    /// Adds a store and asks for a backup, and nobody waits for it.
+    BeginBackup,
 
     /// These so many times.
     Repeat(u32, &'static [Step]),
@@ -108,6 +112,8 @@ pub enum Step {
     Refused,
     /// Something with this kind was decided.
     Told(&'static str),
+    /// The backup has passed its test restore, and there is no second one.
+    BackedUp,
     /// All tablets are as they should be, within so long.
     Repaired(u64),
 }
@@ -123,6 +129,7 @@ impl Step {
                 | Self::Blocked(_)
                 | Self::Refused
                 | Self::Told(_)
+                | Self::BackedUp
                 | Self::Repaired(_)
         )
     }

@@ -1,0 +1,185 @@
+//! Backups on a bed: a store, copies that faults hit, and restores that are compared with what clients were told.
+
+use std::{
+    collections::BTreeSet,
+    fs,
+    time::{Duration, Instant, SystemTime},
+};
+
+use anyhow::{Context, bail, ensure};
+use chrono::{DateTime, SecondsFormat, Utc};
+use mysql_async::prelude::Queryable;
+use serde::Deserialize;
+
+use super::{FRONT, HOSTS, KEYSPACE, alias, bed::Bed};
+use crate::cluster::writer::{self, Ledger};
+
+/// A restore may have to apply the log of many phases.
+const WORK_LIMIT: Duration = Duration::from_secs(1_200);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// The keyspace that gets restored rows.
+const SIDE: &str = "restored";
+
+#[derive(Debug, Deserialize)]
+struct Listed {
+    state: String,
+}
+
+/// A moment, and what the clients knew of their writes by then.
+#[derive(Clone, Debug)]
+pub struct Moment {
+    time: SystemTime,
+    /// Acknowledged before it.
+    certain: BTreeSet<u64>,
+    /// Under way then, or never answered.
+    possible: BTreeSet<u64>,
+}
+
+impl Moment {
+    /// So many thousandths of the way from the first acknowledgement to the last.
+    pub fn of(ledger: &Ledger, thousandths: u32) -> Option<Self> {
+        let ends = || ledger.times.values().map(|(_, ended)| *ended);
+        let (first, last) = (ends().min()?, ends().max()?);
+        let at = first + (last - first) * thousandths / 1_000;
+        let (before, time, after) = (Instant::now(), SystemTime::now(), Instant::now());
+        // The two clocks cannot be read at once, and servers cut their times to microseconds.
+        let doubt = after - before + Duration::from_millis(1);
+        let mut moment = Self {
+            time: time - (before - at),
+            certain: BTreeSet::new(),
+            possible: ledger.unknown.clone(),
+        };
+        for (id, (began, ended)) in &ledger.times {
+            if *ended + doubt < at {
+                moment.certain.insert(*id);
+            } else if *began <= at + doubt {
+                moment.possible.insert(*id);
+            }
+        }
+        Some(moment)
+    }
+
+    fn text(&self) -> String {
+        DateTime::<Utc>::from(self.time).to_rfc3339_opts(SecondsFormat::Micros, true)
+    }
+
+    fn check(&self, rows: &BTreeSet<u64>) -> anyhow::Result<()> {
+        let lost: Vec<_> = self.certain.difference(rows).take(5).collect();
+        ensure!(lost.is_empty(), "it lacks acknowledged writes, as {lost:?}");
+        let later = rows.difference(&self.certain);
+        let later: Vec<_> = later
+            .filter(|it| !self.possible.contains(it))
+            .take(5)
+            .collect();
+        ensure!(
+            later.is_empty(),
+            "it has later or refused writes, as {later:?}"
+        );
+        Ok(())
+    }
+}
+
+/// Adds an encrypted store on a disk that no fault touches.
+pub async fn add_store(bed: &Bed) -> anyhow::Result<()> {
+    let [store, key] =
+        ["store", "key"].map(|it| bed.files.directory.join(it).display().to_string());
+    fs::create_dir(&store)?;
+    bed.vtctl(&["backup", "key", "new", &key]).await?;
+    let text = fs::read_to_string(&key)?;
+    let digits = &text.trim()[text.trim().len() - 8..];
+    let add = [
+        "store",
+        "add",
+        "a",
+        &store,
+        "--key-file",
+        &key,
+        "--confirm",
+        digits,
+    ];
+    bed.vtctl(&add).await.map(drop)
+}
+
+/// Asks for a first backup, and does not wait for it.
+pub async fn begin(bed: &Bed) -> anyhow::Result<()> {
+    add_store(bed).await?;
+    let create = ["backup", "create", "--no-wait"];
+    bed.vtctl(&create).await.map(drop)
+}
+
+/// The host that was told last to give a copy.
+pub async fn donor(bed: &Bed) -> anyhow::Result<usize> {
+    let mut events = bed.events_after(0).await?;
+    events.retain(|it| it.kind == "backup.begun");
+    let begun = events.iter().max_by_key(|it| it.sequence);
+    let message = &begun.context("no backup has begun")?.message;
+    let host = (0..HOSTS).find(|host| message.ends_with(&alias(*host)));
+    host.with_context(|| format!("no tablet in: {message}"))
+}
+
+/// Waits until there is exactly one backup, and that has passed its test restore.
+pub async fn verified(bed: &Bed) -> anyhow::Result<()> {
+    let deadline = Instant::now() + WORK_LIMIT;
+    let is_busy = |it: &Listed| ["copying", "verifying"].contains(&&*it.state);
+    loop {
+        match bed.json::<Vec<Listed>>(&["backup", "list"]).await {
+            Ok(all) if all.len() == 1 && all[0].state == "verified" => return Ok(()),
+            Ok(all) if !all.iter().all(is_busy) => bail!("the backups are {all:?}"),
+            other if Instant::now() >= deadline => bail!("the backup does not end: {other:?}"),
+            _ => tokio::time::sleep(POLL_INTERVAL).await,
+        }
+    }
+}
+
+/// Restores the writers' table as it was then, compares it, and removes it. Says how it went.
+pub async fn restore(bed: &Bed, moment: &Moment) -> anyhow::Result<String> {
+    let (table, time) = (format!("{KEYSPACE}.acknowledged_write"), moment.text());
+    let compared = async {
+        let words = ["restore", "table", &table, "--as", SIDE, "--to", &time];
+        bed.vtctl_within(&words, WORK_LIMIT).await?;
+        let router = bed.files.router(FRONT);
+        let rows = writer::found(&router, SIDE).await?.into_keys().collect();
+        moment.check(&rows)?;
+        let drop = "DROP TABLE acknowledged_write";
+        router.connect(Some(SIDE)).await?.query_drop(drop).await?;
+        bed.vtctl(&["keyspace", "delete", SIDE]).await?;
+        anyhow::Ok(rows.len())
+    };
+    let rows = compared
+        .await
+        .with_context(|| format!("the restore to {time}"))?;
+    Ok(format!(
+        "the restore to {time} has {rows} rows; {} were acknowledged by then",
+        moment.certain.len()
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_restore_has_what_was_acknowledged_and_nothing_later() {
+        let start = Instant::now() - Duration::from_secs(1);
+        let at = |ms| start + Duration::from_millis(ms);
+        let mut ledger = Ledger::default();
+        ledger.times = [
+            (1, (at(0), at(100))),
+            (2, (at(150), at(250))),
+            (3, (at(280), at(300))),
+        ]
+        .into();
+        ledger.unknown.insert(4);
+        let moment = Moment::of(&ledger, 500).unwrap();
+        for (rows, agrees) in [
+            (&[1][..], true),
+            (&[1, 2, 4], true),
+            (&[2], false),
+            (&[1, 3], false),
+            (&[1, 5], false),
+        ] {
+            let rows = rows.iter().copied().collect();
+            assert_eq!(moment.check(&rows).is_ok(), agrees, "{rows:?}");
+        }
+    }
+}
