@@ -2,7 +2,7 @@
 # Every target honours CARGO_TARGET_DIR (default: target) and VT_MYSQL_PREFIX (see install-mysql).
 
 .DEFAULT_GOAL := help
-.PHONY: help demo demo-stop run build build-tools test test-long versions upgrade-mysql upgrade-test check sim judge bench bench-coordinator bench-failover bench-sharding bench-backup restore-test suites chaos soak router-soak fire fuzz hosts-test install-mysql
+.PHONY: help demo demo-stop run build build-tools test test-long versions upgrade-mysql upgrade-test check sim judge bench bench-coordinator bench-failover bench-sharding bench-backup restore-test streams-test suites chaos soak router-soak fire fuzz hosts-test install-mysql
 
 scripts := tests/scripts
 # What measures, and what runs for long, takes the optimised programs.
@@ -71,14 +71,17 @@ bench-backup: ## MIB=2048 ROUNDS=5: backups, restores and the archive beside MyS
 restore-test: ## a table, a tablet, a replica set and a wiped cluster come back from a store
 	$(scripts)/restore-test
 
+streams-test: ## mysqlbinlog, a plain mysqld and Debezium read the binary log through failovers and a purge
+	$(scripts)/streams-test
+
 suites: build ## SUITES="": clients' own test suites through the router and directly, failures compared; figures into target/bench
 	tests/suites/run $(SUITES)
 
 chaos: build-tools ## ROWS="": the fault matrix on three hosts with real mysqld, every row or some; needs root
 	$(scripts)/chaos matrix $(ROWS)
 
-soak: build-tools ## MINUTES=30 SEED="": random faults of the matrix, also several at once; needs root
-	$(scripts)/chaos soak $(or $(MINUTES),30) $(SEED)
+soak: build-tools ## MINUTES=30 RESTORE_EVERY=10 SEED="": random faults of the matrix, also several at once, and restores to random moments; needs root
+	$(scripts)/chaos soak --restore-every $(or $(RESTORE_EVERY),10) $(or $(MINUTES),30) $(SEED)
 
 router-soak: build-tools ## MINUTES=60: routers used by sessions of every kind while connections are killed: nothing of others, nothing that grows
 	$(scripts)/router-soak $(or $(MINUTES),60)

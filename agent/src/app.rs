@@ -47,7 +47,7 @@ use crate::{
     spans,
     state_file::StateFile,
     supervisor::{Handle, Supervisor, host::Host, users::KnownUsers},
-    tasks::Runner,
+    tasks::{Runner, replay::Archives},
     uplink::{
         kept::KeptOrder,
         report::{TaskLine, Uplink},
@@ -102,8 +102,9 @@ pub async fn run(config: Config, config_path: PathBuf) -> anyhow::Result<()> {
     }
     let (elsewhere, questions) = asking();
     let tracing = start_tracing(&config, &mut registry, &cancel, &mut tasks)?;
-    let live = live.as_ref();
-    let router = start_router(&config, live, &topology, elsewhere, tracing, &mut registry)
+    let archives = line.archives(&config, &config_path)?;
+    let (live, others) = (live.as_ref(), (elsewhere, archives));
+    let router = start_router(&config, live, &topology, others, tracing, &mut registry)
         .context("the router cannot be started")?;
     if let Some((handle, arrivals, known)) = &supervised {
         // The router may have heard of a newer group than its tablet.
@@ -171,6 +172,14 @@ impl Line {
             leader: watch::Sender::new(None),
             tasks: TaskLine::default(),
         }
+    }
+
+    /// Only a tablet's orders name a store.
+    fn archives(&self, config: &Config, path: &Path) -> anyhow::Result<Option<Archives>> {
+        Ok(config.tablet.is_some().then_some(Archives {
+            config_path: std::path::absolute(path)?,
+            orders: self.tasks.orders.subscribe(),
+        }))
     }
 
     /// A tablet has a connection to the leader already.
@@ -403,7 +412,7 @@ fn start_router(
     config: &Config,
     live: Option<&Live>,
     topology: &Topology,
-    elsewhere: Elsewhere,
+    (elsewhere, archives): (Elsewhere, Option<Archives>),
     tracing: Option<Tracing>,
     registry: &mut Registry,
 ) -> anyhow::Result<Option<RouterHandle>> {
@@ -438,6 +447,7 @@ fn start_router(
     routing.log_one_of = section.log_one_of;
     routing.tracing = tracing;
     routing.elsewhere = Some(elsewhere);
+    routing.archives = archives;
     routing.tls = files::client_tls(section, live)?;
     routing.server_tls = server_tls(section.server_tls, live)?;
     let registry = registry.sub_registry_with_prefix("vt_router");

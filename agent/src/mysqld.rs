@@ -29,7 +29,9 @@ pub mod version;
 mod accounts;
 mod template;
 
-pub(crate) use accounts::{REPLICATION_RIGHTS, after_restore, app_account, clone_account};
+pub(crate) use accounts::{
+    REPLICATION_RIGHTS, after_restore, app_account, clone_account, stream_account,
+};
 
 #[cfg(test)]
 pub(crate) mod testing;

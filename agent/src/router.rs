@@ -24,6 +24,7 @@ mod socket;
 mod spans;
 mod state;
 mod statement_log;
+mod stream;
 pub mod tls;
 pub mod topology;
 pub mod users;
@@ -42,6 +43,7 @@ use tokio::sync::{Notify, watch};
 use vt_proto::ids::CellName;
 use vt_proto::wire::{SessionAnswer, SessionQuestion};
 
+use crate::tasks::replay::Archives;
 use crate::uplink::sessions::Elsewhere;
 
 pub use self::buffer::HoldLimits;
@@ -120,6 +122,8 @@ pub struct Config {
     pub tracing: Option<Tracing>,
     /// How the sessions of other routers are reached; `None`: there are none.
     pub elsewhere: Option<Elsewhere>,
+    /// Where streams get what the servers have purged; `None`: this host has no tablet, and so knows no store.
+    pub archives: Option<Archives>,
 }
 
 impl Config {
@@ -151,6 +155,7 @@ impl Config {
             log_one_of: None,
             tracing: None,
             elsewhere: None,
+            archives: None,
         }
     }
 }
@@ -180,6 +185,7 @@ pub(crate) struct Shared {
     connections: AtomicUsize,
     processlist: Arc<Processlist>,
     elsewhere: Option<Elsewhere>,
+    archives: Option<Archives>,
     digests: Digests,
     next_session: AtomicU64,
     session_ended: Notify,
@@ -235,6 +241,7 @@ impl Router {
             connections: AtomicUsize::new(0),
             processlist: Arc::default(),
             elsewhere: config.elsewhere,
+            archives: config.archives,
             digests: Digests::default(),
             next_session: AtomicU64::new(first_session()),
             session_ended: Notify::new(),

@@ -22,6 +22,7 @@ use vt_store::Progress;
 use self::work::Work;
 use crate::{config::Config, tasks::frames};
 
+mod replay;
 mod work;
 
 /// Of a job and the mysqld that it starts: the tablet and the router get the processors first.
@@ -70,6 +71,9 @@ async fn serve(config: Config, mut line: UnixStream) -> anyhow::Result<()> {
         pace: Pace::default(),
         progress: Progress::default(),
     });
+    if let Some(replay) = &order.replay {
+        return Ok(Box::pin(replay::serve(&work, replay, line)).await?);
+    }
     let (status, ended) = (
         watch::Sender::new(ArchiveStatus::default()),
         watch::Sender::new(None),

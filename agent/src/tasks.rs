@@ -33,6 +33,7 @@ use crate::{
 mod child;
 pub mod frames;
 mod purge;
+pub mod replay;
 
 const PERIOD: Duration = Duration::from_millis(200);
 /// An archiver whose epoch is over goes on so long: what it has received may be nowhere else.

@@ -41,12 +41,14 @@ pub struct Rights {
     pub read: bool,
     pub write: bool,
     pub ddl: bool,
+    /// To read the binary log. It never stands without `read`, for routers of the first version refuse a grant without a right they know.
+    pub stream: bool,
     /// Everything else there, and all of the above; everywhere also to see and end what others run.
     pub admin: bool,
 }
 
 /// The words, in the order in which they are shown.
-const WORDS: [(&str, Rights); 4] = [
+const WORDS: [(&str, Rights); 5] = [
     (
         "read",
         Rights {
@@ -69,6 +71,13 @@ const WORDS: [(&str, Rights); 4] = [
         },
     ),
     (
+        "stream",
+        Rights {
+            stream: true,
+            ..Rights::NONE
+        },
+    ),
+    (
         "admin",
         Rights {
             admin: true,
@@ -82,12 +91,15 @@ impl Rights {
         read: false,
         write: false,
         ddl: false,
+        stream: false,
         admin: false,
     };
+    /// `admin` includes `stream`, so this needs no newer format.
     pub const ALL: Self = Self {
         read: true,
         write: true,
         ddl: true,
+        stream: false,
         admin: true,
     };
 
@@ -98,6 +110,7 @@ impl Rights {
             read: self.read || other.read,
             write: self.write || other.write,
             ddl: self.ddl || other.ddl,
+            stream: self.stream || other.stream,
             admin: self.admin || other.admin,
         }
     }
@@ -109,6 +122,7 @@ impl Rights {
             read: self.read && !other.read,
             write: self.write && !other.write,
             ddl: self.ddl && !other.ddl,
+            stream: self.stream && !other.stream,
             admin: self.admin && !other.admin,
         }
     }
@@ -143,7 +157,7 @@ impl FromStr for Rights {
             let (_, right) = found.ok_or_else(|| NameError {
                 kind: "right",
                 given: word.to_owned(),
-                reason: "there is read, write, ddl and admin; several with commas between them",
+                reason: "there is read, write, ddl, stream and admin; several with commas between them",
             })?;
             rights = rights.with(*right);
         }
@@ -206,6 +220,12 @@ impl User {
         here.fold(Rights::NONE, |all, (_, rights)| all.with(*rights))
     }
 
+    /// Whether it was granted `stream` anywhere.
+    #[must_use]
+    pub fn is_streamer(&self) -> bool {
+        self.grants.values().any(|it| it.stream)
+    }
+
     /// What it may do in all keyspaces.
     #[must_use]
     pub fn rights_everywhere(&self) -> Rights {
@@ -237,6 +257,15 @@ impl User {
         }
         sum.finalize()
     }
+}
+
+/// The account with which routers read the binary log for their clients.
+pub const STREAM_USER: &str = "vt_stream";
+
+/// The password of [`STREAM_USER`], from the secret that routers share with the agents.
+#[must_use]
+pub fn stream_password(secret: &str) -> String {
+    server_password(secret, STREAM_USER, 0)
 }
 
 /// The password of a user's account at the servers, which routers find by the secret that they share with the agents. It changes with the user's

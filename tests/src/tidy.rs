@@ -125,6 +125,7 @@ const LAYERS: &[Layers] = &[
         groups: &[
             &["listener"],
             &["session"],
+            &["stream"],
             &["executor"],
             &["rights"],
             &["neighbours"],
@@ -240,7 +241,7 @@ fn top_level(root: &Path) -> Vec<String> {
 }
 
 /// All Rust files of the repository, as paths relative to its root.
-fn rust_files(root: &Path) -> Vec<PathBuf> {
+pub fn rust_files(root: &Path) -> Vec<PathBuf> {
     let mut folders: Vec<PathBuf> = ["proto", "coordinator", "agent", "tests"]
         .map(PathBuf::from)
         .into();

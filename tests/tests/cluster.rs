@@ -40,6 +40,8 @@ mod policy;
 mod sessions;
 #[path = "cluster/sharding.rs"]
 mod sharding;
+#[path = "cluster/streams.rs"]
+mod streams;
 #[path = "cluster/suites.rs"]
 mod suites;
 #[path = "cluster/users.rs"]

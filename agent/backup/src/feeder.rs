@@ -5,30 +5,22 @@ mod door;
 
 use std::{collections::VecDeque, convert::Infallible, time::Duration};
 
-use futures_util::{StreamExt, TryStreamExt, stream};
+use futures_util::TryStreamExt;
 use tokio::{
     sync::watch,
     time::{Instant, sleep},
 };
 use vt_proto::gtid::GtidSet;
-use vt_store::{Plan, Progress, Segment, Store};
-use vt_wire::{
-    Malformed,
-    binlog::{
-        EventHeader,
-        stream::{Begin, rotation},
-    },
-};
+use vt_store::{Plan, Progress, Store};
 
-use self::door::{Door, Replica, SERVER_ID};
+use self::door::Door;
 use crate::{
     connection::Connection,
     error::{BackupError, Result},
-    patience::patiently,
+    replay::Player,
     server::SCAN_TIME_MAX,
 };
 
-const SEGMENTS_AT_ONCE: usize = 8;
 /// Sent and not yet applied: it lies in the relay log. One transaction may be larger.
 const AHEAD_BYTES_MAX: usize = 128 << 20;
 const FAILURES: &str = "SELECT last_error_message FROM performance_schema.replication_applier_status_by_worker WHERE last_error_number \
@@ -94,18 +86,6 @@ async fn wait_until_applied(
     }
 }
 
-struct Feeder {
-    replica: Replica,
-    /// The last format description that was sent.
-    format: Vec<u8>,
-    files: u32,
-    /// The logical time of the last transaction.
-    sequence: u64,
-    is_inside: bool,
-    /// What the server had, and the whole transactions that were sent.
-    sent: GtidSet,
-}
-
 /// Ends only by an error: the connection stays open until the server has applied everything.
 async fn feed(
     store: &Store,
@@ -114,32 +94,19 @@ async fn feed(
     mut applied: watch::Receiver<GtidSet>,
 ) -> Result<Infallible> {
     let have = applied.borrow().clone();
-    let mut feeder = Feeder {
-        replica: door.admit().await?,
-        format: Vec::new(),
-        files: 0,
-        sequence: 0,
-        is_inside: false,
-        sent: have.clone(),
-    };
+    let (mut replica, mut player) = (door.admit().await?, Player::new(have.clone()));
     let (mut ahead, mut ahead_bytes) = (VecDeque::new(), 0);
     for leg in &plan.legs {
-        // Another leg may come from another server, whose logical times mean nothing beside these.
-        feeder.sequence = u64::MAX;
-        let take = leg.take.subtract(&have);
-        let fetch = |name: String| patiently(move || store.segment(name.clone()));
-        let mut segments = stream::iter(leg.segments())
-            .map(fetch)
-            .buffered(SEGMENTS_AT_ONCE);
+        let (take, mut segments) = (leg.take.subtract(&have), player.begin(store, leg));
         while let Some(segment) = segments.try_next().await? {
-            feeder.put(&segment, &take)?;
-            if let Err(error) = feeder.replica.flush().await {
+            player.play(&segment, &take, &mut |event| replica.put_event(event))?;
+            if let Err(error) = replica.flush().await {
                 // A server that hangs up has a reason, which `wait_until_applied` is about to read.
                 sleep(Duration::from_secs(5)).await;
                 return Err(error.into());
             }
             let weight = segment.events.len().max(16 << 10);
-            ahead.push_back((feeder.sent.clone(), weight));
+            ahead.push_back((player.sent.clone(), weight));
             ahead_bytes += weight;
             while ahead_bytes > AHEAD_BYTES_MAX
                 && let Some((set, weight)) = ahead.pop_front()
@@ -149,58 +116,11 @@ async fn feed(
             }
         }
     }
-    let lacking = plan.target.subtract(&feeder.sent);
+    let lacking = plan.target.subtract(&player.sent);
     if !lacking.is_empty() {
         return Err(BackupError::Apply(format!(
             "the planned segments lack the transactions {lacking}"
         )));
     }
     std::future::pending().await
-}
-
-impl Feeder {
-    fn put(&mut self, segment: &Segment, take: &GtidSet) -> std::result::Result<(), Malformed> {
-        let (mut rest, mut whole) = (&segment.events[..], GtidSet::new());
-        for entry in &segment.entries {
-            let mut events = rest
-                .split_off(..entry.length)
-                .ok_or(Malformed("a segment shorter than its index"))?;
-            if !take.contains(&entry.transaction.gtid) {
-                continue;
-            }
-            if !self.is_inside {
-                let sequence = Begin::parse(events)?.sequence;
-                if sequence <= self.sequence || segment.format != self.format {
-                    self.begin_file(&segment.format);
-                }
-                self.sequence = sequence;
-            }
-            while !events.is_empty() {
-                let length = EventHeader::parse(events)?.length as usize;
-                self.replica.put_event(
-                    events
-                        .split_off(..length)
-                        .ok_or(Malformed("an event that is cut short"))?,
-                );
-            }
-            self.is_inside = !entry.ends;
-            if entry.ends {
-                whole = whole.union(&entry.transaction.gtid);
-            }
-        }
-        self.sent = self.sent.union(&whole);
-        Ok(())
-    }
-
-    /// The server's workers finish what they have, and count logical time anew.
-    fn begin_file(&mut self, format: &[u8]) {
-        self.files += 1;
-        self.replica.put_event(&rotation(
-            SERVER_ID,
-            &format!("archive.{:09}", self.files),
-            &self.format,
-        ));
-        self.replica.put_event(format);
-        self.format = format.to_vec();
-    }
 }

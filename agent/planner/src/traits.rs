@@ -85,6 +85,8 @@ traits! {
     USER_NAME = 35 "user_name",
     /// SHOW STATUS: some rows tell of the client's own connection. Only a router that gets it alone sets this.
     STATUS = 36 "status",
+    /// It names the user variable by which a replica says that it acknowledges writes
+    ACKER_VARIABLE = 47 "acker_variable",
 }
 
 impl Traits {

@@ -73,6 +73,8 @@ unsupported! {
         with: vtctl keyspace import NAME FILE"),
     SetProtected(1227, b"42000",
         "The router does not let clients set this variable: replication and routing depend on it"),
+    Acker(1227, b"42000",
+        "The router does not let clients acknowledge writes in place of a replica; set rpl_semi_sync_replica_enabled = OFF at yours"),
 }
 
 /// Session variables on which the safety of replication or of routing rests.
@@ -84,6 +86,12 @@ const PROTECTED_VARIABLES: [&[u8]; 5] = [
     b"binlog_format",
 ];
 
+/// Whether a session that sets this user variable counts as a semi-synchronous replica.
+pub(crate) fn is_acker_variable(name: &[u8]) -> bool {
+    let names = [&b"rpl_semi_sync_replica"[..], b"rpl_semi_sync_slave"];
+    names.iter().any(|it| name.eq_ignore_ascii_case(it))
+}
+
 /// The reason to refuse a statement, if there is one.
 pub(crate) fn reason(statement: &Statement) -> Option<Unsupported> {
     use crate::statement::Flush;
@@ -92,6 +100,9 @@ pub(crate) fn reason(statement: &Statement) -> Option<Unsupported> {
     }
     if statement.traits.contains(Traits::UNCLEAR) {
         return Some(Unsupported::Unclear);
+    }
+    if statement.traits.contains(Traits::ACKER_VARIABLE) {
+        return Some(Unsupported::Acker);
     }
     match &statement.kind {
         Kind::LoadData { local: false } => Some(Unsupported::LoadDataInfile),
@@ -122,6 +133,7 @@ pub(crate) fn reason(statement: &Statement) -> Option<Unsupported> {
 
 fn assignment_reason(assignment: &Assignment) -> Option<Unsupported> {
     match assignment.scope {
+        Scope::User if is_acker_variable(&assignment.name) => Some(Unsupported::Acker),
         Scope::Session if assignment.name == b"sql_log_bin" => Some(Unsupported::SetOfDump),
         Scope::Global if assignment.name == b"gtid_purged" => Some(Unsupported::SetOfDump),
         Scope::Global | Scope::Persist | Scope::PersistOnly => Some(Unsupported::SetGlobal),

@@ -7,6 +7,8 @@
 
 use std::fmt;
 
+use vt_proto::user::{STREAM_USER, stream_password};
+
 use super::{ADMIN_USER, APP_USER, CLONE_USER, INTERNAL_SCHEMAS};
 use crate::config::Credentials;
 
@@ -49,6 +51,8 @@ const ADMIN_RIGHTS: &str = "PROCESS, RELOAD, REPLICATION CLIENT, SHOW DATABASES,
 pub(crate) const REPLICATION_RIGHTS: &str = "REPLICATION SLAVE, CONNECTION_ADMIN";
 /// Being the donor of a clone, also while applications are kept away.
 const CLONE_RIGHTS: &str = "BACKUP_ADMIN, CONNECTION_ADMIN";
+/// A stream takes two.
+const STREAM_CONNECTIONS_MAX: u32 = 32;
 
 /// The statements of the first start, one a line. The last one ends the server.
 pub fn statements(passwords: &Passwords) -> Result<String, PasswordError> {
@@ -62,6 +66,7 @@ pub fn statements(passwords: &Passwords) -> Result<String, PasswordError> {
     ));
     lines.extend(clone_account(&passwords.replication).ok_or(PasswordError(CLONE_USER))?);
     lines.extend(app_account(&passwords.app).ok_or(PasswordError(APP_USER))?);
+    lines.extend(stream_account(&stream_password(&passwords.app)).unwrap_or_default());
     // Only the host's root user, over the socket.
     lines.push("ALTER USER 'root'@'localhost' IDENTIFIED WITH auth_socket".to_owned());
     lines.push("SHUTDOWN".to_owned());
@@ -110,6 +115,17 @@ pub(crate) fn clone_account(password: &str) -> Option<Vec<String>> {
     Some(vec![
         create(&account, password)?,
         format!("GRANT {CLONE_RIGHTS} ON *.* TO {account}"),
+    ])
+}
+
+/// The account with which routers read the binary log for clients, whether it is there or not. It lacks `CONNECTION_ADMIN`, so a fence
+/// cuts it off as it does applications.
+pub(crate) fn stream_account(password: &str) -> Option<Vec<String>> {
+    let account = format!("'{STREAM_USER}'@'%'");
+    Some(vec![
+        create(&account, password)?,
+        format!("ALTER USER {account} WITH MAX_USER_CONNECTIONS {STREAM_CONNECTIONS_MAX}"),
+        format!("GRANT REPLICATION SLAVE, REPLICATION CLIENT ON *.* TO {account}"),
     ])
 }
 

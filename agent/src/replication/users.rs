@@ -4,6 +4,7 @@
 use std::{collections::BTreeMap, path::Path, time::Duration};
 
 use tokio::time::Instant;
+use vt_proto::user::{STREAM_USER, stream_password};
 
 use super::{
     accounts::{AccountsError, be_alone},
@@ -12,7 +13,7 @@ use super::{
 use crate::mysqld::{
     ADMIN_USER, APP_USER, CLONE_USER,
     admin_conn::{AdminConn, AdminError, QUERY_TIMEOUT},
-    app_account, clone_account,
+    app_account, clone_account, stream_account,
     users::{Account, Held},
 };
 
@@ -161,7 +162,9 @@ async fn internal(
     secrets: &Secrets<'_>,
 ) -> Result<Vec<String>, AdminError> {
     let mut statements = Vec::new();
+    let of_streams = stream_password(secrets.app);
     let accounts = [
+        (STREAM_USER, &*of_streams, stream_account(&of_streams)),
         (APP_USER, secrets.app, app_account(secrets.app)),
         (
             CLONE_USER,
@@ -174,7 +177,7 @@ async fn internal(
         let code = login.err().and_then(|error| error.code());
         // For an account that is not there any error may come.
         if !found.contains_key(user) || code.is_some_and(|code| NOT_LET_IN.contains(&code)) {
-            tracing::warn!(%user, "the account does not let its owner in any more and is restored");
+            tracing::warn!(%user, "the account is missing or does not let its owner in, and is made again");
             statements.extend(makes.unwrap_or_default());
             statements.push(format!(
                 "ALTER USER '{user}'@'%' IDENTIFIED BY '{}' ACCOUNT UNLOCK",

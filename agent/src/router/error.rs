@@ -39,6 +39,8 @@ pub const PARTLY_COMMITTED: ErrorCode = 9014;
 pub const REPLICA_BEHIND: ErrorCode = 9011;
 /// MySQL's ER_DB_CREATE_EXISTS.
 const DATABASE_EXISTS: ErrorCode = 1007;
+/// MySQL's ER_SOURCE_FATAL_ERROR_READING_BINLOG, at which replicas stop trying.
+const STREAM_FAILED: ErrorCode = 1236;
 
 /// An error for the client.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
@@ -199,6 +201,12 @@ pub enum RouterError {
     TypesTooLong(usize),
     #[error("vitrail: the router does not serve {0}")]
     CommandRefused(&'static str),
+    #[error(
+        "vitrail: a file and position of the binary log do not survive a failover; ask by GTID: SOURCE_AUTO_POSITION = 1, or mysqlbinlog --read-from-remote-source=BINLOG-DUMP-GTIDS"
+    )]
+    DumpByFile,
+    #[error("vitrail: {0}")]
+    Stream(String),
     #[error("{}", .0.message())]
     Unsupported(Unsupported),
     #[error(
@@ -328,7 +336,8 @@ impl RouterError {
             Self::NoOpenCursor(_) => error_code::NO_OPEN_CURSOR,
             Self::NotPreparable => error_code::UNSUPPORTED_PREPARED,
             Self::TooManyStatements(_) => error_code::TOO_MANY_STATEMENTS,
-            Self::CommandRefused(_) => error_code::UNKNOWN_COMMAND,
+            Self::CommandRefused(_) | Self::DumpByFile => error_code::UNKNOWN_COMMAND,
+            Self::Stream(_) => STREAM_FAILED,
             Self::Unsupported(reason) => reason.code(),
             Self::OverShards(refusal) => refusal.code(),
             Self::NoDatabase => error_code::NO_DATABASE_SELECTED,

@@ -272,6 +272,7 @@ fn privileges(rights: Rights) -> String {
             rights.ddl,
             "CREATE, DROP, ALTER, INDEX, REFERENCES, CREATE VIEW, TRIGGER, CREATE ROUTINE, ALTER ROUTINE",
         ),
+        (rights.stream, "REPLICATION SLAVE, REPLICATION CLIENT"),
     ];
     let held: Vec<&str> = words
         .iter()

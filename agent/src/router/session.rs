@@ -34,6 +34,7 @@ pub mod sequences;
 pub mod sharded;
 pub mod spans;
 pub mod status;
+pub mod stream;
 pub mod sums;
 pub mod together;
 pub mod vitess;
@@ -358,10 +359,7 @@ impl Session {
                 self.reset_statement(incoming, statement_id).await
             }
             Command::StmtFetch { statement_id, .. } => self.fetch(incoming, statement_id).await,
-            Command::Other(other) => {
-                self.reply_error(&RouterError::CommandRefused(other.name()), sequence)
-                    .await
-            }
+            Command::Other(other) => Box::pin(self.other_command(other, incoming)).await,
         }
     }
 

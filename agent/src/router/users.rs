@@ -218,7 +218,7 @@ impl Needs {
                 read,
                 write,
                 ddl,
-                admin: false,
+                ..Rights::NONE
             },
             everywhere: false,
         }

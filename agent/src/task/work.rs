@@ -69,7 +69,7 @@ impl Work {
         }
     }
 
-    fn store_config(&self) -> StoreConfig {
+    pub(super) fn store_config(&self) -> StoreConfig {
         let store = self.tasks.store.clone();
         StoreConfig {
             url: store.url,

@@ -2,7 +2,7 @@
 
 use std::{
     os::{fd::OwnedFd, unix::net},
-    path::PathBuf,
+    path::{Path, PathBuf},
     time::Duration,
 };
 
@@ -42,32 +42,34 @@ struct Process {
     order: wire::TaskOrder,
 }
 
+/// Starts a child, and returns it with its socket.
+pub(super) fn spawn(config_path: &Path, is_job: bool) -> anyhow::Result<(Child, UnixStream)> {
+    let (ours, theirs) = net::UnixStream::pair()?;
+    ours.set_nonblocking(true)?;
+    // The program of this process, also where an upgrade has replaced its file.
+    let child = Command::new("/proc/self/exe")
+        .arg0("vt-agent")
+        .args(["task", "--config"])
+        .arg(config_path)
+        .args(is_job.then_some("--background"))
+        .env_remove("NOTIFY_SOCKET")
+        .stdin(OwnedFd::from(theirs))
+        // Two archivers must not share a spool. A job needs a moment to release its donor.
+        .kill_on_drop(!is_job)
+        .spawn()
+        .context("the task's process cannot be started")?;
+    Ok((child, UnixStream::from_std(ours)?))
+}
+
 impl Launcher {
     fn start(&self, tasks: Tasks) -> anyhow::Result<Process> {
-        let (ours, theirs) = net::UnixStream::pair()?;
-        ours.set_nonblocking(true)?;
-        // The program of this process, also where an upgrade has replaced its file.
-        let child = Command::new("/proc/self/exe")
-            .arg0("vt-agent")
-            .args(["task", "--config"])
-            .arg(&self.config_path)
-            .args(tasks.jobs.first().map(|_| "--background"))
-            .env_remove("NOTIFY_SOCKET")
-            .stdin(OwnedFd::from(theirs))
-            // Two archivers must not share a spool. A job needs a moment to release its donor.
-            .kill_on_drop(tasks.jobs.is_empty())
-            .spawn()
-            .context("the task's process cannot be started")?;
+        let (child, line) = spawn(&self.config_path, !tasks.jobs.is_empty())?;
         let order = wire::TaskOrder {
             cluster_id: self.cluster_id.clone(),
             tasks: Some(tasks.into()),
-            bytes_per_second: 0,
+            ..Default::default()
         };
-        Ok(Process {
-            child,
-            line: UnixStream::from_std(ours)?,
-            order,
-        })
+        Ok(Process { child, line, order })
     }
 
     async fn ask(&self, process: &mut Process) -> anyhow::Result<TaskReports> {

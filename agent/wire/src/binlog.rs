@@ -3,6 +3,7 @@
 //! It reads headers, the format description and GTID events, and never rows or statements. It does
 //! no I/O: [`BinlogWalker`] says which bytes it wants next.
 
+pub mod request;
 pub mod stream;
 
 use thiserror::Error;
@@ -31,9 +32,11 @@ impl EventType {
     pub const FORMAT_DESCRIPTION: Self = Self(15);
     pub const TABLE_MAP: Self = Self(19);
     pub const HEARTBEAT: Self = Self(27);
+    pub const ROWS_QUERY: Self = Self(29);
     pub const GTID: Self = Self(33);
     pub const ANONYMOUS_GTID: Self = Self(34);
     pub const PREVIOUS_GTIDS: Self = Self(35);
+    pub const TRANSACTION_PAYLOAD: Self = Self(40);
     pub const HEARTBEAT_V2: Self = Self(41);
     pub const GTID_TAGGED: Self = Self(42);
 

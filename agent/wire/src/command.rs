@@ -180,6 +180,7 @@ impl<'a> Command<'a> {
             Self::StmtClose { .. } => "Close stmt",
             Self::StmtReset { .. } => "Reset stmt",
             Self::StmtFetch { .. } => "Fetch",
+            Self::Other(CommandByte::BINLOG_DUMP_GTID) => "Binlog Dump GTID",
             Self::Other(_) => "Error",
         }
     }

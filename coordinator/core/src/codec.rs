@@ -48,6 +48,7 @@ pub(crate) fn format_of(command: &Command) -> u32 {
         let of_value = match &change.value {
             _ if has_wide_name(change) => format::WIDE_NAMES,
             Some(RecordValue::ReplicaSet(set)) => of_replica_set(set),
+            Some(RecordValue::User(user)) if user.is_streamer() => format::STREAMS,
             _ => format::FIRST,
         };
         of_key.max(of_value)

@@ -34,6 +34,8 @@ pub const BACKUPS: u32 = 4;
 /// Keyspaces have the names that databases have, and replica sets are held: parts of the same format, taken with their first use.
 pub const WIDE_NAMES: u32 = BACKUPS;
 pub const HOLDS: u32 = BACKUPS;
+/// Users have the right `stream`: the same.
+pub const STREAMS: u32 = BACKUPS;
 /// The newest format that a group takes by itself. Records of coordinators name no higher one before the group has it.
 pub const UNASKED: u32 = REFUSALS;
 /// The newest format that this member understands.

@@ -15,6 +15,7 @@ impl From<(&Place, Rights)> for wire::Grant {
             read: rights.read,
             write: rights.write,
             ddl: rights.ddl,
+            stream: rights.stream,
             admin: rights.admin,
         }
     }
@@ -28,6 +29,7 @@ impl TryFrom<wire::Grant> for (Place, Rights) {
             read: grant.read,
             write: grant.write,
             ddl: grant.ddl,
+            stream: grant.stream,
             admin: grant.admin,
         };
         Ok((parse("keyspace", &grant.keyspace)?, rights))

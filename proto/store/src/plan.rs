@@ -97,6 +97,30 @@ impl Store {
         unreachable(refusal.unwrap_or("no lineage has that moment".into()))
     }
 
+    /// The segments that take a reader of a replica set's newest lineage from `have` through `wanted`.
+    pub async fn legs(&self, set: &str, have: &GtidSet, wanted: &GtidSet) -> Result<Vec<Leg>> {
+        let Some(shelf) = self.shelves_of(set).await?.into_iter().max() else {
+            return unreachable(format!("the store has no archive of replica set {set}"));
+        };
+        let (history, target) = (self.history(&shelf).await?, have.union(wanted));
+        let mut breaks = history.breaks.iter().map(|it| &it.position);
+        if let Some(end) = breaks.find(|it| !common(it, wanted).is_empty()) {
+            return unreachable(format!(
+                "the archive and the primary have diverged before {end}"
+            ));
+        }
+        let route = match history.route(have, &target) {
+            Ok(route) => route,
+            Err(reached) => {
+                let missing = history.missing(&target.subtract(&reached));
+                return unreachable(format!("the archive lacks {missing}"));
+            }
+        };
+        let mut plan = Plan::default();
+        self.add_legs(route, &mut plan).await?;
+        Ok(plan.legs)
+    }
+
     async fn plan_in(&self, shelf: &Shelf, moment: &Moment, backup: Option<&str>) -> Result<Plan> {
         let mut history = self.history(shelf).await?;
         let mut plan = Plan {

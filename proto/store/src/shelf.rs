@@ -115,7 +115,7 @@ impl Store {
         Ok(shelves)
     }
 
-    async fn shelves_of(&self, set: &str) -> Result<Vec<Shelf>> {
+    pub(crate) async fn shelves_of(&self, set: &str) -> Result<Vec<Shelf>> {
         let names = self
             .objects
             .folders(&format!("sets/{}", plain(set)?))

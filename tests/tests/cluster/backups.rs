@@ -3,19 +3,23 @@
 use std::{fs, time::Instant};
 
 use anyhow::{Context, ensure};
+use mysql_async::{Row, prelude::Queryable};
 use serde_json::Value;
 use vt_tests::cluster::{
     data,
-    local::{LocalCluster, PATIENCE, kill_now},
+    local::{LocalCluster, PATIENCE, REPLICA_SET, SECOND_SET, kill_now},
+    writer::{self, Writers},
 };
 
-use super::{ASK_AGAIN, KEYSPACE, failed_over, more_writes, on_a_cluster, primary, writers};
+use super::{
+    ASK_AGAIN, KEYSPACE, failed_over, more_writes, on_a_cluster, primary, streams, writers,
+};
 
 /// The mistake that is taken back: the writers lose their table.
 const DROP: &str = "DROP TABLE acknowledged_write";
 
 /// Runs the words of `line` and then `more`, and reads the answer.
-async fn ask(cluster: &LocalCluster, line: &str, more: &[&str]) -> anyhow::Result<Value> {
+pub async fn ask(cluster: &LocalCluster, line: &str, more: &[&str]) -> anyhow::Result<Value> {
     let words: Vec<&str> = line
         .split(' ')
         .chain(more.iter().copied())
@@ -33,14 +37,21 @@ async fn refused(cluster: &LocalCluster, line: &str, hint: &str) -> anyhow::Resu
     Ok(())
 }
 
-async fn sql(cluster: &LocalCluster, keyspace: &str, text: &str) -> anyhow::Result<String> {
+pub async fn sql(cluster: &LocalCluster, keyspace: &str, text: &str) -> anyhow::Result<String> {
     cluster
         .vtctl(&["sql", "--keyspace", keyspace, "-e", text])
         .await
 }
 
-/// Adds an encrypted store and makes a backup. Returns the store's place and key as arguments.
-async fn back_up(cluster: &LocalCluster) -> anyhow::Result<String> {
+/// Adds a store and makes a backup. Returns the store's place and key as arguments.
+pub async fn back_up(cluster: &LocalCluster) -> anyhow::Result<String> {
+    let store = add_store(cluster).await?;
+    let backup = ask(cluster, "backup create", &[]).await?;
+    ensure!(backup["state"] == "verified", "{backup}");
+    Ok(store)
+}
+
+async fn add_store(cluster: &LocalCluster) -> anyhow::Result<String> {
     let dir = cluster.dir().display();
     ask(cluster, &format!("backup key new {dir}/key"), &[]).await?;
     let key = fs::read_to_string(cluster.dir().join("key"))?;
@@ -59,12 +70,10 @@ async fn back_up(cluster: &LocalCluster) -> anyhow::Result<String> {
         &[],
     )
     .await?;
-    let backup = ask(cluster, "backup create", &[]).await?;
-    ensure!(backup["state"] == "verified", "{backup}");
     Ok(store)
 }
 
-async fn kill_primary(cluster: &LocalCluster) -> anyhow::Result<()> {
+pub async fn kill_primary(cluster: &LocalCluster) -> anyhow::Result<()> {
     let before = cluster.overview().await?;
     let (alias, epoch) = primary(&before);
     kill_now(before.agent(&alias).mysqld_pid)?;
@@ -74,11 +83,15 @@ async fn kill_primary(cluster: &LocalCluster) -> anyhow::Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_dropped_table_comes_back_with_the_writes_of_two_epochs() -> anyhow::Result<()> {
     on_a_cluster(async |cluster| {
+        // The same failover shows a stream's way through it, so that the gate needs no cluster more.
+        let mut reader = streams::follow(cluster).await?;
         let writers = writers(cluster).await?;
         back_up(cluster).await?;
         kill_primary(cluster).await?;
         more_writes(&writers).await?;
         let ledger = writers.finish().await;
+        reader.gets(&ledger).await?;
+        streams::refusals(cluster).await?;
         sql(cluster, KEYSPACE, DROP).await?;
         refused(
             cluster,
@@ -185,4 +198,156 @@ async fn all_hosts_are_wiped_and_everything_comes_back() -> anyhow::Result<()> {
         Ok(())
     })
     .await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "takes minutes: tests/scripts/restore-test"]
+async fn a_gtid_is_reached_exactly_after_the_store_has_hung() -> anyhow::Result<()> {
+    on_a_cluster(async |cluster| {
+        let writing = writers(cluster).await?;
+        back_up(cluster).await?;
+        writing.slow_down();
+        // Whoever opens a pipe without a writer hangs, as on a dead NFS mount.
+        let [marker, aside] = ["store/store.json", "store.json"].map(|it| cluster.dir().join(it));
+        fs::rename(&marker, &aside)?;
+        nix::unistd::mkfifo(&marker, nix::sys::stat::Mode::S_IRWXU)?;
+        kill_primary(cluster).await?;
+        more_writes(&writing).await?;
+        let deadline = Instant::now() + PATIENCE;
+        while cluster.vtctl(&["backup", "status"]).await.is_ok() {
+            ensure!(Instant::now() < deadline, "no alarm is on");
+            tokio::time::sleep(5 * ASK_AGAIN).await;
+        }
+        let pipe = fs::File::options().read(true).write(true).open(&marker)?;
+        fs::rename(&aside, &marker)?;
+        drop(pipe);
+        let ledger = writing.finish().await;
+        let router = cluster.routers().await?.remove(0);
+        let rows = writer::found(&router, KEYSPACE).await?;
+        let before = data::holding(&router, KEYSPACE).await?.executed;
+        sql(cluster, KEYSPACE, "DELETE FROM acknowledged_write").await?;
+        let delete = data::holding(&router, KEYSPACE)
+            .await?
+            .executed
+            .subtract(&before);
+        while cluster.vtctl(&["backup", "status"]).await.is_err() {
+            ensure!(Instant::now() < deadline + PATIENCE, "the alarm stays on");
+            tokio::time::sleep(5 * ASK_AGAIN).await;
+        }
+        for (side, flag, gtids) in [("upto", "--to", before), ("short", "--before", delete)] {
+            let line = format!("restore keyspace {KEYSPACE} --as {side} {flag} {gtids}");
+            ask(cluster, &line, &[]).await?;
+            ensure!(
+                writer::found(&router, side).await? == rows,
+                "{side} has other rows"
+            );
+            ensure!(writer::missing(&router, side, &ledger).await?.is_empty());
+        }
+        Ok(())
+    })
+    .await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "takes minutes: tests/scripts/restore-test"]
+async fn a_keyspace_on_two_replica_sets_comes_back_whole() -> anyhow::Result<()> {
+    let cluster = &LocalCluster::up_with_two_sets().await?;
+    let played = async {
+        let create = format!(
+            "keyspace create {KEYSPACE} --sharded --shards 4 --replica-set {REPLICA_SET} --replica-set {SECOND_SET}"
+        );
+        ask(cluster, &create, &[]).await?;
+        add_store(cluster).await?;
+        let routers = cluster.routers().await?;
+        let writing = Writers::start(&routers[..1], KEYSPACE, 2).await?;
+        for set in [REPLICA_SET, SECOND_SET] {
+            ask(cluster, "backup create", &[set]).await?;
+        }
+        more_writes(&writing).await?;
+        let ledger = writing.finish().await;
+        let time = chrono::DateTime::<chrono::Utc>::from(std::time::SystemTime::now()).to_rfc3339();
+        let rows = writer::found(&routers[0], KEYSPACE).await?;
+        ensure!(ledger.acknowledged.iter().all(|id| rows.contains_key(id)));
+        sql(cluster, KEYSPACE, DROP).await?;
+        for (side, flag, moment) in [("found", "--find", DROP), ("timed", "--to", &time)] {
+            let line = format!("restore keyspace {KEYSPACE} --as {side} {flag}");
+            let restored = ask(cluster, &line, &[moment]).await?;
+            ensure!(
+                restored["restores"].as_array().map(Vec::len) == Some(2),
+                "{restored}"
+            );
+            ensure!(
+                writer::found(&routers[0], side).await? == rows,
+                "{side} has other rows"
+            );
+        }
+        export_and_import(cluster, "found", "whole", &["--replica-set", REPLICA_SET]).await?;
+        ensure!(
+            writer::found(&routers[0], "whole").await? == rows,
+            "the export has other rows"
+        );
+        an_export_keeps_values_and_programs(cluster).await
+    };
+    let result = played.await;
+    if result.is_err() {
+        cluster.show_logs().await;
+    }
+    result
+}
+
+async fn export_and_import(
+    cluster: &LocalCluster,
+    from: &str,
+    to: &str,
+    place: &[&str],
+) -> anyhow::Result<()> {
+    let file = cluster.dir().join(from).display().to_string();
+    let export = format!("backup export {from} {file}");
+    ask(cluster, &export, &[]).await?;
+    refused(cluster, &export, "exists").await?;
+    ask(cluster, &format!("keyspace create {to}"), place).await?;
+    ask(cluster, &format!("keyspace import {to} {file}"), &[])
+        .await
+        .map(drop)
+}
+
+async fn an_export_keeps_values_and_programs(cluster: &LocalCluster) -> anyhow::Result<()> {
+    let router = cluster.routers().await?.remove(0);
+    let mut session = router.connect(Some("whole")).await?;
+    session
+        .query_drop("SET sql_mode = 'NO_AUTO_VALUE_ON_ZERO', time_zone = '+05:00'")
+        .await?;
+    for text in [
+        "CREATE TABLE `ord``ers` (id INT AUTO_INCREMENT PRIMARY KEY, f FLOAT, n DECIMAL(40, 10), b BIT(64), e ENUM('2', '1'), y YEAR, \
+         t TIMESTAMP(6) NULL DEFAULT NOW(6), latin VARCHAR(9) CHARSET latin1, words TEXT, raw BLOB, j JSON, p POINT SRID 4326, twice INT AS (id * 2), \
+         hidden INT INVISIBLE DEFAULT (RAND() * 1000))",
+        r#"INSERT INTO `ord``ers` VALUES (0, 1.2345678, 123456789012345678901234567890.5, X'FF00000000000001', '1', 0, NOW(6), 'é',
+           'it''s \\ ;\n\0 😀', X'00FF275C', '{"a": ["é\\n", 1.5]}', ST_GeomFromText('POINT(1 2)', 4326), DEFAULT)"#,
+        "INSERT INTO `ord``ers` (id, raw) VALUES (7, '')",
+        "CREATE FUNCTION plus(n INT) RETURNS INT DETERMINISTIC BEGIN SET n = n + 1; RETURN n; END",
+        "CREATE VIEW z AS SELECT plus(id) AS n FROM `ord``ers`",
+        "CREATE VIEW a AS SELECT SUM(n) FROM z",
+        "CREATE TRIGGER mark BEFORE INSERT ON `ord``ers` FOR EACH ROW SET NEW.words = 'marked'",
+    ] {
+        session.query_drop(text).await?;
+    }
+    export_and_import(cluster, "whole", "again", &["--replica-set", SECOND_SET]).await?;
+    let mut seen = Vec::new();
+    for keyspace in ["whole", "again"] {
+        let mut session = router.connect(Some(keyspace)).await?;
+        let mut rows: Vec<Row> = session
+            .query("SELECT *, hidden, f + 0e0, (SELECT * FROM a) FROM `ord``ers`")
+            .await?;
+        session
+            .query_drop("INSERT INTO `ord``ers` (id) VALUES (9)")
+            .await?;
+        rows.extend(
+            session
+                .query::<Row, _>("SELECT words FROM `ord``ers` WHERE id = 9")
+                .await?,
+        );
+        seen.push(Vec::from_iter(rows.into_iter().map(Row::unwrap)));
+    }
+    ensure!(seen[0].len() == 3 && seen[0] == seen[1], "{seen:?}");
+    Ok(())
 }

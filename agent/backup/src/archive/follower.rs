@@ -7,8 +7,7 @@ use vt_proto::gtid::{GtidSet, GtidSource};
 use vt_store::{ArchiveEnd, Entry, Segment, SegmentWriter, Store, Transaction, blocking, now_ms};
 use vt_wire::{
     Malformed,
-    binlog::stream::{Begin, Event, Intervals, StreamReader, dump_request},
-    command::CommandByte,
+    binlog::stream::{Begin, Event, StreamReader},
     response::{ERR_BYTE, OK_BYTE},
 };
 
@@ -25,8 +24,7 @@ const SEGMENT_BYTES: usize = 8 << 20;
 const SILENCE_MAX: Duration = Duration::from_secs(5);
 /// A pause before each read lets small transactions gather, so that they do not wake this process one by one.
 const GATHER_TIME: Duration = Duration::from_millis(20);
-const SESSION: &str = "SET @master_binlog_checksum = @@GLOBAL.binlog_checksum, @source_binlog_checksum = @@GLOBAL.binlog_checksum, \
-    @master_heartbeat_period = 200000000, @source_heartbeat_period = 200000000, @slave_uuid = UUID(), @replica_uuid = UUID()";
+const HEARTBEAT: Duration = Duration::from_millis(200);
 /// So many archived transactions are read again at each connection, and compared.
 const COMPARED_MAX: usize = 100;
 /// What a segment's index says of one transaction.
@@ -124,7 +122,6 @@ impl<'a> Follower<'a> {
     }
 
     async fn request(&mut self, source: &mut Connection) -> Result<Dump> {
-        source.query(SESSION, SILENCE_MAX).await?;
         let sets = source
             .texts(
                 "SELECT @@GLOBAL.gtid_purged, @@GLOBAL.gtid_executed",
@@ -147,12 +144,7 @@ impl<'a> Follower<'a> {
             .iter()
             .fold(position.clone(), |have, known| have.subtract(&known.gtid))
             .union(&purged);
-        let request = dump_request(rand::random::<u32>() | 1, &intervals(&have));
-        within(
-            SILENCE_MAX,
-            source.command(CommandByte::BINLOG_DUMP_GTID, &request),
-        )
-        .await?;
+        within(SILENCE_MAX, source.dump(&have, HEARTBEAT, false)).await?;
         let writer = self
             .store
             .segment_writer(&self.order.shelf, self.order.epoch, position)?;
@@ -341,33 +333,4 @@ fn describe(transaction: &mut Transaction, event: &Event<'_>) {
         }
         _ => {}
     }
-}
-
-/// A set in the terms of the protocol, by way of its text.
-fn intervals(set: &GtidSet) -> Vec<Intervals> {
-    let mut sources: Vec<Intervals> = Vec::new();
-    for group in set.to_string().split(',') {
-        let mut parts = group.trim().split(':');
-        let uuid = parts.next().unwrap_or_default().replace('-', "");
-        let sid = u128::from_str_radix(&uuid, 16)
-            .unwrap_or_default()
-            .to_be_bytes();
-        sources.push(Intervals {
-            sid,
-            ..Intervals::default()
-        });
-        for part in parts {
-            let (from, to) = part.split_once('-').unwrap_or((part, part));
-            match (from.parse(), to.parse(), sources.last_mut()) {
-                (Ok(from), Ok(to), Some(source)) => source.intervals.push((from, to)),
-                _ => sources.push(Intervals {
-                    sid,
-                    tag: part.into(),
-                    intervals: Vec::new(),
-                }),
-            }
-        }
-    }
-    sources.retain(|source| !source.intervals.is_empty());
-    sources
 }

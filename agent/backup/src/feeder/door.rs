@@ -20,12 +20,12 @@ use vt_wire::{
 
 use crate::{
     connection::{ConnectionError, within},
+    replay::SERVER_ID,
     server::{QUERY_TIME_MAX, SCAN_TIME_MAX, random_password},
 };
 
 type Result<T> = std::result::Result<T, ConnectionError>;
 
-pub const SERVER_ID: u32 = u32::MAX - 2;
 const SERVER_UUID: &str = "00000000-0000-4000-8000-000000000001";
 const OFFERED: Capabilities = Capabilities::PROTOCOL_41
     .with(Capabilities::LONG_PASSWORD)

@@ -176,7 +176,7 @@ impl<'a> Scanner<'a> {
         match item.kind {
             TokenKind::Word | TokenKind::QuotedName => self.name_part(item),
             TokenKind::Symbol => self.symbol(item),
-            TokenKind::UserVariable => self.user_variable(),
+            TokenKind::UserVariable => self.user_variable(item),
             TokenKind::SystemVariable => self.system_variable(item),
             TokenKind::Placeholder => self.traits |= Traits::PLACEHOLDER,
             TokenKind::Semicolon => {
@@ -376,7 +376,11 @@ impl<'a> Scanner<'a> {
         }
     }
 
-    fn user_variable(&mut self) {
+    fn user_variable(&mut self, item: Item) {
+        let name = self.cursor.text_of(item.span).get(1..).unwrap_or_default();
+        if crate::unsupported::is_acker_variable(&crate::token::unquote(name)) {
+            self.traits |= Traits::ACKER_VARIABLE;
+        }
         self.traits |= Traits::READS_USER_VARIABLE;
         if self.previous == Keyword::Into {
             self.traits |= Traits::INTO_VARIABLE;

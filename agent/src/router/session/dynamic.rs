@@ -83,7 +83,7 @@ impl Session {
 
     /// What a user variable holds. Nothing without a connection of its own, for such a session has set none. A connection that does not
     /// answer is lost, with the variable: nobody knows what it would answer next.
-    async fn variable(&mut self, name: &[u8]) -> Result<Vec<u8>, RouterError> {
+    pub(super) async fn variable(&mut self, name: &[u8]) -> Result<Vec<u8>, RouterError> {
         let Some(mut lease) = self.state.lease.take() else {
             return Ok(Vec::new());
         };

@@ -117,7 +117,8 @@ impl Session {
             auth_plugin: CACHING_SHA2_PLUGIN.to_vec(),
         };
         self.send(&greeting.encode(), 0).await?;
-        let (response, sequence) = self.read_response(offered).await?;
+        let (mut response, sequence) = self.read_response(offered).await?;
+        self.take_database_from_name(&mut response);
         let claim = Claim {
             user: response.user,
             auth_plugin: if response.auth_plugin.is_empty() {
@@ -144,6 +145,25 @@ impl Session {
             self.client.compress(algorithm, self.shared.memory.share());
         }
         Ok(())
+    }
+
+    /// Replicas and readers of the binary log cannot name a database, so they log in as `USER|DATABASE`.
+    fn take_database_from_name(&self, response: &mut HandshakeResponse) {
+        let Some(at) = response.user.iter().rposition(|byte| *byte == b'|') else {
+            return;
+        };
+        let snapshot = self.worker.topology.load();
+        if self
+            .shared
+            .directory
+            .find(&response.user, &snapshot)
+            .is_none()
+        {
+            let database = response.user.split_off(at).split_off(1);
+            if response.database.is_empty() {
+                response.database = database;
+            }
+        }
     }
 
     /// Reads the client's answer to the greeting, through TLS if it wants that; returns the sequence

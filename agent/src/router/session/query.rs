@@ -47,7 +47,9 @@ impl Session {
         }
         if is_rare(&analysis.first.kind) {
             let sql = sql.to_vec();
-            if Box::pin(self.answer_command(&sql, sequence)).await? {
+            if Box::pin(self.show_log(&sql, sequence)).await?
+                || Box::pin(self.answer_command(&sql, sequence)).await?
+            {
                 return Ok(());
             }
         }

@@ -26,6 +26,9 @@ impl Session {
         error: &RouterError,
         sequence: u8,
     ) -> Result<(), End> {
+        if self.hangs_up_at(error) {
+            return Err(End::Refused(error.clone()));
+        }
         self.count_error(error);
         let mut wire = Vec::new();
         let restated = match self.state.process.expired() {

@@ -1,4 +1,4 @@
-//! The binary log as a source sends it to a replica: the request, where transactions begin and end, and what they touch. It never reads rows.
+//! The binary log as a source sends it to a replica: where transactions begin and end, and what they touch. It never reads rows.
 
 use super::{
     CHECKSUM_LENGTH, EVENT_HEADER_LENGTH, EventHeader, EventType, TransactionId, checksum,
@@ -8,18 +8,8 @@ use super::{
 use crate::{Malformed, Reader};
 
 const FLAG_ARTIFICIAL: u16 = 0x20;
-const DUMP_BY_GTID: u16 = 4;
 /// In a commit time: that of the first primary follows.
 const ORIGINAL_TIME_FOLLOWS: u64 = 1 << 55;
-
-/// The transactions of one source, as inclusive intervals.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Intervals {
-    pub sid: [u8; 16],
-    /// At most 32 bytes; empty: no tag.
-    pub tag: Vec<u8>,
-    pub intervals: Vec<(u64, u64)>,
-}
 
 /// What a GTID event says of its transaction.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -64,6 +54,12 @@ impl StreamReader {
     #[must_use]
     pub fn is_inside(&self) -> bool {
         self.remaining > 0
+    }
+
+    /// Whether the events behind the last format description end with a checksum.
+    #[must_use]
+    pub fn has_checksums(&self) -> bool {
+        self.has_checksums
     }
 
     pub fn take<'a>(&mut self, event: &'a [u8]) -> Result<Event<'a>, Malformed> {
@@ -220,48 +216,6 @@ fn changed_schemas(mut status: Reader<'_>) -> Result<Vec<&[u8]>, Malformed> {
     }
 }
 
-/// The arguments of `COM_BINLOG_DUMP_GTID`: everything but `have`, without end.
-#[must_use]
-pub fn dump_request(server_id: u32, have: &[Intervals]) -> Vec<u8> {
-    let (count, tagged) = (
-        have.len() as u64,
-        have.iter().any(|source| !source.tag.is_empty()),
-    );
-    // Servers before 8.3 know only the form without tags.
-    let mut set = if tagged {
-        1 << 56 | count << 8 | 1
-    } else {
-        count
-    }
-    .to_le_bytes()
-    .to_vec();
-    for source in have {
-        set.extend(source.sid);
-        if tagged {
-            set.push((source.tag.len() as u8) << 1);
-            set.extend(&source.tag);
-        }
-        set.extend((source.intervals.len() as u64).to_le_bytes());
-        for (from, to) in &source.intervals {
-            set.extend([*from, to.saturating_add(1)].map(u64::to_le_bytes).concat());
-        }
-    }
-    let (no_name, position, length) = (
-        [0; 4],
-        4_u64.to_le_bytes(),
-        (set.len() as u32).to_le_bytes(),
-    );
-    [
-        &DUMP_BY_GTID.to_le_bytes()[..],
-        &server_id.to_le_bytes(),
-        &no_name,
-        &position,
-        &length,
-        &set,
-    ]
-    .concat()
-}
-
 /// The event by which a source says that a file begins. `format` is the description that it sent last, or empty at the start of a dump.
 #[must_use]
 pub fn rotation(server_id: u32, file: &str, format: &[u8]) -> Vec<u8> {
@@ -274,6 +228,18 @@ pub fn rotation(server_id: u32, file: &str, format: &[u8]) -> Vec<u8> {
     event.extend(file.as_bytes());
     if has_checksum {
         event.extend(checksum(&event).to_le_bytes());
+    }
+    event
+}
+
+/// An event that ends with a checksum, for a reader that expects none.
+#[must_use]
+pub fn without_checksum(event: &[u8]) -> Vec<u8> {
+    const LENGTH_OFFSET: usize = 9;
+    let mut event = event[..event.len().saturating_sub(CHECKSUM_LENGTH)].to_vec();
+    let length = (event.len() as u32).to_le_bytes();
+    if let Some(field) = event.get_mut(LENGTH_OFFSET..LENGTH_OFFSET + length.len()) {
+        field.copy_from_slice(&length);
     }
     event
 }

@@ -195,6 +195,7 @@ fn user() -> impl Strategy<Value = User> {
         read: true,
         write,
         ddl,
+        stream: false,
         admin,
     });
     let hashes = (any::<[u8; 20]>(), any::<[u8; 32]>());

@@ -22,6 +22,15 @@ impl Record for User {
         Concerns::NoSet
     }
 
+    fn validate(_old: Option<&Self>, new: &Self) -> Result<(), String> {
+        match new.grants.iter().find(|(_, it)| it.stream && !it.read) {
+            Some((place, _)) => Err(format!(
+                "stream in {place} shows every row, so it needs read there: grant or revoke read,stream together"
+            )),
+            None => Ok(()),
+        }
+    }
+
     fn key_to_wire(name: UserName) -> String {
         name.to_string()
     }

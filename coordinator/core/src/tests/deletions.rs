@@ -2,7 +2,11 @@
 
 use super::*;
 
-pub(super) fn delete(stage: &mut Stage, index: u32, accept_loss: bool) -> Result<Revision, Refusal> {
+pub(super) fn delete(
+    stage: &mut Stage,
+    index: u32,
+    accept_loss: bool,
+) -> Result<Revision, Refusal> {
     let (state, health) = (stage.core.state(), stage.core.health());
     let id = format!("delete-{}", stage.index);
     let command = intent::delete_tablet(state, health, &alias(index), accept_loss, &id, stage.now)?;

@@ -62,9 +62,7 @@ impl Backups {
             .map_err(of_store)?;
         record.key_id = store.key_id().map(str::to_owned);
         let written = self
-            .write(request.request_id, move |desk| {
-                desk.add_store(&record)
-            })
+            .write(request.request_id, move |desk| desk.add_store(&record))
             .await?;
         if let Some(id) = old
             .and_then(|it| it.key_id)

@@ -28,6 +28,7 @@ Rights:
   read    SELECT and what else only reads
   write   INSERT, UPDATE, DELETE, CALL and what else changes rows or locks them
   ddl     CREATE, ALTER, DROP and what else changes tables
+  stream  to read the binary log through a router; together with read
   admin   all of these, and procedures that prepare statements while they run, for nobody reads these beforehand;
           in * also to see and end what others run
 

@@ -1,0 +1,124 @@
+//! Archived transactions as the events that a replication source would send.
+
+use futures_util::{Stream, StreamExt, TryStreamExt, stream};
+use vt_proto::gtid::GtidSet;
+use vt_store::{Leg, Segment, Store, StoreError};
+use vt_wire::{
+    Malformed,
+    binlog::{
+        EventHeader,
+        stream::{Begin, rotation},
+    },
+};
+
+use crate::{error::Result, patience::patiently};
+
+/// Of the source that the archive plays.
+pub(crate) const SERVER_ID: u32 = u32::MAX - 2;
+const SEGMENTS_AT_ONCE: usize = 8;
+
+/// Gives `send` the transactions `wanted` of a replica set's newest lineage in the order of their commits, as whole events.
+/// A gap is refused before anything is sent.
+pub async fn replay<F: Future<Output = std::io::Result<()>>>(
+    store: &Store,
+    set: &str,
+    (have, wanted): (&GtidSet, &GtidSet),
+    mut send: impl FnMut(Vec<u8>) -> F,
+) -> Result<()> {
+    let mut player = Player::new(have.clone());
+    for leg in &store.legs(set, have, wanted).await? {
+        let mut segments = player.begin(store, leg);
+        while let Some(segment) = segments.try_next().await? {
+            let mut events = Vec::with_capacity(segment.events.len());
+            player.play(&segment, &leg.take, &mut |it| events.extend_from_slice(it))?;
+            send(events)
+                .await
+                .map_err(crate::connection::ConnectionError::from)?;
+        }
+    }
+    match player.sent.contains(wanted) {
+        true => Ok(()),
+        false => Err(Malformed("segments that lack what their heads name").into()),
+    }
+}
+
+pub(crate) struct Player {
+    /// The last format description that was sent.
+    format: Vec<u8>,
+    files: u32,
+    /// The logical time of the last transaction.
+    sequence: u64,
+    is_inside: bool,
+    /// What the reader had, and the whole transactions that were sent.
+    pub sent: GtidSet,
+}
+
+impl Player {
+    pub fn new(have: GtidSet) -> Self {
+        Self {
+            format: Vec::new(),
+            files: 0,
+            sequence: 0,
+            is_inside: false,
+            sent: have,
+        }
+    }
+
+    /// The segments of the next leg.
+    pub fn begin<'a>(
+        &mut self,
+        store: &'a Store,
+        leg: &Leg,
+    ) -> impl Stream<Item = std::result::Result<Segment, StoreError>> + Unpin + use<'a> {
+        // Another leg may come from another server, whose logical times mean nothing beside these.
+        self.sequence = u64::MAX;
+        let fetch = move |name: String| patiently(move || store.segment(name.clone()));
+        stream::iter(leg.segments())
+            .map(fetch)
+            .buffered(SEGMENTS_AT_ONCE)
+    }
+
+    pub fn play(
+        &mut self,
+        segment: &Segment,
+        take: &GtidSet,
+        put: &mut impl FnMut(&[u8]),
+    ) -> std::result::Result<(), Malformed> {
+        let (mut rest, mut whole) = (&segment.events[..], GtidSet::new());
+        for entry in &segment.entries {
+            let mut events = rest
+                .split_off(..entry.length)
+                .ok_or(Malformed("a segment shorter than its index"))?;
+            if !take.contains(&entry.transaction.gtid) {
+                continue;
+            }
+            if !self.is_inside {
+                let sequence = Begin::parse(events)?.sequence;
+                if sequence <= self.sequence || segment.format != self.format {
+                    self.begin_file(&segment.format, put);
+                }
+                self.sequence = sequence;
+            }
+            while !events.is_empty() {
+                let length = EventHeader::parse(events)?.length as usize;
+                let event = events.split_off(..length);
+                put(event.ok_or(Malformed("an event that is cut short"))?);
+            }
+            self.is_inside = !entry.ends;
+            if entry.ends {
+                whole = whole.union(&entry.transaction.gtid);
+            }
+        }
+        self.sent = self.sent.union(&whole);
+        Ok(())
+    }
+
+    /// A replica's workers finish what they have, and count logical time anew.
+    fn begin_file(&mut self, format: &[u8], put: &mut impl FnMut(&[u8])) {
+        self.files += 1;
+        let name = format!("archive.{:09}", self.files);
+        put(&rotation(SERVER_ID, &name, &self.format));
+        put(format);
+        self.format = format.to_vec();
+    }
+}

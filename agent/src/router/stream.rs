@@ -1,0 +1,127 @@
+//! The binary log for clients: who may read which, and from which server. Pure; `feed` decides what a client gets, `source` fetches it.
+//!
+//! Nothing that a client sends reaches the connection that dumps, so no client can acknowledge a write or end a tablet's dump.
+
+pub mod feed;
+pub mod source;
+
+use vt_proto::epoch::Epoch;
+use vt_proto::ids::ReplicaSetName;
+use vt_proto::routing::{RoutingSnapshot, ServingState};
+use vt_proto::topology::{Endpoint, TabletKind};
+use vt_proto::user::{Rights, User};
+
+use super::error::RouterError;
+use super::executor::route::find_replica_set;
+use super::state::{Database, Role};
+
+const STREAM: Rights = Rights {
+    stream: true,
+    ..Rights::NONE
+};
+
+/// Why a source gives no more.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Stop {
+    /// Another server, or the same one later, can go on.
+    Lost(String),
+    /// The client hears of it, and gives up.
+    Refused(RouterError),
+    /// The client has left or does not read.
+    Gone,
+}
+
+impl From<RouterError> for Stop {
+    fn from(error: RouterError) -> Self {
+        Self::Refused(error)
+    }
+}
+
+/// The servers of a stream.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Servers {
+    pub epoch: Epoch,
+    /// Says which transactions are acknowledged.
+    pub primary: Endpoint,
+    pub source: Endpoint,
+}
+
+/// Whether the user may see the changes of a keyspace; without one, of every schema.
+#[must_use]
+pub fn may_stream(user: &User, keyspace: Option<&str>) -> bool {
+    let rights = keyspace.map_or(user.rights_everywhere(), |it| user.rights_in(it));
+    rights.allow(STREAM)
+}
+
+#[must_use]
+pub fn lacks_right(user: &User, place: &str) -> RouterError {
+    RouterError::RightMissing {
+        user: user.name.to_string(),
+        lacking: "read,stream".to_owned(),
+        place: place.to_owned(),
+    }
+}
+
+/// The replica set whose log a session means. Its user needs the right in every keyspace there.
+pub fn replica_set(
+    snapshot: &RoutingSnapshot,
+    user: &User,
+    database: Option<&Database>,
+) -> Result<ReplicaSetName, RouterError> {
+    let name = &find_replica_set(snapshot, database, &[])?.0.name;
+    let lies_there = snapshot.keyspaces.iter().filter(|keyspace| {
+        let mut shards = keyspace.shards.iter();
+        shards.any(|it| it.replica_set == *name)
+    });
+    let lies_there: Vec<&str> = lies_there.map(|it| it.name.as_str()).collect();
+    let is_clear = match database {
+        Some(Database::Shard { .. }) => true,
+        Some(Database::Keyspace { name: own, .. }) => {
+            let mut shards = snapshot.keyspace(own).into_iter().flat_map(|it| &it.shards);
+            shards.all(|it| it.replica_set == *name)
+        }
+        _ => snapshot.replica_sets.len() == 1,
+    };
+    if !is_clear {
+        return Err(RouterError::Stream(format!(
+            "each replica set has a binary log of its own; choose one by logging in as '{0}|KEYSPACE', or as '{0}|KEYSPACE:SHARD' where a keyspace lies on several",
+            user.name
+        )));
+    }
+    match lies_there.iter().find(|it| !may_stream(user, Some(it))) {
+        Some(keyspace) => Err(lacks_right(user, keyspace)),
+        None if lies_there.is_empty() && !may_stream(user, None) => Err(lacks_right(user, "'*'")),
+        None => Ok(name.clone()),
+    }
+}
+
+/// None while the primary moves, or no tablet of the wanted kind is fit. A stream stays with `kept` while that one is fit.
+#[must_use]
+pub fn servers(
+    snapshot: &RoutingSnapshot,
+    (name, role): (&ReplicaSetName, Role),
+    kept: Option<&Endpoint>,
+    session: u64,
+) -> Option<Servers> {
+    let set = snapshot.replica_set(name)?;
+    let is_open = set.state != ServingState::Moving;
+    let (_, primary) = set.primary.as_ref().filter(|_| is_open)?;
+    let kind = match role {
+        Role::Primary | Role::Split => None,
+        Role::Replica => Some(TabletKind::Replica),
+        Role::Rdonly => Some(TabletKind::Rdonly),
+    };
+    let fit = set.replicas.iter();
+    let fit = fit.filter(|it| Some(it.kind) == kind && it.healthy);
+    let fit: Vec<&Endpoint> = fit.map(|it| &it.mysql).collect();
+    let source = match (kind, kept) {
+        (None, _) => primary,
+        (_, Some(kept)) if fit.contains(&kept) => kept,
+        _ => fit[session.checked_rem(fit.len() as u64)? as usize],
+    };
+    Some(Servers {
+        epoch: set.epoch,
+        primary: primary.clone(),
+        source: source.clone(),
+    })
+}

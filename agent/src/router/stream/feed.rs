@@ -1,0 +1,256 @@
+//! What a client gets of the events that sources send, one source after the other. Pure.
+//!
+//! A transaction is held until it is whole, so that another source can send it again when this one is lost.
+
+use bytes::Bytes;
+use vt_proto::gtid::{GtidSet, GtidSource};
+use vt_proto::user::User;
+use vt_wire::Malformed;
+use vt_wire::binlog::request::DumpRequest;
+use vt_wire::binlog::stream::{Event, StreamReader, without_checksum};
+use vt_wire::binlog::{EventHeader, EventType};
+use vt_wire::packet::put_packet;
+use vt_wire::response::OK_BYTE;
+
+use super::{Stop, lacks_right, may_stream};
+use crate::router::error::RouterError;
+
+/// A longer transaction is sent as it comes.
+const HELD_BYTES_MAX: usize = 1 << 20;
+/// Of a client's set. A set that grew by failovers alone has far fewer.
+const INTERVALS_MAX: usize = 4_096;
+/// They have no rows of any keyspace: the agents' own schema, and what sessions use in place of none.
+const OPEN_SCHEMAS: [&str; 3] = ["", "vitrail", "information_schema"];
+
+/// One transaction.
+pub type Gtid = (GtidSource, u64);
+
+#[derive(Debug)]
+pub struct Feed {
+    /// What the client had, and every whole transaction in or before `ready`.
+    pub have: GtidSet,
+    /// Packets for the client.
+    pub ready: Vec<u8>,
+    /// Of the next packet.
+    pub sequence: u8,
+    /// What the client expects of the next event: as it said itself, then as the last format description says.
+    checksums: bool,
+    wants_heartbeats: bool,
+    reader: StreamReader,
+    is_first: bool,
+    open: Option<Gtid>,
+    held: Vec<Bytes>,
+    /// Of the open transaction so far, held or sent.
+    open_bytes: usize,
+}
+
+fn source(sid: [u8; 16], tag: &[u8]) -> Result<GtidSource, Malformed> {
+    GtidSource::from_bytes(sid, &String::from_utf8_lossy(tag))
+        .map_err(|_| Malformed("a GTID whose tag is not valid"))
+}
+
+fn unreadable(error: Malformed) -> Stop {
+    RouterError::Stream(format!("the binary log cannot be read: {}", error.0)).into()
+}
+
+impl Feed {
+    pub fn new(
+        request: &DumpRequest,
+        sequence: u8,
+        checksums: bool,
+        wants_heartbeats: bool,
+    ) -> Result<Self, Malformed> {
+        let intervals = request.have.iter().map(|it| it.intervals.len().max(1));
+        if intervals.sum::<usize>() > INTERVALS_MAX {
+            return Err(Malformed("a GTID set with more than 4096 intervals"));
+        }
+        let mut have = GtidSet::new();
+        for part in &request.have {
+            let source = source(part.sid, &part.tag)?;
+            for (from, to) in &part.intervals {
+                have.add(source.clone(), *from, *to);
+            }
+        }
+        Ok(Self {
+            have,
+            ready: Vec::new(),
+            sequence,
+            checksums,
+            wants_heartbeats,
+            reader: StreamReader::default(),
+            is_first: true,
+            open: None,
+            held: Vec::new(),
+            open_bytes: 0,
+        })
+    }
+
+    /// Gets ready for the next source. False where the client has a part of a transaction: it drops that only with its connection.
+    pub fn change_source(&mut self) -> bool {
+        (self.reader, self.is_first, self.open) = (StreamReader::default(), true, None);
+        self.held.clear();
+        std::mem::take(&mut self.open_bytes) <= HELD_BYTES_MAX
+    }
+
+    #[must_use]
+    pub fn is_inside(&self) -> bool {
+        self.open.is_some()
+    }
+
+    /// Takes the next event. Where it begins a transaction, that one must be known as acknowledged before the next call.
+    pub fn take(&mut self, event: Bytes, user: &User) -> Result<Option<Gtid>, Stop> {
+        let found = self.reader.take(&event).map_err(unreadable)?;
+        if !may_stream(user, None) {
+            check_schemas(&found, &event, user)?;
+        }
+        // Every source begins with a rotation that has a checksum.
+        let is_first = std::mem::take(&mut self.is_first);
+        match found {
+            Event::Between if is_first && !self.checksums => self.put(&without_checksum(&event)),
+            Event::Between => self.put(&event),
+            Event::Heartbeat if self.wants_heartbeats && !self.is_inside() => self.put(&event),
+            Event::Heartbeat => {}
+            Event::Format => {
+                self.checksums = self.reader.has_checksums();
+                self.put(&event);
+            }
+            Event::Begin(begin) => {
+                let source = source(begin.id.sid, &begin.id.tag).map_err(unreadable)?;
+                self.open = Some((source, begin.id.gno));
+                self.open_bytes = event.len();
+                self.held.push(event);
+                return Ok(self.open.clone());
+            }
+            _ => self.hold(event),
+        }
+        Ok(None)
+    }
+
+    fn hold(&mut self, event: Bytes) {
+        self.open_bytes = self.open_bytes.saturating_add(event.len());
+        self.held.push(event);
+        let is_whole = !self.reader.is_inside();
+        if is_whole || self.open_bytes > HELD_BYTES_MAX {
+            for event in std::mem::take(&mut self.held) {
+                self.put(&event);
+            }
+        }
+        if let Some((source, number)) = self.open.take_if(|_| is_whole) {
+            self.have.add(source, number, number);
+            self.open_bytes = 0;
+        }
+    }
+
+    fn put(&mut self, event: &[u8]) {
+        self.put_payload(&[&[OK_BYTE], event].concat());
+    }
+
+    pub fn put_payload(&mut self, payload: &[u8]) {
+        self.sequence = put_packet(&mut self.ready, self.sequence, payload);
+    }
+}
+
+/// The log also has keyspaces that were deleted, or made after the stream began. A table is named before its rows come.
+fn check_schemas(found: &Event<'_>, event: &[u8], user: &User) -> Result<(), RouterError> {
+    let kind = EventHeader::parse(event)?.kind;
+    // Nobody sees from outside whose rows and texts these hold.
+    if matches!(kind, EventType::TRANSACTION_PAYLOAD | EventType::ROWS_QUERY) {
+        return Err(lacks_right(user, "'*'"));
+    }
+    let schemas = match found {
+        Event::Table { schema, .. } => std::slice::from_ref(schema),
+        Event::Statement { schemas, .. } => schemas,
+        _ => &[],
+    };
+    for schema in schemas {
+        let schema = String::from_utf8_lossy(schema);
+        let keyspace = schema.split('$').next();
+        if !OPEN_SCHEMAS.contains(&&*schema) && !may_stream(user, keyspace) {
+            return Err(lacks_right(user, "'*'"));
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use vt_proto::user::PasswordHashes;
+
+    use super::*;
+
+    fn event(kind: u8, body: &[u8]) -> Bytes {
+        let length = (19 + body.len() as u32).to_le_bytes();
+        [&[0, 0, 0, 0, kind, 0, 0, 0, 0][..], &length, &[0; 6], body]
+            .concat()
+            .into()
+    }
+
+    /// Its GTID, its table, and so many bytes of rows, twice.
+    fn transaction(number: u64, schema: &str, rows: usize) -> Vec<Bytes> {
+        let names = [
+            &[0; 8][..],
+            &[schema.len() as u8],
+            schema.as_bytes(),
+            b"\0\x01t",
+        ];
+        let rows = event(30, &vec![7; rows]);
+        let mut events = vec![event(19, &names.concat()), rows.clone(), rows];
+        let head = [&[0][..], &[1; 16], &number.to_le_bytes(), &[0; 24], &[0xFE]].concat();
+        let length = 19 + head.len() + 8 + events.iter().map(Bytes::len).sum::<usize>();
+        let body = [&head[..], &(length as u64).to_le_bytes()].concat();
+        events.insert(0, event(33, &body));
+        events
+    }
+
+    fn user(place: &str) -> User {
+        User {
+            name: "cdc".parse().unwrap(),
+            password: PasswordHashes::HIDDEN,
+            grants: [(place.parse().unwrap(), "read,stream".parse().unwrap())].into(),
+            connections_max: None,
+            statements_per_second_max: None,
+            certificate: None,
+        }
+    }
+
+    fn feed() -> Feed {
+        Feed::new(&DumpRequest::default(), 1, true, false).unwrap()
+    }
+
+    fn take(feed: &mut Feed, events: &[Bytes], user: &User) -> Result<(), Stop> {
+        let mut events = events.iter().cloned();
+        events.try_for_each(|it| feed.take(it, user).map(drop))
+    }
+
+    #[test]
+    fn a_source_may_change_unless_the_client_has_half_a_transaction() {
+        let (mut feed, user, short) = (feed(), user("*"), transaction(1, "shop", 10));
+        take(&mut feed, &short[..3], &user).unwrap();
+        assert!(feed.ready.is_empty() && feed.change_source() && feed.have.is_empty());
+        take(&mut feed, &short, &user).unwrap();
+        assert_eq!((feed.sequence, feed.have.count()), (5, 1));
+        let long = transaction(2, "shop", HELD_BYTES_MAX);
+        take(&mut feed, &long[..3], &user).unwrap();
+        assert_eq!((feed.sequence, feed.have.count()), (8, 1));
+        assert!(!feed.change_source());
+    }
+
+    #[test]
+    fn nothing_of_a_foreign_keyspace_leaves() {
+        for (schema, place, passes) in [
+            ("shop", "shop", true),
+            ("shop$_80", "shop", true),
+            ("vitrail", "shop", true),
+            ("shops", "shop", false),
+            ("mysql", "shop", false),
+            ("bank", "*", true),
+        ] {
+            let mut feed = feed();
+            let taken = take(&mut feed, &transaction(1, schema, 10), &user(place));
+            assert_eq!((taken.is_ok(), feed.ready.is_empty()), (passes, !passes));
+        }
+        let mut packed = transaction(1, "shop", 10);
+        packed[1] = event(EventType::TRANSACTION_PAYLOAD.0, b"");
+        assert!(take(&mut feed(), &packed, &user("shop")).is_err());
+    }
+}

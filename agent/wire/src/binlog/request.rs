@@ -1,0 +1,125 @@
+//! `COM_BINLOG_DUMP_GTID`: a replica's request for every transaction that it lacks.
+
+use crate::{Malformed, Reader};
+
+const NON_BLOCK: u16 = 1;
+const BY_GTID: u16 = 4;
+/// The first and last byte of the count in a set with tags.
+const TAGGED: u64 = 1 << 56 | 1;
+
+/// The transactions of one source, as inclusive intervals.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Intervals {
+    pub sid: [u8; 16],
+    /// At most 32 bytes; empty: no tag.
+    pub tag: Vec<u8>,
+    pub intervals: Vec<(u64, u64)>,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct DumpRequest {
+    pub server_id: u32,
+    pub have: Vec<Intervals>,
+    /// The source ends the stream at the end of its log, and does not wait for more.
+    pub ends: bool,
+}
+
+impl DumpRequest {
+    /// Reads the command's arguments. A file and a position in them are passed over: they mean something on one server only.
+    pub fn parse(arguments: &[u8]) -> Result<Self, Malformed> {
+        let mut reader = Reader::new(arguments);
+        let (flags, server_id, name_length) = (reader.u16()?, reader.u32()?, reader.u32()?);
+        reader.take(name_length as usize)?;
+        reader.u64()?;
+        let length = if reader.is_empty() { 0 } else { reader.u32()? };
+        Ok(Self {
+            server_id,
+            have: parse_set(Reader::new(reader.take(length as usize)?))?,
+            ends: flags & NON_BLOCK != 0,
+        })
+    }
+
+    /// The command's arguments.
+    #[must_use]
+    pub fn encode(&self) -> Vec<u8> {
+        let count = self.have.len() as u64;
+        // Servers before 8.3 know only the form without tags.
+        let tagged = self.have.iter().any(|source| !source.tag.is_empty());
+        let head = if tagged { TAGGED | count << 8 } else { count };
+        let mut set = head.to_le_bytes().to_vec();
+        for source in &self.have {
+            set.extend(source.sid);
+            if tagged {
+                set.push((source.tag.len() as u8) << 1);
+                set.extend(&source.tag);
+            }
+            set.extend((source.intervals.len() as u64).to_le_bytes());
+            for (from, to) in &source.intervals {
+                set.extend([*from, to.saturating_add(1)].map(u64::to_le_bytes).concat());
+            }
+        }
+        let flags = BY_GTID | if self.ends { NON_BLOCK } else { 0 };
+        let (no_name, position) = ([0; 4], 4_u64.to_le_bytes());
+        [
+            &flags.to_le_bytes()[..],
+            &self.server_id.to_le_bytes(),
+            &no_name,
+            &position,
+            &(set.len() as u32).to_le_bytes(),
+            &set,
+        ]
+        .concat()
+    }
+}
+
+fn parse_set(mut reader: Reader<'_>) -> Result<Vec<Intervals>, Malformed> {
+    let head = if reader.is_empty() { 0 } else { reader.u64()? };
+    let tagged = head & TAGGED == TAGGED;
+    let count = if tagged { (head ^ TAGGED) >> 8 } else { head };
+    let mut sources = Vec::new();
+    for _ in 0..count {
+        let mut source = Intervals {
+            sid: reader.array()?,
+            ..Intervals::default()
+        };
+        if tagged {
+            let length = reader.u8()? >> 1;
+            source.tag = reader.take(length.into())?.to_vec();
+        }
+        for _ in 0..reader.u64()? {
+            let (from, behind) = (reader.u64()?, reader.u64()?);
+            if from == 0 || behind <= from || behind > i64::MAX.cast_unsigned() {
+                return Err(Malformed("GTID interval that is empty or out of range"));
+            }
+            source.intervals.push((from, behind - 1));
+        }
+        sources.push(source);
+    }
+    Ok(sources)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_request_is_read_as_it_was_written_and_never_in_part() {
+        for (tag, ends) in [("", false), ("night", true)] {
+            let source = |sid| Intervals {
+                sid: [sid; 16],
+                tag: tag.into(),
+                intervals: vec![(1, 5), (9, 9)],
+            };
+            let mut request = DumpRequest {
+                server_id: 7,
+                have: vec![source(1), source(2)],
+                ends,
+            };
+            let bytes = request.encode();
+            assert_eq!(DumpRequest::parse(&bytes).as_ref(), Ok(&request));
+            assert!((19..bytes.len()).all(|end| DumpRequest::parse(&bytes[..end]).is_err()));
+            request.have[0].intervals[0] = (0, 5);
+            assert!(DumpRequest::parse(&request.encode()).is_err());
+        }
+    }
+}

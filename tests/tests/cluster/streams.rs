@@ -1,0 +1,319 @@
+//! docs/streams.md on a real cluster: other people's clients get each acknowledged write once, and nothing else.
+
+#[path = "streams/clients.rs"]
+mod clients;
+
+use std::time::Instant;
+
+use anyhow::{Context, bail, ensure};
+use mysql_async::{Conn, prelude::Queryable};
+use nix::sys::signal::Signal;
+use vt_tests::cluster::{
+    local::{LocalCluster, PATIENCE, REPLICA_SET, signal},
+    login::Login,
+    writer::{Ledger, Writers},
+};
+
+use self::clients::{Plain, Reader};
+use super::{
+    ASK_AGAIN, KEYSPACE,
+    backups::{ask, back_up, kill_primary, sql},
+    more_writes, on_a_cluster, primary, writers,
+};
+
+const PASSWORD: &str = "a stream's secret";
+const SWITCHOVERS: usize = 18;
+
+async fn until(
+    what: &str,
+    mut holds: impl AsyncFnMut() -> anyhow::Result<bool>,
+) -> anyhow::Result<()> {
+    let deadline = Instant::now() + PATIENCE;
+    while !holds()
+        .await
+        .with_context(|| format!("wait until {what}"))?
+    {
+        ensure!(Instant::now() < deadline, "waited in vain until {what}");
+        tokio::time::sleep(ASK_AGAIN).await;
+    }
+    Ok(())
+}
+
+/// A new user at the first router.
+async fn user(cluster: &LocalCluster, name: &str, grant: &str) -> anyhow::Result<Login> {
+    let file = cluster.dir().join("password");
+    clients::write_secret(&file, PASSWORD)?;
+    let create = format!(
+        "user create {name} --grant {grant} --password-file {}",
+        file.display()
+    );
+    ask(cluster, &create, &[]).await?;
+    let login = Login {
+        user: name.to_owned(),
+        password: PASSWORD.to_owned(),
+        ..cluster.routers().await?.remove(0)
+    };
+    until("the router knows the user", async || {
+        Ok(login.connect_once(None).await.is_ok())
+    })
+    .await?;
+    Ok(login)
+}
+
+async fn position(login: &Login) -> anyhow::Result<String> {
+    let mut session = login.connect(None).await?;
+    let status: Option<(String, u64, String, String, String)> =
+        session.query_first("SHOW MASTER STATUS").await?;
+    Ok(status.context("a row")?.4.replace('\n', ""))
+}
+
+/// mysqlbinlog at a router, from now on.
+pub async fn follow(cluster: &LocalCluster) -> anyhow::Result<Reader> {
+    let login = user(cluster, "cdc", "read,stream:*").await?;
+    Reader::mysqlbinlog(cluster, &login, &position(&login).await?, "--stop-never")
+}
+
+impl Reader {
+    /// Waits for every acknowledged write. Each must come once, and no refused one.
+    pub async fn gets(&mut self, ledger: &Ledger) -> anyhow::Result<()> {
+        until("the reader has every write", async || {
+            let ended = self.ended()?;
+            let ids = self.ids()?;
+            let distinct: std::collections::BTreeSet<u64> = ids.iter().copied().collect();
+            ensure!(distinct.len() == ids.len(), "a write came twice");
+            ensure!(
+                distinct.is_disjoint(&ledger.refused_ids),
+                "a refused write came"
+            );
+            match (distinct.is_superset(&ledger.acknowledged), ended) {
+                (false, Some(words)) => bail!("it has ended with {} writes: {words}", ids.len()),
+                (has_all, _) => Ok(has_all),
+            }
+        })
+        .await
+    }
+
+    async fn fails_with(mut self, hint: &str) -> anyhow::Result<Vec<u64>> {
+        until("the reader ends", async || Ok(self.ended()?.is_some())).await?;
+        let words = self.ended()?.unwrap_or_default();
+        ensure!(words.contains(hint), "not '{hint}': {words}");
+        self.ids()
+    }
+}
+
+/// Who may not, and what nobody may.
+pub async fn refusals(cluster: &LocalCluster) -> anyhow::Result<()> {
+    let reader = user(cluster, "report", "read:*").await?;
+    let lacks = Reader::mysqlbinlog(cluster, &reader, "", "--stop-never")?;
+    lacks.fails_with("lacks the right read,stream").await?;
+    let administrator = cluster.routers().await?.remove(0);
+    let by_file = Reader::mysqlbinlog(
+        cluster,
+        &administrator,
+        "",
+        "--read-from-remote-source=BINLOG-DUMP-NON-GTIDS",
+    )?;
+    by_file.fails_with("ask by GTID").await?;
+    let mut session = administrator.connect(None).await?;
+    for text in [
+        "SET @rpl_semi_sync_replica = 1",
+        "SET @a = 1, @`RPL_SEMI_SYNC_SLAVE` := 1",
+        "SELECT 1 INTO @'rpl_semi_sync_replica'",
+        "PREPARE p FROM 'DO @rpl_semi_sync_slave := 1'",
+    ] {
+        let (sent, prepared) = (
+            session.query_drop(text).await,
+            session.prep(text).await.map(drop),
+        );
+        for outcome in [sent, prepared] {
+            ensure!(
+                outcome.is_err_and(|it| it.to_string().contains("acknowledge")),
+                "{text}"
+            );
+        }
+    }
+    let half = ask(cluster, "user grant report stream", &[KEYSPACE]).await;
+    ensure!(half.is_err_and(|it| it.to_string().contains("needs read")));
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "takes minutes: tests/scripts/streams-test"]
+async fn clients_get_each_write_once_through_failovers_and_a_purge() -> anyhow::Result<()> {
+    on_a_cluster(async |cluster| {
+        back_up(cluster).await?;
+        let mut live = follow(cluster).await?;
+        let login = user(cluster, "shop", &format!("read,stream:{KEYSPACE}")).await?;
+        let start = position(&login).await?;
+        let at = |target: &str| Login {
+            user: format!("shop|{KEYSPACE}{target}"),
+            ..login.clone()
+        };
+        let mut from_replica =
+            Reader::mysqlbinlog(cluster, &at("@replica"), &start, "--stop-never")?;
+        let mut plain = Plain::follow(cluster, &at(""), &start).await?;
+        let _stuck = Reader::stuck(&user(cluster, "stuck", "read,stream:*").await?, &start)?;
+        let writing = writers(cluster).await?;
+        writing.slow_down();
+        sql(
+            cluster,
+            KEYSPACE,
+            "CREATE TABLE large (id INT PRIMARY KEY, filler LONGBLOB)",
+        )
+        .await?;
+        sql(
+            cluster,
+            KEYSPACE,
+            "INSERT INTO large VALUES (1, REPEAT('a', 17e6))",
+        )
+        .await?;
+        for reader in [&mut live, &mut from_replica] {
+            reader.gets(&writing.so_far()).await?;
+        }
+        nothing_comes_before_it_is_acknowledged(cluster, &mut live).await?;
+        fail_over(cluster, &writing).await?;
+        plain.run("STOP REPLICA").await?;
+        more_writes(&writing).await?;
+        purge(cluster).await?;
+        plain.run("START REPLICA").await?;
+        let mut late = Reader::mysqlbinlog(cluster, &login, &start, "--stop-never")?;
+        more_writes(&writing).await?;
+        let ledger = writing.finish().await;
+        for reader in [&mut live, &mut from_replica, &mut late] {
+            reader.gets(&ledger).await?;
+        }
+        ensure!(
+            late.ids()? == live.ids()? && live.ids()? == from_replica.ids()?,
+            "the orders differ"
+        );
+        plain.equals(&login).await?;
+        until("the client that reads nothing is gone", async || {
+            Ok(!sql(cluster, KEYSPACE, "SHOW PROCESSLIST")
+                .await?
+                .contains("stuck"))
+        })
+        .await?;
+        let ahead = position(&login).await?.replace(":1-", ":1-9");
+        let ahead = Reader::mysqlbinlog(cluster, &login, &ahead, "--stop-never")?;
+        ahead.fails_with("lacks transactions that you have").await?;
+        ask(
+            cluster,
+            "keyspace create bank --replica-set",
+            &[REPLICA_SET],
+        )
+        .await?;
+        sql(cluster, "bank", "CREATE TABLE secret (id INT PRIMARY KEY)").await?;
+        late.fails_with("lacks the right read,stream").await?;
+        ask(cluster, "user revoke cdc stream *", &[]).await?;
+        live.fails_with("lacks the right read,stream")
+            .await
+            .map(drop)
+    })
+    .await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Debezium: tests/scripts/streams-test"]
+async fn debezium_takes_its_snapshot_and_follows_through_a_failover() -> anyhow::Result<()> {
+    on_a_cluster(async |cluster| {
+        let login = user(cluster, "cdc", &format!("read,stream:{KEYSPACE}")).await?;
+        // Without a lock, a snapshot under writes repeats some rows in the stream.
+        let before = writers(cluster).await?.finish().await;
+        let mut debezium = Reader::debezium(cluster, &login)?;
+        debezium.gets(&before).await?;
+        let writing = writers(cluster).await?;
+        writing.slow_down();
+        debezium.gets(&writing.so_far()).await?;
+        kill_primary(cluster).await?;
+        more_writes(&writing).await?;
+        debezium.gets(&writing.finish().await).await
+    })
+    .await
+}
+
+/// With both replicas stopped, a write is in the primary's binary log and waits there.
+async fn nothing_comes_before_it_is_acknowledged(
+    cluster: &LocalCluster,
+    reader: &mut Reader,
+) -> anyhow::Result<()> {
+    let overview = cluster.heal().await?;
+    let (alias, _) = primary(&overview);
+    let replicas = || {
+        overview
+            .agents()
+            .filter(|it| it.tablet.as_ref() != Some(&alias))
+    };
+    let mut admin = Conn::new(cluster.admin(&alias, KEYSPACE)?).await?;
+    let mut session = cluster
+        .mysqld(&alias)
+        .await?
+        .connect(Some(KEYSPACE))
+        .await?;
+    replicas().try_for_each(|it| signal(it.mysqld_pid, Signal::SIGSTOP))?;
+    let write = tokio::spawn(async move {
+        session
+            .query_drop("INSERT INTO large VALUES (2, 'waits for its acknowledgement')")
+            .await
+    });
+    let waits = "SELECT COUNT(*) FROM information_schema.processlist WHERE state LIKE '%semi-sync ACK%' AND user NOT LIKE 'vtr%'";
+    let waited = until("a commit waits", async || {
+        Ok(admin.query_first(waits).await? > Some(0_u64))
+    })
+    .await;
+    tokio::time::sleep(5 * ASK_AGAIN).await;
+    let (seen, committed) = (
+        reader.newest_gtid()?,
+        admin
+            .query_first::<String, _>("SELECT @@gtid_executed")
+            .await,
+    );
+    replicas().try_for_each(|it| signal(it.mysqld_pid, Signal::SIGCONT))?;
+    waited?;
+    let committed: vt_proto::gtid::GtidSet = committed?.unwrap_or_default().parse()?;
+    ensure!(
+        committed.contains(&seen),
+        "{seen} came while only {committed} was acknowledged"
+    );
+    Ok(write.await??)
+}
+
+async fn fail_over(cluster: &LocalCluster, writing: &Writers) -> anyhow::Result<()> {
+    for _ in 0..2 {
+        cluster.heal().await?;
+        kill_primary(cluster).await?;
+        more_writes(writing).await?;
+    }
+    cluster.heal().await?;
+    for _ in 0..SWITCHOVERS {
+        let switch = ["replica-set", "switchover", REPLICA_SET];
+        until("a switchover is taken", async || {
+            Ok(cluster.vtctl(&switch).await.is_ok())
+        })
+        .await?;
+        more_writes(writing).await?;
+    }
+    Ok(())
+}
+
+/// Afterwards only the archive has what was written until now.
+async fn purge(cluster: &LocalCluster) -> anyhow::Result<()> {
+    let overview = cluster.heal().await?;
+    let mut admin = Conn::new(cluster.admin(&primary(&overview).0, KEYSPACE)?).await?;
+    admin.query_drop("FLUSH LOCAL BINARY LOGS").await?;
+    // A plan waits until the archive has everything.
+    ask(
+        cluster,
+        "restore keyspace commerce --as none --dry-run",
+        &[],
+    )
+    .await?;
+    until("the primary has purged", async || {
+        let logs: Vec<(String, u64, String)> = admin.query("SHOW BINARY LOGS").await?;
+        let newest = &logs.last().context("a binary log")?.0;
+        admin
+            .query_drop(format!("PURGE BINARY LOGS TO '{newest}'"))
+            .await?;
+        Ok(logs.len() == 1)
+    })
+    .await
+}
