@@ -106,6 +106,7 @@ async fn receive_start_and_compare() {
     );
     a_cancelled_copy_frees_the_donor(&bed).await;
     a_restore_that_fails_leaves_nothing(&bed).await;
+    a_copy_releases_no_commit_that_waits(&bed).await;
     what_cannot_be_copied_is_named(&bed).await;
     archiver.stop().await;
     assert!(!bed.path("work").exists() && !bed.path("proof").exists());
@@ -231,6 +232,30 @@ async fn a_restore_that_fails_leaves_nothing(bed: &Bed) {
         );
         assert!(!bed.path("never").exists() && !bed.path("never.restoring").exists());
     }
+}
+
+async fn a_copy_releases_no_commit_that_waits(bed: &Bed) {
+    let mut admin = Session::open(&bed.live.server).await;
+    admin.sql("INSTALL PLUGIN rpl_semi_sync_source SONAME 'semisync_source.so'; \
+        SET GLOBAL rpl_semi_sync_source_timeout = 1000000000, GLOBAL rpl_semi_sync_source_enabled = ON").await;
+    let mut writer = Session::open(&bed.live.server).await;
+    let write = tokio::spawn(async move { writer.sql("INSERT INTO d.part VALUES (99)").await });
+    let waits = async || {
+        let waiting = "SHOW STATUS LIKE 'Rpl_semi_sync_source_wait_sessions'";
+        bed.live.sql(waiting).await.ends_with(" 1")
+    };
+    until(waits).await;
+    let meanwhile = async {
+        sleep(Duration::from_secs(1)).await;
+        assert!(waits().await && !write.is_finished());
+        admin
+            .sql("SET GLOBAL rpl_semi_sync_source_enabled = OFF")
+            .await;
+    };
+    tokio::join!(bed.take(bed.order("waited")), meanwhile)
+        .0
+        .unwrap();
+    write.await.unwrap();
 }
 
 async fn what_cannot_be_copied_is_named(bed: &Bed) {

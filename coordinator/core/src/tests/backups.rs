@@ -1,5 +1,7 @@
 //! Backups and restores, from the operator's request through the tasks of agents to the records.
 
+mod scenarios;
+
 use vt_proto::{
     backups::{
         Backup, BackupRules, BackupState, CopyFacts, DAY_MS, HOUR_MS, RestoreFacts, RestorePoint,

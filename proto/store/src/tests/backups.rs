@@ -274,3 +274,21 @@ async fn the_newest_topology_always_stays() {
     assert_eq!(bed.store.topologies().await.unwrap(), [10]);
     assert!(bed.store.topology(10).await.unwrap() == pages(1..10));
 }
+
+#[tokio::test]
+async fn a_map_of_a_hundred_thousand_tables_is_stored_and_read() {
+    let bed = Bed::new().await;
+    let mut packer = bed.store.packer(&bed.shelf, "").await.unwrap();
+    let places = packer.add(&pages([1]), PAGE);
+    let file = |table: u32| {
+        let name = format!("k{}/t{table}.ibd", table / 100);
+        MappedFile::new(name, PAGE as u64, PAGE as u32, &places)
+    };
+    let map = packer.finish((0..100_000).map(file).collect());
+    for pack in packer.full() {
+        bed.store.put(&pack).await.unwrap();
+    }
+    let manifest = bed.manifest(1, "");
+    bed.store.finish_backup(&manifest, map).await.unwrap();
+    assert_eq!(bed.store.map(&manifest).await.unwrap().files.len(), 100_000);
+}

@@ -273,3 +273,57 @@ async fn no_restore_crosses_a_contradiction() {
         Some(25_000)
     );
 }
+
+#[tokio::test]
+async fn a_time_in_the_third_of_six_epochs_has_what_was_kept_until_then() {
+    let bed = Bed::new().await;
+    bed.back_up(1, "A:1", &[]).await;
+    for epoch in 1..=6 {
+        // Each epoch archives ten transactions that are kept, and three of another server that are not.
+        let (before, kept) = (
+            format!("A:1-{}", epoch * 10 - 9),
+            format!("A:1-{}", epoch * 10 + 1),
+        );
+        bed.archive(epoch, &before, "A", epoch * 10 - 8..=epoch * 10 + 1)
+            .await;
+        bed.archive(epoch, &kept, "B", epoch * 3..=epoch * 3 + 2)
+            .await;
+        bed.store
+            .end_epoch(&bed.shelf, epoch, &set(&kept))
+            .await
+            .unwrap();
+    }
+    reaches(&bed, at(25), "at1", "A:1-25").await;
+    reaches(&bed, Moment::Latest, "at1", "A:1-61").await;
+}
+
+#[tokio::test]
+async fn a_moment_whose_backup_was_deleted_needs_an_older_one() {
+    let bed = Bed::new().await;
+    for second in [5, 20, 40] {
+        bed.back_up(second, &format!("A:1-{second}"), &[]).await;
+    }
+    bed.archive(1, "", "A", 1..=50).await;
+    for (base, next) in [("at20", Some("at5")), ("at5", None)] {
+        bed.store.delete_backup(&bed.shelf, base).await.unwrap();
+        match next {
+            Some(base) => reaches(&bed, at(30), base, "A:1-30").await,
+            None => refuses(&bed, at(30), "no backup is from before").await,
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_reader_gets_the_segments_that_it_lacks_or_the_gap() {
+    let bed = Bed::new().await;
+    let names = bed.archive(1, "", "A", 1..=50).await;
+    let (have, wanted) = (set("A:1-15,B:7"), set("A:16-35"));
+    let legs = bed.store.legs("main", &have, &wanted).await.unwrap();
+    assert_eq!(
+        (&legs[0].take, &legs[0].segments()[..]),
+        (&wanted, &names[1..4])
+    );
+    fs::remove_file(bed.path(&names[2])).unwrap();
+    let refused = bed.store.legs("main", &have, &wanted).await.unwrap_err();
+    assert!(refused.to_string().contains(":21-30"), "{refused}");
+}
