@@ -365,6 +365,7 @@ fn an_accepted_loss_takes_nothing_back_from_the_archive() {
                 assert_eq!((origin.lineage, origin.gtid), (0, gtids(kept)));
                 reigns += 1;
             }
+            stage.reports(1);
             stage.pass(50, &[0]);
         }
         assert!(reigns > 0, "{:?}", stage.set(0));

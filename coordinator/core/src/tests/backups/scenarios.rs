@@ -81,10 +81,10 @@ fn a_restore_whose_host_dies_begins_again_elsewhere() {
     };
     stage.restore(What::Side(side), false, false).unwrap();
     stage.later(0);
-    assert_eq!(stage.jobs(2)[0].id.kind, JobKind::Beside);
-    stage.reports.remove(&2);
+    assert_eq!(stage.jobs(1)[0].id.kind, JobKind::Beside);
+    stage.reports.remove(&1);
     stage.pass(61_000, &[]);
-    assert_eq!(stage.jobs(1)[0].id.attempt, 2);
+    assert_eq!(stage.jobs(2)[0].id.attempt, 2);
 }
 
 #[test]
