@@ -145,11 +145,19 @@ where
     super::require_leader(status)?;
     let make = || {
         let made = make(core, &attempt.request_id, status.now)?;
-        let understood = |id| status.members.iter().find(|it| it.id == id)?.formats;
-        let made = intent::within_format(core.state(), core.health(), understood, made);
-        made.map(|command| signed(command, call))
+        within_format(core, status, made).map(|command| signed(command, call))
     };
     Ok(intent::plan(core.state(), attempt, make))
+}
+
+/// The command, and what raises the group's format for it.
+pub(super) fn within_format(
+    core: &Core,
+    status: &NodeStatus,
+    command: Command,
+) -> Result<Command, Refusal> {
+    let understood = |id| status.members.iter().find(|it| it.id == id)?.formats;
+    intent::within_format(core.state(), core.health(), understood, command)
 }
 
 /// Each attempt is a request of its own: what was refused as a conflict stays refused under its id.

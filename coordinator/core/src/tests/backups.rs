@@ -156,18 +156,22 @@ fn a_group_takes_the_format_only_with_its_first_store() {
             .state
             .put(Revision(1), RecordValue::Coordinator(member));
     }
-    let add = |stage: &mut Stage, upgraded: &[u64]| {
-        let desk = stage.core.desk(stage.now);
-        let command = desk.add_store(&store())?.into_command("store");
+    let add = |upgraded: &[u64]| {
+        let core = &stage.core;
+        let commit = core.desk(stage.now).add_store(&store()).unwrap();
         let understood = |id| upgraded.contains(&id).then_some(format::BACKUPS);
-        let command = intent::within_format(desk.state, desk.health, understood, command)?;
-        stage.submit(command)
+        intent::within_format(
+            core.state(),
+            core.health(),
+            understood,
+            commit.into_command("add"),
+        )
     };
-    let refused = add(&mut stage, &[1]).unwrap_err();
+    let (refused, added) = (add(&[1]).unwrap_err(), add(&[1, 2]).unwrap());
     assert!(refused.to_string().contains("coordinator 2"));
     assert_eq!(stage.core.desired(&alias(1)).unwrap().tasks, None);
     assert!(codec::state_from(&codec::encode_state(stage.core.state()), format::UNASKED).is_ok());
-    add(&mut stage, &[1, 2]).unwrap();
+    stage.submit(added).unwrap();
     assert!(codec::state_from(&codec::encode_state(stage.core.state()), format::UNASKED).is_err());
 }
 

@@ -4,7 +4,7 @@ use std::{path::Path, time::Duration};
 
 use anyhow::ensure;
 use tonic::Status;
-use vt_coordinator_core::intent;
+use vt_coordinator_core::refusal::Refusal;
 use vt_proto::{
     backups,
     convert::{parse, parse_unless_empty},
@@ -13,7 +13,10 @@ use vt_proto::{
 use vt_store::{Key, Store, check_url};
 
 use super::{Backups, Written, of_store, valid};
-use crate::stores::{apart, config};
+use crate::{
+    api::{error, write::within_format},
+    stores::{apart, config},
+};
 
 const ADD_LIMIT: Duration = Duration::from_secs(60);
 const TEND_LIMIT: Duration = Duration::from_secs(86_400);
@@ -39,18 +42,15 @@ impl Backups {
             key_id: None,
         };
         let asked = record.clone();
-        let members = self.node.status().borrow().members.clone();
-        // What the records refuse is refused before the store is touched.
-        let known = self.read(move |desk| {
-            let command = desk.add_store(&asked)?.into_command("");
-            let understood = |id| members.iter().find(|it| it.id == id)?.formats;
-            intent::within_format(desk.state, desk.health, understood, command)?;
-            Ok((
-                desk.state.cluster_id.clone(),
-                desk.store(Some(&asked.name)).ok().cloned(),
-            ))
+        // What the records refuse, also for the group's format, is refused before the store is touched.
+        let known = self.node.read(true, move |core, status| {
+            let desk = core.desk(status.now);
+            within_format(core, status, desk.add_store(&asked)?.into_command(""))?;
+            let old = desk.store(Some(&asked.name)).ok().cloned();
+            Ok::<_, Refusal>((desk.state.cluster_id.clone(), old))
         });
-        let (cluster_id, old) = known.await?;
+        let known = known.await.map_err(error::of_read)?;
+        let (cluster_id, old) = known.map_err(|refusal| error::of_refusal(&refusal))?;
         let preparing = prepare(
             record.clone(),
             old.clone(),
