@@ -6,6 +6,7 @@ use prost::Message;
 
 const FILES: &[&str] = &[
     "topology.proto",
+    "follow.proto",
     "tasks.proto",
     "backups.proto",
     "records.proto",
@@ -32,6 +33,7 @@ fn main() -> Result<(), Box<dyn Error>> {
         .codec_path("crate::codec::Codec")
         // Their hashes and tickets are for no log.
         .skip_debug([
+            "Follow",
             "PageRequest",
             "User",
             "CreateUserRequest",
@@ -44,6 +46,7 @@ fn main() -> Result<(), Box<dyn Error>> {
         // Rare and large: they would enlarge every report and desired state.
         .boxed(".vitrail.v1.Report.tasks")
         .boxed(".vitrail.v1.Desired.tasks")
+        .boxed(".vitrail.v1.Desired.follow")
         .compile_fds(descriptors)?;
     Ok(())
 }

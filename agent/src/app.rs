@@ -437,6 +437,9 @@ fn start_router(
         .client_write_time_max
         .unwrap_or(routing.client_write_time_max);
     routing.no_scatter = section.no_scatter;
+    routing
+        .keyspaces_by_sql
+        .clone_from(&section.keyspaces_by_sql);
     routing.is_tls_required = section.is_tls_required;
     if let Some(version) = &section.server_version {
         routing.server_version.clone_from(version);

@@ -122,6 +122,8 @@ pub struct RouterConfig {
     pub is_tls_required: bool,
     /// Statements that need all shards of a table are refused.
     pub no_scatter: bool,
+    /// CREATE and DROP DATABASE make and delete keyspaces on this replica set.
+    pub keyspaces_by_sql: Option<ReplicaSetName>,
     /// Clients are offered no TLS.
     pub is_tls_off: bool,
     /// What clients are told instead of the router's own word for the servers' version.
@@ -342,6 +344,9 @@ fn resolve_router(
     let slow_statement = section.milliseconds("slow_statement_ms");
     let log_one_of = section.positive("log_one_of");
     let no_scatter = section.flag("no_scatter");
+    let keyspaces_by_sql = section.optional_as("keyspaces_by_sql", |it| {
+        it.parse().map_err(|error| format!("{error}"))
+    });
     let is_tls_required = section.flag("tls_required");
     let is_tls_off = section.flag("tls_off");
     if is_tls_required && is_tls_off {
@@ -366,6 +371,7 @@ fn resolve_router(
         transaction_time_max,
         is_tls_required,
         no_scatter,
+        keyspaces_by_sql,
         is_tls_off,
         server_version,
         limits,

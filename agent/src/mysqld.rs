@@ -9,6 +9,7 @@ use std::{
 };
 
 pub mod admin_conn;
+pub mod adopt;
 pub mod binaries;
 pub mod certificates;
 pub mod clone;

@@ -40,7 +40,7 @@ use std::time::Duration;
 
 use prometheus_client::registry::Registry;
 use tokio::sync::{Notify, watch};
-use vt_proto::ids::CellName;
+use vt_proto::ids::{CellName, ReplicaSetName};
 use vt_proto::wire::{SessionAnswer, SessionQuestion};
 
 use crate::tasks::replay::Archives;
@@ -108,6 +108,8 @@ pub struct Config {
     pub statement_time_max: Option<Duration>,
     /// Statements that need all shards of a table are refused, unless they say ALLOW_SCATTER.
     pub no_scatter: bool,
+    /// CREATE and DROP DATABASE make and delete keyspaces on this replica set.
+    pub keyspaces_by_sql: Option<ReplicaSetName>,
     /// Transactions that are open for longer are rolled back between two statements; `None`: no limit.
     pub transaction_time_max: Option<Duration>,
     /// A client that takes nothing of its answer for so long loses its connection, and the server its statement.
@@ -148,6 +150,7 @@ impl Config {
             replica_lag_ms_max: None,
             statement_time_max: None,
             no_scatter: false,
+            keyspaces_by_sql: None,
             transaction_time_max: None,
             client_write_time_max: CLIENT_WRITE_TIME_MAX_DEFAULT,
             read_wait: READ_WAIT_DEFAULT,
@@ -178,6 +181,7 @@ pub(crate) struct Shared {
     transaction_time_max: Option<Duration>,
     client_write_time_max: Duration,
     reads: Defaults,
+    keyspaces_by_sql: Option<ReplicaSetName>,
     logged: Wanted,
     tracing: Option<Tracing>,
     metrics: Metrics,
@@ -231,6 +235,7 @@ impl Router {
                 read_wait: config.read_wait,
                 no_scatter: config.no_scatter,
             },
+            keyspaces_by_sql: config.keyspaces_by_sql,
             logged: Wanted {
                 slow: config.slow_statement,
                 one_of: config.log_one_of,

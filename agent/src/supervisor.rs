@@ -40,6 +40,7 @@ mod actions;
 mod admin_pool;
 mod disk;
 mod door;
+mod events;
 mod install;
 mod probes;
 mod refusal;
@@ -207,6 +208,8 @@ impl Supervisor {
         let interest = self.interest();
         let mut observed = self.host.observe(&interest).await;
         self.host.ask_source(&mut observed, self.state.state());
+        let follow = self.desired.as_ref().and_then(|it| it.follow.as_deref());
+        self.host.ask_old_server(&mut observed, follow);
         if observed.starved {
             self.starved.note();
         }
@@ -359,8 +362,7 @@ impl Supervisor {
         let wait_sessions = server.map_or(0, |server| server.wait_sessions);
         self.metrics.observe(&report, wait_sessions);
         self.host
-            .probes
-            .note_serving(observed, report.serving.is_some());
+            .note_serving(observed, &report, self.desired.as_ref());
         let hot = Instant::now() < self.hot_until;
         self.reports
             .send_replace(Some(Arc::new(Outgoing { report, hot })));

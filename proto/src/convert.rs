@@ -6,6 +6,7 @@ use std::{fmt::Display, str::FromStr};
 
 mod agent;
 mod backups;
+mod follow;
 mod hold;
 mod routing;
 mod topology;

@@ -2,6 +2,7 @@
 
 use crate::{
     epoch::{Epoch, Generation, Incarnation},
+    follow::Follow,
     gtid::GtidSet,
     ids::{ReplicaSetName, TabletAlias},
     task::Tasks,
@@ -84,6 +85,19 @@ pub struct Desired {
     /// [`TABLETS_OF_A_SET_MAX`](crate::topology::TABLETS_OF_A_SET_MAX): they must exist wherever one may have to connect to.
     pub replicas: Vec<String>,
     pub goal: Goal,
+    /// The old server that the replica set follows. A tablet does so while it stands by.
+    pub follow: Option<Box<Follow>>,
     /// None where the replica set is not backed up.
     pub tasks: Option<Box<Tasks>>,
+}
+
+impl Desired {
+    /// As it is shown to operators and kept on a host's disk.
+    #[must_use]
+    pub fn without_secrets(self) -> Self {
+        Self {
+            follow: self.follow.map(|it| Box::new(it.without_password())),
+            ..self
+        }
+    }
 }

@@ -18,6 +18,7 @@ pub mod codec;
 pub mod convert;
 pub mod desired;
 pub mod epoch;
+pub mod follow;
 pub mod gtid;
 pub mod ids;
 pub mod keyrange;

@@ -2,6 +2,7 @@
 
 use crate::{
     epoch::{Epoch, Generation, Incarnation},
+    follow::Followed,
     gtid::GtidSet,
     task::TaskReports,
     topology::{Endpoint, Tablet},
@@ -217,6 +218,8 @@ pub struct Report {
     pub lacks_rows: bool,
     /// Its host has no processor time to give: whoever is late there may be well.
     pub starved: bool,
+    /// None unless it follows an old server, or has yet to leave one.
+    pub followed: Option<Followed>,
     /// None until the agent is given tasks.
     pub tasks: Option<Box<TaskReports>>,
 }

@@ -164,6 +164,7 @@ mod tests {
                 generation: Generation(generation),
                 epoch: Epoch(epoch),
                 replicas: Vec::new(),
+                follow: None,
                 tasks: None,
                 goal: Goal::Standby,
             };

@@ -3,6 +3,7 @@
 use vt_proto::{
     desired::SchemaTask,
     epoch::{Epoch, Generation, Incarnation},
+    follow::Follow,
     gtid::GtidSet,
     topology::Endpoint,
 };
@@ -78,6 +79,10 @@ pub enum Action {
         may_lose: GtidSet,
         followed: Option<String>,
     },
+    /// Put a copy of the old server in the place of all data, which are kept aside; it gets this tablet's accounts and the base.
+    CloneOldServer(Box<Follow>),
+    /// Make the channel to the old server, or stop the one that is there, and start it from what is applied.
+    FollowOldServer(Box<Follow>),
     /// Disconnect applications: `offline_mode`.
     CutSessions,
     RestoreSessions,
@@ -138,7 +143,7 @@ impl Action {
     pub fn on_success(&self) -> Option<Record> {
         match self {
             Action::CutTail { .. } => Some(Record::TailCut),
-            Action::Clone { .. } => Some(Record::Cloned),
+            Action::Clone { .. } | Action::CloneOldServer(_) => Some(Record::Cloned),
             _ => None,
         }
     }
@@ -194,7 +199,9 @@ impl Action {
             // It may have to read all binary log files, and to copy the newest.
             Action::CutTail { .. } => 24 * 3_600_000,
             // It is broken off where nothing of it goes on: this is above all that do.
-            Action::Clone { .. } => 60 * 24 * 3_600_000,
+            Action::Clone { .. } | Action::CloneOldServer(_) => 60 * 24 * 3_600_000,
+            // It may have to finish a large transaction first.
+            Action::FollowOldServer(_) => 3_600_000,
             _ => 5_000,
         }
     }
@@ -213,6 +220,8 @@ impl Action {
             Action::RemoveRoleMarker => "remove-role-marker",
             Action::CutTail { .. } => "cut-tail",
             Action::Clone { .. } => "clone",
+            Action::CloneOldServer(_) => "clone-old-server",
+            Action::FollowOldServer(_) => "follow-old-server",
             Action::CutSessions => "cut-sessions",
             Action::RestoreSessions => "restore-sessions",
             Action::CloseServer => "close-server",

@@ -21,6 +21,7 @@ pub mod alone;
 
 mod demote;
 mod fence;
+pub(crate) mod follow;
 mod primary;
 mod replica;
 mod revoke;
@@ -144,7 +145,10 @@ pub fn converge(
     if persisted.promised < desired.epoch || (is_unheard && binds) {
         return view.attempt(promise);
     }
-    let step = pursue(&view, &desired.goal);
+    let step = match follow::order(desired) {
+        Some(order) => follow::step(&view, order),
+        None => follow::leave(&view, &desired.goal).unwrap_or_else(|| pursue(&view, &desired.goal)),
+    };
     // Somebody waits for what is under way; writing it down may wait until there is nothing to do.
     if step.action.is_some() || view.goal_age_ms() < QUIET_MS {
         return step;

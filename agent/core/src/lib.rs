@@ -9,6 +9,7 @@ pub mod accept;
 pub mod action;
 pub mod claims;
 pub mod converge;
+pub mod events;
 pub mod memory;
 pub mod observed;
 pub mod persisted;
@@ -20,6 +21,8 @@ pub use action::{Action, Failure, Work};
 pub use claims::{Claims, claims};
 pub use converge::{Step, alone::alone, converge};
 pub use memory::Memory;
-pub use observed::{Channel, Observed, Process, SchemaChangeState, Schemas, Server};
+pub use observed::{
+    Channel, Foreign, Observed, OldServer, Process, SchemaChangeState, Schemas, Server,
+};
 pub use persisted::{Acking, Persisted, Primaryship, Record};
 pub use report::report;

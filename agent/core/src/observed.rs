@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use vt_proto::{
     epoch::{Epoch, Incarnation},
+    follow::Position,
     gtid::GtidSet,
     report::{DiskProbe, DiskState, Lost, ThreadState, WriteCause, WriteProbe},
     topology::Endpoint,
@@ -38,6 +39,26 @@ pub struct Channel {
     pub source_executed: Option<GtidSet>,
     pub heartbeat_age_ms: Option<u64>,
     pub lag_ms: Option<u64>,
+    /// Set where the source is an old server outside the cluster.
+    pub foreign: Option<Box<Foreign>>,
+}
+
+/// What is known of a channel to an old server.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Foreign {
+    /// How far its binary log is applied; none where it has GTIDs.
+    pub applied: Option<Position>,
+    /// What it said a moment ago, or why it did not; none while that is being asked.
+    pub said: Option<Result<OldServer, String>>,
+}
+
+/// What an old server says of itself. The position is read last, so that it is final where nobody can write.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct OldServer {
+    pub read_only: bool,
+    /// It gets transactions from a source of its own, whatever `read_only` says.
+    pub replicates: bool,
+    pub position: Position,
 }
 
 /// How far a schema change is, by the record that stands in the server itself beside the data.

@@ -12,7 +12,7 @@ use vt_proto::{
 use crate::{
     action::Work,
     claims::claims,
-    converge::Step,
+    converge::{Step, follow},
     memory::Memory,
     observed::{Channel, Observed, Process, SchemaChangeState, Server},
     persisted::Persisted,
@@ -72,6 +72,7 @@ pub fn report(
         not_copied: observed.not_copied.tables.clone(),
         lacks_rows: observed.not_copied.lacks_rows,
         starved: observed.starved,
+        followed: follow::progress(observed, desired, step),
         tasks: None,
     }
 }

@@ -199,10 +199,6 @@ mod tests {
                 Other(Unsupported::Administration),
             ),
             (
-                "CREATE EVENT e ON SCHEDULE EVERY 1 DAY DO DELETE FROM account",
-                Other(Unsupported::Event),
-            ),
-            (
                 "CREATE TABLE a (b INT) ENGINE=MyISAM",
                 Other(Unsupported::Engine),
             ),

@@ -65,8 +65,6 @@ traits! {
     PROCEDURE = 25 "procedure",
     /// A server may read the text in another way than this crate does
     UNCLEAR = 26 "unclear",
-    /// CREATE or ALTER EVENT
-    EVENT = 27 "event",
     /// IS_FREE_LOCK(), IS_USED_LOCK(), RELEASE_LOCK(): only the server knows where GET_LOCK() ran
     ASKS_FOR_LOCK = 28 "asks_for_lock",
     /// A table gets another engine than InnoDB

@@ -58,9 +58,6 @@ unsupported! {
         "The router does not support this FLUSH; leave it out: the agents administer the database hosts, and rights hold without it"),
     LockInstance(1227, b"42000",
         "The router does not support LOCK INSTANCE; dump a keyspace with mysqldump --single-transaction"),
-    Event(1235, b"42000",
-        "The router does not support events: no server runs them, since after a failover they would run twice or not at all; \
-        use cron or the application"),
     /// CLONE copies the rows of InnoDB alone, so a server that was copied lacks all others.
     Engine(3161, b"HY000",
         "The router does not let tables have another engine than InnoDB: copies of a server would lack their rows; leave ENGINE out, or make \
@@ -117,7 +114,6 @@ pub(crate) fn reason(statement: &Statement) -> Option<Unsupported> {
         Kind::Administration => Some(Unsupported::Administration),
         Kind::Flush(Flush::Other) => Some(Unsupported::FlushServer),
         Kind::LockInstance => Some(Unsupported::LockInstance),
-        Kind::Ddl if statement.traits.contains(Traits::EVENT) => Some(Unsupported::Event),
         Kind::Ddl if statement.traits.contains(Traits::OTHER_ENGINE) => Some(Unsupported::Engine),
         Kind::SetTransaction {
             scope: Scope::Global,

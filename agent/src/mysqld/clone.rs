@@ -10,7 +10,7 @@ use std::{
 
 use mysql_async::{Conn, prelude::Queryable};
 use tokio::time::{Instant, sleep, timeout};
-use vt_proto::topology::Endpoint;
+use vt_proto::{follow::Follow, topology::Endpoint};
 
 use super::{
     CLONE_USER,
@@ -126,6 +126,35 @@ pub async fn clone_from(
         Ok(Ok(())) => Ok(cloned),
         Ok(Err(error)) => Err(lost(error.to_string())),
         Err(_) => Err(lost("it does not answer".to_owned())),
+    }
+}
+
+/// Copies an old server into a new folder. mysqld goes on with its own data.
+pub async fn clone_beside(
+    mut conn: AdminConn,
+    login: (&Path, &str),
+    follow: &Follow,
+    into: &Path,
+) -> Result<(), CloneError> {
+    let donor = follow.address();
+    let allow = format!("SET GLOBAL clone_valid_donor_list = '{}'", escaped(&donor));
+    conn.execute(&allow).await?;
+    let statement = format!(
+        "CLONE INSTANCE FROM '{}'@'{}':{} IDENTIFIED BY '{}' DATA DIRECTORY = '{}' REQUIRE {}",
+        escaped(&follow.user),
+        escaped(&follow.source.host),
+        follow.source.port,
+        escaped(&follow.password.0),
+        escaped(&into.to_string_lossy()),
+        if follow.tls { "SSL" } else { "NO SSL" }
+    );
+    let what = format!("CLONE INSTANCE FROM {donor}");
+    tokio::select! {
+        result = conn.execute_secret(&what, &statement, STATEMENT_LIMIT) => Ok(result?),
+        () = stall(login, STALLED_LIMIT) => Err(CloneError::Stalled {
+            donor,
+            limit_s: STALLED_LIMIT.as_secs(),
+        }),
     }
 }
 

@@ -32,6 +32,8 @@ pub const FREE_BYTES_MIN: u64 = 300 << 20;
 /// Files of a half-made data directory that are looked at when one left-over server is searched and ended.
 const LEFTOVER_ROUNDS_MAX: usize = 100;
 const LEFTOVER_WAIT: Duration = Duration::from_millis(100);
+/// Does no harm: the copy of an old server has installed a plugin that my.cnf loads too.
+const PLUGIN_LOADED_TWICE: &str = "[MY-013180]";
 /// In mysqld's data directory: whose it is.
 pub const OWNER_FILE: &str = "vitrail-tablet";
 
@@ -337,7 +339,7 @@ impl Init<'_> {
         result
     }
 
-    async fn make_accounts(&self, statements: &str) -> Result<(), InitError> {
+    pub(super) async fn make_accounts(&self, statements: &str) -> Result<(), InitError> {
         let file = self.settings.write(Purpose::Run)?;
         let secret = self.layout().data_dir.join("accounts.sql");
         let _ = fs::remove_file(&secret);
@@ -413,7 +415,8 @@ impl Init<'_> {
         let said = fs::read_to_string(&log).unwrap_or_default();
         let said = said + &String::from_utf8_lossy(&output.stderr);
         // A failing account statement is only logged.
-        let complaint = said.lines().find(|line| line.contains("[ERROR]"));
+        let mut errors = said.lines().filter(|line| line.contains("[ERROR]"));
+        let complaint = errors.find(|line| !line.contains(PLUGIN_LOADED_TWICE));
         match complaint {
             Some(line) => Err(failed(line.trim().to_owned())),
             None if !output.status.success() => Err(failed(output.status.to_string())),

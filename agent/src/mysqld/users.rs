@@ -40,6 +40,7 @@ const DDL: &[&str] = &[
     "CREATE VIEW",
     "SHOW VIEW",
     "TRIGGER",
+    "EVENT",
     "CREATE ROUTINE",
     "ALTER ROUTINE",
 ];

@@ -17,9 +17,9 @@ const START_LIMIT: Duration = Duration::from_secs(5);
 /// Relay logs may be hundreds of gigabytes that have to be deleted.
 const RESET_LIMIT: Duration = Duration::from_secs(600);
 /// So often is the source's silence seen: a heartbeat each 0.2 s on an idle stream.
-const HEARTBEAT_PERIOD_S: &str = "0.2";
+pub(super) const HEARTBEAT_PERIOD_S: &str = "0.2";
 /// Tries one a second, for years: giving up would leave nobody to start it again.
-const RETRY_COUNT: u32 = 100_000_000;
+pub(super) const RETRY_COUNT: u32 = 100_000_000;
 
 /// STOP REPLICA IO_THREAD, whatever state it shows. Success means that STOP has returned.
 ///

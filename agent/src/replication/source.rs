@@ -22,7 +22,7 @@ const PAUSE: Duration = Duration::from_millis(500);
 /// Which server a server is, and what it has executed.
 pub type Word = (String, GtidSet);
 
-fn options(server: &Endpoint, (user, password): (&str, &str)) -> OptsBuilder {
+pub(super) fn options(server: &Endpoint, (user, password): (&str, &str)) -> OptsBuilder {
     OptsBuilder::default()
         .ip_or_hostname(server.host.clone())
         .tcp_port(server.port)
@@ -161,6 +161,7 @@ mod tests {
             io_error: None,
             sql_error: None,
             source_executed: None,
+            foreign: None,
             heartbeat_age_ms: None,
             lag_ms: None,
         };

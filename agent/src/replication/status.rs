@@ -4,10 +4,10 @@
 use std::time::Instant;
 
 use mysql_async::{Row, from_row_opt, prelude::FromRow};
-use vt_agent_core::{Channel, Server};
+use vt_agent_core::{Channel, Foreign, Server};
 use vt_proto::{gtid::GtidSet, report::ThreadState, topology::Endpoint};
 
-use super::{receiver::Receiver, schemas::KeptSchemas};
+use super::{old_server, receiver::Receiver, schemas::KeptSchemas};
 use crate::mysqld::{
     IS_CLIENT,
     admin_conn::{AdminConn, AdminError},
@@ -77,12 +77,12 @@ const NEWEST_ACKER: &str = "SELECT MAX(processlist_id) FROM performance_schema.t
 /// Ages in microseconds: of the last heartbeat, of the last event, and how long the oldest transaction that is being applied was committed ago. The zero time of MySQL means never.
 const AGES: &str = "SELECT \
      (SELECT TIMESTAMPDIFF(MICROSECOND, NULLIF(last_heartbeat_timestamp, 0), NOW(6)) \
-        FROM performance_schema.replication_connection_status WHERE channel_name = ''), \
+        FROM performance_schema.replication_connection_status WHERE channel_name IN ('', 'old_server') LIMIT 1), \
      (SELECT TIMESTAMPDIFF(MICROSECOND, NULLIF(GREATEST(last_queued_transaction_end_queue_timestamp, \
         queueing_transaction_start_queue_timestamp), 0), NOW(6)) \
-        FROM performance_schema.replication_connection_status WHERE channel_name = ''), \
+        FROM performance_schema.replication_connection_status WHERE channel_name IN ('', 'old_server') LIMIT 1), \
      (SELECT MAX(TIMESTAMPDIFF(MICROSECOND, NULLIF(applying_transaction_original_commit_timestamp, 0), NOW(6))) \
-        FROM performance_schema.replication_applier_status_by_worker WHERE channel_name = '')";
+        FROM performance_schema.replication_applier_status_by_worker WHERE channel_name IN ('', 'old_server') LIMIT 1)";
 
 type Ages = (Option<i64>, Option<i64>, Option<i64>);
 
@@ -143,7 +143,16 @@ pub async fn observe(
     let received = executed.union(&gtid_set(&retrieved.unwrap_or_default())?);
     if let (Some(channel), Some(row)) = (&mut channel, &row) {
         let ages: Ages = first(ages)?.unwrap_or_default();
-        judge_ages(channel, ages, received == executed);
+        // A server without GTIDs sends none to compare.
+        let is_counted = channel
+            .foreign
+            .as_ref()
+            .is_none_or(|it| it.applied.is_none());
+        judge_ages(
+            channel,
+            ages,
+            received == executed && (is_counted || ages.2.is_none()),
+        );
         let read_to = text(row, "Source_Log_File").zip(text(row, "Read_Source_Log_Pos"));
         let moved_ms = known.stream.moved_ms(Instant::now(), read_to);
         channel.heartbeat_age_ms = youngest(channel.heartbeat_age_ms, moved_ms);
@@ -220,7 +229,7 @@ fn gtid_set(text: &str) -> Result<GtidSet, StatusError> {
         .map_err(|error| StatusError::answer(format!("GTID set: {error}")))
 }
 
-fn text(row: &Row, column: &str) -> Option<String> {
+pub(super) fn text(row: &Row, column: &str) -> Option<String> {
     row.get_opt::<Option<String>, &str>(column)?
         .unwrap_or_default()
 }
@@ -252,6 +261,12 @@ fn read_channel(row: &Row, user: &str) -> Result<Channel, StatusError> {
         source_executed: None,
         heartbeat_age_ms: None,
         lag_ms: None,
+        foreign: (need("Channel_Name")? == old_server::CHANNEL).then(|| {
+            Box::new(Foreign {
+                applied: old_server::applied(row),
+                said: None,
+            })
+        }),
     })
 }
 
@@ -311,6 +326,7 @@ mod tests {
             io_error: None,
             sql_error: None,
             source_executed: None,
+            foreign: None,
             heartbeat_age_ms: None,
             lag_ms: None,
         }

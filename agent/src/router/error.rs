@@ -157,6 +157,8 @@ pub enum RouterError {
     OverShards(Refusal),
     #[error("Can't create database '{0}'; database exists")]
     DatabaseExists(String),
+    #[error("vitrail: keyspace {keyspace}: {reason}")]
+    Keyspace { keyspace: String, reason: String },
     #[error("Unknown database '{0}'")]
     UnknownDatabase(String),
     #[error("Access denied for user '{user}'@'{host}' (using password: {})", if *using_password { "YES" } else { "NO" })]
@@ -341,7 +343,7 @@ impl RouterError {
             Self::Unsupported(reason) => reason.code(),
             Self::OverShards(refusal) => refusal.code(),
             Self::NoDatabase => error_code::NO_DATABASE_SELECTED,
-            Self::VschemaUnchanged { .. } => error_code::UNKNOWN_ERROR,
+            Self::VschemaUnchanged { .. } | Self::Keyspace { .. } => error_code::UNKNOWN_ERROR,
             Self::VexplainElsewhere
             | Self::VexplainUnknown
             | Self::NoKeyspace

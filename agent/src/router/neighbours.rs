@@ -64,7 +64,7 @@ pub fn answer(list: &Processlist, question: &SessionQuestion) -> SessionAnswer {
             })
         }
         // Of a newer router, or for the leader.
-        None | Some(What::AlterVschema(_)) => SessionAnswer::default(),
+        None | Some(What::AlterVschema(_) | What::ChangeKeyspace(_)) => SessionAnswer::default(),
     }
 }
 

@@ -7,6 +7,7 @@ use tokio::time::timeout;
 use vt_agent_core::{Action, Record};
 use vt_proto::{
     epoch::{Epoch, Incarnation},
+    follow::Follow,
     gtid::GtidSet,
     topology::Endpoint,
 };
@@ -17,11 +18,11 @@ use crate::{
     mysqld::{
         APP_USER,
         admin_conn::{AdminConn, QUERY_TIMEOUT},
-        clone::{CloneError, STALLED_LIMIT, clone_from, verify},
+        clone::{CloneError, STALLED_LIMIT, clone_beside, clone_from, verify},
         rewind::{Rewind, forget_identity, forget_start, rewind},
         version::Version,
     },
-    replication::{accounts, control, fence, semisync, source},
+    replication::{accounts, control, fence, old_server, semisync, source},
 };
 
 /// How long mysqld may take to end and to come back with the copied data.
@@ -43,6 +44,7 @@ pub(super) fn is_interruptible(action: &Action) -> bool {
         Action::InitialiseDataDirectory
             | Action::CutTail { .. }
             | Action::Clone { .. }
+            | Action::CloneOldServer(_)
             | Action::KillMysqld
             | Action::Persist(_)
             | Action::KeepOrder { .. }
@@ -103,6 +105,7 @@ async fn simply(host: &mut Host, action: &Action) -> Outcome {
             may_lose,
             followed,
         } => clone(host, donor, may_lose, followed.as_deref()).await,
+        Action::CloneOldServer(follow) => Box::pin(clone_old_server(host, follow)).await,
         other => on_connection(host, other).await,
     }
 }
@@ -123,6 +126,10 @@ async fn on_connection(host: &mut Host, action: &Action) -> Outcome {
             return fence::close(conn, spare).await.map_err(said);
         }
         Action::SettleAccounts { open } => return settle_accounts(host, open).await,
+        Action::FollowOldServer(follow) => {
+            let conn = host.pool.main().await.map_err(said)?;
+            return old_server::follow(conn, follow).await.map_err(said);
+        }
         Action::SettleUsers => return settle_users(host).await,
         Action::LockOut { accounts } => return lock_out(host, accounts).await,
         Action::CloseForDemotion => {
@@ -278,6 +285,27 @@ async fn clone(
     cloned.map_err(said)?;
     comes_back(host, life).await?;
     become_another(host).await
+}
+
+/// The tablet's own data stay until the copy is whole and has its accounts. The core starts mysqld afterwards.
+async fn clone_old_server(host: &mut Host, follow: &Follow) -> Outcome {
+    let into = host.init().make_room(follow).await.map_err(said)?;
+    let (socket, admin) = (host.layout.socket(), host.credentials.admin.clone());
+    let conn = AdminConn::connect(&socket, admin.expose()).await;
+    let mut conn = conn.map_err(said)?;
+    // CLONE refuses where nothing at all may be written.
+    fence::open_for_agent(&mut conn).await.map_err(said)?;
+    let cloned = clone_beside(conn, (&socket, admin.expose()), follow, &into).await;
+    if let Err(CloneError::Admin(error)) = &cloned {
+        // The core would close it too, and that success would end the pause before the next attempt.
+        let (conn, spare) = host.pool.both().await.map_err(said)?;
+        fence::close(conn, spare).await.map_err(said)?;
+        return Err(error.to_string());
+    }
+    kill(host).await?;
+    cloned.map_err(said)?;
+    forget_start(&host.layout).map_err(said)?;
+    host.init().adopt(follow).await.map_err(said)
 }
 
 /// MySQL copies within a series only, and says so in words that name no way out.

@@ -11,14 +11,19 @@ use tokio::{sync::watch, time::timeout};
 use tokio_util::sync::CancellationToken;
 use vt_agent_core::{Observed, Persisted, Process};
 use vt_proto::{
+    desired::Desired,
     epoch::{Epoch, Incarnation},
+    follow::Follow,
+    report::Report,
     topology::{Endpoint, replication_user},
 };
 
 use super::{
     admin_pool::AdminPool,
     door::{self, Widened},
-    elapsed_ms, is_up,
+    elapsed_ms,
+    events::{Duty, Events},
+    is_up,
     probes::Probes,
     refusal::Refusal,
     starved::wants_processor,
@@ -41,6 +46,7 @@ use crate::{
         service::Service,
     },
     replication::{
+        old_server::Asking,
         source::Source,
         status::{self, Interest},
     },
@@ -89,7 +95,9 @@ pub struct Host {
     refusal: Refusal,
     known: status::Known,
     source: Source,
+    old_server: Asking,
     pub(super) users: Users,
+    events: Events,
     tables: Tables,
     widened: Option<Widened>,
     /// What is written to the agent's directory for the guard.
@@ -177,11 +185,13 @@ impl Host {
                 replication: credentials.replication.expose().to_owned(),
                 app: credentials.app.expose().to_owned(),
             },
+            events: Events::start(layout.socket(), credentials.clone(), users.clone()),
             credentials,
             replication_user: own_account(tablet, mysqld),
             owner: tablet.alias.to_string(),
             known: status::Known::default(),
             source: Source::default(),
+            old_server: Asking::default(),
             users: Users::new(users),
             tables: Tables::default(),
             widened: None,
@@ -335,11 +345,43 @@ impl Host {
         let life = observed.incarnation;
         let server = observed.server.as_mut();
         let server = server.filter(|it| state.is_amnesiac(&self.boot_id, Some(&it.server_uuid)));
-        match server.and_then(|server| server.channel.as_mut()) {
+        let channel = server.and_then(|server| server.channel.as_mut());
+        match channel.filter(|it| it.foreign.is_none()) {
             Some(channel) => self
                 .source
                 .look(channel, life, &self.credentials.replication),
             None => self.source = Source::default(),
+        }
+    }
+
+    /// Tells those who write beside the loop whether they may.
+    pub(super) fn note_serving(
+        &self,
+        observed: &Observed,
+        report: &Report,
+        desired: Option<&Desired>,
+    ) {
+        self.probes.note_serving(observed, report.serving.is_some());
+        // What it was told last holds for a mysqld that is silent, or is open while no coordinator answers.
+        match (report.serving, desired) {
+            (None, _) if observed.server.is_some() => self.events.order(Duty::None),
+            (Some(_), Some(it)) if it.follow.is_some() => {
+                self.events.order(Duty::Notes(observed.incarnation))
+            }
+            (Some(_), Some(_)) => self.events.order(Duty::Runs(observed.incarnation)),
+            _ => {}
+        }
+    }
+
+    /// Adds what the old server says of itself, while this tablet follows one.
+    pub(super) fn ask_old_server(&mut self, observed: &mut Observed, follow: Option<&Follow>) {
+        let server = observed.server.as_mut();
+        match (
+            server.and_then(|it| it.channel.as_mut()?.foreign.as_mut()),
+            follow,
+        ) {
+            (Some(foreign), Some(follow)) => foreign.said = self.old_server.look(follow),
+            _ => self.old_server = Asking::default(),
         }
     }
 

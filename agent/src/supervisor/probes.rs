@@ -173,6 +173,7 @@ mod tests {
                 generation: Generation(epoch),
                 epoch: Epoch(epoch),
                 replicas: Vec::new(),
+                follow: None,
                 tasks: None,
                 goal: Goal::Fence,
             },

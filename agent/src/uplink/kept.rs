@@ -111,7 +111,7 @@ fn encode(cluster_id: String, desired: Desired) -> io::Result<Vec<u8>> {
     let message = wire::CoordinatorMessage {
         cluster_id,
         leader_term: 0,
-        desired: Some(desired.into()),
+        desired: Some(desired.without_secrets().into()),
         lost_request: None,
     };
     let body = message.encode_to_vec();
@@ -152,6 +152,7 @@ mod tests {
             generation: Generation(20),
             epoch: Epoch(4),
             replicas: vec!["vtr_zone1-101_0a1b2c3d".to_owned()],
+            follow: None,
             tasks: None,
             goal: Goal::Replica {
                 source: Endpoint {

@@ -39,6 +39,10 @@ pub fn desired(state: &State, members: &Members, alias: &TabletAlias) -> Option<
             .filter_map(|other| account(state, other))
             .collect(),
         goal: goal(state, members, set, alias),
+        follow: state
+            .follows
+            .get(&tablet.replica_set)
+            .map(|it| Box::new(it.value.clone())),
         tasks: backup::tasks(state, set, alias).map(Box::new),
     })
 }

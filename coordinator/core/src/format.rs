@@ -36,6 +36,8 @@ pub const WIDE_NAMES: u32 = BACKUPS;
 pub const HOLDS: u32 = BACKUPS;
 /// Users have the right `stream`: the same.
 pub const STREAMS: u32 = BACKUPS;
+/// Replica sets follow old servers: likewise.
+pub const FOLLOWS: u32 = BACKUPS;
 /// The newest format that a group takes by itself. Records of coordinators name no higher one before the group has it.
 pub const UNASKED: u32 = REFUSALS;
 /// The newest format that this member understands.

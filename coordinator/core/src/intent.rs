@@ -37,6 +37,7 @@ mod attempt;
 pub mod backups;
 pub mod coordinators;
 mod drains;
+pub mod follows;
 mod formats;
 mod holds;
 pub mod join;
@@ -142,7 +143,7 @@ pub fn create_keyspace(
     now: Now,
 ) -> Result<Command, Refusal> {
     check_new_name(state, name)?;
-    let set = the_set(state, replica_set)?;
+    let set = a_home(state, replica_set)?;
     let key = RecordKey::Keyspace(name.clone());
     let event = event(
         now,
@@ -209,6 +210,21 @@ fn the_set<'a>(
     }
 }
 
+/// The replica set of a new keyspace.
+fn a_home<'a>(
+    state: &'a State,
+    name: Option<&ReplicaSetName>,
+) -> Result<&'a Versioned<ReplicaSet>, Refusal> {
+    let set = the_set(state, name)?;
+    let name = &set.value.name;
+    match state.follows.contains_key(name) {
+        true => refuse(format!(
+            "replica set {name} follows an old server and takes no other keyspace before `vtctl replica-set open {name}`"
+        )),
+        false => Ok(set),
+    }
+}
+
 /// A keyspace goes from the records, with its shards, vschema and schema changes. Its rows stay in MySQL.
 pub fn delete_keyspace(
     state: &State,
@@ -269,6 +285,25 @@ pub fn check_deletion(
         ));
     }
     Ok(())
+}
+
+/// CREATE DATABASE on this replica set, or without one DROP DATABASE, as a user of a router has sent it.
+pub fn keyspace_by_sql(
+    state: &State,
+    name: &KeyspaceName,
+    (home, user): (Option<&ReplicaSetName>, &str),
+    request_id: &str,
+    now: Now,
+) -> Result<Command, Refusal> {
+    let mut command = match home {
+        Some(_) => create_keyspace(state, name, home, request_id, now)?,
+        None => delete_keyspace(state, name, request_id, now)?,
+    };
+    for event in &mut command.events {
+        let verb = if home.is_some() { "created" } else { "dropped" };
+        event.message = format!("user {user} has {verb} keyspace {name} by SQL");
+    }
+    Ok(command)
 }
 
 /// Why none of the ackers can take over.

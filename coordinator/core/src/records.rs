@@ -9,6 +9,7 @@ use std::{fmt, str::FromStr};
 use vt_proto::{
     backups::{Backup, BackupPolicy, Restore, Store},
     convert::ConvertError,
+    follow::Follow,
     ids::{CellName, KeyspaceName, ReplicaSetName, StoreName, TabletAlias, UserName},
     keyrange::KeyRange,
     topology::{
@@ -23,6 +24,7 @@ mod backups;
 mod cell;
 pub(crate) mod coordinator;
 mod drain;
+mod follow;
 mod hold;
 mod keyspace;
 mod replica_set;
@@ -52,6 +54,7 @@ macro_rules! kinds {
             Backup(set: ReplicaSetName, id: String), backups, "backup";
             Restore(set: ReplicaSetName, id: String), restores, "restore";
             Hold(set: ReplicaSetName), holds, "hold";
+            Follow(set: ReplicaSetName), follows, "follow";
         }
     };
 }

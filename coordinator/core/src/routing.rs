@@ -288,6 +288,7 @@ impl Publisher {
             | RecordKey::SchemaChange(_)
             | RecordKey::Coordinator(_)
             | RecordKey::Hold(_)
+            | RecordKey::Follow(_)
             | RecordKey::Drain(_)
             | RecordKey::Store(_)
             | RecordKey::BackupPolicy(_)

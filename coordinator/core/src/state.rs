@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use vt_proto::{
     backups::{Backup, BackupPolicy, Restore, Store},
     epoch::Revision,
+    follow::Follow,
     ids::{KeyspaceName, ReplicaSetName},
     keyrange::KeyRange,
     topology::{

@@ -23,6 +23,7 @@ mod drains;
 mod engines;
 mod errant;
 mod findings;
+mod follows;
 mod gone;
 mod leaving;
 mod names;
@@ -120,6 +121,7 @@ fn fresh_report(index: u32) -> Report {
         not_copied: Vec::new(),
         lacks_rows: false,
         starved: false,
+        followed: None,
         tasks: None,
     }
 }

@@ -165,6 +165,31 @@ impl wire::admin_server::Admin for Admin {
         }))
     }
 
+    async fn follow_server(
+        &self,
+        request: Request<wire::FollowServerRequest>,
+    ) -> Result<Response<wire::WriteResponse>, Status> {
+        let request = caller::take(request);
+        let follow = vt_proto::convert::required("follow", request.follow);
+        let follow = follow.map_err(|error| error::of_conversion(&error))?;
+        let make = move |core: &Core, id: &str, now| core.desk(now).follow(&follow, id);
+        answer(self.write(request.request_id, make).await?)
+    }
+
+    async fn end_following(
+        &self,
+        request: Request<wire::EndFollowingRequest>,
+    ) -> Result<Response<wire::WriteResponse>, Status> {
+        let request = caller::take(request);
+        let set = parse("replica_set", &request.replica_set);
+        let set = set.map_err(|error| error::of_conversion(&error))?;
+        let make = move |core: &Core, id: &str, now| match request.forget {
+            true => core.desk(now).forget_following(&set, id),
+            false => core.desk(now).open_following(&set, id),
+        };
+        answer(self.write(request.request_id, make).await?)
+    }
+
     async fn list_tablets(
         &self,
         request: Request<wire::ListTabletsRequest>,

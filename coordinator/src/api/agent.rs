@@ -366,6 +366,7 @@ pub mod tests {
             not_copied: Vec::new(),
             lacks_rows: false,
             starved: false,
+            followed: None,
             tasks: None,
         }
     }

@@ -154,6 +154,7 @@ subjects! {
     CreateKeyspaceRequest: "keyspace" name request_id;
     DeleteKeyspaceRequest: "keyspace" name request_id;
     ListReplicaSetsRequest: "replica-set" name;
+    EndFollowingRequest: "replica-set" replica_set request_id;
     ListTabletsRequest: "tablet" alias;
     DeleteTabletRequest: "tablet" tablet request_id;
     ReadLostRequest: "tablet" tablet;
@@ -185,6 +186,17 @@ subjects! {
     ChangeBackupRequest: "backup" id request_id;
     PlanRestoreRequest: "backup" backup;
     CancelRestoreRequest: "restore" id request_id;
+}
+
+impl Subject for wire::FollowServerRequest {
+    fn request_id(&self) -> &str {
+        &self.request_id
+    }
+
+    fn subject(&self) -> String {
+        let set = self.follow.as_ref().map_or("", |it| &it.replica_set);
+        of("replica-set", set)
+    }
 }
 
 impl Subject for wire::ListCoordinatorsRequest {}

@@ -4,6 +4,7 @@
 use std::{
     collections::BTreeMap,
     pin::Pin,
+    str::FromStr,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
@@ -17,12 +18,10 @@ use tokio_stream::Stream;
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status, Streaming};
 use tracing::debug;
-use vt_coordinator_core::{Core, intent};
-use vt_proto::ids::KeyspaceName;
+use vt_coordinator_core::{Core, intent, refusal::Refusal};
 use vt_proto::wire::{
-    AlterVschema, RouterAnswer, RouterMessage, RouterOrder, SessionAnswer, SessionAnswers,
-    SessionQuestion, router_link_server::RouterLink, router_message, router_order,
-    session_question::What,
+    RouterAnswer, RouterMessage, RouterOrder, SessionAnswer, SessionAnswers, SessionQuestion,
+    router_link_server::RouterLink, router_message, router_order, session_question::What,
 };
 
 use super::{
@@ -165,12 +164,12 @@ impl Link {
     /// Asks the others, beside the stream.
     fn spread(&self, own: u64, question: SessionQuestion) {
         let (id, outgoing) = (question.id, self.outgoing.clone());
-        if let Some(What::AlterVschema(change)) = question.what {
+        if let Some(what @ (What::AlterVschema(_) | What::ChangeKeyspace(_))) = question.what {
             let (node, user) = (self.node.clone(), question.user);
             tokio::spawn(async move {
                 let answers = SessionAnswers {
                     id,
-                    ..alter_vschema(&node, change, &user).await
+                    ..change(&node, what, user).await
                 };
                 let order = order(router_order::What::Answers(answers));
                 drop(timeout(TAKE_TIME_MAX, outgoing.send(order)).await);
@@ -192,20 +191,26 @@ impl Link {
     }
 }
 
-/// Changes a vschema as a router's client asked; its router has checked that the user may.
-async fn alter_vschema(node: &Handle, change: AlterVschema, user: &str) -> SessionAnswers {
+/// Changes a vschema or a keyspace as a router's client asked; its router has checked that the user may.
+async fn change(node: &Handle, what: What, user: String) -> SessionAnswers {
     let refused = |reason: String| SessionAnswers {
         refused: Some(reason),
         ..SessionAnswers::default()
     };
-    let keyspace = match change.keyspace.parse::<KeyspaceName>() {
-        Ok(keyspace) => keyspace,
-        Err(error) => return refused(error.to_string()),
-    };
-    let user = user.to_owned();
-    let make = move |core: &Core, id: &str, now| {
-        let asked = (change.statement.as_str(), user.as_str());
-        intent::alter_vschema(core.state(), &keyspace, asked, id, now)
+    let make = move |core: &Core, id: &str, now| match &what {
+        What::AlterVschema(change) => {
+            let asked = (change.statement.as_str(), user.as_str());
+            intent::alter_vschema(core.state(), &name(&change.keyspace)?, asked, id, now)
+        }
+        What::ChangeKeyspace(change) => {
+            let home = Some(&change.replica_set).filter(|it| !it.is_empty());
+            let home = home.map(|it| name(it)).transpose()?;
+            let asked = (home.as_ref(), user.as_str());
+            intent::keyspace_by_sql(core.state(), &name(&change.keyspace)?, asked, id, now)
+        }
+        _ => Err(Refusal::Invalid {
+            reason: "this question is for routers".to_owned(),
+        }),
     };
     match write(node, String::new(), CONFLICTS_MAX, make).await {
         Ok(_) => SessionAnswers {
@@ -214,6 +219,12 @@ async fn alter_vschema(node: &Handle, change: AlterVschema, user: &str) -> Sessi
         },
         Err(status) => refused(status.message().to_owned()),
     }
+}
+
+fn name<T: FromStr<Err: ToString>>(text: &str) -> Result<T, Refusal> {
+    text.parse().map_err(|error: T::Err| Refusal::Invalid {
+        reason: error.to_string(),
+    })
 }
 
 fn order(what: router_order::What) -> Item<RouterOrder> {

@@ -70,7 +70,10 @@ fn replica_set(core: &Core, now: Now, set: &Versioned<ReplicaSet>) -> wire::Repl
         report.is_some_and(|report| report.serving == Some(record.epoch))
     };
     let tablets = core.state().tablets_of(&record.name);
+    let follow = core.state().follows.get(&record.name).map(|it| &it.value);
     wire::ReplicaSetView {
+        in_the_way: follow.map_or(Vec::new(), |it| core.desk(now).in_the_way(it)),
+        follow: follow.map(|it| it.clone().without_password().into()),
         replica_set: Some(record.clone().into()),
         revision: set.revision.0,
         serving: record.primary.as_ref().is_some_and(serves),
@@ -107,7 +110,7 @@ fn tablet(core: &Core, now: Now, tablet: &Versioned<Tablet>) -> wire::TabletView
         report: heard.map(|heard| heard.report.clone().into()),
         report_age_ms: core.health().age_ms(alias, now),
         connected: heard.is_some_and(|heard| !heard.stream_ended),
-        desired: core.desired(alias).map(Into::into),
+        desired: core.desired(alias).map(|it| it.without_secrets().into()),
         drained: core.state().drains.contains_key(alias),
     }
 }

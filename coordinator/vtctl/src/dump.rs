@@ -3,6 +3,7 @@
 
 mod definition;
 mod files;
+mod position;
 mod reader;
 mod script;
 mod session;
@@ -14,6 +15,7 @@ mod words;
 
 pub use definition::{Definition, Thing};
 pub use files::Part;
+pub use position::Made;
 pub use session::Settings;
 pub use survey::{Remark, Severity, Survey};
 pub use words::quoted;

@@ -27,8 +27,8 @@ pub use replicas::Replicas;
 
 /// In front of the fingerprint in the name of the table that marks an unfinished import.
 const MARK: &str = "_vt_import_";
-/// A table, column, key, primary key, routine, trigger, foreign key or check of this name is there.
-const EXISTS: [u16; 8] = [1050, 1060, 1061, 1068, 1304, 1359, 1826, 3822];
+/// A table, column, key, primary key, routine, trigger, event, foreign key or check of this name is there.
+const EXISTS: [u16; 9] = [1050, 1060, 1061, 1068, 1304, 1359, 1537, 1826, 3822];
 
 /// One import, from the first table to the last trigger.
 pub struct Import<'a> {
@@ -125,7 +125,7 @@ impl Import<'_> {
         loop {
             let mut failed = Vec::new();
             for definition in &waiting {
-                progress.count("making keys, routines, views and triggers");
+                progress.count("making keys, routines, views, triggers and events");
                 match self.define(definition).await {
                     Err(error) if link::is_refusal(&error) => failed.push((*definition, error)),
                     outcome => outcome?,

@@ -25,7 +25,7 @@ const PASSWORD_ENV: &str = "VT_PASSWORD";
 pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Who logs in.
-#[derive(Debug, clap::Args)]
+#[derive(Clone, Debug, clap::Args)]
 pub struct LoginArguments {
     #[arg(long)]
     user: Option<String>,

@@ -30,7 +30,18 @@ impl Source {
 
 /// What the coordinators keep of the password.
 pub fn hashes(source: &Source) -> anyhow::Result<PasswordHashes> {
-    let password = match source {
+    let password = read(source, true)?;
+    if password.is_empty() {
+        return Err(Failure::new(Kind::Usage, "the password is empty")
+            .next("give one: routers let nobody in without")
+            .into());
+    }
+    Ok(hash(password.as_bytes()))
+}
+
+/// The password itself. A person types a new one twice.
+pub fn read(source: &Source, is_new: bool) -> anyhow::Result<String> {
+    Ok(match source {
         Source::File(path) => {
             let file = File::open(path).map_err(|error| {
                 Failure::new(Kind::Usage, format!("{}: {error}", path.display()))
@@ -38,15 +49,9 @@ pub fn hashes(source: &Source) -> anyhow::Result<PasswordHashes> {
             })?;
             first_line(file)?
         }
-        Source::Input if io::stdin().is_terminal() => ask()?,
+        Source::Input if io::stdin().is_terminal() => ask(is_new)?,
         Source::Input => first_line(io::stdin().lock())?,
-    };
-    if password.is_empty() {
-        return Err(Failure::new(Kind::Usage, "the password is empty")
-            .next("give one: routers let nobody in without")
-            .into());
-    }
-    Ok(hash(password.as_bytes()))
+    })
 }
 
 /// The hashes of a password that is at hand.
@@ -70,9 +75,12 @@ fn first_line(from: impl io::Read) -> anyhow::Result<String> {
     Ok(unmarked(&line).trim_end_matches(['\n', '\r']).to_owned())
 }
 
-fn ask() -> anyhow::Result<String> {
+fn ask(is_new: bool) -> anyhow::Result<String> {
     let silent = Silent::begin()?;
     let password = prompt("password: ")?;
+    if !is_new {
+        return Ok(password);
+    }
     let again = prompt("the same again: ")?;
     drop(silent);
     if password != again {

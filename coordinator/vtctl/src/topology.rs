@@ -51,6 +51,9 @@ pub struct Topology {
     pub restores: Vec<backup::Restore>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub holds: Vec<Hold>,
+    /// The old servers that replica sets follow, as host:port.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub follows: BTreeMap<String, String>,
 }
 
 /// Without a password: coordinators give none away.
@@ -230,6 +233,7 @@ impl Topology {
             }
         }
         if !topology.holds.is_empty()
+            || !topology.follows.is_empty()
             || !topology.stores.is_empty()
             || !topology.backup_policies.is_empty()
         {
@@ -285,6 +289,11 @@ impl Topology {
                 until_unix_ms: it.until_unix_ms,
                 reason: it.reason,
             }),
+            Value::Follow(it) => {
+                let wire::Endpoint { host, port } = it.source.unwrap_or_default();
+                self.follows
+                    .insert(it.replica_set, format!("{host}:{port}"));
+            }
             Value::Store(it) => self.stores.push(it.into()),
             Value::BackupPolicy(it) => self.backup_policies.push(it.into()),
             Value::Backup(it) => self.backups.push(it.into()),

@@ -54,6 +54,7 @@ impl From<Report> for wire::Report {
             not_copied: report.not_copied,
             lacks_rows: report.lacks_rows,
             starved: report.starved,
+            followed: report.followed.map(Into::into),
             tasks: report.tasks.map(|it| Box::new((*it).into())),
         }
     }
@@ -105,6 +106,7 @@ impl TryFrom<wire::Report> for Report {
             not_copied: report.not_copied,
             lacks_rows: report.lacks_rows,
             starved: report.starved,
+            followed: report.followed.map(Into::into),
             tasks: understood(report.tasks),
         })
     }
@@ -353,6 +355,7 @@ impl From<Desired> for wire::Desired {
             epoch: desired.epoch.0,
             replicas: desired.replicas,
             goal: Some(desired.goal.into()),
+            follow: desired.follow.map(|it| Box::new((*it).into())),
             tasks: desired.tasks.map(|it| Box::new((*it).into())),
         }
     }
@@ -369,6 +372,7 @@ impl TryFrom<wire::Desired> for Desired {
             epoch: Epoch(desired.epoch),
             replicas: accounts("replicas", desired.replicas)?,
             goal: required("goal", desired.goal)?,
+            follow: optional("follow", desired.follow.map(|it| *it))?.map(Box::new),
             tasks: understood(desired.tasks),
         })
     }

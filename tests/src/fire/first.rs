@@ -110,6 +110,7 @@ fn report() -> Report {
         not_copied: Vec::new(),
         lacks_rows: false,
         starved: false,
+        followed: None,
         tasks: None,
     }
 }

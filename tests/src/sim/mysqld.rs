@@ -525,6 +525,7 @@ impl Mysqld {
             source_executed: replication.source_executed.clone(),
             heartbeat_age_ms: Some(now_ms.saturating_sub(replication.heard_ms)),
             lag_ms: Some(lag_ms),
+            foreign: None,
         })
     }
 

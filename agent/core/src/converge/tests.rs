@@ -22,6 +22,7 @@ mod accounts;
 mod alone;
 mod copy;
 mod disk;
+mod follow;
 mod forgotten;
 mod model;
 mod pace;
@@ -56,6 +57,7 @@ fn finished(epoch: u64, kept: &str) -> FinishedEpoch {
 
 fn channel(port: u16) -> Channel {
     Channel {
+        foreign: None,
         source: endpoint(port),
         own_account: true,
         source_uuid: Some(OTHER.into()),
@@ -160,6 +162,7 @@ impl Host {
                 generation: Generation(20),
                 epoch: Epoch(4),
                 replicas: Vec::new(),
+                follow: None,
                 tasks: None,
                 goal: replica_goal(),
             },

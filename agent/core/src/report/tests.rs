@@ -24,6 +24,7 @@ fn desired(goal: Goal) -> Desired {
         generation: Generation(1),
         epoch: Epoch(1),
         replicas: Vec::new(),
+        follow: None,
         tasks: None,
         goal,
     }
@@ -93,6 +94,7 @@ fn a_thread_that_the_source_refuses_does_not_run() {
             io_error: None,
             sql_error: None,
             source_executed: None,
+            foreign: None,
             heartbeat_age_ms: None,
             lag_ms: None,
         };

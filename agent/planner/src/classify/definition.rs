@@ -38,11 +38,7 @@ pub(super) fn head(first: Keyword, cursor: &mut Cursor<'_>) -> Head {
         Keyword::Spatial if cursor.peek_keyword() != Keyword::Index => {
             Head::of(Kind::Administration)
         }
-        Keyword::Event if first != Keyword::Drop => Head {
-            is_program: true,
-            ..Head::with(Kind::Ddl, Traits::IMPLICIT_COMMIT | Traits::EVENT)
-        },
-        Keyword::Procedure | Keyword::Function | Keyword::Trigger => Head {
+        Keyword::Event | Keyword::Procedure | Keyword::Function | Keyword::Trigger => Head {
             is_program: first != Keyword::Drop,
             ..ddl()
         },

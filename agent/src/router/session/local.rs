@@ -124,18 +124,6 @@ impl Session {
         self.reply_result(&result, sequence).await
     }
 
-    /// `mysqldump --events` asks. A keyspace has none, and a server would refuse the question, because no user may make one.
-    pub(super) async fn show_events(&mut self, sequence: u8) -> Result<(), End> {
-        const COLUMNS: &str = "Db,Name,Definer,Time zone,Type,Execute at,Interval value,Interval field,Starts,Ends,Status,\
-            Originator,character_set_client,collation_connection,Database Collation";
-        let columns = COLUMNS.split(',').map(|it| Column::text(it.as_bytes()));
-        let result = TextResult {
-            columns: columns.collect(),
-            rows: Vec::new(),
-        };
-        self.reply_result(&result, sequence).await
-    }
-
     /// Answers a SET of the router's own variables.
     pub(super) async fn set_variables(
         &mut self,

@@ -31,8 +31,8 @@ impl Session {
         let sql = &payload[payload.len() - length..];
         let mut analysis = match analyse(sql, &self.state.lex) {
             Ok(analysis) => analysis,
-            Err(error) if error == keyspaces::REFUSED => {
-                return Box::pin(self.create_database(sql, sequence)).await;
+            Err(error) if keyspaces::is_of_database(&error) => {
+                return Box::pin(self.change_database(sql, error, sequence)).await;
             }
             Err(error) => return self.reply_error(&error, sequence).await,
         };
@@ -214,14 +214,15 @@ impl Session {
                 let result = self.select_database(&name);
                 self.reply_selected(result, sequence).await
             }
-            Here::Keyspace(sql) => self.create_database(&sql, sequence).await,
+            Here::Keyspace(sql) => {
+                Box::pin(self.change_database(&sql, keyspaces::REFUSED, sequence)).await
+            }
             Here::Set(result) => self.set_variables(result, sequence).await,
             Here::Variable(variable) => self.show_variable(variable, title, sequence).await,
             Here::Keyspaces(text) => self.show_keyspaces(&text, sequence).await,
             Here::Processlist { full } => self.show_processlist(full, sequence).await,
             Here::Queries => self.show_queries(sequence).await,
             Here::Sessions => self.show_sessions(sequence).await,
-            Here::Events => self.show_events(sequence).await,
             Here::Grants => self.show_grants(sequence).await,
             Here::Explain(text) => self.explain(&text, sequence).await,
             Here::Kill(kill) => self.kill_by_text(kill, sequence).await,
@@ -262,7 +263,6 @@ enum Here {
     Queries,
     Sessions,
     Grants,
-    Events,
     Explain(Vec<u8>),
     Kill(vt_planner::Kill),
     ConnectionId,
@@ -283,7 +283,6 @@ fn here(analysis: &Analysis, sql: &[u8], state: &State) -> Option<Here> {
         Plan::Vexplain { from } => Here::Explain(sql[from..analysis.first.span.end].to_vec()),
         Plan::Kill(kill) => Here::Kill(kill),
         _ if analysis.first.rest.is_some() => return None,
-        _ if text.eq_ignore_ascii_case(b"show events") && state.database.is_some() => Here::Events,
         _ if is_connection_id(analysis, sql) => Here::ConnectionId,
         _ if let Some(variable) = variables::asked(text) => Here::Variable(variable),
         _ => Here::User(asked(text)?),

@@ -166,6 +166,7 @@ fn orders(server_uuid: &str) -> (Persisted, Desired) {
         generation,
         epoch,
         replicas: Vec::new(),
+        follow: None,
         tasks: None,
         goal: Goal::Primary {
             start_gtid: GtidSet::new(),

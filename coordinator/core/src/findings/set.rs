@@ -49,7 +49,9 @@ pub(super) fn look(sight: Sight<'_>, set: &ReplicaSet, about: &mut About<'_>) {
     let blocked = sight.core.blocked(name);
     let explained =
         || format!("Bring back what it waits for. `vtctl why {name}` tells what happened");
-    if !sight.has_primary(set) {
+    if sight.core.state().follows.contains_key(name) && set.phase == Phase::Forming {
+        // It has no primary until it opens; its tablets have findings of their own.
+    } else if !sight.has_primary(set) {
         let why = blocked
             .as_deref()
             .unwrap_or("one is being chosen or opened");

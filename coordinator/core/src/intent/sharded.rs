@@ -8,7 +8,7 @@ use vt_proto::{
     topology::{Keyspace, Shard, VschemaTable},
 };
 
-use super::{command, event, list, refuse, the_set, whole};
+use super::{a_home, command, event, list, refuse, whole};
 use crate::{
     command::{Change, Command, RecordKey, RecordValue},
     event::Now,
@@ -46,9 +46,9 @@ pub fn create_sharded_keyspace(
         ));
     }
     let homes = match sets {
-        [] => vec![the_set(state, None)?],
+        [] => vec![a_home(state, None)?],
         _ => {
-            let found = sets.iter().map(|set| the_set(state, Some(set)));
+            let found = sets.iter().map(|set| a_home(state, Some(set)));
             found.collect::<Result<_, _>>()?
         }
     };

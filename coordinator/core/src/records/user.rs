@@ -49,6 +49,7 @@ impl RecordValue {
                 password: PasswordHashes::HIDDEN,
                 ..user
             }),
+            RecordValue::Follow(follow) => RecordValue::Follow(follow.without_password()),
             other => other,
         }
     }

@@ -21,7 +21,7 @@ use crate::{
     },
 };
 
-mod import;
+pub(super) mod import;
 
 /// How long the schema may take to appear: a primary may have to be found first.
 const CREATE_TIMEOUT: Duration = Duration::from_secs(120);

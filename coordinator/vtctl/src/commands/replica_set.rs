@@ -15,6 +15,9 @@ use crate::{
     views::replica_set::{ReplicaSet, summary},
 };
 
+mod follow;
+mod old_server;
+
 /// A switchover waits for transactions, catches up, opens: seconds; a refused one is taken back sooner than this.
 const SWITCHOVER_TIMEOUT: Duration = Duration::from_secs(120);
 /// Replicas that are to acknowledge have to be level first.
@@ -27,6 +30,15 @@ pub enum Command {
     List,
     /// Show one: epoch, phase, primary, and each tablet's state
     Show { name: String },
+    /// Let a new replica set follow a running MySQL server, from a CLONE of it or from a dump
+    ///
+    /// Each database becomes a keyspace, which serves nobody before `open`. After an interruption, run the same command again.
+    /// A replica set that follows nothing needs no command: it is there once its agents run.
+    Create(Box<follow::Arguments>),
+    /// Wait for the last transaction of the followed server, which must be read-only, and serve its databases
+    Open { name: String },
+    /// Stop following without opening, and forget the keyspaces; the followed server stays as it is
+    Forget { name: String },
     /// Move the primary, planned: no write is lost, statements wait a moment
     ///
     /// Waits for the outcome. What cannot be done is taken back: the old primary opens again.
@@ -90,6 +102,9 @@ pub async fn run(command: Command, global: &Global) -> anyhow::Result<()> {
             let set = fetch_one(&mut client, &name).await?;
             output::print(global.output, &set, ReplicaSet::text)
         }
+        Command::Create(arguments) => follow::create(&arguments, &mut client, global).await,
+        Command::Open { name } => follow::open(&name, &mut client, global).await,
+        Command::Forget { name } => follow::forget(&name, &mut client, global).await,
         Command::Switchover { name, to, no_wait } => {
             switchover(&mut client, global, name, to, no_wait).await
         }

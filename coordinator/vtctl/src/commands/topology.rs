@@ -230,6 +230,7 @@ fn key_text(key: Option<Key>) -> String {
         Some(Key::Coordinator(id)) => format!("coordinator/{id}"),
         Some(Key::Drain(tablet)) => format!("drain/{tablet}"),
         Some(Key::Hold(set)) => format!("hold/{set}"),
+        Some(Key::Follow(set)) => format!("follow/{set}"),
         Some(Key::User(name)) => format!("user/{name}"),
         Some(Key::Store(name)) => format!("store/{name}"),
         Some(Key::BackupPolicy(set)) => format!("backup-policy/{set}"),

@@ -46,7 +46,7 @@ impl Part {
         find().with_context(|| path.display().to_string())
     }
 
-    fn script(path: PathBuf) -> Self {
+    pub(super) fn script(path: PathBuf) -> Self {
         Self {
             path,
             kept: None,

@@ -201,11 +201,6 @@ fn what_does_not_fit_is_told() {
             "keeps its definition",
         ),
         (
-            "CREATE EVENT e ON SCHEDULE EVERY 1 DAY DO DELETE FROM t;",
-            LeftOut,
-            "event e",
-        ),
-        (
             "CREATE TABLE t (a INT) ENGINE=FEDERATED;",
             LeftOut,
             "FEDERATED",

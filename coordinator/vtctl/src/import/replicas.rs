@@ -50,8 +50,9 @@ impl Replicas<'_> {
         None
     }
 
-    /// Waits until every tablet that is heard has what its primary has now.
-    pub(super) async fn wait_for_all(&mut self, survey: &mut Survey) -> anyhow::Result<()> {
+    /// Waits until every tablet that is heard has what its primary has now, and says what that is.
+    pub async fn wait_for_all(&mut self, survey: &mut Survey) -> anyhow::Result<GtidSet> {
+        let mut all = GtidSet::new();
         let (began, mut progress) = (Instant::now(), Progress::quietly());
         for name in &self.sets {
             let (mut wanted, mut last, mut moved) = (None, Vec::new(), Instant::now());
@@ -77,7 +78,8 @@ impl Replicas<'_> {
                     .iter()
                     .filter(|it| !has_all(it))
                     .partition(|it| it.connected);
-                if behind.is_empty() && wanted.is_some() {
+                if let Some(wanted) = wanted.as_ref().filter(|_| behind.is_empty()) {
+                    all = all.union(wanted);
                     for tablet in away {
                         survey.remark(
                             Severity::Different,
@@ -103,6 +105,6 @@ impl Replicas<'_> {
                 tokio::time::sleep(POLL_INTERVAL).await;
             }
         }
-        Ok(())
+        Ok(all)
     }
 }

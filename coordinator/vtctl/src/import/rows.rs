@@ -63,7 +63,8 @@ impl Import<'_> {
             progress.count("counting the rows that are there already");
             found.insert(table.clone(), settled_count(&mut self.link, table).await?);
         }
-        let (may_write, done) = (watch::Sender::new(true), Arc::<Done>::default());
+        let may_write = watch::Sender::new(self.replicas.late().await.is_none());
+        let done = Arc::<Done>::default();
         let mut loaders = self.start(&Arc::new(found), &may_write, &done);
         let total = self.survey.contents.values().map(|it| it.bytes).sum();
         let (began, mut ticks) = (Instant::now(), tokio::time::interval(LOOK_INTERVAL));

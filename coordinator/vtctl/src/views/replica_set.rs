@@ -7,7 +7,7 @@ use super::{
     tablet::{self, Tablet, short_gtid},
     unless_empty,
 };
-use crate::output::{list, or_dash, table};
+use crate::output::{duration_text, list, or_dash, table};
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct ReplicaSet {
@@ -30,6 +30,62 @@ pub struct ReplicaSet {
     pub revision: u64,
     pub history: Vec<FinishedEpoch>,
     pub tablets: Vec<Tablet>,
+    pub follows: Option<Follows>,
+}
+
+/// The old server that a replica set follows.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct Follows {
+    /// As host:port.
+    pub server: String,
+    pub databases: Vec<String>,
+    /// The databases of a dump that are imported.
+    pub loaded: Vec<String>,
+    /// A dump is being imported.
+    pub loading: bool,
+    /// Of the tablet that is furthest behind; none while that is not known of all.
+    pub lag_ms: Option<u64>,
+    /// Empty: it can open.
+    pub in_the_way: Vec<String>,
+}
+
+impl Follows {
+    fn of(view: &wire::ReplicaSetView) -> Option<Self> {
+        let follow = view.follow.as_ref()?;
+        let source = follow.source.as_ref()?;
+        let lag = |it: &wire::TabletView| it.report.as_ref()?.replication.as_ref()?.lag_ms;
+        let lags: Option<Vec<u64>> = view.tablets.iter().map(lag).collect();
+        Some(Self {
+            server: format!("{}:{}", source.host, source.port),
+            databases: follow.databases.clone(),
+            loaded: follow.loaded.clone(),
+            loading: follow.base.is_empty(),
+            lag_ms: lags.and_then(|it| it.into_iter().max()),
+            in_the_way: view.in_the_way.clone(),
+        })
+    }
+
+    fn items(&self, set: &str) -> Vec<(&'static str, String)> {
+        let mut items = vec![
+            (
+                "follows",
+                format!("{} ({})", self.server, self.databases.join(", ")),
+            ),
+            ("lag", or_dash(self.lag_ms.map(duration_text))),
+        ];
+        items.extend(
+            self.in_the_way
+                .iter()
+                .map(|why| ("in the way", why.clone())),
+        );
+        if self.in_the_way.is_empty() {
+            items.push((
+                "in the way",
+                format!("nothing: `vtctl replica-set open {set}`"),
+            ));
+        }
+        items
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -41,17 +97,20 @@ pub struct FinishedEpoch {
 
 impl From<wire::ReplicaSetView> for ReplicaSet {
     fn from(view: wire::ReplicaSetView) -> Self {
+        let follows = Follows::of(&view);
         let set = view.replica_set.unwrap_or_default();
         let durability = durability(&set);
         let absent = absent(&set);
         let (phase, phase_detail) = phase(set.phase);
-        let phase_detail = phase_detail.or(absent);
+        let following = follows.as_ref().map(|it| format!("behind {}", it.server));
+        let phase_detail = phase_detail.or(absent).or(following);
         let finished = |it: wire::FinishedEpoch| FinishedEpoch {
             epoch: it.epoch,
             primary: it.primary,
             kept: it.kept,
         };
         Self {
+            follows,
             name: set.name,
             epoch: set.epoch,
             phase,
@@ -154,6 +213,10 @@ impl ReplicaSet {
     /// What is missing until a primary serves and all the others replicate; nothing if it is whole.
     pub fn missing(&self, tablets: usize) -> Option<String> {
         let Some(primary) = &self.primary else {
+            // It is as whole as it gets before somebody opens it.
+            if self.follows.is_some() && self.tablets.iter().all(|it| it.connected) {
+                return None;
+            }
             let known = format!("{} of {tablets} tablets known", self.tablets.len());
             let why = self
                 .blocked
@@ -212,6 +275,7 @@ impl ReplicaSet {
             ("ackers", or_dash(Some(self.ackers.join(", ")))),
             ("epoch starts at", short_gtid(&self.start_gtid)),
         ];
+        items.extend(self.follows.iter().flat_map(|it| it.items(&self.name)));
         if let Some(blocked) = &self.blocked {
             items.push(("blocked", blocked.clone()));
         }
@@ -278,6 +342,7 @@ mod tests {
             serving: true,
             blocked: String::new(),
             tablets: vec![primary, replica("zone1-101")],
+            ..wire::ReplicaSetView::default()
         }
     }
 

@@ -58,6 +58,7 @@ fn bare_report() -> Report {
         not_copied: Vec::new(),
         lacks_rows: false,
         starved: false,
+        followed: None,
         tasks: None,
     }
 }
@@ -161,6 +162,7 @@ fn desired(goal: Goal) -> Desired {
         generation: Generation(5),
         epoch: Epoch(6),
         replicas: vec!["vtr_zone1-101_0a1b2c3d".to_owned()],
+        follow: None,
         tasks: None,
         goal,
     }

@@ -81,6 +81,7 @@ impl Host {
                 self.channel().own_account = true;
             }
             Action::SettleAccounts { .. } | Action::SettleUsers | Action::LockOut { .. } => {}
+            Action::CloneOldServer(_) | Action::FollowOldServer(_) => {}
             Action::SetReplicaSemiSync { enabled } => self.server().replica_semi_sync = *enabled,
             Action::EnableSourceSemiSync { acks } => {
                 self.server().source_semi_sync = true;

@@ -3,9 +3,10 @@
 use vt_proto::{
     audit::EventKind,
     epoch::Epoch,
+    gtid::GtidSet,
     ids::TabletAlias,
     report::Report,
-    topology::{Phase, ReplicaSet},
+    topology::{FinishedEpoch, Phase, ReplicaSet, Tablet},
 };
 
 use crate::durability::{self, ackers_wanted};
@@ -26,6 +27,17 @@ pub const ENOUGH_TABLETS: usize = 3;
 pub fn forming(situation: &Situation<'_>) -> Verdict {
     let record = situation.record();
     let acks = record.durability.acks();
+    if situation.state.follows.contains_key(&record.name) {
+        return Verdict::Wait;
+    }
+    // What it has may still grow.
+    let is_following = |it: &&Tablet| {
+        let report = situation.answer(&it.alias);
+        report.is_some_and(|report| report.followed.is_some())
+    };
+    if let Some(tablet) = situation.tablets().find(is_following) {
+        return Verdict::Blocked(format!("{} has yet to leave the old server", tablet.alias));
+    }
     let running: Vec<(&TabletAlias, &Report)> = situation
         .promotable()
         .filter_map(|tablet| {
@@ -110,6 +122,7 @@ fn choose(
         .max(situation.record().epoch)
         .next();
     let record = ReplicaSet {
+        history: kept_up_to(situation.record(), &maximum),
         epoch,
         phase: Phase::Establishing,
         primary: Some((*primary).clone()),
@@ -146,4 +159,13 @@ fn choose(
         evidence,
     );
     Verdict::commit(situation, Trigger::TabletsGathered, record, event)
+}
+
+/// What came from an old server since the last epoch ended counts as kept of it. Replicas would take it for a lost tail otherwise.
+fn kept_up_to(record: &ReplicaSet, start: &GtidSet) -> Vec<FinishedEpoch> {
+    let mut history = record.history.clone();
+    if let Some(last) = history.last_mut() {
+        last.kept = last.kept.union(start);
+    }
+    history
 }

@@ -4,7 +4,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     path::{Path, PathBuf},
     sync::Arc,
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use indicatif::HumanBytes;
@@ -26,6 +26,7 @@ use crate::{
 
 /// How long a failover or a router's restart may hold the import up.
 const PATIENCE: Duration = Duration::from_secs(120);
+const SCHEMA_TIME_MAX: Duration = Duration::from_secs(20);
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
@@ -46,18 +47,25 @@ pub struct Arguments {
     /// The database to take from a dump of several
     #[arg(long, value_name = "NAME")]
     database: Option<String>,
-    /// End with 0 even if something, such as an event, cannot come
+    /// Where a new keyspace lives; may be left out while there is only one
+    #[arg(long)]
+    replica_set: Option<String>,
+    /// End with 0 even if something, such as a routine in a sharded keyspace, cannot come
     #[arg(long)]
     skip_unsupported: bool,
+    #[command(flatten)]
+    loading: Loading,
+}
+
+/// How a dump is loaded.
+#[derive(Clone, Debug, clap::Args)]
+pub struct Loading {
     /// Tables that are loaded at once
     #[arg(long, value_name = "N", default_value_t = 4, value_parser = clap::value_parser!(u8).range(1..=64))]
     threads: u8,
     /// Pause while a replica is more than so many seconds behind
     #[arg(long, value_name = "SECONDS", default_value_t = 5, value_parser = clap::value_parser!(u64).range(1..))]
     max_lag: u64,
-    /// Where a new keyspace lives; may be left out while there is only one
-    #[arg(long)]
-    replica_set: Option<String>,
     /// A router, as host:port
     #[arg(long, value_name = "ADDRESS")]
     router: Option<String>,
@@ -77,13 +85,59 @@ struct Outcome {
 }
 
 pub async fn run(arguments: Arguments, client: &mut Client, global: &Global) -> anyhow::Result<()> {
-    let name = arguments.name.as_str();
-    let login = login::login(&arguments.login, arguments.router.as_deref(), global)?;
+    let outcome = load(&arguments, client, global).await?;
+    output::print(global.output, &outcome, Outcome::text)?;
+    outcome.verdict(arguments.skip_unsupported)
+}
+
+/// Imports one database of a dump into the keyspace of its name, which was made a moment ago.
+pub async fn database(
+    (name, files): (&KeyspaceName, &[PathBuf]),
+    loading: &Loading,
+    client: &mut Client,
+    global: &Global,
+) -> anyhow::Result<()> {
+    let patience = global.timeout_or(PATIENCE);
+    let login = login::login(&loading.login, loading.router.as_deref(), global)?;
+    let router = Link::open(login, "", patience).await?;
+    let mut since = None;
+    while let Err(error) = router.in_keyspace(name.as_str()).ask("SHOW TABLES").await {
+        // Until the primary has made the schema.
+        if since.get_or_insert_with(Instant::now).elapsed() > SCHEMA_TIME_MAX {
+            return Err(error);
+        }
+        tokio::time::sleep(super::POLL_INTERVAL).await;
+    }
+    let arguments = Arguments {
+        name: name.clone(),
+        files: files.to_vec(),
+        dry_run: false,
+        skip_unsupported: true,
+        database: Some(name.to_string()),
+        replica_set: None,
+        loading: loading.clone(),
+    };
+    let outcome = load(&arguments, client, global).await?;
+    output::note(&outcome.text());
+    // What was left out is told. To fail for it would leave rows that no second attempt may replace.
+    match outcome.imported {
+        true => Ok(()),
+        false => outcome.verdict(true),
+    }
+}
+
+async fn load(
+    arguments: &Arguments,
+    client: &mut Client,
+    global: &Global,
+) -> anyhow::Result<Outcome> {
+    let (name, loading) = (arguments.name.as_str(), &arguments.loading);
+    let login = login::login(&loading.login, loading.router.as_deref(), global)?;
     let patience = global.timeout_or(PATIENCE);
     let exists = !homes(client, name).await?.is_empty();
     let mut link = Link::open(login, if exists { name } else { "" }, patience).await?;
     let (dump, mut survey) =
-        read(&arguments).map_err(|error| Failure::new(Kind::Usage, format!("{error:#}")))?;
+        read(arguments).map_err(|error| Failure::new(Kind::Usage, format!("{error:#}")))?;
     let (present, vschema) = match exists {
         true => (
             import::look(&mut link, &survey).await?,
@@ -107,7 +161,7 @@ pub async fn run(arguments: Arguments, client: &mut Client, global: &Global) -> 
         let replicas = Replicas {
             client,
             sets,
-            lag_max: Duration::from_secs(arguments.max_lag),
+            lag_max: Duration::from_secs(loading.max_lag),
             patience,
         };
         let import = Import {
@@ -117,30 +171,11 @@ pub async fn run(arguments: Arguments, client: &mut Client, global: &Global) -> 
             vschema,
             link,
             replicas,
-            threads: arguments.threads.into(),
+            threads: loading.threads.into(),
         };
         import.run().await.map_err(interrupted)?;
     }
-    output::print(
-        global.output,
-        &Outcome::of(name, imports, &survey),
-        Outcome::text,
-    )?;
-    if survey.has(Severity::Obstacle) {
-        return Err(Failure::new(Kind::Refused, "nothing was imported")
-            .next("mend what is in the way, and run the command again")
-            .into());
-    }
-    if imports && survey.has(Severity::LeftOut) && !arguments.skip_unsupported {
-        let failure = Failure::new(
-            Kind::Refused,
-            "all rows are imported, but not everything else could come",
-        );
-        return Err(failure
-            .next("see to what is listed; a script accepts this with --skip-unsupported")
-            .into());
-    }
-    Ok(())
+    Ok(Outcome::of(name, imports, &survey))
 }
 
 fn interrupted(error: anyhow::Error) -> Failure {
@@ -202,6 +237,25 @@ impl Outcome {
             definitions,
             remarks: survey.remarks.clone(),
         }
+    }
+
+    /// An error where something did not come.
+    fn verdict(&self, skips: bool) -> anyhow::Result<()> {
+        let has = |severity| self.remarks.iter().any(|it| it.severity == severity);
+        let (what, next) = if has(Severity::Obstacle) {
+            (
+                "nothing was imported",
+                "mend what is in the way, and run the command again",
+            )
+        } else if self.imported && has(Severity::LeftOut) && !skips {
+            (
+                "all rows are imported, but not everything else could come",
+                "see to what is listed; a script accepts this with --skip-unsupported",
+            )
+        } else {
+            return Ok(());
+        };
+        Err(Failure::new(Kind::Refused, what).next(next).into())
     }
 
     fn text(&self) -> String {

@@ -1,0 +1,79 @@
+//! Which of MySQL's events an open primary runs.
+//!
+//! A replica marks every event that it receives as disabled there, and so forgets whether it was enabled. The primary therefore notes
+//! the state of each event in a replicated table, and the next primary puts its events back into that state.
+
+use std::collections::BTreeMap;
+
+/// The schema of an event, and its own name.
+pub type Name = (String, String);
+
+/// As the server has it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Status {
+    Enabled,
+    /// It came with a copy of another server, which may have disabled it since without a word in the binary log.
+    EnabledInCopy,
+    Disabled,
+    /// It came by replication.
+    Received,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Change {
+    /// Enable or disable the event.
+    Switch(Name, bool),
+    /// Note whether it is enabled.
+    Note(Name, bool),
+    Forget(Name),
+}
+
+/// What makes the events and the notes agree. An event without a note is new, and new events are enabled.
+pub fn changes(events: &BTreeMap<Name, Status>, notes: &BTreeMap<Name, bool>) -> Vec<Change> {
+    let change = |(name, status): (&Name, &Status)| {
+        let (noted, is_enabled) = (notes.get(name).copied(), *status != Status::Disabled);
+        match (status, noted) {
+            (Status::Received, _) => Some(Change::Switch(name.clone(), noted.unwrap_or(true))),
+            (Status::EnabledInCopy, Some(false)) => Some(Change::Switch(name.clone(), false)),
+            _ => (noted != Some(is_enabled)).then(|| Change::Note(name.clone(), is_enabled)),
+        }
+    };
+    let gone = notes.keys().filter(|name| !events.contains_key(*name));
+    let changed = events.iter().filter_map(change);
+    changed.chain(gone.cloned().map(Change::Forget)).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Change::*, Status::*, *};
+
+    #[test]
+    fn a_new_primary_runs_what_the_one_before_ran() {
+        let name = || ("shop".to_owned(), "purge".to_owned());
+        for (status, noted, expected) in [
+            (Some(Enabled), None, Some(Note(name(), true))),
+            (Some(Enabled), Some(true), None),
+            (Some(Enabled), Some(false), Some(Note(name(), true))),
+            (Some(Disabled), Some(true), Some(Note(name(), false))),
+            (Some(Disabled), Some(false), None),
+            (Some(Received), Some(true), Some(Switch(name(), true))),
+            (Some(Received), Some(false), Some(Switch(name(), false))),
+            (Some(Received), None, Some(Switch(name(), true))),
+            (
+                Some(EnabledInCopy),
+                Some(false),
+                Some(Switch(name(), false)),
+            ),
+            (Some(EnabledInCopy), Some(true), None),
+            (None, Some(true), Some(Forget(name()))),
+        ] {
+            let events = BTreeMap::from_iter(status.map(|it| (name(), it)));
+            let notes = BTreeMap::from_iter(noted.map(|it| (name(), it)));
+            assert_eq!(
+                changes(&events, &notes),
+                Vec::from_iter(expected),
+                "{status:?} {noted:?}"
+            );
+        }
+    }
+}

@@ -1,0 +1,105 @@
+//! Makes a CLONE of an old server fit to be a tablet's data: that server's plugins, channels and logins go, and ours come.
+
+use std::{fs, io, path::PathBuf};
+
+use vt_proto::follow::Follow;
+
+use super::{
+    Layout, accounts,
+    init::{Init, InitError, OWNER_FILE},
+    my_cnf::Settings,
+    staged::Staged,
+};
+use crate::guard::{sync_parent, write_durably};
+
+/// Whom views, routines, triggers and events run as, and the roles that they may have.
+const NEEDED: &str = "SELECT CAST(definer AS BINARY) FROM information_schema.views \
+    UNION SELECT CAST(definer AS BINARY) FROM information_schema.routines \
+    UNION SELECT CAST(definer AS BINARY) FROM information_schema.triggers \
+    UNION SELECT CAST(definer AS BINARY) FROM information_schema.events \
+    UNION SELECT CAST(CONCAT(from_user, '@', from_host) AS BINARY) FROM mysql.role_edges";
+const FOREIGN: &str = "user NOT LIKE 'mysql.%' AND (user, host) <> ('root', 'localhost')";
+/// What MySQL gives its own system accounts: no password has this hash.
+const NO_PASSWORD: &str = "$A$005$THISISACOMBINATIONOFINVALIDSALTANDPASSWORDTHATMUSTNEVERBRBEUSED";
+
+/// For the first start on the copy. The last statement ends the server.
+fn cleaning(follow: &Follow) -> String {
+    [
+        // Such as a password policy that the agents' passwords do not meet. Ours are loaded by my.cnf.
+        "DELETE FROM mysql.component".to_owned(),
+        "DELETE FROM mysql.plugin".to_owned(),
+        "RESET REPLICA ALL".to_owned(),
+        "SET SESSION group_concat_max_len = 16777216".to_owned(),
+        format!(
+            "SET @accounts = (SELECT COALESCE(CONCAT('DROP USER ', GROUP_CONCAT(QUOTE(user), '@', QUOTE(host))), 'DO 0') \
+             FROM mysql.user WHERE {FOREIGN} AND CAST(CONCAT(user, '@', host) AS BINARY) NOT IN ({NEEDED}))"
+        ),
+        "PREPARE accounts FROM @accounts".to_owned(),
+        "EXECUTE accounts".to_owned(),
+        format!(
+            "UPDATE mysql.user SET account_locked = 'Y', plugin = 'caching_sha2_password', authentication_string = '{NO_PASSWORD}', \
+             user_attributes = JSON_REMOVE(user_attributes, '$.additional_password') WHERE {FOREIGN}"
+        ),
+        format!("SET GLOBAL gtid_purged = '+{}'", follow.base),
+        "SHUTDOWN".to_owned(),
+    ]
+    .map(|line| line + ";\n")
+    .concat()
+}
+
+impl Init<'_> {
+    /// mysqld may not make a folder beside its own, so the copy lies in one that is made for it.
+    fn yard(&self) -> PathBuf {
+        self.settings.layout.mysql_dir.with_added_extension("copy")
+    }
+
+    fn at(&self, mysql_dir: PathBuf) -> Settings {
+        let layout = Layout {
+            mysql_dir,
+            ..self.settings.layout.clone()
+        };
+        Settings {
+            layout,
+            ..self.settings.clone()
+        }
+    }
+
+    fn staged(&self, follow: &Follow) -> Staged {
+        Staged::new(&self.settings.layout, &format!("follow-{}", follow.id))
+    }
+
+    /// Makes room for a copy, and says into which new folder it goes.
+    pub async fn make_room(&self, follow: &Follow) -> Result<PathBuf, InitError> {
+        let (yard, dir) = (self.yard(), self.yard().join("data"));
+        self.staged(follow)
+            .prepare()
+            .map_err(InitError::io("cannot make room for", &yard))?;
+        if dir.exists() {
+            let settings = &self.at(dir.clone());
+            Init { settings, ..*self }.clear_half_made().await?;
+            fs::remove_dir_all(&yard).map_err(InitError::io("cannot remove", &yard))?;
+        }
+        let settings = &self.at(yard);
+        Init { settings, ..*self }.make_directory()?;
+        Ok(dir)
+    }
+
+    /// Puts the copy in the place of the tablet's data, which are kept aside. The tablet's mysqld must be down.
+    pub async fn adopt(&self, follow: &Follow) -> Result<(), InitError> {
+        let (live, dir) = (&self.settings.layout.mysql_dir, self.yard().join("data"));
+        let settings = &self.at(dir.clone());
+        let copy = Init { settings, ..*self };
+        copy.make_accounts(&cleaning(follow)).await?;
+        let root = "CREATE USER IF NOT EXISTS 'root'@'localhost';\n";
+        copy.make_accounts(&(root.to_owned() + &accounts::statements(self.passwords)?))
+            .await?;
+        let move_in = || -> io::Result<()> {
+            write_durably(&dir.join(OWNER_FILE), self.owner.as_bytes())?;
+            self.staged(follow).set_aside()?;
+            fs::rename(&dir, live)?;
+            sync_parent(live)?;
+            fs::remove_dir_all(self.yard())
+        };
+        move_in().map_err(InitError::io("cannot move the copy to", live))
+    }
+}

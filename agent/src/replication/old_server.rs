@@ -1,0 +1,218 @@
+//! The channel to an old server outside the cluster, and what that server says of itself.
+//!
+//! The password is given with each start of the channel, so that mysqld keeps it in memory alone and no copy or backup has it.
+
+use std::time::{Duration, Instant};
+
+use mysql_async::{Conn, Row, SslOpts, prelude::Queryable as _};
+use tokio::{
+    task::JoinSet,
+    time::{sleep, timeout},
+};
+use vt_agent_core::OldServer;
+use vt_proto::{
+    follow::{CHANNEL_QUERIES, Follow, POSITION_QUERIES, Position},
+    gtid::GtidSet,
+};
+
+use super::{
+    control::{HEARTBEAT_PERIOD_S, RETRY_COUNT},
+    quoted,
+    source::options,
+    status::{StatusError, text},
+};
+use crate::mysqld::admin_conn::AdminConn;
+
+/// A name of its own tells it from the tablet's usual channel, also after a restart. A tablet never has both.
+pub(super) const CHANNEL: &str = "old_server";
+/// To stop, an applier finishes its transaction; to move, it deletes its relay logs.
+const STATEMENT_LIMIT: Duration = Duration::from_secs(600);
+const GAPS_PAUSE: Duration = Duration::from_millis(100);
+const ASK_LIMIT: Duration = Duration::from_secs(5);
+const ASK_PAUSE: Duration = Duration::from_millis(500);
+/// An older answer says nothing of whether the server is still read-only.
+const ANSWER_LASTS: Duration = Duration::from_secs(3);
+const SYNTAX_ERROR: u16 = 1064;
+
+/// How far a channel without GTIDs has applied, by its row of SHOW REPLICA STATUS.
+pub(super) fn applied(row: &Row) -> Option<Position> {
+    (text(row, "Auto_Position")? == "0").then(|| Position::File {
+        name: text(row, "Relay_Source_Log_File").unwrap_or_default(),
+        offset: number(row, "Exec_Source_Log_Pos"),
+    })
+}
+
+fn number(row: &Row, column: &str) -> u64 {
+    text(row, column)
+        .and_then(|it| it.parse().ok())
+        .unwrap_or(0)
+}
+
+/// Starts the channel, and makes it first where there is none.
+pub async fn follow(conn: &mut AdminConn, follow: &Follow) -> Result<(), StatusError> {
+    let is_there = conn.row("SHOW REPLICA STATUS").await?.is_some();
+    match is_there {
+        true => run(conn, "STOP REPLICA").await?,
+        false => configure(conn, follow).await?,
+    }
+    // mysqld forgets filters when it ends.
+    run(conn, &filter(follow)).await?;
+    if is_there && matches!(follow.dump, Some(Position::File { .. })) {
+        fetch_again(conn).await?;
+    }
+    let start = format!(
+        "START REPLICA USER = '{}' PASSWORD = '{}' FOR CHANNEL '{CHANNEL}'",
+        quoted(&follow.user),
+        quoted(&follow.password.0)
+    );
+    Ok(conn
+        .execute_secret("START REPLICA", &start, STATEMENT_LIMIT)
+        .await?)
+}
+
+async fn run(conn: &mut AdminConn, statement: &str) -> Result<(), StatusError> {
+    let statement = format!("{statement} FOR CHANNEL '{CHANNEL}'");
+    Ok(conn.execute_within(&statement, STATEMENT_LIMIT).await?)
+}
+
+fn place(name: &str, offset: u64) -> String {
+    format!(
+        "SOURCE_LOG_FILE = '{}', SOURCE_LOG_POS = {offset}",
+        quoted(name)
+    )
+}
+
+async fn configure(conn: &mut AdminConn, follow: &Follow) -> Result<(), StatusError> {
+    if let Some(Position::Gtids(dumped)) = &follow.dump {
+        let executed: Vec<String> = conn.rows("SELECT @@global.gtid_executed").await?;
+        let executed = executed.concat().parse::<GtidSet>();
+        let missing = dumped.subtract(&executed.map_err(|it| StatusError::Answer(it.to_string()))?);
+        if !missing.is_empty() {
+            let statement = format!("SET GLOBAL gtid_purged = '+{missing}'");
+            conn.execute_within(&statement, STATEMENT_LIMIT).await?;
+        }
+    }
+    let start = match &follow.dump {
+        Some(Position::File { name, offset }) => format!(
+            "{}, ASSIGN_GTIDS_TO_ANONYMOUS_TRANSACTIONS = '{}'",
+            place(name, *offset),
+            follow.id
+        ),
+        _ => "SOURCE_AUTO_POSITION = 1".to_owned(),
+    };
+    let statement = format!(
+        "CHANGE REPLICATION SOURCE TO SOURCE_HOST = '{}', SOURCE_PORT = {}, {start}, SOURCE_SSL = {}, GET_SOURCE_PUBLIC_KEY = 1, \
+         SOURCE_CONNECT_RETRY = 1, SOURCE_RETRY_COUNT = {RETRY_COUNT}, SOURCE_HEARTBEAT_PERIOD = {HEARTBEAT_PERIOD_S}",
+        quoted(&follow.source.host),
+        follow.source.port,
+        u8::from(follow.tls)
+    );
+    run(conn, &statement).await
+}
+
+/// By tables and not by databases: that filter would leave out an ALTER TABLE that was sent with another default database.
+fn filter(follow: &Follow) -> String {
+    let patterns = follow.databases.iter();
+    let patterns =
+        patterns.map(|name| format!("'{}.%'", quoted(&name.as_str().replace('_', "\\_"))));
+    format!(
+        "CHANGE REPLICATION FILTER REPLICATE_WILD_DO_TABLE = ({})",
+        Vec::from_iter(patterns).join(", ")
+    )
+}
+
+/// After a crash mysqld may not know how much it had received, and without GTIDs it would apply twice what it receives twice.
+/// So the applier finishes what its workers had begun, and everything behind that is fetched again.
+async fn fetch_again(conn: &mut AdminConn) -> Result<(), StatusError> {
+    run(conn, "START REPLICA SQL_THREAD UNTIL SQL_AFTER_MTS_GAPS").await?;
+    loop {
+        let row = conn.row("SHOW REPLICA STATUS").await?;
+        let Some((row, Position::File { name, offset })) =
+            row.as_ref().and_then(|it| Some((it, applied(it)?)))
+        else {
+            return Err(StatusError::Answer(
+                "the channel has no position".to_owned(),
+            ));
+        };
+        if text(row, "Replica_SQL_Running").as_deref() == Some("No") {
+            let statement = format!("CHANGE REPLICATION SOURCE TO {}", place(&name, offset));
+            return run(conn, &statement).await;
+        }
+        // It looks whether it is done only before the next event, and there may be none.
+        let state = text(row, "Replica_SQL_Running_State").unwrap_or_default();
+        match state.contains("has read all relay log") {
+            true => run(conn, "STOP REPLICA SQL_THREAD").await?,
+            false => sleep(GAPS_PAUSE).await,
+        }
+    }
+}
+
+/// The old server's newest answer.
+#[derive(Debug, Default)]
+pub struct Asking {
+    asking: JoinSet<Result<OldServer, String>>,
+    asked: Option<Instant>,
+    said: Option<(Instant, Result<OldServer, String>)>,
+}
+
+impl Asking {
+    /// Waits for nothing: what is not known yet is known at a later look.
+    pub fn look(&mut self, follow: &Follow) -> Option<Result<OldServer, String>> {
+        if let Some(Ok(said)) = self.asking.try_join_next() {
+            self.said = self.asked.map(|at| (at, said));
+        }
+        if self.asking.is_empty() && self.asked.is_none_or(|at| at.elapsed() >= ASK_PAUSE) {
+            self.asked = Some(Instant::now());
+            let follow = follow.clone();
+            self.asking.spawn(async move {
+                let answer = timeout(ASK_LIMIT, ask(&follow)).await;
+                let answer = answer.map_err(|_| "the old server does not answer".to_owned())?;
+                answer
+                    .map_err(|error| format!("the old server does not tell its position: {error}"))
+            });
+        }
+        let (at, said) = self.said.as_ref()?;
+        (said.is_err() || at.elapsed() < ANSWER_LASTS).then(|| said.clone())
+    }
+}
+
+async fn ask(follow: &Follow) -> anyhow::Result<OldServer> {
+    // As the channel does: encrypted, and no certificate is verified.
+    let tls = SslOpts::default()
+        .with_danger_accept_invalid_certs(true)
+        .with_danger_skip_domain_validation(true);
+    let options = options(&follow.source, (&follow.user, &follow.password.0));
+    let mut conn = Conn::new(options.ssl_opts(follow.tls.then_some(tls))).await?;
+    let read_only: Option<bool> = conn.query_first("SELECT @@global.read_only").await?;
+    let channels = either(&mut conn, CHANNEL_QUERIES).await?;
+    let applies = |row: &Row| {
+        let state = text(row, "Replica_SQL_Running").or_else(|| text(row, "Slave_SQL_Running"));
+        state.as_deref() == Some("Yes")
+    };
+    let logs = either(&mut conn, POSITION_QUERIES).await?;
+    conn.disconnect().await?;
+    let log = logs
+        .first()
+        .ok_or_else(|| anyhow::anyhow!("its binary log is off"))?;
+    let position = match follow.dump {
+        Some(Position::File { .. }) => Position::File {
+            name: text(log, "File").unwrap_or_default(),
+            offset: number(log, "Position"),
+        },
+        _ => Position::Gtids(text(log, "Executed_Gtid_Set").unwrap_or_default().parse()?),
+    };
+    Ok(OldServer {
+        read_only: read_only == Some(true),
+        replicates: channels.iter().any(applies),
+        position,
+    })
+}
+
+async fn either(conn: &mut Conn, [new, old]: [&str; 2]) -> mysql_async::Result<Vec<Row>> {
+    match conn.query(new).await {
+        Err(mysql_async::Error::Server(error)) if error.code == SYNTAX_ERROR => {
+            conn.query(old).await
+        }
+        answer => answer,
+    }
+}

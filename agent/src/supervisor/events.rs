@@ -1,0 +1,237 @@
+//! Runs MySQL's events on the open primary and nowhere else. `vt_agent_core::events` says which of them.
+
+use std::{collections::BTreeMap, path::PathBuf, time::Duration};
+
+use tokio::{sync::watch, time::sleep};
+use tokio_util::task::AbortOnDropHandle;
+use vt_agent_core::events::{Change, Name, Status, changes};
+use vt_proto::epoch::Incarnation;
+
+use super::users::KnownUsers;
+use crate::{
+    config::Credentials,
+    mysqld::{
+        APP_USER, INTERNAL_SCHEMA,
+        admin_conn::{AdminConn, AdminError},
+        users::accounts,
+    },
+    replication::{identifier, quoted},
+};
+
+/// So long before a failover a change of an event's state may not be noted yet.
+const PERIOD: Duration = Duration::from_millis(500);
+/// A write waits for its acknowledgements as long as the epoch lasts.
+const WRITE_LIMIT: Duration = Duration::from_secs(3_600);
+const LOGIN_LIMIT: Duration = Duration::from_secs(5);
+const NO_SUCH_TABLE: u16 = 1146;
+const EVENTS: &str = "SELECT event_schema, event_name, status, originator = @@global.server_id, definer, \
+    character_set_client, collation_connection FROM information_schema.events";
+
+/// A row of that query.
+type Listed = (String, String, String, bool, String, String, String);
+
+/// Who made an event, and how its text is read: ALTER EVENT takes both from its session.
+struct Maker {
+    definer: String,
+    charset: String,
+    collation: String,
+}
+
+/// What this tablet is to do about events.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Duty {
+    /// It is no open primary.
+    None,
+    /// It imports the dump of a server that goes on running its events itself.
+    Notes(Incarnation),
+    Runs(Incarnation),
+}
+
+/// The task that looks after them; it ends with this.
+pub(super) struct Events {
+    duty: watch::Sender<Option<Duty>>,
+    _task: AbortOnDropHandle<()>,
+}
+
+struct Keeper {
+    socket: PathBuf,
+    credentials: Credentials,
+    users: KnownUsers,
+    conn: Option<AdminConn>,
+    /// The last trouble that was logged.
+    told: String,
+}
+
+impl Events {
+    pub(super) fn start(socket: PathBuf, credentials: Credentials, users: KnownUsers) -> Self {
+        let (duty, duties) = watch::channel(None);
+        let keeper = Keeper {
+            socket,
+            credentials,
+            users,
+            conn: None,
+            told: String::new(),
+        };
+        let _task = AbortOnDropHandle::new(tokio::spawn(keeper.run(duties)));
+        Self { duty, _task }
+    }
+
+    pub(super) fn order(&self, duty: Duty) {
+        self.duty
+            .send_if_modified(|known| known.replace(duty) != Some(duty));
+    }
+}
+
+impl Keeper {
+    async fn run(mut self, mut duties: watch::Receiver<Option<Duty>>) {
+        loop {
+            let duty = *duties.borrow_and_update();
+            self.conn = None;
+            tokio::select! {
+                () = self.keep(duty) => {}
+                changed = duties.changed() => if changed.is_err() { return },
+            }
+        }
+    }
+
+    async fn keep(&mut self, duty: Option<Duty>) {
+        while let Some(duty) = duty {
+            match self.look(duty).await {
+                Ok(()) if duty == Duty::None => break,
+                Ok(()) => {}
+                Err(error) => tracing::debug!(%error, "events are not looked after"),
+            }
+            sleep(PERIOD).await;
+        }
+        self.conn = None;
+        std::future::pending().await
+    }
+
+    async fn look(&mut self, duty: Duty) -> Result<(), AdminError> {
+        let mut conn = match self.conn.take() {
+            Some(conn) => conn,
+            None => AdminConn::connect(&self.socket, self.credentials.admin.expose()).await?,
+        };
+        let has_events = duty != Duty::None && self.agree(&mut conn).await?;
+        let runs = has_events && matches!(duty, Duty::Runs(_));
+        let is_on: Vec<bool> = conn.rows("SELECT @@global.event_scheduler = 'ON'").await?;
+        if is_on != [runs] {
+            let word = if runs { "ON" } else { "OFF" };
+            conn.execute(&format!("SET GLOBAL event_scheduler = {word}"))
+                .await?;
+            tracing::info!(runs, "the event scheduler is switched");
+        }
+        self.conn = Some(conn);
+        Ok(())
+    }
+
+    /// Makes events and notes agree. Whether there are events.
+    async fn agree(&mut self, conn: &mut AdminConn) -> Result<bool, AdminError> {
+        let rows: Vec<Listed> = conn.rows(EVENTS).await?;
+        let (mut events, mut makers) = (BTreeMap::new(), BTreeMap::new());
+        for (schema, name, status, is_own, definer, charset, collation) in rows {
+            let status = match (status.as_str(), is_own) {
+                ("ENABLED", true) => Status::Enabled,
+                ("ENABLED", false) => Status::EnabledInCopy,
+                ("DISABLED", _) => Status::Disabled,
+                _ => Status::Received,
+            };
+            makers.insert(
+                (schema.clone(), name.clone()),
+                Maker {
+                    definer,
+                    charset,
+                    collation,
+                },
+            );
+            events.insert((schema, name), status);
+        }
+        let table = format!("`{INTERNAL_SCHEMA}`.events");
+        let notes: Option<Vec<(String, String, bool)>> = match conn
+            .rows(&format!(
+                "SELECT schema_name, name, is_enabled FROM {table}"
+            ))
+            .await
+        {
+            Err(error) if error.code() == Some(NO_SUCH_TABLE) => None,
+            rows => Some(rows?),
+        };
+        if notes.is_none() && !events.is_empty() {
+            let create = format!(
+                "CREATE TABLE IF NOT EXISTS {table} (schema_name VARBINARY(256), name VARBINARY(256), is_enabled BOOL NOT NULL, \
+                 PRIMARY KEY (schema_name, name)) ENGINE = InnoDB"
+            );
+            conn.execute_within(&create, WRITE_LIMIT).await?;
+        }
+        let notes = notes.into_iter().flatten();
+        let notes = notes
+            .map(|(schema, name, is_enabled)| ((schema, name), is_enabled))
+            .collect();
+        let key = |(schema, name): &Name| format!("'{}', '{}'", quoted(schema), quoted(name));
+        let mut troubles = Vec::new();
+        for change in changes(&events, &notes) {
+            let statement = match change {
+                Change::Note(name, is_enabled) => {
+                    format!("REPLACE INTO {table} VALUES ({}, {is_enabled})", key(&name))
+                }
+                Change::Forget(name) => format!(
+                    "DELETE FROM {table} WHERE (schema_name, name) = ({})",
+                    key(&name)
+                ),
+                Change::Switch(name, enables) => {
+                    troubles.extend(self.switch(&name, &makers[&name], enables).await.err());
+                    continue;
+                }
+            };
+            conn.execute_within(&statement, WRITE_LIMIT).await?;
+        }
+        let troubles = troubles.join("; ");
+        if troubles != std::mem::replace(&mut self.told, troubles.clone()) && !troubles.is_empty() {
+            tracing::warn!(%troubles, "events are not as they were on the primary before: ALTER EVENT ... ENABLE or DISABLE through a router mends that");
+        }
+        Ok(!events.is_empty())
+    }
+
+    /// As its definer: whoever alters an event becomes that, and the agent's own account may do far more.
+    async fn switch(
+        &mut self,
+        (schema, name): &Name,
+        maker: &Maker,
+        enables: bool,
+    ) -> Result<(), String> {
+        let Maker {
+            definer,
+            charset,
+            collation,
+        } = maker;
+        let event = format!("`{}`.`{}`", identifier(schema), identifier(name));
+        let (user, secret) = (
+            definer.strip_suffix("@%").unwrap_or_default(),
+            self.credentials.app.expose(),
+        );
+        let known = accounts(
+            &self.users.news.borrow(),
+            self.users.own.as_deref().unwrap_or_default(),
+        );
+        let password = match known.iter().find(|it| it.name == user) {
+            Some(account) => account.password(secret),
+            None if user == APP_USER => secret.to_owned(),
+            None => return Err(format!("{event}: {definer} is no user of the routers")),
+        };
+        let switching = async {
+            let mut conn =
+                AdminConn::connect_as(&self.socket, (user, &password), LOGIN_LIMIT).await?;
+            // Our statement is in UTF-8.
+            if event.is_ascii() || charset.starts_with("utf8") {
+                conn.execute(&format!(
+                    "SET character_set_client = '{charset}', collation_connection = '{collation}'"
+                ))
+                .await?;
+            }
+            let word = if enables { "ENABLE" } else { "DISABLE" };
+            conn.execute_within(&format!("ALTER EVENT {event} {word}"), WRITE_LIMIT)
+                .await
+        };
+        switching.await.map_err(|error| format!("{event}: {error}"))
+    }
+}

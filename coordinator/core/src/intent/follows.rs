@@ -1,0 +1,316 @@
+//! A replica set follows an old server, and opens when that server has stopped writing.
+//!
+//! While it follows, the set is forming: it has no primary, every tablet is closed and replicates from the old server by itself.
+//! So no client can write, nothing can fail over, and each epoch still has one writer.
+
+use vt_proto::{
+    audit::EventKind,
+    epoch::{Epoch, Revision},
+    follow::{Follow, Followed, Position},
+    gtid::GtidSet,
+    ids::{KeyspaceName, ReplicaSetName},
+    keyrange::KeyRange,
+    report::{MysqldState, Report},
+    topology::{FinishedEpoch, Keyspace, Phase, ReplicaSet, Shard, TabletKind},
+};
+
+use super::{
+    backups::Desk, check_new_name, command, delete_keyspace, event, list, missing, refuse, the_set,
+    whole,
+};
+use crate::{
+    command::{Change, Command, RecordKey, RecordValue},
+    failover::membership::forming_set,
+    refusal::Refusal,
+    state::Versioned,
+};
+
+impl<'a> Desk<'a> {
+    /// Begins to follow; or, for the same server and dump, takes another login and how far the import is.
+    pub fn follow(&self, asked: &Follow, request_id: &str) -> Result<Command, Refusal> {
+        let (state, name) = (self.state, &asked.set);
+        let known = state.follows.get(name);
+        let (mut changes, follow) = match known {
+            None => self.begin(asked)?,
+            Some(known) => (Vec::new(), go_on(&known.value, asked)?),
+        };
+        let begins = !follow.is_loading() && known.is_none_or(|it| it.value.is_loading());
+        let record = state.replica_sets.get(name);
+        let set = match record {
+            None if follow.is_loading() => {
+                return missing(format!(
+                    "there is no replica set {name}, and a dump needs its primary: start its agents first"
+                ));
+            }
+            None => forming_set(name.clone()),
+            Some(record) if begins => self.closed(&record.value, &follow)?,
+            Some(record) if known.is_none() && record.value.phase != Phase::Stable => {
+                return refuse(format!(
+                    "replica set {name} has no primary yet, which a dump needs: `vtctl replica-set show {name}` says why"
+                ));
+            }
+            Some(record) => record.value.clone(),
+        };
+        let what = format!("{} of {}", list(follow.databases.iter()), follow.address());
+        let (kind, message) = match begins {
+            true => (EventKind::FollowBegun, format!("it follows {what}")),
+            false => (EventKind::FollowAsked, format!("it is to follow {what}")),
+        };
+        let key = RecordKey::ReplicaSet(name.clone());
+        // A new revision of the set makes a new generation of its orders.
+        changes.push(Change::put(
+            state.revision_of(&key),
+            RecordValue::ReplicaSet(set),
+        ));
+        let revision = known.map_or(Revision::ZERO, |it| it.revision);
+        changes.push(Change::put(revision, RecordValue::Follow(follow)));
+        whole(command(
+            request_id,
+            changes,
+            event(self.now, kind, &key, message),
+        ))
+    }
+
+    /// The keyspaces, and the first record.
+    fn begin(&self, asked: &Follow) -> Result<(Vec<Change>, Follow), Refusal> {
+        let (state, name) = (self.state, &asked.set);
+        if let Some(shard) = self.members.shards_of(state, name).next() {
+            return refuse(format!(
+                "replica set {name} holds keyspace {}: only a set without keyspaces can follow a server",
+                shard.value.keyspace
+            ));
+        }
+        if state.backup_policies.contains_key(name) {
+            return refuse(format!(
+                "replica set {name} has backups: take a new set, and back it up once it is open"
+            ));
+        }
+        // Agents of the first version do not say which MySQL they run.
+        let is_old = |it: &&Report| it.mysqld == MysqldState::Running && it.mysql_version.is_none();
+        if let Some(report) = self.reports(name).find(is_old) {
+            let alias = &report.tablet.alias;
+            return refuse(format!(
+                "the agent of {alias} is too old for this: upgrade it"
+            ));
+        }
+        let mut changes = Vec::new();
+        for database in &asked.databases {
+            check_new_name(state, database)?;
+            let shard = Shard {
+                keyspace: database.clone(),
+                range: KeyRange::full(),
+                replica_set: name.clone(),
+            };
+            let keyspace = Keyspace {
+                name: database.clone(),
+            };
+            let values = [RecordValue::Keyspace(keyspace), RecordValue::Shard(shard)];
+            changes.extend(values.map(|value| Change::put(Revision::ZERO, value)));
+        }
+        let base = match asked.dump {
+            Some(_) => GtidSet::new(),
+            None => format!("{}:1", asked.id)
+                .parse::<GtidSet>()
+                .or_else(|error| refuse(format!("the id is no UUID: {error}")))?,
+        };
+        let follow = Follow {
+            base,
+            loaded: Vec::new(),
+            ..asked.clone()
+        };
+        Ok((changes, follow))
+    }
+
+    /// The set without a primary, in an epoch that none of its tablets has promised.
+    fn closed(&self, set: &ReplicaSet, follow: &Follow) -> Result<ReplicaSet, Refusal> {
+        let name = &set.name;
+        let primary = match (&set.phase, &set.primary) {
+            (Phase::Forming, _) if follow.dump.is_none() => return Ok(set.clone()),
+            (Phase::Stable, Some(primary)) => primary,
+            _ => return refuse(format!("replica set {name} changes its primary: try again")),
+        };
+        if let Some(dump) = &follow.dump {
+            let has_base = |it: &Report| {
+                it.gtid
+                    .as_ref()
+                    .is_some_and(|it| it.executed.contains(&follow.base))
+            };
+            if let Some(report) = self.reports(name).find(|it| !has_base(it)) {
+                let alias = &report.tablet.alias;
+                return refuse(format!("{alias} lacks rows of the dump: try again"));
+            }
+            if let Position::Gtids(dumped) = dump {
+                // Replication would leave these out, and the dump does not have them.
+                let beyond = follow.base.subtract(dumped);
+                if dumped
+                    .sources()
+                    .any(|it| !beyond.of_server(it.uuid()).is_empty())
+                {
+                    return refuse(format!(
+                        "{name} has followed this server beyond the dump before: forget it, and make a new dump"
+                    ));
+                }
+            }
+        }
+        let promised = self.reports(name).map(|it| it.promised);
+        Ok(ReplicaSet {
+            epoch: promised.fold(set.epoch, Epoch::max).next(),
+            durability: set.durability,
+            history: vec![FinishedEpoch {
+                epoch: set.epoch,
+                primary: primary.clone(),
+                kept: follow.base.clone(),
+            }],
+            ..forming_set(name.clone())
+        })
+    }
+
+    fn reports(&self, set: &'a ReplicaSetName) -> impl Iterator<Item = &'a Report> + use<'a> {
+        let (health, now) = (self.health, self.now);
+        let tablets = self.members.of_set(set);
+        tablets.filter_map(move |alias| health.answer(alias, now))
+    }
+
+    fn followed(&self, set: &ReplicaSetName) -> Result<&'a Versioned<Follow>, Refusal> {
+        the_set(self.state, Some(set))?;
+        let found = self.state.follows.get(set);
+        found.map_or_else(
+            || missing(format!("replica set {set} follows no server")),
+            Ok,
+        )
+    }
+
+    /// What keeps a following set from opening. Tablets that wait for the same are named together.
+    pub fn in_the_way(&self, follow: &Follow) -> Vec<String> {
+        if follow.is_loading() {
+            return vec!["the dump is not imported yet: if `vtctl replica-set create` has ended, run it again".to_owned()];
+        }
+        let mut waits: Vec<(String, Vec<String>)> = Vec::new();
+        let (mut ends, mut promotable) = (Vec::new(), 0);
+        for tablet in self.state.tablets_of(&follow.set).map(|it| &it.value) {
+            promotable += u32::from(tablet.kind == TabletKind::Replica);
+            let report = self.health.answer(&tablet.alias, self.now);
+            let why = match report.map(|it| (&it.followed, &it.gtid)) {
+                Some((Some(Followed::Level(at)), Some(gtid))) => {
+                    ends.push((at, gtid.executed.of_server(&follow.id)));
+                    continue;
+                }
+                Some((Some(Followed::Waits(why)), _)) => why.as_str(),
+                Some(_) => "the agent has not begun to follow",
+                None => "the agent is not heard: start it, or `vtctl tablet delete` it",
+            };
+            match waits.iter_mut().find(|(known, _)| known == why) {
+                Some((_, aliases)) => aliases.push(tablet.alias.to_string()),
+                None => waits.push((why.to_owned(), vec![tablet.alias.to_string()])),
+            }
+        }
+        let mut all: Vec<String> = waits
+            .into_iter()
+            .map(|(why, aliases)| format!("{}: {why}", aliases.join(", ")))
+            .collect();
+        let record = self.state.replica_sets.get(&follow.set);
+        let needed = record.map_or(1, |it| it.value.durability.acks()) + 1;
+        if promotable < needed {
+            all.push(format!(
+                "the set has {promotable} of the {needed} tablets that it needs: start more agents"
+            ));
+        }
+        if ends.windows(2).any(|pair| pair[0].0 != pair[1].0) {
+            all.push(
+                "the old server's binary log still grows: stop whoever writes there with SUPER"
+                    .to_owned(),
+            );
+        } else if ends.windows(2).any(|pair| pair[0].1 != pair[1].1) {
+            // Without GTIDs this is the only sign that one of them has left a transaction out, or applied it twice.
+            all.push("the tablets count different numbers of transactions: delete those whose mysqld has crashed meanwhile".to_owned());
+        }
+        all
+    }
+
+    /// Lets the set choose a primary.
+    pub fn open_following(
+        &self,
+        set: &ReplicaSetName,
+        request_id: &str,
+    ) -> Result<Command, Refusal> {
+        let follow = &self.followed(set)?.value;
+        let obstacles = self.in_the_way(follow);
+        if !obstacles.is_empty() {
+            return refuse(format!("{set} cannot open: {}", obstacles.join("; ")));
+        }
+        let message = format!(
+            "it has the last transaction of {} and opens",
+            follow.address()
+        );
+        self.end_following(
+            set,
+            Vec::new(),
+            (EventKind::FollowOpened, message),
+            request_id,
+        )
+    }
+
+    /// The keyspaces go too: their rows are out of date from now on.
+    pub fn forget_following(
+        &self,
+        set: &ReplicaSetName,
+        request_id: &str,
+    ) -> Result<Command, Refusal> {
+        let follow = &self.followed(set)?.value;
+        let mut changes = Vec::new();
+        for name in follow
+            .databases
+            .iter()
+            .filter(|it| self.state.keyspaces.contains_key(*it))
+        {
+            changes.extend(delete_keyspace(self.state, name, request_id, self.now)?.changes);
+        }
+        let message = format!("it forgets {} and its keyspaces", follow.address());
+        self.end_following(
+            set,
+            changes,
+            (EventKind::FollowForgotten, message),
+            request_id,
+        )
+    }
+
+    fn end_following(
+        &self,
+        set: &ReplicaSetName,
+        mut changes: Vec<Change>,
+        (kind, message): (EventKind, String),
+        request_id: &str,
+    ) -> Result<Command, Refusal> {
+        let (follow, record) = (self.followed(set)?, the_set(self.state, Some(set))?);
+        changes.push(Change::delete(
+            follow.revision,
+            RecordKey::Follow(set.clone()),
+        ));
+        let same = RecordValue::ReplicaSet(record.value.clone());
+        changes.push(Change::put(record.revision, same));
+        let event = event(self.now, kind, &RecordKey::ReplicaSet(set.clone()), message);
+        whole(command(request_id, changes, event))
+    }
+}
+
+/// The record after a further request.
+fn go_on(known: &Follow, asked: &Follow) -> Result<Follow, Refusal> {
+    if (&known.source, &known.databases, &known.dump)
+        != (&asked.source, &asked.databases, &asked.dump)
+    {
+        return refuse(format!(
+            "replica set {0} follows {1} already, and server, databases or dump differ: `vtctl replica-set forget {0}` ends that",
+            known.set,
+            known.address()
+        ));
+    }
+    let is_loaded = |it: &&KeyspaceName| known.loaded.contains(it) || asked.loaded.contains(it);
+    let loaded: Vec<_> = known.databases.iter().filter(is_loaded).cloned().collect();
+    let has_ended = known.is_loading() && loaded == known.databases;
+    Ok(Follow {
+        id: known.id.clone(),
+        base: if has_ended { &asked.base } else { &known.base }.clone(),
+        loaded,
+        ..asked.clone()
+    })
+}

@@ -1,0 +1,185 @@
+//! A replica set follows an old server: it has no primary meanwhile, and opens only with everything.
+
+use vt_proto::follow::{Follow, Followed, Password, Position};
+
+use super::*;
+
+const PASSWORD: &str = "a secret";
+
+fn asked(dump: Option<Position>) -> Follow {
+    Follow {
+        set: set_name(0),
+        id: "0000000c-0000-0000-0000-000000000000".to_owned(),
+        source: endpoint(9),
+        user: "mover".to_owned(),
+        password: Password(PASSWORD.to_owned()),
+        tls: true,
+        databases: vec!["shop".parse().unwrap()],
+        dump,
+        loaded: Vec::new(),
+        base: GtidSet::new(),
+    }
+}
+
+impl Stage {
+    fn new_set() -> Self {
+        let mut stage = Self::stable_in(format::FOLLOWS);
+        stage.all(|it| it.mysql_version = Some(80_403));
+        stage
+    }
+
+    fn all(&mut self, change: impl Fn(&mut Report)) {
+        self.reports.values_mut().for_each(change);
+        self.everybody_reports();
+    }
+
+    fn at_desk(
+        &mut self,
+        make: impl Fn(intent::backups::Desk<'_>, &str) -> Result<Command, Refusal>,
+    ) -> Result<(), String> {
+        let made = make(self.core.desk(self.now), &format!("asked-{}", self.index));
+        let done = made.and_then(|command| self.submit(command));
+        done.map(drop).map_err(|refusal| refusal.to_string())
+    }
+
+    fn open(&mut self) -> Result<(), String> {
+        self.everybody_reports();
+        self.at_desk(|desk, id| desk.open_following(&set_name(0), id))
+    }
+
+    fn level() -> Self {
+        let mut stage = Self::new_set();
+        stage
+            .at_desk(|desk, id| desk.follow(&asked(None), id))
+            .unwrap();
+        (0..3).for_each(|index| stage.position(index, "B:1-7,C:1", "B:1-7,C:1"));
+        stage.all(|it| {
+            (it.serving, it.replication) = (None, None);
+            it.followed = Some(Followed::Level("end".to_owned()));
+        });
+        stage
+    }
+}
+
+#[test]
+fn nobody_is_primary_until_all_have_left_the_old_server() {
+    let mut stage = Stage::level();
+    stage.pass(20_000, &[]);
+    assert_eq!(
+        (&stage.set(0).phase, stage.goal(0)),
+        (&Phase::Forming, Goal::Standby)
+    );
+    stage.open().unwrap();
+    stage.pass(20_000, &[]);
+    assert_eq!(stage.set(0).phase, Phase::Forming);
+    stage.all(|it| it.followed = None);
+    let set = stage.set(0);
+    assert_eq!(
+        (&set.phase, &set.start_gtid),
+        (&Phase::Establishing, &gtids("B:1-7,C:1"))
+    );
+    assert!(set.history[0].kept.contains(&set.start_gtid));
+}
+
+#[test]
+fn it_opens_only_when_every_tablet_has_the_same_end() {
+    type Change = fn(&mut Stage);
+    let rows: [(Change, &str); 5] = [
+        (
+            |it| it.report(1).followed = Some(Followed::Waits("late".into())),
+            "zone1-101: late",
+        ),
+        (|it| it.report(1).followed = None, "not begun"),
+        (
+            |it| it.report(1).followed = Some(Followed::Level("later".into())),
+            "still grows",
+        ),
+        (
+            |it| it.position(1, "B:1-7,C:1-2", "B:1-7,C:1-2"),
+            "different numbers",
+        ),
+        (
+            |it| {
+                it.reports.remove(&1);
+                it.pass(5_000, &[]);
+            },
+            "not heard",
+        ),
+    ];
+    for (change, words) in rows {
+        let mut stage = Stage::level();
+        change(&mut stage);
+        let refusal = stage.open().unwrap_err();
+        assert!(refusal.contains(words), "{refusal}");
+    }
+}
+
+#[test]
+fn the_primary_stays_until_every_tablet_has_the_dump() {
+    let mut stage = Stage::new_set();
+    let mut follow = asked(Some(Position::Gtids(gtids("B:1-5"))));
+    stage.at_desk(|desk, id| desk.follow(&follow, id)).unwrap();
+    assert_eq!(stage.set(0).phase, Phase::Stable);
+    assert!(stage.open().unwrap_err().contains("not imported"));
+    let other = asked(Some(Position::Gtids(gtids("B:1-6"))));
+    assert!(
+        stage
+            .at_desk(|desk, id| desk.follow(&other, id))
+            .unwrap_err()
+            .contains("differ")
+    );
+    follow.loaded.clone_from(&follow.databases);
+    for (base, has, refusal) in [
+        ("A:1-9", "A:1-8", "lacks rows"),
+        ("A:1-9,B:1-6", "A:1-9,B:1-6", "beyond the dump"),
+        ("A:1-9", "A:1-9", ""),
+    ] {
+        follow.base = gtids(base);
+        (0..3).for_each(|index| stage.position(index, has, has));
+        stage.everybody_reports();
+        let found = stage
+            .at_desk(|desk, id| desk.follow(&follow, id))
+            .err()
+            .unwrap_or_default();
+        assert!(found.contains(refusal), "{found}");
+    }
+    assert_eq!(
+        (&stage.set(0).phase, stage.set(0).epoch),
+        (&Phase::Forming, Epoch(2))
+    );
+}
+
+#[test]
+fn a_set_with_keyspaces_never_follows_and_forgetting_leaves_none() {
+    let mut stage = Stage::level();
+    let create = |desk: intent::backups::Desk<'_>, id: &str| {
+        intent::create_keyspace(desk.state, &"live".parse().unwrap(), None, id, desk.now)
+    };
+    assert!(
+        stage
+            .at_desk(create)
+            .unwrap_err()
+            .contains("follows an old server")
+    );
+    stage
+        .at_desk(|desk, id| desk.forget_following(&set_name(0), id))
+        .unwrap();
+    assert!(stage.core.state().keyspaces.is_empty());
+    stage.at_desk(create).unwrap();
+    let refusal = stage
+        .at_desk(|desk, id| desk.follow(&asked(None), id))
+        .unwrap_err();
+    assert!(refusal.contains("holds keyspace live"), "{refusal}");
+}
+
+#[test]
+fn only_agents_are_told_the_password() {
+    let stage = Stage::level();
+    let (state, desired) = (stage.core.state(), stage.core.desired(&alias(1)).unwrap());
+    assert_eq!(desired.follow.as_ref().unwrap().password.0, PASSWORD);
+    assert!(!format!("{state:?}{desired:?}").contains(PASSWORD));
+    assert_eq!(desired.without_secrets().follow.unwrap().password.0, "");
+    let record = command::RecordValue::Follow(state.follows[&set_name(0)].value.clone());
+    let shown = prost::Message::encode_to_vec(&record.without_secrets().into_wire());
+    assert!(!String::from_utf8_lossy(&shown).contains(PASSWORD));
+}

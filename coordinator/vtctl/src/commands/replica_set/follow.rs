@@ -1,0 +1,299 @@
+//! `vtctl replica-set create --follow`, `open` and `forget`.
+
+use std::{
+    path::PathBuf,
+    time::{Duration, Instant},
+};
+
+use vt_proto::{
+    follow::{Follow, Password},
+    gtid::{GtidSet, GtidSource},
+    ids::{KeyspaceName, ReplicaSetName},
+    topology::Endpoint,
+    wire::{EndFollowingRequest, FollowServerRequest},
+};
+
+use super::{fetch, fetch_one, old_server::OldServer};
+use crate::{
+    cli::Global,
+    client::{Client, request_id},
+    commands::{Written, keyspace::import},
+    dump::{Made, Survey},
+    failure::{Failure, Kind},
+    import::Replicas,
+    local::login::Login,
+    login, output, password,
+    progress::Progress,
+    views::{replica_set::ReplicaSet, tablet::Tablet},
+};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// Each tablet copies the whole server, one after the other.
+const FOLLOW_TIMEOUT: Duration = Duration::from_secs(24 * 3_600);
+/// The application is stopped meanwhile: whoever waits longer wants to decide anew.
+const OPEN_TIMEOUT: Duration = Duration::from_secs(120);
+/// A tablet whose trouble lasts so long will not get over it by itself.
+const TROUBLE_TIME_MAX: Duration = Duration::from_secs(30);
+/// MySQL gives one copy at a time, and refuses the other tablets with this error meanwhile.
+const OTHER_COPY: &str = "Too many concurrent clone";
+
+#[derive(Debug, clap::Args)]
+#[command(after_help = "\
+Examples:
+  vtctl replica-set create main --follow db1:3306 --source-user mover
+  vtctl replica-set create main --follow db1:3306 --source-user mover --dump shop.sql --database shop")]
+pub struct Arguments {
+    /// As the agents' configuration names it; it must have no keyspaces
+    name: ReplicaSetName,
+    /// The server, as this machine and the tablets reach it
+    #[arg(long, value_name = "HOST:PORT")]
+    follow: String,
+    /// An account there with SELECT, REPLICATION SLAVE, REPLICATION CLIENT and, for CLONE, BACKUP_ADMIN
+    #[arg(long, value_name = "USER")]
+    source_user: String,
+    /// A file whose first line is its password [default: asked for, or read from standard input]
+    #[arg(long, value_name = "FILE")]
+    source_password_file: Option<PathBuf>,
+    /// Reach the server in plain text
+    #[arg(long)]
+    no_source_tls: bool,
+    /// A database to follow; may be given several times [default: all that have tables]
+    #[arg(long, value_name = "NAME")]
+    database: Vec<String>,
+    /// Begin with this dump, which must name its place in the binary log [default: a CLONE of the server]
+    #[arg(long, value_name = "FILE")]
+    dump: Vec<PathBuf>,
+    /// Do not wait until the tablets follow
+    #[arg(long)]
+    no_wait: bool,
+    #[command(flatten, next_help_heading = "How the dump is imported")]
+    loading: import::Loading,
+}
+
+pub async fn create(
+    arguments: &Arguments,
+    client: &mut Client,
+    global: &Global,
+) -> anyhow::Result<()> {
+    let name = arguments.name.as_str();
+    let before = fetch(client, "")
+        .await?
+        .into_iter()
+        .find(|it| it.name == name);
+    let mut follow = checked(arguments, before.as_ref()).await?;
+    send(client, &follow).await?;
+    let known = fetch_one(client, name).await?.follows;
+    if let Some(known) = known.filter(|it| it.loading) {
+        for database in follow.databases.clone() {
+            if !known.loaded.contains(&database.to_string()) {
+                import::database(
+                    (&database, &arguments.dump),
+                    &arguments.loading,
+                    client,
+                    global,
+                )
+                .await?;
+            }
+            follow.loaded.push(database);
+            send(client, &follow).await?;
+        }
+        let mut replicas = Replicas {
+            client,
+            sets: vec![name.to_owned()],
+            lag_max: Duration::MAX,
+            patience: global.timeout_or(OPEN_TIMEOUT),
+        };
+        follow.base = replicas.wait_for_all(&mut Survey::default()).await?;
+        send(client, &follow).await?;
+    }
+    let set = match arguments.no_wait {
+        true => fetch_one(client, name).await?,
+        false => until_following(client, name, global.timeout_or(FOLLOW_TIMEOUT)).await?,
+    };
+    output::print(global.output, &set, ReplicaSet::text)
+}
+
+/// What is asked for, if the server and the dump will do.
+async fn checked(arguments: &Arguments, set: Option<&ReplicaSet>) -> anyhow::Result<Follow> {
+    let usage = |error: anyhow::Error| Failure::new(Kind::Usage, format!("{error:#}"));
+    let (host, port) = login::host_and_port(&arguments.follow)?;
+    let made = (!arguments.dump.is_empty()).then(|| Made::of(&arguments.dump));
+    let made = made.transpose().map_err(usage)?;
+    let source = password::Source::of(arguments.source_password_file.clone());
+    let login = Login {
+        user: arguments.source_user.clone(),
+        password: password::read(&source, false)?,
+        host,
+        port,
+    };
+    let server = OldServer::ask(&login, !arguments.no_source_tls).await?;
+    let mut databases = match (
+        &arguments.database[..],
+        set.and_then(|it| it.follows.as_ref()),
+    ) {
+        ([], Some(known)) => known.databases.clone(),
+        ([], None) => server.databases(),
+        (named, _) => named.to_vec(),
+    };
+    databases.sort();
+    databases.dedup();
+    let tablets = set.iter().flat_map(|it| &it.tablets);
+    let versions =
+        Vec::from_iter(tablets.filter_map(|it| it.report.as_ref()?.mysql_version.clone()));
+    let obstacles = server.obstacles(&databases, made.as_ref(), &versions);
+    if !obstacles.is_empty() {
+        let what = format!(
+            "{} cannot be followed:\n  {}",
+            arguments.follow,
+            obstacles.join("\n  ")
+        );
+        return Err(Failure::new(Kind::Refused, what).into());
+    }
+    let keyspace = |name: &String| {
+        name.parse::<KeyspaceName>().map_err(|error| {
+            Failure::new(Kind::Refused, error).next("name the other databases with --database")
+        })
+    };
+    Ok(Follow {
+        set: arguments.name.clone(),
+        id: GtidSource::from_bytes(rand::random(), "")?
+            .uuid()
+            .to_owned(),
+        source: Endpoint {
+            host: login.host,
+            port,
+        },
+        user: login.user,
+        password: Password(login.password),
+        tls: !arguments.no_source_tls,
+        databases: databases.iter().map(keyspace).collect::<Result<_, _>>()?,
+        dump: made.and_then(|it| server.position(&it).cloned()),
+        loaded: Vec::new(),
+        base: GtidSet::new(),
+    })
+}
+
+async fn send(client: &mut Client, follow: &Follow) -> Result<(), Failure> {
+    let request = FollowServerRequest {
+        follow: Some(follow.clone().into()),
+        request_id: request_id(),
+    };
+    let sent = client.call(request, |mut admin, it| async move {
+        admin.follow_server(it).await
+    });
+    sent.await.map(drop)
+}
+
+fn in_the_way(set: &ReplicaSet) -> String {
+    let all = set.follows.iter().flat_map(|it| it.in_the_way.clone());
+    Vec::from_iter(all).join("; ")
+}
+
+fn late(set: &ReplicaSet, what: &str) -> Failure {
+    Failure::new(
+        Kind::Failed,
+        format!("{} {what}: {}", set.name, in_the_way(set)),
+    )
+    .next(format!(
+        "the tablets go on trying; `vtctl replica-set show {}` says how far they are",
+        set.name
+    ))
+}
+
+async fn until_following(
+    client: &mut Client,
+    name: &str,
+    limit: Duration,
+) -> Result<ReplicaSet, Failure> {
+    let (began, mut progress) = (Instant::now(), Progress::quietly());
+    let mut was_well = began;
+    loop {
+        let set = fetch_one(client, name).await?;
+        let Some(follows) = &set.follows else {
+            return Err(Failure::new(
+                Kind::Refused,
+                format!("{name} follows no server any more"),
+            ));
+        };
+        let is_following = |it: &Tablet| {
+            let replication = it.report.as_ref().and_then(|it| it.replication.as_ref());
+            it.replicates()
+                && replication.is_some_and(|it| it.source.as_ref() == Some(&follows.server))
+        };
+        if set.tablets.len() > set.acks as usize && set.tablets.iter().all(is_following) {
+            return Ok(set);
+        }
+        let is_troubled = |it: &Tablet| {
+            it.trouble()
+                .is_some_and(|why| !why.contains(OTHER_COPY) && why.contains("error"))
+        };
+        if !set.tablets.iter().any(is_troubled) {
+            was_well = Instant::now();
+        }
+        if began.elapsed() > limit || was_well.elapsed() > TROUBLE_TIME_MAX {
+            return Err(late(&set, "does not follow yet"));
+        }
+        progress.count(&in_the_way(&set));
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
+async fn end(client: &mut Client, name: &str, forget: bool) -> Result<Written, Failure> {
+    let request = EndFollowingRequest {
+        replica_set: name.to_owned(),
+        forget,
+        request_id: request_id(),
+    };
+    let sent = client.call(request, |mut admin, it| async move {
+        admin.end_following(it).await
+    });
+    sent.await.map(|it| Written {
+        revision: it.revision,
+    })
+}
+
+pub async fn open(name: &str, client: &mut Client, global: &Global) -> anyhow::Result<()> {
+    let deadline = Instant::now() + global.timeout_or(OPEN_TIMEOUT);
+    let mut progress = Progress::quietly();
+    let set = loop {
+        let set = fetch_one(client, name).await?;
+        let is_late = Instant::now() > deadline;
+        match &set.follows {
+            None if set.serving && set.phase == "stable" => break set,
+            None if is_late => {
+                let what = format!("{name} has left the old server and has no primary yet");
+                let next = format!(
+                    "keep the old server read-only; `vtctl replica-set show {name}` says why"
+                );
+                return Err(Failure::new(Kind::Failed, what).next(next).into());
+            }
+            None => progress.step("choosing the primary"),
+            Some(_) if is_late => return Err(late(&set, "is not open").into()),
+            Some(it) if it.in_the_way.is_empty() => match end(client, name, false).await {
+                // The coordinators look again, and may know more by now.
+                Err(failure) if failure.message.contains("cannot open") => {
+                    progress.step(&failure.message)
+                }
+                ended => drop(ended?),
+            },
+            Some(_) => progress.step(&in_the_way(&set)),
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    };
+    drop(progress);
+    output::print(global.output, &set, |set| {
+        format!(
+            "{name} is open, with {} as primary",
+            output::or_dash(set.primary.as_ref())
+        )
+    })
+}
+
+pub async fn forget(name: &str, client: &mut Client, global: &Global) -> anyhow::Result<()> {
+    let written = end(client, name, true).await?;
+    output::print(global.output, &written, |_| {
+        format!(
+            "{name} follows no server any more, and its keyspaces are forgotten; their tables stay where they are"
+        )
+    })
+}

@@ -1,0 +1,268 @@
+//! What a server that is to be followed says of itself, and whether that will do.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use mysql_async::{Conn, DriverError, OptsBuilder, SslOpts, prelude::Queryable as _};
+use vt_proto::{follow::Position, gtid::GtidSet};
+
+use crate::{
+    dump::Made,
+    failure::{Failure, Kind},
+    local::login::Login,
+};
+
+const ASK_TIME_MAX: Duration = Duration::from_secs(30);
+const VARIABLES: &str = "SHOW GLOBAL VARIABLES WHERE Variable_name IN \
+    ('version', 'log_bin', 'binlog_format', 'gtid_mode', 'lower_case_table_names', 'clone_buffer_size')";
+const TABLES: &str = "SELECT table_schema, table_name, engine FROM information_schema.tables WHERE table_type = 'BASE TABLE' \
+    AND table_schema NOT IN ('mysql', 'sys', 'performance_schema', 'information_schema', 'vitrail')";
+
+#[derive(Clone, Debug, Default)]
+pub struct OldServer {
+    variables: BTreeMap<String, String>,
+    /// What the account may do, as SHOW GRANTS says it.
+    grants: String,
+    /// Database, name and engine.
+    tables: Vec<(String, String, Option<String>)>,
+}
+
+impl OldServer {
+    pub async fn ask(login: &Login, tls: bool) -> Result<Self, Failure> {
+        let address = format!("{}:{}", login.host, login.port);
+        let asking = async {
+            // As the tablets do: encrypted, and no certificate is verified.
+            let unverified = SslOpts::default()
+                .with_danger_accept_invalid_certs(true)
+                .with_danger_skip_domain_validation(true);
+            let options =
+                OptsBuilder::from_opts(login.options(None)).ssl_opts(tls.then_some(unverified));
+            let mut conn = Conn::new(options).await?;
+            let mut variables: BTreeMap<String, String> =
+                conn.query(VARIABLES).await?.into_iter().collect();
+            if variables.get("gtid_mode").is_some_and(|it| it == "ON") {
+                // SHOW VARIABLES would cut a long one.
+                variables.extend(
+                    conn.query::<(String, String), _>(
+                        "SELECT 'gtid_executed', @@global.gtid_executed",
+                    )
+                    .await?,
+                );
+            }
+            let server = Self {
+                variables,
+                grants: conn.query::<String, _>("SHOW GRANTS").await?.join("\n"),
+                tables: conn.query(TABLES).await?,
+            };
+            conn.disconnect().await.map(|()| server)
+        };
+        match tokio::time::timeout(ASK_TIME_MAX, asking).await {
+            Ok(Ok(server)) => Ok(server),
+            Ok(Err(mysql_async::Error::Server(error))) => Err(Failure::new(
+                Kind::Refused,
+                format!("the server at {address} refuses: {error}"),
+            )
+            .next("check --source-user and its password")),
+            Ok(Err(mysql_async::Error::Driver(DriverError::NoClientSslFlagFromServer))) => {
+                Err(Failure::new(
+                    Kind::Refused,
+                    format!("the server at {address} offers no TLS"),
+                )
+                .next("switch it on there, or accept plain text with --no-source-tls"))
+            }
+            Ok(Err(error)) => Err(Failure::new(
+                Kind::Unreachable,
+                format!("no MySQL at {address}: {error}"),
+            )),
+            Err(_) => Err(Failure::new(
+                Kind::Unreachable,
+                format!("no answer from {address} in time"),
+            )),
+        }
+    }
+
+    fn variable(&self, name: &str) -> &str {
+        self.variables.get(name).map_or("", String::as_str)
+    }
+
+    /// Those that have a table.
+    pub fn databases(&self) -> Vec<String> {
+        let mut names: Vec<String> = self.tables.iter().map(|(name, ..)| name.clone()).collect();
+        names.sort();
+        names.dedup();
+        names
+    }
+
+    /// Where following begins behind this dump.
+    pub fn position<'a>(&self, made: &'a Made) -> Option<&'a Position> {
+        match self.variable("gtid_mode") {
+            "ON" => made.gtids.as_ref(),
+            _ => made.file.as_ref(),
+        }
+    }
+
+    /// What keeps tablets of these versions from following these databases, from a dump or else by CLONE.
+    pub fn obstacles(
+        &self,
+        databases: &[String],
+        dump: Option<&Made>,
+        versions: &[String],
+    ) -> Vec<String> {
+        let (version, mode) = (self.variable("version"), self.variable("gtid_mode"));
+        if version.contains("MariaDB") {
+            return vec![
+                "MySQL cannot replicate from MariaDB: stop writes and use `vtctl keyspace import`"
+                    .to_owned(),
+            ];
+        }
+        let mut all = Vec::new();
+        let mut unless = |is_well: bool, why: String| all.extend((!is_well).then_some(why));
+        unless(
+            self.variable("log_bin") == "ON" && self.variable("binlog_format") == "ROW",
+            "its binary log is off or not by rows: set log_bin and binlog_format = ROW".to_owned(),
+        );
+        unless(
+            !mode.ends_with("PERMISSIVE"),
+            format!("its gtid_mode is {mode}: finish the change to ON or OFF"),
+        );
+        let clones = dump.is_none().then_some("BACKUP_ADMIN");
+        for right in ["REPLICATION SLAVE", "REPLICATION CLIENT"]
+            .into_iter()
+            .chain(clones)
+        {
+            let has = self.grants.contains(right) || self.grants.contains("ALL PRIVILEGES ON *.*");
+            unless(
+                has,
+                format!("the account lacks a right: GRANT {right} ON *.*"),
+            );
+        }
+        let known = self.databases();
+        unless(
+            !databases.is_empty(),
+            "the account sees no table: GRANT SELECT on the databases".to_owned(),
+        );
+        for name in databases {
+            unless(
+                known.contains(name),
+                format!(
+                    "the account sees no table in a database {name}: check the name, and GRANT SELECT on it"
+                ),
+            );
+        }
+        for ours in versions {
+            unless(
+                series(ours) >= series(version),
+                format!(
+                    "it runs MySQL {version}, which tablets with the older {ours} cannot follow: upgrade them"
+                ),
+            );
+        }
+        all.extend(match dump {
+            Some(made) => self.against_dump(made),
+            None => self.against_clone(databases, versions),
+        });
+        all.dedup();
+        all
+    }
+
+    fn against_dump(&self, made: &Made) -> Option<String> {
+        let executed = self.variable("gtid_executed").parse::<GtidSet>().ok();
+        match (self.position(made), executed) {
+            (None, _) => Some(
+                "the dump does not say where in the binary log it was made: use mysqldump --single-transaction --source-data=2, \
+                 without --set-gtid-purged=OFF"
+                    .to_owned(),
+            ),
+            (Some(Position::Gtids(dumped)), Some(executed)) if !executed.contains(dumped) => {
+                Some("the dump has transactions that this server lacks: name the server that it was made of".to_owned())
+            }
+            _ => None,
+        }
+    }
+
+    fn against_clone(&self, databases: &[String], versions: &[String]) -> Option<String> {
+        let version = self.variable("version");
+        let mut tables = self
+            .tables
+            .iter()
+            .filter(|(name, ..)| databases.contains(name));
+        let other = tables.find(|(.., engine)| engine.as_deref() != Some("InnoDB"));
+        let why = if self.variable("gtid_mode") != "ON" {
+            "it has no GTIDs, which CLONE needs here".to_owned()
+        } else if let Some(ours) = versions.iter().find(|it| series(it) != series(version)) {
+            format!("MySQL {ours} copies no data of a MySQL {version}")
+        } else if let Some((database, table, _)) = other {
+            format!("CLONE would leave {database}.{table} empty, which is not InnoDB")
+        } else if self.variable("lower_case_table_names") != "0" {
+            "its lower_case_table_names is not 0, and a copy keeps that".to_owned()
+        } else if self.variable("clone_buffer_size").is_empty() {
+            "it cannot be copied before INSTALL PLUGIN clone SONAME 'mysql_clone.so'".to_owned()
+        } else {
+            return None;
+        };
+        Some(format!("{why}: a dump (--dump) does without"))
+    }
+}
+
+/// 8.4 of 8.4.2-log.
+fn series(version: &str) -> Vec<u32> {
+    let numbers = version.split('.').take(2);
+    numbers.filter_map(|it| it.parse().ok()).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const UUID: &str = "aaaaaaaa-0000-0000-0000-000000000000";
+
+    #[test]
+    fn what_is_in_the_way_is_told_before_anything_changes() {
+        let dump = |last: u32| Made {
+            file: None,
+            gtids: Some(Position::Gtids(format!("{UUID}:1-{last}").parse().unwrap())),
+        };
+        for (setting, dump, expected) in [
+            ("", None, ""),
+            ("", Some(dump(9)), ""),
+            ("", Some(dump(11)), "this server lacks"),
+            ("", Some(Made::default()), "--source-data=2"),
+            ("gtid_mode=OFF", Some(dump(9)), "--source-data=2"),
+            ("gtid_mode=OFF", None, "no GTIDs"),
+            ("gtid_mode=ON_PERMISSIVE", None, "finish the change"),
+            ("binlog_format=MIXED", Some(dump(9)), "binlog_format = ROW"),
+            ("version=5.7.44-log", Some(dump(9)), ""),
+            ("version=8.0.40", None, "copies no data"),
+            ("version=9.1.0", Some(dump(9)), "cannot follow"),
+            ("version=10.11.6-MariaDB", None, "MariaDB"),
+            ("clone_buffer_size=", None, "INSTALL PLUGIN"),
+            ("engine=MyISAM", None, "shop.t empty"),
+            ("engine=MyISAM", Some(dump(9)), ""),
+            (
+                "grants=REPLICATION SLAVE, REPLICATION CLIENT",
+                None,
+                "GRANT BACKUP_ADMIN",
+            ),
+        ] {
+            let settings = format!(
+                "version=8.4.2;log_bin=ON;binlog_format=ROW;gtid_mode=ON;gtid_executed={UUID}:1-10;lower_case_table_names=0;\
+                 clone_buffer_size=1;engine=InnoDB;grants=ALL PRIVILEGES ON *.*;{setting}"
+            );
+            let pairs = settings.split(';').filter_map(|it| it.split_once('='));
+            let variables: BTreeMap<String, String> = pairs
+                .map(|(name, value)| (name.into(), value.into()))
+                .collect();
+            let server = OldServer {
+                grants: variables["grants"].clone(),
+                tables: vec![("shop".into(), "t".into(), Some(variables["engine"].clone()))],
+                variables,
+            };
+            let found = server
+                .obstacles(&server.databases(), dump.as_ref(), &["8.4.5".into()])
+                .join("\n");
+            assert!(
+                found.contains(expected) && found.is_empty() == expected.is_empty(),
+                "{setting}: {found}"
+            );
+        }
+    }
+}
