@@ -2,11 +2,11 @@
 # Every target honours CARGO_TARGET_DIR (default: target) and VT_MYSQL_PREFIX (see install-mysql).
 
 .DEFAULT_GOAL := help
-.PHONY: help demo demo-stop run build build-tools test test-long versions upgrade-mysql upgrade-test check sim judge bench bench-coordinator bench-failover bench-sharding bench-backup restore-test streams-test suites chaos soak router-soak fire fuzz hosts-test install-mysql
+.PHONY: help demo demo-stop run build build-tools test test-long versions upgrade-mysql upgrade-test check sim judge bench bench-coordinator bench-failover bench-sharding bench-backup restore-test streams-test suites chaos soak router-soak fire fuzz hosts-test install-mysql follow-test bench-import
 
 scripts := tests/scripts
 # What measures, and what runs for long, takes the optimised programs.
-bench bench-sharding bench-failover suites chaos soak router-soak fire hosts-test: export VT_BIN_DIR ?= $(abspath $(or $(CARGO_TARGET_DIR),target)/release)
+bench bench-import bench-sharding bench-failover suites chaos soak router-soak fire hosts-test: export VT_BIN_DIR ?= $(abspath $(or $(CARGO_TARGET_DIR),target)/release)
 
 help: ## this list
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-18s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -73,6 +73,12 @@ restore-test: ## a table, a tablet, a replica set and a wiped cluster come back 
 
 streams-test: ## mysqlbinlog, a plain mysqld and Debezium read the binary log through failovers and a purge
 	$(scripts)/streams-test
+
+follow-test: ## a replica set follows a running MySQL and opens: from a CLONE, from a dump, and without GTIDs
+	$(scripts)/run-tests --run-ignored all -E 'binary(cluster) & test(/^follow::|^import::late/)'
+
+bench-import: build ## MIB=2048: `vtctl keyspace import` beside the mysql client into a plain server with a semi-sync replica
+	tests/bench/import $(or $(MIB),2048)
 
 suites: build ## SUITES="": clients' own test suites through the router and directly, failures compared; figures into target/bench
 	tests/suites/run $(SUITES)

@@ -2,6 +2,7 @@
 
 pub mod data;
 pub mod local;
+pub mod plain;
 pub mod view;
 
 pub use vtctl::{local::login, writer};

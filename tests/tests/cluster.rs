@@ -22,8 +22,12 @@ use vt_tests::cluster::{
 mod alone;
 #[path = "cluster/backups.rs"]
 mod backups;
+#[path = "cluster/databases.rs"]
+mod databases;
 #[path = "cluster/disk.rs"]
 mod disk;
+#[path = "cluster/follow.rs"]
+mod follow;
 #[path = "cluster/import.rs"]
 mod import;
 #[path = "cluster/lost_acker.rs"]

@@ -71,6 +71,8 @@ pub struct Report {
 pub struct Replication {
     pub io: String,
     pub sql: String,
+    #[serde(default)]
+    pub lag_ms: Option<u64>,
 }
 
 impl Report {

@@ -5,11 +5,14 @@ use std::{fs, time::Duration};
 use anyhow::{Context as _, ensure};
 use mysql_async::prelude::Queryable as _;
 use vt_tests::{
-    cluster::local::{LocalCluster, kill_now},
+    cluster::{
+        local::{LocalCluster, kill_now},
+        view::{Overview, Tablet},
+    },
     tidy::root,
 };
 
-use super::{KEYSPACE, on_a_cluster, primary};
+use super::{KEYSPACE, databases, on_a_cluster, primary};
 
 /// Without a key, so that a row that is loaded twice would stay.
 const ROWS: u64 = 24_000;
@@ -24,6 +27,29 @@ async fn dumps_come_whole_through_interruptions_and_the_console_shows_it() -> an
             .context("an interrupted import")?;
         // By now the cluster has shards and a failover to show.
         super::on_call::sees_and_acts(cluster).await
+    })
+    .await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "takes minutes: make follow-test"]
+async fn late_replicas_events_and_databases_are_seen_to() -> anyhow::Result<()> {
+    on_a_cluster(async |cluster| {
+        paused(cluster).await.context("a late replica")?;
+        databases::import_events(cluster).await.context("events")?;
+        interrupted(cluster).await.context("a failover")?;
+        let moved = databases::events_run_on_the_primary_alone(cluster).await;
+        moved.context("events after a failover")?;
+        let sharded = [
+            "keyspace",
+            "create",
+            "Far-Apart",
+            "--sharded",
+            "--shards",
+            "2",
+        ];
+        cluster.vtctl(&sharded).await?;
+        databases::are_made_and_dropped_by_sql(cluster).await
     })
     .await
 }
@@ -145,6 +171,58 @@ async fn sharded(cluster: &LocalCluster) -> anyhow::Result<()> {
     .await?;
     let ids = ask(cluster, "Far-Apart", "SELECT id FROM customer ORDER BY id").await?;
     ensure!(ids == "1 2 7 8", "{ids}");
+    Ok(())
+}
+
+/// A replica that cannot apply holds the rows back, and gets them all afterwards.
+async fn paused(cluster: &LocalCluster) -> anyhow::Result<()> {
+    let overview = cluster.overview().await?;
+    let first = primary(&overview).0;
+    let late = overview
+        .agents()
+        .filter_map(|it| it.tablet.clone())
+        .find(|it| *it != first);
+    let late = late.context("a replica")?;
+    let mut locker = mysql_async::Conn::new(cluster.admin(&late, KEYSPACE)?).await?;
+    ask(cluster, KEYSPACE, "CREATE TABLE held (n INT)").await?;
+    databases::until("the table is locked", async || {
+        Ok(locker.query_drop("LOCK TABLES held READ").await.is_ok())
+    })
+    .await?;
+    ask(cluster, KEYSPACE, "INSERT INTO held VALUES (1)").await?;
+    let is_late = |it: &Tablet| {
+        it.report
+            .as_ref()
+            .and_then(|it| it.replication.as_ref()?.lag_ms)
+            > Some(1_000)
+    };
+    let lags = |it: &Overview| {
+        it.replica_set
+            .iter()
+            .flat_map(|it| &it.tablets)
+            .any(is_late)
+    };
+    cluster.wait("lag", lags).await?;
+    let file = cluster.dir().join("paused.sql").display().to_string();
+    fs::write(
+        &file,
+        "CREATE TABLE paused (n INT); INSERT INTO paused VALUES (1), (2);",
+    )?;
+    let count = async || ask(cluster, KEYSPACE, "SELECT COUNT(*) FROM paused").await;
+    let release = async {
+        databases::until("the table is made", async || Ok(count().await.is_ok())).await?;
+        // Time for a loader that would not pause; one that does passes however slow the machine is.
+        tokio::time::sleep(Duration::from_secs(2)).await;
+        ensure!(
+            count().await? == "0",
+            "rows are loaded beside a late replica"
+        );
+        Ok(locker.query_drop("UNLOCK TABLES").await?)
+    };
+    let import = ["keyspace", "import", KEYSPACE, &file, "--max-lag", "1"];
+    tokio::try_join!(cluster.vtctl(&import), release)?;
+    let rows: Vec<u8> = locker.query("SELECT n FROM paused").await?;
+    ensure!(rows == [1, 2], "{late} has {rows:?}");
     Ok(())
 }
 

@@ -1,0 +1,240 @@
+//! A replica set follows a server that is being written to, loses a mysqld on the way, and opens with the same rows.
+
+use std::{fs, time::Duration};
+
+use anyhow::{Context as _, ensure};
+use mysql_async::{Conn, prelude::Queryable as _};
+use tokio::sync::oneshot;
+use vt_tests::{
+    cluster::{
+        local::{LocalCluster, REPLICA_SET, kill_now},
+        plain::PlainServer,
+        view::Overview,
+    },
+    tidy::root,
+};
+
+use super::{databases::until, primary};
+
+const PASSWORD: &str = "it's a \\ Secret-1";
+const WITH_GTIDS: [&str; 2] = ["--gtid-mode=ON", "--enforce-gtid-consistency=ON"];
+const SHOP: &str = "oldshop";
+/// `tick` has no key, so that a row that is applied twice would stay.
+const CONTENTS: &str = "SELECT CONCAT_WS(' ', (SELECT COUNT(*) FROM oldshop.tick), (SELECT SUM(n) FROM oldshop.tick), \
+    (SELECT GROUP_CONCAT(name ORDER BY id) FROM oldshop.customer), (SELECT COUNT(*) FROM oldshop.later), (SELECT COUNT(*) FROM oldshop.beat))";
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "takes minutes: make follow-test"]
+async fn a_set_follows_from_a_clone() -> anyhow::Result<()> {
+    moves_in(&WITH_GTIDS, false).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "takes minutes: make follow-test"]
+async fn a_set_follows_from_a_dump() -> anyhow::Result<()> {
+    moves_in(&WITH_GTIDS, true).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "takes minutes: make follow-test"]
+async fn a_set_follows_a_server_without_gtids() -> anyhow::Result<()> {
+    moves_in(&["--gtid-mode=OFF"], true).await
+}
+
+async fn moves_in(options: &[&str], by_dump: bool) -> anyhow::Result<()> {
+    let (cluster, old) = (
+        LocalCluster::up().await?,
+        PlainServer::start(options).await?,
+    );
+    let played = async {
+        let mut writer = furnish(&old).await?;
+        let (stop, mut stopped) = oneshot::channel::<()>();
+        let writing = tokio::spawn(async move {
+            for n in
+                (1..).take_while(|_| stopped.try_recv() == Err(oneshot::error::TryRecvError::Empty))
+            {
+                writer
+                    .query_drop(format!(
+                        "INSERT INTO oldshop.tick VALUES ({n}); INSERT INTO other.t VALUES ({n})"
+                    ))
+                    .await?;
+                tokio::time::sleep(Duration::from_millis(5)).await;
+            }
+            anyhow::Ok(())
+        });
+        begin(&cluster, &old, by_dump).await?;
+        meanwhile(&cluster, &old).await?;
+        drop(stop);
+        writing.await??;
+        open(&cluster, &old).await
+    };
+    let result = played.await;
+    if result.is_err() {
+        cluster.show_logs().await;
+    }
+    result
+}
+
+async fn furnish(old: &PlainServer) -> anyhow::Result<Conn> {
+    let mut session = old.root().await?;
+    session.query_drop("CREATE DATABASE oldshop").await?;
+    let dump = fs::read_to_string(root().join("docs/examples/old-shop.sql"))?;
+    let lines = dump.lines().filter(|it| !it.contains("GTID_PURGED"));
+    let file = tempfile::NamedTempFile::new()?;
+    fs::write(&file, Vec::from_iter(lines).join("\n"))?;
+    ensure!(
+        old.client("mysql")?
+            .arg(SHOP)
+            .stdin(file.reopen()?)
+            .status()?
+            .success()
+    );
+    let password = PASSWORD.replace('\\', "\\\\").replace('\'', "''");
+    for statement in [
+        "INSTALL PLUGIN clone SONAME 'mysql_clone.so'",
+        "ALTER TABLE oldshop.visit ENGINE = InnoDB, ROW_FORMAT = DYNAMIC",
+        "CREATE TABLE oldshop.tick (n INT)",
+        "CREATE TABLE oldshop.beat (n INT)",
+        "CREATE EVENT oldshop.beats ON SCHEDULE EVERY 1 SECOND DO INSERT INTO oldshop.beat VALUES (1)",
+        "CREATE DATABASE other",
+        "CREATE TABLE other.t (n INT)",
+        &format!("CREATE USER mover IDENTIFIED BY '{password}'"),
+        "GRANT SELECT, REPLICATION SLAVE, REPLICATION CLIENT, BACKUP_ADMIN ON *.* TO mover",
+    ] {
+        session.query_drop(statement).await?;
+    }
+    Ok(session)
+}
+
+async fn begin(cluster: &LocalCluster, old: &PlainServer, by_dump: bool) -> anyhow::Result<()> {
+    let file = |name: &str| cluster.dir().join(name).display().to_string();
+    let (secret, dump, address) = (
+        file("secret"),
+        file("shop.sql"),
+        format!("127.0.0.1:{}", old.port),
+    );
+    let mut create = vec![
+        "replica-set",
+        "create",
+        REPLICA_SET,
+        "--follow",
+        &address,
+        "--database",
+        SHOP,
+    ];
+    create.extend(["--source-user", "mover", "--source-password-file", &secret]);
+    if by_dump {
+        let options = [
+            "--single-transaction",
+            "--source-data=2",
+            "--routines",
+            "--events",
+            "--result-file",
+            &dump,
+            SHOP,
+        ];
+        ensure!(old.client("mysqldump")?.args(options).status()?.success());
+        create.extend(["--dump", &dump]);
+    }
+    fs::write(&secret, "wrong")?;
+    let refusal = cluster
+        .vtctl(&create)
+        .await
+        .err()
+        .context("a wrong password is taken")?;
+    ensure!(refusal.to_string().contains("Access denied"), "{refusal}");
+    fs::write(&secret, format!("{PASSWORD}\r\n"))?;
+    cluster.vtctl(&create).await?;
+    cluster
+        .vtctl(&create)
+        .await
+        .context("the same command again")
+        .map(drop)
+}
+
+async fn meanwhile(cluster: &LocalCluster, old: &PlainServer) -> anyhow::Result<()> {
+    let changes = "CREATE TABLE oldshop.later (n INT); INSERT INTO oldshop.later VALUES (1); CREATE USER stranger; FLUSH BINARY LOGS";
+    old.root().await?.query_drop(changes).await?;
+    kill_now(cluster.overview().await?.agent("zone1-101").mysqld_pid)?;
+    let mut client = cluster.routers().await?[0].connect(Some(SHOP)).await?;
+    ensure!(
+        client
+            .query_drop("INSERT INTO tick VALUES (-1)")
+            .await
+            .is_err(),
+        "a client has written"
+    );
+    let early = cluster
+        .vtctl(&["replica-set", "open", REPLICA_SET, "--timeout", "5"])
+        .await;
+    let refusal = early
+        .err()
+        .context("it opens beside a server that writes")?;
+    ensure!(refusal.to_string().contains("takes writes"), "{refusal}");
+    let mut told = cluster
+        .vtctl(&["replica-set", "show", REPLICA_SET, "-o", "json"])
+        .await?;
+    told += &cluster.vtctl(&["topology", "export"]).await?;
+    for process in cluster.overview().await?.processes {
+        told += &fs::read_to_string(process.log)?;
+    }
+    told += &String::from_utf8_lossy(&fs::read(cluster.dir().join("data/zone1-100/last-order"))?);
+    ensure!(!told.contains("Secret-1"), "the password is told");
+    Ok(())
+}
+
+async fn open(cluster: &LocalCluster, old: &PlainServer) -> anyhow::Result<()> {
+    let mut session = old.root().await?;
+    session
+        .query_drop("SET GLOBAL super_read_only = ON")
+        .await?;
+    let level = async || {
+        Ok(cluster
+            .vtctl(&["replica-set", "show", REPLICA_SET])
+            .await?
+            .contains("nothing: "))
+    };
+    until("nothing is in the way", level).await?;
+    let expected: Option<String> = session.query_first(CONTENTS).await?;
+    let aliases = Vec::from_iter(
+        cluster
+            .overview()
+            .await?
+            .agents()
+            .filter_map(|it| it.tablet.clone()),
+    );
+    for alias in &aliases {
+        let found: Option<String> = Conn::new(cluster.admin(alias, SHOP)?)
+            .await?
+            .query_first(CONTENTS)
+            .await?;
+        ensure!(found == expected, "{alias} has {found:?} for {expected:?}");
+    }
+    cluster.vtctl(&["replica-set", "open", REPLICA_SET]).await?;
+    let mut client = cluster.routers().await?[0].connect(Some(SHOP)).await?;
+    client
+        .query_drop("INSERT INTO orders (customer_id, item) VALUES (1, 'new')")
+        .await?;
+    let whole = cluster.wait("two replicas", Overview::is_whole).await?;
+    let (first, epoch) = primary(&whole);
+    kill_now(whole.agent(&first).mysqld_pid)?;
+    cluster
+        .wait("a failover", |it| it.epoch() > epoch && it.is_whole())
+        .await?;
+    let item: Option<String> = client
+        .query_first("SELECT item FROM orders ORDER BY id DESC")
+        .await?;
+    ensure!(item.as_deref() == Some("NEW"), "{item:?}");
+    let beats: Option<u64> = client.query_first("SELECT COUNT(*) FROM beat").await?;
+    until("the event runs", async || {
+        Ok(client.query_first("SELECT COUNT(*) FROM beat").await? > beats)
+    })
+    .await?;
+    let mut stranger = cluster.mysqld(&first).await?;
+    (stranger.user, stranger.password) = ("mover".to_owned(), PASSWORD.to_owned());
+    ensure!(
+        stranger.connect_once(None).await.is_err(),
+        "an account of the old server logs in"
+    );
+    Ok(())
+}
