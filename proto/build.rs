@@ -13,6 +13,7 @@ const FILES: &[&str] = &[
     "agent.proto",
     "routing.proto",
     "session.proto",
+    "inspection.proto",
     "router.proto",
     "admin.proto",
     "oncall.proto",
@@ -47,6 +48,7 @@ fn main() -> Result<(), Box<dyn Error>> {
         .boxed(".vitrail.v1.Report.tasks")
         .boxed(".vitrail.v1.Desired.tasks")
         .boxed(".vitrail.v1.Desired.follow")
+        .boxed(".vitrail.v1.SessionAnswer.inspection")
         .compile_fds(descriptors)?;
     Ok(())
 }

@@ -52,11 +52,12 @@ use crate::{
         kept::KeptOrder,
         report::{TaskLine, Uplink},
         routing::{Publish, RoutingWatch, load},
-        sessions::{Elsewhere, Leader, SessionLink, asking},
+        sessions::{Elsewhere, Leader, asking},
     },
 };
 
 pub mod files;
+mod inspection;
 
 /// The lock's name in the agent's data directory.
 const LOCK_FILE: &str = "agent.lock";
@@ -114,14 +115,11 @@ pub async fn run(config: Config, config_path: PathBuf) -> anyhow::Result<()> {
         let uplink = uplink(&config, handle, arrivals, line.clone());
         tasks.spawn(uplink.run(cancel.clone()));
     }
+    let (registry, own) = (Arc::new(registry), (&config, config_path.as_path()));
+    let inspector = inspection::Inspector::new(own, router.as_ref(), live, registry.clone())?;
+    let link = inspector.into_link(name(&config), &line, questions, router.as_ref());
+    tasks.spawn(link.run(line.way_to_leader(&config), cancel.clone()));
     if let Some(router) = &router {
-        let link = SessionLink {
-            router: name(&config),
-            cluster_id: line.cluster_id.subscribe(),
-            questions,
-            answer: router.answering(),
-        };
-        tasks.spawn(link.run(line.way_to_leader(&config), cancel.clone()));
         let publish = Holder(topology.clone(), news);
         let routing = routing_watch(&config, &line, router, publish, kept);
         tasks.spawn(routing.run(cancel.clone()));

@@ -31,7 +31,7 @@ pub const LIMITS: Limits = Limits {
 
 /// What the pages are made of.
 pub struct Pages {
-    pub registry: Registry,
+    pub registry: Arc<Registry>,
     /// None for a router alone.
     pub reports: Option<watch::Receiver<Option<Arc<Outgoing>>>>,
     /// Whether a leading coordinator listens.
@@ -129,7 +129,7 @@ fn report_rows(report: &Report) -> Vec<(&'static str, String)> {
         ("replica set", report.tablet.replica_set.to_string()),
         (
             "mysqld",
-            format!("{:?}, life {}", report.mysqld, report.incarnation),
+            format!("{}, life {}", report.mysqld, report.incarnation),
         ),
         (
             "serving as primary in epoch",

@@ -3,12 +3,16 @@
 use std::{panic, process};
 
 use anyhow::Context;
-use tracing_subscriber::EnvFilter;
+use tracing_subscriber::{EnvFilter, fmt::writer::MakeWriterExt as _};
+use vt_proto::log_tail::LogTail;
 
 use crate::config::{LogConfig, LogFormat};
 
 /// Unless the filter names it.
 const QUIET: &str = "mysql_async=off";
+
+/// What was logged last.
+pub static TAIL: LogTail = LogTail::new();
 
 /// Starts logging for the whole process; once.
 pub fn start(config: &LogConfig) -> anyhow::Result<()> {
@@ -24,6 +28,7 @@ pub fn start(config: &LogConfig) -> anyhow::Result<()> {
     };
     let builder = tracing_subscriber::fmt()
         .with_env_filter(filter)
+        .with_writer(std::io::stdout.and(|| &TAIL))
         .with_ansi(false);
     let started = match config.format {
         LogFormat::Text => builder.try_init(),

@@ -3,6 +3,7 @@
 //! query: listener -> session -> executor -> pool -> mysqld. It never asks the coordinator anything:
 //! what it knows of the cluster is the snapshot in [`topology::Topology`]. It never decodes rows.
 
+pub mod activity;
 mod buffer;
 mod digests;
 pub mod error;
@@ -299,6 +300,12 @@ impl RouterHandle {
     pub fn answering(&self) -> impl Fn(&SessionQuestion) -> SessionAnswer + Send + use<> {
         let processlist = Arc::clone(&self.shared.processlist);
         move |question| neighbours::answer(&processlist, question)
+    }
+
+    /// What tells the leading coordinator about its work.
+    #[must_use]
+    pub fn watcher(&self) -> activity::Watcher {
+        activity::Watcher::new(Arc::clone(&self.shared))
     }
 
     /// Puts other users in force, for connections that come from now on.

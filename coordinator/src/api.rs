@@ -33,6 +33,7 @@ pub mod records;
 pub mod roles;
 pub mod routers;
 pub mod routing;
+pub mod survey;
 
 mod admission;
 mod coordinators;
@@ -63,6 +64,7 @@ pub fn routes(
     node: &Handle,
     restores: Restores,
     stores: Arc<Stores>,
+    routers: Arc<routers::Routers>,
     stop: &CancellationToken,
 ) -> anyhow::Result<Routes> {
     let streams = Arc::<Streams>::default();
@@ -75,7 +77,7 @@ pub fn routes(
     let uplink = AgentUplinkServer::new(uplink);
     let routing = routing::Watches::new(node.clone(), leadership.clone(), stop.clone());
     let routing = RoutingServer::new(routing);
-    let routers = routers::Links::new(node.clone(), leadership, stop.clone());
+    let routers = routers::Links::new(node.clone(), routers, leadership, stop.clone());
     let routers = RouterLinkServer::new(routers);
     let reflection = tonic_reflection::server::Builder::configure()
         .register_encoded_file_descriptor_set(FILE_DESCRIPTOR_SET)

@@ -21,6 +21,7 @@ use vt_tls::{
 };
 
 use crate::{
+    api::oncall::OnCall,
     api::{self, members::RaftTransport},
     board::Board,
     config::Config,
@@ -122,14 +123,15 @@ impl App {
             self.metrics.clone(),
         )));
         let dialer = Dialer::new(self.config.tls.clone());
-        let board = Arc::new(Board::new(stores.clone(), self.tls));
-        let looking = board
-            .clone()
-            .keep(self.handle.clone(), self.metrics.clone());
-        let _looking = AbortOnDropHandle::new(tokio::spawn(looking));
-        let listen = self.config.http_listen;
-        let console = Console::new(self.handle.clone(), board, listen, dialer.clone());
-        let routes = api::routes(&self.handle, restores, stores, &stop_servers)?;
+        let (on_call, _keepers) = OnCall::start(
+            self.handle.clone(),
+            Board::new(stores.clone(), self.tls),
+            self.metrics.clone(),
+            self.config.http_listen,
+        );
+        let routers = on_call.survey.routers.clone();
+        let console = Console::new(on_call, dialer.clone());
+        let routes = api::routes(&self.handle, restores, stores, routers, &stop_servers)?;
         let routes = console.add_services(routes.add_service(raft.service()));
         let grpc = serve_grpc(self.incoming, routes, stop_servers.clone());
         let grpc = spawn(grpc);

@@ -1,4 +1,4 @@
-//! The leader's findings: made anew each second, with the time since which each is there.
+//! The leader's findings: made anew each second, with the time since which each is there. Beside them, what it has heard of hosts and load.
 
 use std::{
     collections::BTreeMap,
@@ -8,12 +8,16 @@ use std::{
 
 use vt_coordinator_core::{
     command::RecordKey,
-    findings::{Finding, Sight, findings},
+    findings::{Finding, Hosts, Sight, findings},
 };
 use vt_proto::audit::FindingId;
 use vt_tls::live::Live;
 
 use crate::{metrics::Metrics, node::Handle, stores::Stores};
+
+pub mod history;
+
+use history::History;
 
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -52,6 +56,8 @@ pub struct Board {
     /// This member's certificate and CAs. None: plaintext.
     pub tls: Option<Live>,
     last: Mutex<Arc<Found>>,
+    hosts: Mutex<Hosts>,
+    history: Mutex<History>,
 }
 
 impl Board {
@@ -60,11 +66,21 @@ impl Board {
             stores,
             tls,
             last: Mutex::default(),
+            hosts: Mutex::default(),
+            history: Mutex::default(),
         }
     }
 
     fn kept(&self) -> MutexGuard<'_, Arc<Found>> {
         self.last.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub fn hosts(&self) -> MutexGuard<'_, Hosts> {
+        self.hosts.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub fn history(&self) -> MutexGuard<'_, History> {
+        self.history.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// At most a second old.
@@ -84,6 +100,7 @@ impl Board {
                 sight,
                 &|set| self.stores.stock(set),
                 self.tls.as_ref().map(remaining_ms),
+                &self.hosts(),
             ),
             false => Vec::new(),
         };

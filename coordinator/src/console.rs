@@ -1,7 +1,7 @@
 //! The web console. Any coordinator takes a browser's request and lets the leader answer it, from one read of its memory.
 //! Pages are pure functions; a form calls the admin API with the role of whoever is signed in.
 
-use std::{net::SocketAddr, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use tokio::{
     sync::Mutex,
@@ -10,30 +10,29 @@ use tokio::{
 use tonic::{Request, Response, Status, service::Routes};
 use vt_coordinator_core::findings::Sight;
 use vt_proto::wire::{
-    PageRequest, PageResponse,
-    on_call_server::OnCallServer,
+    ActivityView, GetActivityRequest, PageRequest, PageResponse,
+    on_call_server::{OnCall as _, OnCallServer},
     pages_client::PagesClient,
     pages_server::{Pages, PagesServer},
 };
 use vt_tls::role::Role;
 
 use crate::{
-    api::{error, oncall::OnCall},
-    board::Board,
+    api::{error, guard::on_behalf, oncall::OnCall},
     dial::Dialer,
-    node::Handle,
 };
 
 mod act;
 mod ask;
 mod browser;
+mod graph;
 mod pages;
 mod parts;
 #[cfg(test)]
 mod tests;
 mod view;
 
-use view::{View, Visitor};
+use view::{View, Visitor, field};
 
 /// How long a page waits for the leader, and for its turn.
 const PAGE_TIMEOUT: Duration = Duration::from_secs(3);
@@ -48,18 +47,9 @@ pub struct Console {
 }
 
 impl Console {
-    pub fn new(
-        node: Handle,
-        board: Arc<Board>,
-        http_listen: SocketAddr,
-        dialer: Dialer,
-    ) -> Arc<Self> {
+    pub fn new(api: OnCall, dialer: Dialer) -> Arc<Self> {
         Arc::new(Self {
-            api: OnCall {
-                node,
-                board,
-                http_listen,
-            },
+            api,
             dialer,
             turn: Mutex::default(),
         })
@@ -117,6 +107,28 @@ impl Console {
             .map_or(Visitor::Unknown, Visitor::Holder)
     }
 
+    /// What runs at the routers, for the pages that show it.
+    async fn activity(&self, visitor: &Visitor, request: &PageRequest) -> ActivityView {
+        let mut view = ActivityView::default();
+        if matches!(
+            &request.path[..],
+            "/queries" | "/sessions" | "/do/end-session"
+        ) {
+            let asked = Request::new(GetActivityRequest {
+                since_start: field(request, "since") == "start",
+            });
+            let call = async {
+                view = self.api.get_activity(asked).await?.into_inner();
+                Ok(())
+            };
+            // The frame of the page tells a stranger to sign in, and says that nobody leads.
+            if let Ok(peer) = act::peer(visitor, request) {
+                drop(on_behalf(peer, "vitrail.v1.OnCall/GetActivity", "console", call).await);
+            }
+        }
+        view
+    }
+
     async fn answer_here(&self, request: PageRequest) -> Result<PageResponse, Status> {
         let (visitor, mut refusal) = (self.visitor(&request.ticket), None);
         if request.is_post {
@@ -131,6 +143,7 @@ impl Console {
                 Err(status) => refusal = Some(status.message().to_owned()),
             }
         }
+        let activity = self.activity(&visitor, &request).await;
         let turn = timeout(PAGE_TIMEOUT, self.turn.lock()).await;
         let _turn = turn.map_err(|_| Status::unavailable("The console is busy. Try again"))?;
         sleep(PAUSE).await;
@@ -142,6 +155,8 @@ impl Console {
             pages::render(&View {
                 sight: Sight { core, status },
                 found: &board.last(),
+                history: &board.history(),
+                activity: &activity,
                 stock: &|set| board.stores.stock(set),
                 visitor,
                 request: &request,

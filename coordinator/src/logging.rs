@@ -4,9 +4,13 @@ use std::fmt::{self, Write};
 
 use anyhow::Context;
 use slog::{Drain, KV, Level, Logger, Never, OwnedKVList, Record};
-use tracing_subscriber::EnvFilter;
+use tracing_subscriber::{EnvFilter, fmt::writer::MakeWriterExt as _};
+use vt_proto::log_tail::LogTail;
 
 use crate::config::{Config, LogFormat};
+
+/// What was logged last.
+pub static TAIL: LogTail = LogTail::new();
 
 /// Starts logging for the whole process; once.
 pub fn start(config: &Config) -> anyhow::Result<()> {
@@ -16,6 +20,7 @@ pub fn start(config: &Config) -> anyhow::Result<()> {
         .context("the log filter cannot be read")?;
     let builder = tracing_subscriber::fmt()
         .with_env_filter(filter)
+        .with_writer(std::io::stdout.and(|| &TAIL))
         .with_ansi(false);
     let started = match config.log_format {
         LogFormat::Text => builder.try_init(),

@@ -23,6 +23,18 @@ pub enum MysqldState {
     Held { why: String },
 }
 
+impl std::fmt::Display for MysqldState {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Self::Starting => f.write_str("starting"),
+            Self::Running => f.write_str("running"),
+            Self::Unresponsive { since_ms } => write!(f, "unresponsive for {since_ms} ms"),
+            Self::Exited { how } => write!(f, "down: {how}"),
+            Self::Held { why } => write!(f, "kept down: {why}"),
+        }
+    }
+}
+
 /// A replication thread.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ThreadState {

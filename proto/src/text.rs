@@ -17,6 +17,24 @@ pub fn line_of(text: &str, offset: usize) -> usize {
         .count()
 }
 
+/// A mistake of the form `section.key: what` in a TOML file, with the key's line if it stands there plainly.
+pub fn with_line(mistake: &str, toml: &str) -> String {
+    let wanted = mistake.split(':').next().unwrap_or_default();
+    let mut section = String::new();
+    let is_it = |line: &str| {
+        if let Some((name, _)) = line.strip_prefix('[').and_then(|it| it.split_once(']')) {
+            section = format!("{name}.");
+            return name == wanted;
+        }
+        let key = line.split_once('=').map(|(key, _)| key.trim());
+        key.is_some() && wanted.strip_prefix(&section) == key
+    };
+    match toml.lines().map(str::trim).position(is_it) {
+        Some(index) => format!("{mistake} (line {})", index + 1),
+        None => mistake.to_owned(),
+    }
+}
+
 /// A duration as people say it.
 pub fn duration_text(milliseconds: u64) -> String {
     match milliseconds {
@@ -25,6 +43,25 @@ pub fn duration_text(milliseconds: u64) -> String {
         120_000..7_200_000 => format!("{} min", milliseconds / 60_000),
         _ => format!("{} h", milliseconds / 3_600_000),
     }
+}
+
+/// The time of a statement, with a unit that suits it.
+pub fn microseconds_text(microseconds: u64) -> String {
+    match microseconds {
+        0..1_000 => format!("{microseconds} us"),
+        1_000..1_000_000 => format!("{}.{} ms", microseconds / 1_000, microseconds % 1_000 / 100),
+        _ => format!(
+            "{}.{} s",
+            microseconds / 1_000_000,
+            microseconds % 1_000_000 / 100_000
+        ),
+    }
+}
+
+/// How often something happens in a second: only small rates have a fraction.
+pub fn rate_text(per_s: f64) -> String {
+    let digits = usize::from(per_s > 0.0 && per_s < 10.0);
+    format!("{per_s:.digits$}")
 }
 
 /// 80403 is 8.4.3.
@@ -53,4 +90,22 @@ pub fn or_dash<T: ToString>(value: Option<T>) -> String {
         .map(|value| value.to_string())
         .filter(|text| !text.is_empty())
         .unwrap_or_else(|| "-".to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_mistake_gets_the_line_of_its_key() {
+        let toml = "port = 1\n# kind = 1\n[mysqld]\n  port=\"a\"\n[extra]\n";
+        for (mistake, line) in [
+            ("port: no", " (line 1)"),
+            ("mysqld.port: no", " (line 4)"),
+            ("extra: no", " (line 5)"),
+            ("kind: is missing", ""),
+        ] {
+            assert_eq!(with_line(mistake, toml), format!("{mistake}{line}"));
+        }
+    }
 }

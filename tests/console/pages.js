@@ -29,8 +29,8 @@ async function everyPageIsClean(page) {
   const complaints = [];
   page.on("console", (message) => /Content.Security.Policy/.test(message.text()) && complaints.push(message.text()));
   page.on("pageerror", (error) => complaints.push(error.message));
-  const paths = ["", "replica-set/main", "tablet/zone1-100", "keyspaces", `keyspace/${vtctl("keyspace", "list")[0].name}`, "backups", "events"];
-  for (const path of [...paths, "event/5", "users", "coordinators", "findings", "do/switchover?of=main"]) {
+  const paths = ["", "replica-set/main", "tablet/zone1-100", "keyspaces", `keyspace/${vtctl("keyspace", "list")[0].name}`, "queries", "sessions"];
+  for (const path of [...paths, "backups", "events", "event/5", "users", "coordinators", "findings", "do/switchover?of=main"]) {
     assert.equal((await page.goto(`/${path}`)).status(), 200, path);
     await page.evaluate(axe.source);
     for (const [look, [colorScheme, width, rules]] of Object.entries(LOOKS)) {
@@ -72,6 +72,19 @@ async function othersChangeNothing(operator, viewer) {
   assert.ok(!vtctl("doctor").some((it) => it.id === "held"));
 }
 
+// The test of the cluster leaves a session in this statement, and sets VT_SLEEPER.
+async function aSessionIsEnded(operator, viewer) {
+  await operator.goto("/sessions?q=SLEEP(600)");
+  await operator.getByText("'a literal'").waitFor();
+  await viewer.goto("/sessions");
+  assert.match(await viewer.innerText("main"), /runs for/);
+  assert.doesNotMatch(await viewer.content(), /a literal/);
+  await operator.getByRole("link", { name: "End" }).press("Enter");
+  await operator.getByLabel("Reason").fill("it was forgotten");
+  await operator.getByLabel("Reason").press("Enter");
+  await operator.waitForURL("/sessions");
+}
+
 async function main() {
   const name = `browser${process.pid}`;
   const dir = process.env.VT_LOCAL_DIR ?? local.dir;
@@ -81,8 +94,10 @@ async function main() {
   try {
     const operator = await signIn(browser, {});
     await formsWorkWithoutScript(await signIn(browser, { javaScriptEnabled: false }), operator);
-    await othersChangeNothing(operator, await signIn(browser, {}, "--tls-dir", `${dir}/pki/issued/viewer-${name}`));
+    const viewer = await signIn(browser, {}, "--tls-dir", `${dir}/pki/issued/viewer-${name}`);
+    await othersChangeNothing(operator, viewer);
     await everyPageIsClean(operator);
+    if (process.env.VT_SLEEPER) await aSessionIsEnded(operator, viewer);
     console.log("console: all pages and forms are right");
   } finally {
     await browser.close();

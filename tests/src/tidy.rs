@@ -128,7 +128,7 @@ const LAYERS: &[Layers] = &[
             &["stream"],
             &["executor"],
             &["rights"],
-            &["neighbours"],
+            &["neighbours", "activity"],
             &["state"],
             &["pool"],
             &["socket"],

@@ -102,6 +102,19 @@ impl Digests {
         thread
     }
 
+    /// The figures of all statements together.
+    #[must_use]
+    pub fn total(&self) -> Figures {
+        let threads = self.threads.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut sum = Figures::default();
+        for thread in threads.iter() {
+            for digest in thread.lock().digests.values() {
+                sum.add(&digest.figures);
+            }
+        }
+        sum
+    }
+
     /// What ran over all threads, for one user or for all, the most costly first.
     #[must_use]
     pub fn of_user(&self, user: Option<&str>) -> Vec<(Name, Figures)> {
@@ -190,6 +203,20 @@ impl Figures {
         for (sum, more) in self.latencies.iter_mut().zip(other.latencies) {
             *sum = sum.saturating_add(more);
         }
+    }
+
+    /// What was added after an earlier look. `longest` stays that of all time.
+    #[must_use]
+    pub fn since(mut self, before: &Self) -> Self {
+        self.count = self.count.saturating_sub(before.count);
+        self.errors = self.errors.saturating_sub(before.errors);
+        self.rows = self.rows.saturating_sub(before.rows);
+        self.affected_rows = self.affected_rows.saturating_sub(before.affected_rows);
+        self.total = self.total.saturating_sub(before.total);
+        for (now, before) in self.latencies.iter_mut().zip(before.latencies) {
+            *now = now.saturating_sub(before);
+        }
+        self
     }
 
     /// The time within which so many of a hundred ended, up to a quarter of it too long.

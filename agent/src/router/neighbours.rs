@@ -63,8 +63,10 @@ pub fn answer(list: &Processlist, question: &SessionQuestion) -> SessionAnswer {
                 process.kill(what);
             })
         }
-        // Of a newer router, or for the leader.
-        None | Some(What::AlterVschema(_) | What::ChangeKeyspace(_)) => SessionAnswer::default(),
+        // Of a newer router, for the leader, or of the leader.
+        None | Some(What::AlterVschema(_) | What::ChangeKeyspace(_) | What::Inspect(_)) => {
+            SessionAnswer::default()
+        }
     }
 }
 

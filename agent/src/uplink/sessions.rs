@@ -1,9 +1,9 @@
 //! The line of a router to all others, by way of the leading coordinator: what its clients ask about sessions goes up, what those of
-//! others ask comes down.
+//! others ask comes down. The leader's own questions for whoever is on call come this way too, also to an agent without a router.
 //!
 //! It knows nothing of sessions: the router answers.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use tokio::{
     sync::{mpsc, oneshot, watch},
@@ -15,8 +15,8 @@ use tonic::{Status, transport::Channel};
 use vt_proto::{
     topology::Endpoint,
     wire::{
-        RouterMessage, SessionAnswer, SessionAnswers, SessionQuestion,
-        router_link_client::RouterLinkClient, router_message, router_order,
+        Inspect, Inspection, RouterMessage, SessionAnswer, SessionAnswers, SessionQuestion,
+        router_link_client::RouterLinkClient, router_message, router_order, session_question::What,
     },
 };
 use vt_tls::files::TlsFiles;
@@ -35,6 +35,9 @@ const OPEN_TIMEOUT: Duration = Duration::from_secs(1);
 const KEEPALIVE: Duration = Duration::from_secs(5);
 /// Until a stream that ended is opened again over the same connection.
 const PAUSE: Duration = Duration::from_millis(500);
+
+/// Questions of the leader that are worked on. A disk that hangs keeps no more threads than these.
+const INSPECTIONS_MAX: usize = 4;
 
 /// Why nobody was asked, or nobody's answer came.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -123,9 +126,13 @@ pub struct SessionLink<A> {
     pub router: String,
     pub cluster_id: watch::Receiver<String>,
     pub questions: Questions,
-    /// What this router says to the question of another.
-    pub answer: A,
+    /// What this router says to the question of another. None: this agent has no router.
+    pub answer: Option<A>,
+    /// What this agent says to the leader. It may block.
+    pub inspect: Inspector,
 }
+
+pub type Inspector = Arc<dyn Fn(&Inspect) -> Inspection + Send + Sync>;
 
 impl<A: Fn(&SessionQuestion) -> SessionAnswer + Send> SessionLink<A> {
     /// Keeps the line up until cancelled.
@@ -192,13 +199,7 @@ impl<A: Fn(&SessionQuestion) -> SessionAnswer + Send> SessionLink<A> {
             let sent = tokio::select! {
                 order = orders.message() => match order {
                     Ok(Some(order)) => match order.what {
-                        Some(router_order::What::Question(question)) => {
-                            let answer = SessionAnswer {
-                                id: question.id,
-                                ..(self.answer)(&question)
-                            };
-                            self.send(&outbox, router_message::What::Answer(answer))
-                        }
+                        Some(router_order::What::Question(question)) => self.answer(&outbox, &question),
                         Some(router_order::What::Answers(answers)) => {
                             asked.answered(answers);
                             Ok(())
@@ -220,6 +221,37 @@ impl<A: Fn(&SessionQuestion) -> SessionAnswer + Send> SessionLink<A> {
         };
         self.questions.is_connected.send_replace(false);
         ended
+    }
+
+    fn answer(
+        &self,
+        outbox: &mpsc::Sender<RouterMessage>,
+        question: &SessionQuestion,
+    ) -> Result<(), Status> {
+        let id = question.id;
+        let Some(What::Inspect(wanted)) = question.what else {
+            let answer = self.answer.as_ref().map(|answer| answer(question));
+            let answer = SessionAnswer {
+                id,
+                ..answer.unwrap_or_default()
+            };
+            return self.send(outbox, router_message::What::Answer(answer));
+        };
+        // Each one under way holds a clone. Without an answer the leader calls this agent silent.
+        if Arc::strong_count(&self.inspect) <= INSPECTIONS_MAX {
+            let (inspect, outbox) = (self.inspect.clone(), outbox.clone());
+            let cluster_id = self.cluster_id.borrow().clone();
+            tokio::task::spawn_blocking(move || {
+                let answer = SessionAnswer {
+                    id,
+                    inspection: Some(Box::new(inspect(&wanted))),
+                    ..SessionAnswer::default()
+                };
+                let what = Some(router_message::What::Answer(answer));
+                drop(outbox.try_send(RouterMessage { cluster_id, what }));
+            });
+        }
+        Ok(())
     }
 
     fn send(

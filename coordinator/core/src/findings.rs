@@ -17,15 +17,18 @@ use crate::{
     member::{MemberStatus, NodeStatus, Part},
 };
 
+mod host;
 mod set;
 mod stop;
 mod tablet;
 
+pub use host::{Host, Hosts};
 pub use stop::objections_to_stop;
 
 /// An agent or a coordinator restarts within this time, and a new leader has heard everybody.
 const SILENT_MS: u64 = 3_000;
 const CERTIFICATE_SOON_MS: u64 = 14 * DAY_MS;
+const RENEW: &str = "Run `vtctl pki rotate --expire-within 30`, then the playbook";
 
 /// One thing that is wrong. They sort worst first.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -92,6 +95,12 @@ impl<'a> Sight<'a> {
         heard.map(|it| &it.report)
     }
 
+    /// Of the replica that is furthest behind.
+    pub fn lag_ms(self, set: &ReplicaSetName) -> Option<u64> {
+        let lag_ms = |it: &Tablet| self.report(&it.alias)?.replication.as_ref()?.lag_ms;
+        self.tablets(set).filter_map(lag_ms).max()
+    }
+
     fn silent_ms(self, alias: &TabletAlias) -> Option<u64> {
         Some(self.core.health().silent_ms(alias, self.status.now)).filter(|ms| *ms > SILENT_MS)
     }
@@ -117,6 +126,7 @@ pub fn findings(
     sight: Sight<'_>,
     stock: &dyn Fn(&ReplicaSetName) -> Stocktaking,
     certificate_ms: Option<u64>,
+    hosts: &Hosts,
 ) -> Vec<Finding> {
     let mut all = Vec::new();
     for (name, record) in &sight.core.state().replica_sets {
@@ -130,6 +140,11 @@ pub fn findings(
         for tablet in sight.tablets(name) {
             about.subject = RecordKey::Tablet(tablet.alias.clone());
             tablet::look(sight, &record.value, tablet, &mut about);
+            if let Some(host) = hosts.get(&tablet.alias.to_string())
+                && sight.report(&tablet.alias).is_some()
+            {
+                host::look(tablet, host, &mut about);
+            }
         }
     }
     for member in &sight.status.members {
@@ -153,11 +168,7 @@ pub fn findings(
                 "the certificate of coordinator {id} expires in {} days",
                 ms / DAY_MS
             );
-            about.warn(
-                FindingId::CertificateSoon,
-                sentence,
-                "Run `vtctl pki rotate --expire-within 30`, then the playbook".to_owned(),
-            );
+            about.warn(FindingId::CertificateSoon, sentence, RENEW.to_owned());
         }
     }
     all.sort();

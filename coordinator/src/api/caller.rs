@@ -8,7 +8,7 @@ use std::{
 use tonic::Request;
 use vt_coordinator_core::command::{Command, RecordKey};
 use vt_proto::wire;
-use vt_tls::listen::Peer;
+use vt_tls::{listen::Peer, role::Role};
 
 /// Under this name an audit event says who asked for what it tells.
 pub const REQUESTED_BY: &str = "requested_by";
@@ -49,6 +49,12 @@ impl Call {
     pub fn role(&self) -> &str {
         let identity = self.peer.identity.as_ref();
         identity.map_or("plaintext", |identity| &identity.unit)
+    }
+
+    /// In plaintext nobody can say who he is, and everybody may do everything.
+    pub fn is_operator(&self) -> bool {
+        let identity = self.peer.identity.as_ref();
+        identity.is_none_or(|it| it.role == Some(Role::Operator))
     }
 
     /// The name in the certificate.
@@ -163,6 +169,8 @@ subjects! {
     EndPreparedRequest: "replica-set" replica_set request_id;
     SwitchoverRequest: "replica-set" replica_set request_id;
     SetHoldRequest: "replica-set" replica_set request_id;
+    KillSessionRequest: "session" id;
+    GetLogsRequest: "tablet" tablet;
     SetDurabilityRequest: "replica-set" replica_set request_id;
     ApplySchemaRequest: "keyspace" keyspace request_id;
     GetSchemaChangeRequest: "schema-change" id;

@@ -121,6 +121,7 @@ fn write_down(call: &Call, code: Code, began: Instant) {
         method = call.method(),
         request_id,
         subject,
+        reason = call.reason.as_deref(),
         code = ?code,
         duration_ms,
         "admin call"

@@ -1,7 +1,8 @@
-//! What is wrong, whether a host may stop, and holds.
+//! What is wrong, what runs, whether a host may stop, holds, and logs.
 
 use std::{collections::BTreeSet, net::SocketAddr, sync::Arc};
 
+use tokio::task::JoinSet;
 use tonic::{Request, Response, Status};
 use vt_coordinator_core::{
     Core,
@@ -13,11 +14,14 @@ use vt_proto::{convert::parse, wire};
 
 use super::{
     admin::answer,
-    caller, error,
+    caller, error, require_leader,
+    survey::Survey,
     write::{CONFLICTS_MAX, write},
 };
 use crate::{
     board::{Board, Found},
+    logging,
+    metrics::Metrics,
     node::{Handle, NodeStatus},
 };
 
@@ -26,6 +30,8 @@ use crate::{
 pub struct OnCall {
     pub node: Handle,
     pub board: Arc<Board>,
+    pub survey: Arc<Survey>,
+    pub metrics: Arc<Metrics>,
     pub http_listen: SocketAddr,
 }
 
@@ -61,7 +67,43 @@ pub fn overview(sight: Sight<'_>, found: &Found) -> wire::StatusView {
     }
 }
 
+fn set_loads(sight: Sight<'_>, board: &Board) -> Vec<wire::ReplicaSetLoad> {
+    let history = board.history();
+    let sets = sight.core.state().replica_sets.iter();
+    sets.map(|(name, set)| wire::ReplicaSetLoad {
+        name: name.to_string(),
+        primary: set.value.primary.iter().map(ToString::to_string).collect(),
+        transactions_per_s: history
+            .sets
+            .get(name)
+            .and_then(|it| it.transactions_per_s.last()),
+        lag_ms: sight.lag_ms(name),
+    })
+    .collect()
+}
+
 impl OnCall {
+    /// The service, and the tasks that keep its knowledge fresh until they are dropped.
+    pub fn start(
+        node: Handle,
+        board: Board,
+        metrics: Arc<Metrics>,
+        http_listen: SocketAddr,
+    ) -> (Self, JoinSet<()>) {
+        let (board, survey) = (Arc::new(board), Arc::<Survey>::default());
+        let mut keepers = JoinSet::new();
+        keepers.spawn(board.clone().keep(node.clone(), metrics.clone()));
+        keepers.spawn(survey.clone().keep(node.clone(), board.clone()));
+        let service = Self {
+            node,
+            board,
+            survey,
+            metrics,
+            http_listen,
+        };
+        (service, keepers)
+    }
+
     fn status(&self, sight: Sight<'_>, about: &str) -> Result<wire::StatusView, Status> {
         let set = about
             .parse()
@@ -117,7 +159,11 @@ impl wire::on_call_server::OnCall for OnCall {
         &self,
         request: Request<wire::GetStatusRequest>,
     ) -> Result<Response<wire::StatusView>, Status> {
-        let (this, about) = (self.clone(), request.into_inner().about);
+        let (this, wire::GetStatusRequest { about, ask_hosts }) =
+            (self.clone(), request.into_inner());
+        if ask_hosts {
+            self.survey.ask_hosts(&self.board).await;
+        }
         let look =
             move |core: &Core, status: &NodeStatus| this.status(Sight { core, status }, &about);
         self.node
@@ -143,6 +189,55 @@ impl wire::on_call_server::OnCall for OnCall {
             .map_err(error::of_read)?
             .ok_or(unknown)?;
         Ok(Response::new(wire::MayStopResponse { objections }))
+    }
+
+    async fn get_activity(
+        &self,
+        request: Request<wire::GetActivityRequest>,
+    ) -> Result<Response<wire::ActivityView>, Status> {
+        let board = self.board.clone();
+        let look =
+            move |core: &Core, status: &NodeStatus| set_loads(Sight { core, status }, &board);
+        let replica_sets = self.node.read(true, look).await.map_err(error::of_read)?;
+        let activity = self.survey.activity(request.into_inner().since_start).await;
+        let mut view = wire::ActivityView {
+            replica_sets,
+            ..Arc::unwrap_or_clone(activity)
+        };
+        if !caller::current().is_some_and(|it| it.is_operator()) {
+            view.sessions.iter_mut().for_each(|it| it.text.clear());
+        }
+        Ok(Response::new(view))
+    }
+
+    async fn kill_session(
+        &self,
+        request: Request<wire::KillSessionRequest>,
+    ) -> Result<Response<wire::KillSessionResponse>, Status> {
+        require_leader(&self.node.status().borrow())?;
+        self.survey.kill(caller::take(request)).await?;
+        Ok(Response::new(wire::KillSessionResponse {}))
+    }
+
+    async fn get_logs(
+        &self,
+        request: Request<wire::GetLogsRequest>,
+    ) -> Result<Response<wire::GetLogsResponse>, Status> {
+        let tablet = caller::take(request).tablet;
+        let log = |name: &str, text| wire::LogFile {
+            name: name.to_owned(),
+            text,
+        };
+        let logs = if tablet.is_empty() {
+            vec![
+                log("coordinator.log", logging::TAIL.text()),
+                log("metrics.txt", self.metrics.text().into_bytes()),
+            ]
+        } else {
+            require_leader(&self.node.status().borrow())?;
+            self.survey.logs(&tablet).await?
+        };
+        Ok(Response::new(wire::GetLogsResponse { logs }))
     }
 
     async fn set_hold(

@@ -97,6 +97,11 @@ pub const TABLE: &[(&str, Right)] = &[
     ("vitrail.v1.OnCall/GetStatus", Right::Read),
     ("vitrail.v1.OnCall/MayStop", Right::Read),
     ("vitrail.v1.OnCall/SetHold", Right::Write),
+    // A viewer gets no literals.
+    ("vitrail.v1.OnCall/GetActivity", Right::Read),
+    ("vitrail.v1.OnCall/KillSession", Right::Write),
+    // An error of MySQL may quote a value.
+    ("vitrail.v1.OnCall/GetLogs", Right::Write),
     ("vitrail.v1.Pages/GetPage", Right::Member),
     ("vitrail.v1.RouterLink/Join", Right::Agent),
     ("vitrail.v1.RaftTransport/Stream", Right::Member),

@@ -38,6 +38,8 @@ use crate::node::{Handle, NodeStatus};
 const TAKE_TIME_MAX: Duration = Duration::from_secs(5);
 /// A router answers from its memory. Who asks waits a little longer.
 const ANSWER_TIME_MAX: Duration = Duration::from_secs(1);
+/// Logs come from the disk of a host that may be in trouble.
+const LOGS_TIME_MAX: Duration = Duration::from_secs(10);
 /// Questions of one router that wait for answers.
 const ASKED_MAX: usize = 8;
 /// Questions of others on their way to one router, and as many that wait for its answer.
@@ -57,10 +59,15 @@ pub struct Links {
 
 impl Links {
     /// The service of this node; `stop` ends its streams.
-    pub fn new(node: Handle, leadership: Leadership, stop: CancellationToken) -> Self {
+    pub fn new(
+        node: Handle,
+        routers: Arc<Routers>,
+        leadership: Leadership,
+        stop: CancellationToken,
+    ) -> Self {
         Self {
             node,
-            routers: Arc::default(),
+            routers,
             leadership,
             stop,
         }
@@ -176,6 +183,9 @@ impl Link {
             });
             return;
         }
+        // The leader alone may see logs and everybody's statements.
+        let what = question.what.filter(|it| !matches!(it, What::Inspect(_)));
+        let question = SessionQuestion { what, ..question };
         let room = Arc::clone(&self.asked).try_acquire_owned();
         let asked = room.map(|room| (self.routers.ask_others(own, question), room));
         tokio::spawn(async move {
@@ -259,7 +269,7 @@ struct Inner {
 
 /// The routers that are connected to this member.
 #[derive(Default)]
-struct Routers {
+pub struct Routers {
     inner: Mutex<Inner>,
 }
 
@@ -299,14 +309,40 @@ impl Routers {
         }
     }
 
-    /// Asks everybody but the one that asks; what only one router has is asked of that one.
+    pub fn count(&self) -> usize {
+        self.lock().open.len()
+    }
+
+    /// The leader's own question, to all whose name is wanted.
+    pub async fn ask(&self, what: What, is_wanted: impl Fn(&str) -> bool) -> SessionAnswers {
+        let limit = match &what {
+            What::Inspect(wanted) if wanted.logs => LOGS_TIME_MAX,
+            _ => ANSWER_TIME_MAX,
+        };
+        let question = SessionQuestion {
+            is_administrator: true,
+            what: Some(what),
+            ..SessionQuestion::default()
+        };
+        gather_within(self.send(question, |_, name| is_wanted(name)), limit).await
+    }
+
+    /// Asks everybody but the one that asks.
     fn ask_others(&self, own: u64, question: SessionQuestion) -> Vec<Asked> {
+        self.send(question, |number, _| number != own)
+    }
+
+    /// What only one router has is asked of that one.
+    fn send(&self, question: SessionQuestion, is_wanted: impl Fn(u64, &str) -> bool) -> Vec<Asked> {
         let only = match &question.what {
             Some(What::End(end)) => Some(end.link),
             _ => None,
         };
         let inner = self.lock();
-        let others = inner.open.iter().filter(|(number, _)| **number != own);
+        let others = inner
+            .open
+            .iter()
+            .filter(|(number, open)| is_wanted(**number, &open.name));
         others
             .filter(|(number, _)| only.is_none_or(|only| only == **number))
             .map(|(number, open)| {
@@ -329,7 +365,11 @@ impl Routers {
 
 /// All answers that come in time, within what one message may be.
 async fn gather(asked: Vec<Asked>) -> SessionAnswers {
-    let deadline = Instant::now() + ANSWER_TIME_MAX;
+    gather_within(asked, ANSWER_TIME_MAX).await
+}
+
+async fn gather_within(asked: Vec<Asked>, limit: Duration) -> SessionAnswers {
+    let deadline = Instant::now() + limit;
     let mut gathered = SessionAnswers::default();
     let mut room = ANSWERS_BYTES_MAX;
     for Asked {

@@ -20,12 +20,8 @@ use crate::api::{admin::Admin, backups::Backups, guard::on_behalf, oncall::OnCal
 
 pub const REASON_BYTES_MAX: usize = 500;
 
-/// The address of the page that shows the outcome.
-pub async fn carry_out(
-    api: &OnCall,
-    visitor: &Visitor,
-    form: &PageRequest,
-) -> Result<String, Status> {
+/// The visitor as a caller of the admin API.
+pub fn peer(visitor: &Visitor, form: &PageRequest) -> Result<Peer, Status> {
     let identity = match visitor {
         Visitor::Unknown => return Err(Status::unauthenticated("sign in first")),
         Visitor::Local => None,
@@ -35,6 +31,16 @@ pub async fn carry_out(
         .address
         .parse()
         .map_err(|_| Status::invalid_argument("the browser's address is missing"))?;
+    Ok(Peer { address, identity })
+}
+
+/// The address of the page that shows the outcome.
+pub async fn carry_out(
+    api: &OnCall,
+    visitor: &Visitor,
+    form: &PageRequest,
+) -> Result<String, Status> {
+    let peer = peer(visitor, form)?;
     let (reason, of) = (field(form, "reason"), encoded(field(form, "of")));
     if reason.is_empty() || reason.len() > REASON_BYTES_MAX {
         return Err(Status::invalid_argument(format!(
@@ -49,10 +55,11 @@ pub async fn carry_out(
         "drain" | "undrain" => ("Admin/SetDrained", format!("/tablet/{of}")),
         "backup" => ("Backups/CreateBackup", format!("/backups?q={of}")),
         "drop-user" => ("Admin/DropUser", "/users".to_owned()),
+        "end-session" => ("OnCall/KillSession", "/sessions".to_owned()),
         _ => return Err(Status::not_found("there is no such form")),
     };
     on_behalf(
-        Peer { address, identity },
+        peer,
         &format!("vitrail.v1.{method}"),
         reason,
         call(api, action, form),
@@ -116,6 +123,7 @@ async fn call(api: &OnCall, action: &str, form: &PageRequest) -> Result<(), Stat
             let backups = Backups::new(api.node.clone(), api.board.stores.clone());
             backups.create_backup(Request::new(request)).await.map(drop)
         }
+        "end-session" => end_session(api, form).await,
         "drop-user" if text("name") == of => {
             let request = wire::DropUserRequest {
                 name: of,
@@ -125,4 +133,17 @@ async fn call(api: &OnCall, action: &str, form: &PageRequest) -> Result<(), Stat
         }
         _ => Err(Status::invalid_argument(format!("Type {of} to confirm"))),
     }
+}
+
+async fn end_session(api: &OnCall, form: &PageRequest) -> Result<(), Status> {
+    let numbers = field(form, "of").split_once('-');
+    let (link, id) = numbers
+        .and_then(|(link, id)| link.parse().ok().zip(id.parse().ok()))
+        .ok_or_else(|| Status::invalid_argument("The form names no session"))?;
+    let request = wire::KillSessionRequest {
+        link,
+        id,
+        statement_only: field(form, "what") == "statement",
+    };
+    api.kill_session(Request::new(request)).await.map(drop)
 }

@@ -6,6 +6,7 @@ use vt_proto::{text::duration_text, topology::ReplicaSet};
 
 use super::{
     act::REASON_BYTES_MAX,
+    pages::sessions,
     parts::{or_dash, sentence},
     view::{Page, View},
 };
@@ -18,6 +19,7 @@ pub fn page(view: &View<'_>, action: &str) -> Option<Page> {
     let (title, command, form) = match action {
         "drain" | "undrain" => of_tablet(view, action, of)?,
         "drop-user" => of_user(view, of)?,
+        "end-session" => of_session(view, of)?,
         _ => of_set(
             view,
             action,
@@ -124,6 +126,38 @@ fn of_user(view: &View<'_>, name: &str) -> Option<Question> {
     Some((
         format!("Drop the user {name}"),
         "user drop NAME".to_owned(),
+        form,
+    ))
+}
+
+fn of_session(view: &View<'_>, key: &str) -> Option<Question> {
+    let session = view
+        .activity
+        .sessions
+        .iter()
+        .find(|it| sessions::key(it) == key)?;
+    let tablet = session
+        .router
+        .parse()
+        .ok()
+        .and_then(|it| view.state().tablets.get(&it));
+    let router = tablet.and_then(|it| it.value.router.as_ref());
+    let router = router.map_or_else(
+        || session.router.clone(),
+        |it| format!("{}:{}", it.host, it.port),
+    );
+    let form = html! {
+        p { (session.user) " from " (session.client) ", " (session.doing()) "." }
+        @if !session.text.is_empty() { p.mono { (session.text) } }
+        @if let Some(ms) = session.transaction_ms { p { "Its transaction is open for " (duration_text(ms)) ". Ending the session rolls it back." } }
+        label { "End " select name="what" {
+            option value="session" { "the session" }
+            option value="statement" { "only its statement" }
+        } }
+    };
+    Some((
+        format!("End session {}", session.id),
+        format!("session kill {router} {}", session.id),
         form,
     ))
 }

@@ -15,13 +15,17 @@ mod events;
 mod fleet;
 mod keyspaces;
 mod manual;
+mod queries;
 mod replica_set;
+pub mod sessions;
 mod tablet;
 mod users;
 
-const MENU: [(&str, &str); 6] = [
+const MENU: [(&str, &str); 8] = [
     ("/", "Fleet"),
     ("/keyspaces", "Keyspaces"),
+    ("/queries", "Queries"),
+    ("/sessions", "Sessions"),
     ("/backups", "Backups"),
     ("/events", "Events"),
     ("/users", "Users"),
@@ -79,6 +83,8 @@ fn find(view: &View<'_>, kind: &str, name: &str) -> Option<Page> {
         "tablet" => tablet::page(view, &name.parse().ok()?),
         "keyspaces" => Some(keyspaces::all(view)),
         "keyspace" => keyspaces::one(view, &name.parse().ok()?),
+        "queries" => Some(queries::page(view)),
+        "sessions" => Some(sessions::page(view)),
         "backups" => Some(backups::page(view)),
         "events" => Some(events::all(view)),
         "event" => events::one(view, name.parse().ok()?),

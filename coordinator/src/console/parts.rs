@@ -15,6 +15,7 @@ const ROWS_MAX: usize = 200;
 const NOTES_MAX: usize = 12;
 /// Of a sentence in a list: GTID sets can be long.
 const TEXT_BYTES_MAX: usize = 400;
+const STATEMENT_BYTES_MAX: usize = 300;
 
 pub fn encoded(text: impl Display) -> String {
     form_urlencoded::byte_serialize(text.to_string().as_bytes()).collect()
@@ -51,6 +52,12 @@ pub fn sentence(text: &str) -> Markup {
         }
         @if short.len() < text.len() { "…" }
     }
+}
+
+/// Short, and otherwise as its user wrote it.
+pub fn statement(text: &str) -> Markup {
+    let short = &text[..text.floor_char_boundary(STATEMENT_BYTES_MAX)];
+    html! { code { (short) @if short.len() < text.len() { "…" } } }
 }
 
 /// `columns` are separated by `|`; `cells` is called only for the rows that are shown.

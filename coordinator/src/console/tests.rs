@@ -13,10 +13,14 @@ use vt_coordinator_core::{
 use vt_proto::{
     epoch::Revision,
     topology::{AuditEvent, Endpoint, Tablet, TabletKind},
+    wire::{BusySession, StatementKind},
 };
 
 use super::*;
-use crate::board::Found;
+use crate::board::{
+    Found,
+    history::{History, POINTS_MAX, Sample},
+};
 
 fn core(tablets: u32) -> Core {
     let (mut state, revision) = (State::new("test-1".to_owned()), Revision(1));
@@ -65,7 +69,31 @@ fn render(core: &Core, is_leader: bool, visitor: &Visitor, paths: &[&str]) -> Ve
         },
     };
     let stock = &|_: &_| Default::default();
-    let found = &Found::default().followed_by(findings(sight, stock, None), 0);
+    let found = &Found::default().followed_by(findings(sight, stock, None, &Default::default()), 0);
+    let history = &mut History::default();
+    history.add(Sample::of(sight), None);
+    for point in 0..POINTS_MAX {
+        history.statements_per_s.push(Some(point as f64));
+    }
+    let text = "SELECT `<script>` FROM more ".repeat(40);
+    let activity = &ActivityView {
+        statements: vec![
+            StatementKind {
+                text: text.clone(),
+                ..Default::default()
+            };
+            500
+        ],
+        sessions: vec![
+            BusySession {
+                text,
+                ..Default::default()
+            };
+            500
+        ],
+        silent: vec!["<script>".to_owned(); 10_000],
+        ..Default::default()
+    };
     let page = |path: &&str| {
         let request = &PageRequest {
             path: (*path).to_owned(),
@@ -76,6 +104,8 @@ fn render(core: &Core, is_leader: bool, visitor: &Visitor, paths: &[&str]) -> Ve
         let page = pages::render(&View {
             sight,
             found,
+            history,
+            activity,
             stock,
             visitor: visitor.clone(),
             request,
@@ -95,6 +125,8 @@ fn pages_of_ten_thousand_tablets_are_small_and_escaped() {
         "/replica-set/rs-0",
         "/tablet/zone1-1",
         "/keyspaces",
+        "/queries",
+        "/sessions",
         "/backups",
         "/events",
         "/event/7",

@@ -2,10 +2,14 @@
 
 use maud::Markup;
 use vt_coordinator_core::{backup::Stocktaking, findings::Sight, state::State};
-use vt_proto::{ids::ReplicaSetName, text::duration_text, wire::PageRequest};
+use vt_proto::{
+    ids::ReplicaSetName,
+    text::duration_text,
+    wire::{ActivityView, PageRequest},
+};
 use vt_tls::role::{Identity, Role};
 
-use crate::board::Found;
+use crate::board::{Found, history::History};
 
 #[derive(Clone, PartialEq, Eq)]
 pub enum Visitor {
@@ -19,6 +23,9 @@ pub enum Visitor {
 pub struct View<'a> {
     pub sight: Sight<'a>,
     pub found: &'a Found,
+    pub history: &'a History,
+    /// Empty on pages that do not show it.
+    pub activity: &'a ActivityView,
     pub stock: &'a dyn Fn(&ReplicaSetName) -> Stocktaking,
     pub visitor: Visitor,
     pub request: &'a PageRequest,

@@ -29,6 +29,7 @@ pub mod status;
 pub mod store;
 pub mod support_bundle;
 pub mod tablet;
+pub mod top;
 pub mod topology;
 pub mod user;
 pub mod version;
@@ -40,13 +41,17 @@ pub mod xa;
 pub enum Command {
     /// Is anything wrong, and what to do; exit code 1 if somebody is needed
     Status(status::Arguments),
-    /// Every finding with its id; exit code 1 if one is severe
+    /// Check the hosts, then list every finding with its id; exit code 1 if one is severe
     Doctor(doctor::Arguments),
+    /// Replica sets, the most costly statements and the oldest transactions, live
+    ///
+    /// Keys: q quits, s sorts the statements, / filters, k ends a session after a question. A pipe gets one screen as plain text.
+    Top,
     /// Print a link that signs you in to the web console
     Console,
     /// Pause the failovers of a replica set for a while
     Hold(hold::Arguments),
-    /// Write what the coordinators know into one archive, without secrets
+    /// Write the state of the cluster and its logs into one archive, without secrets
     SupportBundle(support_bundle::Arguments),
     /// Run a whole cluster on this machine
     #[command(subcommand)]
@@ -138,6 +143,7 @@ pub async fn run(command: Command, global: &Global) -> anyhow::Result<()> {
         Command::Doctor(arguments) => doctor::run(arguments, global).await,
         Command::Hold(arguments) => hold::run(arguments, global).await,
         Command::SupportBundle(arguments) => support_bundle::run(arguments, global).await,
+        Command::Top => top::run(global).await,
         Command::Console => console::run(global).await,
         Command::Local(command) => local::run(command, global).await,
         Command::Cluster(command) => cluster::run(&command, global).await,

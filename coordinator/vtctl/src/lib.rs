@@ -30,6 +30,11 @@ mod views;
 mod when;
 pub mod writer;
 
+/// The tree of commands, for completions and for the manual.
+pub fn command() -> clap::Command {
+    <cli::Cli as clap::CommandFactory>::command()
+}
+
 /// The whole program.
 pub fn main() -> ExitCode {
     end_at_panics();

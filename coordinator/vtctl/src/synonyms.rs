@@ -1,6 +1,6 @@
 //! What users of Vitess, Orchestrator, MySQL Shell and Patroni type, and the command that does it here.
 
-const SYNONYMS: [(&str, &str); 19] = [
+const SYNONYMS: [(&str, &str); 18] = [
     ("GetTablets GetTablet ListAllTablets", "tablet list"),
     (
         "GetKeyspaces GetKeyspace GetShard FindAllShardsInKeyspace",
@@ -31,7 +31,6 @@ const SYNONYMS: [(&str, &str); 19] = [
     ("resume enable-global-recoveries", "hold SET --end"),
     ("begin-downtime begin-maintenance", "host drain HOST"),
     ("end-downtime end-maintenance", "host undrain HOST"),
-    ("top", "queries top"),
 ];
 
 /// The words behind `vtctl` for a command of another system.
@@ -53,6 +52,9 @@ mod tests {
     fn every_answer_is_a_command() {
         for (_, ours) in SYNONYMS {
             Cli::try_parse_from(format!("vtctl {ours}").split(' ')).unwrap();
+        }
+        for command in crate::command().get_subcommands() {
+            assert_eq!(here(command.get_name()), None, "a synonym hides it");
         }
         assert_eq!(
             here("plannedreparentshard"),

@@ -12,6 +12,7 @@ pub mod session;
 pub mod status;
 pub mod tablet;
 pub mod tail;
+pub mod top;
 pub mod user;
 pub mod why;
 

@@ -8,7 +8,7 @@ use vt_proto::{
     ids::{ReplicaSetName, TabletAlias},
     report::{Replication, WriteCause, WriteFailure},
     text::{duration_text, version_text},
-    topology::{Phase, ReplicaSet},
+    topology::{Phase, ReplicaSet, Tablet},
 };
 
 use super::{About, Sight};
@@ -47,8 +47,9 @@ pub(super) fn look(sight: Sight<'_>, set: &ReplicaSet, about: &mut About<'_>) {
     let primary = set.primary.as_ref().and_then(|alias| sight.report(alias));
     let failure = primary.and_then(|it| it.write_probe.as_ref()?.failure.as_ref());
     let blocked = sight.core.blocked(name);
-    let explained =
-        || format!("Bring back what it waits for. `vtctl why {name}` tells what happened");
+    let explained = || {
+        format!("Bring back or mend the tablets named here. `vtctl why {name}` tells what happened")
+    };
     if sight.core.state().follows.contains_key(name) && set.phase == Phase::Forming {
         // It has no primary until it opens; its tablets have findings of their own.
     } else if !sight.has_primary(set) {
@@ -114,6 +115,16 @@ fn versions(sight: Sight<'_>, name: &ReplicaSetName, about: &mut About<'_>) {
         .zip(versions().max())
         .filter(|(old, new)| old < new)
     {
+        let is_older = |it: &&Tablet| {
+            sight
+                .report(&it.alias)
+                .and_then(|it| it.mysql_version)
+                .is_some_and(|it| it < new)
+        };
+        let older = sight
+            .tablets(name)
+            .filter(is_older)
+            .map(|it| it.alias.to_string());
         let sentence = format!(
             "{name} runs MySQL {} and {}",
             version_text(old),
@@ -123,8 +134,10 @@ fn versions(sight: Sight<'_>, name: &ReplicaSetName, about: &mut About<'_>) {
             Note,
             Id::VersionMixed,
             sentence,
-            "Finish the upgrade, the primary last. `vtctl tablet list` shows the versions"
-                .to_owned(),
+            format!(
+                "Upgrade {}, the primary last",
+                Vec::from_iter(older).join(", ")
+            ),
         );
     }
 }

@@ -120,6 +120,13 @@ fn server(set: &ReplicaSet, report: &Report, about: &mut About<'_>) {
         let why = replication
             .and_then(|it| it.error.as_deref())
             .or(report.blocked.as_deref());
+        let next = || match replication.filter(|it| it.io == ThreadState::Connecting) {
+            Some(_) => format!(
+                "Check that {} can connect to the primary's mysqld; `vtctl tablet list -o json` has its port",
+                report.tablet.mysql.host
+            ),
+            None => next(),
+        };
         about.warn(
             Id::ReplicationStopped,
             format!(

@@ -206,6 +206,7 @@ fn a_backup_is_copied_verified_and_due_again_without_a_new_generation() {
             .map(|it| &it.code)
             .eq(["archive.behind", "backup.overdue"])
     );
+    assert!(super::findings::ids(&stage).contains("backup-old"));
 }
 
 #[test]

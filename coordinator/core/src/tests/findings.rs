@@ -3,11 +3,12 @@
 use vt_proto::{
     audit::FindingId,
     report::{DiskProbe, DiskState, WriteCause, WriteFailure, WriteProbe},
+    wire::{HostFacts, ProcessFacts},
 };
 
 use super::*;
 use crate::{
-    findings::{Sight, findings, objections_to_stop},
+    findings::{Host, Hosts, Sight, findings, objections_to_stop},
     member::{MemberStatus, NodeStatus, Part},
 };
 
@@ -29,6 +30,20 @@ fn group(stage: &Stage, last_ms: u64) -> NodeStatus {
 }
 
 fn found(stage: &Stage, status: &NodeStatus, certificate_ms: Option<u64>) -> String {
+    found_with(stage, status, certificate_ms, &Hosts::new())
+}
+
+/// The ids of all findings while everything is well with coordinators and hosts.
+pub(super) fn ids(stage: &Stage) -> String {
+    found(stage, &group(stage, 0), None)
+}
+
+fn found_with(
+    stage: &Stage,
+    status: &NodeStatus,
+    certificate_ms: Option<u64>,
+    hosts: &Hosts,
+) -> String {
     let all = findings(
         Sight {
             core: &stage.core,
@@ -36,6 +51,7 @@ fn found(stage: &Stage, status: &NodeStatus, certificate_ms: Option<u64>) -> Str
         },
         &|_| Default::default(),
         certificate_ms,
+        hosts,
     );
     Vec::from_iter(all.iter().map(|it| it.id.word())).join(" ")
 }
@@ -121,6 +137,66 @@ fn each_fault_has_its_findings() {
         found(&stage, &group(&stage, 9_000), Some(5)),
         "coordinator-missing certificate-soon"
     );
+}
+
+#[test]
+fn each_fault_of_a_host_has_its_finding() {
+    type Fault = fn(&mut HostFacts);
+    let cases: [(Fault, &str); 14] = [
+        (|_| {}, ""),
+        // The answer may have been on its way for all the time that the leader waited.
+        (|it| it.unix_ms = 22_000, ""),
+        (|it| it.unix_ms = 24_000, "clock-off"),
+        (|it| it.unix_ms = 7_000, "clock-off"),
+        (|it| it.certificate_ms = Some(5), "certificate-soon"),
+        (
+            |it| it.memory_available_bytes = Some(1 << 20),
+            "memory-short",
+        ),
+        (|it| it.processes[0].open_files = Some(900), "files-short"),
+        (|it| it.processes[0].is_replaced = true, "program-replaced"),
+        (|it| it.swap_bytes = 1, "host-setting"),
+        (|it| (it.swap_bytes, it.swappiness) = (1, Some(1)), ""),
+        (|it| it.hidden_units = vec!["a".to_owned()], "host-setting"),
+        (
+            |it| it.processes[0].apparmor = "/usr/sbin/mysqld (enforce)".to_owned(),
+            "host-setting",
+        ),
+        (
+            |it| it.processes[0].apparmor = "docker-default (enforce)".to_owned(),
+            "",
+        ),
+        (|it| it.version = "0.0.1".to_owned(), "version-mixed"),
+    ];
+    let stage = Stage::stable(1);
+    let of = |facts| {
+        let between_unix_ms = (10_000, 21_000);
+        let hosts = [(
+            alias(1).to_string(),
+            Host {
+                facts,
+                between_unix_ms,
+            },
+        )];
+        found_with(&stage, &group(&stage, 0), None, &hosts.into())
+    };
+    for (fault, expected) in cases {
+        let mut facts = HostFacts {
+            version: env!("CARGO_PKG_VERSION").to_owned(),
+            unix_ms: 10_000,
+            processes: vec![ProcessFacts {
+                name: "mysqld".to_owned(),
+                open_files_max: Some(1_000),
+                ..ProcessFacts::default()
+            }],
+            memory_bytes: Some(1 << 30),
+            swappiness: Some(60),
+            ..HostFacts::default()
+        };
+        fault(&mut facts);
+        assert_eq!(of(Some(facts)), expected);
+    }
+    assert_eq!(of(None), "version-mixed");
 }
 
 #[test]

@@ -13,6 +13,7 @@ use vt_proto::{
 
 use crate::api::oncall::overview;
 use crate::console::{
+    graph::{MICROSECONDS, NUMBER, graphs},
     parts::{condition, events, facts, filter, link, notes, or_dash, sentence, table},
     view::{Page, View},
 };
@@ -43,7 +44,8 @@ pub fn page(view: &View<'_>) -> Page {
                 .map(|it| format!("{} of {}", it.well, it.all)),
         )
     };
-    let columns = "Name|State|Serves|Primary|Tablets heard|Lag|Disk left|Proven backup";
+    let columns =
+        "Name|State|Serves|Primary|Tablets heard|Transactions/s|Lag|Disk left|Proven backup";
     Page {
         title: headline(findings.first()).unwrap_or_else(|| "All is well".to_owned()),
         summary: match view.state().replica_sets.is_empty() {
@@ -61,10 +63,22 @@ pub fn page(view: &View<'_>) -> Page {
                 ("Shards", view.state().shards.len().to_string()),
                 ("Cells", view.state().cells.len().to_string()),
             ]))
+            (load_graphs(view))
             (table("Replica sets", columns, sets, |(set, worst)| row(view, set, worst)))
             (events(view, "What changed", 8, |_| true))
         },
     }
+}
+
+/// Of all routers together.
+pub fn load_graphs(view: &View<'_>) -> Markup {
+    let history = view.history;
+    graphs(&[
+        ("Statements/s", &history.statements_per_s, NUMBER),
+        ("p99 of the slowest router", &history.p99_us, MICROSECONDS),
+        ("Errors/s", &history.errors_per_s, NUMBER),
+        ("Clients", &history.clients, NUMBER),
+    ])
 }
 
 /// The keyspaces of a replica set.
@@ -95,10 +109,8 @@ fn row(view: &View<'_>, set: &ReplicaSet, worst: Option<&Finding>) -> Markup {
         .tablets(&set.name)
         .filter_map(|it| sight.report(&it.alias))
         .collect();
-    let lag = reports
-        .iter()
-        .filter_map(|it| it.replication.as_ref()?.lag_ms)
-        .max();
+    let history = view.history.sets.get(&set.name);
+    let rate = history.and_then(|it| it.transactions_per_s.last());
     let free = reports.iter().filter_map(|it| it.disk_free_bytes).min();
     let backup = sight
         .core
@@ -110,7 +122,8 @@ fn row(view: &View<'_>, set: &ReplicaSet, worst: Option<&Finding>) -> Markup {
         td { (sentence(&serves(view, set))) }
         td.nw { @if let Some(primary) = &set.primary { (link("tablet", primary)) } @else { "-" } }
         td { (reports.len()) " of " (sight.tablets(&set.name).count()) }
-        td.nw { (or_dash(lag.map(duration_text))) }
+        td { (or_dash(rate.map(NUMBER))) }
+        td.nw { (or_dash(sight.lag_ms(&set.name).map(duration_text))) }
         td.nw { (or_dash(free.map(bytes_text))) }
         td.nw { (or_dash(backup.map(|it| view.ago(it.time_ms())))) }
     }

@@ -15,6 +15,7 @@ use vt_proto::{
 
 use super::{fleet::serves, tablet};
 use crate::console::{
+    graph::{MILLISECONDS, NUMBER, graphs},
     parts::{button, events, facts, link, notes, or_dash, table},
     view::{Page, View},
 };
@@ -51,6 +52,9 @@ pub fn page(view: &View<'_>, name: &ReplicaSetName) -> Option<Page> {
                 ("Serves", serves(view, set)),
             ]))
             (table("Tablets", tablet::COLUMNS, view.sight.tablets(name), |it| tablet::row(view, set, it)))
+            @if let Some(it) = view.history.sets.get(name) {
+                (graphs(&[("Transactions/s", &it.transactions_per_s, NUMBER), ("Lag of the slowest replica", &it.lag_ms, MILLISECONDS)]))
+            }
             .two {
                 section { (last_change(view, set, &subject)) }
                 section {

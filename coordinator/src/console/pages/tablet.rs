@@ -10,6 +10,7 @@ use vt_proto::{
 };
 
 use crate::console::{
+    graph::{BYTES, MILLISECONDS, graphs},
     parts::{button, condition, events, facts, link, notes, or_dash, sentence, table},
     view::{Page, View},
 };
@@ -76,6 +77,9 @@ pub fn page(view: &View<'_>, alias: &TabletAlias) -> Option<Page> {
                 ("Router", or_dash(tablet.router.as_ref().map(|it| format!("{}:{}", it.host, it.port)))),
             ]))
             (table("Now", COLUMNS, [tablet], |it| row(view, set, it)))
+            @if let Some(it) = view.history.tablets.get(alias) {
+                (graphs(&[("Lag", &it.lag_ms, MILLISECONDS), ("Disk left", &it.disk_free_bytes, BYTES)]))
+            }
             h2 { "Executed transactions" }
             p.mono { (sentence(&or_dash(report.and_then(|it| Some(&it.gtid.as_ref()?.executed))))) }
             (table("Transactions that it gave up", "Cut at|Epoch|Transactions|Kept in", lost, |it| html! {

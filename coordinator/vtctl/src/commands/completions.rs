@@ -1,9 +1,8 @@
 //! `vtctl completions`.
 
-use clap::CommandFactory as _;
 use clap_complete::Shell;
 
-use crate::{cli::Cli, output};
+use crate::output;
 
 #[derive(Debug, clap::Args)]
 #[command(
@@ -15,7 +14,7 @@ pub struct Arguments {
 
 pub fn run(arguments: &Arguments) -> anyhow::Result<()> {
     let mut script = Vec::new();
-    clap_complete::generate(arguments.shell, &mut Cli::command(), "vtctl", &mut script);
+    clap_complete::generate(arguments.shell, &mut crate::command(), "vtctl", &mut script);
     output::print_text(&String::from_utf8_lossy(&script))
 }
 
@@ -26,7 +25,7 @@ mod tests {
     #[test]
     fn scripts_know_the_commands() {
         let mut script = Vec::new();
-        clap_complete::generate(Shell::Bash, &mut Cli::command(), "vtctl", &mut script);
+        clap_complete::generate(Shell::Bash, &mut crate::command(), "vtctl", &mut script);
         assert!(String::from_utf8(script).unwrap().contains("switchover"));
     }
 }

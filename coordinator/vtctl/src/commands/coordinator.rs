@@ -115,7 +115,7 @@ pub async fn run(command: Command, global: &Global) -> anyhow::Result<()> {
     }
 }
 
-async fn group(client: &mut Client, stale: bool) -> Result<Group, Failure> {
+pub async fn group(client: &mut Client, stale: bool) -> Result<Group, Failure> {
     let answer = client
         .call(
             ListCoordinatorsRequest { stale },

@@ -36,7 +36,7 @@ pub async fn run(arguments: Arguments, global: &Global) -> anyhow::Result<()> {
             wrapped("", text).join("\n")
         });
     }
-    let status = status::fetch(&mut global.client()?, arguments.about).await?;
+    let status = status::ask(&mut global.client()?, arguments.about, true).await?;
     let text = |it: &Finding| {
         format!(
             "{} ({}, for {})  {}\n{}",

@@ -95,11 +95,13 @@ pub async fn run(command: Command, global: &Global) -> anyhow::Result<()> {
     let mut client = global.client()?;
     match command {
         Command::List => {
-            let sets = fetch(&mut client, "").await?;
+            let mut sets = fetch(&mut client, "").await?;
+            super::status::add_findings(&mut client, &mut sets).await;
             output::print(global.output, &sets, |sets| summary(sets))
         }
         Command::Show { name } => {
-            let set = fetch_one(&mut client, &name).await?;
+            let mut set = fetch_one(&mut client, &name).await?;
+            set.findings = super::status::beside(&mut client, Some(name)).await;
             output::print(global.output, &set, ReplicaSet::text)
         }
         Command::Create(arguments) => follow::create(&arguments, &mut client, global).await,

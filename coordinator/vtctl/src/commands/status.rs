@@ -10,7 +10,11 @@ use crate::{
     client::Client,
     failure::{Failure, Kind},
     output::{self, Format},
-    views::{self, status::Status},
+    views::{
+        self,
+        replica_set::ReplicaSet,
+        status::{Finding, Status},
+    },
 };
 
 const WATCH_INTERVAL: Duration = Duration::from_secs(2);
@@ -54,8 +58,37 @@ pub async fn run(arguments: Arguments, global: &Global) -> anyhow::Result<()> {
 
 /// The findings about a replica set, a tablet or a host, or all.
 pub async fn fetch(client: &mut Client, about: Option<String>) -> Result<Status, Failure> {
+    ask(client, about, false).await
+}
+
+/// The findings that other commands show beside their own answer. None from coordinators of the version before, which have none.
+pub async fn beside(client: &mut Client, about: Option<String>) -> Option<Vec<Finding>> {
+    Some(fetch(client, about).await.ok()?.findings)
+}
+
+/// Gives replica sets their findings.
+pub async fn add_findings(client: &mut Client, sets: &mut [ReplicaSet]) {
+    let all = beside(client, None).await;
+    for set in sets {
+        let own = |all: &Vec<Finding>| {
+            all.iter()
+                .filter(|it| it.is_in(&set.name))
+                .cloned()
+                .collect()
+        };
+        set.findings = all.as_ref().map(own);
+    }
+}
+
+/// With `ask_hosts`, the leader first asks all agents about their hosts.
+pub async fn ask(
+    client: &mut Client,
+    about: Option<String>,
+    ask_hosts: bool,
+) -> Result<Status, Failure> {
     let request = GetStatusRequest {
         about: about.unwrap_or_default(),
+        ask_hosts,
     };
     let answer = client.call_on_call(
         request,

@@ -2,14 +2,21 @@
 
 use clap::Subcommand;
 use serde::Serialize;
-use vt_proto::wire::{DeleteTabletRequest, ListTabletsRequest};
+use vt_proto::{
+    audit::FindingId,
+    wire::{DeleteTabletRequest, ListTabletsRequest},
+};
 
+use super::status;
 use crate::{
     cli::Global,
     client::{Client, request_id},
     failure::{Failure, Kind},
     output::{self, list, or_dash},
-    views::tablet::{Report, Tablet, table_across_sets},
+    views::{
+        status::below,
+        tablet::{Report, Tablet, table_across_sets},
+    },
 };
 
 #[derive(Debug, Subcommand)]
@@ -46,8 +53,11 @@ pub async fn run(command: Command, global: &Global) -> anyhow::Result<()> {
     match command {
         Command::List => {
             let tablets = fetch(&mut client, String::new()).await?;
+            let mut findings = status::beside(&mut client, None).await.unwrap_or_default();
+            findings
+                .retain(|it| it.subject.starts_with("tablet/") || it.id == FindingId::VersionMixed);
             output::print(global.output, &tablets, |tablets| {
-                table_across_sets(tablets)
+                below(table_across_sets(tablets), &findings)
             })
         }
         Command::Show { alias } => {
@@ -56,7 +66,10 @@ pub async fn run(command: Command, global: &Global) -> anyhow::Result<()> {
                 Failure::new(Kind::NotFound, format!("there is no tablet {alias}"))
                     .next("`vtctl tablet list` shows those that ever reported")
             })?;
-            output::print(global.output, &tablet, text)
+            let findings = status::beside(&mut client, Some(alias)).await;
+            output::print(global.output, &tablet, |it| {
+                below(text(it), findings.iter().flatten())
+            })
         }
         Command::Delete { alias, accept_loss } => {
             let request = DeleteTabletRequest {

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use anyhow::Context as _;
 use mysql_async::Row;
 use serde::Serialize;
+pub use vt_proto::text::microseconds_text as time;
 
 use crate::output::table;
 
@@ -121,19 +122,6 @@ fn shown(text: &str) -> String {
     match text.char_indices().nth(TEXT_CHARS_MAX) {
         Some((end, _)) => format!("{}...", &text[..end]),
         None => text.to_owned(),
-    }
-}
-
-/// With a unit that suits it.
-pub fn time(microseconds: u64) -> String {
-    match microseconds {
-        0..1_000 => format!("{microseconds} us"),
-        1_000..1_000_000 => format!("{}.{} ms", microseconds / 1_000, microseconds % 1_000 / 100),
-        _ => format!(
-            "{}.{} s",
-            microseconds / 1_000_000,
-            microseconds % 1_000_000 / 100_000
-        ),
     }
 }
 

@@ -4,6 +4,7 @@ use serde::Serialize;
 use vt_proto::wire;
 
 use super::{
+    status::{Finding, below, worst},
     tablet::{self, Tablet, short_gtid},
     unless_empty,
 };
@@ -30,6 +31,9 @@ pub struct ReplicaSet {
     pub revision: u64,
     pub history: Vec<FinishedEpoch>,
     pub tablets: Vec<Tablet>,
+    /// None where they were not asked for.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub findings: Option<Vec<Finding>>,
     pub follows: Option<Follows>,
 }
 
@@ -126,6 +130,7 @@ impl From<wire::ReplicaSetView> for ReplicaSet {
             revision: view.revision,
             history: set.history.into_iter().map(finished).collect(),
             tablets: view.tablets.into_iter().map(Into::into).collect(),
+            findings: None,
         }
     }
 }
@@ -279,7 +284,8 @@ impl ReplicaSet {
         if let Some(blocked) = &self.blocked {
             items.push(("blocked", blocked.clone()));
         }
-        format!("{}\n\n{}", list(&items), tablet::table(&self.tablets))
+        let text = format!("{}\n\n{}", list(&items), tablet::table(&self.tablets));
+        below(text, self.findings.iter().flatten())
     }
 }
 
@@ -294,7 +300,10 @@ pub fn summary(sets: &[ReplicaSet]) -> String {
             if set.serving { "yes" } else { "no" }.to_owned(),
             set.tablets.len().to_string(),
             set.ackers.len().to_string(),
-            or_dash(set.blocked.as_ref()),
+            match &set.findings {
+                Some(findings) => worst(findings).unwrap_or("well").to_owned(),
+                None => or_dash(set.blocked.as_ref()),
+            },
         ]
     };
     let headers = [
@@ -305,9 +314,11 @@ pub fn summary(sets: &[ReplicaSet]) -> String {
         "SERVING",
         "TABLETS",
         "ACKERS",
-        "BLOCKED",
+        "STATE",
     ];
-    table(headers, sets.iter().map(row))
+    let findings = sets.iter().flat_map(|it| it.findings.iter().flatten());
+    let serious = findings.filter(|it| worst([*it]).is_some());
+    below(table(headers, sets.iter().map(row)), serious)
 }
 
 #[cfg(test)]
@@ -431,6 +442,32 @@ mod tests {
             let text = ReplicaSet::from(view).text();
             assert!(text.contains(words), "{text}");
         }
+    }
+
+    #[test]
+    fn the_list_says_at_once_that_something_is_wrong() {
+        let finding = |id: &str, severity: &str| wire::Finding {
+            id: id.to_owned(),
+            severity: severity.to_owned(),
+            sentence: format!("words of {id}"),
+            ..Default::default()
+        };
+        let listed = |findings| {
+            let status = crate::views::status::Status::from(wire::StatusView {
+                findings,
+                ..Default::default()
+            });
+            summary(&[ReplicaSet {
+                findings: Some(status.findings),
+                ..view().into()
+            }])
+        };
+        assert!(listed(vec![finding("drained", "note")]).ends_with(" well"));
+        let text = listed(vec![finding("lag", "warning")]);
+        assert!(
+            text.contains(" lag\n") && text.contains("~ words of lag"),
+            "{text}"
+        );
     }
 
     #[test]

@@ -12,7 +12,7 @@ const COLUMNS: usize = 80;
 const FINDING_LINES_MAX: usize = 16;
 const BACKUP_LINES_MAX: usize = 2;
 
-#[derive(Debug, Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Finding {
     pub id: String,
     pub severity: String,
@@ -93,7 +93,28 @@ pub fn wrapped(lead: &str, text: &str) -> Vec<String> {
     lines
 }
 
+/// The id of the first one that needs somebody.
+pub fn worst<'a>(findings: impl IntoIterator<Item = &'a Finding>) -> Option<&'a str> {
+    let mut findings = findings.into_iter();
+    findings
+        .find(|it| it.severity != Severity::Note)
+        .map(|it| it.id.as_str())
+}
+
+/// A table or a list, and below it what is wrong with what it shows.
+pub fn below<'a>(text: String, findings: impl IntoIterator<Item = &'a Finding>) -> String {
+    let lines = Vec::from_iter(findings.into_iter().flat_map(Finding::lines));
+    match lines.is_empty() {
+        true => text,
+        false => format!("{text}\n\n{}", lines.join("\n")),
+    }
+}
+
 impl Finding {
+    pub fn is_in(&self, set: &str) -> bool {
+        self.replica_set.as_deref() == Some(set)
+    }
+
     pub fn lines(&self) -> Vec<String> {
         let lead = match &self.severity {
             it if *it == Severity::Severe => "  ! ",
@@ -116,12 +137,21 @@ impl Status {
             .count()
     }
 
-    pub fn text(&self) -> String {
+    /// The id of the worst finding for which a replica set needs somebody.
+    pub fn worst_of(&self, set: &str) -> Option<&str> {
+        worst(self.findings.iter().filter(|it| it.is_in(set)))
+    }
+
+    pub fn title(&self) -> String {
         let cluster = self
             .cluster_id
             .rsplit_once('-')
             .map_or("cluster", |(name, _)| name);
-        let mut lines = wrapped("", &format!("{cluster}: {}", self.headline));
+        format!("{cluster}: {}", self.headline)
+    }
+
+    pub fn text(&self) -> String {
+        let mut lines = wrapped("", &self.title());
         for (shown, finding) in self.findings.iter().enumerate() {
             let more = finding.lines();
             if shown > 0 && lines.len() + more.len() > FINDING_LINES_MAX {

@@ -1,4 +1,4 @@
-//! Tablets as tables of 80 columns; what they suffer from follows below, where it has room. JSON has everything whole.
+//! Tablets as tables of 80 columns. JSON has everything whole.
 
 use vt_proto::gtid::GtidSet;
 
@@ -37,7 +37,7 @@ pub fn table(tablets: &[Tablet]) -> String {
             or_dash(executed.map(short_gtid)),
         ]
     };
-    with_troubles(output::table(headers, tablets.iter().map(row)), tablets)
+    output::table(headers, tablets.iter().map(row))
 }
 
 /// Tablets of several replica sets: which one, in place of the transactions.
@@ -65,7 +65,7 @@ pub fn table_across_sets(tablets: &[Tablet]) -> String {
             tablet.replica_set.clone(),
         ]
     };
-    with_troubles(output::table(headers, tablets.iter().map(row)), tablets)
+    output::table(headers, tablets.iter().map(row))
 }
 
 fn role(tablet: &Tablet) -> String {
@@ -87,32 +87,6 @@ fn state(tablet: &Tablet) -> [String; 7] {
         or_dash(report.map(semi_sync)),
         or_dash(tablet.report_age_ms.map(duration_text)),
     ]
-}
-
-fn with_troubles(mut text: String, tablets: &[Tablet]) -> String {
-    for tablet in tablets {
-        if let Some(trouble) = tablet.trouble() {
-            text.push_str(&format!("\n\n{} is blocked: {trouble}", tablet.alias));
-        }
-    }
-    if let Some(versions) = different_versions(tablets) {
-        text.push_str(&format!("\n\nMySQL versions differ: {versions}"));
-    }
-    text
-}
-
-/// Which tablet runs what, where it is not the same everywhere.
-fn different_versions(tablets: &[Tablet]) -> Option<String> {
-    let version = |tablet: &Tablet| tablet.report.as_ref()?.mysql_version.clone();
-    let known = tablets
-        .iter()
-        .filter_map(|it| Some((&it.alias, version(it)?)));
-    let known: Vec<_> = known.collect();
-    let differ = known.windows(2).any(|pair| pair[0].1 != pair[1].1);
-    let named = known
-        .iter()
-        .map(|(alias, version)| format!("{alias} runs {version}"));
-    differ.then(|| named.collect::<Vec<_>>().join(", "))
 }
 
 fn semi_sync(report: &Report) -> String {
@@ -175,8 +149,6 @@ mod tests {
             "zone1-100  replica  running  on/on   3 ms  replica    120 ms  aaaaaaaa..:1-7",
             "zone1-101  replica  running  on/on   3 ms  replica    120 ms  aaaaaaaa..:1-7",
             "zone1-101  replica  -        -       -     -          -       -",
-            "",
-            "zone1-101 is blocked: disk full",
         ];
         assert_eq!(text.lines().collect::<Vec<_>>(), expected);
         assert!(expected.iter().all(|line| line.len() <= 80));

@@ -1,0 +1,207 @@
+//! Answers what the leading coordinator asks for whoever is on call: the router's work, the host, the logs. It blocks, and changes nothing.
+
+use std::{
+    fs::{self, File},
+    io::{self, Read as _, Seek as _, SeekFrom},
+    path::{Path, PathBuf},
+    sync::Arc,
+    time::{SystemTime, UNIX_EPOCH},
+};
+
+use prometheus_client::registry::Registry;
+use vt_proto::{
+    log_tail::BYTES_MAX,
+    wire::{HostFacts, Inspect, Inspection, LogFile, ProcessFacts, SessionAnswer, SessionQuestion},
+};
+use vt_tls::live::Live;
+
+use super::Line;
+use crate::{
+    config::Config,
+    guard, logging, metrics,
+    mysqld::Layout,
+    router::{RouterHandle, activity::Watcher, users},
+    uplink::sessions::{Questions, SessionLink},
+};
+
+const UNITS: [&str; 3] = [
+    "vt-agent.service",
+    "vt-mysqld.service",
+    "vt-coordinator.service",
+];
+
+pub(super) struct Inspector {
+    router: Option<Watcher>,
+    file_users: Vec<String>,
+    certificate: Option<Live>,
+    registry: Arc<Registry>,
+    /// The guard's line to mysqld is the supervisor's, so this file tells which process it is.
+    pid_file: PathBuf,
+    /// None of them holds a secret: those are in the credentials file and the users file.
+    files: Vec<(&'static str, PathBuf)>,
+}
+
+impl Inspector {
+    pub(super) fn new(
+        (config, config_path): (&Config, &Path),
+        router: Option<&RouterHandle>,
+        certificate: Option<&Live>,
+        registry: Arc<Registry>,
+    ) -> anyhow::Result<Self> {
+        let layout = Layout::new(&config.data_dir, None);
+        let own = config.router.as_ref().map(|it| users::load(&it.users_file));
+        let own = own.transpose()?.unwrap_or_default();
+        let mut files = vec![("agent.toml", std::path::absolute(config_path)?)];
+        if config.tablet.is_some() {
+            files.push(("mysqld.log", layout.error_log()));
+            files.push(("guard.log", config.data_dir.join(guard::LOG_FILE)));
+            files.push(("my.cnf", layout.my_cnf()));
+        }
+        Ok(Self {
+            router: router.map(RouterHandle::watcher),
+            file_users: own.into_iter().map(|user| user.name).collect(),
+            certificate: certificate.cloned(),
+            registry,
+            pid_file: layout.pid_file(),
+            files,
+        })
+    }
+
+    /// The agent's line to the leader and, through it, to all routers.
+    pub(super) fn into_link(
+        self,
+        name: String,
+        line: &Line,
+        questions: Questions,
+        router: Option<&RouterHandle>,
+    ) -> SessionLink<impl Fn(&SessionQuestion) -> SessionAnswer + Send + use<>> {
+        SessionLink {
+            router: name,
+            cluster_id: line.cluster_id.subscribe(),
+            questions,
+            answer: router.map(RouterHandle::answering),
+            inspect: Arc::new(move |wanted| self.inspect(wanted)),
+        }
+    }
+
+    fn inspect(&self, wanted: &Inspect) -> Inspection {
+        let work = self.router.as_ref().map(|router| router.inspect(wanted));
+        Inspection {
+            host: wanted.host.then(|| self.host()),
+            logs: if wanted.logs { self.logs() } else { Vec::new() },
+            file_users: self.file_users.clone(),
+            ..work.unwrap_or_default()
+        }
+    }
+
+    fn host(&self) -> HostFacts {
+        let memory = text("/proc/meminfo");
+        let bytes = |name| Some(number_after(&memory, name)? << 10);
+        let mysqld = text(&self.pid_file).trim().parse::<u32>().ok();
+        // The file outlives a mysqld that was killed, and another process may have its number by now.
+        let mysqld = mysqld.filter(|pid| text(format!("/proc/{pid}/comm")).starts_with("mysqld"));
+        let own = process("vt-agent", std::process::id());
+        let is_hidden = |unit: &&str| {
+            let places = ["/etc/systemd/system", "/usr/lib/systemd/system"];
+            let is_file =
+                |it| fs::symlink_metadata(Path::new(it).join(unit)).is_ok_and(|it| it.is_file());
+            places.into_iter().all(is_file)
+        };
+        let remaining_ms = |it: &Live| it.current().remaining_s().max(0).unsigned_abs() * 1_000;
+        let mut facts = HostFacts {
+            version: env!("CARGO_PKG_VERSION").to_owned(),
+            certificate_ms: self.certificate.as_ref().map(remaining_ms),
+            processes: vec![own],
+            memory_bytes: bytes("MemTotal:"),
+            memory_available_bytes: bytes("MemAvailable:"),
+            swap_bytes: bytes("SwapTotal:").unwrap_or(0),
+            swappiness: number_after(&text("/proc/sys/vm/swappiness"), ""),
+            hidden_units: UNITS
+                .into_iter()
+                .filter(is_hidden)
+                .map(String::from)
+                .collect(),
+            unix_ms: 0,
+        };
+        facts
+            .processes
+            .extend(mysqld.map(|pid| process("mysqld", pid)));
+        let now = SystemTime::now().duration_since(UNIX_EPOCH);
+        facts.unix_ms = u64::try_from(now.unwrap_or_default().as_millis()).unwrap_or(u64::MAX);
+        facts
+    }
+
+    fn logs(&self) -> Vec<LogFile> {
+        let own = [
+            ("agent.log", logging::TAIL.text()),
+            ("metrics.txt", metrics::text(&self.registry).into_bytes()),
+        ];
+        let files = self.files.iter().map(|(name, path)| {
+            let unread =
+                |error| format!("{} cannot be read: {error}\n", path.display()).into_bytes();
+            (*name, end_of(path).unwrap_or_else(unread))
+        });
+        let log = |(name, text): (&str, _)| LogFile {
+            name: name.to_owned(),
+            text,
+        };
+        own.into_iter().chain(files).map(log).collect()
+    }
+}
+
+/// Empty if it cannot be read.
+fn text(path: impl AsRef<Path>) -> String {
+    fs::read_to_string(path).unwrap_or_default()
+}
+
+/// The first word after `name` on the line that begins with it.
+fn number_after(text: &str, name: &str) -> Option<u64> {
+    let rest = text.lines().find_map(|line| line.strip_prefix(name))?;
+    rest.split_whitespace().next()?.parse().ok()
+}
+
+fn process(name: &str, pid: u32) -> ProcessFacts {
+    let folder = Path::new("/proc").join(pid.to_string());
+    let program = fs::read_link(folder.join("exe")).unwrap_or_default();
+    ProcessFacts {
+        name: name.to_owned(),
+        open_files: fs::read_dir(folder.join("fd"))
+            .ok()
+            .map(|all| all.count() as u64),
+        open_files_max: number_after(&text(folder.join("limits")), "Max open files"),
+        is_replaced: program.to_string_lossy().ends_with(" (deleted)"),
+        apparmor: text(folder.join("attr/current")).trim().to_owned(),
+    }
+}
+
+fn end_of(path: &Path) -> io::Result<Vec<u8>> {
+    let mut file = File::open(path)?;
+    let start = file.metadata()?.len().saturating_sub(BYTES_MAX as u64);
+    file.seek(SeekFrom::Start(start))?;
+    let mut bytes = Vec::new();
+    file.take(BYTES_MAX as u64).read_to_end(&mut bytes)?;
+    Ok(bytes)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn this_process_has_open_files_below_its_limit() {
+        let facts = process("test", std::process::id());
+        assert!(facts.open_files >= Some(3) && facts.open_files < facts.open_files_max);
+        assert_eq!(
+            number_after("Max open files unlimited", "Max open files"),
+            None
+        );
+    }
+
+    #[test]
+    fn only_the_end_of_a_long_log_is_read() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        fs::write(&file, format!("{}end", "x".repeat(BYTES_MAX))).unwrap();
+        let end = end_of(file.path()).unwrap();
+        assert!(end.len() == BYTES_MAX && end.ends_with(b"xend"));
+    }
+}

@@ -1,0 +1,155 @@
+//! Findings about the host of a tablet, from what its agent said when the leader asked last.
+
+use std::collections::BTreeMap;
+
+use vt_proto::{
+    audit::{FindingId as Id, Severity},
+    backups::DAY_MS,
+    text::{bytes_text, duration_text},
+    topology::Tablet,
+    wire::{HostFacts, ProcessFacts},
+};
+
+use super::{About, CERTIFICATE_SOON_MS, RENEW};
+
+/// Safety needs no clock. But events, lag and restores to a time go by the hosts' clocks.
+const CLOCK_OFF_MS: u64 = 2_000;
+const FILES_PERCENT_MAX: u64 = 80;
+const MEMORY_AVAILABLE_PERCENT_MIN: u64 = 3;
+const SWAPPINESS_MAX: u64 = 10;
+
+/// By the alias of their tablets.
+pub type Hosts = BTreeMap<String, Host>;
+
+/// One answer of an agent.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Host {
+    /// None: the agent is too old for the question.
+    pub facts: Option<HostFacts>,
+    /// The leader's clock when it asked, and when it had the answer.
+    pub between_unix_ms: (u64, u64),
+}
+
+pub(super) fn look(tablet: &Tablet, host: &Host, about: &mut About<'_>) {
+    let (alias, name) = (&tablet.alias, &tablet.mysql.host);
+    let version = host.facts.as_ref().map(|it| it.version.as_str());
+    if version != Some(env!("CARGO_PKG_VERSION")) {
+        about.add(
+            Severity::Note,
+            Id::VersionMixed,
+            format!("the agent of {alias} and the leading coordinator are of different versions"),
+            "Finish the upgrade: run the playbook again".to_owned(),
+        );
+    }
+    let Some(facts) = &host.facts else {
+        return;
+    };
+    let (asked_ms, answered_ms) = host.between_unix_ms;
+    let behind = (asked_ms.saturating_sub(facts.unix_ms), "behind");
+    let (off_ms, side) = behind.max((facts.unix_ms.saturating_sub(answered_ms), "ahead of"));
+    if off_ms > CLOCK_OFF_MS {
+        about.warn(
+            Id::ClockOff,
+            format!(
+                "the clock of {alias} is {} {side} the leading coordinator's",
+                duration_text(off_ms)
+            ),
+            format!("On {name} and on the coordinators: `timedatectl set-ntp true`"),
+        );
+    }
+    if let Some(ms) = facts.certificate_ms.filter(|ms| *ms < CERTIFICATE_SOON_MS) {
+        let sentence = format!("the certificate of {alias} expires in {} days", ms / DAY_MS);
+        about.warn(Id::CertificateSoon, sentence, RENEW.to_owned());
+    }
+    if let Some((left, all)) = facts.memory_available_bytes.zip(facts.memory_bytes)
+        && left < all / 100 * MEMORY_AVAILABLE_PERCENT_MIN
+    {
+        about.warn(
+            Id::MemoryShort,
+            format!(
+                "the host of {alias} has {} of {} memory left; the kernel may kill mysqld",
+                bytes_text(left),
+                bytes_text(all)
+            ),
+            format!(
+                "On {name}: end other programs, or lower innodb_buffer_pool_size in agent.toml"
+            ),
+        );
+    }
+    for facts in &facts.processes {
+        process(tablet, facts, about);
+    }
+    settings(tablet, facts, about);
+}
+
+fn process(tablet: &Tablet, facts: &ProcessFacts, about: &mut About<'_>) {
+    let (alias, host, name) = (&tablet.alias, &tablet.mysql.host, &facts.name);
+    let unit = if name == "mysqld" {
+        "vt-mysqld"
+    } else {
+        "vt-agent"
+    };
+    if let Some((open, most)) = facts.open_files.zip(facts.open_files_max)
+        && open.saturating_mul(100) > most.saturating_mul(FILES_PERCENT_MAX)
+    {
+        about.warn(
+            Id::FilesShort,
+            format!("{name} of {alias} has {open} of {most} files open; at the limit it refuses connections"),
+            format!("On {host}: raise LimitNOFILE with `systemctl edit {unit}`, then restart that unit"),
+        );
+    }
+    if facts.is_replaced {
+        // After a crash the new mysqld would start unplanned, and it converts the data for good.
+        let (severity, next) = match name == "mysqld" {
+            true => (
+                Severity::Warning,
+                format!(
+                    "Run `vtctl host drain {alias} --wait`, then on {host}: `systemctl restart {unit}`"
+                ),
+            ),
+            false => (
+                Severity::Note,
+                format!("On {host}: `systemctl restart {unit}`"),
+            ),
+        };
+        let sentence =
+            format!("{name} of {alias} was replaced on the disk; the old one still runs");
+        about.add(severity, Id::ProgramReplaced, sentence, next);
+    }
+}
+
+fn settings(tablet: &Tablet, facts: &HostFacts, about: &mut About<'_>) {
+    let (alias, host) = (&tablet.alias, &tablet.mysql.host);
+    let mut note = |what: String, next: String| {
+        let (sentence, next) = (
+            format!("on the host of {alias}, {what}"),
+            format!("On {host}: {next}"),
+        );
+        about.add(Severity::Note, Id::HostSetting, sentence, next);
+    };
+    if let Some(value) = facts
+        .swappiness
+        .filter(|it| *it > SWAPPINESS_MAX && facts.swap_bytes > 0)
+    {
+        note(
+            format!("vm.swappiness is {value}; the kernel may swap mysqld out"),
+            "`sysctl vm.swappiness=1`, and keep that in /etc/sysctl.d".to_owned(),
+        );
+    }
+    for unit in &facts.hidden_units {
+        note(
+            format!("/etc/systemd/system/{unit} hides the one in /usr/lib/systemd/system"),
+            "remove one of the two, then `systemctl daemon-reload`".to_owned(),
+        );
+    }
+    if facts
+        .processes
+        .iter()
+        .any(|it| it.apparmor.ends_with("mysqld (enforce)"))
+    {
+        note(
+            "AppArmor confines mysqld; it may refuse the tablet's folders".to_owned(),
+            "allow them in /etc/apparmor.d/local/usr.sbin.mysqld".to_owned(),
+        );
+    }
+}

@@ -1,0 +1,272 @@
+//! What the leader asks all agents, over the routers' streams: their load and hosts every 15 seconds, their statements and sessions on demand.
+//! An agent that does not answer costs a second, and is named.
+
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
+
+use chrono::Utc;
+use tokio::{
+    sync::Mutex,
+    time::{Instant, MissedTickBehavior, interval},
+};
+use tonic::Status;
+use vt_coordinator_core::findings::{Host, Sight};
+use vt_proto::wire::{
+    ActivityView, BusySession, EndSession, Inspect, KillSessionRequest, LogFile, RouterLoad,
+    SessionAnswers, SessionFate, StatementKind, session_question::What,
+};
+
+use super::routers::Routers;
+use crate::{
+    board::{
+        Board,
+        history::{History, STEP_MS, Sample},
+    },
+    node::Handle,
+};
+
+/// However many people look, the routers are asked no more often.
+const FRESH: Duration = Duration::from_secs(1);
+/// Of statements, and of sessions: what all routers together are asked for, and what is passed on.
+const ROWS_ASKED_MAX: usize = 10_000;
+const ROWS_MAX: usize = 500;
+
+/// An answer, and when it came.
+type Kept = Mutex<Option<(Instant, Arc<ActivityView>)>>;
+
+#[derive(Default)]
+pub struct Survey {
+    pub routers: Arc<Routers>,
+    recent: Kept,
+    since_start: Kept,
+}
+
+fn unix_ms() -> u64 {
+    Utc::now().timestamp_millis().unsigned_abs()
+}
+
+impl Survey {
+    /// Runs as long as the coordinator does.
+    pub async fn keep(self: Arc<Self>, node: Handle, board: Arc<Board>) {
+        let mut steps = interval(Duration::from_millis(STEP_MS));
+        steps.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        loop {
+            steps.tick().await;
+            let load = self.ask_hosts(&board).await;
+            let sample = node.read(false, |core, status| {
+                status.is_leader.then(|| Sample::of(Sight { core, status }))
+            });
+            match sample.await {
+                Ok(Some(sample)) => board.history().add(sample, load),
+                Ok(None) => *board.history() = History::default(),
+                Err(_) => {}
+            }
+        }
+    }
+
+    /// Tells the board about the hosts. Returns the load of all routers.
+    pub async fn ask_hosts(&self, board: &Board) -> Option<RouterLoad> {
+        let wanted = Inspect {
+            host: true,
+            ..Inspect::default()
+        };
+        let asked_ms = unix_ms();
+        let mut answers = self.routers.ask(What::Inspect(wanted), |_| true).await;
+        let between_unix_ms = (asked_ms, unix_ms());
+        let late = BTreeSet::from_iter(&answers.silent);
+        let mut hosts = board.hosts();
+        // One late answer does not end a finding.
+        hosts.retain(|name, _| late.contains(name));
+        for told in &mut answers.answers {
+            let inspection = told.answer.as_mut().and_then(|it| it.inspection.as_mut());
+            let host = Host {
+                facts: inspection.and_then(|it| it.host.take()),
+                between_unix_ms,
+            };
+            hosts.insert(told.router.clone(), host);
+        }
+        drop(hosts);
+        merged(answers).load
+    }
+
+    /// With the literals of what sessions run.
+    pub async fn activity(&self, since_start: bool) -> Arc<ActivityView> {
+        let kept = if since_start {
+            &self.since_start
+        } else {
+            &self.recent
+        };
+        let mut kept = kept.lock().await;
+        if let Some((_, view)) = kept.as_ref().filter(|(at, _)| at.elapsed() < FRESH) {
+            return view.clone();
+        }
+        let rows_max = (ROWS_ASKED_MAX / self.routers.count().max(1)).max(1);
+        let wanted = Inspect {
+            rows_max: rows_max as u32,
+            since_start,
+            ..Inspect::default()
+        };
+        let view = Arc::new(merged(
+            self.routers.ask(What::Inspect(wanted), |_| true).await,
+        ));
+        *kept = Some((Instant::now(), view.clone()));
+        view
+    }
+
+    pub async fn kill(&self, request: KillSessionRequest) -> Result<(), Status> {
+        let end = What::End(EndSession {
+            session: request.id,
+            connection: !request.statement_only,
+            link: request.link,
+        });
+        let answers = self.routers.ask(end, |_| true).await;
+        let mut told = answers.answers.iter().filter_map(|it| it.answer.as_ref());
+        match answers.silent.first() {
+            _ if told.any(|it| it.fate() == SessionFate::Found) => Ok(()),
+            Some(router) => Err(Status::aborted(format!(
+                "the router of {router} did not answer in time: look whether the session is still there"
+            ))),
+            None => Err(Status::not_found(format!(
+                "session {} is not there any more",
+                request.id
+            ))),
+        }
+    }
+
+    pub async fn logs(&self, tablet: &str) -> Result<Vec<LogFile>, Status> {
+        let wanted = Inspect {
+            logs: true,
+            ..Inspect::default()
+        };
+        let answers = self
+            .routers
+            .ask(What::Inspect(wanted), |it| it == tablet)
+            .await;
+        let mut inspections = answers
+            .answers
+            .into_iter()
+            .filter_map(|it| it.answer?.inspection);
+        inspections.next().map(|it| it.logs).ok_or_else(|| {
+            Status::failed_precondition(format!(
+                "the agent of {tablet} does not answer, or is too old to send logs: run `journalctl -u 'vt-*'` on its host"
+            ))
+        })
+    }
+}
+
+/// What all routers said, as one.
+fn merged(answers: SessionAnswers) -> ActivityView {
+    let mut view = ActivityView {
+        silent: answers.silent,
+        ..ActivityView::default()
+    };
+    let mut kinds: BTreeMap<_, StatementKind> = BTreeMap::new();
+    for told in answers.answers {
+        let Some(inspection) = told.answer.and_then(|it| it.inspection) else {
+            view.silent.push(told.router);
+            continue;
+        };
+        if let Some(load) = inspection.load {
+            let sum = view.load.get_or_insert_default();
+            sum.statements_per_s += load.statements_per_s;
+            sum.errors_per_s += load.errors_per_s;
+            sum.p99_us = sum.p99_us.max(load.p99_us);
+            sum.clients += load.clients;
+            sum.held += load.held;
+            view.routers += 1;
+        }
+        for kind in inspection.statements {
+            let key = (kind.text.clone(), kind.database.clone(), kind.user.clone());
+            let add = |sum: &mut StatementKind| {
+                sum.count += kind.count;
+                sum.errors += kind.errors;
+                sum.rows = sum.rows.saturating_add(kind.rows);
+                sum.total_us += kind.total_us;
+                sum.p99_us = sum.p99_us.max(kind.p99_us);
+                sum.per_s += kind.per_s;
+            };
+            kinds.entry(key).and_modify(add).or_insert(kind);
+        }
+        view.sessions
+            .extend(inspection.sessions.into_iter().map(|it| BusySession {
+                router: told.router.clone(),
+                link: told.link,
+                ..it
+            }));
+        for user in inspection.file_users {
+            view.file_users
+                .entry(user)
+                .or_insert_with(|| told.router.clone());
+        }
+    }
+    view.statements = kinds.into_values().collect();
+    view.statements.sort_by_key(|it| Reverse(it.total_us));
+    view.statements.truncate(ROWS_MAX);
+    view.sessions.sort_by_key(|it| Reverse(it.weight()));
+    view.sessions.truncate(ROWS_MAX);
+    view
+}
+
+#[cfg(test)]
+mod tests {
+    use vt_proto::wire::{Inspection, RouterAnswer, SessionAnswer};
+
+    use super::*;
+
+    fn told(link: u64, inspection: Option<Inspection>) -> RouterAnswer {
+        RouterAnswer {
+            router: format!("zone1-{link}"),
+            link,
+            answer: Some(SessionAnswer {
+                inspection: inspection.map(Box::new),
+                ..SessionAnswer::default()
+            }),
+        }
+    }
+
+    fn busy(p99_us: u64, transaction_ms: Option<u64>) -> Option<Inspection> {
+        Some(Inspection {
+            load: Some(RouterLoad {
+                clients: 2,
+                p99_us,
+                ..RouterLoad::default()
+            }),
+            statements: vec![StatementKind {
+                count: 3,
+                p99_us,
+                ..StatementKind::default()
+            }],
+            sessions: vec![BusySession {
+                transaction_ms,
+                ..BusySession::default()
+            }],
+            ..Inspection::default()
+        })
+    }
+
+    #[test]
+    fn routers_add_up_and_an_old_agent_is_named() {
+        let without_router = Some(Inspection::default());
+        let answers = vec![
+            told(1, busy(70, None)),
+            told(2, busy(9, Some(5))),
+            told(3, None),
+            told(4, without_router),
+        ];
+        let view = merged(SessionAnswers {
+            answers,
+            ..SessionAnswers::default()
+        });
+        let (load, kind) = (view.load.unwrap(), &view.statements[0]);
+        assert_eq!(
+            [load.clients, load.p99_us, kind.count, kind.p99_us],
+            [4, 70, 6, 70]
+        );
+        assert_eq!((view.routers, view.sessions[0].link), (2, 2));
+        assert_eq!(view.silent, ["zone1-3"]);
+    }
+}

@@ -1,0 +1,76 @@
+//! Which kinds of statements cost most, and since when?
+
+use std::cmp::Reverse;
+
+use maud::html;
+use vt_proto::{
+    inspection::ORDERS,
+    text::{microseconds_text, rate_text},
+    wire::StatementKind,
+};
+
+use super::{fleet::load_graphs, sessions::left_out};
+use crate::console::{
+    parts::{encoded, statement, table},
+    view::{Page, View},
+};
+
+pub fn page(view: &View<'_>) -> Page {
+    let (all, since, filter) = (
+        &view.activity.statements,
+        view.field("since"),
+        view.field("q"),
+    );
+    let order = ORDERS
+        .into_iter()
+        .find(|(name, _)| *name == view.field("by"));
+    let (by, figure) = order.unwrap_or(ORDERS[0]);
+    let is_shown =
+        |it: &&StatementKind| view.shows(|| format!("{} {} {}", it.text, it.database, it.user));
+    let mut kinds = Vec::from_iter(all.iter().filter(is_shown));
+    kinds.sort_by_key(|it| Reverse(figure(it)));
+    let all_us = all.iter().map(|it| it.total_us).sum();
+    let choice = |label: &str, by_now: &str, since_now: &str| {
+        let address = format!(
+            "/queries?by={by_now}&since={}&q={}",
+            encoded(since_now),
+            encoded(filter)
+        );
+        html! { " " @if (by_now, since_now) == (by, since) { strong { (label) } } @else { a href=(address) { (label) } } }
+    };
+    let columns = "Share of time|Statement|User|Per second|Count|Errors|Rows|Average|p99";
+    Page {
+        title: match all.first() {
+            Some(first) => format!("The most costly statement takes {} % of the time", first.share(all_us)),
+            None => "No statement has run lately".to_owned(),
+        },
+        summary: "Texts come without their literals. The same in a terminal: `vtctl top`, `vtctl queries top`.".to_owned(),
+        tools: html! {
+            form role="search" {
+                input type="hidden" name="by" value=(by);
+                input type="hidden" name="since" value=(since);
+                label { "Filter " input #filter type="search" name="q" value=(filter) aria-keyshortcuts="/"; }
+            }
+        },
+        body: html! {
+            (left_out(view))
+            (load_graphs(view))
+            p.choices { span.q { "Count" } (choice("the last minute or two", by, "")) (choice("since each router started", by, "start")) }
+            p.choices { span.q { "Sort by" } @for (name, _) in ORDERS { (choice(name, name, since)) } }
+            (table("Statements", columns, kinds, |it| html! {
+                td.nw.share {
+                    svg width="50" height="10" aria-hidden="true" { rect.bar width=(it.share(all_us).div_ceil(2)) height="10" {} }
+                    (it.share(all_us)) " %"
+                }
+                td.long { (statement(it.shown())) }
+                td.nw { (it.user) @if !it.database.is_empty() { span.q { " in " (it.database) } } }
+                td { (rate_text(it.per_s)) }
+                td { (it.count) }
+                td.warn[it.errors > 0] { (it.errors) }
+                td { (it.rows) }
+                td.nw { (microseconds_text(it.average_us())) }
+                td.nw { (microseconds_text(it.p99_us)) }
+            }))
+        },
+    }
+}

@@ -1,0 +1,57 @@
+//! Who holds what, and for how long?
+
+use maud::{Markup, html};
+use vt_proto::{text::duration_text, wire::BusySession};
+
+use crate::console::{
+    parts::{button, filter, or_dash, sentence, statement, table},
+    view::{Page, View},
+};
+
+/// How a form names a session.
+pub fn key(session: &BusySession) -> String {
+    format!("{}-{}", session.link, session.id)
+}
+
+pub fn left_out(view: &View<'_>) -> Markup {
+    let silent = &view.activity.silent;
+    html! { @if !silent.is_empty() { p.warn { "Left out, without an answer: " (sentence(&silent.join(", "))) } } }
+}
+
+pub fn page(view: &View<'_>) -> Page {
+    let (activity, load) = (view.activity, view.activity.load.unwrap_or_default());
+    let words = |it: &BusySession| {
+        format!(
+            "{} {} {} {} {}",
+            it.user, it.client, it.router, it.database, it.text
+        )
+    };
+    let sessions = activity
+        .sessions
+        .iter()
+        .filter(|it| view.shows(|| words(it)));
+    let columns = "User|Client|Router|Transaction|Keeps a connection for|Does|Change";
+    Page {
+        title: match activity.sessions.first().and_then(|it| it.transaction_ms) {
+            Some(ms) => format!("The oldest transaction is open for {}", duration_text(ms)),
+            None => "No transaction is open".to_owned(),
+        },
+        summary: format!(
+            "Clients: {}. Routers: {}. Statements that wait for a primary: {}. The same in a terminal: `vtctl top`, `vtctl session list`.",
+            load.clients, activity.routers, load.held
+        ),
+        tools: filter(view),
+        body: html! {
+            (left_out(view))
+            (table("Sessions, the oldest transaction first", columns, sessions, |it| html! {
+                th.nw scope="row" { (it.user) @if !it.database.is_empty() { span.q { " in " (it.database) } } }
+                td.nw { (it.client) }
+                td.nw { (it.router) }
+                td.nw { (or_dash(it.transaction_ms.map(duration_text))) }
+                td { (or_dash(Some(&it.kept_for))) }
+                td.long { (it.doing()) " " (statement(&it.text)) }
+                td { (button(view, "end-session", key(it), "End")) }
+            }))
+        },
+    }
+}

@@ -1,0 +1,160 @@
+//! `vtctl top`.
+
+use std::{
+    io::{self, IsTerminal as _, Read as _, Write as _},
+    pin::pin,
+    time::Duration,
+};
+
+use anyhow::Context as _;
+use crossterm::terminal;
+use tokio::{
+    signal::unix::{SignalKind, signal},
+    sync::mpsc,
+    time::sleep,
+};
+use vt_proto::wire::{ActivityView, GetActivityRequest, KillSessionRequest};
+
+use super::status;
+use crate::{
+    cli::Global,
+    client::Client,
+    failure::Failure,
+    output::{self, Format},
+    views::top::{Choices, Sight, Wish, fitted},
+};
+
+const INTERVAL: Duration = Duration::from_secs(2);
+/// Of the one screen that a pipe gets.
+const PLAIN_SIZE: (usize, usize) = (160, 60);
+/// Where a terminal does not know its own.
+const USUAL_SIZE: (u16, u16) = (80, 24);
+const KEYS_MAX: usize = 64;
+
+pub async fn run(global: &Global) -> anyhow::Result<()> {
+    let mut client = global.client()?;
+    let sight = look(&mut client).await?;
+    if global.output == Format::Table && io::stdout().is_terminal() && io::stdin().is_terminal() {
+        return live(sight, client, global).await;
+    }
+    output::print(global.output, &sight.json(), |_| {
+        sight.lines(&Choices::default(), PLAIN_SIZE).join("\n")
+    })
+}
+
+/// What runs at all routers.
+pub async fn activity(client: &mut Client) -> Result<ActivityView, Failure> {
+    let request = GetActivityRequest::default();
+    client
+        .call_on_call(
+            request,
+            |mut api, it| async move { api.get_activity(it).await },
+        )
+        .await
+}
+
+async fn look(client: &mut Client) -> Result<Sight, Failure> {
+    Ok(Sight {
+        status: status::fetch(client, None).await?,
+        activity: activity(client).await?,
+    })
+}
+
+async fn kill(global: &Global, request: KillSessionRequest) -> anyhow::Result<()> {
+    let mut client = global.client()?;
+    client
+        .call_on_call(
+            request,
+            |mut api, it| async move { api.kill_session(it).await },
+        )
+        .await?;
+    Ok(())
+}
+
+async fn live(mut sight: Sight, mut client: Client, global: &Global) -> anyhow::Result<()> {
+    let mut terminated = signal(SignalKind::terminate())?;
+    let _screen = Screen::take().context("use the terminal")?;
+    let (mut keys, mut choices, mut trouble) = (keys(), Choices::default(), None);
+    // Beside the keys, so that `q` works while no coordinator answers.
+    let (found, mut newest) = mpsc::channel(1);
+    let mut looking = pin!(async {
+        loop {
+            sleep(INTERVAL).await;
+            drop(found.send(look(&mut client).await).await);
+        }
+    });
+    loop {
+        draw(&sight, &choices, trouble.as_deref())?;
+        tokio::select! {
+            () = &mut looking => return Ok(()),
+            _ = terminated.recv() => return Ok(()),
+            Some(looked) = newest.recv(), if !choices.is_paused() => match looked {
+                Ok(fresh) => (sight, trouble) = (fresh, None),
+                Err(failure) => trouble = Some(format!("NOT UP TO DATE: {}", failure.message)),
+            },
+            key = keys.recv() => match key.map_or(Some(Wish::Quit), |key| choices.press(key, &sight.activity)) {
+                Some(Wish::Quit) => return Ok(()),
+                Some(Wish::Kill(request)) => {
+                    let outcome = kill(global, request).await;
+                    choices.news = outcome.map_or_else(|it| it.to_string(), |()| "the session is told to end".to_owned());
+                }
+                None => {}
+            },
+        }
+    }
+}
+
+fn draw(sight: &Sight, choices: &Choices, trouble: Option<&str>) -> io::Result<()> {
+    let size = terminal::size()
+        .ok()
+        .filter(|(width, height)| *width.min(height) > 0);
+    let (width, height) = size.unwrap_or(USUAL_SIZE);
+    // A line that fills the last column would lose its last character to the erasing behind it.
+    let (width, height) = (usize::from(width) - 1, usize::from(height) - 1);
+    let mut lines = sight.lines(choices, (width, height));
+    lines.resize(height, String::new());
+    if let (Some(first), Some(trouble)) = (lines.first_mut(), trouble) {
+        *first = fitted(trouble, width);
+    }
+    lines.push(fitted(&choices.last_line(), width));
+    let mut out = io::stdout().lock();
+    write!(out, "\x1b[H{}\x1b[K", lines.join("\x1b[K\r\n"))?;
+    out.flush()
+}
+
+/// What is typed. A thread of its own reads it, because the runtime would wait for such a read when it ends.
+fn keys() -> mpsc::Receiver<char> {
+    let (typed, keys) = mpsc::channel(KEYS_MAX);
+    std::thread::spawn(move || {
+        let mut bytes = [0; KEYS_MAX];
+        while let Ok(count @ 1..) = io::stdin().read(&mut bytes) {
+            // Arrows and their kin come as Esc with more behind it.
+            if count == 1 || bytes[0] != 0x1b {
+                for key in String::from_utf8_lossy(&bytes[..count]).chars() {
+                    let _ = typed.blocking_send(key);
+                }
+            }
+        }
+    });
+    keys
+}
+
+/// The terminal's second screen, with keys that come at once, until this is dropped.
+struct Screen;
+
+impl Screen {
+    fn take() -> io::Result<Self> {
+        terminal::enable_raw_mode()?;
+        let screen = Self;
+        write!(io::stdout(), "\x1b[?1049h")?;
+        Ok(screen)
+    }
+}
+
+impl Drop for Screen {
+    fn drop(&mut self) {
+        // The terminal may be gone.
+        let _ = write!(io::stdout(), "\x1b[?1049l").and_then(|()| io::stdout().flush());
+        let _ = terminal::disable_raw_mode();
+    }
+}

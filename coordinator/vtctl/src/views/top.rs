@@ -1,0 +1,394 @@
+//! One screen of `vtctl top`, and what its keys do. It reads no terminal.
+
+use std::cmp::Reverse;
+
+use serde_json::{Value, json};
+use vt_proto::{
+    inspection::ORDERS,
+    text::{microseconds_text, rate_text},
+    wire::{ActivityView, BusySession, KillSessionRequest, StatementKind},
+};
+
+use super::status::Status;
+use crate::output::{duration_text, or_dash};
+
+const HELP: &str = "q quit   s sort   / filter   k end a session";
+const ESCAPE: char = '\x1b';
+/// Ctrl-C and Ctrl-D, which a raw terminal passes on as they are.
+const ENDS: [char; 2] = ['\x03', '\x04'];
+
+/// What the coordinators said at one moment.
+pub struct Sight {
+    pub status: Status,
+    pub activity: ActivityView,
+}
+
+/// What the last line asks.
+#[derive(Debug, Default)]
+enum Question {
+    #[default]
+    None,
+    Filter,
+    /// The number that was typed so far.
+    Which(String),
+    Sure(Box<BusySession>),
+}
+
+/// What the reader has chosen.
+#[derive(Debug, Default)]
+pub struct Choices {
+    order: usize,
+    filter: String,
+    question: Question,
+    /// Stands in the last line until the next key.
+    pub news: String,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+pub enum Wish {
+    Quit,
+    Kill(KillSessionRequest),
+}
+
+impl Choices {
+    /// While a session is being chosen, the rows must keep their numbers.
+    pub fn is_paused(&self) -> bool {
+        matches!(self.question, Question::Which(_) | Question::Sure(_))
+    }
+
+    pub fn press(&mut self, key: char, activity: &ActivityView) -> Option<Wish> {
+        self.news.clear();
+        let edit = |text: &mut String| match key {
+            '\x7f' | '\x08' => drop(text.pop()),
+            _ => text.extend((!key.is_control()).then_some(key)),
+        };
+        self.question = match (std::mem::take(&mut self.question), key) {
+            _ if ENDS.contains(&key) => return Some(Wish::Quit),
+            (Question::None, 'q') => return Some(Wish::Quit),
+            (Question::None, 's') => {
+                self.order = (self.order + 1) % ORDERS.len();
+                Question::None
+            }
+            (Question::None, '/') => Question::Filter,
+            (Question::None, 'k') => Question::Which(String::new()),
+            (Question::None | Question::Filter, ESCAPE) => {
+                self.filter.clear();
+                Question::None
+            }
+            (Question::Filter, '\r' | '\n') | (_, ESCAPE) | (Question::None, _) => Question::None,
+            (Question::Filter, _) => {
+                edit(&mut self.filter);
+                Question::Filter
+            }
+            (Question::Which(typed), '\r' | '\n') => {
+                let index = typed.parse::<usize>().ok().and_then(|it| it.checked_sub(1));
+                match index.and_then(|it| self.sessions(activity).nth(it)) {
+                    Some(session) => Question::Sure(Box::new(session.clone())),
+                    None => {
+                        self.news = format!("no session has the number {typed}");
+                        Question::None
+                    }
+                }
+            }
+            (Question::Which(mut typed), _) => {
+                edit(&mut typed);
+                Question::Which(typed)
+            }
+            (Question::Sure(session), 'y') => {
+                return Some(Wish::Kill(KillSessionRequest {
+                    link: session.link,
+                    id: session.id,
+                    statement_only: false,
+                }));
+            }
+            (Question::Sure(_), _) => Question::None,
+        };
+        None
+    }
+
+    fn shows(&self, words: &[&String]) -> bool {
+        let wanted = self.filter.to_lowercase();
+        words.iter().any(|it| it.to_lowercase().contains(&wanted))
+    }
+
+    fn sessions<'a>(&self, activity: &'a ActivityView) -> impl Iterator<Item = &'a BusySession> {
+        let is_shown = |it: &&BusySession| {
+            self.shows(&[&it.user, &it.client, &it.router, &it.database, &it.text])
+        };
+        activity.sessions.iter().filter(is_shown)
+    }
+
+    pub fn last_line(&self) -> String {
+        match &self.question {
+            Question::None if !self.news.is_empty() => self.news.clone(),
+            Question::None if self.filter.is_empty() => HELP.to_owned(),
+            Question::None => format!("{HELP}   Esc show more than '{}'", self.filter),
+            Question::Filter => format!("filter: {}", self.filter),
+            Question::Which(typed) => format!("end the session with the number (#): {typed}"),
+            Question::Sure(it) => format!(
+                "end {} from {} and roll its transaction back? y/n",
+                it.user, it.client
+            ),
+        }
+    }
+}
+
+/// One line of at most `width` characters. A client's text cannot move the cursor.
+pub fn fitted(line: &str, width: usize) -> String {
+    let printable = |it: char| if it.is_control() { ' ' } else { it };
+    let line: String = line.chars().take(width).map(printable).collect();
+    line.trim_end().to_owned()
+}
+
+/// The header, and as many rows as there is room for. The last column is left as long as it is.
+fn columns<const N: usize>(
+    header: [&str; N],
+    rows: impl Iterator<Item = [String; N]>,
+    room: usize,
+) -> Vec<String> {
+    let rows = Vec::from_iter(
+        [header.map(String::from)]
+            .into_iter()
+            .chain(rows.take(room)),
+    );
+    let width = |column: usize| rows.iter().map(|row| row[column].chars().count()).max();
+    let widths = Vec::from_iter((0..N).map(|column| width(column).unwrap_or(0)));
+    let line = |row: &[String; N]| {
+        let cells = row
+            .iter()
+            .zip(&widths)
+            .map(|(cell, width)| format!("{cell:width$}"));
+        Vec::from_iter(cells).join("  ")
+    };
+    [String::new()]
+        .into_iter()
+        .chain(rows.iter().map(line))
+        .collect()
+}
+
+impl Sight {
+    /// At most `height` lines.
+    pub fn lines(&self, choices: &Choices, (width, height): (usize, usize)) -> Vec<String> {
+        let (activity, load) = (&self.activity, self.activity.load.unwrap_or_default());
+        let mut lines = vec![
+            self.status.title(),
+            format!(
+                "{} statements/s, p99 {}, {} errors/s; {} clients at {} routers, {} wait",
+                rate_text(load.statements_per_s),
+                microseconds_text(load.p99_us),
+                rate_text(load.errors_per_s),
+                load.clients,
+                activity.routers,
+                load.held
+            ),
+        ];
+        if !activity.silent.is_empty() {
+            lines.push(format!(
+                "left out, without an answer: {}",
+                activity.silent.join(", ")
+            ));
+        }
+        let room =
+            |lines: &[String], tables: usize| height.saturating_sub(lines.len() + 2 * tables);
+        lines.extend(self.replica_sets(room(&lines, 3) / 4));
+        let sessions = choices.sessions(activity).count().min(room(&lines, 2) / 2);
+        lines.extend(self.statements(choices, room(&lines, 2) - sessions));
+        let row = |(index, it): (usize, &BusySession)| {
+            [
+                (index + 1).to_string(),
+                it.user.clone(),
+                it.client.clone(),
+                or_dash(it.transaction_ms.map(duration_text)),
+                format!("{} {}", it.doing(), it.text),
+            ]
+        };
+        let rows = choices.sessions(activity).enumerate().map(row);
+        lines.extend(columns(
+            ["#", "USER", "CLIENT", "TRANSACTION", "DOES"],
+            rows,
+            room(&lines, 1),
+        ));
+        lines
+            .iter()
+            .take(height)
+            .map(|it| fitted(it, width))
+            .collect()
+    }
+
+    /// Those that need somebody first, then the busiest.
+    fn replica_sets(&self, room: usize) -> Vec<String> {
+        let mut sets = Vec::from_iter(
+            self.activity
+                .replica_sets
+                .iter()
+                .map(|it| (self.status.worst_of(&it.name), it)),
+        );
+        sets.sort_by_key(|(worst, it)| {
+            (
+                worst.is_none(),
+                Reverse(it.transactions_per_s.map(|it| it as u64)),
+            )
+        });
+        let rows = sets.into_iter().map(|(worst, it)| {
+            [
+                it.name.clone(),
+                or_dash(Some(&it.primary)),
+                or_dash(it.transactions_per_s.map(rate_text)),
+                or_dash(it.lag_ms.map(duration_text)),
+                worst.unwrap_or("well").to_owned(),
+            ]
+        });
+        columns(
+            ["REPLICA SET", "PRIMARY", "TRANSACTIONS/S", "LAG", "STATE"],
+            rows,
+            room,
+        )
+    }
+
+    fn statements(&self, choices: &Choices, room: usize) -> Vec<String> {
+        let (all, (by, figure)) = (&self.activity.statements, ORDERS[choices.order]);
+        let all_us = all.iter().map(|it| it.total_us).sum();
+        let mut kinds = Vec::from_iter(
+            all.iter()
+                .filter(|it| choices.shows(&[&it.text, &it.user, &it.database])),
+        );
+        kinds.sort_by_key(|it| Reverse(figure(it)));
+        let rows = kinds.into_iter().map(|it| {
+            [
+                format!("{} %", it.share(all_us)),
+                rate_text(it.per_s),
+                microseconds_text(it.p99_us),
+                it.errors.to_string(),
+                it.rows.to_string(),
+                it.shown().to_owned(),
+            ]
+        });
+        let title = format!("STATEMENT of the last minute, by {by}");
+        columns(
+            ["TIME", "PER S", "P99", "ERRORS", "ROWS", &title],
+            rows,
+            room,
+        )
+    }
+
+    pub fn json(&self) -> Value {
+        let (activity, load) = (&self.activity, self.activity.load.unwrap_or_default());
+        let sets = activity.replica_sets.iter().map(|it| {
+            json!({
+                "name": it.name, "primary": it.primary, "transactions_per_s": it.transactions_per_s, "lag_ms": it.lag_ms,
+                "finding": self.status.worst_of(&it.name),
+            })
+        });
+        let statement = |it: &StatementKind| {
+            json!({
+                "query": it.text, "database": it.database, "user": it.user, "count": it.count, "errors": it.errors,
+                "rows": it.rows, "total_us": it.total_us, "p99_us": it.p99_us, "per_s": it.per_s,
+            })
+        };
+        let session = |it: &BusySession| {
+            json!({
+                "router": it.router, "id": it.id, "user": it.user, "client": it.client, "database": it.database, "command": it.command,
+                "time_ms": it.time_ms, "transaction_ms": it.transaction_ms, "kept_for": it.kept_for, "state": it.state, "text": it.text,
+            })
+        };
+        json!({
+            "headline": self.status.headline, "statements_per_s": load.statements_per_s, "errors_per_s": load.errors_per_s,
+            "p99_us": load.p99_us, "clients": load.clients, "held": load.held, "routers": activity.routers, "missing": activity.silent,
+            "replica_sets": Vec::from_iter(sets),
+            "queries": Vec::from_iter(activity.statements.iter().map(statement)),
+            "sessions": Vec::from_iter(activity.sessions.iter().map(session)),
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use vt_proto::wire::StatusView;
+
+    use super::*;
+
+    fn sight() -> Sight {
+        let statement = |number: u64| StatementKind {
+            text: format!("SELECT c{number} {}", "\x1b[2J é".repeat(40)),
+            total_us: 100 - number,
+            count: number,
+            ..StatementKind::default()
+        };
+        let session = |id: u32| BusySession {
+            id,
+            link: 7,
+            user: format!("user{id}"),
+            ..BusySession::default()
+        };
+        Sight {
+            status: StatusView::default().into(),
+            activity: ActivityView {
+                statements: (0..60).map(statement).collect(),
+                sessions: (100..160).map(session).collect(),
+                replica_sets: vec![Default::default(); 60],
+                ..ActivityView::default()
+            },
+        }
+    }
+
+    fn typed(keys: &str) -> (Choices, Vec<Wish>) {
+        let (mut choices, activity) = (Choices::default(), sight().activity);
+        let wishes = keys
+            .chars()
+            .filter_map(|key| choices.press(key, &activity))
+            .collect();
+        (choices, wishes)
+    }
+
+    #[test]
+    fn a_screen_fits_any_terminal() {
+        for size in [(80, 23), (200, 60), (10, 3), (0, 0)] {
+            let lines = sight().lines(&Choices::default(), size);
+            assert_eq!(lines.len(), size.1);
+            assert!(
+                lines
+                    .iter()
+                    .all(|it| it.chars().count() <= size.0 && !it.contains('\x1b'))
+            );
+        }
+    }
+
+    #[test]
+    fn keys_sort_and_filter() {
+        for (keys, shown, hidden) in [
+            ("", "c0 ", "c59 "),
+            ("s", "c59 ", "c0 "),
+            ("/C42x\x7f\r", "c42 ", "c0 "),
+            ("/c42\r\x1b", "c0 ", "c42 "),
+        ] {
+            let text = sight().lines(&typed(keys).0, (80, 23)).join("\n");
+            assert!(
+                text.contains(shown) && !text.contains(hidden),
+                "{keys:?}\n{text}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_session_ends_only_after_a_yes() {
+        let kill = |id| {
+            vec![Wish::Kill(KillSessionRequest {
+                link: 7,
+                id,
+                statement_only: false,
+            })]
+        };
+        for (keys, wishes) in [
+            ("k2\ry", kill(101)),
+            ("/user15\rk2\ry", kill(151)),
+            ("k2\rn", vec![]),
+            ("k0\ry", vec![]),
+            ("k99\ry", vec![]),
+            ("/q", vec![]),
+            ("q", vec![Wish::Quit]),
+            ("k\x03", vec![Wish::Quit]),
+        ] {
+            assert_eq!(typed(keys).1, wishes, "{keys:?}");
+        }
+    }
+}

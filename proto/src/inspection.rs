@@ -1,0 +1,55 @@
+//! How sessions and statements are ranked and described, alike in the console and in `vtctl top`.
+
+use crate::{
+    text::duration_text,
+    wire::{BusySession, StatementKind},
+};
+
+impl BusySession {
+    fn is_idle(&self) -> bool {
+        self.command == "Sleep"
+    }
+
+    /// The greater, the likelier it holds others up: the longest open transaction, then what has run for longest.
+    pub fn weight(&self) -> (Option<u64>, bool, u64) {
+        (self.transaction_ms, !self.is_idle(), self.time_ms)
+    }
+
+    /// What it does, and since when.
+    pub fn doing(&self) -> String {
+        let time = duration_text(self.time_ms);
+        match self.state.as_str() {
+            _ if self.is_idle() => format!("idle for {time}"),
+            "" => format!("runs for {time}"),
+            state => format!("{state}, {time}"),
+        }
+    }
+}
+
+/// What a list of statements can be sorted by: a name, and the figure. The first one is the default.
+pub const ORDERS: [Order; 5] = [
+    ("total", |it| it.total_us),
+    ("count", |it| it.count),
+    ("p99", |it| it.p99_us),
+    ("errors", |it| it.errors),
+    ("rows", |it| it.rows),
+];
+pub type Order = (&'static str, fn(&StatementKind) -> u64);
+
+impl StatementKind {
+    pub fn shown(&self) -> &str {
+        match self.text.as_str() {
+            "" => "(others)",
+            text => text,
+        }
+    }
+
+    pub fn average_us(&self) -> u64 {
+        self.total_us / self.count.max(1)
+    }
+
+    /// Its part of `all_us`, in percent.
+    pub fn share(&self, all_us: u64) -> u64 {
+        (100.0 * self.total_us as f64 / all_us.max(1) as f64).round() as u64
+    }
+}
