@@ -195,7 +195,17 @@ pub fn load(path: &Path) -> Result<Config, ConfigErrors> {
     let config = resolve(path, table, &mut errors);
     match config {
         Some(config) if errors.is_empty() => Ok(config),
-        _ => Err(ConfigErrors(errors)),
+        _ => {
+            let (text, file) = (
+                fs::read_to_string(path).unwrap_or_default(),
+                format!("{}: ", path.display()),
+            );
+            let located = |error: String| match error.strip_prefix(&file) {
+                Some(mistake) => format!("{file}{}", vt_proto::text::with_line(mistake, &text)),
+                None => error,
+            };
+            Err(ConfigErrors(errors.into_iter().map(located).collect()))
+        }
     }
 }
 

@@ -66,7 +66,8 @@ impl Config {
         };
         let text = fs::read_to_string(path)
             .map_err(|error| failed(vec![format!("it cannot be read: {error}")]))?;
-        Self::parse(&text).map_err(failed)
+        let located = |it: &String| vt_proto::text::with_line(it, &text);
+        Self::parse(&text).map_err(|mistakes| failed(mistakes.iter().map(located).collect()))
     }
 
     /// Checks the text of a file; all mistakes or a configuration.

@@ -33,6 +33,8 @@ struct Flags {
 /// What is done instead of serving.
 #[derive(clap::Subcommand)]
 enum Task {
+    /// Only say whether the configuration file can be used
+    CheckConfig,
     /// After the majority of the coordinators was lost for good: make this survivor, stopped, a group of its own
     Recover {
         /// Do not ask
@@ -60,7 +62,7 @@ fn main() -> ExitCode {
             return ExitCode::from(EXIT_BAD_CONFIG);
         }
     };
-    if flags.check_config {
+    if flags.check_config || matches!(flags.task, Some(Task::CheckConfig)) {
         if let Some(files) = &config.tls
             && let Err(error) = files
                 .load()
@@ -75,7 +77,7 @@ fn main() -> ExitCode {
     let outcome = match flags.task {
         Some(Task::Recover { yes }) => restore::recover(&config, yes),
         Some(Task::Restore { backup }) => restore::restore(&config, &backup),
-        None => run(config),
+        Some(Task::CheckConfig) | None => run(config),
     };
     match outcome {
         Ok(()) => ExitCode::SUCCESS,

@@ -96,9 +96,13 @@ pub fn parse(text: &str, path: &str) -> Result<Vec<User>, UsersError> {
             source,
         }
     })?;
-    let mut problems = Vec::new();
+    let mut problems: Vec<String> = Vec::new();
     let mut users: Vec<User> = Vec::new();
+    let mut lines = (1..)
+        .zip(text.lines())
+        .filter(|(_, line)| line.trim().starts_with("[[user]]"));
     for entry in file.user {
+        let known = problems.len();
         if let Err(error) = entry.name.parse::<UserName>() {
             problems.push(error.to_string());
         }
@@ -118,6 +122,11 @@ pub fn parse(text: &str, path: &str) -> Result<Vec<User>, UsersError> {
                 "user '{}': sha2 must be 64 hexadecimal digits",
                 entry.name
             ));
+        }
+        if let Some((line, _)) = lines.next() {
+            problems[known..]
+                .iter_mut()
+                .for_each(|it| *it += &format!(" (line {line})"));
         }
         if let (Some(native_hash), Some(sha2_hash)) = (native_hash, sha2_hash) {
             users.push(User {

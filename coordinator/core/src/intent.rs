@@ -19,6 +19,7 @@ use crate::{
     failover::{
         Situation,
         phase::switching::{approaching, fit},
+        table::PhaseName,
         table::Trigger,
         timeline,
     },
@@ -328,8 +329,8 @@ pub fn switchover(
     let record = the_set(state, Some(set))?;
     let (Phase::Stable, Some(primary)) = (&record.value.phase, &record.value.primary) else {
         return refuse(format!(
-            "replica set {set} is in phase {:?}: wait until it is stable",
-            record.value.phase
+            "replica set {set} is in phase {}: wait until it is stable",
+            PhaseName::of(&record.value.phase)
         ));
     };
     let report = health.answer(primary, now);
@@ -411,8 +412,8 @@ pub fn set_durability(
     let may_change = old.phase == Phase::Stable || is_weaker && old.phase == Phase::Establishing;
     if !may_change {
         return refuse(format!(
-            "replica set {set} is in phase {:?}: wait until it is stable",
-            old.phase
+            "replica set {set} is in phase {}: wait until it is stable",
+            PhaseName::of(&old.phase)
         ));
     }
     if acks == 0 {

@@ -1,8 +1,10 @@
 //! Whoever is on call: a dead agent is found and named, no second host may stop, and the console works in a real browser.
+//! `faults.rs` has every finding.
 
 use std::time::Instant;
 
 use anyhow::{Context as _, ensure};
+use mysql_async::prelude::Queryable as _;
 use tokio::{
     process::Command,
     time::{sleep, timeout},
@@ -12,7 +14,7 @@ use vt_tests::{
     tidy::root,
 };
 
-use super::{ASK_AGAIN, CLIENTS_TIMEOUT, primary};
+use super::{ASK_AGAIN, CLIENTS_TIMEOUT, KEYSPACE, primary};
 
 async fn until_doctor_says(cluster: &LocalCluster, about: &str, words: &str) -> anyhow::Result<()> {
     let began = Instant::now();
@@ -45,16 +47,60 @@ pub async fn sees_and_acts(cluster: &LocalCluster) -> anyhow::Result<()> {
             "{alias}"
         );
     }
+    let listed = cluster.vtctl(&["replica-set", "list"]).await?;
+    ensure!(listed.contains("tablet-silent"), "{listed}");
+    let made = cluster.vtctl(&["user", "create", "app"]).await;
+    ensure!(made.is_err_and(|it| it.to_string().contains("would lock it out")));
+
+    let port = overview
+        .agent(&primary)
+        .serves
+        .rsplit(':')
+        .next()
+        .context("a port")?;
+    let router = cluster.routers().await?[0].at_port(port.parse()?);
+    let mut forgotten = router.connect(Some(KEYSPACE)).await?;
+    forgotten.query_drop("BEGIN").await?;
+    // The browser looks for this text, and ends this session.
+    let waiting = tokio::spawn(async move {
+        // An interrupted SLEEP is no error, so the next statement tells.
+        let sleep = "SELECT 'a literal', SLEEP(600)";
+        forgotten.query_drop(sleep).await?;
+        forgotten.query_drop("DO 1").await
+    });
     let mut browser = Command::new(root().join("tests/console/run"));
     browser
         .env("VT_LOCAL_DIR", cluster.dir())
+        .env("VT_SLEEPER", "1")
         .env("VT_BIN_DIR", bin_dir()?)
         .kill_on_drop(true);
     ensure!(
         timeout(CLIENTS_TIMEOUT, browser.status()).await??.success(),
         "the console"
     );
-    bundle_has_no_secret(cluster).await
+    ensure!(
+        timeout(PATIENCE, waiting).await??.is_err(),
+        "the session has ended"
+    );
+    let top = cluster.vtctl(&["top"]).await?;
+    ensure!(top.contains("BEGIN") && !top.contains("a literal"), "{top}");
+    bundle_has_no_secret(cluster).await?;
+    a_replaced_coordinator_comes_up(cluster).await
+}
+
+async fn a_replaced_coordinator_comes_up(cluster: &LocalCluster) -> anyhow::Result<()> {
+    let lost = cluster.overview().await?.processes.remove(2);
+    kill_now(lost.pid)?;
+    cluster
+        .vtctl(&["coordinator", "replace", "3", &lost.serves, "--no-wait"])
+        .await?;
+    let after = cluster.heal().await?;
+    let names = Vec::from_iter(after.coordinators().map(|it| &it.name));
+    ensure!(
+        names == ["coordinator-1", "coordinator-2", "coordinator-4"],
+        "{names:?}"
+    );
+    Ok(())
 }
 
 async fn bundle_has_no_secret(cluster: &LocalCluster) -> anyhow::Result<()> {
@@ -67,7 +113,15 @@ async fn bundle_has_no_secret(cluster: &LocalCluster) -> anyhow::Result<()> {
             .await?
             .stdout,
     )?;
-    for wanted in ["tablet-silent", "failover.revoke", "vitrail-topology"] {
+    for wanted in [
+        "tablet-silent",
+        "failover.revoke",
+        "vitrail-topology",
+        "the agent is up",
+        "ready for connections",
+        "vt_router_queries_total",
+        "vt_coordinator_leader",
+    ] {
         ensure!(text.contains(wanted), "the bundle lacks {wanted}");
     }
     let mut secrets = vec![

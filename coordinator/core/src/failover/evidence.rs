@@ -232,7 +232,7 @@ pub fn ackers_hear_nothing(
                 format!("does not answer for {silent_ms} ms")
             }
             Some(report) if report.mysqld != MysqldState::Running => {
-                format!("mysqld is {:?}", report.mysqld)
+                format!("mysqld is {}", report.mysqld)
             }
             Some(report) => {
                 let replication = report.replication.as_ref();

@@ -372,7 +372,7 @@ fn evidence(
                 .map(|replication| replication.io);
             let age_ms = situation.health.silent_ms(alias, situation.now);
             let words = format!(
-                "{:?}, IO thread {}, silent {}, locked out {}, confirmed {}, said {age_ms} ms ago{sets}",
+                "mysqld {}, IO thread {}, silent {}, locked out {}, confirmed {}, said {age_ms} ms ago{sets}",
                 report.mysqld, or_dash(io.map(|io| format!("{io:?}"))), or_dash(report.silent), or_dash(report.locked_out), or_dash(report.confirmed)
             );
             Some((format!("{role} {alias}"), words))

@@ -14,6 +14,7 @@ mod down;
 mod make;
 mod overview;
 mod restart;
+mod seats;
 mod status;
 mod up;
 mod write;

@@ -35,10 +35,10 @@ Rights:
 Rights hold on every router within a second, also for open sessions. The keyspace * stands for all of them.
 
 Examples:
-  vtctl user create app --grant read,write:commerce
+  vtctl user create shop --grant read,write:commerce
   vtctl user grant report read '*'
-  vtctl user password app --password-file secret
-  vtctl user certificate app CN=app,O=Shop";
+  vtctl user password shop --password-file secret
+  vtctl user certificate shop CN=shop,O=Example";
 
 #[derive(Debug, Subcommand)]
 #[command(after_help = RIGHTS)]
@@ -65,6 +65,9 @@ pub enum Command {
         /// The file whose first line is the password
         #[arg(long, value_name = "FILE")]
         password_file: Option<PathBuf>,
+        /// Make it although a router's users file has an administrator of this name, who then cannot log in
+        #[arg(long)]
+        replace_file_user: bool,
     },
     /// Give a user another password; open sessions go on
     Password {
@@ -165,7 +168,11 @@ pub async fn run(command: Command, global: &Global) -> anyhow::Result<()> {
             max_statements_per_second,
             certificate,
             password_file,
+            replace_file_user,
         } => {
+            if !replace_file_user {
+                refuse_file_user(&mut client, &name).await?;
+            }
             let hashes = password::hashes(&Source::of(password_file))?;
             let request = CreateUserRequest {
                 name: name.clone(),
@@ -201,6 +208,24 @@ pub async fn run(command: Command, global: &Global) -> anyhow::Result<()> {
         }
         other => change(&mut client, global, other).await,
     }
+}
+
+/// A user of the coordinators takes the place of one in a router's file: the operator would lose the way in.
+async fn refuse_file_user(client: &mut Client, name: &str) -> Result<(), Failure> {
+    let router = match super::top::activity(client).await {
+        Ok(mut activity) => activity.file_users.remove(name),
+        Err(failure) if failure.kind == Kind::Unreachable => return Err(failure),
+        // Coordinators of the version before cannot ask the routers.
+        Err(_) => None,
+    };
+    let Some(router) = router else {
+        return Ok(());
+    };
+    let message = format!(
+        "{name} is an administrator in the users file of {router}; a new user of that name would lock it out"
+    );
+    Err(Failure::new(Kind::Refused, message)
+        .next("choose another name, or add --replace-file-user"))
 }
 
 async fn change(client: &mut Client, global: &Global, command: Command) -> anyhow::Result<()> {

@@ -59,6 +59,33 @@ pub struct Settings {
     /// Its programs have certificates; false: they speak plaintext.
     #[serde(default)]
     pub tls: bool,
+    /// The coordinators, once their group differs from the one that was made.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub seats: Vec<Seat>,
+}
+
+/// One coordinator. Its pages are on the port after this one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Seat {
+    pub id: u16,
+    pub port: u16,
+}
+
+impl Seat {
+    pub fn address(self) -> String {
+        format!("{HOST}:{}", self.port)
+    }
+
+    pub fn member(self) -> Member {
+        Member {
+            name: format!("coordinator-{}", self.id),
+            kind: MemberKind::Coordinator {
+                id: self.id,
+                grpc: self.port,
+                http: self.port.saturating_add(1),
+            },
+        }
+    }
 }
 
 fn one() -> u16 {
@@ -236,25 +263,23 @@ impl Cluster {
 
     /// Where the coordinators serve, as `host:port`.
     pub fn coordinator_addresses(&self) -> Vec<String> {
-        let port = |index| self.coordinator_port(index);
-        (0..self.settings.coordinators)
-            .map(|index| format!("{HOST}:{}", port(index)))
-            .collect()
+        self.seats().into_iter().map(Seat::address).collect()
+    }
+
+    pub fn seats(&self) -> Vec<Seat> {
+        let made = |index| Seat {
+            id: index + 1,
+            port: self.coordinator_port(index),
+        };
+        match self.settings.seats.is_empty() {
+            true => (0..self.settings.coordinators).map(made).collect(),
+            false => self.settings.seats.clone(),
+        }
     }
 
     /// The coordinators.
     pub fn coordinators(&self) -> impl Iterator<Item = Member> + '_ {
-        (0..self.settings.coordinators).map(|index| {
-            let grpc = self.coordinator_port(index);
-            Member {
-                name: format!("coordinator-{}", index + 1),
-                kind: MemberKind::Coordinator {
-                    id: index + 1,
-                    grpc,
-                    http: grpc + 1,
-                },
-            }
-        })
+        self.seats().into_iter().map(Seat::member)
     }
 
     /// The agents.
@@ -375,6 +400,7 @@ pub mod tests {
                 cell: "zone1".to_owned(),
                 mysql_prefix: None,
                 tls: true,
+                seats: Vec::new(),
             },
         }
     }

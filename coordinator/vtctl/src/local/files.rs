@@ -56,24 +56,73 @@ pub fn write_all(cluster: &Cluster) -> anyhow::Result<()> {
     )
 }
 
+/// Gives new coordinators their files, and tells the agents' files where the coordinators are. What people changed by hand stays.
+pub fn write_seats(cluster: &Cluster) -> anyhow::Result<()> {
+    for member in cluster.members() {
+        let path = cluster.config_file(&member);
+        let config = match member.kind {
+            MemberKind::Coordinator { .. } if path.exists() => continue,
+            MemberKind::Coordinator { .. } => {
+                if cluster
+                    .tls(&member)
+                    .is_some_and(|it| !it.certificate.exists())
+                {
+                    issue_to(&Pki::open(&cluster.pki_dir())?, &member)?;
+                }
+                make_dir(&cluster.member_data_dir(&member))?;
+                coordinator_config(cluster, &member)
+            }
+            MemberKind::Agent { .. } => {
+                let read = || format!("read {}", path.display());
+                let mut config: Table = fs::read_to_string(&path)
+                    .with_context(read)?
+                    .parse()
+                    .with_context(read)?;
+                config.insert(
+                    "coordinators".to_owned(),
+                    cluster.coordinator_addresses().into(),
+                );
+                config
+            }
+        };
+        write(
+            &path,
+            0o644,
+            &toml::to_string(&config).context("write a configuration")?,
+        )?;
+    }
+    write(
+        &cluster.dir.join(SETTINGS_FILE),
+        0o644,
+        &cluster.settings_text()?,
+    )
+}
+
 /// A CA of its own and a certificate for each program and for vtctl.
 fn make_certificates(cluster: &Cluster) -> anyhow::Result<()> {
     let pki = Pki::init(&cluster.pki_dir(), &Authority::new()?)?;
-    let issue = |role, name, hosts| {
-        let valid = pki::days(LEAF_DAYS);
-        let request = Request {
-            role,
-            name,
-            hosts,
-            valid,
-        };
-        pki.issue(&request).map(drop)
-    };
     for member in cluster.members() {
-        let (role, name) = member.holder();
-        issue(role, name, vec![HOST.to_owned(), "localhost".to_owned()])?;
+        issue_to(&pki, &member)?;
     }
-    issue(Role::Operator, OPERATOR.to_owned(), Vec::new())
+    issue(&pki, (Role::Operator, OPERATOR.to_owned()), Vec::new())
+}
+
+fn issue_to(pki: &Pki, member: &Member) -> anyhow::Result<()> {
+    issue(
+        pki,
+        member.holder(),
+        vec![HOST.to_owned(), "localhost".to_owned()],
+    )
+}
+
+fn issue(pki: &Pki, (role, name): (Role, String), hosts: Vec<String>) -> anyhow::Result<()> {
+    let request = Request {
+        role,
+        name,
+        hosts,
+        valid: pki::days(LEAF_DAYS),
+    };
+    pki.issue(&request).map(drop)
 }
 
 /// Makes a directory that only its owner enters, with those above it.
@@ -139,8 +188,8 @@ fn coordinator_config(cluster: &Cluster, member: &Member) -> Table {
     let MemberKind::Coordinator { id, grpc, http } = member.kind else {
         unreachable!("only coordinators are configured here");
     };
-    let addresses = cluster.coordinator_addresses().into_iter().enumerate();
-    let members = addresses.map(|(index, address)| ((index + 1).to_string(), address.into()));
+    let seats = cluster.seats().into_iter();
+    let members = seats.map(|seat| (seat.id.to_string(), seat.address().into()));
     let mut config = table([
         ("cluster", "local".into()),
         ("member_id", i64::from(id).into()),

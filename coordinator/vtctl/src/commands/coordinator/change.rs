@@ -182,6 +182,9 @@ async fn follow(
             "start vt-coordinator for member {id} with an empty data directory and a configuration that contains:\n\n{configuration}"
         ));
     }
+    if wish.joins.is_some() && global.is_local() {
+        note("In a local cluster, `vtctl local up` in another terminal does all that.");
+    }
     let done = !wait.no_wait;
     if done {
         let deadline = began + global.timeout_or(CHANGE_TIMEOUT);

@@ -149,6 +149,7 @@ pub fn make(dir: &Path, arguments: Arguments, count: Option<u16>) -> anyhow::Res
                 .map(std::path::absolute)
                 .transpose()?,
             tls: !arguments.plaintext,
+            seats: Vec::new(),
         },
     };
     cluster.check()?;

@@ -6,6 +6,7 @@ use super::{existing, overview::Overview, up};
 use crate::{
     cli::Global,
     client::Client,
+    commands::status::add_findings,
     failure::{Failure, Kind},
     output,
 };
@@ -22,7 +23,8 @@ pub async fn run(global: &Global) -> anyhow::Result<()> {
         global.timeout_or(QUERY_TIMEOUT),
     );
     match up::sets(&cluster, &mut client).await {
-        Ok((sets, missing)) => {
+        Ok((mut sets, missing)) => {
+            add_findings(&mut client, &mut sets).await;
             overview = overview.with_sets(sets);
             overview.missing = missing;
         }

@@ -30,7 +30,7 @@ use crate::{
 
 /// Making three data directories on a slow disk, electing and cloning: a minute is usual on a small machine.
 pub const UP_TIMEOUT: Duration = Duration::from_secs(180);
-const POLL_INTERVAL: Duration = Duration::from_millis(200);
+pub const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// Coordinators that do not answer by then are asked again at the next look.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(1);
 /// A router that listens greets at once.
@@ -76,7 +76,7 @@ pub async fn run(arguments: Arguments, global: &Global) -> anyhow::Result<()> {
     let programs = Programs::find()?;
     let no_wait = arguments.no_wait;
     let count = make::coordinator_count(global)?;
-    let cluster = match Cluster::load(&dir)? {
+    let mut cluster = match Cluster::load(&dir)? {
         Some(cluster) => {
             make::refuse_difference(&cluster.settings, &arguments, count)?;
             cluster
@@ -89,6 +89,7 @@ pub async fn run(arguments: Arguments, global: &Global) -> anyhow::Result<()> {
     start(&cluster, &programs)?;
     let mut sets = Vec::new();
     if !no_wait {
+        super::seats::follow(&mut cluster, &programs, &mut progress).await?;
         let limit = global.timeout_or(UP_TIMEOUT);
         sets = wait(&cluster, &mut progress, limit).await?;
     }

@@ -1,0 +1,175 @@
+//! The coordinators of a local cluster follow their group: after `vtctl coordinator add`, `remove` or `replace`, `local up` starts
+//! the new member and leaves the old one stopped. It removes no data.
+
+use std::time::{Duration, Instant};
+
+use super::up::{POLL_INTERVAL, Programs, start};
+use crate::{
+    client::Client,
+    commands::coordinator::group,
+    local::{
+        cluster::{Cluster, HOST, Seat},
+        files, ports,
+        process::Mark,
+    },
+    progress::Progress,
+    views::coordinator::Group,
+};
+
+/// An election. Where none succeeds, the wait for the whole cluster says why.
+const GROUP_TIMEOUT: Duration = Duration::from_secs(10);
+const END_TIMEOUT: Duration = Duration::from_secs(15);
+/// For a new member to catch up and take the old one's vote.
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Changes the cluster's files and processes until they are as the group wishes.
+pub async fn follow(
+    cluster: &mut Cluster,
+    programs: &Programs,
+    progress: &mut Progress,
+) -> anyhow::Result<()> {
+    let deadline = Instant::now() + CHANGE_TIMEOUT;
+    loop {
+        let mut client = Client::new(
+            cluster.coordinator_addresses(),
+            cluster.operator_tls(),
+            GROUP_TIMEOUT,
+        );
+        let Ok(group) = group(&mut client, false).await else {
+            return Ok(());
+        };
+        let running = |seat: Seat| {
+            Mark::load_alive(&cluster.pid_file(&seat.member()))
+                .ok()
+                .flatten()
+        };
+        let is_free = |port| ports::taken([port]).is_empty();
+        let (before, seats) = (
+            cluster.seats(),
+            wished(
+                &group,
+                &cluster.seats(),
+                |it| running(it).is_some(),
+                is_free,
+            ),
+        );
+        if seats != before && !seats.is_empty() {
+            for gone in before
+                .into_iter()
+                .filter(|it| !seats.contains(it))
+                .filter_map(running)
+            {
+                gone.end(END_TIMEOUT).await?;
+            }
+            cluster.settings.seats = seats;
+            files::write_seats(cluster)?;
+            start(cluster, programs)?;
+        }
+        let part = |seat: Seat| Some(group.member(seat.id.into())?.part.as_str());
+        if cluster
+            .seats()
+            .into_iter()
+            .all(|it| part(it) == Some("voter"))
+            || Instant::now() > deadline
+        {
+            return Ok(());
+        }
+        progress.step("waiting for the coordinators' group to change");
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// The members that this cluster runs. One that somebody runs by hand, or that is on another host, is none of them.
+fn wished(
+    group: &Group,
+    seats: &[Seat],
+    runs: impl Fn(Seat) -> bool,
+    is_free: impl Fn(u16) -> bool,
+) -> Vec<Seat> {
+    let is_leaving = |part: &str| part == "leaving";
+    let members = group.members.iter().filter_map(|member| {
+        let (host, port) = member.address.rsplit_once(':')?;
+        let seat = Seat {
+            id: member.id.try_into().ok()?,
+            port: port.parse().ok()?,
+        };
+        // The group takes its address from a member whose successor has it.
+        let is_reused = host != HOST;
+        let is_ours = match seats.iter().find(|it| it.id == seat.id) {
+            // Its vote may be needed until the new member has one.
+            Some(own) if is_leaving(&member.part) => {
+                return (runs(*own) && !is_reused).then_some(*own);
+            }
+            Some(own) => return Some(*own),
+            None => seats.iter().any(|it| it.port == seat.port) || is_free(seat.port),
+        };
+        (host == HOST && is_ours && !is_leaving(&member.part)).then_some(seat)
+    });
+    members.collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::views::coordinator::Member;
+
+    #[test]
+    fn seats_follow_the_group() {
+        let seats = [1, 2].map(|id| Seat { id, port: 10 * id });
+        for (others, is_running, expected) in [
+            (&[(2, "127.0.0.1:20", "voter")][..], false, &[1, 2][..]),
+            (&[], true, &[1]),
+            (
+                &[
+                    (2, "replaced.invalid:4", "leaving"),
+                    (4, "127.0.0.1:20", "joining"),
+                ],
+                true,
+                &[1, 4],
+            ),
+            (
+                &[
+                    (2, "127.0.0.1:20", "leaving"),
+                    (4, "127.0.0.1:40", "joining"),
+                ],
+                true,
+                &[1, 2, 4],
+            ),
+            (
+                &[
+                    (2, "127.0.0.1:20", "leaving"),
+                    (4, "127.0.0.1:40", "joining"),
+                ],
+                false,
+                &[1, 4],
+            ),
+            (
+                &[(4, "127.0.0.1:99", "voter"), (5, "db5:40", "joining")],
+                true,
+                &[1],
+            ),
+        ] {
+            let member = |&(id, address, part): &(u64, &str, &str)| Member {
+                id,
+                address: address.to_owned(),
+                part: part.to_owned(),
+                ..Member::default()
+            };
+            let members = [(1, "127.0.0.1:10", "voter")]
+                .iter()
+                .chain(others)
+                .map(member)
+                .collect();
+            let group = Group {
+                members,
+                ..Group::default()
+            };
+            let seats = wished(&group, &seats, |_| is_running, |port| port == 40);
+            assert_eq!(
+                Vec::from_iter(seats.iter().map(|it| it.id)),
+                expected,
+                "{others:?}"
+            );
+        }
+    }
+}
