@@ -2,11 +2,11 @@
 # Every target honours CARGO_TARGET_DIR (default: target) and VT_MYSQL_PREFIX (see install-mysql).
 
 .DEFAULT_GOAL := help
-.PHONY: help demo demo-stop run build build-tools test test-long versions upgrade-mysql upgrade-test check sim judge bench bench-coordinator bench-failover bench-sharding bench-backup restore-test streams-test suites chaos soak router-soak fire fuzz hosts-test install-mysql follow-test bench-import
+.PHONY: help demo demo-stop run build build-tools test test-long versions upgrade-mysql upgrade-test check sim judge bench bench-coordinator bench-failover bench-sharding bench-backup restore-test streams-test suites chaos soak router-soak fire fuzz hosts-test install-mysql follow-test bench-import findings-test hosts-replace-test
 
 scripts := tests/scripts
 # What measures, and what runs for long, takes the optimised programs.
-bench bench-import bench-sharding bench-failover suites chaos soak router-soak fire hosts-test: export VT_BIN_DIR ?= $(abspath $(or $(CARGO_TARGET_DIR),target)/release)
+bench bench-import bench-sharding bench-failover suites chaos soak router-soak fire hosts-test hosts-replace-test: export VT_BIN_DIR ?= $(abspath $(or $(CARGO_TARGET_DIR),target)/release)
 
 help: ## this list
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-18s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -31,6 +31,9 @@ test: ## every test: cores, simulator, real clusters on real mysqld; installs wh
 
 test-long: ## real clusters that wait for a limit of the product to pass, which `make test` leaves out
 	$(scripts)/run-tests --ignore-default-filter -E 'binary(cluster) & test(/^(alone|missing_data)::|^lost_acker::a_lost_host_leaves/)'
+
+findings-test: ## FAULTS="": each finding and each alert, caused by its fault on a real cluster; needs root
+	$(scripts)/findings-test $(FAULTS)
 
 versions: ## VERSIONS="": real clusters on the oldest and newest releases of MySQL, or on those named
 	$(scripts)/versions $(VERSIONS)
@@ -101,6 +104,9 @@ fuzz: ## SECONDS=60 TARGETS="": any bytes for the parsers of packets and SQL, so
 
 hosts-test: build ## the playbook on three fresh hosts with systemd, on this machine; needs root
 	$(scripts)/hosts-test
+
+hosts-replace-test: build ## the manual from the first playbook to a replaced host, on such hosts; needs root
+	$(scripts)/hosts-replace-test
 
 install-mysql: ## a real MySQL outside the repository; prints where
 	@$(scripts)/install-mysql

@@ -1,12 +1,19 @@
-# Alert rules for Prometheus. What each means and what to do stands in docs/operations.md, "Alerts".
+# Alert rules for Prometheus. Those with `severity: page` should wake somebody; the others can wait for the morning.
+# docs/monitoring.md says what each means and what to do.
 groups:
   - name: vitrail
     rules:
       - alert: NoLeader
         expr: '(max(vt_coordinator_leader) or vector(0)) < 1'
         for: 10s
+        labels: {severity: page}
         annotations:
           runbook: 'docs/operations.md, Alerts: no leader'
+      - alert: ProgramGone
+        expr: 'up{job=~"vt-.*"} == 0'
+        for: 1m
+        annotations:
+          runbook: 'docs/operations.md, Alerts: program gone'
       - alert: CoordinatorDiskSlow
         expr: 'rate(vt_coordinator_persist_seconds_sum[5m]) / rate(vt_coordinator_persist_seconds_count[5m]) > 0.1'
         for: 1m
@@ -58,8 +65,9 @@ groups:
         annotations:
           runbook: 'docs/operations.md, Alerts: mysqld down'
       - alert: NoPrimary
-        expr: 'max by (replica_set) (vt_agent_serving) < 1 or max by (replica_set) (last_over_time(vt_agent_serving[1d])) unless max by (replica_set) (vt_agent_serving)'
+        expr: '(max by (replica_set) (vt_agent_serving) < 1 or max by (replica_set) (last_over_time(vt_agent_serving[1d])) unless max by (replica_set) (vt_agent_serving)) unless on () (vt_coordinator_findings{id="tablet-silent"} unless on () vt_coordinator_findings{id="no-primary"})'
         for: 5s
+        labels: {severity: page}
         annotations:
           runbook: 'docs/operations.md, Alerts: no primary'
       - alert: Blocked
@@ -90,16 +98,19 @@ groups:
       - alert: DiskBad
         expr: 'vt_agent_disk_bad > 0'
         for: 5s
+        labels: {severity: page}
         annotations:
           runbook: 'docs/operations.md, Alerts: disk bad'
       - alert: WritesHang
         expr: 'vt_agent_row_write_failing_ms > 3000'
         for: 0s
+        labels: {severity: page}
         annotations:
           runbook: 'docs/operations.md, Alerts: writes hang'
       - alert: CommitsWait
         expr: 'vt_agent_semi_sync_wait_sessions > 0 and vt_agent_row_write_waits_for_acks == 1'
         for: 5s
+        labels: {severity: page}
         annotations:
           runbook: 'docs/operations.md, Alerts: commits wait'
       - alert: TransactionsLost

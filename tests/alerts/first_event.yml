@@ -20,7 +20,7 @@ tests:
       - {eval_time: 4m, alertname: OutcomeUnknown, exp_alerts: [{exp_labels: {class: lost}, exp_annotations: {runbook: 'docs/operations.md, Alerts: outcome unknown'}}]}
       - {eval_time: 4m, alertname: FailoverSlow, exp_alerts: [{exp_labels: {phase: drain}, exp_annotations: {runbook: 'docs/operations.md, Alerts: failover slow'}}]}
       - {eval_time: 12m, alertname: FailoversRepeat, exp_alerts: [{exp_annotations: {runbook: 'docs/operations.md, Alerts: failovers repeat'}}]}
-      - {eval_time: 9m, alertname: NoPrimary, exp_alerts: [{exp_labels: {replica_set: main}, exp_annotations: {runbook: 'docs/operations.md, Alerts: no primary'}}]}
+      - {eval_time: 9m, alertname: NoPrimary, exp_alerts: [{exp_labels: {replica_set: main, severity: page}, exp_annotations: {runbook: 'docs/operations.md, Alerts: no primary'}}]}
       - {eval_time: 1m, alertname: NoPrimary, exp_alerts: []}
       - {eval_time: 1m, alertname: OutcomeUnknown, exp_alerts: []}
       - {eval_time: 8m, alertname: FailoversRepeat, exp_alerts: []}
@@ -42,7 +42,7 @@ tests:
       - {eval_time: 4m, alertname: OutcomeUnknown, exp_alerts: [{exp_labels: {class: lost}, exp_annotations: {runbook: 'docs/operations.md, Alerts: outcome unknown'}}]}
       - {eval_time: 4m, alertname: FailoverSlow, exp_alerts: [{exp_labels: {phase: drain}, exp_annotations: {runbook: 'docs/operations.md, Alerts: failover slow'}}]}
       - {eval_time: 12m, alertname: FailoversRepeat, exp_alerts: [{exp_annotations: {runbook: 'docs/operations.md, Alerts: failovers repeat'}}]}
-      - {eval_time: 9m, alertname: NoPrimary, exp_alerts: [{exp_labels: {replica_set: main}, exp_annotations: {runbook: 'docs/operations.md, Alerts: no primary'}}]}
+      - {eval_time: 9m, alertname: NoPrimary, exp_alerts: [{exp_labels: {replica_set: main, severity: page}, exp_annotations: {runbook: 'docs/operations.md, Alerts: no primary'}}]}
       - {eval_time: 1m, alertname: NoPrimary, exp_alerts: []}
       - {eval_time: 1m, alertname: OutcomeUnknown, exp_alerts: []}
       - {eval_time: 8m, alertname: FailoversRepeat, exp_alerts: []}

@@ -26,6 +26,8 @@ mod backups;
 mod databases;
 #[path = "cluster/disk.rs"]
 mod disk;
+#[path = "cluster/faults.rs"]
+mod faults;
 #[path = "cluster/follow.rs"]
 mod follow;
 #[path = "cluster/import.rs"]

@@ -64,20 +64,25 @@ pub struct LocalCluster {
 impl LocalCluster {
     /// Three coordinators, three agents, three mysqlds, a primary that serves and two replicas.
     pub async fn up() -> anyhow::Result<Self> {
-        Self::up_with(false, &[]).await
+        Self::up_with(None, &[]).await
     }
 
     /// Two replica sets of two tablets, `main` and `second`.
     pub async fn up_with_two_sets() -> anyhow::Result<Self> {
-        Self::up_with(false, &["--replica-sets", "2", "--tablets", "2"]).await
+        Self::up_with(None, &["--replica-sets", "2", "--tablets", "2"]).await
     }
 
     /// The same, with a small filesystem for each tablet. Needs root.
     pub async fn up_on_disks() -> anyhow::Result<Self> {
-        Self::up_with(true, &[]).await
+        Self::up_on_disks_of(DISK_BYTES).await
     }
 
-    async fn up_with(own_disks: bool, more: &[&str]) -> anyhow::Result<Self> {
+    /// The same with filesystems of this size. They take only the room that is written.
+    pub async fn up_on_disks_of(bytes: u64) -> anyhow::Result<Self> {
+        Self::up_with(Some(bytes), &[]).await
+    }
+
+    async fn up_with(disk_bytes: Option<u64>, more: &[&str]) -> anyhow::Result<Self> {
         let bin_dir = bin_dir()?;
         let vtctl = bin_dir.join("vtctl");
         ensure!(
@@ -102,31 +107,30 @@ impl LocalCluster {
             cluster.show_logs().await;
             return Err(error);
         }
-        if own_disks {
+        if let Some(bytes) = disk_bytes {
             cluster.vtctl_within(&["local", "down"], UP_TIMEOUT).await?;
-            cluster.move_to_disks()?;
+            for number in 0..TABLETS {
+                cluster.move_to_disk(&format!("zone1-{}", FIRST_TABLET + number), bytes)?;
+            }
             cluster.heal().await?;
         }
         Ok(cluster)
     }
 
-    fn move_to_disks(&mut self) -> anyhow::Result<()> {
-        for number in 0..TABLETS {
-            let alias = format!("zone1-{}", FIRST_TABLET + number);
-            let image = self.dir().join(format!("{alias}.image"));
-            let place = self.dir().join("data").join(&alias);
-            let before = self.dir().join(format!("{alias}.before"));
-            fs::rename(&place, &before)?;
-            let disk = Disk::make(image, place.clone(), DISK_BYTES)?;
-            self.disks.insert(alias, disk);
-            let contents = before.join(".");
-            run_with(
-                "cp",
-                ["-a".as_ref(), contents.as_os_str(), place.as_os_str()],
-            )?;
-            fs::remove_dir_all(&before)?;
-        }
-        Ok(())
+    /// Gives a tablet or a coordinator that does not run a filesystem of its own.
+    pub fn move_to_disk(&mut self, name: &str, bytes: u64) -> anyhow::Result<()> {
+        let image = self.dir().join(format!("{name}.image"));
+        let place = self.dir().join("data").join(name);
+        let before = self.dir().join(format!("{name}.before"));
+        fs::rename(&place, &before)?;
+        let disk = Disk::make(image, place.clone(), bytes)?;
+        self.disks.insert(name.to_owned(), disk);
+        let contents = before.join(".");
+        run_with(
+            "cp",
+            ["-a".as_ref(), contents.as_os_str(), place.as_os_str()],
+        )?;
+        Ok(fs::remove_dir_all(&before)?)
     }
 
     /// The filesystem of a tablet of [`LocalCluster::up_on_disks`].
@@ -154,9 +158,14 @@ impl LocalCluster {
 
     /// The same for any program of the cluster.
     pub fn start(&self, program: &str, name: &str) -> anyhow::Result<()> {
+        self.start_by(Command::new(self.vtctl.with_file_name(program)), name)
+    }
+
+    /// The same by a command that becomes the program, and passes its last arguments on to it.
+    pub fn start_by(&self, mut command: Command, name: &str) -> anyhow::Result<()> {
         let log = self.dir().join(format!("log/{name}.log"));
         let output = File::options().append(true).open(&log)?;
-        let child = Command::new(self.vtctl.with_file_name(program))
+        let child = command
             .arg("--config")
             .arg(self.dir().join(format!("config/{name}.toml")))
             .stdin(Stdio::null())
@@ -219,7 +228,8 @@ impl LocalCluster {
             .with_context(|| format!("run {}", self.vtctl.display()))
     }
 
-    async fn json<T: DeserializeOwned>(&self, arguments: &[&str]) -> anyhow::Result<T> {
+    /// What `vtctl -o json` prints, whatever its exit code.
+    pub async fn json<T: DeserializeOwned>(&self, arguments: &[&str]) -> anyhow::Result<T> {
         let arguments = [&["-o", "json"], arguments].concat();
         // A status that is not whole is told by the exit code as well.
         let output = self.run(&arguments, PATIENCE).await?;

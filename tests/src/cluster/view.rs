@@ -22,6 +22,7 @@ pub struct Process {
     pub mysqld: Option<String>,
     pub guard_pid: Option<i32>,
     pub mysqld_pid: Option<i32>,
+    pub status_page: String,
     pub log: std::path::PathBuf,
 }
 

@@ -28,6 +28,11 @@ const LOST: [&str; 2] = [
 ];
 
 async fn lose_and_look(cluster: &LocalCluster) -> anyhow::Result<()> {
+    look(cluster, &lose_and_return(cluster).await?).await
+}
+
+/// Returns the former primary, which is back and keeps what it had to give up.
+pub async fn lose_and_return(cluster: &LocalCluster) -> anyhow::Result<String> {
     let before = cluster.overview().await?;
     let (first, epoch) = primary(&before);
     let mut connection = Conn::new(cluster.admin(&first, KEYSPACE)?).await?;
@@ -49,7 +54,7 @@ async fn lose_and_look(cluster: &LocalCluster) -> anyhow::Result<()> {
     signal(before.agent(&first).pid, Signal::SIGCONT)?;
     let whole = |overview: &Overview| overview.is_whole();
     cluster.wait("the former primary to return", whole).await?;
-    look(cluster, &first).await
+    Ok(first)
 }
 
 /// The primary dies with transactions that no other host has, and nobody does anything about it yet.

@@ -1,0 +1,184 @@
+//! One real cluster goes through many faults. Each must give its findings and fire its alerts, and no other alert may page:
+//! `make findings-test`, or `make findings-test FAULTS="lag disk_full"`.
+
+use std::{env, fs, pin::Pin, time::Instant};
+
+use anyhow::{Context as _, ensure};
+use tokio::process::Command;
+use vt_proto::audit::FindingId;
+use vt_tests::tidy::root;
+
+#[path = "faults/backups.rs"]
+mod backups;
+#[path = "faults/coordinators.rs"]
+mod coordinators;
+#[path = "faults/hosts.rs"]
+mod hosts;
+#[path = "faults/prometheus.rs"]
+mod prometheus;
+#[path = "faults/servers.rs"]
+mod servers;
+#[path = "faults/stage.rs"]
+mod stage;
+
+use stage::Stage;
+
+/// Set in the namespaces for network and mounts that the test makes for its packet filters and filesystems.
+const INSIDE: &str = "VT_FAULTS_INSIDE";
+
+type Done = anyhow::Result<()>;
+
+struct Fault {
+    name: &'static str,
+    /// Causes it, calls [`Stage::is_told`], and takes back what `vtctl local up` does not mend.
+    play: for<'a> fn(&'a mut Stage) -> Pin<Box<dyn Future<Output = Done> + 'a>>,
+    /// `vtctl doctor` has at least these.
+    findings: &'static str,
+    /// At least these fire, and no others that page.
+    alerts: &'static str,
+}
+
+macro_rules! faults {
+    ($($place:ident::$name:ident: $findings:literal, $alerts:literal;)*) => {
+        &[$(Fault {
+            name: stringify!($name),
+            play: |stage| Box::pin($place::$name(stage)),
+            findings: $findings,
+            alerts: $alerts,
+        }),*]
+    };
+}
+
+/// Those that leave something behind for good come last.
+const FAULTS: &[Fault] = faults! {
+    servers::planned_work: "not-backed-up held drained", "";
+    servers::nobody_to_hand_over_to: "blocked", "FailoverBlocked";
+    servers::other_engine: "tables-not-copied", "";
+    servers::lag: "lag", "Lag SwitchoverTakenBack";
+    servers::replica_cut_off: "replication-stopped", "ReplicationStopped SourceSilent";
+    servers::mysqld_cannot_start: "mysqld-down", "MysqldDown Blocked";
+    servers::replicas_hang: "writes-wait", "WritesHang CommitsWait";
+    servers::semi_sync_off: "", "WritesUnprotected";
+    servers::primary_dies_under_a_write: "", "OutcomeUnknown";
+    servers::primary_dies_again_and_again: "", "FailoversRepeat";
+    hosts::agent_of_the_primary_gone: "tablet-silent", "ProgramGone";
+    hosts::replica_gone: "tablet-silent one-loss-stops-writes", "ProgramGone TabletLockedOut";
+    hosts::primary_gone_during_a_hold: "no-primary", "NoPrimary StatementsHeld";
+    hosts::slow_failover: "", "FailoverSlow NoPrimary";
+    hosts::disk_nearly_full: "disk-soon-full", "Disk";
+    hosts::disk_full: "disk-full", "DiskBad";
+    hosts::disk_frozen: "disk-failing", "DiskBad";
+    hosts::clock_ahead: "clock-off", "";
+    hosts::little_memory_and_swap: "memory-short host-setting", "";
+    hosts::few_files: "files-short", "";
+    hosts::program_replaced: "program-replaced", "";
+    coordinators::one_gone: "coordinator-missing", "ProgramGone";
+    coordinators::majority_gone: "", "NoLeader";
+    coordinators::starved: "", "CoordinatorStalls";
+    coordinators::disk_stalled: "", "CoordinatorDiskStalled";
+    coordinators::disk_slow: "", "CoordinatorDiskSlow";
+    coordinators::client_without_tls: "", "ConnectionsRefused";
+    coordinators::short_certificate: "certificate-soon", "CertificateExpires";
+    coordinators::broken_certificate: "", "CertificatesNotTaken";
+    servers::unacknowledged_writes: "transactions-lost", "TransactionsLost";
+    backups::slow_restore: "backup-trouble", "RestoreSlow";
+    backups::store_away: "backup-trouble restore-gap", "StoreUnusable ArchiveBehind BackupMissing";
+    backups::segments_removed: "restore-gap", "ArchiveBroken";
+};
+
+/// Findings that take hours or another release of MySQL, and the tests that cause them.
+const ELSEWHERE: [(FindingId, &str); 2] = [
+    (
+        FindingId::BackupOld,
+        "coordinator/core/src/tests/backups.rs",
+    ),
+    (FindingId::VersionMixed, "tests/scripts/upgrade-mysql"),
+];
+
+#[test]
+fn every_finding_and_every_alert_has_its_fault() -> Done {
+    let has = |words: fn(&Fault) -> &str, word: &str| {
+        FAULTS
+            .iter()
+            .any(|it| words(it).split(' ').any(|it| it == word))
+    };
+    for id in FindingId::ALL {
+        let is_tested = match ELSEWHERE.iter().find(|(it, _)| it == id) {
+            Some((_, file)) => fs::read_to_string(root().join(file))?.contains(id.word()),
+            None => has(|it| it.findings, id.word()),
+        };
+        ensure!(is_tested, "no fault in FAULTS causes the finding {id}");
+    }
+    for line in prometheus::rules()?.lines() {
+        if let Some(alert) = line.trim().strip_prefix("- alert: ") {
+            ensure!(
+                has(|it| it.alerts, alert),
+                "no fault in FAULTS fires the alert {alert}"
+            );
+        }
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "takes a quarter of an hour and root: make findings-test"]
+async fn each_fault_is_told() -> Done {
+    if env::var_os(INSIDE).is_none() {
+        let mut inside = Command::new("unshare");
+        inside.args([
+            "--net",
+            "--mount",
+            "sh",
+            "-c",
+            r#"ip link set lo up && exec "$@""#,
+            "sh",
+        ]);
+        inside
+            .arg(env::current_exe()?)
+            .env(INSIDE, "1")
+            .kill_on_drop(true);
+        inside.args([
+            "--ignored",
+            "--nocapture",
+            "--exact",
+            "faults::each_fault_is_told",
+        ]);
+        ensure!(inside.status().await?.success(), "see above");
+        return Ok(());
+    }
+    let chosen = env::var("FAULTS").unwrap_or_default();
+    let named = |name| {
+        FAULTS
+            .iter()
+            .find(|it| it.name == name)
+            .with_context(|| format!("there is no fault {name}"))
+    };
+    let faults = match chosen.trim() {
+        "" => Vec::from_iter(FAULTS),
+        names => names
+            .split_whitespace()
+            .map(named)
+            .collect::<Result<_, _>>()?,
+    };
+    let (mut stage, mut failed) = (Stage::up().await?, Vec::new());
+    for fault in faults {
+        let began = Instant::now();
+        stage
+            .begin(fault)
+            .await
+            .with_context(|| format!("before {}", fault.name))?;
+        match (fault.play)(&mut stage).await {
+            Ok(()) => println!("ok   {} in {} s", fault.name, began.elapsed().as_secs()),
+            Err(error) => {
+                println!("FAIL {}: {error:#}", fault.name);
+                failed.push(fault.name);
+            }
+        }
+        stage
+            .mend()
+            .await
+            .with_context(|| format!("after {}", fault.name))?;
+    }
+    ensure!(failed.is_empty(), "not told as they should be: {failed:?}");
+    Ok(())
+}

@@ -1,0 +1,123 @@
+//! Faults of coordinators and of certificates.
+
+use std::{fs, time::Duration};
+
+use nix::sys::signal::Signal;
+use tokio::{
+    io::{AsyncReadExt as _, AsyncWriteExt as _},
+    net::TcpStream,
+    time::sleep,
+};
+use vt_tests::cluster::{
+    local::{kill_now, signal},
+    view::Process,
+};
+
+use super::{Done, Stage};
+
+const LAST: &str = "coordinator-3";
+const SLOW_WRITES: usize = 12;
+const STALL: Duration = Duration::from_secs(3);
+
+/// The last one, which does not lead from now on.
+async fn follower(stage: &Stage) -> anyhow::Result<Process> {
+    stage.vtctl("coordinator transfer --to 1").await?;
+    Ok(stage.before.processes[2].clone())
+}
+
+pub async fn one_gone(stage: &mut Stage) -> Done {
+    kill_now(follower(stage).await?.pid)?;
+    stage.is_told().await
+}
+
+pub async fn majority_gone(stage: &mut Stage) -> Done {
+    stage
+        .before
+        .coordinators()
+        .skip(1)
+        .try_for_each(|it| kill_now(it.pid))?;
+    stage.is_told().await
+}
+
+pub async fn starved(stage: &mut Stage) -> Done {
+    let pid = follower(stage).await?.pid;
+    signal(pid, Signal::SIGSTOP)?;
+    sleep(STALL).await;
+    signal(pid, Signal::SIGCONT)?;
+    stage.is_told().await
+}
+
+/// The last coordinator follows, and has a filesystem of its own.
+async fn on_own_disk(stage: &mut Stage) -> Done {
+    let pid = follower(stage).await?.pid;
+    if stage.cluster.disk(LAST).is_err() {
+        kill_now(pid)?;
+        stage.cluster.move_to_disk(LAST, 400 << 20)?;
+        stage.cluster.heal().await?;
+    }
+    Ok(())
+}
+
+pub async fn disk_stalled(stage: &mut Stage) -> Done {
+    on_own_disk(stage).await?;
+    stage.cluster.disk(LAST)?.freeze()?;
+    stage.is_told().await
+}
+
+/// Write after write has to wait for the disk.
+pub async fn disk_slow(stage: &mut Stage) -> Done {
+    on_own_disk(stage).await?;
+    for _ in 0..SLOW_WRITES {
+        stage.cluster.disk(LAST)?.freeze()?;
+        stage.vtctl("hold main --for 1s --reason write").await?;
+        sleep(STALL / 4).await;
+        stage.cluster.disk(LAST)?.thaw()?;
+    }
+    stage.is_told().await
+}
+
+/// A monitor that takes the port for one of plain HTTP, and keeps asking.
+pub async fn client_without_tls(stage: &mut Stage) -> Done {
+    let address = follower(stage).await?.serves;
+    let asking = async {
+        loop {
+            let mut stream = TcpStream::connect(&address).await?;
+            stream.write_all(b"GET /metrics HTTP/1.0\r\n\r\n").await?;
+            drop(stream.read_to_end(&mut Vec::new()).await);
+            sleep(Duration::from_millis(10)).await;
+        }
+    };
+    tokio::select! {
+        failed = asking => failed,
+        told = stage.is_told() => told,
+    }
+}
+
+async fn issue_anew(stage: &Stage, days: u32) -> Done {
+    let replica = stage.replica();
+    let folder = format!("pki/issued/agent-{replica}");
+    fs::remove_dir_all(stage.cluster.dir().join(folder))?;
+    let issue = format!("pki issue agent {replica} --host 127.0.0.1 --days {days}");
+    stage.vtctl(&issue).await.map(drop)
+}
+
+pub async fn short_certificate(stage: &mut Stage) -> Done {
+    issue_anew(stage, 5).await?;
+    let told = stage.is_told().await;
+    issue_anew(stage, 365).await?;
+    told
+}
+
+pub async fn broken_certificate(stage: &mut Stage) -> Done {
+    let file = stage
+        .cluster
+        .dir()
+        .join("pki/issued")
+        .join(LAST)
+        .join("certificate.pem");
+    let whole = fs::read(&file)?;
+    fs::write(&file, &whole[..whole.len() / 2])?;
+    let told = stage.is_told().await;
+    fs::write(&file, whole)?;
+    told
+}

@@ -1,0 +1,185 @@
+//! The cluster that the faults are played on, and how it is asked what is wrong.
+
+use std::time::Instant;
+
+use anyhow::{Context as _, bail, ensure};
+use mysql_async::{Conn, prelude::Queryable as _};
+use nix::sys::signal::Signal;
+use serde::Deserialize;
+use tokio::time::sleep;
+use vt_tests::cluster::{
+    local::{LocalCluster, PATIENCE, TABLETS, signal},
+    view::{Overview, Process},
+};
+
+use super::{Done, Fault, prometheus::Prometheus};
+use crate::{ASK_AGAIN, KEYSPACE, primary};
+
+/// More than the 5 GB below which a disk is soon full.
+const DISK_BYTES: u64 = 6 << 30;
+
+#[derive(Debug, Deserialize)]
+struct Finding {
+    id: String,
+    severity: String,
+    sentence: String,
+    next_step: String,
+}
+
+pub struct Stage {
+    pub cluster: LocalCluster,
+    /// The cluster before the fault.
+    pub before: Overview,
+    fault: Option<(&'static Fault, Prometheus)>,
+}
+
+impl Stage {
+    pub async fn up() -> anyhow::Result<Self> {
+        let cluster = LocalCluster::up_on_disks_of(DISK_BYTES).await?;
+        let stage = Self {
+            before: cluster.overview().await?,
+            cluster,
+            fault: None,
+        };
+        stage
+            .vtctl(&format!("keyspace create {KEYSPACE} --replica-set main"))
+            .await?;
+        stage
+            .sql("CREATE TABLE t (id INT AUTO_INCREMENT PRIMARY KEY)")
+            .await?;
+        Ok(stage)
+    }
+
+    pub async fn begin(&mut self, fault: &'static Fault) -> Done {
+        self.settle().await?;
+        self.fault = Some((
+            fault,
+            Prometheus::start(self.before.processes.clone()).await?,
+        ));
+        Ok(())
+    }
+
+    /// Forgets what was scraped so far.
+    pub async fn begin_anew(&mut self) -> Done {
+        let (fault, _) = self.fault.take().context("a fault")?;
+        self.begin(fault).await
+    }
+
+    /// Waits until the cluster is whole, with two ackers, and takes that as the state before the fault.
+    pub async fn settle(&mut self) -> Done {
+        let is_whole = |it: &Overview| {
+            it.is_whole()
+                && it
+                    .replica_set
+                    .iter()
+                    .all(|it| it.ackers.len() == TABLETS - 1)
+        };
+        self.before = self.cluster.wait("two ackers", is_whole).await?;
+        Ok(())
+    }
+
+    /// Waits until the findings and the alerts are those of the fault.
+    pub async fn is_told(&mut self) -> Done {
+        let (fault, prometheus) = self.fault.as_mut().context("a fault")?;
+        for id in fault.findings.split_whitespace() {
+            let found = until(&self.cluster, |all| all.iter().any(|it| it.id == id)).await;
+            for it in found
+                .with_context(|| format!("no {id}"))?
+                .iter()
+                .filter(|it| it.id == id)
+            {
+                ensure!(!it.next_step.is_empty(), "{it:?}");
+                println!("     {id}: {}. {}.", it.sentence, it.next_step);
+            }
+        }
+        // Twice, since a state that is only passing would be repeated as well.
+        let (began, mut right) = (Instant::now(), 0);
+        while right < 2 {
+            match prometheus.fires(fault.alerts).await {
+                Ok(()) => right += 1,
+                Err(error) if began.elapsed() > PATIENCE => return Err(error),
+                Err(_) => right = 0,
+            }
+        }
+        Ok(())
+    }
+
+    /// Lets everything run again, and waits until nobody is needed.
+    pub async fn mend(&mut self) -> Done {
+        self.fault = None;
+        for disk in self.cluster.disks() {
+            disk.thaw()?;
+            disk.free()?;
+        }
+        for pid in self
+            .before
+            .processes
+            .iter()
+            .flat_map(|it| [it.pid, it.mysqld_pid])
+        {
+            // Many have ended.
+            drop(signal(pid, Signal::SIGCONT));
+        }
+        self.cluster.heal().await?;
+        let is_well = |all: &[Finding]| all.iter().all(|it| it.severity == "note");
+        until(&self.cluster, is_well).await.map(drop)
+    }
+
+    pub async fn vtctl(&self, line: &str) -> anyhow::Result<String> {
+        self.cluster.vtctl(&Vec::from_iter(line.split(' '))).await
+    }
+
+    /// Through a router.
+    pub async fn sql(&self, text: &str) -> Done {
+        self.cluster
+            .vtctl(&["sql", "--keyspace", KEYSPACE, "-e", text])
+            .await
+            .map(drop)
+    }
+
+    /// At the mysqld of a tablet. Locks last as long as the connection that it returns.
+    pub async fn at(&self, alias: &str, text: &str) -> anyhow::Result<Conn> {
+        let mut connection = Conn::new(self.cluster.admin(alias, KEYSPACE)?).await?;
+        connection.query_drop(text).await?;
+        Ok(connection)
+    }
+
+    /// A session at the router of a tablet.
+    pub async fn client(&self, alias: &str) -> anyhow::Result<Conn> {
+        let address = &self.agent(alias).serves;
+        let mut routers = self.cluster.routers().await?.into_iter();
+        let router = routers.find(|it| address.ends_with(&format!(":{}", it.port)));
+        router.context("its router")?.connect(Some(KEYSPACE)).await
+    }
+
+    pub fn agent(&self, alias: &str) -> &Process {
+        self.before.agent(alias)
+    }
+
+    pub fn primary(&self) -> String {
+        primary(&self.before).0
+    }
+
+    pub fn replicas(&self) -> Vec<String> {
+        let aliases = self.before.agents().filter_map(|it| it.tablet.clone());
+        aliases.filter(|it| *it != self.primary()).collect()
+    }
+
+    pub fn replica(&self) -> String {
+        self.replicas().remove(0)
+    }
+}
+
+async fn until(
+    cluster: &LocalCluster,
+    is_right: impl Fn(&[Finding]) -> bool,
+) -> anyhow::Result<Vec<Finding>> {
+    let began = Instant::now();
+    loop {
+        match cluster.json::<Vec<Finding>>(&["doctor"]).await {
+            Ok(findings) if is_right(&findings) => return Ok(findings),
+            other if began.elapsed() > PATIENCE => bail!("doctor says {other:#?}"),
+            _ => sleep(5 * ASK_AGAIN).await,
+        }
+    }
+}
