@@ -1,0 +1,287 @@
+//! What the manual draws from the code is fresh, what it says of settings and alerts is complete, and its links lead somewhere.
+
+use std::{collections::BTreeSet, env, fs, path::Path};
+
+use anyhow::{Context as _, ensure};
+use vt_coordinator_core::failover::{classes, table};
+use vt_tests::tidy::root;
+
+const PAGE_LINES_MAX: usize = 150;
+/// Where the metrics with each prefix are registered.
+const METRICS: [(&str, &[&str]); 3] = [
+    (
+        "vt_router_",
+        &["agent/src/router/metrics.rs", "agent/src/spans.rs"],
+    ),
+    (
+        "vt_agent_",
+        &["agent/src/metrics.rs", "proto/tls/src/metrics.rs"],
+    ),
+    (
+        "vt_coordinator_",
+        &[
+            "coordinator/src/metrics.rs",
+            "coordinator/src/metrics/failover.rs",
+            "coordinator/src/metrics/backups.rs",
+            "proto/tls/src/metrics.rs",
+        ],
+    ),
+];
+const SETTINGS: [&str; 5] = [
+    "agent/src/config.rs",
+    "agent/src/config/control.rs",
+    "agent/src/config/limits.rs",
+    "coordinator/src/config.rs",
+    "coordinator/src/config/security.rs",
+];
+
+fn read(path: &str) -> anyhow::Result<String> {
+    fs::read_to_string(root().join(path)).with_context(|| path.to_owned())
+}
+
+/// A source file without its tests.
+fn code(path: &str) -> anyhow::Result<String> {
+    Ok(read(path)?
+        .split("\n#[cfg(test)]\nmod tests {")
+        .take(1)
+        .collect())
+}
+
+/// What stands between two marks of a page is what the code draws.
+fn drawn(page: &str, mark: &str, fresh: &str) -> anyhow::Result<()> {
+    let text = read(page)?;
+    let [begin, end] = ["begin", "end"].map(|it| format!("<!-- {mark}: {it} -->\n"));
+    let (before, rest) = text.split_once(&begin).context("the first mark")?;
+    let (_, after) = rest.split_once(&end).context("the second mark")?;
+    let fresh = format!("{before}{begin}{fresh}{end}{after}");
+    if env::var_os("VT_REWRITE").is_some() {
+        fs::write(root().join(page), &fresh)?;
+    }
+    ensure!(
+        read(page)? == fresh,
+        "{page} is stale: run VT_REWRITE=1 cargo test -p vt-tests --test tidy"
+    );
+    Ok(())
+}
+
+#[test]
+fn the_failover_tables_are_drawn_from_code() -> anyhow::Result<()> {
+    drawn(
+        "docs/failover-table.md",
+        "drawn from code",
+        &table::as_markdown(),
+    )?;
+    drawn(
+        "docs/failures.md",
+        "classes drawn from code",
+        &classes::as_markdown(),
+    )
+}
+
+#[test]
+fn the_commands_are_drawn_from_code() -> anyhow::Result<()> {
+    let (tree, mut table) = (
+        vtctl::command(),
+        "| command | what |\n|---|---|\n".to_owned(),
+    );
+    let mut waiting = vec![(String::new(), &tree)];
+    while let Some((words, command)) = waiting.pop() {
+        if !command.is_subcommand_required_set() {
+            let about = command
+                .get_about()
+                .with_context(|| format!("the help of{words}"))?;
+            table += &format!("| `{}` | {about} |\n", words.trim());
+        }
+        let shown = Vec::from_iter(command.get_subcommands().filter(|it| !it.is_hide_set()));
+        waiting.extend(
+            shown
+                .into_iter()
+                .rev()
+                .map(|it| (format!("{words} {}", it.get_name()), it)),
+        );
+    }
+    drawn("docs/commands.md", "drawn from code", &table)
+}
+
+fn is_name(text: &str) -> bool {
+    !text.is_empty() && text.chars().all(|it| it.is_ascii_lowercase() || it == '_')
+}
+
+/// Names and helps. A registry does not list a family before it has a series, so this reads the source: a name is followed by its
+/// help, or by `help` where that was set before.
+fn metrics() -> anyhow::Result<Vec<(String, String)>> {
+    let mut all = Vec::new();
+    for (prefix, files) in METRICS {
+        for file in files {
+            let code = code(file)?;
+            let parts = Vec::from_iter(code.split('"'));
+            for at in (1..parts.len()).step_by(2).filter(|at| is_name(parts[*at])) {
+                let (help, behind) = match parts[at + 1].trim() {
+                    "," => (parts[at + 2], parts[at + 3]),
+                    next if next.starts_with(", help") => (parts[at - 2], ""),
+                    _ => continue,
+                };
+                let unit = if behind.contains("Unit::Seconds") {
+                    "_seconds"
+                } else {
+                    ""
+                };
+                if help.contains(' ') {
+                    all.push((format!("{prefix}{}{unit}", parts[at]), help.to_owned()));
+                }
+            }
+        }
+    }
+    all.sort();
+    Ok(all)
+}
+
+#[test]
+fn the_metrics_are_drawn_from_code() -> anyhow::Result<()> {
+    let rows = metrics()?
+        .into_iter()
+        .map(|(name, help)| format!("| `{name}` | {help} |\n"));
+    drawn(
+        "docs/metrics.md",
+        "drawn from code",
+        &format!("| metric | what |\n|---|---|\n{}", String::from_iter(rows)),
+    )
+}
+
+#[test]
+fn the_settings_are_those_that_the_code_reads() -> anyhow::Result<()> {
+    let mut listed = BTreeSet::new();
+    for (page, column) in [("docs/settings.md", 2), ("docs/router-settings.md", 1)] {
+        let text = read(page)?;
+        let cells = text.lines().filter_map(|line| line.split('|').nth(column));
+        listed.extend(
+            cells
+                .flat_map(|it| it.split('`').skip(1).step_by(2))
+                .map(str::to_owned),
+        );
+    }
+    let code = SETTINGS
+        .into_iter()
+        .map(code)
+        .collect::<anyhow::Result<String>>()?;
+    let parts = Vec::from_iter(code.split('"'));
+    for pair in parts.windows(2).filter(|it| is_name(it[1])) {
+        let call = pair[0]
+            .trim_end()
+            .rsplit([' ', '('])
+            .nth(1)
+            .unwrap_or_default();
+        let reads_key = ["root.", "section.", "log."]
+            .iter()
+            .any(|it| call.starts_with(it));
+        if reads_key
+            && !call.ends_with(".section")
+            && !call.ends_with(".mistake")
+            && !call.ends_with(".contains_key")
+        {
+            ensure!(
+                listed.contains(pair[1]),
+                "docs/settings.md or router-settings.md lacks {}",
+                pair[1]
+            );
+        }
+    }
+    for key in listed {
+        ensure!(
+            parts.contains(&key.as_str()),
+            "no program reads the setting {key}"
+        );
+    }
+    Ok(())
+}
+
+#[test]
+fn every_alert_has_its_line_and_its_metrics() -> anyhow::Result<()> {
+    let (rules, page, metrics) = (
+        read("docs/alerts.yml")?,
+        read("docs/monitoring.md")?,
+        metrics()?,
+    );
+    let rules = Vec::from_iter(rules.split("- alert: ").skip(1));
+    let lines = Vec::from_iter(page.lines().filter(|it| it.starts_with("| ")).skip(1));
+    ensure!(
+        lines.len() == rules.len(),
+        "docs/monitoring.md has a line for every alert, and no other"
+    );
+    for (rule, line) in rules.into_iter().zip(lines) {
+        let (_, name) = rule.split_once("Alerts: ").context("a runbook")?;
+        let name = name.trim().trim_end_matches('\'').replace("''", "'");
+        let pages = if rule.contains("severity: page") {
+            " yes"
+        } else {
+            ""
+        };
+        ensure!(
+            line.starts_with(&format!("| {name} |{pages} | ")),
+            "{line}\nis not the line of\n{rule}"
+        );
+        let words = rule.split(|it: char| !it.is_ascii_alphanumeric() && it != '_');
+        for series in words.filter(|it| it.starts_with("vt_")) {
+            let is_it = |name: &str| {
+                ["", "_total", "_sum", "_count", "_bucket"]
+                    .iter()
+                    .any(|end| series.strip_suffix(end) == Some(name))
+            };
+            ensure!(
+                metrics.iter().any(|(name, _)| is_it(name)),
+                "no program has the metric {series}"
+            );
+        }
+    }
+    Ok(())
+}
+
+/// As GitHub makes it of a heading.
+fn anchor(heading: &str) -> String {
+    let letters = heading
+        .trim_start_matches('#')
+        .trim()
+        .to_lowercase()
+        .replace(' ', "-");
+    letters
+        .chars()
+        .filter(|it| it.is_alphanumeric() || "-_".contains(*it))
+        .collect()
+}
+
+#[test]
+fn pages_are_short_and_their_links_lead_somewhere() -> anyhow::Result<()> {
+    let mut pages = vec![root().join("README.md")];
+    for entry in fs::read_dir(root().join("docs"))? {
+        pages.extend(Some(entry?.path()).filter(|it| it.extension().is_some_and(|it| it == "md")));
+    }
+    for page in pages {
+        let (text, name) = (fs::read_to_string(&page)?, page.display());
+        ensure!(
+            text.lines().count() <= PAGE_LINES_MAX,
+            "{name} has more than {PAGE_LINES_MAX} lines: split it by task"
+        );
+        let links = text
+            .split("](")
+            .skip(1)
+            .filter_map(|it| it.split(')').next());
+        for link in links.filter(|it| !it.contains("://")) {
+            let (file, wanted) = link.split_once('#').unwrap_or((link, ""));
+            let target = if file.is_empty() {
+                page.clone()
+            } else {
+                page.with_file_name(file)
+            };
+            let has_anchor = |target: &Path| {
+                let text = fs::read_to_string(target).unwrap_or_default();
+                text.lines()
+                    .any(|it| it.starts_with('#') && anchor(it) == wanted)
+            };
+            ensure!(
+                target.exists() && (wanted.is_empty() || has_anchor(&target)),
+                "{name}: {link} leads nowhere"
+            );
+        }
+    }
+    Ok(())
+}
