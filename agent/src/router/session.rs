@@ -223,6 +223,10 @@ impl Session {
                     }
                     let wire = self.client.take(whole.wire_length);
                     self.client.begin_answer();
+                    if self.listed.process().order() == Some(Kill::Connection) {
+                        let sequence = whole.last_sequence.wrapping_add(1);
+                        return Err(Box::pin(self.refuse(RouterError::Killed, sequence)).await);
+                    }
                     let joined = (!whole.is_single()).then(|| join_payload(&wire));
                     let reply_sequence = whole.last_sequence.wrapping_add(1);
                     return Ok(Incoming {
