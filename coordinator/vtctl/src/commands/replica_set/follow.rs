@@ -274,7 +274,7 @@ pub async fn open(name: &str, client: &mut Client, global: &Global) -> anyhow::R
                 Err(failure) if failure.message.contains("cannot open") => {
                     progress.step(&failure.message)
                 }
-                ended => drop(ended?),
+                ended => _ = ended?,
             },
             Some(_) => progress.step(&in_the_way(&set)),
         }
