@@ -8,6 +8,38 @@ pub fn unmarked(text: &str) -> &str {
     text.strip_prefix(BYTE_ORDER_MARK).unwrap_or(text)
 }
 
+/// The lines `key = value` of an option file as (group, key, value), without comments and quotes.
+pub fn options(text: &str) -> impl Iterator<Item = (&str, &str, &str)> {
+    let mut group = "";
+    let lines = unmarked(text).split(['\n', '\r']).map(uncommented);
+    lines.filter_map(move |line| {
+        if let Some(name) = line.strip_prefix('[') {
+            group = name.trim_end_matches(']').trim();
+            return None;
+        }
+        let (key, value) = line.split_once('=')?;
+        let value = value.trim();
+        let inside = |quote| value.strip_prefix(quote)?.strip_suffix(quote);
+        let value = inside('"').or_else(|| inside('\'')).unwrap_or(value);
+        Some((group, key.trim(), value))
+    })
+}
+
+/// MySQL begins a comment at any `#` outside quotes. Here it needs a blank before it, because passwords with a bare `#` have always worked.
+fn uncommented(line: &str) -> &str {
+    let (mut quote, mut before) = (None, ' ');
+    for (at, letter) in line.char_indices() {
+        match (quote, letter) {
+            (None, '#') if before.is_whitespace() => return line[..at].trim(),
+            (None, '"' | '\'') => quote = Some(letter),
+            (Some(open), _) if open == letter => quote = None,
+            _ => {}
+        }
+        before = letter;
+    }
+    line.trim()
+}
+
 /// The number of the line in which a byte stands, from 1.
 pub fn line_of(text: &str, offset: usize) -> usize {
     1 + text
@@ -95,6 +127,20 @@ pub fn or_dash<T: ToString>(value: Option<T>) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn options_are_read_as_people_save_them() {
+        let text = "\u{feff}a=1\r\n# b = 2\n[client] # for vtctl\rc = x#y # new\nd = 'x # y' # new\ne=\"it's=\"\nflag";
+        assert_eq!(
+            Vec::from_iter(options(text)),
+            [
+                ("", "a", "1"),
+                ("client", "c", "x#y"),
+                ("client", "d", "x # y"),
+                ("client", "e", "it's=")
+            ]
+        );
+    }
 
     #[test]
     fn a_mistake_gets_the_line_of_its_key() {

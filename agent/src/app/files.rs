@@ -8,6 +8,7 @@ use vt_tls::{files::read, live::Live, role::Role};
 
 use crate::{
     config::{Config, ConfigErrors, RouterConfig, TlsFiles},
+    mysqld::my_cnf::check_include,
     router::{
         tls::{ClientCa, Tls},
         users,
@@ -20,6 +21,13 @@ pub fn check(config: &Config) -> Result<(), ConfigErrors> {
     if let Some(files) = &config.tls {
         let loaded = files.load().and_then(|it| it.require(files, Role::Agent));
         mistakes.extend(loaded.err().map(|error| format!("[tls]: {error}")));
+    }
+    if let Some(include) = config
+        .tablet
+        .as_ref()
+        .and_then(|(_, it)| it.include.as_ref())
+    {
+        mistakes.extend(check_include(include).err().map(|error| error.to_string()));
     }
     if let Some(router) = &config.router {
         mistakes.extend(
@@ -66,4 +74,36 @@ fn load_certificates(setting: &str, path: &Path) -> anyhow::Result<Vec<Certifica
     CertificateDer::pem_slice_iter(&read(path).context(setting.to_owned())?)
         .collect::<Result<_, _>>()
         .with_context(|| format!("{setting}: {} cannot be used", path.display()))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{fs, os::unix::fs::PermissionsExt as _};
+
+    #[test]
+    fn every_file_that_a_start_would_refuse_is_named() {
+        let dir = tempfile::tempdir().unwrap();
+        let write = |name: &str, text: &str| {
+            let path = dir.path().join(name);
+            fs::write(&path, text).unwrap();
+            fs::set_permissions(&path, fs::Permissions::from_mode(0o600)).unwrap();
+            path.display().to_string()
+        };
+        let passwords = "admin.password = 'a'\nreplication.password = 'r'\napp.password = 'p'";
+        let text = format!(
+            "plaintext = true\ncoordinators = ['127.0.0.1:1']\ndata_dir = '{}'\nhttp_listen = '127.0.0.1:2'\ncredentials_file = '{}'\n\
+             [tablet]\nalias = 'zone1-100'\nreplica_set = 'main'\nkind = 'replica'\nhost = '127.0.0.1'\n[mysqld]\nport = 3\ninclude = '{}'\n\
+             [router]\nlisten = '127.0.0.1:4'\nusers_file = '{}'\n",
+            dir.path().display(),
+            write("credentials.toml", passwords),
+            write("own.cnf", "[mysqld]\nsync_binlog = 0\n"),
+            write("users.toml", "[[user]]\nname = 'a'\npassword = 'hunter2'\n"),
+        );
+        let config = crate::config::load(write("agent.toml", &text).as_ref()).unwrap();
+        let said = super::check(&config).unwrap_err().to_string();
+        for words in ["own.cnf", "sync_binlog", "users.toml", "line 3"] {
+            assert!(said.contains(words), "{words}: {said}");
+        }
+        assert!(!said.contains("hunter2"), "{said}");
+    }
 }

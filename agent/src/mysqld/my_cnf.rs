@@ -102,7 +102,7 @@ impl Settings {
             let _ = writeln!(text, "{key}={value}");
         }
         if let Some(include) = &self.include {
-            self.check_include(include)?;
+            check_include(include)?;
             let _ = writeln!(text, "!include {}", printable(include)?);
         }
         text.push_str("[mysqld]\n");
@@ -207,36 +207,37 @@ impl Settings {
         }
         Ok(owned)
     }
+}
 
-    fn check_include(&self, path: &Path) -> Result<(), MyCnfError> {
-        let refuse = |reason: String| MyCnfError::Include {
-            path: path.to_owned(),
-            reason,
-        };
-        let found = fs::metadata(path).map_err(|error| refuse(error.to_string()))?;
-        if !found.is_file() || found.len() > INCLUDE_LENGTH_MAX {
-            return Err(refuse("it is not a file of at most 1 MiB".to_owned()));
-        }
-        let text = fs::read_to_string(path).map_err(|error| refuse(error.to_string()))?;
-        if text.starts_with(vt_proto::text::BYTE_ORDER_MARK) {
-            return Err(refuse(
-                "mysqld cannot read its byte order mark; save it as UTF-8 without BOM".to_owned(),
-            ));
-        }
-        if text.lines().any(|line| line.trim_start().starts_with('!')) {
-            return Err(refuse(
-                "it includes further files; name one file with all settings".to_owned(),
-            ));
-        }
-        let keys = owned_keys(&text);
-        if keys.is_empty() {
-            return Ok(());
-        }
-        Err(MyCnfError::Owned {
-            path: path.to_owned(),
-            keys,
-        })
+/// Whether mysqld can take this file of the user, and nothing in it is ours to set.
+pub fn check_include(path: &Path) -> Result<(), MyCnfError> {
+    let refuse = |reason: String| MyCnfError::Include {
+        path: path.to_owned(),
+        reason,
+    };
+    let found = fs::metadata(path).map_err(|error| refuse(error.to_string()))?;
+    if !found.is_file() || found.len() > INCLUDE_LENGTH_MAX {
+        return Err(refuse("it is not a file of at most 1 MiB".to_owned()));
     }
+    let text = fs::read_to_string(path).map_err(|error| refuse(error.to_string()))?;
+    if text.starts_with(vt_proto::text::BYTE_ORDER_MARK) {
+        return Err(refuse(
+            "mysqld cannot read its byte order mark; save it as UTF-8 without BOM".to_owned(),
+        ));
+    }
+    if text.lines().any(|line| line.trim_start().starts_with('!')) {
+        return Err(refuse(
+            "it includes further files; name one file with all settings".to_owned(),
+        ));
+    }
+    let keys = owned_keys(&text);
+    if keys.is_empty() {
+        return Ok(());
+    }
+    Err(MyCnfError::Owned {
+        path: path.to_owned(),
+        keys,
+    })
 }
 
 /// How long binary logs are kept, by the user's file or by ours.
@@ -247,11 +248,10 @@ pub fn binlog_expire_s(include: Option<&Path>) -> u64 {
 fn number<T: std::str::FromStr + Default>(include: Option<&Path>, name: &str, ours: &str) -> T {
     let text = include.map(fs::read_to_string);
     let text = text.and_then(Result::ok).unwrap_or_default();
-    let settings = text.lines().filter_map(|line| line.split_once('='));
-    let wanted = settings.filter(|(key, _)| plain_key(key) == name);
-    let mut numbers = wanted.filter_map(|(_, value)| value.trim().parse().ok());
+    let wanted = vt_proto::text::options(&text).filter(|(_, key, _)| plain_key(key) == name);
+    let numbers = wanted.filter_map(|(_, _, value)| value.parse().ok());
     numbers
-        .next_back()
+        .last()
         .or_else(|| ours.parse().ok())
         .unwrap_or_default()
 }
@@ -446,7 +446,7 @@ mod tests {
     fn owned_keys_come_after_the_users_file() {
         let directory = tempfile::tempdir().unwrap();
         let include = directory.path().join("user.cnf");
-        fs::write(&include, "[mysqld]\nmax_connections = 77\n").unwrap();
+        fs::write(&include, "[mysqld]\nmax_connections = 77 # measured\n").unwrap();
         let mut settings = settings(directory.path());
         settings.include = Some(include);
 

@@ -36,6 +36,11 @@ pub fn hashes(source: &Source) -> anyhow::Result<PasswordHashes> {
             .next("give one: routers let nobody in without")
             .into());
     }
+    if password.trim() != password {
+        crate::output::note(
+            "warning: the password begins or ends with a blank, and clients must send that too",
+        );
+    }
     Ok(hash(password.as_bytes()))
 }
 

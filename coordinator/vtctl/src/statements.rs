@@ -25,7 +25,9 @@ impl std::fmt::Display for Unfinished {
 pub fn split(text: &str) -> Result<Vec<String>, Unfinished> {
     let mut splitter = Splitter::new(";");
     let mut statements = Vec::new();
-    for line in text.split_inclusive('\n') {
+    // A comment would swallow all of a file whose lines end with CR alone.
+    let line_end = if text.contains('\n') { '\n' } else { '\r' };
+    for line in text.split_inclusive(line_end) {
         splitter.push(line.as_bytes(), &mut statements);
     }
     statements.extend(splitter.finish()?);
@@ -189,7 +191,8 @@ mod tests {
 
     #[test]
     fn statements_are_cut() {
-        let cases: [(&str, &[&str]); 19] = [
+        let cases: [(&str, &[&str]); 20] = [
+            ("-- x\ra;\rb", &["a", "b"]),
             ("\u{feff}a;\r\nb", &["a", "b"]),
             (
                 "/*!50003 a '*/;' ; b */; c",

@@ -80,5 +80,5 @@ impl Key {
 pub(crate) fn read_small(path: &Path) -> io::Result<String> {
     let mut text = String::new();
     File::open(path)?.take(64 << 10).read_to_string(&mut text)?;
-    Ok(text)
+    Ok(vt_proto::text::unmarked(&text).to_owned())
 }

@@ -10,6 +10,7 @@ use object_store::{
     ClientOptions, ObjectStore, RetryConfig, aws::AmazonS3Builder, prefix::PrefixStore,
 };
 use serde::{Deserialize, Serialize};
+use vt_proto::text::options;
 
 use crate::{
     error::{Result, StoreError},
@@ -119,11 +120,8 @@ impl Credentials {
         };
         let text = read_small(path).map_err(|error| refuse(error.to_string()))?;
         let value = |wanted: &str| {
-            let pairs = text.lines().filter_map(|line| line.split_once('='));
-            let named = pairs.filter(|(key, _)| key.trim().eq_ignore_ascii_case(wanted));
-            let values: Vec<_> = named
-                .map(|(_, value)| value.trim().trim_matches('"'))
-                .collect();
+            let named = options(&text).filter(|(_, key, _)| key.eq_ignore_ascii_case(wanted));
+            let values: Vec<_> = named.map(|(_, _, value)| value).collect();
             match values[..] {
                 [value]
                     if !value.is_empty() && value.bytes().all(|byte| byte.is_ascii_graphic()) =>

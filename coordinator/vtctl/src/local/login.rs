@@ -30,14 +30,8 @@ impl Login {
     /// Reads `[client]` of such a file; what it does not know is skipped.
     pub fn parse(text: &str) -> Self {
         let mut file = Self::default();
-        let lines = vt_proto::text::unmarked(text).lines().map(str::trim);
-        let section = lines
-            .skip_while(|line| *line != "[client]")
-            .skip(1)
-            .take_while(|line| !line.starts_with('['));
-        for (key, value) in section.filter_map(|line| line.split_once('=')) {
-            let value = value.trim().trim_matches('"');
-            match key.trim() {
+        for (_, key, value) in vt_proto::text::options(text).filter(|it| it.0 == "client") {
+            match key {
                 "user" => value.clone_into(&mut file.user),
                 "password" => value.clone_into(&mut file.password),
                 "host" => value.clone_into(&mut file.host),

@@ -13,6 +13,7 @@ use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
     Issuer, KeyPair, KeyUsagePurpose, PKCS_ECDSA_P256_SHA256, SanType,
 };
+use vt_proto::text::unmarked;
 use vt_tls::{
     files::Contents,
     role::{Leaf, Role},
@@ -51,7 +52,8 @@ impl Authority {
     /// One in files: that of the directory, or the user's own.
     pub fn load(certificate: &Path, key: &Path) -> anyhow::Result<Self> {
         let read = |path: &Path| {
-            fs::read_to_string(path).with_context(|| format!("read {}", path.display()))
+            let text = fs::read_to_string(path).map(|text| unmarked(&text).to_owned());
+            text.with_context(|| format!("read {}", path.display()))
         };
         let mode = fs::metadata(key).map_or(0, |it| it.permissions().mode());
         if mode & 0o077 != 0 {

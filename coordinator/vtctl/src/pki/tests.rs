@@ -122,7 +122,7 @@ fn a_ca_of_the_user_is_taken_if_it_is_one() {
         2,
         "others may read the key"
     );
-    disk::write(&key, 0o600, &own.key()).unwrap();
+    disk::write(&key, 0o600, &format!("\u{feff}{}", own.key())).unwrap();
     let taken = Authority::load(&certificate, &key).unwrap();
     let pki = Pki::init(&dir.path().join("pki"), &taken).unwrap();
     pki.issue(&request(Role::Viewer, "v", &[])).unwrap();

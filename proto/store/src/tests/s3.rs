@@ -203,4 +203,7 @@ fn credentials_are_whole_or_refused() {
                 .is_err_and(|error| !error.to_string().contains("hunter2"))
         );
     }
+    let saved = "\u{feff}aws_access_key_id = a # backups\r\naws_secret_access_key = 'hunter2'\r\n";
+    fs::write(&file, saved).unwrap();
+    assert!(location::Credentials::read(Some(file.path())).is_ok());
 }
