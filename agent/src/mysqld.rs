@@ -15,6 +15,7 @@ pub mod certificates;
 pub mod clone;
 pub mod error_log;
 pub mod init;
+pub mod lock_waits;
 pub mod lost;
 pub mod my_cnf;
 pub mod prepared;

@@ -10,18 +10,30 @@ impl BusySession {
         self.command == "Sleep"
     }
 
-    /// The greater, the likelier it holds others up: the longest open transaction, then what has run for longest.
-    pub fn weight(&self) -> (Option<u64>, bool, u64) {
-        (self.transaction_ms, !self.is_idle(), self.time_ms)
+    /// The greater, the likelier it holds others up: it is known to, then the longest open transaction, then what has run for longest.
+    pub fn weight(&self) -> (u32, Option<u64>, bool, u64) {
+        (
+            self.blocks,
+            self.transaction_ms,
+            !self.is_idle(),
+            self.time_ms,
+        )
     }
 
     /// What it does, and since when.
     pub fn doing(&self) -> String {
         let time = duration_text(self.time_ms);
-        match self.state.as_str() {
+        let doing = match self.state.as_str() {
             _ if self.is_idle() => format!("idle for {time}"),
+            _ if !self.waits_for.is_empty() => {
+                format!("waits for a lock of {}, {time}", self.waits_for)
+            }
             "" => format!("runs for {time}"),
             state => format!("{state}, {time}"),
+        };
+        match self.blocks {
+            0 => doing,
+            count => format!("blocks {count}; {doing}"),
         }
     }
 }

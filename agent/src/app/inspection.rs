@@ -5,21 +5,25 @@ use std::{
     io::{self, Read as _, Seek as _, SeekFrom},
     path::{Path, PathBuf},
     sync::Arc,
-    time::{SystemTime, UNIX_EPOCH},
+    time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
 use prometheus_client::registry::Registry;
+use tokio::{runtime::Handle, time::timeout};
 use vt_proto::{
     log_tail::BYTES_MAX,
-    wire::{HostFacts, Inspect, Inspection, LogFile, ProcessFacts, SessionAnswer, SessionQuestion},
+    wire::{
+        HostFacts, Inspect, Inspection, LockWait, LogFile, ProcessFacts, SessionAnswer,
+        SessionQuestion,
+    },
 };
 use vt_tls::live::Live;
 
 use super::Line;
 use crate::{
-    config::Config,
+    config::{Config, Secret},
     guard, logging, metrics,
-    mysqld::Layout,
+    mysqld::{Layout, lock_waits},
     router::{RouterHandle, activity::Watcher, users},
     uplink::sessions::{Questions, SessionLink},
 };
@@ -30,6 +34,9 @@ const UNITS: [&str; 3] = [
     "vt-coordinator.service",
 ];
 
+/// The leader waits a second for the whole answer.
+const LOCK_WAITS_LIMIT: Duration = Duration::from_millis(500);
+
 pub(super) struct Inspector {
     router: Option<Watcher>,
     file_users: Vec<String>,
@@ -37,6 +44,8 @@ pub(super) struct Inspector {
     registry: Arc<Registry>,
     /// The guard's line to mysqld is the supervisor's, so this file tells which process it is.
     pid_file: PathBuf,
+    /// How routers name this agent's mysqld, its socket, and the password there.
+    mysqld: Option<(String, PathBuf, Secret)>,
     /// None of them holds a secret: those are in the credentials file and the users file.
     files: Vec<(&'static str, PathBuf)>,
 }
@@ -57,7 +66,12 @@ impl Inspector {
             files.push(("guard.log", config.data_dir.join(guard::LOG_FILE)));
             files.push(("my.cnf", layout.my_cnf()));
         }
+        let mysqld = config.tablet.as_ref().map(|(tablet, mysqld)| {
+            let address = format!("{}:{}", tablet.host, mysqld.port);
+            (address, layout.socket(), config.credentials.admin.clone())
+        });
         Ok(Self {
+            mysqld,
             router: router.map(RouterHandle::watcher),
             file_users: own.into_iter().map(|user| user.name).collect(),
             certificate: certificate.cloned(),
@@ -90,8 +104,28 @@ impl Inspector {
             host: wanted.host.then(|| self.host()),
             logs: if wanted.logs { self.logs() } else { Vec::new() },
             file_users: self.file_users.clone(),
+            lock_waits: self.lock_waits(wanted).unwrap_or_default(),
             ..work.unwrap_or_default()
         }
+    }
+
+    /// Sessions are still worth showing if mysqld does not answer in time.
+    fn lock_waits(&self, wanted: &Inspect) -> Option<Vec<LockWait>> {
+        let (server, socket, password) = self.mysqld.as_ref().filter(|_| wanted.rows_max > 0)?;
+        let asking = async {
+            timeout(
+                LOCK_WAITS_LIMIT,
+                lock_waits::find(socket, password.expose()),
+            )
+            .await
+        };
+        let pairs = Handle::current().block_on(asking).ok()?.ok()?;
+        let wait = |(waiter, holder)| LockWait {
+            server: server.clone(),
+            waiter,
+            holder,
+        };
+        Some(pairs.into_iter().map(wait).collect())
     }
 
     fn host(&self) -> HostFacts {

@@ -10,7 +10,10 @@ use std::{
     time::{Duration, Instant},
 };
 
-use vt_proto::wire::{BusySession, Inspect, Inspection, RouterLoad, StatementKind};
+use vt_proto::topology::Endpoint;
+use vt_proto::wire::{
+    BusySession, Inspect, Inspection, RouterLoad, ServerConnection, StatementKind,
+};
 
 use super::{
     Shared,
@@ -144,7 +147,12 @@ fn statements(
 fn session(process: &Process) -> BusySession {
     let activity = process.activity();
     let ms = |since: Instant| number(since.elapsed().as_millis());
+    let connection = |(server, number): &(Arc<Endpoint>, u32)| ServerConnection {
+        server: format!("{}:{}", server.host, server.port),
+        number: u64::from(*number),
+    };
     BusySession {
+        connections: activity.connections.iter().map(connection).collect(),
         id: process.id,
         user: activity.user,
         client: process.peer.to_string(),

@@ -9,6 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
 use tokio::sync::Notify;
+use vt_proto::topology::Endpoint;
 
 /// So much of a running text is kept to be shown; the rest of a longer one is cut off.
 const TEXT_LENGTH_MAX: usize = 1024;
@@ -85,6 +86,18 @@ pub struct Activity {
     pub kept_for: KeptFor,
     /// Since when the transaction is open that its last command left open.
     pub transaction_since: Option<Instant>,
+    /// The servers' connections that it holds or uses now, each with the server's number for it.
+    pub connections: Vec<(Arc<Endpoint>, u32)>,
+}
+
+impl Activity {
+    fn hold(&mut self, kept_for: KeptFor, transaction_since: Option<Instant>) {
+        self.kept_for = kept_for;
+        self.transaction_since = transaction_since;
+        if kept_for == KeptFor::default() {
+            self.connections.clear();
+        }
+    }
 }
 
 /// A place in the list, for as long as it lives.
@@ -114,6 +127,7 @@ impl Processlist {
                 text: Vec::new(),
                 kept_for: KeptFor::default(),
                 transaction_since: None,
+                connections: Vec::new(),
             }),
         });
         self.lock().insert(id, Arc::clone(&process));
@@ -237,15 +251,21 @@ impl Process {
         activity.command = "Sleep";
         activity.since = Instant::now();
         activity.text.clear();
-        activity.kept_for = kept_for;
-        activity.transaction_since = transaction_since;
+        activity.hold(kept_for, transaction_since);
     }
 
     /// Between two commands, what the session holds has become this.
     pub fn hold(&self, kept_for: KeptFor, transaction_since: Option<Instant>) {
-        let mut activity = self.lock();
-        activity.kept_for = kept_for;
-        activity.transaction_since = transaction_since;
+        self.lock().hold(kept_for, transaction_since);
+    }
+
+    /// The command goes to this server, over the connection that has this number there.
+    pub fn use_connection(&self, server: &Arc<Endpoint>, number: u32) {
+        let connections = &mut self.lock().connections;
+        match connections.iter_mut().find(|(known, _)| known == server) {
+            Some((_, known)) => *known = number,
+            None => connections.push((Arc::clone(server), number)),
+        }
     }
 
     /// Shows what the session waits for; empty: nothing more.

@@ -29,6 +29,8 @@ use crate::{
     node::Handle,
 };
 
+mod locks;
+
 /// However many people look, the routers are asked no more often.
 const FRESH: Duration = Duration::from_secs(1);
 /// Of statements, and of sessions: what all routers together are asked for, and what is passed on.
@@ -165,6 +167,7 @@ fn merged(answers: SessionAnswers) -> ActivityView {
         ..ActivityView::default()
     };
     let mut kinds: BTreeMap<_, StatementKind> = BTreeMap::new();
+    let mut waits = Vec::new();
     for told in answers.answers {
         let Some(inspection) = told.answer.and_then(|it| it.inspection) else {
             view.silent.push(told.router);
@@ -197,6 +200,7 @@ fn merged(answers: SessionAnswers) -> ActivityView {
                 link: told.link,
                 ..it
             }));
+        waits.extend(inspection.lock_waits);
         for user in inspection.file_users {
             view.file_users
                 .entry(user)
@@ -206,6 +210,7 @@ fn merged(answers: SessionAnswers) -> ActivityView {
     view.statements = kinds.into_values().collect();
     view.statements.sort_by_key(|it| Reverse(it.total_us));
     view.statements.truncate(ROWS_MAX);
+    locks::explain(&mut view.sessions, &waits);
     view.sessions.sort_by_key(|it| Reverse(it.weight()));
     view.sessions.truncate(ROWS_MAX);
     view

@@ -5,12 +5,16 @@ use std::time::Instant;
 
 use anyhow::{Context as _, ensure};
 use mysql_async::prelude::Queryable as _;
+use serde_json::Value;
 use tokio::{
     process::Command,
     time::{sleep, timeout},
 };
 use vt_tests::{
-    cluster::local::{LocalCluster, PATIENCE, bin_dir, kill_now},
+    cluster::{
+        local::{LocalCluster, PATIENCE, bin_dir, kill_now},
+        login::Login,
+    },
     tidy::root,
 };
 
@@ -60,6 +64,7 @@ pub async fn sees_and_acts(cluster: &LocalCluster) -> anyhow::Result<()> {
         .context("a port")?;
     let router = cluster.routers().await?[0].at_port(port.parse()?);
     let mut forgotten = router.connect(Some(KEYSPACE)).await?;
+    blockers_are_named(cluster, &router).await?;
     forgotten.query_drop("BEGIN").await?;
     // The browser looks for this text, and ends this session.
     let waiting = tokio::spawn(async move {
@@ -86,6 +91,51 @@ pub async fn sees_and_acts(cluster: &LocalCluster) -> anyhow::Result<()> {
     ensure!(top.contains("BEGIN") && !top.contains("a literal"), "{top}");
     bundle_has_no_secret(cluster).await?;
     a_replaced_coordinator_comes_up(cluster).await
+}
+
+/// One session holds a row, a second waits for the row, and a third for the table. `session kill` frees both.
+async fn blockers_are_named(cluster: &LocalCluster, router: &Login) -> anyhow::Result<()> {
+    let mut holder = router.connect(Some(KEYSPACE)).await?;
+    holder
+        .query_drop("CREATE TABLE wanted (id INT PRIMARY KEY)")
+        .await?;
+    holder.query_drop("BEGIN").await?;
+    holder.query_drop("INSERT INTO wanted VALUES (1)").await?;
+    let mut waiters = Vec::new();
+    for statement in ["INSERT INTO wanted VALUES (1)", "DROP TABLE wanted"] {
+        let mut waiter = router.connect(Some(KEYSPACE)).await?;
+        waiters.push(tokio::spawn(
+            async move { waiter.query_drop(statement).await },
+        ));
+        let began = Instant::now();
+        loop {
+            let top: Value = serde_json::from_str(&cluster.vtctl(&["top", "-o", "json"]).await?)?;
+            let first = &top["sessions"][0];
+            if first["blocks"] == waiters.len() && first["id"] == holder.id() {
+                break;
+            }
+            ensure!(
+                began.elapsed() < PATIENCE,
+                "nobody blocks {statement}: {top}"
+            );
+            sleep(ASK_AGAIN).await;
+        }
+    }
+    let listed = cluster.vtctl(&["session", "list", "--holding"]).await?;
+    let shown = Vec::from_iter(
+        listed
+            .lines()
+            .skip(1)
+            .flat_map(str::split_whitespace)
+            .take(2),
+    );
+    cluster
+        .vtctl(&[&["session", "kill"], &shown[..]].concat())
+        .await?;
+    for waiter in waiters {
+        timeout(PATIENCE, waiter).await???;
+    }
+    Ok(())
 }
 
 async fn a_replaced_coordinator_comes_up(cluster: &LocalCluster) -> anyhow::Result<()> {

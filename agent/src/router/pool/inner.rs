@@ -263,6 +263,8 @@ impl Drop for Slot {
 #[derive(Debug)]
 pub struct Bucket {
     pub key: PoolKey,
+    /// The key's endpoint, for those who show it on other threads.
+    pub server: Arc<Endpoint>,
     pub limit: Rc<Limit>,
     idle: RefCell<Vec<Connection>>,
     gauge: Gauge,
@@ -272,6 +274,7 @@ impl Bucket {
     #[must_use]
     pub fn new(key: PoolKey, limit: Rc<Limit>, gauge: Gauge) -> Rc<Self> {
         Rc::new(Self {
+            server: Arc::new(key.endpoint.clone()),
             key,
             limit,
             idle: RefCell::default(),

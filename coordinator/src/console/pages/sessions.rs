@@ -1,4 +1,4 @@
-//! Who holds what, and for how long?
+//! Who holds what, and who blocks whom?
 
 use maud::{Markup, html};
 use vt_proto::{text::duration_text, wire::BusySession};
@@ -31,10 +31,20 @@ pub fn page(view: &View<'_>) -> Page {
         .iter()
         .filter(|it| view.shows(|| words(it)));
     let columns = "User|Client|Router|Transaction|Keeps a connection for|Does|Change";
+    let blocker = activity.sessions.first().filter(|it| it.blocks > 0);
+    let oldest = activity
+        .sessions
+        .iter()
+        .filter_map(|it| it.transaction_ms)
+        .max();
     Page {
-        title: match activity.sessions.first().and_then(|it| it.transaction_ms) {
-            Some(ms) => format!("The oldest transaction is open for {}", duration_text(ms)),
-            None => "No transaction is open".to_owned(),
+        title: match (blocker, oldest) {
+            (Some(it), _) => format!(
+                "{} from {} keeps {} waiting for a lock",
+                it.user, it.client, it.blocks
+            ),
+            (None, Some(ms)) => format!("The oldest transaction is open for {}", duration_text(ms)),
+            (None, None) => "No transaction is open".to_owned(),
         },
         summary: format!(
             "Clients: {}. Routers: {}. Statements that wait for a primary: {}. The same in a terminal: `vtctl top`, `vtctl session list`.",
@@ -43,7 +53,7 @@ pub fn page(view: &View<'_>) -> Page {
         tools: filter(view),
         body: html! {
             (left_out(view))
-            (table("Sessions, the oldest transaction first", columns, sessions, |it| html! {
+            (table("Sessions: those that block others, then the oldest transactions", columns, sessions, |it| html! {
                 th.nw scope="row" { (it.user) @if !it.database.is_empty() { span.q { " in " (it.database) } } }
                 td.nw { (it.client) }
                 td.nw { (it.router) }

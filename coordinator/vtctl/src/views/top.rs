@@ -289,6 +289,7 @@ impl Sight {
             json!({
                 "router": it.router, "id": it.id, "user": it.user, "client": it.client, "database": it.database, "command": it.command,
                 "time_ms": it.time_ms, "transaction_ms": it.transaction_ms, "kept_for": it.kept_for, "state": it.state, "text": it.text,
+                "blocks": it.blocks, "waits_for": it.waits_for,
             })
         };
         json!({

@@ -1,0 +1,26 @@
+//! Which connections of mysqld wait for a lock, and for whose.
+
+use std::path::Path;
+
+use super::admin_conn::{AdminConn, AdminError};
+
+/// Locks of rows, then those of tables' definitions and of `GET_LOCK`. It leaves `data_locks` alone, because reading that stalls a busy
+/// server. It goes by transactions, because the lock on a new row is listed under the thread that waits for it.
+/// Those who queue for one row make a pair with each other, hence the limits.
+const QUERY: &str = "(SELECT /*+ MAX_EXECUTION_TIME(400) */ waiter.trx_mysql_thread_id, holder.trx_mysql_thread_id \
+    FROM performance_schema.data_lock_waits \
+    JOIN information_schema.innodb_trx waiter ON waiter.trx_id = requesting_engine_transaction_id \
+    JOIN information_schema.innodb_trx holder ON holder.trx_id = blocking_engine_transaction_id LIMIT 20000) \
+    UNION (SELECT waiter.processlist_id, holder.processlist_id FROM performance_schema.metadata_locks pending \
+    JOIN performance_schema.metadata_locks granted ON granted.object_type = pending.object_type \
+    AND granted.object_schema <=> pending.object_schema AND granted.object_name <=> pending.object_name \
+    JOIN performance_schema.threads waiter ON waiter.thread_id = pending.owner_thread_id \
+    JOIN performance_schema.threads holder ON holder.thread_id = granted.owner_thread_id \
+    WHERE pending.lock_status = 'PENDING' AND granted.lock_status = 'GRANTED' \
+    AND waiter.processlist_id <> holder.processlist_id LIMIT 20000)";
+
+/// Pairs of a connection that waits, and one that holds the lock or is before it in the queue.
+pub async fn find(socket: &Path, password: &str) -> Result<Vec<(u64, u64)>, AdminError> {
+    let mut conn = AdminConn::connect(socket, password).await?;
+    conn.rows(QUERY).await
+}
