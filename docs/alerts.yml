@@ -65,7 +65,7 @@ groups:
         annotations:
           runbook: 'docs/operations.md, Alerts: mysqld down'
       - alert: NoPrimary
-        expr: '(max by (replica_set) (vt_agent_serving) < 1 or max by (replica_set) (last_over_time(vt_agent_serving[1d])) unless max by (replica_set) (vt_agent_serving)) unless on () (vt_coordinator_findings{id="tablet-silent"} unless on () vt_coordinator_findings{id="no-primary"})'
+        expr: '(max by (replica_set) (vt_agent_serving) < 1 or max by (replica_set) (last_over_time(vt_agent_serving[1d])) unless max by (replica_set) (vt_agent_serving)) unless max by (replica_set) (vt_agent_following) > 0 unless on () (vt_coordinator_findings{id="tablet-silent"} unless on () vt_coordinator_findings{id="no-primary"})'
         for: 5s
         labels: {severity: page}
         annotations:

@@ -54,6 +54,7 @@ pub struct SupervisorMetrics {
     actions: Family<ActionLabels, Counter>,
     mysqld_up: Gauge,
     serving: Gauge,
+    following: Gauge,
     epoch: Gauge,
     generation: Gauge,
     incarnation: Gauge,
@@ -174,6 +175,11 @@ impl SupervisorMetrics {
                 &self.semi_sync_wait_sessions,
             ),
             (
+                "following",
+                "1 while this tablet follows an old server, so that its set has no primary",
+                &self.following,
+            ),
+            (
                 "lost_transactions",
                 "Unacknowledged transactions that were cut off and are kept on this host",
                 &self.lost_transactions,
@@ -189,6 +195,7 @@ impl SupervisorMetrics {
         self.mysqld_up
             .set(flag(report.mysqld == MysqldState::Running));
         self.serving.set(flag(report.serving.is_some()));
+        self.following.set(flag(report.followed.is_some()));
         self.epoch.set(number(report.promised.0));
         self.generation.set(number(report.generation.0));
         self.incarnation.set(number(report.incarnation.0));

@@ -46,3 +46,10 @@ tests:
       - {eval_time: 1m, alertname: NoPrimary, exp_alerts: []}
       - {eval_time: 1m, alertname: OutcomeUnknown, exp_alerts: []}
       - {eval_time: 8m, alertname: FailoversRepeat, exp_alerts: []}
+  - interval: 15s
+    input_series:
+      - {series: 'vt_agent_serving{replica_set="main",instance="a1"}', values: '0x60'}
+      - {series: 'vt_agent_following{replica_set="main",instance="a1"}', values: '1x30 0x30'}
+    alert_rule_test:
+      - {eval_time: 5m, alertname: NoPrimary, exp_alerts: []}
+      - {eval_time: 9m, alertname: NoPrimary, exp_alerts: [{exp_labels: {replica_set: main, severity: page}, exp_annotations: {runbook: 'docs/operations.md, Alerts: no primary'}}]}

@@ -114,6 +114,8 @@ pub struct Memory {
     pub given_up_ms: Option<u64>,
     /// When mysqld was started last, and how many times in a row soon after the start before.
     pub mysqld_started: Option<(u64, u32)>,
+    /// In how many lives of mysqld a copy of the old server has failed under this order, the last of them, and the error.
+    pub old_copies_failed: Option<(u32, Incarnation, String)>,
 }
 
 impl Memory {
@@ -126,6 +128,7 @@ impl Memory {
             self.goal_since = Some((desired.generation, now_ms));
             self.failure = None;
             self.work_failure = None;
+            self.old_copies_failed = None;
         }
     }
 
@@ -259,6 +262,21 @@ impl Memory {
             .is_none_or(|at_ms| now_ms.saturating_sub(at_ms) >= at_least_ms)
     }
 
+    /// These failures are remembered beyond the next action that succeeds.
+    fn note_failed_copy(&mut self, action: &Action, error: &str, life: Incarnation, now_ms: u64) {
+        match action {
+            Action::Clone { .. } => self.clone_failure = Some((now_ms, error.to_owned())),
+            Action::CloneOldServer(_) => {
+                let lives = match &self.old_copies_failed {
+                    Some((lives, last, _)) => lives + u32::from(*last != life),
+                    None => 1,
+                };
+                self.old_copies_failed = Some((lives, life, error.to_owned()));
+            }
+            _ => {}
+        }
+    }
+
     /// Notes how an action ended. `promised` and `incarnation` are those it was taken under.
     pub fn note(
         &mut self,
@@ -270,9 +288,7 @@ impl Memory {
     ) {
         self.note_accounts(action, incarnation, outcome.is_ok());
         if let Err(error) = outcome {
-            if matches!(action, Action::Clone { .. }) {
-                self.clone_failure = Some((now_ms, error.clone()));
-            }
+            self.note_failed_copy(action, &error, incarnation, now_ms);
             let before = self.failure.take().filter(|past| past.action == *action);
             self.failure = Some(Failure {
                 action: action.clone(),

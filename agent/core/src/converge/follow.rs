@@ -20,6 +20,8 @@ const RETRY_WINDOW_MS: u64 = 300;
 /// The thread would try its password for ever, and the order may have a new one.
 const ACCESS_DENIED: u32 = 1045;
 
+const COPIES_MAX: u32 = 3;
+
 /// The server that this tablet is to follow now.
 pub(super) fn order(desired: &Desired) -> Option<&Follow> {
     let follow = desired.follow.as_deref();
@@ -51,7 +53,7 @@ pub(super) fn step(view: &View<'_>, follow: &Follow) -> Step {
     let Some(channel) = channel.filter(|_| has_data) else {
         let has_begun = !server.executed.of_server(&follow.id).is_empty();
         return match &follow.dump {
-            None if !has_data => view.attempt(Action::CloneOldServer(Box::new(follow.clone()))),
+            None if !has_data => copy(view, follow),
             Some(_) if !has_data => {
                 Step::blocked(format!("this tablet lacks the dump: {JOIN_LATER}"))
             }
@@ -71,6 +73,16 @@ pub(super) fn step(view: &View<'_>, follow: &Follow) -> Step {
         None => settle_accounts(view)
             .or_else(|| settle_users(view))
             .unwrap_or_else(Step::rest),
+    }
+}
+
+/// A copy that fails late ends mysqld, and has cost the old server a reading of all its data. A refusal costs nothing, and ends no life.
+fn copy(view: &View<'_>, follow: &Follow) -> Step {
+    match &view.memory.old_copies_failed {
+        Some((COPIES_MAX.., _, error)) => Step::blocked(format!(
+            "{COPIES_MAX} copies of the old server have failed: {error}; mend that, and run `vtctl replica-set create` again"
+        )),
+        _ => view.attempt(Action::CloneOldServer(Box::new(follow.clone()))),
     }
 }
 

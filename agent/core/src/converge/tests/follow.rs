@@ -135,3 +135,31 @@ fn one_that_missed_the_opening_is_copied() {
         "{action:?}"
     );
 }
+
+#[test]
+fn the_old_server_is_not_copied_without_end() {
+    let mut host = Host::following();
+    host.has("");
+    host.desired.follow.as_mut().unwrap().dump = None;
+    let copy = host.step().action.unwrap();
+    for life in [1, 1, 1, 2, 3] {
+        assert_eq!(host.step().action.as_ref(), Some(&copy));
+        for (action, outcome) in [
+            (&copy, Err("no room".to_owned())),
+            (&Action::StartMysqld, Ok(())),
+        ] {
+            host.memory.note(
+                action,
+                outcome,
+                host.persisted.promised,
+                Incarnation(life),
+                host.now_ms,
+            );
+        }
+    }
+    let blocked = host.step().blocked.unwrap();
+    assert!(blocked.contains("have failed: no room"), "{blocked}");
+    host.desired.generation = host.desired.generation.next();
+    host.memory.follow(&host.desired, host.now_ms);
+    assert_eq!(host.step().action, Some(copy));
+}
