@@ -319,7 +319,7 @@ async fn an_export_keeps_values_and_programs(cluster: &LocalCluster) -> anyhow::
         .await?;
     for text in [
         "CREATE TABLE `ord``ers` (id INT AUTO_INCREMENT PRIMARY KEY, f FLOAT, n DECIMAL(40, 10), b BIT(64), e ENUM('2', '1'), y YEAR, \
-         t TIMESTAMP(6) NULL DEFAULT NOW(6), latin VARCHAR(9) CHARSET latin1, words TEXT, raw BLOB, j JSON, p POINT SRID 4326, twice INT AS (id * 2), \
+         t TIMESTAMP(6) NULL DEFAULT NOW(6), latin VARCHAR(9) CHARSET latin1, words TEXT, raw BLOB, j JSON, p POINT SRID 4326, twice INT AS (y * 2), \
          hidden INT INVISIBLE DEFAULT (RAND() * 1000))",
         r#"INSERT INTO `ord``ers` VALUES (0, 1.2345678, 123456789012345678901234567890.5, X'FF00000000000001', '1', 0, NOW(6), 'é',
            'it''s \\ ;\n\0 😀', X'00FF275C', '{"a": ["é\\n", 1.5]}', ST_GeomFromText('POINT(1 2)', 4326), DEFAULT)"#,
@@ -328,6 +328,7 @@ async fn an_export_keeps_values_and_programs(cluster: &LocalCluster) -> anyhow::
         "CREATE VIEW z AS SELECT plus(id) AS n FROM `ord``ers`",
         "CREATE VIEW a AS SELECT SUM(n) FROM z",
         "CREATE TRIGGER mark BEFORE INSERT ON `ord``ers` FOR EACH ROW SET NEW.words = 'marked'",
+        "CREATE EVENT tidy ON SCHEDULE EVERY 1 DAY STARTS '2037-01-01 03:00:00' DO DELETE FROM `ord``ers`",
     ] {
         session.query_drop(text).await?;
     }
@@ -346,8 +347,10 @@ async fn an_export_keeps_values_and_programs(cluster: &LocalCluster) -> anyhow::
                 .query::<Row, _>("SELECT words FROM `ord``ers` WHERE id = 9")
                 .await?,
         );
+        let events = "SELECT event_name, time_zone, starts, status FROM information_schema.events WHERE event_schema = DATABASE()";
+        rows.extend(session.query::<Row, _>(events).await?);
         seen.push(Vec::from_iter(rows.into_iter().map(Row::unwrap)));
     }
-    ensure!(seen[0].len() == 3 && seen[0] == seen[1], "{seen:?}");
+    ensure!(seen[0].len() == 4 && seen[0] == seen[1], "{seen:?}");
     Ok(())
 }

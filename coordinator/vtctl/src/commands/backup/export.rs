@@ -48,7 +48,7 @@ pub struct Arguments {
 struct Exported {
     tables: u64,
     rows: u64,
-    /// Views, routines and triggers.
+    /// Views, routines, triggers and events.
     programs: u64,
 }
 
@@ -87,7 +87,7 @@ pub async fn run(arguments: Arguments, global: &Global) -> anyhow::Result<()> {
     output::print(global.output, &done, |it| {
         let (tables, rows, programs) = (it.tables, it.rows, it.programs);
         format!(
-            "{} has {tables} tables with {rows} rows, and {programs} views, routines and triggers",
+            "{} has {tables} tables with {rows} rows, and {programs} views, routines, triggers and events",
             path.display()
         )
     })
@@ -145,6 +145,11 @@ impl<W: Write> Export<W> {
         for row in self.ask("SHOW TRIGGERS").await? {
             self.program("TRIGGER", &text(&row, 0)).await?;
         }
+        let events =
+            "SELECT event_name FROM information_schema.events WHERE event_schema = DATABASE()";
+        for row in self.ask(events).await? {
+            self.program("EVENT", &text(&row, 0)).await?;
+        }
         Ok(writeln!(self.out, "-- Dump completed")?)
     }
 
@@ -156,8 +161,13 @@ impl<W: Write> Export<W> {
     }
 
     async fn program(&mut self, kind: &str, name: &str) -> anyhow::Result<()> {
-        let shown = self.show_create(kind, &quoted(name), 2).await?;
-        let (mode, body) = (text(&shown, 1), text(&shown, 2));
+        // An event has its time zone before its text.
+        let column = if kind == "EVENT" { 3 } else { 2 };
+        let shown = self.show_create(kind, &quoted(name), column).await?;
+        let (mode, body) = (text(&shown, 1), text(&shown, column));
+        if kind == "EVENT" {
+            writeln!(self.out, "SET time_zone = '{}';", text(&shown, 2))?;
+        }
         writeln!(
             self.out,
             "SET sql_mode = '{mode}';\nDELIMITER ;;\n{body}\n;;\nDELIMITER ;"
