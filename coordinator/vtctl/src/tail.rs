@@ -12,6 +12,7 @@ use mysql_common::{
             BinlogEventHeader, Event, EventData, GtidEvent, QueryEvent, RowsEventData,
             TransactionPayloadEvent,
         },
+        jsondiff::{JsonDiff, JsonDiffOperation},
         row::BinlogRow,
         value::BinlogValue,
     },
@@ -302,6 +303,18 @@ fn row(row: BinlogRow) -> io::Result<Row> {
     values.collect::<io::Result<_>>().map(Row)
 }
 
+/// One step of a partial update of a JSON value.
+fn change_of(change: &JsonDiff<'_>) -> io::Result<Json> {
+    let operation = match change.operation() {
+        JsonDiffOperation::REPLACE => "replace",
+        JsonDiffOperation::INSERT => "insert",
+        JsonDiffOperation::REMOVE => "remove",
+    };
+    let value = change.value().cloned().map(Json::try_from).transpose();
+    let value = value.map_err(|error| io::Error::other(error.to_string()))?;
+    Ok(json!({ "operation": operation, "path": change.path_str(), "value": value }))
+}
+
 fn value_of(value: BinlogValue<'_>, of: ColumnType) -> io::Result<Json> {
     let value = match value {
         BinlogValue::Value(value) => value,
@@ -309,7 +322,10 @@ fn value_of(value: BinlogValue<'_>, of: ColumnType) -> io::Result<Json> {
             let json = Json::try_from(value);
             return json.map_err(|error| io::Error::other(error.to_string()));
         }
-        BinlogValue::JsonDiff(changes) => return Ok(json!({ "changes": format!("{changes:?}") })),
+        BinlogValue::JsonDiff(changes) => {
+            let changes = changes.iter().map(change_of);
+            return Ok(json!({ "changes": changes.collect::<io::Result<Vec<_>>>()? }));
+        }
     };
     Ok(match value {
         Value::NULL => Json::Null,

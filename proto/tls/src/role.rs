@@ -8,7 +8,10 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-use rustls::pki_types::{CertificateDer, pem::PemObject};
+use rustls::pki_types::{
+    CertificateDer,
+    pem::{self, PemObject},
+};
 use x509_parser::{
     certificate::X509Certificate,
     extensions::{GeneralName, ParsedExtension},
@@ -132,9 +135,9 @@ impl Leaf {
 
     /// Every certificate of a PEM text.
     pub fn read_all_pem(pem: &[u8]) -> Result<Vec<Self>, String> {
-        let read = |der: Result<CertificateDer<'_>, _>| match der {
+        let read = |der: Result<CertificateDer<'_>, pem::Error>| match der {
             Ok(der) => Self::read(&der),
-            Err(error) => Err(format!("is not PEM: {error:?}")),
+            Err(error) => Err(format!("is not PEM: {error}")),
         };
         CertificateDer::pem_slice_iter(pem).map(read).collect()
     }

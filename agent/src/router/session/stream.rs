@@ -113,7 +113,8 @@ impl Session {
                         endpoint: format!("replica set {set}"),
                         reason: match why {
                             Stop::Lost(why) => why,
-                            other => format!("{other:?}"),
+                            Stop::Refused(error) => error.to_string(),
+                            Stop::Gone => "the session is ending".to_owned(),
                         },
                     };
                     return self.reply_error(&error, sequence).await.map(|()| true);

@@ -236,9 +236,11 @@ impl Statuses {
             }
         }
         for (index, hashes) in &self.different_at {
-            text.push_str(&format!(
-                "\n\nDIFFERENT STATES at log index {index}: {hashes:?}"
-            ));
+            text.push_str(&format!("\n\nDIFFERENT STATES at log index {index}:"));
+            for (hash, members) in hashes {
+                let members = Vec::from_iter(members.iter().map(u64::to_string));
+                text.push_str(&format!("\n  {hash} at {}", members.join(", ")));
+            }
         }
         text
     }
