@@ -110,6 +110,23 @@ impl Session {
         Ok(rows.map_err(RouterError::OverShards)?)
     }
 
+    /// A question about tables' definitions, which all shards have alike. `sql` makes it for a shard's schema.
+    fn for_any_shard(
+        &self,
+        seen: &Seen,
+        keyspace: &str,
+        sql: impl FnOnce(&str) -> String,
+    ) -> Result<Text, Failure> {
+        let unknown = || RouterError::UnknownDatabase(keyspace.to_owned());
+        let shard = seen
+            .any_shard(keyspace, &self.worker.topology.load())
+            .ok_or_else(unknown)?;
+        Ok(Text {
+            target: Some(self.worker.shards.target(shard)?),
+            sql: sql(&shard.schema).into_bytes(),
+        })
+    }
+
     /// Asks a server for the columns of a table.
     pub(super) async fn learn_columns(
         &mut self,
@@ -117,15 +134,7 @@ impl Session {
         keyspace: &str,
         table: &[u8],
     ) -> Result<(), Failure> {
-        let unknown = || RouterError::UnknownDatabase(keyspace.to_owned());
-        let shard = seen
-            .any_shard(keyspace, &self.worker.topology.load())
-            .ok_or_else(unknown)?;
-        let sql = Column::query(&shard.schema, table);
-        let text = Text {
-            target: Some(self.worker.shards.target(shard)?),
-            sql: sql.into_bytes(),
-        };
+        let text = self.for_any_shard(seen, keyspace, |schema| Column::query(schema, table))?;
         let result = self.result_of(&text).await?;
         let columns = result.rows.into_iter().filter_map(Column::of_row).collect();
         self.worker
@@ -141,14 +150,7 @@ impl Session {
         keyspace: &str,
         table: &[u8],
     ) -> Result<(), Failure> {
-        let unknown = || RouterError::UnknownDatabase(keyspace.to_owned());
-        let shard = seen
-            .any_shard(keyspace, &self.worker.topology.load())
-            .ok_or_else(unknown)?;
-        let text = Text {
-            target: Some(self.worker.shards.target(shard)?),
-            sql: Keys::query(&shard.schema, table).into_bytes(),
-        };
+        let text = self.for_any_shard(seen, keyspace, |schema| Keys::query(schema, table))?;
         let rows = self.result_of(&text).await?.rows;
         let as_text = |value: Option<Vec<u8>>| {
             String::from_utf8_lossy(&value.unwrap_or_default()).into_owned()
