@@ -80,7 +80,12 @@ pub async fn outlast_half_a_commit(bed: &mut Bed) {
             run(&mut writer, "INSERT INTO member VALUES (1, 4), (4, 1)").await;
             let mut admin = bed.servers[server].admin().await;
             // The server renews this table ten times a second, unless it is read more often.
+            let mut looks = 0..500;
             let thread: u64 = loop {
+                assert!(
+                    looks.next().is_some(),
+                    "server {server} has no transaction at {level}"
+                );
                 tokio::time::sleep(std::time::Duration::from_millis(120)).await;
                 if let Some(thread) = admin.exec_first(open, (level,)).await.unwrap() {
                     break thread;
