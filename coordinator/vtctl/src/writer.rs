@@ -172,7 +172,10 @@ impl Writers {
         let first = first.context("name at least one router to write through")?;
         let mut connection = first.connect_once(Some(keyspace)).await?;
         let drop_table = "DROP TABLE IF EXISTS acknowledged_write";
-        let dropped = connection.query_drop(drop_table).await;
+        let dropped = tokio::time::timeout(STATEMENT_TIME_MAX, connection.query_drop(drop_table));
+        let dropped = dropped
+            .await
+            .context("wait for the table acknowledged_write")?;
         dropped.context("drop the table acknowledged_write")?;
         drop(connection);
         Self::start(logins, keyspace, per_login).await

@@ -12,6 +12,7 @@ use chrono::{DateTime, SecondsFormat, Utc};
 use super::{
     FRONT, KEYSPACE, backups,
     bed::{Bed, Event, PATIENCE, primary},
+    prepared,
     reader::Readers,
     row::Row,
     soak::{self, Phase},
@@ -132,7 +133,12 @@ async fn try_to_play_phase(
     }
     tokio::time::sleep_until(start + Duration::from_millis(phase.end_ms)).await;
     println!("{}  healed", soak::stamp(began));
-    scene.end(Bounds::NONE, outcome).await
+    scene.end(Bounds::NONE, outcome).await?;
+    if phase.steps.iter().any(|it| it.row == prepared::TAIL_ROW) {
+        let set = bed.wait_until_whole(PATIENCE).await?;
+        prepared::end_tail(&bed.files.mysqld(primary(&set)?)).await?;
+    }
+    Ok(())
 }
 
 /// What a trial is measured by.

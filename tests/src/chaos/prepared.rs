@@ -11,6 +11,19 @@ use crate::cluster::login::Login;
 /// Without an answer by then, the client knows nothing.
 const COMMIT_LIMIT: Duration = Duration::from_secs(20);
 
+const ER_XAER_NOTA: u16 = 1397;
+pub const TAIL_ROW: &str = "tail-cut-xa-prepare";
+
+/// Takes back the transaction of [`TAIL_ROW`], as its manager would. Among other faults its primary may stay, and then it rightly outlives
+/// its client and keeps its table locked.
+pub async fn end_tail(primary: &Login) -> anyhow::Result<()> {
+    let mut session = primary.connect(None).await?;
+    match timeout(COMMIT_LIMIT, session.query_drop("XA ROLLBACK 'tail'")).await? {
+        Err(mysql_async::Error::Server(error)) if error.code == ER_XAER_NOTA => Ok(()),
+        outcome => Ok(outcome?),
+    }
+}
+
 pub struct Prepared {
     id: u32,
     committing: Option<JoinHandle<bool>>,

@@ -2,6 +2,7 @@
 
 use crate::chaos::{
     host::Program::{Agent, Guard, Mysqld},
+    prepared::TAIL_ROW,
     row::{Row, row},
     step::{
         Step::{
@@ -310,7 +311,7 @@ pub const ROWS: &[Row] = &[
     .any_gap(),
     row(
         "72c",
-        "tail-cut-xa-prepare",
+        TAIL_ROW,
         "all tablets are equal",
         &[
             CutData(Primary, Replicas),
