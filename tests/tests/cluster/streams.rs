@@ -161,9 +161,9 @@ async fn clients_get_each_write_once_through_failovers_and_a_purge() -> anyhow::
             "CREATE TABLE large (id INT PRIMARY KEY, filler LONGBLOB)",
         )
         .await?;
-        // The stuck client reads the first row whole before it stops. The second one fills the buffers of its socket.
-        for id in [1, 3] {
-            let insert = format!("INSERT INTO large VALUES ({id}, REPEAT('a', 17e6))");
+        // The stuck client stops at the first row, before the kernel has given its socket room for the second.
+        for (id, bytes) in [(3, 200_000), (1, 17_000_000)] {
+            let insert = format!("INSERT INTO large VALUES ({id}, REPEAT('a', {bytes}))");
             sql(cluster, KEYSPACE, &insert).await?;
         }
         for reader in [&mut live, &mut from_replica] {
