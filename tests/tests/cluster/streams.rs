@@ -161,11 +161,12 @@ async fn clients_get_each_write_once_through_failovers_and_a_purge() -> anyhow::
             "CREATE TABLE large (id INT PRIMARY KEY, filler LONGBLOB)",
         )
         .await?;
-        // The stuck client stops at the first row, before the kernel has given its socket room for the second.
-        for (id, bytes) in [(3, 200_000), (1, 17_000_000)] {
-            let insert = format!("INSERT INTO large VALUES ({id}, REPEAT('a', {bytes}))");
-            sql(cluster, KEYSPACE, &insert).await?;
-        }
+        sql(
+            cluster,
+            KEYSPACE,
+            "INSERT INTO large VALUES (1, REPEAT('a', 17e6))",
+        )
+        .await?;
         for reader in [&mut live, &mut from_replica] {
             reader.gets(&writing.so_far()).await?;
         }
