@@ -1,6 +1,6 @@
 //! Which connections of mysqld wait for a lock, and for whose.
 
-use std::path::Path;
+use std::{collections::BTreeSet, path::Path};
 
 use super::admin_conn::{AdminConn, AdminError};
 
@@ -19,8 +19,32 @@ const QUERY: &str = "(SELECT /*+ MAX_EXECUTION_TIME(400) */ waiter.trx_mysql_thr
     WHERE pending.lock_status = 'PENDING' AND granted.lock_status = 'GRANTED' \
     AND waiter.processlist_id <> holder.processlist_id LIMIT 20000)";
 
+const PAIRS_MAX: usize = 500;
+
 /// Pairs of a connection that waits, and one that holds the lock or is before it in the queue.
 pub async fn find(socket: &Path, password: &str) -> Result<Vec<(u64, u64)>, AdminError> {
     let mut conn = AdminConn::connect(socket, password).await?;
-    conn.rows(QUERY).await
+    Ok(shortened(conn.rows(QUERY).await?))
+}
+
+/// Who waits for the head of a queue needs no pair with each one in between. The leader would follow them all, on the thread of raft.
+fn shortened(mut pairs: Vec<(u64, u64)>) -> Vec<(u64, u64)> {
+    let waiting = BTreeSet::from_iter(pairs.iter().map(|(waiter, _)| *waiter));
+    let at_heads = pairs.iter().filter(|(_, holder)| !waiting.contains(holder));
+    let knowing = BTreeSet::from_iter(at_heads.map(|(waiter, _)| *waiter));
+    pairs.retain(|(waiter, holder)| !knowing.contains(waiter) || !waiting.contains(holder));
+    pairs.truncate(PAIRS_MAX);
+    pairs
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn a_queue_keeps_one_pair_for_each_who_waits() {
+        let queue = (1..100).flat_map(|waiter| (0..waiter).map(move |holder| (waiter, holder)));
+        let behind_a_waiter = [(500, 7)];
+        let expected = (1..100).map(|waiter| (waiter, 0)).chain(behind_a_waiter);
+        let found = super::shortened(queue.chain(behind_a_waiter).collect());
+        assert_eq!(found, Vec::from_iter(expected));
+    }
 }
