@@ -183,8 +183,7 @@ impl Session {
         self.release_all();
         let own = self.state.own_statements();
         self.worker.pool.forget_session(self.state.id, &own);
-        // The client is told by the end of the stream; that it may be gone already is no news.
-        let _ = self.client.shutdown().await;
+        self.close().await;
         end
     }
 

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use mysql_async::prelude::Queryable;
-use mysql_async::{Conn, Row};
+use mysql_async::{Compression, Conn, Row, SslOpts};
 use vt_agent::router::users::hash_password;
 use vt_proto::routing::ServingState;
 use vt_wire::Capabilities;
@@ -429,6 +429,47 @@ async fn who_does_not_read_its_answer_keeps_no_connection() {
         }
     }
     assert!(taken < 90_000_000, "{taken}");
+}
+
+/// TLS and compression keep bytes that a close would wait for, and the router's own answers pass no relay.
+#[tokio::test(flavor = "multi_thread")]
+async fn who_reads_nothing_loses_its_session() {
+    let server = Mysqld::start().await;
+    let router = TestRouter::start(&server, |config| {
+        config.tls = Some(server.tls(None));
+        config.client_write_time_max = Duration::from_millis(500);
+    });
+    let tls = SslOpts::default()
+        .with_danger_accept_invalid_certs(true)
+        .with_danger_skip_domain_validation(true);
+    let long = "WITH RECURSIVE n AS (SELECT 1 AS i UNION ALL SELECT i + 1 FROM n WHERE i < 300) \
+        SELECT RANDOM_BYTES(1024) FROM n a, n b";
+    let mut silent = Vec::new();
+    for options in [
+        router.options("shop").ssl_opts(tls),
+        router.options("shop").compression(Compression::default()),
+    ] {
+        let mut client = Conn::new(options).await.unwrap();
+        drop(client.query_iter(long).await.unwrap());
+        silent.push(client);
+    }
+    let port = router.handle.local_address().port();
+    let mut hasty = RawClient::login(port, NEW, "caching_sha2_password");
+    let mut commands = Vec::new();
+    put_packet(&mut commands, 0, b"\x03SHOW FULL PROCESSLIST");
+    hasty.stream.set_write_timeout(Some(PATIENCE)).unwrap();
+    // The router may leave it before it has sent them all.
+    let _ = hasty.stream.write_all(&commands.repeat(50_000));
+
+    let (mut other, until) = (router.connect().await, Instant::now() + 3 * PATIENCE);
+    loop {
+        let rows: Vec<Row> = other.query("SHOW PROCESSLIST").await.unwrap();
+        if rows.len() == 1 {
+            break;
+        }
+        assert!(Instant::now() < until, "{rows:?}");
+        tokio::time::sleep(STEP).await;
+    }
 }
 
 /// Commands that come slowly are kept until they are whole: those of all clients together have a bound.

@@ -161,12 +161,11 @@ async fn clients_get_each_write_once_through_failovers_and_a_purge() -> anyhow::
             "CREATE TABLE large (id INT PRIMARY KEY, filler LONGBLOB)",
         )
         .await?;
-        sql(
-            cluster,
-            KEYSPACE,
-            "INSERT INTO large VALUES (1, REPEAT('a', 17e6))",
-        )
-        .await?;
+        // The stuck client stops at the first row. The second one is more than the buffers of its socket hold.
+        for (id, bytes) in [(3, 200_000), (1, 17_000_000)] {
+            let insert = format!("INSERT INTO large VALUES ({id}, REPEAT('a', {bytes}))");
+            sql(cluster, KEYSPACE, &insert).await?;
+        }
         for reader in [&mut live, &mut from_replica] {
             reader.gets(&writing.so_far()).await?;
         }

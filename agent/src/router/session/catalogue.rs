@@ -166,7 +166,7 @@ impl Session {
             return self.answer_failure(failure, sequence).await;
         }
         match renamed(&answer, &names.renames, request.prepared.is_some()) {
-            Ok(answer) => Ok(self.client.write(&answer).await?),
+            Ok(answer) => Ok(self.write(&answer).await?),
             Err(error) => self.reply_error(&error.into(), sequence).await,
         }
     }
@@ -213,7 +213,7 @@ impl Session {
             Err(failure) => return self.answer_failure(failure, sequence).await,
         };
         match renamed(&answer, &defined.names.renames, false) {
-            Ok(answer) => Ok(self.client.write(&answer).await?),
+            Ok(answer) => Ok(self.write(&answer).await?),
             Err(error) => self.reply_error(&error.into(), sequence).await,
         }
     }

@@ -286,7 +286,7 @@ impl Session {
                 self.tidy_lookups().await;
             }
         }
-        Ok(self.client.write(&answer).await?)
+        Ok(self.write(&answer).await?)
     }
 
     /// The replica set where the open transaction began.
@@ -367,7 +367,7 @@ impl Session {
         {
             return self.reply_error(&error, sequence).await;
         }
-        Ok(self.client.write(&answer).await?)
+        Ok(self.write(&answer).await?)
     }
 
     /// The same savepoint at the other replica sets.

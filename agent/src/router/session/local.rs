@@ -58,7 +58,7 @@ impl Session {
             self.state.status,
             self.state.capabilities,
         );
-        Ok(self.client.write(&wire).await?)
+        Ok(self.write(&wire).await?)
     }
 
     pub(super) async fn reply_statistics(&mut self, sequence: u8) -> Result<(), End> {

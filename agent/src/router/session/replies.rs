@@ -1,8 +1,9 @@
 //! What the router itself writes to its client, errors above all.
 
+use std::io;
 use std::time::Duration;
 
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 use vt_wire::error_code;
 use vt_wire::packet::{FrameError, HEADER_LENGTH, Header, PAYLOAD_LENGTH_MAX, put_packet};
 
@@ -13,12 +14,31 @@ use crate::router::metrics::ErrorClass;
 
 /// A client that sends too much for longer gets its error without being heard to the end.
 const SKIP_TIME_MAX: Duration = Duration::from_secs(10);
+/// For the goodbye of TLS, and what a write that was given up has left in its buffer.
+const CLOSE_TIME_MAX: Duration = Duration::from_secs(1);
 
 impl Session {
+    /// A client that takes nothing would keep its session, and its transaction's locks, for ever.
+    pub(super) async fn write(&mut self, wire: &[u8]) -> io::Result<()> {
+        let limit = self.shared.client_write_time_max;
+        tokio::select! {
+            biased;
+            written = self.client.write(wire) => written,
+            () = self.state.process.ended() => Err(io::ErrorKind::ConnectionAborted.into()),
+            // Made only where it is waited for.
+            () = async { sleep(limit).await } => Err(io::ErrorKind::TimedOut.into()),
+        }
+    }
+
+    /// The client is told by the end of the stream; that it may be gone already is no news.
+    pub(super) async fn close(&mut self) {
+        let _ = timeout(CLOSE_TIME_MAX, self.client.shutdown()).await;
+    }
+
     pub(super) async fn send(&mut self, payload: &[u8], sequence: u8) -> Result<(), End> {
         let mut wire = Vec::with_capacity(payload.len() + HEADER_LENGTH);
         put_packet(&mut wire, sequence, payload);
-        Ok(self.client.write(&wire).await?)
+        Ok(self.write(&wire).await?)
     }
 
     pub(super) async fn reply_error(
@@ -42,7 +62,7 @@ impl Session {
         if self.legs.names.is_some() {
             self.keep_diagnostics(Diagnostics::of_warning("Error", error));
         }
-        Ok(self.client.write(&wire).await?)
+        Ok(self.write(&wire).await?)
     }
 
     /// A server's error with the keyspace's name in place of a shard's.
@@ -72,7 +92,7 @@ impl Session {
     pub(super) async fn refuse(&mut self, error: RouterError, sequence: u8) -> End {
         let mut wire = Vec::new();
         error.put(&mut wire, sequence);
-        match self.client.write(&wire).await {
+        match self.write(&wire).await {
             Ok(()) => End::Refused(error),
             Err(failed) => End::Client(failed),
         }

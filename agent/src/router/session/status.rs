@@ -28,7 +28,7 @@ impl Session {
             let row = self.own_status(payload, lead);
             put_packet(&mut out, sequence, row.as_deref().unwrap_or(payload));
         }
-        Ok(self.client.write(&out).await?)
+        Ok(self.write(&out).await?)
     }
 
     /// The row as the client is to have it, if this packet is one of the two.

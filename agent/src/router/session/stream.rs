@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
 use vt_backup::connection::{Connection, within};
 use vt_proto::gtid::GtidSet;
 use vt_proto::ids::ReplicaSetName;
@@ -370,8 +370,7 @@ impl Session {
     /// While a client takes nothing, the router reads nothing: the server's binary log is the buffer.
     async fn flush(&mut self, feed: &mut Feed) -> Result<(), Stop> {
         for part in std::mem::take(&mut feed.ready).chunks(WRITE_BYTES) {
-            let written = timeout(self.shared.client_write_time_max, self.client.write(part));
-            written.await.ok().and_then(Result::ok).ok_or(Stop::Gone)?;
+            self.write(part).await.map_err(|_| Stop::Gone)?;
         }
         Ok(())
     }
