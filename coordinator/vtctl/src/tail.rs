@@ -304,7 +304,7 @@ fn row(row: BinlogRow) -> io::Result<Row> {
 }
 
 /// One step of a partial update of a JSON value.
-fn change_of(change: &JsonDiff<'_>) -> io::Result<Json> {
+fn change_of(change: &JsonDiff<'_>) -> io::Result<String> {
     let operation = match change.operation() {
         JsonDiffOperation::REPLACE => "replace",
         JsonDiffOperation::INSERT => "insert",
@@ -312,7 +312,8 @@ fn change_of(change: &JsonDiff<'_>) -> io::Result<Json> {
     };
     let value = change.value().cloned().map(Json::try_from).transpose();
     let value = value.map_err(|error| io::Error::other(error.to_string()))?;
-    Ok(json!({ "operation": operation, "path": change.path_str(), "value": value }))
+    let step = format!("{operation} {}", change.path_str());
+    Ok(value.map_or_else(|| step.clone(), |value| format!("{step} = {value}")))
 }
 
 fn value_of(value: BinlogValue<'_>, of: ColumnType) -> io::Result<Json> {
@@ -323,8 +324,8 @@ fn value_of(value: BinlogValue<'_>, of: ColumnType) -> io::Result<Json> {
             return json.map_err(|error| io::Error::other(error.to_string()));
         }
         BinlogValue::JsonDiff(changes) => {
-            let changes = changes.iter().map(change_of);
-            return Ok(json!({ "changes": changes.collect::<io::Result<Vec<_>>>()? }));
+            let steps: io::Result<Vec<_>> = changes.iter().map(change_of).collect();
+            return Ok(json!({ "changes": steps?.join(", ") }));
         }
     };
     Ok(match value {

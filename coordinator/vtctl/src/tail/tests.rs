@@ -149,3 +149,15 @@ fn what_is_damaged_is_an_error_and_no_panic() {
         assert!(!is_whole, "byte {at}");
     }
 }
+
+#[test]
+fn a_partial_update_of_json_is_told_as_one_text() {
+    // Operation, path, and a value of type int16.
+    let steps: [&[u8]; 2] = [b"\x00\x03$.a\x03\x05\x07\x00", b"\x02\x03$.b"];
+    let steps = steps.map(|it| JsonDiff::deserialize((), &mut ParseBuf(it)).unwrap());
+    let value = BinlogValue::JsonDiff(steps.into());
+    assert_eq!(
+        value_of(value, ColumnType::MYSQL_TYPE_JSON).unwrap(),
+        json!({ "changes": "replace $.a = 7, remove $.b" })
+    );
+}
