@@ -43,7 +43,7 @@ pub enum Command {
     Status(status::Arguments),
     /// Check the hosts, then list every finding with its id; exit code 1 if one is severe
     Doctor(doctor::Arguments),
-    /// Replica sets, the most costly statements and the oldest transactions, live
+    /// Replica sets, the most costly statements, and sessions that block or are old, live
     ///
     /// Keys: q quits, s sorts the statements, / filters, k ends a session after a question. A pipe gets one screen as plain text.
     Top,
