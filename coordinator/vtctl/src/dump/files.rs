@@ -69,6 +69,10 @@ impl Part {
         })
     }
 
+    pub(super) fn is_empty_script(&self) -> anyhow::Result<bool> {
+        Ok(matches!(self.form, Form::Script { .. }) && self.open()?.fill_buf()?.is_empty())
+    }
+
     pub(super) fn open(&self) -> anyhow::Result<impl BufRead + '_> {
         let plain = match &self.kept {
             Some(file) => unpacked(FromStart { file, at: 0 })?,

@@ -79,6 +79,7 @@ impl Survey {
             })?;
         }
         survey.judge_databases(dump);
+        survey.name_empty_files(dump)?;
         survey.order();
         Ok(survey)
     }
@@ -120,6 +121,27 @@ impl Survey {
                     .to_owned(),
             );
         }
+    }
+
+    /// A copy that failed leaves one, and so does `mydumper --build-empty-files` for a table without rows.
+    fn name_empty_files(&mut self, dump: &Dump) -> anyhow::Result<()> {
+        let mut empty = Vec::new();
+        for part in &dump.parts {
+            if part.is_empty_script()? {
+                empty.push(part.path.display());
+            }
+        }
+        let Some(first) = empty.first() else {
+            return Ok(());
+        };
+        let files = match empty.len() {
+            1 => format!("{first} is"),
+            count => format!("{count} files, such as {first}, are"),
+        };
+        let message =
+            format!("{files} empty: see whether the dump or its copy ended with an error");
+        self.remark(Severity::Different, message);
+        Ok(())
     }
 
     /// Dumps first define a stand-in for each view, as a view or as a table; the view's last definition counts.

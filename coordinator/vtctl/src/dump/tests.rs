@@ -218,6 +218,15 @@ fn what_does_not_fit_is_told() {
 }
 
 #[test]
+fn an_empty_file_among_others_is_named() {
+    let mut dump = piped("CREATE TABLE t (a INT);");
+    let empty = Part::of_pipe("t.sql".into(), &b""[..]).unwrap();
+    dump.parts.push(empty);
+    let remark = survey(&dump).remarks.pop_first().unwrap();
+    assert!(remark.message.starts_with("t.sql is empty"), "{remark:?}");
+}
+
+#[test]
 fn folders_of_mydumper_are_read() {
     let mut files = [
         ("metadata", ""),
