@@ -53,3 +53,5 @@ mod tools;
 mod types;
 #[path = "router_mysqld/users.rs"]
 mod users;
+#[path = "router_mysqld/xa.rs"]
+mod xa;

@@ -131,7 +131,7 @@ async fn connections_to_servers_are_kept_alive() {
     asked.await.expect("the kernel asks whether it is there");
 }
 
-async fn wait_for_held(router: &TestRouter, wanted: u32) {
+pub async fn wait_for_held(router: &TestRouter, wanted: u32) {
     wait_for_metric(router, &format!("held_statements {wanted}\n")).await;
 }
 

@@ -50,12 +50,14 @@ impl Prepared {
         })
     }
 
-    /// Commits it at that server, and does not wait for it.
+    /// Commits it at that server as a router with old routing does, and does not wait for it.
     pub fn commit(&mut self, login: Login) {
         let statement = format!("XA COMMIT 'row{}'", self.id);
         self.committing = Some(tokio::spawn(async move {
             let committing = async {
                 let mut session = login.connect(None).await.ok()?;
+                let is_closed = session.query_first("SELECT @@global.read_only").await;
+                is_closed.ok()?.filter(|is_closed: &bool| !is_closed)?;
                 session.query_drop(statement).await.ok()
             };
             let answer = timeout(COMMIT_LIMIT, committing).await;

@@ -164,13 +164,16 @@ impl Parts<'_, '_> {
         }
     }
 
-    /// Makes sure that this server knows the statement, puts its id into the command, and returns the
+    /// Makes sure that this server may get the statement and knows it, puts its id into the command, and returns the
     /// long data that go in front.
     async fn prepare_prelude(
         &mut self,
         request: &mut Request,
         deadline: Option<Instant>,
     ) -> Result<Vec<u8>, Attempt> {
+        if self.needs_open_server(request) {
+            Box::pin(self.check_open()).await?;
+        }
         let Some(id) = request.execution() else {
             return Ok(Vec::new());
         };

@@ -76,7 +76,7 @@ pub const ROWS: &[Row] = &[
         ],
     )
     .moves(1_000)
-    .swept(&[0, 30, 80, 200]),
+    .swept(&[0, 30, 80, 200, 1_600]),
     row(
         "77",
         "passwords-of-accounts-changed",
