@@ -137,14 +137,19 @@ async fn the_copy_alone_is_a_whole_server(bed: &Bed) {
 
 async fn a_second_copy_stores_what_changed(bed: &Bed) {
     let dirty = "SET GLOBAL innodb_max_dirty_pages_pct = 0; SHOW STATUS LIKE 'Innodb_buffer_pool_pages_dirty'";
-    until(async || bed.live.sql(dirty).await.ends_with(" 0")).await;
-    bed.take(bed.order("first")).await.unwrap();
-    let second = bed.take(bed.order("second")).await.unwrap();
-    assert!(
-        second.bytes_new < second.bytes_data / 10 && second.gtid_low == second.gtid_high,
-        "{second:?}"
-    );
-    assert_eq!(bed.take(bed.order("second")).await.unwrap(), second);
+    let mut copies = Vec::new();
+    // A server without writers still purges and truncates undo logs for a while, at times of its own.
+    for id in ["first", "second", "third", "fourth", "fifth", "sixth"] {
+        until(async || bed.live.sql(dirty).await.ends_with(" 0")).await;
+        let copy = bed.take(bed.order(id)).await.unwrap();
+        assert_eq!(copy.gtid_low, copy.gtid_high);
+        if id != "first" && copy.bytes_new < copy.bytes_data / 10 {
+            assert_eq!(bed.take(bed.order(id)).await.unwrap(), copy);
+            return;
+        }
+        copies.push(copy);
+    }
+    panic!("each copy stored much anew: {copies:?}");
 }
 
 async fn a_cancelled_copy_frees_the_donor(bed: &Bed) {
