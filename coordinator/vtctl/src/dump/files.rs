@@ -28,8 +28,14 @@ pub struct Part {
 
 #[derive(Debug)]
 pub(super) enum Form {
-    Script { delimiter: &'static str },
-    Tabbed(Box<Tabbed>),
+    Script {
+        delimiter: &'static str,
+    },
+    Tabbed {
+        table: Box<Tabbed>,
+        /// Before compression, as MySQL Shell noted it. Its first versions did not.
+        bytes: Option<u64>,
+    },
 }
 
 impl Part {
@@ -215,7 +221,10 @@ fn of_shell(path: &Path, names: &[String]) -> anyhow::Result<Vec<Part>> {
                     tabbed.is_default(),
                     "{name} is not in MySQL Shell's default dialect: dump without that option"
                 );
-                part.form = Form::Tabbed(Box::new(tabbed));
+                part.form = Form::Tabbed {
+                    table: Box::new(tabbed),
+                    bytes: done["chunkFileBytes"][name].as_u64(),
+                };
             }
             _ => continue,
         }

@@ -27,10 +27,10 @@ impl Dump {
     ) -> anyhow::Result<()> {
         let outcome = match &part.form {
             Form::Script { delimiter } => self.script(part, Splitter::new(delimiter), wants, visit),
-            Form::Tabbed(tabbed) => {
-                let goes_on = visit(Item::Database(tabbed.schema.clone()), 1);
-                match goes_on && self.takes(Some(&tabbed.schema)) && wants(&tabbed.table) {
-                    true => rows(part, tabbed, visit),
+            Form::Tabbed { table, bytes } => {
+                let goes_on = visit(Item::Database(table.schema.clone()), 1);
+                match goes_on && self.takes(Some(&table.schema)) && wants(&table.table) {
+                    true => rows(part, table, *bytes, visit),
                     false => Ok(()),
                 }
             }
@@ -102,20 +102,32 @@ fn database_in(comment: &str) -> Option<String> {
     (!name.is_empty()).then(|| name.to_owned())
 }
 
-fn rows(part: &Part, tabbed: &Tabbed, visit: Visit<'_>) -> anyhow::Result<()> {
-    let (mut file, mut line, mut number) = (part.open()?, Vec::new(), 0);
+/// Nothing in such a file marks its end, so only its size tells that rows are missing.
+fn rows(part: &Part, tabbed: &Tabbed, size: Option<u64>, visit: Visit<'_>) -> anyhow::Result<()> {
+    let (mut file, mut line, mut number, mut bytes) = (part.open()?, Vec::new(), 0, 0);
     loop {
         let (mut rows, first) = (tabbed.empty(&part.settings), number + 1);
         while rows.values.len() < ROWS_BYTES && next_line(&mut file, &mut line, 0)? {
             number += 1;
+            bytes += line.len() as u64;
             tabbed
                 .add(&line, &mut rows)
                 .map_err(|why| anyhow!("line {number}: {why}"))?;
         }
-        if rows.count == 0 || !visit(Item::Rows(rows), first) {
+        if rows.count == 0 {
+            break;
+        }
+        if !visit(Item::Rows(rows), first) {
             return Ok(());
         }
     }
+    if let Some(size) = size {
+        ensure!(
+            bytes == size,
+            "it has {bytes} bytes, and MySQL Shell wrote {size}: copy the file again, or correct its size in @.done.json if you edited it"
+        );
+    }
+    Ok(())
 }
 
 /// False at the end.

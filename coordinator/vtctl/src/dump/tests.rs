@@ -49,7 +49,9 @@ fn of_folder(files: &[(&str, &str)]) -> anyhow::Result<Vec<String>> {
     for (name, text) in files {
         fs::write(folder.path().join(name), text)?;
     }
-    Ok(statements(&dump(Part::find(folder.path())?)))
+    let dump = dump(Part::find(folder.path())?);
+    Survey::of(&dump, &mut |_| {})?;
+    Ok(statements(&dump))
 }
 
 #[test]
@@ -254,7 +256,7 @@ fn folders_of_mydumper_are_read() {
 #[test]
 fn folders_of_mysql_shell_are_read() {
     let files = [
-        ("@.done.json", r#"{"chunkFileBytes": {"old@t@@0.tsv": 1}}"#),
+        ("@.done.json", r#"{"chunkFileBytes": {"old@t@@0.tsv": 21}}"#),
         (
             "@.json",
             r#"{"tzUtc": true, "defaultCharacterSet": "utf8mb4"}"#,
@@ -276,4 +278,12 @@ fn folders_of_mysql_shell_are_read() {
     );
     assert!(of_folder(&files[1..]).is_err(), "not finished");
     assert!(of_folder(&files[..5]).is_err(), "a chunk is missing");
+    let rows = files[5].1;
+    let first = rows.split_inclusive('\n').next().unwrap();
+    for damaged in ["", first, &rows.replace('\n', "\r\n")] {
+        let files = [&files[..5], &[("old@t@@0.tsv", damaged)]].concat();
+        let error = format!("{:#}", of_folder(&files).unwrap_err());
+        let said = format!("it has {} bytes, and MySQL Shell wrote 21", damaged.len());
+        assert!(error.contains(&said), "{error}");
+    }
 }
