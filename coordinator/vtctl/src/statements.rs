@@ -158,14 +158,16 @@ impl Splitter {
     /// The bytes up to and with the closing mark. A doubled quote needs no care: it ends one string and begins the next.
     fn inside(&mut self, mark: u8, rest: &[u8]) -> usize {
         let escapes = self.escapes && matches!(mark, b'\'' | b'"');
+        let next = |at: usize| Some(at + memchr::memchr2(mark, b'\\', rest.get(at..)?)?);
         let mut at = 0;
-        while let Some(&byte) = rest.get(at) {
-            at += 1;
-            if byte == mark && (mark != b'*' || rest.get(at) == Some(&b'/')) {
+        while let Some(found) = next(at) {
+            at = found + 1;
+            if rest[found] != mark {
+                at += usize::from(escapes);
+            } else if mark != b'*' || rest.get(at) == Some(&b'/') {
                 self.open = None;
                 return at + usize::from(mark == b'*');
             }
-            at += usize::from(escapes && byte == b'\\');
         }
         rest.len()
     }

@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
-use sha2::{Digest as _, Sha256};
 
 use super::{Definition, Dump, Item, Thing};
 
@@ -44,7 +43,7 @@ pub struct Survey {
     pub contents: BTreeMap<String, Contents>,
     pub remarks: BTreeSet<Remark>,
     databases: BTreeSet<String>,
-    digest: Sha256,
+    digest: blake3::Hasher,
 }
 
 impl Survey {
@@ -65,7 +64,7 @@ impl Survey {
                     }
                     Item::Remark(severity, message) => survey.remark(severity, message),
                     Item::Rows(rows) => {
-                        survey.digest.update(&rows.table);
+                        survey.digest.update(rows.table.as_bytes());
                         survey.digest.update(&rows.values);
                         let contents = survey.contents.entry(rows.table).or_default();
                         contents.rows += rows.count;
@@ -94,9 +93,7 @@ impl Survey {
 
     /// The same for two dumps only if they have the same rows in the same order.
     pub fn fingerprint(&self) -> String {
-        let mut digest = format!("{:x}", self.digest.clone().finalize());
-        digest.truncate(16);
-        digest
+        self.digest.finalize().to_hex()[..16].to_owned()
     }
 
     fn judge_databases(&mut self, dump: &Dump) {
