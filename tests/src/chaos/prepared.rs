@@ -6,7 +6,7 @@ use mysql_async::prelude::Queryable;
 use tokio::{task::JoinHandle, time::timeout};
 
 use super::KEYSPACE;
-use crate::cluster::login::Login;
+use crate::cluster::{data, login::Login};
 
 /// Without an answer by then, the client knows nothing.
 const COMMIT_LIMIT: Duration = Duration::from_secs(20);
@@ -82,6 +82,8 @@ impl Prepared {
             drop(session.query_drop(format!("XA ROLLBACK 'row{id}'")).await);
             return Ok(Vec::new());
         }
+        // A replica that was stopped may have the commit in its relay log only.
+        data::wait_until_equal(tablets, KEYSPACE).await?;
         let mut wrong = Vec::new();
         for (alias, login) in tablets {
             let mut session = login.connect(Some(KEYSPACE)).await?;
