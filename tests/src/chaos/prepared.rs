@@ -30,24 +30,31 @@ pub struct Prepared {
 }
 
 impl Prepared {
-    /// Prepares one by a client that leaves.
-    pub async fn begin(login: &Login) -> anyhow::Result<Self> {
-        let id = rand::random();
-        let mut session = login.connect(Some(KEYSPACE)).await?;
-        for statement in [
-            "CREATE TABLE IF NOT EXISTS prepared (id BIGINT PRIMARY KEY)".to_owned(),
-            format!("XA START 'row{id}'"),
-            format!("INSERT INTO prepared VALUES ({id})"),
-            format!("XA END 'row{id}'"),
-            format!("XA PREPARE 'row{id}'"),
-        ] {
-            session.query_drop(statement).await?;
-        }
-        session.disconnect().await?;
-        Ok(Self {
-            id,
+    /// One that no server has heard of yet.
+    pub fn random() -> Self {
+        Self {
+            id: rand::random(),
             committing: None,
-        })
+        }
+    }
+
+    /// Prepares it by a client that leaves. After an error it may be prepared all the same.
+    pub async fn begin(&self, login: &Login) -> anyhow::Result<()> {
+        let id = self.id;
+        let preparing = async {
+            let mut session = login.connect(Some(KEYSPACE)).await?;
+            for statement in [
+                "CREATE TABLE IF NOT EXISTS prepared (id BIGINT PRIMARY KEY)".to_owned(),
+                format!("XA START 'row{id}'"),
+                format!("INSERT INTO prepared VALUES ({id})"),
+                format!("XA END 'row{id}'"),
+                format!("XA PREPARE 'row{id}'"),
+            ] {
+                session.query_drop(statement).await?;
+            }
+            anyhow::Ok(session.disconnect().await?)
+        };
+        timeout(COMMIT_LIMIT, preparing).await?
     }
 
     /// Commits it at that server as a router with old routing does, and does not wait for it.

@@ -217,8 +217,7 @@ impl<'a> Stage<'a> {
             Step::SlowDown(_, rate_kbit) => network::slow_down(number, rate_kbit),
             Step::Prepare(_) => {
                 let login = self.bed.files.mysqld(number);
-                self.prepared = Some(Prepared::begin(&login).await?);
-                Ok(())
+                self.prepared.insert(Prepared::random()).begin(&login).await
             }
             Step::CommitPrepared(_) => {
                 let prepared = self.prepared.as_mut().context("nothing is prepared")?;
