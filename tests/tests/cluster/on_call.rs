@@ -88,7 +88,10 @@ pub async fn sees_and_acts(cluster: &LocalCluster) -> anyhow::Result<()> {
         "the session has ended"
     );
     let top = cluster.vtctl(&["top"]).await?;
-    ensure!(top.contains("BEGIN") && !top.contains("a literal"), "{top}");
+    ensure!(
+        top.contains("SLEEP(?)") && !top.contains("a literal"),
+        "{top}"
+    );
     bundle_has_no_secret(cluster).await?;
     a_replaced_coordinator_comes_up(cluster).await
 }
