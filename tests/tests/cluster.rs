@@ -73,8 +73,8 @@ async fn on_a_cluster(
         scenario(&cluster).await
     };
     let result = played.await;
-    if result.is_err() {
-        cluster.show_logs().await;
+    if let Err(error) = &result {
+        cluster.show_failure(error).await;
     }
     result
 }
@@ -190,8 +190,8 @@ async fn come_up(cluster: &LocalCluster) -> anyhow::Result<()> {
 async fn a_sharded_keyspace_lies_on_two_replica_sets() -> anyhow::Result<()> {
     let cluster = LocalCluster::up_with_two_sets().await?;
     let result = sharding::lies_on_two_sets(&cluster).await;
-    if result.is_err() {
-        cluster.show_logs().await;
+    if let Err(error) = &result {
+        cluster.show_failure(error).await;
     }
     result
 }

@@ -104,7 +104,7 @@ impl LocalCluster {
         let arguments = [&arguments, more].concat();
         let up = cluster.vtctl_within(&arguments, UP_TIMEOUT).await;
         if let Err(error) = up {
-            cluster.show_logs().await;
+            cluster.show_failure(&error).await;
             return Err(error);
         }
         if let Some(bytes) = disk_bytes {
@@ -302,8 +302,14 @@ impl LocalCluster {
         Ok(options.into())
     }
 
-    /// What everybody said, for whoever looks into a failed test.
-    pub async fn show_logs(&self) {
+    /// What failed and what everybody said, for whoever looks into a failed test.
+    pub async fn show_failure(&self, error: &anyhow::Error) {
+        // First, because the runner's own words of it lie between the logs and a backtrace, and long outputs get cut there.
+        eprintln!("--- failure\n{error:#}");
+        let backtrace = error.backtrace().to_string();
+        for place in backtrace.lines().filter(|line| line.contains(" at ./")) {
+            eprintln!("    {}", place.trim());
+        }
         match self.vtctl_within(&["events"], PATIENCE).await {
             Ok(events) => eprintln!("--- events\n{events}"),
             Err(error) => eprintln!("--- events\n{error:#}"),

@@ -289,8 +289,8 @@ async fn a_keyspace_on_two_replica_sets_comes_back_whole() -> anyhow::Result<()>
         an_export_keeps_values_and_programs(cluster).await
     };
     let result = played.await;
-    if result.is_err() {
-        cluster.show_logs().await;
+    if let Err(error) = &result {
+        cluster.show_failure(error).await;
     }
     result
 }

@@ -12,11 +12,11 @@ use super::{KEYSPACE, REPLICA_SET, failed_over, finish, more_writes, primary, wr
 async fn writes_go_on_while_the_disk_of_the_primary_is_bad() -> anyhow::Result<()> {
     let mut cluster = LocalCluster::up_on_disks().await?;
     let result = spoil_disks(&mut cluster).await;
-    if result.is_err() {
+    if let Err(error) = &result {
         for disk in cluster.disks() {
             disk.thaw()?;
         }
-        cluster.show_logs().await;
+        cluster.show_failure(error).await;
     }
     result
 }

@@ -69,8 +69,8 @@ async fn moves_in(options: &[&str], by_dump: bool) -> anyhow::Result<()> {
         open(&cluster, &old).await
     };
     let result = played.await;
-    if result.is_err() {
-        cluster.show_logs().await;
+    if let Err(error) = &result {
+        cluster.show_failure(error).await;
     }
     result
 }
