@@ -73,6 +73,8 @@ async fn a_statement_is_killed_and_its_session_goes_on() {
             (app, slept)
         });
         let id = running(&mut killer, "SELECT SLEEP(61)").await;
+        // The router lists it sooner, and what is killed before it sleeps gets error 1317.
+        server.wait_for_running("User sleep", 1).await;
         killer.query_drop(format!("KILL QUERY {id}")).await.unwrap();
         let (mut app, slept) = victim.await.unwrap();
         // So it says that it was interrupted.

@@ -15,7 +15,7 @@ use vt_tests::cluster::{
     login::Login,
 };
 
-use super::KEYSPACE;
+use super::{KEYSPACE, primary};
 
 const USER: &str = "app-2";
 const OTHER: &str = "second";
@@ -24,6 +24,7 @@ const PAUSE: Duration = Duration::from_millis(20);
 const TABLE_ACCESS_DENIED: u16 = 1142;
 const ACCESS_DENIED: u16 = 1045;
 const NO_SUCH_THREAD: u16 = 1094;
+const ASLEEP: &str = "SELECT id FROM information_schema.processlist WHERE state = 'User sleep'";
 
 pub async fn come_and_go(cluster: &LocalCluster) -> anyhow::Result<()> {
     let sql = "CREATE TABLE product (id BIGINT PRIMARY KEY AUTO_INCREMENT, name VARCHAR(100))";
@@ -73,7 +74,7 @@ pub async fn come_and_go(cluster: &LocalCluster) -> anyhow::Result<()> {
     at_the_servers(cluster, &mut sessions).await?;
     hidden(cluster).await?;
     what_they_ran(cluster, sessions.len() as u64).await?;
-    from_another_router(&mut sessions).await?;
+    from_another_router(cluster, &mut sessions).await?;
     drop_it(cluster, sessions).await
 }
 
@@ -124,10 +125,12 @@ async fn drop_it(cluster: &LocalCluster, sessions: Vec<Conn>) -> anyhow::Result<
         .await?;
     }
     for router in cluster.routers().await? {
-        match connect(&router).await {
-            Ok(_) => bail!("nobody logged in"),
-            Err(error) => ensure!(code(&error) == Some(ACCESS_DENIED), "{error}"),
-        }
+        // One of the sessions was killed before, and says nothing of what its router has heard.
+        until(async || match connect(&router).await {
+            Err(error) if code(&error) == Some(ACCESS_DENIED) => Ok(()),
+            other => bail!("a login of nobody: {:?}", other.map(drop)),
+        })
+        .await?;
     }
     let events = cluster
         .vtctl(&["events", "--subject", &format!("user/{USER}")])
@@ -174,14 +177,17 @@ async fn who_is_there(cluster: &LocalCluster, file: &str) -> anyhow::Result<()> 
     let routers = cluster.routers().await?;
     let mut open = connect(routers.last().context("a router")?).await?;
     open.query_drop("BEGIN").await?;
-    let all = sessions().await?;
-    let [first, ..] = all.as_slice() else {
-        bail!("nobody is there");
-    };
-    ensure!(
-        first["id"] == open.id() && first["kept_for"] == "an open transaction",
-        "{first}"
-    );
+    // The list follows the answer to the client.
+    let first = until(async || {
+        let first = sessions().await?.into_iter().next();
+        let first = first.context("nobody is there")?;
+        ensure!(
+            first["id"] == open.id() && first["kept_for"] == "an open transaction",
+            "{first}"
+        );
+        Ok(first)
+    })
+    .await?;
     let (router, id) = (
         first["router"].as_str().context("router")?,
         open.id().to_string(),
@@ -189,19 +195,20 @@ async fn who_is_there(cluster: &LocalCluster, file: &str) -> anyhow::Result<()> 
     let kill = [&["session", "kill", router, &id][..], &login].concat();
     cluster.vtctl(&kill).await?;
     ensure!(open.query_drop("SELECT 1").await.is_err());
-    let left = sessions().await?;
-    ensure!(
-        left.iter()
-            .all(|it| it["id"] != open.id() || it["router"] != router),
-        "{left:?}"
-    );
+    until(async || {
+        let left = sessions().await?;
+        let is_killed = |it: &serde_json::Value| it["id"] == open.id() && it["router"] == router;
+        ensure!(!left.iter().any(is_killed), "{left:?}");
+        Ok(())
+    })
+    .await?;
     let again = cluster.vtctl(&kill).await;
     ensure!(again.is_err_and(|error| format!("{error:#}").contains("Unknown thread id")));
     Ok(())
 }
 
 /// A session of one router is seen at another, and ended from there.
-async fn from_another_router(sessions: &mut [Conn]) -> anyhow::Result<()> {
+async fn from_another_router(cluster: &LocalCluster, sessions: &mut [Conn]) -> anyhow::Result<()> {
     let [first, .., last] = sessions else {
         bail!("two routers are needed");
     };
@@ -215,6 +222,8 @@ async fn from_another_router(sessions: &mut [Conn]) -> anyhow::Result<()> {
     })
     .await?;
 
+    let (alias, _) = primary(&cluster.overview().await?);
+    let mut server = Conn::new(cluster.admin(&alias, KEYSPACE)?).await?;
     let sleeps = last.query_first("SELECT SLEEP(60)");
     let (slept, ended) = tokio::join!(sleeps, async {
         until(async || {
@@ -222,6 +231,9 @@ async fn from_another_router(sessions: &mut [Conn]) -> anyhow::Result<()> {
             let text = |row: &mysql_async::Row| row.get::<Option<String>, _>("Info").flatten();
             let sleeps = |row| text(row).is_some_and(|text| text.contains("SLEEP"));
             ensure!(rows.iter().any(sleeps), "nobody sleeps: {rows:?}");
+            // Routers list it sooner, and what is killed before it sleeps gets error 1317.
+            let asleep: Option<u64> = server.query_first(ASLEEP).await?;
+            ensure!(asleep.is_some(), "the server has not begun to sleep");
             Ok(())
         })
         .await?;
@@ -240,14 +252,14 @@ async fn from_another_router(sessions: &mut [Conn]) -> anyhow::Result<()> {
 
     first.query_drop(format!("KILL {id}")).await?;
     ensure!(last.query_drop("DO 1").await.is_err());
-    let again = first.query_drop(format!("KILL {id}")).await;
-    ensure!(
-        again
-            .as_ref()
-            .is_err_and(|error| code(error) == Some(NO_SUCH_THREAD)),
-        "{again:?}"
-    );
-    Ok(())
+    // It is known until it has taken leave of its client.
+    until(
+        async || match first.query_drop(format!("KILL {id}")).await {
+            Err(error) if code(&error) == Some(NO_SUCH_THREAD) => Ok(()),
+            other => bail!("a second KILL: {other:?}"),
+        },
+    )
+    .await
 }
 
 /// A file that others cannot read.
