@@ -19,7 +19,7 @@ use vt_proto::topology::REPLICATION_USERS;
 
 use super::{fence, quoted};
 use crate::mysqld::{
-    REPLICATION_RIGHTS,
+    IS_CLIENT, REPLICATION_RIGHTS,
     admin_conn::{AdminConn, AdminError},
 };
 
@@ -34,6 +34,10 @@ const LOST_THREADS: &str = "SELECT variable_value FROM performance_schema.global
      WHERE variable_name = 'Performance_schema_thread_instances_lost'";
 /// Given back by the end of the session.
 const ONE_AT_A_TIME: &str = "SELECT GET_LOCK('vitrail_accounts', 0)";
+const HOLDER: &str = "SELECT processlist_id FROM performance_schema.threads \
+     WHERE processlist_id = IS_USED_LOCK('vitrail_accounts')";
+/// How long mysqld may take to notice that the session with that lock has ended.
+const ENDING_LIMIT: Duration = Duration::from_millis(100);
 
 /// Why the accounts are not as they should be.
 #[derive(Debug, thiserror::Error)]
@@ -120,12 +124,31 @@ fn accounts(users: &[String]) -> String {
     accounts.join(", ")
 }
 
-/// Waits for nobody: an earlier call that still runs is told as such.
+/// Waits only for a session that is ending: an earlier call that still runs is told as such.
 pub(super) async fn be_alone(conn: &mut AdminConn) -> Result<(), AccountsError> {
-    let alone: Vec<Option<u8>> = conn.rows(ONE_AT_A_TIME).await?;
-    match alone == [Some(1)] {
-        true => Ok(()),
-        false => Err(AccountsError::Busy),
+    let deadline = Instant::now() + ENDING_LIMIT;
+    while conn.rows::<Option<u8>>(ONE_AT_A_TIME).await? != [Some(1)] {
+        if Instant::now() >= deadline {
+            return Err(AccountsError::Busy);
+        }
+        // Any client can take a lock of this name.
+        for id in conn.rows(&format!("{HOLDER} AND {IS_CLIENT}")).await? {
+            tracing::warn!(
+                id,
+                "a client holds the lock vitrail_accounts, which is the agent's; its connection is ended"
+            );
+            kill(conn, id).await?;
+        }
+        sleep(LEAVE_PAUSE).await;
+    }
+    Ok(())
+}
+
+async fn kill(conn: &mut AdminConn, id: u64) -> Result<(), AdminError> {
+    match conn.execute(&format!("KILL {id}")).await {
+        Err(error) if error.ends_connection() => Err(error),
+        // It may have ended meanwhile.
+        _ => Ok(()),
     }
 }
 
@@ -170,11 +193,7 @@ async fn disconnect(conn: &mut AdminConn, users: &[String]) -> Result<(), Accoun
             return Err(AccountsError::Connected(left.len()));
         }
         for (id, _) in left.iter().filter(|(_, is_known)| *is_known) {
-            match conn.execute(&format!("KILL {id}")).await {
-                // It may have ended meanwhile.
-                Err(error) if error.ends_connection() => return Err(error.into()),
-                _ => {}
-            }
+            kill(conn, *id).await?;
         }
         sleep(LEAVE_PAUSE).await;
     }

@@ -2,11 +2,15 @@
 
 use std::{io::Read, net::TcpStream};
 
+use mysql_async::prelude::Queryable;
 use vt_proto::topology::Endpoint;
 
 use super::*;
 use crate::{
-    mysqld::testing::{OPEN_WITH_TABLE, PATIENCE, TestTablet, until, value},
+    mysqld::{
+        APP_USER,
+        testing::{OPEN_WITH_TABLE, PATIENCE, TestTablet, until, value},
+    },
     replication::{control, semisync},
 };
 
@@ -20,7 +24,7 @@ async fn accounts_are_made_on_a_closed_server_and_leave_no_trace_in_its_log() {
     let password = &tablet.passwords.replication;
     let others = ["vtr_zone1-101", "vtr_zone1-102"].map(str::to_owned);
     for open in [&others[..1], &others[..], &others[..]] {
-        // mysqld may not have noticed yet that the session of the call before has ended.
+        // A busy mysqld may take long to notice that the session of the call before has ended.
         let settled = until("the end of that session", async || {
             let settled = settle(tablet.admin().await, &mut admin, open, password).await;
             (!matches!(settled, Err(AccountsError::Busy))).then_some(settled)
@@ -43,6 +47,20 @@ async fn accounts_are_made_on_a_closed_server_and_leave_no_trace_in_its_log() {
     assert!(matches!(late, Err(AccountsError::Busy)), "{late:?}");
     let late = lock_out(tablet.admin().await, &others).await;
     assert!(matches!(late, Err(AccountsError::Busy)), "{late:?}");
+}
+
+/// Names of locks are the same for everybody.
+#[tokio::test]
+async fn a_client_that_takes_the_lock_keeps_nobody_from_being_locked_out() {
+    let tablet = TestTablet::up("zone1-100").await;
+    let mut client = tablet.login(APP_USER, &tablet.passwords.app).await;
+    let taken = client.query_first(ONE_AT_A_TIME).await.unwrap();
+    assert_eq!(taken, Some(1));
+    until("the lock", async || {
+        be_alone(&mut tablet.admin().await).await.ok()
+    })
+    .await;
+    assert!(client.query_drop("DO 1").await.is_err());
 }
 
 const DUMPS: &str = "SELECT CAST(COUNT(*) AS CHAR) FROM performance_schema.threads \
