@@ -144,13 +144,34 @@ impl Account {
         held.everywhere == self.everywhere && held.schemas == self.schemas
     }
 
-    #[must_use]
-    pub fn create(&self, secret: &str) -> String {
+    /// With a password that no router tries: until [`Self::seal`] the account lacks its rights.
+    fn unfinished(&self, secret: &str) -> String {
         format!(
-            "CREATE USER IF NOT EXISTS {} IDENTIFIED WITH caching_sha2_password BY '{}' PASSWORD EXPIRE NEVER",
+            "{} IDENTIFIED WITH caching_sha2_password BY '{}-new'",
             self.quoted(),
             quoted(&self.password(secret))
         )
+    }
+
+    #[must_use]
+    pub fn create(&self, secret: &str) -> String {
+        let account = self.unfinished(secret);
+        format!("CREATE USER IF NOT EXISTS {account} PASSWORD EXPIRE NEVER")
+    }
+
+    /// Leaves an account of the same name that no agent has made as [`Self::create`] would. MySQL drops no definer, and lets the agent
+    /// revoke rights such as SUPER only all at once.
+    #[must_use]
+    pub fn take_over(&self, secret: &str) -> [String; 3] {
+        let (name, account) = (self.quoted(), self.unfinished(secret));
+        [
+            format!(
+                "ALTER USER {account} REQUIRE NONE WITH MAX_QUERIES_PER_HOUR 0 MAX_UPDATES_PER_HOUR 0 \
+                 MAX_CONNECTIONS_PER_HOUR 0 MAX_USER_CONNECTIONS 0 PASSWORD EXPIRE NEVER FAILED_LOGIN_ATTEMPTS 0"
+            ),
+            format!("ALTER USER {name} DEFAULT ROLE NONE"),
+            format!("REVOKE ALL PRIVILEGES, GRANT OPTION FROM {name}"),
+        ]
     }
 
     /// First what it lacks and then what it has too much, so that no right that stays is gone for a moment.

@@ -238,30 +238,44 @@ impl Changing<'_> {
             conn.execute_secret("an account of the agents", statement, QUERY_TIMEOUT)
                 .await?;
         }
+        // One account that mysqld refuses must not keep the other users out, nor dropped ones in.
+        let mut refusal = None;
+        let mut go_on = |name: &str, done: Result<(), AdminError>| match done {
+            Err(error) if !error.ends_connection() => {
+                tracing::warn!(user = name, %error, "mysqld refuses to change an account");
+                refusal.get_or_insert(error);
+                Ok(())
+            }
+            done => done,
+        };
         for account in due {
             if Instant::now() >= until {
                 return Ok(Left::More);
             }
-            self.make(conn, account).await?;
+            go_on(&account.name, self.make(conn, account).await)?;
         }
         for name in strangers {
             if Instant::now() >= until {
                 return Ok(Left::More);
             }
-            drop_user(conn, name).await?;
+            go_on(name, drop_user(conn, name).await)?;
         }
-        Ok(Left::Nothing)
+        refusal.map_or(Ok(Left::Nothing), Err)
     }
 
     async fn make(&self, conn: &mut AdminConn, account: &Account) -> Result<(), AdminError> {
         let nothing = Held::default();
-        let found = self.found.get(&account.name);
-        if found.is_none() {
-            let create = account.create(self.secret);
-            conn.execute_secret("CREATE USER", &create, QUERY_TIMEOUT)
+        let (first, held) = match self.found.get(&account.name) {
+            None => (vec![account.create(self.secret)], &nothing),
+            Some(found) if found.print.is_empty() => {
+                (account.take_over(self.secret).into(), &nothing)
+            }
+            Some(found) => (Vec::new(), &found.held),
+        };
+        for statement in first {
+            conn.execute_secret("a new account", &statement, QUERY_TIMEOUT)
                 .await?;
         }
-        let held = found.map_or(&nothing, |found| &found.held);
         for statement in account.grants(held) {
             conn.execute(&statement).await?;
         }

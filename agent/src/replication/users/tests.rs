@@ -49,7 +49,7 @@ async fn settle_all(tablet: &TestTablet, wanted: &[Account], known: &mut Prints)
         turns += 1;
         let settled = settle(tablet.admin().await, &mut spare, wanted, &secrets, known).await;
         match settled {
-            // mysqld may not have noticed yet that the session of the call before has ended.
+            // A busy mysqld may take long to notice that the session of the call before has ended.
             Err(AccountsError::Busy) => None,
             settled => (settled.unwrap() == Left::Nothing).then_some(()),
         }
@@ -187,6 +187,83 @@ async fn accounts_restore_themselves_and_leave_no_trace() {
     assert_eq!(value(&mut admin, executed).await, before);
     let closed = "SELECT CAST(@@GLOBAL.super_read_only AS CHAR)";
     assert_eq!(value(&mut admin, closed).await, "1");
+}
+
+/// The routers would tell the first client that it may not use its keyspace.
+#[tokio::test]
+async fn nobody_gets_in_before_the_account_has_its_rights() {
+    let tablet = TestTablet::up("zone1-100").await;
+    let users = wanted(&[("app", &[("shop", "read")])]);
+    let create = users[0].create(&tablet.passwords.app);
+    let statements = ["SET GLOBAL super_read_only = OFF", &create];
+    tablet.admin().await.carry_out(&statements).await;
+    assert!(Conn::new(options(&tablet, &users[0])).await.is_err());
+    settle_all(&tablet, &users, &mut Prints::new()).await;
+    Conn::new(options(&tablet, &users[0])).await.unwrap();
+}
+
+/// A server that was moved in by CLONE keeps its definers.
+#[tokio::test]
+async fn an_account_of_an_old_server_becomes_that_of_the_user() {
+    let tablet = TestTablet::up("zone1-100").await;
+    let mut admin = tablet.admin().await;
+    admin
+        .carry_out(&[
+            "SET GLOBAL super_read_only = OFF",
+            "CREATE DATABASE shop",
+            "CREATE DATABASE other",
+            "CREATE TABLE other.t (i INT PRIMARY KEY)",
+            "CREATE USER app REQUIRE X509 WITH MAX_CONNECTIONS_PER_HOUR 1 PASSWORD EXPIRE ACCOUNT LOCK",
+            "GRANT SELECT ON other.t TO app",
+            "CREATE ROLE reader",
+            "GRANT SELECT ON other.* TO reader",
+            "INSERT INTO mysql.role_edges VALUES ('%', 'reader', '%', 'app', 'N')",
+            "INSERT INTO mysql.default_roles VALUES ('%', 'app', '%', 'reader')",
+            "UPDATE mysql.user SET super_priv = 'Y', file_priv = 'Y', grant_priv = 'Y' WHERE user = 'app'",
+            "FLUSH PRIVILEGES",
+        ])
+        .await;
+    let users = wanted(&[("app", &[("shop", "read")])]);
+    settle_all(&tablet, &users, &mut Prints::new()).await;
+    for (statement, is_allowed) in [
+        ("USE shop", true),
+        ("SELECT * FROM other.t", false),
+        ("SET GLOBAL read_only = ON", false),
+    ] {
+        let mut app = Conn::new(options(&tablet, &users[0])).await.unwrap();
+        assert_eq!(may(&mut app, statement).await, is_allowed, "{statement}");
+    }
+}
+
+#[tokio::test]
+async fn an_account_that_cannot_be_changed_keeps_no_other_from_it() {
+    let tablet = TestTablet::up("zone1-100").await;
+    let mut admin = tablet.admin().await;
+    let rights = &[("shop", "read")];
+    let users = wanted(&[("first", rights), ("second", rights)]);
+    let mut known = Prints::new();
+    settle_all(&tablet, &users[..1], &mut known).await;
+    // The agent cannot revoke a right that it lacks.
+    admin
+        .carry_out(&[
+            "SET GLOBAL super_read_only = OFF",
+            "UPDATE mysql.user SET file_priv = 'Y' WHERE user = 'first'",
+            "FLUSH PRIVILEGES",
+        ])
+        .await;
+    let socket = tablet.layout().socket();
+    let secrets = Secrets {
+        socket: &socket,
+        app: &tablet.passwords.app,
+        replication: &tablet.passwords.replication,
+    };
+    until("a login of the second", async || {
+        let own = tablet.admin().await;
+        let settled = settle(own, &mut admin, &users, &secrets, &mut known).await;
+        assert!(!matches!(settled, Ok(Left::Nothing)));
+        Conn::new(options(&tablet, &users[1])).await.ok()
+    })
+    .await;
 }
 
 /// As 9ad0ab6 made it.
