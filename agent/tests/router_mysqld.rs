@@ -9,6 +9,8 @@ mod raw;
 #[path = "router_mysqld/server.rs"]
 mod server;
 
+#[path = "router_mysqld/accounts.rs"]
+mod accounts;
 #[path = "router_mysqld/attributes.rs"]
 mod attributes;
 #[path = "router_mysqld/bypasses.rs"]

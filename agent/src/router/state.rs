@@ -483,6 +483,13 @@ impl State {
         }
     }
 
+    /// Whether only this router's own file names its user, `now` and when the command began.
+    #[must_use]
+    pub fn is_of_file(&self, now: &RoutingSnapshot) -> bool {
+        let lacks = |snapshot: &RoutingSnapshot| snapshot.user(&self.user).is_none();
+        lacks(now) && self.account.as_ref().is_none_or(|it| lacks(&it.snapshot))
+    }
+
     /// The role that its database names.
     #[must_use]
     pub fn role(&self) -> Role {

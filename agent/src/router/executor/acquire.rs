@@ -312,6 +312,9 @@ async fn go_on(
 ) -> Result<(), RouterError> {
     let is_stranger = absent == Absent::User;
     if is_stranger && place.snapshot.user(&state.user).is_none() {
+        if !state.is_of_file(&place.snapshot) {
+            return Err(RouterError::UserDropped(state.user.clone()));
+        }
         worker.note_stranger(place.endpoint(), &state.user);
         state.forget_places();
     } else if place.is_primary() {
@@ -383,7 +386,7 @@ fn connect_failed(place: &Place, user: &str, error: ConnectError) -> Result<Abse
         ConnectError::Unreachable(_) | ConnectError::TimedOut => return Ok(Absent::Server),
         ConnectError::Plugin
         | ConnectError::Refused {
-            code: error_code::ACCESS_DENIED,
+            code: error_code::ACCESS_DENIED | error_code::ACCOUNT_LOCKED,
             ..
         } if has_account => return Ok(Absent::User),
         // These pass: the server starts, stops, or is crowded for the moment.

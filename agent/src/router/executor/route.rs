@@ -87,12 +87,15 @@ pub fn resolve(
             role,
         };
     };
-    let user = state.account.as_ref().map(|account| &account.user);
+    // The newest rights: they may change while a statement waits, and servers forget the passwords of earlier ones.
+    let known = state.account.as_ref().map(|account| &account.user);
+    let user = snapshot.user(&state.user).or(known);
     let login = user.filter(|_| set.knows_users).and_then(Login::of);
+    let is_of_file = state.is_of_file(&snapshot);
     let key = |server: Server| PoolKey {
         login: login
             .clone()
-            .filter(|_| !worker.is_stranger(&server.endpoint, &state.user)),
+            .filter(|_| !(is_of_file && worker.is_stranger(&server.endpoint, &state.user))),
         endpoint: server.endpoint,
         purpose: server.purpose,
         capabilities: state.shared_capabilities(),

@@ -1,0 +1,109 @@
+//! As whom a statement reaches a server whose accounts lag behind the users that the router knows.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use mysql_async::prelude::Queryable;
+use mysql_async::{Conn, Error, Row};
+use tokio::task::JoinHandle;
+use vt_proto::epoch::Revision;
+use vt_proto::user::server_password;
+
+use crate::server::{KeptUser, Mysqld, TestRouter};
+
+/// Whatever takes longer hangs.
+const PATIENCE: Duration = Duration::from_secs(20);
+/// The router answers USER() by itself, and cannot look into a function.
+const WHO: &str = "SELECT who()";
+
+/// A router that logs in as who asks, at a server that has no account of any user yet.
+async fn start() -> (Mysqld, TestRouter) {
+    let server = Mysqld::start().await;
+    let who =
+        "CREATE FUNCTION shop.who() RETURNS TEXT NO SQL RETURN SUBSTRING_INDEX(USER(), '@', 1)";
+    server.admin().await.query_drop(who).await.unwrap();
+    let router = TestRouter::start(&server, |_| {});
+    let mut snapshot = (*router.topology.load()).clone();
+    snapshot.version.revision = Revision(snapshot.version.revision.0 + 1);
+    Arc::make_mut(&mut snapshot.replica_sets[0]).knows_users = true;
+    assert!(router.topology.publish(snapshot));
+    (server, router)
+}
+
+/// As its agent would, for the rights that the user has now.
+async fn make_account(server: &Mysqld, router: &TestRouter, name: &str) {
+    let mark = router.topology.load().user(name).unwrap().mark();
+    let password = server_password("router-password", name, mark);
+    let mut admin = server.admin().await;
+    for sql in [
+        format!("CREATE USER {name}"),
+        format!("GRANT SELECT, EXECUTE ON shop.* TO {name}"),
+        format!("ALTER USER {name} IDENTIFIED BY '{password}'"),
+    ] {
+        admin.query_drop(sql).await.unwrap();
+    }
+}
+
+/// Returns when a statement of this user waits for its account.
+async fn ask_early(router: &TestRouter, name: &str) -> JoinHandle<Result<Option<String>, Error>> {
+    let mut onlooker = router.connect().await;
+    // The driver would ask the server for these two while it connects.
+    let options = router
+        .options("shop")
+        .user(Some(name))
+        .max_allowed_packet(Some(1 << 20))
+        .wait_timeout(Some(600));
+    let mut session = Conn::new(options).await.unwrap();
+    let asking = tokio::spawn(async move { session.query_first(WHO).await });
+    let until = Instant::now() + PATIENCE;
+    loop {
+        let rows: Vec<Row> = onlooker.query("SHOW PROCESSLIST").await.unwrap();
+        let waits = |row: &Row| row.get::<String, _>("State").unwrap() == "Waiting for a server";
+        if rows.iter().any(waits) {
+            return asking;
+        }
+        assert!(Instant::now() < until, "nobody waits: {rows:?}");
+    }
+}
+
+/// The agent may never make the account for rights that were held for a moment.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_waiting_statement_logs_in_with_the_newest_rights() {
+    let (server, router) = start().await;
+    router.keep(&[KeptUser::new("clerk", &[("shop", "read,write")])]);
+    let asking = ask_early(&router, "clerk").await;
+    router.keep(&[KeptUser::new("clerk", &[("shop", "read,write,ddl")])]);
+    make_account(&server, &router, "clerk").await;
+    assert_eq!(asking.await.unwrap().unwrap().unwrap(), "clerk");
+}
+
+/// So it is after a restore, and for a user who was dropped and is made again.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_statement_waits_for_its_account_to_be_unlocked() {
+    let (server, router) = start().await;
+    router.keep(&[KeptUser::new("clerk", &[("shop", "read,write")])]);
+    make_account(&server, &router, "clerk").await;
+    let mut admin = server.admin().await;
+    admin
+        .query_drop("ALTER USER clerk ACCOUNT LOCK")
+        .await
+        .unwrap();
+    let asking = ask_early(&router, "clerk").await;
+    admin
+        .query_drop("ALTER USER clerk ACCOUNT UNLOCK")
+        .await
+        .unwrap();
+    assert_eq!(asking.await.unwrap().unwrap().unwrap(), "clerk");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_user_who_replaces_one_of_the_file_does_not_get_the_account_of_the_router() {
+    let (server, router) = start().await;
+    let mut session = router.connect().await;
+    let who: Option<String> = session.query_first(WHO).await.unwrap();
+    assert_eq!(who.unwrap(), "router");
+    router.keep(&[KeptUser::new("app", &[("shop", "read,write")])]);
+    make_account(&server, &router, "app").await;
+    let who: Option<String> = router.connect().await.query_first(WHO).await.unwrap();
+    assert_eq!(who.unwrap(), "app");
+}
