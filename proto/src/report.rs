@@ -222,7 +222,7 @@ pub struct Report {
     pub mysql_version: Option<u32>,
     /// Transactions whose commits have begun and not returned. None while mysqld does not answer, and from agents that do not say it.
     pub committing: Option<GtidSet>,
-    /// Its mysqld has an account for each user that the coordinators keep.
+    /// Its agent makes an account in mysqld for each user that the coordinators keep. Some may be missing yet.
     pub knows_users: bool,
     /// Tables of other engines than InnoDB, whose rows copies lack, as `schema.table (ENGINE)`; the first few.
     pub not_copied: Vec<String>,

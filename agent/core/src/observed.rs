@@ -86,8 +86,8 @@ pub struct Schemas {
 pub struct Users {
     /// They are not as the coordinators keep them.
     pub due: bool,
-    /// The last attempt to make them so has failed.
-    pub fail: bool,
+    /// The agent has no router, so it hears of no users and makes no accounts.
+    pub unheard: bool,
 }
 
 /// Tables of other engines than InnoDB, as they are there from before these were refused.

@@ -68,7 +68,8 @@ pub fn report(
         stop_asked: observed.stop_asked,
         mysql_version: server.and_then(|server| server.version),
         committing: server.and_then(|server| server.committing.clone()),
-        knows_users: !observed.users.fail,
+        // Also while accounts cannot be made: routers would else run everybody's statements with their own account, which may everything.
+        knows_users: !observed.users.unheard,
         not_copied: observed.not_copied.tables.clone(),
         lacks_rows: observed.not_copied.lacks_rows,
         starved: observed.starved,

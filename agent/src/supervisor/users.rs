@@ -55,7 +55,6 @@ pub(super) struct Users {
     passwords: BTreeMap<String, String>,
     asking: JoinSet<Option<Checksums>>,
     asked: Instant,
-    fail: bool,
 }
 
 impl Users {
@@ -68,7 +67,6 @@ impl Users {
             passwords: BTreeMap::new(),
             asking: JoinSet::new(),
             asked: Instant::now(),
-            fail: own.is_none(),
             own,
         }
     }
@@ -110,7 +108,7 @@ impl Users {
         }
         observed::Users {
             due: self.wanted.is_some() && !is_settled,
-            fail: self.fail,
+            unheard: self.own.is_none(),
         }
     }
 
@@ -122,9 +120,7 @@ impl Users {
         credentials: &Credentials,
         pool: &mut AdminPool,
     ) -> Result<(), String> {
-        let settled = self.try_settle(socket, credentials, pool).await;
-        self.fail = settled.is_err();
-        if settled? == Left::Nothing {
+        if self.try_settle(socket, credentials, pool).await? == Left::Nothing {
             // A question that is under way may have been answered before.
             self.asking.abort_all();
             self.asking = JoinSet::new();

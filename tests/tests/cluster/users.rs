@@ -85,10 +85,7 @@ async fn at_the_servers(cluster: &LocalCluster, sessions: &mut [Conn]) -> anyhow
     let sql = "CREATE TABLE other (id INT PRIMARY KEY)";
     let apply = ["schema", "apply", "--keyspace", OTHER, "--sql", sql];
     cluster.vtctl(&apply).await?;
-    for rights in ["write", "ddl", "admin"] {
-        let grant = ["user", "grant", USER, rights, KEYSPACE];
-        cluster.vtctl(&grant).await?;
-    }
+    let _hindrance = grant_past_a_replica(cluster).await?;
     let mut sessions = sessions.iter_mut();
     let session = sessions.next().context("a session")?;
     let procedure = "CREATE PROCEDURE run(text VARCHAR(200)) BEGIN SET @s = text; PREPARE p FROM @s; EXECUTE p; END";
@@ -113,6 +110,35 @@ async fn at_the_servers(cluster: &LocalCluster, sessions: &mut [Conn]) -> anyhow
         cluster.vtctl(&revoke).await?;
     }
     Ok(())
+}
+
+/// One replica cannot change its accounts while the returned session lives. That gives nobody the routers' own account.
+async fn grant_past_a_replica(cluster: &LocalCluster) -> anyhow::Result<Conn> {
+    let overview = cluster.overview().await?;
+    let (primary, _) = primary(&overview);
+    let mut aliases = overview.agents().filter_map(|it| it.tablet.as_deref());
+    let replica = aliases.find(|it| *it != primary).context("a replica")?;
+    let mut hindrance = Conn::new(cluster.admin(replica, "mysql")?).await?;
+    let take = "SELECT GET_LOCK('vitrail_accounts', 60)";
+    ensure!(hindrance.query_first(take).await? == Some(1));
+    let name = &overview.agent(replica).name;
+    let log = cluster.dir().join(format!("log/{name}.log"));
+    let failures = || {
+        let text = fs::read_to_string(&log)?;
+        anyhow::Ok(text.matches("an earlier account statement").count())
+    };
+    let before = failures()?;
+    for rights in ["write", "ddl", "admin"] {
+        let grant = ["user", "grant", USER, rights, KEYSPACE];
+        cluster.vtctl(&grant).await?;
+    }
+    // By its third try, routers have heard whatever the agent says of its first.
+    until(async || {
+        ensure!(failures()? >= before + 3, "{replica} is not hindered");
+        Ok(())
+    })
+    .await?;
+    Ok(hindrance)
 }
 
 async fn drop_it(cluster: &LocalCluster, sessions: Vec<Conn>) -> anyhow::Result<()> {
