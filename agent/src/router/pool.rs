@@ -245,7 +245,7 @@ impl Pool {
         let now = Instant::now();
         // In the middle of a transaction it may have got a schema, which it cannot be without again, and its user other rights.
         let is_fit = connection.schema.is_some() == bucket.key.has_schema
-            && connection.login == bucket.key.login;
+            && connection.has_rights_of(bucket.key.login.as_ref());
         if !is_fit || !connection.is_at_boundary() || connection.is_old(self.limits.life, now) {
             return;
         }

@@ -9,8 +9,10 @@ use tokio::task::JoinHandle;
 use vt_proto::epoch::Revision;
 use vt_proto::user::server_password;
 
-use crate::server::{KeptUser, Mysqld, TestRouter};
+use crate::server::{KeptUser, Mysqld, TestRouter, code};
 
+const TABLE_ACCESS_DENIED: u16 = 1142;
+const INSERT: &str = "INSERT INTO product (name) VALUES ('a')";
 /// Whatever takes longer hangs.
 const PATIENCE: Duration = Duration::from_secs(20);
 /// The router answers USER() by itself, and cannot look into a function.
@@ -36,7 +38,7 @@ async fn make_account(server: &Mysqld, router: &TestRouter, name: &str) {
     let password = server_password("router-password", name, mark);
     let mut admin = server.admin().await;
     for sql in [
-        format!("CREATE USER {name}"),
+        format!("CREATE USER IF NOT EXISTS {name}"),
         format!("GRANT SELECT, EXECUTE ON shop.* TO {name}"),
         format!("ALTER USER {name} IDENTIFIED BY '{password}'"),
     ] {
@@ -106,4 +108,52 @@ async fn a_user_who_replaces_one_of_the_file_does_not_get_the_account_of_the_rou
     make_account(&server, &router, "app").await;
     let who: Option<String> = router.connect().await.query_first(WHO).await.unwrap();
     assert_eq!(who.unwrap(), "app");
+}
+
+/// It keeps its connection for SHOW WARNINGS, and a server reads the rights in a schema only when a connection enters it.
+#[tokio::test(flavor = "multi_thread")]
+async fn new_rights_hold_for_a_session_whose_last_statement_failed() {
+    let (server, router) = start().await;
+    router.keep(&[KeptUser::new("clerk", &[("shop", "read")])]);
+    make_account(&server, &router, "clerk").await;
+    let mut session = Conn::new(router.options("shop").user(Some("clerk")))
+        .await
+        .unwrap();
+    let unknown = code(session.query_drop("SELECT nothing FROM product").await);
+    router.keep(&[KeptUser::new("clerk", &[("shop", "read,write")])]);
+    make_account(&server, &router, "clerk").await;
+    let grant = "GRANT INSERT ON shop.* TO clerk";
+    server.admin().await.query_drop(grant).await.unwrap();
+    let told: Vec<(String, u16, String)> = session.query("SHOW WARNINGS").await.unwrap();
+    assert_eq!(told[0].1, unknown);
+    session.query_drop(INSERT).await.unwrap();
+}
+
+/// Where a right is revoked and granted again, the former password lets the router in before the server has heard of the grant.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_connection_that_came_before_its_rights_is_not_kept() {
+    let (server, router) = start().await;
+    router.keep(&[KeptUser::new("clerk", &[("shop", "read,write")])]);
+    make_account(&server, &router, "clerk").await;
+    let mut admin = server.admin().await;
+    let mut session = Conn::new(router.options("shop").user(Some("clerk")))
+        .await
+        .unwrap();
+    assert_eq!(code(session.query_drop(INSERT).await), TABLE_ACCESS_DENIED);
+    admin
+        .query_drop("GRANT INSERT ON shop.* TO clerk")
+        .await
+        .unwrap();
+    session.query_drop(INSERT).await.unwrap();
+
+    let delete = "DELETE FROM product";
+    assert_eq!(
+        code(session.exec_drop(delete, ()).await),
+        TABLE_ACCESS_DENIED
+    );
+    admin
+        .query_drop("GRANT DELETE ON shop.* TO clerk")
+        .await
+        .unwrap();
+    session.exec_drop(delete, ()).await.unwrap();
 }

@@ -20,7 +20,7 @@ use crate::router::pool::align::{AlignError, Wanted, align};
 use crate::router::pool::connection::{ConnectError, Connection};
 use crate::router::pool::inner::Bucket;
 use crate::router::pool::place::Place;
-use crate::router::state::{Lease, Role, State};
+use crate::router::state::{Lease, Role, State, Xa};
 
 /// A connection for the statement, aligned with the session; waits for a primary if need be.
 pub async fn acquire(
@@ -184,6 +184,9 @@ async fn keep_lease(
     let lacks_id = request.traits.intersects(Traits::LAST_INSERT_ID)
         && !lease.connection.insert_id.is_for(&state.insert_id);
     let (replica_set, schema) = match resolution {
+        Resolution::Ready(place) if is_outdated(state, &lease, place, request) => {
+            return Ok(Kept::No);
+        }
         Resolution::Ready(place) if Rc::ptr_eq(place, &lease.place) && !lacks_id => {
             return Ok(Kept::Yes(lease));
         }
@@ -231,6 +234,17 @@ async fn keep_lease(
     lease.connection.needs_reset |= state.pins.diagnostics;
     worker.pool.put_back(&lease.place.bucket, lease.connection);
     Ok(Kept::No)
+}
+
+/// Whether the connection has other rights than the session, which keeps it only for warnings that this request does not ask for. Each
+/// refusal there would keep it again.
+fn is_outdated(state: &State, lease: &Lease, place: &Place, request: &Request) -> bool {
+    let login = place.bucket.key.login.as_ref();
+    state.pins.diagnostics
+        && !state.is_bound()
+        && state.pins.xa == Xa::None
+        && !request.traits.intersects(Traits::ASKS_BACK)
+        && !lease.connection.has_rights_of(login)
 }
 
 /// Goes on with the same connection at another place on its server.

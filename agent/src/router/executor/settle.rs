@@ -130,7 +130,10 @@ pub fn settle(
             state.broken = None;
         }
     }
-    state.may_have_ended |= summary.error.is_some();
+    if let Some(code) = summary.error {
+        state.may_have_ended = true;
+        connection.note_error(code);
+    }
     if summary.last_insert_id != 0 || request.traits.intersects(Traits::SETS_LAST_INSERT_ID) {
         connection.insert_id = state.insert_id.change(summary.last_insert_id);
     }

@@ -64,6 +64,7 @@ pub async fn run(
                 return Err(Failure::Client(error));
             }
             Attempt::Refused(error) => {
+                connection.note_error(error.code());
                 keep_if_whole(worker, state, connection, place);
                 return Err(error.into());
             }

@@ -97,6 +97,8 @@ pub struct Connection {
     pub schema: Option<Rc<str>>,
     /// As whom it came; `None`: with the routers' own account.
     pub login: Option<Login>,
+    /// The server has refused its user something that the router allows.
+    was_denied: bool,
     pub insert_id: InsertId,
     /// Which of its owner's statements it answered last: none, where it has another owner or the router has used it since.
     pub answered: u64,
@@ -150,6 +152,7 @@ pub async fn connect(
         settings: Rc::new(Settings::new()),
         schema: options.schema,
         login: options.login,
+        was_denied: false,
         insert_id: InsertId::Known(0),
         answered: 0,
         needs_reset: false,
@@ -446,6 +449,25 @@ impl Connection {
     pub fn is_old(&self, life: Duration, now: Instant) -> bool {
         let less = life / 64 * (self.number % 16);
         now - self.opened > life - less
+    }
+
+    /// Notes an error of the server. A server reads rights when a connection comes, which may have been before it heard of a grant.
+    pub fn note_error(&mut self, code: ErrorCode) {
+        let is_denial = matches!(
+            code,
+            error_code::DATABASE_ACCESS_DENIED
+                | error_code::TABLE_ACCESS_DENIED
+                | error_code::COLUMN_ACCESS_DENIED
+                | error_code::SPECIFIC_ACCESS_DENIED
+                | error_code::ROUTINE_ACCESS_DENIED
+        );
+        self.was_denied |= is_denial && self.login.is_some();
+    }
+
+    /// Whether a new connection with this login would have the same rights, as far as the router can tell.
+    #[must_use]
+    pub fn has_rights_of(&self, login: Option<&Login>) -> bool {
+        !self.was_denied && self.login.as_ref() == login
     }
 
     /// Is it between two commands, with nothing left over?
