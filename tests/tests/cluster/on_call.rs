@@ -18,7 +18,7 @@ use vt_tests::{
     tidy::root,
 };
 
-use super::{ASK_AGAIN, CLIENTS_TIMEOUT, KEYSPACE, primary};
+use super::{ASK_AGAIN, CLIENTS_TIMEOUT, KEYSPACE, databases::until, primary};
 
 async fn until_doctor_says(cluster: &LocalCluster, about: &str, words: &str) -> anyhow::Result<()> {
     let began = Instant::now();
@@ -87,11 +87,16 @@ pub async fn sees_and_acts(cluster: &LocalCluster) -> anyhow::Result<()> {
         timeout(PATIENCE, waiting).await??.is_err(),
         "the session has ended"
     );
-    let top = cluster.vtctl(&["top"]).await?;
-    ensure!(
-        top.contains("SLEEP(?)") && !top.contains("a literal"),
-        "{top}"
-    );
+    // The leader gives the same answer for a second, and the browser has just asked.
+    until("top has the statement that has ended", async || {
+        let top = cluster.vtctl(&["top"]).await?;
+        ensure!(
+            top.contains("SLEEP(?)") && !top.contains("a literal"),
+            "{top}"
+        );
+        Ok(true)
+    })
+    .await?;
     bundle_has_no_secret(cluster).await?;
     a_replaced_coordinator_comes_up(cluster).await
 }
