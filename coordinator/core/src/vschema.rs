@@ -52,11 +52,12 @@ pub fn of_cluster(state: &State) -> Vschema {
     all
 }
 
-/// The whole document. None where nothing says that the keyspace is sharded.
+/// The whole document. None where nothing says that the keyspace is sharded: routers take every document for that of a sharded one.
 pub fn document(state: &State, keyspace: &KeyspaceName) -> Option<String> {
     let parts: Vec<(&str, &str)> = parts(state, keyspace).collect();
-    let besides = parts.iter().any(|(name, _)| *name == BESIDES);
-    besides.then(|| join(parts))
+    let (_, besides) = parts.iter().find(|(name, _)| *name == BESIDES)?;
+    let is_unsharded = Keyspace::parse(besides).is_ok_and(|it| !it.document.sharded);
+    (!is_unsharded).then(|| join(parts))
 }
 
 /// A document out of its parts, as they are kept.

@@ -118,3 +118,27 @@ fn rules_that_lead_nowhere_are_refused() {
         assert!(refusal.contains(words), "{refusal}");
     }
 }
+
+#[test]
+fn routers_get_no_vschema_of_an_unsharded_keyspace() {
+    for besides in [
+        r#"{"sharded":false}"#,
+        r#"{"vindexes":{}}"#,
+        r#"{"require_explicit_routing":true}"#,
+    ] {
+        let mut stage = stage();
+        let tables = vec![
+            (BESIDES.to_owned(), besides.to_owned()),
+            ("ids".to_owned(), r#"{"type":"sequence"}"#.to_owned()),
+        ];
+        let applied =
+            intent::apply_vschema(stage.core.state(), &name("old"), tables, "ids", stage.now);
+        stage.submit(applied.unwrap()).unwrap();
+        assert_eq!(
+            vschema::document(stage.core.state(), &name("old")),
+            None,
+            "{besides}"
+        );
+        assert!(vschema::document(stage.core.state(), &name("shop")).is_some());
+    }
+}
