@@ -27,6 +27,7 @@
 //! - [`check_change`] says whether the texts of a schema change may run.
 //! - [`append_key`] writes the literal-free key of a text for plan caches and digests.
 //! - [`find_traceparent`] finds the trace that a client names in a comment, [`summarize`] says a text in a few words.
+//! - [`value`] reads a value of any type from one server and writes it for another.
 //! - [`Lexer`] gives the raw tokens; together they cover every byte of the text.
 //!
 //! Ranges ([`Span`]) always count from the start of the text that was given, also for its later statements.
@@ -55,6 +56,7 @@ mod token;
 mod trace;
 mod traits;
 mod unsupported;
+pub mod value;
 pub mod vindex;
 pub mod vitess;
 pub mod vschema;

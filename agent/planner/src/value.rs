@@ -1,0 +1,282 @@
+//! The one way in which a value goes from one server to another: between replica sets, in the router's own INSERTs, and in restores.
+//!
+//! A server's ordinary answer is not exact. It converts texts into `character_set_results`, rounds a FLOAT, and prints JSON without its
+//! types. So a value is read by the expression of [`Form::select`], whose result is bytes that no session variable changes. [`Form::read`]
+//! turns those into a [`Value`], and [`Value::literal`] into SQL that every session reads alike. What SQL cannot carry is [`Inexact`].
+
+mod json;
+
+pub use json::Document;
+
+/// How the values of one column or expression are read.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Form {
+    /// Integers, DECIMAL and YEAR.
+    Number,
+    /// BIT, or an ENUM or SET by the numbers of its members.
+    Unsigned,
+    /// FLOAT and DOUBLE.
+    Double,
+    /// Binary strings, geometry and vectors, or any text as it is stored.
+    Bytes,
+    /// In UTF-8, which is what vindexes take.
+    Text,
+    /// For a column in this character set, which may have characters that do not come back from UTF-8. A text with those keeps its bytes.
+    TextFor(String),
+    /// With `character_set_results = binary`, a server describes a text as bytes. Only the value tells which it is.
+    BytesOr(Box<Form>),
+    Date,
+    Time,
+    DateTime,
+    Timestamp,
+    Json,
+}
+
+/// A value that was read.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Value<'a> {
+    Null,
+    /// Digits, perhaps with a sign and a point.
+    Number(&'a str),
+    Double(&'a str),
+    Bytes(&'a [u8]),
+    Text {
+        charset: &'a str,
+        bytes: &'a [u8],
+    },
+    /// The keyword of its literal, and its text.
+    Temporal(&'static str, &'a str),
+    Json(Document),
+}
+
+/// Why a value cannot be carried.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum Inexact {
+    #[error("a value that is longer than max_allowed_packet; raise that")]
+    TooLong,
+    #[error(
+        "a date that this session's sql_mode would change; take NO_ZERO_IN_DATE out of sql_mode, and add ALLOW_INVALID_DATES"
+    )]
+    InvalidDate,
+    #[error(
+        "a TIMESTAMP in the hour that this session's time zone has twice; use SET time_zone = '+00:00'"
+    )]
+    AmbiguousTime,
+    #[error(
+        "JSON with a binary value of MySQL's type {0}, for which SQL has no literal; store such values as text, with TO_BASE64() or HEX()"
+    )]
+    OpaqueJson(String),
+    #[error("a value of another type than its column had a moment ago; try again")]
+    Unreadable,
+}
+
+/// What is read begins with one of these. SQL's NULL is read as no bytes, because a server answers NULL for a string that is too long.
+const PLAIN: u8 = b'v';
+const STORED: u8 = b's';
+const BINARY: u8 = b'b';
+const INEXACT: u8 = b'!';
+
+/// Every character of these comes back from UTF-8.
+const UNICODE_SAFE: [&str; 4] = ["utf8mb4", "utf8mb3", "utf8", "latin1"];
+
+impl Form {
+    /// For a column of a table, by `DATA_TYPE` and `COLLATION_NAME` of the information schema.
+    pub fn of_column(data_type: &str, collation: &str) -> Self {
+        match data_type {
+            "tinyint" | "smallint" | "mediumint" | "int" | "bigint" | "decimal" | "year" => {
+                Form::Number
+            }
+            "bit" => Form::Unsigned,
+            "float" | "double" => Form::Double,
+            "date" => Form::Date,
+            "time" => Form::Time,
+            "datetime" => Form::DateTime,
+            "timestamp" => Form::Timestamp,
+            "json" => Form::Json,
+            _ => match collation.split('_').next().unwrap_or_default() {
+                "" | "binary" => Form::Bytes,
+                charset if UNICODE_SAFE.contains(&charset) => Form::Text,
+                charset => Form::TextFor(charset.to_owned()),
+            },
+        }
+    }
+
+    /// For a column whose values go into one of the very same definition, and are not looked at on the way.
+    pub fn as_stored(data_type: &str) -> Self {
+        match data_type {
+            "enum" | "set" => Form::Unsigned,
+            _ => Self::of_column(data_type, ""),
+        }
+    }
+
+    /// The expression that reads a column, whose name is quoted already.
+    pub fn select(&self, column: &str) -> String {
+        format!("IF(ISNULL({column}), x'', {})", self.tagged(column))
+    }
+
+    fn tagged(&self, column: &str) -> String {
+        let tag = |tag: u8, value: &str| format!("CONCAT(x'{tag:02x}', CAST({value} AS BINARY))");
+        let unless = |is_inexact: String| {
+            let plain = tag(PLAIN, column);
+            format!("IF({column} + 0 <> 0 AND {is_inexact}, x'{INEXACT:02x}', {plain})")
+        };
+        let utf8 = format!("CONVERT({column} USING utf8mb4)");
+        match self {
+            Form::Number | Form::Bytes | Form::Time => tag(PLAIN, column),
+            Form::Unsigned => tag(PLAIN, &format!("CAST({column} AS UNSIGNED)")),
+            Form::Double => tag(PLAIN, &format!("CAST({column} AS DOUBLE)")),
+            Form::Text => tag(PLAIN, &utf8),
+            Form::TextFor(charset) => format!(
+                "IF(CHARSET({column}) = '{charset}' AND CAST(CONVERT({utf8} USING {charset}) AS BINARY) <> CAST({column} AS BINARY), {}, {})",
+                tag(STORED, column),
+                tag(PLAIN, &utf8)
+            ),
+            Form::BytesOr(text) => format!(
+                "IF(CHARSET({column}) = 'binary', {}, {})",
+                tag(BINARY, column),
+                text.tagged(column)
+            ),
+            // The session that reads a value has the settings of the one that writes it.
+            Form::Date | Form::DateTime => unless(format!("ISNULL(CAST({utf8} AS DATETIME(6)))")),
+            Form::Timestamp => unless(format!(
+                "UNIX_TIMESTAMP({column}) <> UNIX_TIMESTAMP(CAST({column} AS DATETIME(6)))"
+            )),
+            Form::Json => format!("CONCAT(x'{PLAIN:02x}', {})", json::select(column)),
+        }
+    }
+
+    /// The value for what [`Form::select`] gave.
+    pub fn read<'a>(&'a self, field: Option<&'a [u8]>) -> Result<Value<'a>, Inexact> {
+        let Some((&tag, bytes)) = field.ok_or(Inexact::TooLong)?.split_first() else {
+            return Ok(Value::Null);
+        };
+        // These stand in SQL without being escaped.
+        let plain = |others: &[u8]| {
+            let is_plain = |it: &u8| it.is_ascii_digit() || others.contains(it);
+            let text = std::str::from_utf8(bytes).ok();
+            let text = text.filter(|it| !it.is_empty() && bytes.iter().all(is_plain));
+            text.ok_or(Inexact::Unreadable)
+        };
+        Ok(match (self, tag) {
+            (Form::Number | Form::Unsigned, PLAIN) => Value::Number(plain(b"-.")?),
+            (Form::Double, PLAIN) => Value::Double(plain(b"-.e")?),
+            (Form::Bytes, PLAIN) | (Form::BytesOr(_), BINARY) => Value::Bytes(bytes),
+            (Form::BytesOr(text), _) => return text.read(field),
+            (Form::Text | Form::TextFor(_), PLAIN) => Value::Text {
+                charset: "utf8mb4",
+                bytes,
+            },
+            (Form::TextFor(charset), STORED) => Value::Text { charset, bytes },
+            (Form::Date, PLAIN) => Value::Temporal("DATE", plain(b"-")?),
+            (Form::Time, PLAIN) => Value::Temporal("TIME", plain(b"-:.")?),
+            (Form::DateTime | Form::Timestamp, PLAIN) => {
+                Value::Temporal("TIMESTAMP", plain(b"-:. ")?)
+            }
+            (Form::Date | Form::DateTime, INEXACT) => return Err(Inexact::InvalidDate),
+            (Form::Timestamp, INEXACT) => return Err(Inexact::AmbiguousTime),
+            (Form::Json, PLAIN) => Value::Json(Document::read(bytes)?),
+            _ => return Err(Inexact::Unreadable),
+        })
+    }
+}
+
+impl Value<'_> {
+    /// As SQL, with its type.
+    pub fn literal(&self) -> String {
+        match self {
+            Value::Null => "NULL".to_owned(),
+            Value::Number(digits) => (*digits).to_owned(),
+            Value::Double(digits) if digits.contains('e') => (*digits).to_owned(),
+            Value::Double(digits) => format!("{digits}e0"),
+            Value::Bytes(bytes) => string("binary", bytes),
+            Value::Text { charset, bytes } => string(charset, bytes),
+            // As a literal of its type, a date with zeros is an error even where it may be stored.
+            Value::Temporal("DATE" | "TIMESTAMP", text) if text.contains("-00") => {
+                format!("'{text}'")
+            }
+            Value::Temporal(keyword, text) => format!("{keyword}'{text}'"),
+            Value::Json(document) => document.literal(),
+        }
+    }
+
+    /// The bytes that make a value long.
+    pub fn payload(&self) -> Option<&[u8]> {
+        match self {
+            Value::Bytes(bytes) | Value::Text { bytes, .. } => Some(bytes),
+            Value::Json(document) => Some(document.text()),
+            _ => None,
+        }
+    }
+
+    /// As SQL, where a variable holds its [`Value::payload`] as a binary string: that can be sent in pieces.
+    pub fn of_variable(&self, variable: &str) -> String {
+        match self {
+            Value::Bytes(_) => variable.to_owned(),
+            Value::Text { charset, .. } => format!("CONVERT({variable} USING {charset})"),
+            Value::Json(document) => document.around(&format!("CONVERT({variable} USING utf8mb4)")),
+            _ => self.literal(),
+        }
+    }
+}
+
+/// A string in a character set, or `binary`. Without the character set, a server would read the digits as a number wherever one fits.
+pub fn string(charset: &str, bytes: &[u8]) -> String {
+    format!("_{charset} x'{}'", hex(bytes))
+}
+
+pub fn hex(bytes: &[u8]) -> String {
+    let digit = |half: u8| char::from(b"0123456789abcdef"[usize::from(half)]);
+    let mut text = String::with_capacity(2 * bytes.len());
+    for byte in bytes {
+        text.push(digit(byte >> 4));
+        text.push(digit(byte & 15));
+    }
+    text
+}
+
+pub fn is_null(literal: &[u8]) -> bool {
+    literal == b"NULL"
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn values_keep_their_type() {
+        let sjis = || Form::of_column("varchar", "sjis_bin");
+        let either = || Form::BytesOr(Box::new(Form::Text));
+        for (form, field, expected) in [
+            (Form::Number, "v1.50", "1.50"),
+            (Form::Number, "", "NULL"),
+            (Form::Double, "v0.1", "0.1e0"),
+            (Form::Double, "v1e100", "1e100"),
+            (Form::Text, "va'b", "_utf8mb4 x'612762'"),
+            (Form::Text, "v", "_utf8mb4 x''"),
+            (sjis(), "va", "_utf8mb4 x'61'"),
+            (sjis(), "s\\", "_sjis x'5c'"),
+            (Form::Bytes, "v1", "_binary x'31'"),
+            (either(), "ba", "_binary x'61'"),
+            (either(), "va", "_utf8mb4 x'61'"),
+            (Form::Date, "v2020-01-02", "DATE'2020-01-02'"),
+            (Form::Date, "v0000-00-00", "'0000-00-00'"),
+            (Form::Time, "v-00:00:01.5", "TIME'-00:00:01.5'"),
+        ] {
+            let value = form.read(Some(field.as_bytes())).unwrap();
+            assert_eq!(value.literal(), expected);
+        }
+    }
+
+    #[test]
+    fn what_is_not_exact_is_no_value() {
+        for (form, field, expected) in [
+            (Form::Bytes, None, Inexact::TooLong),
+            (Form::Date, Some("!"), Inexact::InvalidDate),
+            (Form::Timestamp, Some("!"), Inexact::AmbiguousTime),
+            (Form::Number, Some("v1 OR 1"), Inexact::Unreadable),
+            (Form::Date, Some("v2020' OR '"), Inexact::Unreadable),
+        ] {
+            assert_eq!(form.read(field.map(str::as_bytes)), Err(expected));
+        }
+    }
+}
