@@ -18,13 +18,13 @@ mod groups;
 mod identity;
 mod insert;
 mod keys;
-mod literal;
 mod lookup;
 mod merged;
 mod moved;
 mod narrow;
 mod owned;
 mod places;
+mod query;
 mod quirks;
 mod read;
 mod refusal;
@@ -61,11 +61,12 @@ pub use column::{Column, ColumnKind};
 pub use consistent::{Entries, Leftovers};
 pub use dialogue::ROWS_ASKED_MAX;
 use dialogue::{Dialogue, Settled};
-pub use literal::{Written, literal};
 pub use merged::{Merged, merged};
+pub use query::{Query, Reading, ResultColumn};
 pub use refusal::Refusal;
 pub use rules::Rules;
 pub use shape::shape;
+pub use ship::Shipment;
 pub use splice::{Hole, Text, quoted};
 pub use template::{Skeleton, Template};
 pub use unique::{Keys, UniqueKey};
@@ -142,32 +143,47 @@ impl Part {
         Part { set, schema, text }
     }
 
-    /// The text with the rows that were fetched, by the numbers of the fetches.
-    pub fn sql(&self, fetched: &[Vec<Vec<u8>>]) -> Vec<u8> {
+    /// The text with the rows that were fetched, by the numbers of the fetches; see [`Shipment::into_sql`].
+    pub fn sql(&self, fetched: &[Vec<u8>]) -> Vec<u8> {
         let mut sql = Vec::with_capacity(self.text.bytes.len());
         let mut at = 0;
         for hole in &self.text.holes {
             sql.extend_from_slice(&self.text.bytes[at..hole.at]);
             at = hole.at;
-            let rows = fetched
-                .get(hole.fetch)
-                .map(Vec::as_slice)
-                .unwrap_or_default();
-            sql.extend(rows.join(ship::BETWEEN_ROWS));
+            sql.extend_from_slice(fetched.get(hole.fetch).map_or(ship::NO_ROWS, Vec::as_slice));
         }
         sql.extend_from_slice(&self.text.bytes[at..]);
         sql
     }
 }
 
-/// Rows of a table that another server needs. The answer has one column with a text for each.
+/// Rows of a table that another server needs.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Fetch {
     pub table: String,
     pub part: Part,
+    columns: Vec<Column>,
 }
 
 impl Fetch {
+    pub(crate) fn new(table: &[u8], columns: &[&Column], part: Part) -> Self {
+        Fetch {
+            table: String::from_utf8_lossy(table).into_owned(),
+            part,
+            columns: columns.iter().copied().cloned().collect(),
+        }
+    }
+
+    /// How many columns its answer has.
+    pub fn width(&self) -> usize {
+        self.columns.len()
+    }
+
+    /// Takes the rows of the answer.
+    pub fn shipment(&self) -> Shipment<'_> {
+        Shipment::new(&self.columns)
+    }
+
     /// Whether so many rows may go to another server.
     pub fn check(&self, rows: usize) -> Result<(), Refusal> {
         self.check_against(rows, ROWS_SHIPPED_MAX)
@@ -245,10 +261,10 @@ pub enum Question {
         sequence: Vec<u8>,
         count: u64,
     },
-    /// The rows of a query as a client might send it, in the statement's own transaction; [`ROWS_ASKED_MAX`] at most.
-    Rows(Vec<u8>),
+    /// The rows of a query, in the statement's own transaction; [`ROWS_ASKED_MAX`] at most.
+    Rows(Query),
     /// The same in the transaction of [`StepKind::Lookup`].
-    Lookup(Vec<u8>),
+    Lookup(Query),
 }
 
 /// What was found out, in the order of the questions; columns and keys are in the catalog.
@@ -256,7 +272,7 @@ pub enum Question {
 pub enum Answer {
     /// The first of them.
     Numbers(u64),
-    /// Each value as [`literal`] writes it.
+    /// Each as [`Reading::literals`] writes it.
     Rows(Vec<Vec<Vec<u8>>>),
 }
 

@@ -136,9 +136,17 @@ pub enum RouterError {
     )]
     PartlyCommitted { committed: String, failed: String },
     #[error(
+        "vitrail: outcome unknown: the connection to the primary of {first} broke during COMMIT, so the transaction may be committed there; it was rolled back on {others}; read before you repeat it"
+    )]
+    FirstCommitUnknown { first: String, others: String },
+    #[error(
         "vitrail: the statement needs more of a server's answer than a router keeps ({0} bytes); narrow its rows by conditions"
     )]
     AnswerTooLong(usize),
+    #[error(
+        "vitrail: with its values written out, the statement for a shard is longer than a packet may be ({0} bytes); send fewer or shorter values at once, or raise max_allowed_packet and packet_max_mb in [router]"
+    )]
+    ShardStatementTooLong(usize),
     #[error("vitrail: the vschema of {keyspace} stays as it is: {reason}")]
     VschemaUnchanged { keyspace: String, reason: String },
     #[error(
@@ -307,9 +315,12 @@ pub enum RouterError {
 
 impl RouterError {
     #[must_use]
+    #[expect(clippy::too_many_lines, reason = "a table with a line for each error")]
     pub fn code(&self) -> ErrorCode {
         match self {
-            Self::OutcomeUnknown { .. } | Self::TransactionUnknown { .. } => OUTCOME_UNKNOWN,
+            Self::OutcomeUnknown { .. }
+            | Self::TransactionUnknown { .. }
+            | Self::FirstCommitUnknown { .. } => OUTCOME_UNKNOWN,
             Self::TransactionLost { .. } => TRANSACTION_LOST,
             Self::TransactionTooLong { .. } => TRANSACTION_TOO_LONG,
             Self::SessionStateLost { .. } => SESSION_STATE_LOST,
@@ -372,7 +383,9 @@ impl RouterError {
             Self::StatementTooLong { .. } => error_code::QUERY_TIMEOUT,
             Self::Killed => error_code::SESSION_WAS_KILLED,
             Self::MemoryExhausted { .. } => MEMORY_EXHAUSTED,
-            Self::PacketTooLarge(_) => error_code::NET_PACKET_TOO_LARGE,
+            Self::PacketTooLarge(_) | Self::ShardStatementTooLong(_) => {
+                error_code::NET_PACKET_TOO_LARGE
+            }
             Self::PacketsOutOfOrder => error_code::PACKETS_OUT_OF_ORDER,
             Self::Malformed(_) => error_code::MALFORMED_PACKET,
             Self::TooManyConnections => error_code::TOO_MANY_CONNECTIONS,

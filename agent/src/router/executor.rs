@@ -17,7 +17,7 @@ pub mod settle;
 pub mod single;
 pub mod sink;
 pub mod streams;
-mod xa;
+pub mod xa;
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;

@@ -1,11 +1,11 @@
-//! Values as literals of SQL, so that a server finds in a text what the client or another server sent: the same type, the same characters.
+//! Parameters of prepared statements as literals, so that a server finds in a text what the client sent: the same type, the same bytes.
 
-use std::fmt::Write as _;
-
-use vt_planner::sharding::{Refusal, Written, literal};
+use vt_planner::value::string;
 use vt_planner::{ClientCharset, LexOptions};
-use vt_wire::result_set::Column;
 use vt_wire::values::Value;
+
+/// Longer binary values stand in quotes: in hexadecimal, what fits into a packet as a parameter would not fit as a literal.
+const HEX_LENGTH_MAX: usize = 1 << 10;
 
 /// How texts are written for a session.
 #[derive(Debug, Clone, Copy)]
@@ -29,7 +29,7 @@ impl Writer<'_> {
             // The client chooses these bytes: they must stay a value.
             Value::Decimal(text) => self.text(text),
             Value::Text(text) => self.text(text),
-            Value::Bytes(bytes) => hex("x'", bytes),
+            Value::Bytes(bytes) => self.bytes(bytes),
             Value::Json(text) => [b"CAST(", &self.text(text)[..], b" AS JSON)"].concat(),
             Value::Date(text) => plain(format!("DATE'{text}'")),
             Value::Time(text) => plain(format!("TIME'{text}'")),
@@ -37,10 +37,17 @@ impl Writer<'_> {
         }
     }
 
+    fn bytes(&self, bytes: &[u8]) -> Vec<u8> {
+        match bytes.len() > HEX_LENGTH_MAX && self.options.charset == ClientCharset::AsciiSafe {
+            true => [b"_binary", &self.text(bytes)[..]].concat(),
+            false => string("binary", bytes).into_bytes(),
+        }
+    }
+
     fn text(&self, text: &[u8]) -> Vec<u8> {
         if self.options.charset != ClientCharset::AsciiSafe {
             // A byte of a quote or a backslash may be half of a character there.
-            return hex(&format!("_{} x'", self.charset), text);
+            return string(self.charset, text).into_bytes();
         }
         let mut out = Vec::with_capacity(text.len() + 2);
         out.push(b'\'');
@@ -57,43 +64,12 @@ impl Writer<'_> {
     }
 }
 
-/// A value of a text result, for a plan. Plans read texts in UTF-8 alone.
-pub fn field(column: &Column, value: Option<&[u8]>, charset: &str) -> Result<Vec<u8>, Refusal> {
-    let written = match column.kind {
-        4 | 5 => Written::Double,
-        0..=3 | 8 | 9 | 13 | 246 => Written::Exact,
-        10 => Written::Date,
-        11 => Written::Time,
-        7 | 12 => Written::DateTime,
-        245 => Written::Json,
-        _ if column.is_binary => Written::Bytes,
-        _ => Written::Text,
-    };
-    let is_plain = charset.starts_with("utf8") || value.is_none_or(<[u8]>::is_ascii);
-    match matches!(written, Written::Text | Written::Json) && !is_plain {
-        true => Err(Refusal::Construct(format!(
-            "texts beyond ASCII in the character set {charset} for such a statement; use utf8mb4"
-        ))),
-        false => Ok(literal(written, value)),
-    }
-}
-
 fn is_decimal(text: &[u8]) -> bool {
     let mut halves = text
         .strip_prefix(b"-")
         .unwrap_or(text)
         .splitn(2, |it| *it == b'.');
     halves.all(|half| !half.is_empty() && half.iter().all(u8::is_ascii_digit))
-}
-
-pub fn hex(before: &str, bytes: &[u8]) -> Vec<u8> {
-    let mut text = String::with_capacity(before.len() + 2 * bytes.len() + 1);
-    text.push_str(before);
-    for byte in bytes {
-        let _ = write!(text, "{byte:02x}");
-    }
-    text.push('\'');
-    text.into_bytes()
 }
 
 #[cfg(test)]
@@ -111,6 +87,9 @@ mod tests {
         let decimal = |text: &[u8]| writer.value(&Value::Decimal(text.to_vec()));
         assert_eq!(decimal(b"-1.50"), b"-1.50");
         assert_eq!(decimal(b"1 OR 1"), b"'1 OR 1'");
+        let bytes = |bytes: &[u8]| writer.value(&Value::Bytes(bytes.to_vec()));
+        assert_eq!(bytes(b"21"), b"_binary x'3231'");
+        assert_eq!(bytes(&[b'z'; 5_000]).len(), 5_000 + "_binary''".len());
         writer.options.no_backslash_escapes = true;
         assert_eq!(writer.value(&text), b"'it''s a \\'");
         writer.options.charset = ClientCharset::Gbk;

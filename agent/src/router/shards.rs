@@ -120,6 +120,7 @@ impl Shards {
             own: own.and_then(find),
             named: named.iter().filter_map(|name| find(name)).collect(),
             sources: Vec::new(),
+            is_private: false,
             may_scatter: true,
             left_out: Vec::new(),
             chosen: None,
@@ -371,7 +372,10 @@ impl Shards {
             }
             let made = Rc::make_mut(place);
             learn.clone()(made.tables.entry(table.to_vec()).or_default());
-            known.insert(keyspace.to_owned(), Rc::clone(place));
+            match seen.is_private {
+                true => made.templates = Rc::default(),
+                false => drop(known.insert(keyspace.to_owned(), Rc::clone(place))),
+            }
         }
     }
 }
@@ -382,6 +386,8 @@ pub struct Seen {
     named: Vec<Rc<Known>>,
     /// Those in which reference tables have their sources, and lookups their tables.
     sources: Vec<Rc<Known>>,
+    /// What it learns of tables may depend on its session, and is kept for no other statement.
+    pub is_private: bool,
     pub may_scatter: bool,
     /// Replica sets that a query of several shards does without.
     pub left_out: Vec<usize>,

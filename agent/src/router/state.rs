@@ -388,8 +388,21 @@ impl State {
     /// Whether the session has set that another transaction begins with the end of each.
     #[must_use]
     pub fn chains(&self) -> bool {
-        let completion = self.settings.get(&b"completion_type"[..]);
-        completion.is_some_and(|it| it == b"CHAIN")
+        self.has_setting(b"completion_type", b"CHAIN")
+    }
+
+    /// Whether the session has set a system variable to this value.
+    #[must_use]
+    pub fn has_setting(&self, name: &[u8], value: &[u8]) -> bool {
+        self.settings.get(name).is_some_and(|it| it == value)
+    }
+
+    /// So many rows a query without LIMIT gives at most.
+    #[must_use]
+    pub fn select_limit(&self) -> u64 {
+        let digits = self.settings.get(&b"sql_select_limit"[..]);
+        let limit = digits.and_then(|it| std::str::from_utf8(it).ok()?.parse().ok());
+        limit.unwrap_or(u64::MAX)
     }
 
     /// What `end` is in this session: it may have set that another transaction follows each.

@@ -141,6 +141,22 @@ impl RawClient {
         }
     }
 
+    /// Prepares a statement and executes it with each value bound as a BLOB, as some drivers do.
+    pub fn execute_with_blobs(&mut self, sql: &str, values: &[&[u8]]) -> Summary {
+        const BLOB: [u8; 2] = [0xFC, 0];
+        let (prepared, wire) =
+            self.command(CommandByte::STMT_PREPARE, sql.as_bytes(), Answer::Prepare);
+        assert_eq!(prepared.error, None, "{sql}");
+        // No cursor, once, no NULL among at most eight values, and their types follow.
+        let mut execute = [&wire[HEADER_LENGTH + 1..][..4], &[0, 1, 0, 0, 0, 0, 1]].concat();
+        execute.extend(BLOB.repeat(values.len()));
+        for value in values {
+            vt_wire::reader::put_lenenc_bytes(&mut execute, value);
+        }
+        self.command(CommandByte::STMT_EXECUTE, &execute, Answer::Results)
+            .0
+    }
+
     pub fn query(&mut self, sql: &str) -> (Summary, Vec<u8>) {
         let payload = encode_query(sql.as_bytes(), self.capabilities);
         self.write_packet(0, &payload);

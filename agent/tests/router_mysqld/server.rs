@@ -66,7 +66,10 @@ fn free_port() -> u16 {
 /// A data directory that all tests copy: to make one takes seconds. Tests that make it at the same
 /// time make the same, and the first to be ready wins.
 async fn template() -> PathBuf {
-    let ready = PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join("router-mysqld-data");
+    // No server starts on the data of a newer one.
+    let program_hash = crc32fast::hash(program().as_os_str().as_encoded_bytes());
+    let name = format!("router-mysqld-data-{program_hash:08x}");
+    let ready = PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join(name);
     if ready.exists() {
         return ready;
     }
@@ -75,7 +78,7 @@ async fn template() -> PathBuf {
     let data = directory.path().join("data");
     let status = Command::new(program())
         .args(["--no-defaults", "--user=root", "--initialize-insecure"])
-        .args(["--innodb-redo-log-capacity=8M"])
+        .args(["--loose-innodb-redo-log-capacity=8M"])
         .arg(format!("--datadir={}", data.display()))
         .stderr(Stdio::null())
         .status()
@@ -168,7 +171,7 @@ impl Mysqld {
                 "--secure-file-priv=NULL",
                 "--performance-schema=OFF",
                 "--innodb-buffer-pool-size=32M",
-                "--innodb-redo-log-capacity=8M",
+                "--loose-innodb-redo-log-capacity=8M",
             ])
             .args([
                 "--innodb-flush-log-at-trx-commit=2",
@@ -471,6 +474,8 @@ impl TestRouter {
             "tables": {
                 "product": {"column_vindexes": [{"column": "id", "name": "hash"}], "auto_increment": {"column": "id", "sequence": "ids"}},
                 "member": {"column_vindexes": [{"column": "id", "name": "hash"}, {"column": "login", "name": "by_login"}]},
+                "sample": {"column_vindexes": [{"column": "id", "name": "hash"}]},
+                "copy": {"column_vindexes": [{"column": "id", "name": "hash"}]},
                 "by_login": {"column_vindexes": [{"column": "login", "name": "hash"}]}}}"#;
         snapshot.keyspaces.push(Arc::new(KeyspaceRoute {
             name,

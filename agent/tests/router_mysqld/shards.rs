@@ -1,9 +1,13 @@
 //! A keyspace of four shards on two servers, beside the same table whole. Rows 1, 2 and 3 lie on the first server, 4 and 6 on the second.
 
+#[path = "shards/commits.rs"]
+mod commits;
 #[path = "shards/lookups.rs"]
 mod lookups;
 #[path = "shards/targets.rs"]
 mod targets;
+#[path = "shards/values.rs"]
+mod values;
 
 use std::sync::Arc;
 
@@ -126,6 +130,23 @@ async fn limits_and_errors_reach_every_server() {
     lookups::outlast_half_a_commit(&mut bed).await;
     guards(&mut bed).await;
     one_replica_set_is_enough(&mut bed).await;
+}
+
+#[tokio::test]
+async fn values_arrive_unchanged() {
+    let mut bed = Bed::start().await;
+    values::ignore_the_select_limit_of_any_session(&mut bed).await;
+    values::arrive_unchanged(&mut bed).await;
+    values::are_refused_by_name_where_they_would_change(&mut bed).await;
+    values::are_bound_as_at_one_server(&mut bed).await;
+    values::become_what_their_column_makes_of_them(&mut bed).await;
+}
+
+#[tokio::test]
+async fn a_commit_checks_every_participant_first() {
+    let mut bed = Bed::start().await;
+    commits::keep_no_half_that_can_be_avoided(&mut bed).await;
+    commits::say_what_became_of_the_others(&mut bed).await;
 }
 
 #[tokio::test]

@@ -15,6 +15,8 @@ pub const TYPE_LONGLONG: u8 = 0x08;
 pub const COLLATION_UTF8MB4: u16 = 255;
 /// Collation id of `binary`, which number columns carry.
 pub const COLLATION_BINARY: u16 = 63;
+const ENUM_FLAG: u16 = 1 << 8;
+const SET_FLAG: u16 = 1 << 11;
 /// NULL in a text row.
 const NULL_BYTE: u8 = 0xFB;
 /// Columns that a result of a server may have.
@@ -29,6 +31,8 @@ pub struct Column {
     pub kind: u8,
     /// Its values are bytes and no characters.
     pub is_binary: bool,
+    /// ENUM or SET, which have the type of any CHAR.
+    pub has_members: bool,
 }
 
 impl Column {
@@ -38,6 +42,7 @@ impl Column {
             name: name.to_vec(),
             kind: TYPE_VAR_STRING,
             is_binary: false,
+            has_members: false,
         }
     }
 
@@ -47,6 +52,7 @@ impl Column {
             name: name.to_vec(),
             kind: TYPE_LONGLONG,
             is_binary: true,
+            has_members: false,
         }
     }
 
@@ -68,7 +74,9 @@ impl Column {
         out.extend_from_slice(&collation.to_le_bytes());
         out.extend_from_slice(&length.to_le_bytes());
         out.push(self.kind);
-        out.extend_from_slice(&[0; 5]);
+        let flags = if self.has_members { ENUM_FLAG } else { 0 };
+        out.extend_from_slice(&flags.to_le_bytes());
+        out.extend_from_slice(&[0; 3]);
     }
 }
 
@@ -149,6 +157,7 @@ impl TextResult {
                 name,
                 kind: reader.u8()?,
                 is_binary,
+                has_members: reader.u16()? & (ENUM_FLAG | SET_FLAG) != 0,
             });
         }
         if !capabilities.contains(Capabilities::DEPRECATE_EOF) {
@@ -165,7 +174,8 @@ impl TextResult {
     }
 }
 
-fn parse_row(payload: &[u8], columns: usize) -> Result<Vec<Option<Vec<u8>>>, Malformed> {
+/// The values of a row of the text protocol.
+pub fn parse_row(payload: &[u8], columns: usize) -> Result<Vec<Option<Vec<u8>>>, Malformed> {
     let mut reader = Reader::new(payload);
     let mut row = Vec::new();
     for _ in 0..columns {

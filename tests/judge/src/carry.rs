@@ -7,8 +7,8 @@ use mysql_async::Conn;
 use mysql_async::prelude::Queryable;
 use vt_planner::LexOptions;
 use vt_planner::sharding::{
-    Answer, Column, Keys, Leftovers, Merged, Part, Plan, Question, Refusal, Route, Step, StepKind,
-    Written, literal, merged, route,
+    Answer, Column, Keys, Leftovers, Merged, Part, Plan, Query, Question, Refusal, ResultColumn,
+    Route, Step, StepKind, merged, route,
 };
 use vt_planner::syntax::Modes;
 
@@ -67,7 +67,7 @@ impl Carrier {
         self.reached.clear();
         self.numbers = FIRST_NUMBER;
         self.leftovers = Leftovers::default();
-        let mut done = self.statement(sql).await;
+        let mut done = self.statement(sql, None).await;
         if done.is_ok() {
             done = self.tidy().await.and(done);
         }
@@ -116,7 +116,8 @@ impl Carrier {
         Ok(())
     }
 
-    async fn statement(&mut self, sql: &[u8]) -> Result<Outcome, End> {
+    /// With a query of the planner's own, the rows are its literals.
+    async fn statement(&mut self, sql: &[u8], query: Option<&Query>) -> Result<Outcome, End> {
         let plan = self.plan(|world, answers| {
             route(
                 sql,
@@ -129,6 +130,7 @@ impl Carrier {
         let plan = plan.await?;
         // Routers merge where rows are too many to travel. Here they never are, so every other such statement is merged.
         if !plan.fetches.is_empty()
+            && query.is_none()
             && sql.len().is_multiple_of(2)
             && let Some(merged) = merged(sql, &LexOptions::default(), Modes::default(), &self.world)
         {
@@ -138,22 +140,22 @@ impl Carrier {
         for fetch in &plan.fetches {
             let rows = self.part(&fetch.part, &[]).await?.into_rows();
             fetch.check(rows.len()).map_err(End::Refused)?;
-            fetched.push(
-                rows.into_iter()
-                    .filter_map(|it| it.into_iter().next()?)
-                    .collect(),
-            );
+            let mut shipment = fetch.shipment();
+            let added = rows.iter().try_for_each(|row| shipment.add(row));
+            added.map_err(End::Refused)?;
+            fetched.push(shipment.into_sql());
         }
         match plan.route {
             Route::Anywhere => {
                 let home = self.world.places[0].shards[0].clone();
-                self.part(&Part::new(home.set, home.schema, sql), &[]).await
+                self.answer(&Part::new(home.set, home.schema, sql), &[], query)
+                    .await
             }
-            Route::One(part) => self.part(&part, &fetched).await,
+            Route::One(part) => self.answer(&part, &fetched, query).await,
             Route::Appended(parts) | Route::Each(parts) => {
                 let mut all = Outcome::Changed(0);
                 for part in &parts {
-                    match (&mut all, self.part(part, &fetched).await?) {
+                    match (&mut all, self.answer(part, &fetched, query).await?) {
                         (Outcome::Rows { rows, .. }, next) => rows.extend(next.into_rows()),
                         (Outcome::Changed(sum), Outcome::Changed(more)) => *sum += more,
                         (_, next) => all = next,
@@ -166,13 +168,48 @@ impl Carrier {
         }
     }
 
-    async fn steps(&mut self, steps: &[Step], fetched: &[Vec<Vec<u8>>]) -> Result<Outcome, End> {
+    async fn answer(
+        &mut self,
+        part: &Part,
+        fetched: &[Vec<u8>],
+        query: Option<&Query>,
+    ) -> Result<Outcome, End> {
+        let Some(query) = query else {
+            return self.part(part, fetched).await;
+        };
+        let text = part.sql(fetched);
+        let there = |sql| Part::new(part.set, part.schema.clone(), sql);
+        let reading = match query.reading() {
+            Some(reading) => reading,
+            None => {
+                let description = there(Query::description(&text));
+                let Outcome::Rows { columns, .. } = self.part(&description, &[]).await? else {
+                    return Err(anyhow!("a question has no columns").into());
+                };
+                let columns: Vec<ResultColumn> = columns.iter().map(|it| it.result).collect();
+                query.described(&columns).map_err(End::Refused)?
+            }
+        };
+        let mut rows = Vec::new();
+        for row in self
+            .part(&there(reading.select(&text)), &[])
+            .await?
+            .into_rows()
+        {
+            let literals = reading.literals(&row).map_err(End::Refused)?;
+            rows.push(literals.into_iter().map(Some).collect());
+        }
+        let columns = Vec::new();
+        Ok(Outcome::Rows { columns, rows })
+    }
+
+    async fn steps(&mut self, steps: &[Step], fetched: &[Vec<u8>]) -> Result<Outcome, End> {
         let mut sum = 0;
         for step in steps {
             let done = match &step.what {
                 StepKind::Part(part) => self.part(part, fetched).await?,
                 StepKind::Statement(sql) | StepKind::Lookup(sql) => {
-                    Box::pin(self.statement(sql)).await?
+                    Box::pin(self.statement(sql, None)).await?
                 }
                 StepKind::Leave(entries) => {
                     self.leftovers.add(entries).map_err(End::Refused)?;
@@ -244,19 +281,11 @@ impl Carrier {
                     answers.push(Answer::Numbers(self.numbers));
                     self.numbers += count;
                 }
-                Route::Ask(Question::Rows(sql) | Question::Lookup(sql)) => {
-                    let Outcome::Rows { columns, rows } = Box::pin(self.statement(&sql)).await?
-                    else {
-                        return Err(anyhow!("a question has no rows").into());
-                    };
-                    let row = |row: Cells| {
-                        columns
-                            .iter()
-                            .zip(row)
-                            .map(|(column, cell)| literal(written(&column.shape), cell.as_deref()))
-                            .collect()
-                    };
-                    answers.push(Answer::Rows(rows.into_iter().map(row).collect()));
+                Route::Ask(Question::Rows(query) | Question::Lookup(query)) => {
+                    let rows = Box::pin(self.statement(&query.sql, Some(&query))).await?;
+                    let rows = rows.into_rows().into_iter();
+                    let rows = rows.map(|row| row.into_iter().flatten().collect());
+                    answers.push(Answer::Rows(rows.collect()));
                 }
                 _ => return Ok(plan),
             }
@@ -282,7 +311,7 @@ impl Carrier {
         .into_rows())
     }
 
-    async fn part(&mut self, part: &Part, fetched: &[Vec<Vec<u8>>]) -> Result<Outcome, End> {
+    async fn part(&mut self, part: &Part, fetched: &[Vec<u8>]) -> Result<Outcome, End> {
         self.sent.push((part.set, part.text.bytes.clone()));
         for shard in self.world.named(&part.text.bytes) {
             if shard.set != part.set {
@@ -299,23 +328,5 @@ impl Carrier {
             failed @ Outcome::Failed { .. } => Err(End::Failed(failed)),
             outcome => Ok(outcome),
         }
-    }
-}
-
-/// How a value of a column is written, by the type that the protocol tells.
-fn written(shape: &str) -> Written {
-    let kind = shape.split(' ').next().unwrap_or_default();
-    match kind {
-        "DOUBLE" | "FLOAT" => Written::Double,
-        "DATE" | "NEWDATE" => Written::Date,
-        "TIME" | "TIME2" => Written::Time,
-        "DATETIME" | "DATETIME2" | "TIMESTAMP" | "TIMESTAMP2" => Written::DateTime,
-        "JSON" => Written::Json,
-        "BIT" | "GEOMETRY" => Written::Bytes,
-        _ if shape.contains("binary") => Written::Bytes,
-        _ if kind.contains("STRING") || kind.contains("BLOB") || kind.contains("CHAR") => {
-            Written::Text
-        }
-        _ => Written::Exact,
     }
 }

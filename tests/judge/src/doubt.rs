@@ -94,6 +94,11 @@ impl Doubt {
         Ok(Doubt { conn, tables })
     }
 
+    /// Gives its session the settings of those that are compared.
+    pub async fn set(&mut self, sql: &str) -> Result<()> {
+        Ok(self.conn.query_drop(sql).await?)
+    }
+
     /// Judges an answer that is not the expected one.
     pub async fn judge(
         &mut self,

@@ -4,6 +4,7 @@ mod change;
 mod court;
 mod dice;
 mod expression;
+mod prepared;
 mod query;
 mod source;
 mod tables;
@@ -37,6 +38,7 @@ pub struct Wish {
 /// Compares them all and tells of what is wrong as it comes.
 pub async fn generate(wish: &Wish) -> Result<Report> {
     let mut server = Server::start().await?;
+    let has_vectors = server.connect("").await?.server_version().0 >= 9;
     let mut report = Report::default();
     let started = Instant::now();
     for number in 0.. {
@@ -55,7 +57,7 @@ pub async fn generate(wish: &Wish) -> Result<Report> {
             report.wrong
         );
         let mut dice = Dice::new(seed);
-        let tables = tables::tables(&mut dice);
+        let tables = tables::tables(&mut dice, has_vectors);
         let mut court = Court::open(&server, &tables, shards, wish.router.clone()).await?;
         let mut writer = Writer {
             dice,

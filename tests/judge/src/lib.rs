@@ -8,6 +8,7 @@ pub mod doubt;
 pub mod generate;
 pub mod outcome;
 pub mod report;
+pub mod samples;
 pub mod server;
 pub mod shrink;
 pub mod world;

@@ -4,8 +4,9 @@ use std::fmt;
 
 use anyhow::{Context, Result};
 use mysql_async::consts::ColumnFlags;
-use mysql_async::prelude::Queryable;
-use mysql_async::{Conn, Error, Row, Value};
+use mysql_async::prelude::{Protocol, Queryable};
+use mysql_async::{Conn, Error, QueryResult, Row, Value};
+use vt_planner::sharding::ResultColumn;
 
 pub type Cells = Vec<Option<Vec<u8>>>;
 
@@ -29,11 +30,27 @@ pub struct Column {
     pub shape: String,
     /// Sums of such values depend on their order.
     pub is_inexact: bool,
+    pub result: ResultColumn,
 }
 
 /// Runs one statement by the text protocol.
 pub async fn run(conn: &mut Conn, sql: &[u8]) -> Result<Outcome> {
-    match try_to_run(conn, sql).await {
+    run_with(conn, sql, &[]).await
+}
+
+/// With values it is prepared and executed.
+pub async fn run_with(conn: &mut Conn, sql: &[u8], values: &[Value]) -> Result<Outcome> {
+    let done = async {
+        if values.is_empty() {
+            return outcome(conn.query_iter(sql).await?).await;
+        }
+        let statement = conn.prep(sql).await?;
+        let done = async { outcome(conn.exec_iter(&statement, values.to_vec()).await?).await };
+        let done = done.await;
+        conn.close(statement).await?;
+        done
+    };
+    match done.await {
         Ok(outcome) => Ok(outcome),
         Err(Error::Server(error)) => Ok(Outcome::Failed {
             code: error.code,
@@ -43,8 +60,9 @@ pub async fn run(conn: &mut Conn, sql: &[u8]) -> Result<Outcome> {
     }
 }
 
-async fn try_to_run(conn: &mut Conn, sql: &[u8]) -> mysql_async::Result<Outcome> {
-    let mut result = conn.query_iter(sql).await?;
+async fn outcome(
+    mut result: QueryResult<'_, 'static, impl Protocol>,
+) -> mysql_async::Result<Outcome> {
     let columns = result.columns();
     let rows: Vec<Row> = result.collect().await?;
     let affected = result.affected_rows();
@@ -53,7 +71,8 @@ async fn try_to_run(conn: &mut Conn, sql: &[u8]) -> mysql_async::Result<Outcome>
     };
     let cell = |value: Value| match value {
         Value::Bytes(bytes) => Some(bytes),
-        _ => None,
+        Value::NULL => None,
+        other => Some(other.as_sql(true).into_bytes()),
     };
     Ok(Outcome::Rows {
         columns: columns.iter().map(describe).collect(),
@@ -90,6 +109,13 @@ fn describe(column: &mysql_async::Column) -> Column {
         name: column.name_str().into_owned(),
         shape,
         is_inexact,
+        result: ResultColumn {
+            kind: column.column_type() as u8,
+            is_binary: column.character_set() == 63,
+            has_members: column
+                .flags()
+                .intersects(ColumnFlags::ENUM_FLAG | ColumnFlags::SET_FLAG),
+        },
     }
 }
 

@@ -5,7 +5,7 @@
 use super::column::Column;
 use super::places::Used;
 use super::refusal::construct;
-use super::ship::{arrived, as_row};
+use super::ship::{arrived, select_list};
 use super::splice::{Text, qualified, quoted};
 use super::types;
 use super::{Fetch, Part, Refusal, Statement};
@@ -74,7 +74,7 @@ impl<'s, 'a> Arms<'s, 'a> {
     }
 
     /// The derived table for a server, with holes for the rows of others.
-    pub fn derived(&self, set: usize) -> Result<Text, Refusal> {
+    pub fn derived(&self, set: usize) -> Text {
         let names: Vec<_> = self
             .columns
             .iter()
@@ -92,7 +92,6 @@ impl<'s, 'a> Arms<'s, 'a> {
             union.unite(&self.select(&list, shard, &self.tail).into());
         }
         if self.table.shards.is_empty() {
-            as_row(&self.columns)?;
             union.unite(&arrived(&self.columns, None));
         }
         let mut sets: Vec<usize> = elsewhere.iter().map(|it| shards[*it].set).collect();
@@ -100,18 +99,18 @@ impl<'s, 'a> Arms<'s, 'a> {
         sets.dedup();
         for set in sets {
             let there = elsewhere.iter().filter(|it| shards[**it].set == set);
-            let fetch = self.fetch(set, there.copied().collect())?;
+            let fetch = self.fetch(set, there.copied().collect());
             union.unite(&arrived(&self.columns, Some(fetch)));
         }
         let mut text = types::derived(self.statement, &union, &self.columns);
         text.push(b" AS ");
         text.push(&self.alias);
-        Ok(text)
+        text
     }
 
     /// Asks another server for its rows; returns the number of the fetch.
-    fn fetch(&self, set: usize, there: Vec<usize>) -> Result<usize, Refusal> {
-        let row = as_row(&self.columns)?;
+    fn fetch(&self, set: usize, there: Vec<usize>) -> usize {
+        let row = select_list(&self.columns);
         let arms: Vec<_> = there
             .iter()
             .map(|shard| self.select(&row, *shard, &self.far_tail))
@@ -122,10 +121,9 @@ impl<'s, 'a> Arms<'s, 'a> {
         );
         let sql = [&arms.join(&b" UNION ALL "[..])[..], limit.as_bytes()].concat();
         let schema = self.table.keyspace.shards[there[0]].schema.clone();
-        Ok(self.statement.fetch(Fetch {
-            table: String::from_utf8_lossy(&self.table.name).into_owned(),
-            part: Part::new(set, schema, sql),
-        }))
+        let part = Part::new(set, schema, sql);
+        self.statement
+            .fetch(Fetch::new(&self.table.name, &self.columns, part))
     }
 }
 

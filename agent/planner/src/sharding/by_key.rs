@@ -5,13 +5,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::given::is_literal;
 use super::identity::{self, condition};
-use super::literal::is_null;
 use super::places::{Used, owners};
+use super::query::{Item, Query};
 use super::refusal::construct;
 use super::splice::{qualified, quoted};
 use super::{Refusal, Route, Settled, Statement, Step, StepKind, unique};
 use crate::syntax::names::Owner;
 use crate::syntax::{Literal, NodeId, NodeKind};
+use crate::value::is_null;
 use crate::vindex::{Destination, KeyspaceId};
 
 /// Keys in one statement: servers give up to look for many more by an index.
@@ -158,19 +159,7 @@ impl<'s, 'a> Change<'s, 'a> {
     pub fn rows(&self, more: &[String]) -> Result<Vec<Found<'a>>, Refusal> {
         let statement = self.statement;
         let alias = self.alias();
-        let column = |name: &String| {
-            let column = [&alias[..], b".", &quoted(name.as_bytes())].concat();
-            let mut columns = self.used.columns(statement).iter();
-            let is_float = columns.any(|it| {
-                it.kind == super::ColumnKind::Float && it.name.eq_ignore_ascii_case(name)
-            });
-            // A FLOAT shows fewer digits than it has.
-            if is_float {
-                [&column[..], b" + 0e0"].concat()
-            } else {
-                column
-            }
-        };
+        let column = |name: &String| [&alias[..], b".", &quoted(name.as_bytes())].concat();
         let identity = self.identity.iter().map(column);
         let asked = self.asked.iter();
         let asked = asked.map(|it| statement.text(self.assigned[*it].1).to_vec());
@@ -178,12 +167,16 @@ impl<'s, 'a> Change<'s, 'a> {
             .chain(asked)
             .chain(more.iter().map(column))
             .collect();
-        let width = list.len();
+        let columns = self.used.columns(statement);
+        let targets = self.asked.iter().map(|it| &self.assigned[*it].0);
+        let mut items = Item::all(columns, &self.identity);
+        items.extend(targets.map(|it| Item::Computed(self.used.column(statement, it).cloned())));
+        items.extend(Item::all(columns, more));
         let query = self.query(&list.join(&b", "[..]))?;
-        self.found(query, width)
+        self.found(Query::new(query, items), list.len())
     }
 
-    fn found(&self, query: Vec<u8>, width: usize) -> Result<Vec<Found<'a>>, Refusal> {
+    fn found(&self, query: Query, width: usize) -> Result<Vec<Found<'a>>, Refusal> {
         let rows = self.statement.dialogue.rows(query)?;
         let mut seen = BTreeSet::new();
         let mut found = Vec::new();
@@ -235,7 +228,12 @@ impl<'s, 'a> Change<'s, 'a> {
             b") FOR UPDATE",
         ];
         let changed: BTreeSet<_> = rows.iter().map(|it| it.identity).collect();
-        let all = self.statement.dialogue.rows(query.concat())?;
+        let columns = self.used.columns(self.statement);
+        let items = Item::all(columns, &[&self.identity, more].concat());
+        let all = self
+            .statement
+            .dialogue
+            .rows(Query::new(query.concat(), items))?;
         let found = all.iter().filter_map(|row| {
             let (identity, more) = row.split_at_checked(self.identity.len())?;
             let asked = &[];
@@ -362,6 +360,13 @@ impl<'s, 'a> Change<'s, 'a> {
             }
             _ => Some(self.statement.text(value)),
         }
+    }
+
+    /// Whether the statement sets the column to DEFAULT.
+    pub fn sets_default(&self, column: &str) -> bool {
+        let mut assigned = self.assigned.iter();
+        let last = assigned.rfind(|(name, _)| name.eq_ignore_ascii_case(column.as_bytes()));
+        last.is_some_and(|(_, value)| self.statement.tree.kind(*value) == NodeKind::Default)
     }
 
     /// The rows by their shards, as far as their keys tell.

@@ -1,12 +1,25 @@
 //! The columns of tables, as a server describes them.
 
-use super::literal::hex;
+use crate::value::{Form, hex, string};
+
+const GEOMETRIES: [&str; 8] = [
+    "geometry",
+    "point",
+    "linestring",
+    "polygon",
+    "multipoint",
+    "multilinestring",
+    "multipolygon",
+    "geomcollection",
+];
 
 /// A column of a table, as the server describes it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Column {
     pub name: String,
     pub kind: ColumnKind,
+    /// How its values are read for another server.
+    pub form: Form,
     /// The whole type, `varchar(20)`.
     pub definition: String,
     /// Empty where it has none.
@@ -49,7 +62,9 @@ pub enum ColumnKind {
     DateTime,
     Year,
     Json,
-    /// Geometry and whatever is new.
+    Geometry,
+    Vector,
+    /// Whatever is new.
     Other,
 }
 
@@ -108,12 +123,15 @@ impl Column {
             "datetime" | "timestamp" => ColumnKind::DateTime,
             "year" => ColumnKind::Year,
             "json" => ColumnKind::Json,
+            "vector" => ColumnKind::Vector,
+            _ if GEOMETRIES.contains(&data_type) => ColumnKind::Geometry,
             _ => ColumnKind::Other,
         };
         let extra = extra.to_ascii_uppercase();
         Column {
             name: name.to_owned(),
             kind,
+            form: Form::of_column(data_type, collation),
             definition: column_type.to_owned(),
             collation: collation.to_owned(),
             is_visible: !extra.contains("INVISIBLE"),
@@ -128,15 +146,21 @@ impl Column {
 
     /// Asks a server for the columns of a table: rows for [`Column::of_row`].
     pub fn query(schema: &str, table: &[u8]) -> String {
-        format!(
-            "SELECT column_name, data_type, column_type, COALESCE(collation_name, ''), extra, \
-             IF(extra LIKE '%DEFAULT_GENERATED%', NULL, IF(column_default IS NULL, \
-             IF(is_nullable = 'YES', 'NULL', NULL), QUOTE(column_default))) \
-             FROM information_schema.columns \
-             WHERE table_schema = 0x{} AND table_name = 0x{} ORDER BY ordinal_position",
+        let fields = [
+            "column_name",
+            "data_type",
+            "column_type",
+            "collation_name",
+            "extra",
+            "is_nullable",
+            "column_default",
+        ];
+        let from = format!(
+            "information_schema.columns WHERE table_schema = 0x{} AND table_name = 0x{} ORDER BY ordinal_position",
             hex(schema.as_bytes()),
             hex(table)
-        )
+        );
+        catalog_query(&fields, &from)
     }
 
     pub fn of_row(row: Vec<Option<Vec<u8>>>) -> Option<Self> {
@@ -144,14 +168,41 @@ impl Column {
             .iter()
             .map(|it| it.as_deref().map(String::from_utf8_lossy))
             .collect();
-        let [name, kind, whole, collation, extra, default] = &texts[..] else {
+        let [name, kind, whole, collation, extra, is_nullable, default] = &texts[..] else {
             return None;
         };
-        let [name, kind, whole, collation, extra] =
-            [name, kind, whole, collation, extra].map(|it| it.as_deref().unwrap_or_default());
-        Some(
-            Column::described(name, kind, whole, collation, extra).with_default(default.as_deref()),
-        )
+        let [name, kind, whole, collation, extra, is_nullable] =
+            [name, kind, whole, collation, extra, is_nullable]
+                .map(|it| it.as_deref().unwrap_or_default());
+        let column = Column::described(name, kind, whole, collation, extra);
+        let default = match default.as_deref() {
+            _ if extra.contains("DEFAULT_GENERATED") => None,
+            None => (is_nullable == "YES").then(|| "NULL".to_owned()),
+            Some(shown) => column.default_literal(shown),
+        };
+        Some(Column { default, ..column })
+    }
+
+    /// The literal for `COLUMN_DEFAULT` of the information schema, which has a `?` for each character of four bytes.
+    fn default_literal(&self, shown: &str) -> Option<String> {
+        let is_digit = |it: u8| it.is_ascii_hexdigit();
+        match self.kind {
+            ColumnKind::Bit => {
+                let digits = shown.strip_prefix("b'")?.strip_suffix('\'')?;
+                Some(u64::from_str_radix(digits, 2).ok()?.to_string())
+            }
+            ColumnKind::Binary | ColumnKind::FixedBinary(_) if !shown.is_empty() => {
+                let digits = shown
+                    .strip_prefix("0x")
+                    .filter(|it| it.bytes().all(is_digit));
+                Some(format!("_binary x'{}'", digits?))
+            }
+            _ if shown.contains('?') => None,
+            _ if shown.is_ascii() && !shown.contains(['\\', '\'', '\0']) => {
+                Some(format!("'{shown}'"))
+            }
+            _ => Some(string("utf8mb4", shown.as_bytes())),
+        }
     }
 
     /// The first or second number of the type: `decimal(12,3)`.
@@ -180,10 +231,48 @@ impl Column {
     }
 }
 
+/// A query of the information schema, whose answer all sessions share: no setting of the session that asks may convert it, cut it short
+/// or refuse it.
+pub(super) fn catalog_query(fields: &[&str], from: &str) -> String {
+    let fields: Vec<_> = fields
+        .iter()
+        .map(|it| format!("CAST({it} AS BINARY)"))
+        .collect();
+    format!(
+        "SELECT /*+ SET_VAR(sql_big_selects = ON) */ {} FROM {from} LIMIT {}",
+        fields.join(", "),
+        u64::MAX
+    )
+}
+
 fn size(definition: &str, place: usize) -> Option<usize> {
     definition
         .split(['(', ',', ')'])
         .nth(place + 1)?
         .parse()
         .ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn defaults_are_literals_for_every_session() {
+        for (kind, shown, expected) in [
+            ("int", Some("7"), Some("'7'")),
+            ("int", None, Some("NULL")),
+            ("varchar", Some("a\\b"), Some("_utf8mb4 x'615c62'")),
+            ("varchar", Some("?"), None),
+            ("varbinary", Some("0x6162"), Some("_binary x'6162'")),
+            ("bit", Some("b'101'"), Some("5")),
+        ] {
+            let row = ["a", kind, kind, "", "", "YES"]
+                .map(Some)
+                .into_iter()
+                .chain([shown]);
+            let column = Column::of_row(row.map(|it| it.map(Vec::from)).collect()).unwrap();
+            assert_eq!(column.default.as_deref(), expected, "{shown:?}");
+        }
+    }
 }

@@ -1,16 +1,36 @@
 //! Values of an INSERT that are computed, where it matters what they are: they are asked for once and stand in the text as literals, so that
 //! UUID() and NOW() are the same for the row, for its shard and for what leads to it.
 
+use std::collections::BTreeMap;
+
+use super::given::Given;
+use super::insert::Insert;
+use super::query::{Item, Query};
 use super::refusal::construct;
 use super::splice::Splices;
 use super::{Refusal, Settled, Statement};
 use crate::syntax::{NodeId, NodeKind};
 
-/// So many are asked for by one query; servers allow 4,096 columns.
-const VALUES_PER_QUERY: usize = 1_000;
+/// So many are asked for by one query. They pass through a temporary table, which as one of InnoDB has 1,017 columns at most.
+const VALUES_PER_QUERY: usize = 250;
 
 /// The statement with these values as literals, planned again.
-pub fn again(statement: &Statement<'_>, values: &[NodeId]) -> Result<super::Route, Refusal> {
+pub fn again(
+    insert: &Insert<'_, '_>,
+    given: &Given<'_>,
+    values: &[NodeId],
+) -> Result<super::Route, Refusal> {
+    let statement = insert.statement;
+    let rows = given.rows.iter();
+    let targets: BTreeMap<_, _> = rows
+        .flat_map(|it| it.values.iter().zip(&given.names))
+        .collect();
+    let item = |value: &NodeId| {
+        let target = targets
+            .get(value)
+            .and_then(|it| insert.table.column(statement, it));
+        Item::Computed(target.cloned())
+    };
     let mut splices = Splices::default();
     for values in values.chunks(VALUES_PER_QUERY) {
         for value in values {
@@ -18,6 +38,7 @@ pub fn again(statement: &Statement<'_>, values: &[NodeId]) -> Result<super::Rout
         }
         let texts: Vec<_> = values.iter().map(|it| statement.text(*it)).collect();
         let query = [b"SELECT ", &texts.join(&b", "[..])[..]].concat();
+        let query = Query::new(query, values.iter().map(item).collect());
         let rows = statement.dialogue.new_rows(query)?;
         let Some(row) = rows.first().filter(|it| it.len() == values.len()) else {
             return Err(Refusal::Confused);

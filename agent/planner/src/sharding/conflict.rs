@@ -9,15 +9,15 @@ use super::insert::Insert;
 use super::keys::{Key, stored_literal};
 use super::owned::owned;
 use super::places::owners;
+use super::query::{Item, Query};
 use super::read::Target;
 use super::refusal::construct;
 use super::splice::{Splices, qualified, quoted};
-use super::{
-    ColumnKind, Refusal, Route, Settled, Step, StepKind, Written, computed, literal, unique,
-};
+use super::{ColumnKind, Refusal, Route, Settled, Step, StepKind, computed, unique};
 use crate::syntax::names::{Owner, Source};
 use crate::syntax::{Function, NodeId, NodeKind};
 use crate::token::{Span, unquote};
+use crate::value::string;
 use crate::vindex::Destination;
 use crate::vschema::CompiledTable;
 
@@ -83,7 +83,7 @@ pub fn route(
     });
     let computed: Vec<NodeId> = computed.map(|(_, value)| *value).collect();
     if !computed.is_empty() {
-        return computed::again(statement, &computed);
+        return computed::again(insert, given, &computed);
     }
     let conflicts = Conflicts::of(insert, given, &keys)?;
     let settled = Settled {
@@ -206,7 +206,8 @@ impl<'a> Conflicts<'a> {
                 &condition,
                 b" FOR UPDATE",
             ];
-            for row in statement.dialogue.rows(query.concat())? {
+            let items = Item::all(insert.table.columns(statement), &identity);
+            for row in statement.dialogue.rows(Query::new(query.concat(), items))? {
                 let value = |column: &str| {
                     let place = identity
                         .iter()
@@ -274,10 +275,10 @@ fn as_stored(insert: &Insert<'_, '_>, name: &str, value: &[u8]) -> Result<Vec<u8
             (Key::Integer(number), _) => number.to_string().into_bytes(),
             (Key::Text(text), _) if !column.holds(&text) => return refuse(),
             (Key::Text(text), ColumnKind::Binary | ColumnKind::FixedBinary(_)) => {
-                literal(Written::Bytes, Some(&text))
+                string("binary", &text).into_bytes()
             }
             (Key::Text(text), _) if text.is_ascii() && *unquote(value) != *text || !is_quoted => {
-                literal(Written::Text, Some(&text))
+                string("utf8mb4", &text).into_bytes()
             }
             (_, ColumnKind::Text | ColumnKind::FixedText) if is_quoted => value.to_vec(),
             (

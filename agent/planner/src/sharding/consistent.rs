@@ -11,6 +11,7 @@ use super::identity::{self, condition};
 use super::lookup::{self, Entry, table};
 use super::owned::{ENTRIES_PER_STATEMENT, columns, deletion};
 use super::places::{self, Used};
+use super::query::{Item, Query};
 use super::refusal::construct;
 use super::splice::{qualified, quoted};
 use super::{Answer, Catalog, Plan, ROWS_ASKED_MAX, Refusal, Route, Statement, Step, StepKind};
@@ -206,7 +207,13 @@ impl<'s, 'a> Keeper<'s, 'a> {
             b" FOR UPDATE",
             wait,
         ];
-        self.statement.dialogue.lookup_rows(query.concat())
+        // The vindex's table has the values of its owner.
+        let mut items = Item::all(self.used.columns(self.statement), &self.vindex.columns);
+        items.resize(self.width(), Item::Computed(None));
+        items.push(lookup::id_item(self.lookup));
+        self.statement
+            .dialogue
+            .lookup_rows(Query::new(query.concat(), items))
     }
 
     /// Those that lead to no row. The read locks, so that it meets a row whose lookup is committed and which is not yet itself.
@@ -234,7 +241,12 @@ impl<'s, 'a> Keeper<'s, 'a> {
             wait,
         ];
         let mut places = BTreeSet::new();
-        for row in self.statement.dialogue.rows(query.concat())? {
+        let items = Item::all(self.used.columns(self.statement), &primary.columns);
+        for row in self
+            .statement
+            .dialogue
+            .rows(Query::new(query.concat(), items))?
+        {
             let value = |column: &str| {
                 let place = primary.columns.iter().position(|it| it == column);
                 row.get(place?).map(Vec::as_slice)

@@ -30,7 +30,7 @@ pub fn insert(
         |it: &NodeId| !is_literal(statement, *it) && tree.kind(*it) != NodeKind::Default;
     let values: Vec<NodeId> = values.filter(is_computed).collect();
     if !statement.settled.values && !values.is_empty() {
-        return computed::again(statement, &values);
+        return computed::again(insert, given, &values);
     }
     let columns = insert.table.columns(statement).iter();
     for column in columns.filter(|it| it.is_numbered) {

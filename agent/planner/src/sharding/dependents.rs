@@ -236,9 +236,6 @@ impl<'s, 'a> Dependents<'s, 'a> {
         let text = |span: Span| splices.within(sql, span).bytes;
         let order = order.map(|it| [b" ", &text(it)[..]].concat());
         let sql = [&text(inside)[..], &order.unwrap_or_default(), b" LIMIT 0"].concat();
-        Some(Fetch {
-            table: String::from_utf8_lossy(name).into_owned(),
-            part: Part::new(set, schema.clone(), sql),
-        })
+        Some(Fetch::new(name, &[], Part::new(set, schema.clone(), sql)))
     }
 }

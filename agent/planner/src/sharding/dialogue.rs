@@ -3,7 +3,7 @@
 
 use std::cell::{Cell, RefCell};
 
-use super::{Answer, Question, Refusal};
+use super::{Answer, Query, Question, Refusal};
 
 /// So many rows may answer one question: they are held by the router.
 pub const ROWS_ASKED_MAX: usize = 100_000;
@@ -76,18 +76,18 @@ impl<'a> Dialogue<'a> {
     }
 
     /// The rows of a query, each value as a literal. What was asked before is not asked again.
-    pub fn rows(&self, sql: Vec<u8>) -> Result<&'a [Vec<Vec<u8>>], Refusal> {
-        self.rows_of(self.ask(Question::Rows(sql), true)?)
+    pub fn rows(&self, query: Query) -> Result<&'a [Vec<Vec<u8>>], Refusal> {
+        self.rows_of(self.ask(Question::Rows(query), true)?)
     }
 
     /// The same of the table of a consistent lookup.
-    pub fn lookup_rows(&self, sql: Vec<u8>) -> Result<&'a [Vec<Vec<u8>>], Refusal> {
-        self.rows_of(self.ask(Question::Lookup(sql), true)?)
+    pub fn lookup_rows(&self, query: Query) -> Result<&'a [Vec<Vec<u8>>], Refusal> {
+        self.rows_of(self.ask(Question::Lookup(query), true)?)
     }
 
     /// The same of a query that answers otherwise each time, as `SELECT UUID()` does.
-    pub fn new_rows(&self, sql: Vec<u8>) -> Result<&'a [Vec<Vec<u8>>], Refusal> {
-        self.rows_of(self.ask(Question::Rows(sql), false)?)
+    pub fn new_rows(&self, query: Query) -> Result<&'a [Vec<Vec<u8>>], Refusal> {
+        self.rows_of(self.ask(Question::Rows(query), false)?)
     }
 
     fn rows_of(&self, answer: &'a Answer) -> Result<&'a [Vec<Vec<u8>>], Refusal> {

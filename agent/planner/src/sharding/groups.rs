@@ -12,7 +12,6 @@ use super::Statement;
 use super::column::{Column, ColumnKind};
 use super::places::{Used, together};
 use super::read::unqualify;
-use super::refusal::Refusal;
 use super::splice::{Splices, quoted};
 use super::stars::Named;
 use super::types::{Usage, usage};
@@ -54,11 +53,11 @@ pub fn put_groups(
     all: &[Used<'_>],
     set: usize,
     splices: &mut Splices,
-) -> Result<Vec<TableId>, Refusal> {
+) -> Vec<TableId> {
     let mut done = Vec::new();
     let is_spread = |it: &Used<'_>| !it.is_copied && it.shards.len() > 1;
     if statement.tree.kind(statement.tree.root()) != NodeKind::Query || !all.iter().any(is_spread) {
-        return Ok(done);
+        return done;
     }
     for (index, block) in statement.names.blocks.iter().enumerate() {
         let Some(mut groups) = Groups::of(statement, all, BlockId(index)) else {
@@ -67,13 +66,13 @@ pub fn put_groups(
         if groups.rewrite().is_none() {
             continue;
         }
-        if let Some(made) = groups.source(set)? {
+        if let Some(made) = groups.source(set) {
             splices.extend(groups.splices.into_inner());
             splices.extend(made);
             done.extend(&block.tables);
         }
     }
-    Ok(done)
+    done
 }
 
 impl<'s, 'a> Groups<'s, 'a> {

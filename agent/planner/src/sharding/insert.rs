@@ -115,7 +115,7 @@ impl Insert<'_, '_> {
                 && tree.kind(value) != NodeKind::Default
         });
         if !statement.settled.values && !computed.is_empty() {
-            return computed::again(statement, &computed);
+            return computed::again(self, given, &computed);
         }
         let ids = self.ids(vschema, primary, given)?;
         let mut by_shard: BTreeMap<usize, Vec<&Row>> = BTreeMap::new();
@@ -130,7 +130,7 @@ impl Insert<'_, '_> {
             nodes.any(|it| tree.kind(it) == NodeKind::Subquery)
         });
         if !reading.is_empty() && by_shard.len() > 1 {
-            return computed::again(statement, &reading);
+            return computed::again(self, given, &reading);
         }
         let mut parts = Vec::new();
         for (shard, rows) in by_shard {

@@ -7,11 +7,13 @@ use super::given::Given;
 use super::insert::{Insert, disagreement};
 use super::keys::{Key, stored_literal};
 use super::places::{Used, facts, owners};
+use super::query::{Item, Query};
 use super::refusal::construct;
 use super::splice::{qualified, quoted};
-use super::{Refusal, Statement, Written, literal};
+use super::{Refusal, Statement};
 use crate::syntax::names::Value;
 use crate::syntax::{NodeId, NodeKind};
+use crate::value::{Form, string};
 use crate::vindex::{Destination, KeyspaceId, Lookup, ReadLock};
 use crate::vschema::{TableName, TableVindex};
 
@@ -49,7 +51,7 @@ pub fn shards(
         &found.join(&b", "[..]),
         b")",
     ];
-    let rows = ask(statement, used, lookup, sql.concat()).ok()?;
+    let rows = ask(statement, used, lookup, sql.concat(), Vec::new()).ok()?;
     let mut shards: Vec<usize> = rows
         .iter()
         .filter_map(|row| id(statement, lookup, row.first()?))
@@ -82,17 +84,18 @@ fn written(value: crate::vindex::Value<'_>) -> Option<Vec<u8>> {
     match value {
         Value::Unsigned(number) => Some(number.to_string().into_bytes()),
         Value::Signed(number) => Some(number.to_string().into_bytes()),
-        Value::Bytes(bytes) => Some(literal(Written::Bytes, Some(bytes))),
+        Value::Bytes(bytes) => Some(string("binary", bytes).into_bytes()),
         Value::Null => None,
     }
 }
 
-/// The rows of a query of the vindex's table. A statement that writes or locks holds them.
+/// The rows of a query of the vindex's table, with these columns and then `to`. A statement that writes or locks holds them.
 fn ask<'a>(
     statement: &Statement<'a>,
     used: &Used<'_>,
     lookup: &Lookup,
     mut sql: Vec<u8>,
+    mut items: Vec<Item>,
 ) -> Result<&'a [Entry], Refusal> {
     let tree = statement.tree;
     let is_apart = is_apart(statement, used, lookup);
@@ -105,10 +108,17 @@ fn ask<'a>(
         ReadLock::Shared if holds => b" FOR SHARE",
         _ => b"",
     });
+    items.push(id_item(lookup));
+    let query = Query::new(sql, items);
     match is_apart {
-        true => statement.dialogue.lookup_rows(sql),
-        false => statement.dialogue.rows(sql),
+        true => statement.dialogue.lookup_rows(query),
+        false => statement.dialogue.rows(query),
     }
+}
+
+/// The column `to`, whatever its type: a number comes as its digits.
+pub fn id_item(lookup: &Lookup) -> Item {
+    Item::Stored(lookup.to.clone(), Form::Bytes)
 }
 
 /// The vindex's table. Without a keyspace it is in that of the table that it is for.
@@ -123,7 +133,7 @@ pub fn table(lookup: &Lookup, used: &Used<'_>) -> Vec<u8> {
 
 /// The id that an answer tells.
 pub fn id(statement: &Statement<'_>, lookup: &Lookup, literal: &[u8]) -> Option<KeyspaceId> {
-    let kind = match lookup.holds_numbers && !literal.starts_with(b"x") {
+    let kind = match lookup.holds_numbers {
         true => ColumnKind::Integer {
             min: 0,
             max: i128::from(u64::MAX),
@@ -206,7 +216,8 @@ fn found(
         &quoted(lookup.from[0].as_bytes()),
         b" = v.k",
     ];
-    for row in ask(statement, insert.table, lookup, sql.concat())? {
+    let number = Item::Stored("n".to_owned(), Form::Number);
+    for row in ask(statement, insert.table, lookup, sql.concat(), vec![number])? {
         let [index, to] = &row[..] else {
             return Err(Refusal::Confused);
         };

@@ -77,7 +77,9 @@ fn with_keys(statement: &Statement<'_>, keys: &mut Vec<(Form, bool)>) -> Option<
 fn key(column: &Column) -> Option<(Form, String)> {
     let name = quoted_name(&column.name);
     Some(match column.kind {
-        ColumnKind::Json | ColumnKind::Other => return None,
+        ColumnKind::Json | ColumnKind::Geometry | ColumnKind::Vector | ColumnKind::Other => {
+            return None;
+        }
         ColumnKind::Binary | ColumnKind::FixedBinary(_) => {
             (Form::Weights, format!("HEX({name}), ':'"))
         }

@@ -60,12 +60,7 @@ pub fn change(
             primary.join(", ")
         ));
     }
-    for (place, column) in stored.iter().enumerate() {
-        let kept = moving
-            .iter()
-            .filter(|it| change.new_value(it, &column.name).is_none());
-        check_copy(column, kept.map(|it| &it.more[place][..]))?;
-    }
+    check_values(&change, &stored, &moving)?;
     let table = qualified(used.keyspace.name, &used.name);
     let mut steps = Vec::new();
     for rows in moving.chunks(ROWS_PER_STATEMENT) {
@@ -79,6 +74,33 @@ pub fn change(
         steps.push(uncounted(insertion(&change, &stored, &table, rows)));
     }
     Ok(Route::Steps(steps))
+}
+
+/// Refuses values that an INSERT would not store as they are.
+fn check_values(
+    change: &Change<'_, '_>,
+    stored: &[&Column],
+    moving: &[Found<'_>],
+) -> Result<(), Refusal> {
+    for (place, column) in stored.iter().enumerate() {
+        let kept = moving
+            .iter()
+            .filter(|it| change.new_value(it, &column.name).is_none());
+        check_copy(column, kept.map(|it| &it.more[place][..]))?;
+        let is_zero = |row: &Found<'_>| {
+            let value = change
+                .new_value(row, &column.name)
+                .unwrap_or(&row.more[place]);
+            value.iter().all(|it| *it == b'0')
+        };
+        if column.is_numbered && moving.iter().any(is_zero) {
+            return construct(format!(
+                "a row that moves to another shard with 0 in its AUTO_INCREMENT column {}, which would get a new number there",
+                column.name
+            ));
+        }
+    }
+    Ok(())
 }
 
 /// The rows as they are after the UPDATE.
@@ -95,6 +117,7 @@ fn insertion(
     let rows = rows.iter().map(|row| {
         let values = columns.iter().zip(row.more).map(|(column, old)| {
             match change.new_value(row, &column.name) {
+                Some(_) if change.sets_default(&column.name) => b"DEFAULT".to_vec(),
                 Some(value) => value.to_vec(),
                 None if column.is_updated => now(column),
                 None => old.clone(),

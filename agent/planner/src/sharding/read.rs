@@ -122,7 +122,7 @@ impl Target {
         shard: Option<usize>,
     ) -> Result<Splices, Refusal> {
         let mut splices = Splices::default();
-        let mut united = put_groups(statement, all, self.set, &mut splices)?;
+        let mut united = put_groups(statement, all, self.set, &mut splices);
         let grouped = united.clone();
         for table in all.iter().filter(|it| !grouped.contains(&it.id)) {
             let is_changed = statement.names.table(table.id).changes;
@@ -188,7 +188,7 @@ fn put(
         ..*table
     });
     let arms = Arms::of(statement, copy.as_ref().unwrap_or(table))?;
-    splices.replace(statement.tree.span(node), arms.derived(target.set)?);
+    splices.replace(statement.tree.span(node), arms.derived(target.set));
     Ok(true)
 }
 

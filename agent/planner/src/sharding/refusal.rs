@@ -2,6 +2,7 @@
 
 use super::{ROWS_ASKED_MAX, ROWS_SHIPPED_MAX};
 use crate::syntax::{Problem, SyntaxError};
+use crate::value::Inexact;
 
 /// Why a statement is not carried out.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -45,6 +46,8 @@ pub enum Refusal {
         "plan includes scatter, which is disallowed: no condition narrows the shards of table {0}; add one, or /*vt+ ALLOW_SCATTER */"
     )]
     Scatter(String),
+    #[error("Column {0} cannot be carried between shards unchanged: it has {1}")]
+    Inexact(String, Inexact),
     /// A routing rule forbids the name, or it fits several tables.
     #[error("{0}")]
     Unrouted(String),
@@ -65,6 +68,7 @@ impl Refusal {
         match self {
             Refusal::Syntax(_)
             | Refusal::Construct(_)
+            | Refusal::Inexact(..)
             | Refusal::NoKey(_)
             | Refusal::NoPlace { .. }
             | Refusal::Scatter(_)

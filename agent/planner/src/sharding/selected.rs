@@ -4,12 +4,13 @@ use super::column::{Column, ColumnKind};
 use super::given::visible;
 use super::insert::Insert;
 use super::places::Used;
+use super::query::{Item, Query};
 use super::refusal::construct;
 use super::splice::Splices;
-use super::{Refusal, Route, Settled, Written, literal};
+use super::{Refusal, Route, Settled};
 use crate::syntax::names::{Owner, Source, TableId};
 use crate::syntax::{NodeId, NodeKind};
-use crate::token::Span;
+use crate::value::string;
 use crate::vschema::CompiledTable;
 
 pub fn route(insert: &Insert<'_, '_>, vschema: &CompiledTable) -> Result<Route, Refusal> {
@@ -28,14 +29,10 @@ pub fn as_values(insert: &Insert<'_, '_>) -> Result<Route, Refusal> {
         return construct("INSERT without rows");
     };
     check_duplicates(insert)?;
-    let mut text = exact(insert, query)?;
+    let mut text = statement.text(query).to_vec();
     if insert.all.len() > 1 && may_lock(insert, query) {
         // As one server does: nobody changes the rows before they are copied.
         text.extend_from_slice(b" FOR SHARE");
-    }
-    let rows = statement.dialogue.rows(text)?;
-    if rows.is_empty() {
-        return Ok(Route::Steps(Vec::new()));
     }
     let names: Vec<Vec<u8>> = match tree.child(root, |it| it == NodeKind::Columns) {
         Some(named) => {
@@ -46,6 +43,12 @@ pub fn as_values(insert: &Insert<'_, '_>) -> Result<Route, Refusal> {
         }
         None => visible(insert.table.columns(statement)).collect(),
     };
+    let targets = names.iter().map(|it| insert.table.column(statement, it));
+    let items = targets.map(|it| Item::Computed(it.cloned())).collect();
+    let rows = statement.dialogue.rows(Query::new(text, items))?;
+    if rows.is_empty() {
+        return Ok(Route::Steps(Vec::new()));
+    }
     if rows[0].len() != names.len() {
         return Err(Refusal::ColumnCount(1));
     }
@@ -73,7 +76,7 @@ pub fn check_copy<'v>(
     let has_empty = ["('',", ",'',", ",'')", "('')"]
         .iter()
         .any(|it| definition.contains(it));
-    let empty = literal(Written::Text, Some(b""));
+    let empty = string("utf8mb4", b"").into_bytes();
     match definition.starts_with("enum(") && !has_empty && values.any(|it| it == empty) {
         true => construct(format!(
             "a copy of rows between shards whose ENUM {} has the empty value of an error; correct these rows first",
@@ -126,51 +129,6 @@ fn may_lock(insert: &Insert<'_, '_>, query: NodeId) -> bool {
                 && !block.tables.is_empty()
                 && block.tables.iter().all(is_stored)
         })
-}
-
-/// The text of the query. A FLOAT would lose digits on its way, so it comes as a DOUBLE.
-fn exact(insert: &Insert<'_, '_>, query: NodeId) -> Result<Vec<u8>, Refusal> {
-    let Insert { statement, all, .. } = insert;
-    let tree = statement.tree;
-    let float = |table: &TableId, name: Option<&[u8]>| {
-        let used = all.iter().find(|it| it.id == *table)?;
-        let mut columns = used.columns(statement).iter();
-        columns.find(|it| {
-            let is_it = name.is_none_or(|name| it.name.as_bytes().eq_ignore_ascii_case(name));
-            it.kind == ColumnKind::Float && is_it
-        })
-    };
-    let mut splices = Splices::default();
-    let blocks = statement.names.blocks.iter();
-    for block in blocks.filter(|it| it.query == query) {
-        let list = tree.child(block.node, |it| it == NodeKind::SelectList);
-        let mut items = list.into_iter().flat_map(|it| tree.children(it));
-        let has_all = list.is_none() || items.any(|it| tree.kind(it) == NodeKind::Star);
-        if has_all && let Some(float) = block.tables.iter().find_map(|it| float(it, None)) {
-            return construct(format!(
-                "INSERT of all columns of a table with the FLOAT column {}; name the columns",
-                float.name
-            ));
-        }
-        for item in list.into_iter().flat_map(|it| tree.children(it)) {
-            let value = match tree.kind(item) {
-                NodeKind::Aliased => tree.children(item).next().unwrap_or(item),
-                _ => item,
-            };
-            let column = statement.names.column(tree.bare(value));
-            let Some(Owner::Table(table)) = column.map(|it| it.owner) else {
-                continue;
-            };
-            let name = tree.children(tree.bare(value)).last().unwrap_or(value);
-            if float(&table, Some(&tree.span(name).name_of(statement.sql))).is_some() {
-                splices.insert(tree.span(value).end, " + 0e0");
-            }
-        }
-    }
-    let span = tree.span(query);
-    splices.replace(Span::new(0, span.start), "");
-    splices.replace(Span::new(span.end, statement.sql.len()), "");
-    Ok(splices.apply(statement.sql).bytes)
 }
 
 /// The rows of one SELECT, or of TABLE.

@@ -1,72 +1,156 @@
-//! Rows on their way to another server. The one that has them writes each as a JSON array in hexadecimal, which no character set changes.
-//! The other reads them by JSON_TABLE, whose columns have the types and collations of the table's own.
+//! Rows on their way to another server. The one that has them gives each value as [`crate::value`] reads it. The router makes one JSON array
+//! of them, and the other server reads that by JSON_TABLE, whose columns have the types and collations of the table's own.
 
-use super::refusal::{Refusal, construct};
+use super::refusal::Refusal;
 use super::splice::{Text, quoted_name};
 use super::types::collated;
 use super::{Column, ColumnKind};
+use crate::value::{Document, Form, Inexact, Value, hex};
 
-/// A comma.
-pub const BETWEEN_ROWS: &[u8] = b"2C";
+/// In the place of rows that nobody has.
+pub const NO_ROWS: &[u8] = b"'[]'";
 
 /// Longer values travel as LONGTEXT.
 const VARCHAR_MAX: usize = 16_000;
+/// The longest character has so many bytes.
+const CHARACTER_LENGTH_MAX: usize = 4;
 
 fn is_date(column: &Column) -> bool {
     matches!(column.kind, ColumnKind::Date | ColumnKind::DateTime)
 }
 
-/// An expression whose value is the row.
-pub fn as_row(columns: &[&Column]) -> Result<Vec<u8>, Refusal> {
-    let (mut values, mut zeros) = (Vec::new(), Vec::new());
-    for column in columns {
-        let name = quoted_name(&column.name);
-        values.push(match column.kind {
-            ColumnKind::Integer { .. } | ColumnKind::Year => name,
-            // A FLOAT shows fewer digits than it has.
-            ColumnKind::Float => format!("CONVERT({name} + 0e0 USING utf8mb4)"),
-            ColumnKind::Binary | ColumnKind::FixedBinary(_) => {
-                format!("CONVERT(HEX({name}) USING utf8mb4)")
-            }
-            _ if is_date(column) => {
-                zeros.push(format!("IF({name} + 0 = 0, 1, 0)"));
-                format!("IF({name} + 0 = 0, NULL, CONVERT({name} USING utf8mb4))")
-            }
-            ColumnKind::Bit | ColumnKind::Other => {
-                return construct(format!(
-                    "column {} of type {}, read from several replica sets",
-                    column.name, column.definition
-                ));
-            }
-            _ => format!("CONVERT({name} USING utf8mb4)"),
-        });
+/// JSON has UTF-8 alone: a text that might not come back from that travels as its bytes.
+fn form(column: &Column) -> &Form {
+    match &column.form {
+        Form::TextFor(_) => &Form::Bytes,
+        form => form,
     }
-    if !zeros.is_empty() {
-        let (any, each) = (zeros.join(" OR "), zeros.join(", "));
-        values.push(format!("IF({any}, JSON_ARRAY(JSON_ARRAY({each})), NULL)"));
+}
+
+/// The select list that reads a row.
+pub fn select_list(columns: &[&Column]) -> Vec<u8> {
+    let list = columns.iter();
+    let list = list.map(|it| form(it).select(&quoted_name(&it.name)));
+    list.collect::<Vec<_>>().join(", ").into_bytes()
+}
+
+/// The rows of one fetch, as they arrive.
+#[derive(Debug)]
+pub struct Shipment<'a> {
+    columns: &'a [Column],
+    document: Document,
+    rows: usize,
+}
+
+impl<'a> Shipment<'a> {
+    pub(super) fn new(columns: &'a [Column]) -> Self {
+        let mut document = Document::default();
+        document.push(b"[");
+        Shipment {
+            columns,
+            document,
+            rows: 0,
+        }
     }
-    Ok(format!("HEX(JSON_ARRAY({}))", values.join(", ")).into_bytes())
+
+    pub fn rows(&self) -> usize {
+        self.rows
+    }
+
+    /// Adds a row of [`select_list`]. Behind its values stands which of its dates are zero, if any is.
+    pub fn add(&mut self, row: &[Option<Vec<u8>>]) -> Result<(), Refusal> {
+        self.document
+            .push(if self.rows == 0 { b"[" } else { b",[" });
+        let mut zeros = Vec::new();
+        for (at, (column, field)) in self.columns.iter().zip(row).enumerate() {
+            let inexact = |reason| Refusal::Inexact(column.name.clone(), reason);
+            let mut value = form(column).read(field.as_deref()).map_err(inexact)?;
+            if is_date(column) {
+                let is_zero = matches!(value, Value::Temporal(_, it) if !it.contains(|it| matches!(it, '1'..='9')));
+                zeros.push(u8::from(is_zero));
+                if is_zero {
+                    value = Value::Null;
+                }
+            }
+            self.put(at, column, &value).map_err(inexact)?;
+            self.document.push(b",");
+        }
+        match zeros.contains(&1) {
+            true => self.document.push(format!("[{zeros:?}]]").as_bytes()),
+            false => self.document.push(b"null]"),
+        }
+        self.rows += 1;
+        Ok(())
+    }
+
+    fn put(&mut self, at: usize, column: &Column, value: &Value<'_>) -> Result<(), Inexact> {
+        let text = match (value, column.kind) {
+            (Value::Null, _) => "null".to_owned(),
+            (Value::Json(inner), _) => {
+                // In an array, so that JSON's null is not SQL's.
+                self.document.push(b"[");
+                let path = format!("[{}][{at}][0]", self.rows);
+                self.document.append(&path, inner);
+                "]".to_owned()
+            }
+            (Value::Number(digits), ColumnKind::Decimal) => format!("\"{digits}\""),
+            (Value::Number(digits), _) => {
+                let number: i128 = digits.parse().map_err(|_| Inexact::Unreadable)?;
+                number.to_string()
+            }
+            (Value::Double(text) | Value::Temporal(_, text), _) => format!("\"{text}\""),
+            (Value::Bytes(bytes), ColumnKind::Vector) => {
+                let numbers = bytes.as_chunks().0.iter();
+                let numbers = numbers.map(|it| format!("{:e}", f32::from_le_bytes(*it)));
+                format!("\"[{}]\"", numbers.collect::<Vec<_>>().join(","))
+            }
+            (Value::Bytes(bytes), _) => format!("\"{}\"", hex(bytes)),
+            (Value::Text { bytes, .. }, _) => {
+                self.put_text(bytes);
+                return Ok(());
+            }
+        };
+        self.document.push(text.as_bytes());
+        Ok(())
+    }
+
+    /// Byte by byte: MySQL's utf8mb4 has surrogates, which Rust's strings do not.
+    fn put_text(&mut self, bytes: &[u8]) {
+        let mut text = Vec::with_capacity(bytes.len() + 2);
+        text.push(b'"');
+        for byte in bytes {
+            match byte {
+                b'"' | b'\\' => text.extend([b'\\', *byte]),
+                ..b' ' => text.extend(format!("\\u{byte:04x}").bytes()),
+                _ => text.push(*byte),
+            }
+        }
+        text.push(b'"');
+        self.document.push(&text);
+    }
+
+    /// What fills the holes of its fetch.
+    pub fn into_sql(mut self) -> Vec<u8> {
+        self.document.push(b"]");
+        self.document.literal().into_bytes()
+    }
 }
 
 /// A SELECT of the rows of a fetch, or of none.
 pub fn arrived(columns: &[&Column], fetch: Option<usize>) -> Text {
     let (mut list, mut types, mut zeros) = (Vec::new(), Vec::new(), Vec::new());
-    let (mut bytes, mut binaries) = (Vec::new(), Vec::new());
     for (at, column) in columns.iter().enumerate() {
         let kind = type_of(column);
         types.push(format!("c{at} {kind} PATH '$[{at}]' ERROR ON ERROR"));
-        let value = match column.kind {
-            ColumnKind::Binary | ColumnKind::FixedBinary(_) => {
-                // JSON as a text has no bytes, so they pass through a second table.
-                binaries.push(format!(
-                    "b{at} {} PATH '$[{}]' ERROR ON ERROR",
-                    column.definition,
-                    bytes.len()
-                ));
-                bytes.push(format!("UNHEX(sent.c{at})"));
-                format!("b{at}")
+        let value = match (column.kind, &column.form) {
+            (ColumnKind::Json, _) => format!("JSON_EXTRACT(c{at}, '$[0]')"),
+            (ColumnKind::Vector, _) => format!("STRING_TO_VECTOR(c{at})"),
+            // It sets the SRID that the value has, and so gives the bytes the type of a geometry.
+            (ColumnKind::Geometry, _) => format!("ST_SRID(UNHEX(c{at}), ST_SRID(UNHEX(c{at})))"),
+            (_, Form::Bytes) => format!("UNHEX(c{at})"),
+            (_, Form::TextFor(charset)) => {
+                collated(&format!("CONVERT(UNHEX(c{at}) USING {charset})"), column)
             }
-            ColumnKind::Json => format!("CAST(c{at} AS JSON)"),
             // A strict session takes 0000-00-00 from no text, but from an EXISTS that is false. That warns, so only rows that need it get one.
             _ if is_date(column) => {
                 let place = zeros.len();
@@ -86,21 +170,12 @@ pub fn arrived(columns: &[&Column], fetch: Option<usize>) -> Text {
             zeros.join(", ")
         ));
     }
-    let mut text = Text::from(format!(
-        "(SELECT {} FROM JSON_TABLE(_utf8mb4 x'5B",
-        list.join(", ")
-    ));
-    if let Some(fetch) = fetch {
-        text.push_hole(fetch);
+    let mut text = Text::from(format!("(SELECT {} FROM JSON_TABLE(", list.join(", ")));
+    match fetch {
+        Some(fetch) => text.push_hole(fetch),
+        None => text.push(NO_ROWS),
     }
-    text.push(format!("5D', '$[*]' COLUMNS ({})) AS sent", types.join(", ")).as_bytes());
-    if !bytes.is_empty() {
-        let (bytes, types) = (bytes.join(", "), binaries.join(", "));
-        text.push(
-            format!(", JSON_TABLE(JSON_ARRAY({bytes}), '$' COLUMNS ({types})) AS bytes").as_bytes(),
-        );
-    }
-    text.push(b")");
+    text.push(format!(", '$[*]' COLUMNS ({})) AS sent)", types.join(", ")).as_bytes());
     text
 }
 
@@ -111,14 +186,19 @@ fn type_of(column: &Column) -> String {
         Some(length @ ..VARCHAR_MAX) => format!("varchar({length})"),
         _ => "longtext".to_owned(),
     };
-    match column.kind {
-        ColumnKind::Integer { min: 0, .. } => format!("{} unsigned", before(&['(', ' '])),
-        ColumnKind::Integer { .. } => before(&['(', ' ']).to_owned(),
-        ColumnKind::Binary | ColumnKind::FixedBinary(_) => {
-            text(column.size(0).map(|it| it * 2)) + " CHARSET ascii"
-        }
-        ColumnKind::Json => "longtext CHARSET utf8mb4".to_owned(),
-        ColumnKind::Named => collated(&text(Some(column.definition.len())), column),
+    let characters = match column.kind {
+        // Members that the information schema shows as `?` have one character, too.
+        ColumnKind::Named => Some(column.definition.len()),
+        ColumnKind::Vector => None,
+        _ => column.size(0),
+    };
+    let digits = |per_character| text(characters.map(|it| it * per_character)) + " CHARSET ascii";
+    match (column.kind, &column.form) {
+        (ColumnKind::Integer { min: 0, .. }, _) => format!("{} unsigned", before(&['(', ' '])),
+        (ColumnKind::Integer { .. }, _) => before(&['(', ' ']).to_owned(),
+        (_, Form::Bytes) => digits(2),
+        (_, Form::TextFor(_)) => digits(2 * CHARACTER_LENGTH_MAX),
+        (ColumnKind::Named, _) => collated(&text(characters), column),
         _ => collated(before(&[' ']), column),
     }
 }

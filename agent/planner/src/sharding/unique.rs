@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use super::literal::hex;
+use super::column::catalog_query;
 use super::places::Used;
 use super::{Question, Refusal, Statement};
+use crate::value::hex;
 
 const PRIMARY: &str = "PRIMARY";
 
@@ -30,12 +31,13 @@ impl Keys {
     /// Asks a server for them: rows of two texts, for [`Keys::of_rows`].
     pub fn query(schema: &str, table: &[u8]) -> String {
         let (schema, table) = (hex(schema.as_bytes()), hex(table));
-        format!(
-            "SELECT index_name, IF(sub_part IS NULL, COALESCE(column_name, ''), '') FROM information_schema.statistics \
+        let from = format!(
+            "(SELECT index_name, IF(sub_part IS NULL, COALESCE(column_name, ''), '') FROM information_schema.statistics \
              WHERE table_schema = 0x{schema} AND table_name = 0x{table} AND non_unique = 0 \
              UNION ALL SELECT '', '' FROM information_schema.key_column_usage \
-             WHERE referenced_table_schema = 0x{schema} AND referenced_table_name = 0x{table}"
-        )
+             WHERE referenced_table_schema = 0x{schema} AND referenced_table_name = 0x{table}) AS parts (name, part)"
+        );
+        catalog_query(&["name", "part"], &from)
     }
 
     /// Reads pairs of a key's name and one of its columns. A pair without a name is a foreign key that refers to the table.

@@ -2,8 +2,9 @@
 
 use super::refusal::construct;
 use super::splice::quoted;
-use super::{Keyspace, Part, Refusal, Route, Statement, Written, literal};
+use super::{Keyspace, Part, Refusal, Route, Statement};
 use crate::syntax::names::Source;
+use crate::value::Value;
 use crate::vindex::Vindex;
 use crate::vitess::{ShardRange, VindexQuery};
 
@@ -51,7 +52,11 @@ fn answer(
     let select = |row: &Vec<Option<Vec<u8>>>| {
         let items = row.iter().zip(&found.columns).map(|(value, name)| {
             [
-                literal(Written::Bytes, value.as_deref()),
+                value
+                    .as_deref()
+                    .map_or(Value::Null, Value::Bytes)
+                    .literal()
+                    .into_bytes(),
                 quoted(name.as_bytes()),
             ]
             .join(&b" AS "[..])

@@ -109,8 +109,8 @@ fn describe(sql: &str, given: &[&str]) -> String {
             return shown + &show(&plan);
         };
         shown += &match question {
-            Question::Rows(sql) => format!("? {}\n", String::from_utf8_lossy(sql)),
-            Question::Lookup(sql) => format!("? ahead: {}\n", String::from_utf8_lossy(sql)),
+            Question::Rows(it) => format!("? {}\n", String::from_utf8_lossy(&it.sql)),
+            Question::Lookup(it) => format!("? ahead: {}\n", String::from_utf8_lossy(&it.sql)),
             Question::Numbers {
                 keyspace,
                 sequence,

@@ -81,7 +81,7 @@ fn route(sql: &[u8], plan: &Plan, sets: &dyn Fn(usize) -> String) -> Operator {
                 Question::Columns { table, .. } => ("ColumnsFirst", table),
                 Question::Keys { table, .. } => ("KeysFirst", table),
                 Question::Numbers { sequence, .. } => ("NumbersFirst", sequence),
-                Question::Rows(query) | Question::Lookup(query) => ("RowsFirst", query),
+                Question::Rows(query) | Question::Lookup(query) => ("RowsFirst", &query.sql),
             };
             asking(operator_type, asked)
         }

@@ -157,10 +157,7 @@ fn a_plan_names_servers_schemas_and_texts() {
         let text = rows.rows[0][0].clone().unwrap_or_default();
         serde_json::from_slice::<serde_json::Value>(&text).unwrap()
     };
-    let fetch = Fetch {
-        table: "customer".to_owned(),
-        part: part(1, "shop$80_", "SELECT 2"),
-    };
+    let fetch = Fetch::new(b"customer", &[], part(1, "shop$80_", "SELECT 2"));
     let expected = serde_json::json!({
         "OperatorType": "OneServer", "ReplicaSet": "set0", "Schema": "shop$_80",
         "Query": "SELECT * FROM (SELECT 1 /* and rows of customer */) c",

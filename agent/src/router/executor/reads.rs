@@ -138,7 +138,7 @@ pub async fn has_own_writes(
 
 async fn ask(connection: &mut Connection, written: &Written, wait: Duration) -> Result<bool, ()> {
     let sql = format!(
-        "SELECT WAIT_FOR_EXECUTED_GTID_SET('{}', {:.3})",
+        "SELECT WAIT_FOR_EXECUTED_GTID_SET('{}', {:.3}) LIMIT 1",
         written.text(),
         wait.as_secs_f64()
     );

@@ -13,7 +13,7 @@ use crate::router::pool::connection::CONNECT_TIME_MAX;
 use crate::router::state::Xa;
 
 /// With a limit of its own, because the session's `sql_select_limit` may be 0.
-const IS_CLOSED: &[u8] = b"SELECT 1 FROM DUAL WHERE @@global.read_only LIMIT 1";
+pub const IS_CLOSED: &[u8] = b"SELECT 1 FROM DUAL WHERE @@global.read_only LIMIT 1";
 
 impl Parts<'_, '_> {
     /// Within its XA transaction a session has asked before.

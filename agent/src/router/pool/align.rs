@@ -22,6 +22,9 @@ const ALIGN_TIME_MAX: Duration = Duration::from_secs(3);
 /// Where a connection goes that shall have no schema and cannot be without one again: no name stands for a table of users there.
 const NEUTRAL_SCHEMA: &str = "information_schema";
 
+/// Asked under the settings of the session before, whose `sql_select_limit` may be 0.
+const LAST_INSERT_ID: &[u8] = b"SELECT CAST(LAST_INSERT_ID() AS BINARY) LIMIT 1";
+
 /// The state that a session expects.
 #[derive(Debug, Clone, Copy)]
 pub struct Wanted<'a> {
@@ -89,11 +92,7 @@ pub async fn align(connection: &mut Connection, wanted: Wanted<'_>) -> Result<()
     let passes_on = !is_own && connection.insert_id.is_newest();
     let foreign_insert_id = passes_on.then(|| connection.insert_id.clone());
     if passes_on {
-        batch.add(
-            CommandByte::QUERY,
-            b"SELECT LAST_INSERT_ID()",
-            Answer::Results,
-        );
+        batch.add(CommandByte::QUERY, LAST_INSERT_ID, Answer::Results);
     }
     let covered = connection
         .settings

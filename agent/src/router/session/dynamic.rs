@@ -101,7 +101,9 @@ impl Session {
 
 /// The value; empty for NULL, and where the server refuses to say it, as it then refuses to prepare it.
 async fn ask(connection: &mut Connection, name: &[u8]) -> Option<Vec<u8>> {
-    let payload = encode_query(&[b"SELECT ", name].concat(), connection.capabilities);
+    // The session's `sql_select_limit` may be 0, and its `character_set_results` one that no statement is written in.
+    let sql = [b"SELECT CAST(", name, b" AS BINARY) LIMIT 1"].concat();
+    let payload = encode_query(&sql, connection.capabilities);
     let mut commands = std::mem::take(&mut connection.outstanding);
     put_packet(&mut commands, 0, &payload);
     let answers = connection.exchange(&commands, &[Answer::Results]).await;

@@ -71,7 +71,7 @@ pub(super) struct Sum {
 
 impl Session {
     /// The text of a part, with the rows that were fetched for it.
-    pub(super) fn text(&self, part: &Part, rows: &[Vec<Vec<u8>>]) -> Result<Text, RouterError> {
+    pub(super) fn text(&self, part: &Part, rows: &[Vec<u8>]) -> Result<Text, RouterError> {
         Ok(Text {
             target: Some(self.worker.shards.home(part.set, &part.schema)?),
             sql: part.sql(rows),
@@ -82,7 +82,7 @@ impl Session {
     pub(super) fn step(
         &self,
         step: &vt_planner::sharding::Step,
-        rows: &[Vec<Vec<u8>>],
+        rows: &[Vec<u8>],
     ) -> Result<Step, RouterError> {
         Ok(Step {
             what: match &step.what {
@@ -98,6 +98,11 @@ impl Session {
     }
 
     pub(super) fn request_for(&self, text: &Text) -> Result<Request, RouterError> {
+        // A server ends the connection for such a packet, which would look like the loss of a primary.
+        let limit = self.shared.packet_length_max;
+        if text.sql.len() >= limit {
+            return Err(RouterError::ShardStatementTooLong(limit));
+        }
         let mut request = request(&text.sql, &self.state)?;
         request.target.clone_from(&text.target);
         request.names.clone_from(&self.legs.names);

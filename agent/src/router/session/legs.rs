@@ -1,5 +1,5 @@
 //! A session at several replica sets: one connection and one transaction at each. The first of them is the session's own state. The others
-//! follow it, and their transactions end with its own: committed one after the other, in the order in which they were begun.
+//! follow it, and their transactions end with its own; see `commit`.
 
 use std::rc::Rc;
 
@@ -20,7 +20,7 @@ use crate::router::executor::{
 use crate::router::metrics::QueryKind;
 use crate::router::renamed::packets;
 use crate::router::shards::{Names, Origins};
-use crate::router::state::{Broken, State, TransactionEnd, Xa};
+use crate::router::state::{Broken, State, Xa};
 use vt_planner::Traits;
 use vt_planner::sharding::Leftovers;
 
@@ -229,116 +229,6 @@ impl Session {
         if self.legs.is_empty() {
             self.legs.last = None;
         }
-    }
-
-    /// Carries out what ends a transaction that is open at several replica sets: here first, then at the others. The client hears of it when
-    /// all are done.
-    pub(super) async fn end_on_legs(
-        &mut self,
-        mut request: Request,
-        sequence: u8,
-    ) -> Result<(), End> {
-        let rolls_back = matches!(
-            request.ends_transaction,
-            Some(TransactionEnd::Rollback | TransactionEnd::RollbackAndChain)
-        );
-        if !rolls_back && let Err(error) = self.commit_ahead().await {
-            return self.reply_error(&error, sequence).await;
-        }
-        let mut answer = Vec::new();
-        let first = self.first_name();
-        self.legs.last = None;
-        // The others stay out of it until it is known how this one went.
-        let others = std::mem::take(&mut self.legs.others);
-        let result = self
-            .run(
-                &mut request,
-                QueryKind::transaction,
-                Goal::Kept(&mut answer),
-            )
-            .await;
-        self.legs.others = others;
-        let summary = match result {
-            Ok(summary) => summary,
-            Err(Failure::Answer(RouterError::TransactionLost { .. })) if rolls_back => {
-                self.release_legs();
-                return self.reply_ok(sequence).await;
-            }
-            Err(failure) => {
-                self.release_legs();
-                return self.answer_failure(failure, sequence).await;
-            }
-        };
-        let fails_first = summary.error.is_some()
-            && request.ends_transaction.is_some()
-            && !request.traits.intersects(Traits::IMPLICIT_COMMIT);
-        // SET autocommit commits only when it switches autocommit on.
-        let goes_on = request.ends_transaction.is_none()
-            && !request.traits.intersects(Traits::IMPLICIT_COMMIT)
-            && self.state.is_in_transaction();
-        if rolls_back || fails_first {
-            self.release_legs();
-        } else if !goes_on {
-            if let Err(error) = self.commit_legs(first).await {
-                return self.reply_error(&error, sequence).await;
-            }
-            if summary.error.is_none() && summary.warnings == 0 {
-                self.tidy_lookups().await;
-            }
-        }
-        Ok(self.write(&answer).await?)
-    }
-
-    /// The replica set where the open transaction began.
-    pub(super) fn first_name(&self) -> String {
-        let lease = self.state.lease.as_ref();
-        lease.map_or_else(
-            || "the first".to_owned(),
-            |it| it.place.replica_set.to_string(),
-        )
-    }
-
-    /// Commits everywhere, without a word to the client.
-    pub(super) async fn commit_all(&mut self) -> Result<(), Failure> {
-        self.commit_ahead().await?;
-        let first = self.first_name();
-        if let Err(failure) = self.control("COMMIT").await {
-            self.release_legs();
-            return Err(failure);
-        }
-        Ok(self.commit_legs(first).await?)
-    }
-
-    /// Commits what is open at the other replica sets, when the first has committed.
-    async fn commit_legs(&mut self, first: String) -> Result<(), RouterError> {
-        let mut committed = vec![first];
-        let mut failed = None;
-        for mut leg in std::mem::take(&mut self.legs.others) {
-            if failed.is_some() || !leg.state.is_in_transaction() {
-                settle::release(&self.worker, &mut leg.state);
-                continue;
-            }
-            let mut answer = Vec::new();
-            self.stop_interrupts();
-            match control(&self.worker, &mut leg.state, b"COMMIT", &mut answer).await {
-                Ok(()) => committed.push(leg.replica_set.to_string()),
-                Err(reason) => failed = Some(format!("{} ({reason})", leg.replica_set)),
-            }
-        }
-        self.legs.last = None;
-        let Some(failed) = failed else {
-            return Ok(());
-        };
-        tracing::warn!(
-            user = %self.state.user,
-            ?committed,
-            %failed,
-            "a transaction over several replica sets is committed in part"
-        );
-        Err(RouterError::PartlyCommitted {
-            committed: committed.join(", "),
-            failed,
-        })
     }
 
     /// Savepoints are set, released and gone back to everywhere.

@@ -29,17 +29,20 @@ struct Merge<'a> {
     columns: usize,
     last_key: Vec<u8>,
     rows: u64,
+    /// Later rows are dropped.
+    rows_max: u64,
     /// Of the next packet to the client.
     sequence: u8,
     out: Vec<u8>,
 }
 
 impl Session {
-    /// Sends the client the rows of all requests.
+    /// Sends the client the rows of all requests, `rows_max` at most.
     pub(super) async fn answer_rows(
         &mut self,
         requests: Vec<Request>,
         order: Option<&Merged>,
+        rows_max: u64,
         sequence: u8,
     ) -> Result<(), End> {
         let mut merge = Merge {
@@ -50,6 +53,7 @@ impl Session {
             columns: 0,
             last_key: Vec::new(),
             rows: 0,
+            rows_max,
             sequence,
             out: Vec::new(),
         };
@@ -99,8 +103,7 @@ impl Merge<'_> {
         }
         let Some(order) = self.order else {
             for row in all.iter_mut().flat_map(|it| it.rows.drain(..)) {
-                self.rows += 1;
-                self.put(&row);
+                self.put_row(&row);
             }
             return Ok(());
         };
@@ -120,8 +123,7 @@ impl Merge<'_> {
             }
             key(&row).clone_into(&mut self.last_key);
             let row = self.without_key(row)?;
-            self.rows += 1;
-            self.put(&row);
+            self.put_row(&row);
         }
         Ok(())
     }
@@ -165,6 +167,13 @@ impl Merge<'_> {
             row.remove(lead);
         }
         Ok(row)
+    }
+
+    fn put_row(&mut self, row: &[u8]) {
+        if self.rows < self.rows_max {
+            self.rows += 1;
+            self.put(row);
+        }
     }
 
     fn put(&mut self, payload: &[u8]) {

@@ -1,7 +1,10 @@
 //! What a plan has to know first: columns, keys, numbers of sequences, and rows that servers have.
 
-use vt_planner::sharding::{Answer, Column, Fetch, Keys, Plan, Question, Refusal, Route, route};
-use vt_wire::Reader;
+use vt_planner::sharding::{
+    Answer, Column, Fetch, Keys, Plan, Query, Question, Reading, Refusal, ResultColumn, Route,
+    route,
+};
+use vt_wire::result_set::parse_row;
 
 use super::Session;
 use super::gather::Text;
@@ -10,11 +13,10 @@ use super::together::fill;
 use crate::router::error::RouterError;
 use crate::router::executor::Failure;
 use crate::router::executor::sink::KEPT_LENGTH_MAX;
-use crate::router::literal::field;
 use crate::router::shards::Seen;
 
 /// Questions that one statement may have: most of them are for the columns of its tables.
-pub(super) const QUESTIONS_MAX: usize = 256;
+pub(super) const QUESTIONS_MAX: usize = 1_024;
 
 impl Session {
     /// Plans until everything is known that the plan needs.
@@ -81,9 +83,9 @@ impl Session {
         Err(RouterError::OverShards(refusal).into())
     }
 
-    /// The rows of a query as a client might send it, as literals.
-    async fn literal_rows(&mut self, query: &[u8]) -> Result<Vec<Vec<Vec<u8>>>, Failure> {
-        let texts = match self.plan_own(query).await? {
+    /// The rows of a query, as literals.
+    async fn literal_rows(&mut self, query: &Query) -> Result<Vec<Vec<Vec<u8>>>, Failure> {
+        let texts = match self.plan_own(&query.sql).await? {
             Sharded::One(text) => vec![text],
             Sharded::Rows(texts, None) => texts,
             Sharded::Rows(..) => {
@@ -93,21 +95,40 @@ impl Session {
         };
         let mut all = Vec::new();
         for text in texts {
-            all.extend(self.literals(&text).await?);
+            let reading = match query.reading() {
+                Some(reading) => reading,
+                None => self.describe(query, &text).await?,
+            };
+            let sql = reading.select(&text.sql);
+            for row in self.result_of(&Text { sql, ..text }).await?.rows {
+                all.push(reading.literals(&row).map_err(RouterError::OverShards)?);
+            }
         }
         Ok(all)
     }
 
-    async fn literals(&mut self, text: &Text) -> Result<Vec<Vec<Vec<u8>>>, Failure> {
-        let result = self.result_of(text).await?;
-        let charset = self.state.charset();
-        let row = |row: &Vec<Option<Vec<u8>>>| {
-            let fields = result.columns.iter().zip(row);
-            let fields = fields.map(|(column, value)| field(column, value.as_deref(), &charset));
-            fields.collect::<Result<Vec<_>, _>>()
+    /// Asks a server for the types of what a query computes.
+    async fn describe<'a>(
+        &mut self,
+        query: &'a Query,
+        text: &Text,
+    ) -> Result<Reading<'a>, Failure> {
+        if self.state.has_setting(b"resultset_metadata", b"NONE") {
+            let what = "a statement that copies computed values between shards, with resultset_metadata = NONE; set it to FULL";
+            return Err(RouterError::OverShards(Refusal::Construct(what.to_owned())).into());
+        }
+        let description = Text {
+            target: text.target.clone(),
+            sql: Query::description(&text.sql),
         };
-        let rows: Result<_, _> = result.rows.iter().map(row).collect();
-        Ok(rows.map_err(RouterError::OverShards)?)
+        let columns = self.result_of(&description).await?.columns;
+        let columns = columns.iter().map(|it| ResultColumn {
+            kind: it.kind,
+            is_binary: it.is_binary,
+            has_members: it.has_members,
+        });
+        let columns: Vec<_> = columns.collect();
+        Ok(query.described(&columns).map_err(RouterError::OverShards)?)
     }
 
     /// A question about tables' definitions, which all shards have alike. `sql` makes it for a shard's schema.
@@ -136,7 +157,9 @@ impl Session {
     ) -> Result<(), Failure> {
         let text = self.for_any_shard(seen, keyspace, |schema| Column::query(schema, table))?;
         let result = self.result_of(&text).await?;
-        let columns = result.rows.into_iter().filter_map(Column::of_row).collect();
+        let columns: Vec<_> = result.rows.into_iter().filter_map(Column::of_row).collect();
+        // A user without rights in the keyspace sees no columns.
+        seen.is_private |= columns.is_empty() || self.hides_columns();
         self.worker
             .shards
             .learn_columns(seen, keyspace, table, columns);
@@ -160,8 +183,15 @@ impl Session {
             Some((row.next()?, row.next()?))
         };
         let keys = Keys::of_rows(rows.into_iter().filter_map(pair));
+        seen.is_private |= keys.unique.is_empty() || self.hides_columns();
         self.worker.shards.learn_keys(seen, keyspace, table, keys);
         Ok(())
+    }
+
+    /// No query can overrule this setting.
+    fn hides_columns(&self) -> bool {
+        let name = b"show_gipk_in_create_table_and_information_schema";
+        self.state.has_setting(name, b"OFF")
     }
 
     /// Reads what servers have for another, at all of them at once.
@@ -169,7 +199,7 @@ impl Session {
         &mut self,
         seen: &Seen,
         fetches: &[Fetch],
-    ) -> Result<Vec<Vec<Vec<u8>>>, Failure> {
+    ) -> Result<Vec<Vec<u8>>, Failure> {
         if fetches.is_empty() {
             return Ok(Vec::new());
         }
@@ -178,30 +208,26 @@ impl Session {
             .map(|it| self.request_for(&self.text(&it.part, &[])?));
         let requests = requests.collect::<Result<_, _>>()?;
         let read = self.read_together(requests, async |mut streams, client| {
-            let mut all = vec![(Vec::new(), 0); fetches.len()];
+            let mut all: Vec<_> = fetches.iter().map(|it| (it.shipment(), 0)).collect();
             while !streams.is_over() {
                 fill(&mut streams, client).await?;
-                for ((stream, fetch), (rows, length)) in
+                for ((stream, fetch), (shipment, length)) in
                     streams.all.iter_mut().zip(fetches).zip(&mut all)
                 {
                     for row in stream.rows.drain(..) {
                         *length += row.len();
-                        // NULL: a server found the row longer than its max_allowed_packet.
-                        let text = Reader::new(&row)
-                            .lenenc_bytes()
-                            .ok()
-                            .filter(|_| *length <= KEPT_LENGTH_MAX);
-                        rows.push(
-                            text.ok_or(RouterError::AnswerTooLong(KEPT_LENGTH_MAX))?
-                                .to_vec(),
-                        );
+                        if *length > KEPT_LENGTH_MAX {
+                            return Err(RouterError::AnswerTooLong(KEPT_LENGTH_MAX).into());
+                        }
+                        let row = parse_row(&row, fetch.width()).map_err(RouterError::from)?;
+                        shipment.add(&row).map_err(RouterError::OverShards)?;
                     }
                     fetch
-                        .check_against(rows.len(), seen.rows_shipped_max)
+                        .check_against(shipment.rows(), seen.rows_shipped_max)
                         .map_err(RouterError::OverShards)?;
                 }
             }
-            Ok(all.into_iter().map(|(rows, _)| rows).collect())
+            Ok(all.into_iter().map(|(it, _)| it.into_sql()).collect())
         });
         Ok(Box::pin(read).await?.0)
     }

@@ -8,7 +8,6 @@ use super::analysis::{Analysis, analyse};
 use super::dynamic::{self, Source};
 use super::sharded::is_query;
 use crate::router::error::RouterError;
-use crate::router::literal::hex;
 use crate::router::state::{Database, Role, SYSTEM_SCHEMAS, Sight};
 use crate::router::users::Needs;
 
@@ -59,7 +58,7 @@ impl Session {
             || (is_system(state.database_name()) && analysis.needs != Needs::NONE);
         let user = |host: &str| {
             let name = format!("{}@{host}", state.user);
-            String::from_utf8(hex("_utf8mb4 x'", name.as_bytes())).ok()
+            Some(vt_planner::value::string("utf8mb4", name.as_bytes()))
         };
         let text = with_facts(sql, &state.lex, state.modes(), |fact| match fact {
             Fact::ConnectionId | Fact::User | Fact::CurrentUser if reads_server => None,

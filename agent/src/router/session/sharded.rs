@@ -185,8 +185,18 @@ impl Session {
             }
             Ok(Sharded::One(text)) => return Ok(Some(text)),
             Ok(Sharded::Rows(texts, order)) => {
+                // A query that is split has no LIMIT, and each server applies `sql_select_limit` to its own rows alone.
+                let is_split = texts.len() > 1 && seen.chosen.is_none();
+                let rows_max = if is_split {
+                    self.state.select_limit()
+                } else {
+                    u64::MAX
+                };
                 match texts.iter().map(|it| request(self, it)).collect() {
-                    Ok(requests) => self.answer_rows(requests, order.as_deref(), sequence).await,
+                    Ok(requests) => {
+                        self.answer_rows(requests, order.as_deref(), rows_max, sequence)
+                            .await
+                    }
                     Err(error) => self.reply_error(&error, sequence).await,
                 }
             }

@@ -1,6 +1,6 @@
 //! The statements that make a table of a case, with the same rows whole and in shards, and with what its lookup vindexes need.
 
-use vt_planner::sharding::{Written, literal};
+use vt_planner::value::string;
 use vt_planner::vindex::{Destination, KeyspaceId, Params, Value, Vindex};
 use vt_planner::vschema::{CompiledTable, TableKind};
 
@@ -204,9 +204,7 @@ impl<'a> Maker<'a> {
     pub fn lookups(&self, has_rows: bool) -> Vec<String> {
         let mut all = Vec::new();
         let written = |value: Option<Value<'_>>| match value {
-            Some(Value::Bytes(it)) => {
-                String::from_utf8_lossy(&literal(Written::Bytes, Some(it))).into_owned()
-            }
+            Some(Value::Bytes(it)) => string("binary", it),
             Some(Value::Signed(it)) => it.to_string(),
             Some(Value::Unsigned(it)) => it.to_string(),
             _ => "NULL".to_owned(),

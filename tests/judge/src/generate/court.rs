@@ -2,15 +2,16 @@
 
 use anyhow::{Context, Result, ensure};
 use mysql_async::prelude::Queryable;
-use mysql_async::{Conn, Opts, OptsBuilder};
+use mysql_async::{Conn, Opts, OptsBuilder, Row, Value};
 use vt_planner::vschema;
 
+use super::dice::Dice;
 use super::expression::Writer;
-use super::reason;
 use super::tables::{self, Table};
+use super::{prepared, reason};
 use crate::carry::Carrier;
 use crate::doubt::{Doubt, Judgement, by_chance, by_index, has_order};
-use crate::outcome::{Difference, Outcome, run};
+use crate::outcome::{Difference, Outcome, run_with};
 use crate::report::Report;
 use crate::server::Server;
 use crate::shrink::smaller;
@@ -21,6 +22,24 @@ const UNSHARDED: &str = "office";
 /// Tries to make a wrong statement smaller.
 const TRIES: usize = 150;
 
+/// What both sessions set now and then. Each line takes back the one before.
+const SESSIONS: [&str; 4] = [
+    "SET time_zone = '+00:00', sql_mode = DEFAULT, div_precision_increment = DEFAULT",
+    "SET time_zone = '+05:30', sql_mode = DEFAULT, div_precision_increment = 9",
+    "SET time_zone = '-11:00', sql_mode = 'ONLY_FULL_GROUP_BY', div_precision_increment = DEFAULT",
+    "SET time_zone = '+00:00', sql_mode = 'TRADITIONAL,ONLY_FULL_GROUP_BY,NO_UNSIGNED_SUBTRACTION', div_precision_increment = 1",
+];
+/// These change what a query shows, and must not change what a write does.
+const RESULTS: [&str; 6] = [
+    RESULTS_AS_USUAL,
+    "SET character_set_results = NULL",
+    "SET character_set_results = binary",
+    "SET character_set_results = latin1, sql_select_limit = 1",
+    "SET character_set_results = utf8mb3",
+    "SET sql_select_limit = 0",
+];
+const RESULTS_AS_USUAL: &str = "SET character_set_results = utf8mb4, sql_select_limit = DEFAULT";
+
 /// Who answers over shards.
 enum Side {
     Carrier(Box<Carrier>),
@@ -28,10 +47,10 @@ enum Side {
 }
 
 impl Side {
-    async fn run(&mut self, sql: &str) -> Result<Outcome> {
+    async fn run(&mut self, sql: &str, values: &[Value]) -> Result<Outcome> {
         match self {
             Side::Carrier(it) => it.carry(sql.as_bytes()).await,
-            Side::Router(it) => run(it, sql.as_bytes()).await,
+            Side::Router(it) => run_with(it, sql.as_bytes(), values).await,
         }
     }
 
@@ -56,6 +75,8 @@ pub struct Court {
     side: Side,
     doubt: Doubt,
     origin: String,
+    /// What both sessions have set.
+    session: &'static str,
     /// One server has lived through the present statement.
     is_harmless: bool,
 }
@@ -106,6 +127,7 @@ impl Court {
             side,
             doubt,
             origin: String::new(),
+            session: SESSIONS[0],
             is_harmless: false,
         })
     }
@@ -138,12 +160,66 @@ impl Court {
     }
 
     pub async fn next(&mut self, writer: &mut Writer<'_>, report: &mut Report) -> Result<()> {
+        if writer.dice.chance(3) {
+            let setting = writer.dice.word(&SESSIONS);
+            self.control(setting).await?;
+            self.doubt.set(setting).await?;
+            self.session = setting;
+        }
+        // Only a router takes parameters.
+        if matches!(self.side, Side::Router(_)) && writer.dice.chance(15) {
+            return self.prepared(writer, report).await;
+        }
         if !writer.dice.chance(20) {
             return self.read(&writer.statement(), report).await;
         }
         let (sql, table) = writer.change();
+        self.write(&sql, &[], table, &mut writer.dice, report).await
+    }
+
+    async fn prepared(&mut self, writer: &mut Writer<'_>, report: &mut Report) -> Result<()> {
+        let table = writer.dice.pick(writer.tables);
+        let all = self.whole.prep(prepared::all_rows(table)).await?;
+        let rows: Vec<Row> = self.whole.exec(&all, ()).await?;
+        self.whole.close(all).await?;
+        let rows: Vec<_> = rows.into_iter().map(Row::unwrap).collect();
+        if rows.is_empty() {
+            return self.read(&prepared::all_rows(table), report).await;
+        }
+        let bound = prepared::bound(table, &rows, &mut writer.dice);
+        let (sql, values) = (&bound.sql, &bound.values);
+        if bound.is_change {
+            return self
+                .write(sql, values, table.name, &mut writer.dice, report)
+                .await;
+        }
+        if let Some((expected, found)) = self.counted(sql, values, report).await?
+            && expected.difference(&found).is_some()
+        {
+            match by_chance(&expected, &found) {
+                Some(reason) => report.add_open(&reason, sql),
+                None => self.tell(
+                    &format!("{sql} {values:?}"),
+                    &expected.beside(&found),
+                    report,
+                ),
+            }
+        }
+        Ok(())
+    }
+
+    /// It stays if both sides have done the same.
+    async fn write(
+        &mut self,
+        sql: &str,
+        values: &[Value],
+        table: &str,
+        dice: &mut Dice,
+        report: &mut Report,
+    ) -> Result<()> {
         self.control("BEGIN").await?;
-        let is_same = self.change(&sql, table, report).await?;
+        self.control(dice.word(&RESULTS)).await?;
+        let is_same = self.change(sql, values, table, report).await?;
         self.control(if is_same { "COMMIT" } else { "ROLLBACK" })
             .await
     }
@@ -163,19 +239,24 @@ impl Court {
     }
 
     async fn both(&mut self, sql: &str) -> Result<(Outcome, Outcome)> {
+        self.both_with(sql, &[]).await
+    }
+
+    async fn both_with(&mut self, sql: &str, values: &[Value]) -> Result<(Outcome, Outcome)> {
         self.is_harmless = false;
-        let expected = run(&mut self.whole, sql.as_bytes()).await?;
+        let expected = run_with(&mut self.whole, sql.as_bytes(), values).await?;
         self.is_harmless = true;
-        Ok((expected, self.side.run(sql).await?))
+        Ok((expected, self.side.run(sql, values).await?))
     }
 
     /// Both answers, counted. None: it is refused.
     async fn counted(
         &mut self,
         sql: &str,
+        values: &[Value],
         report: &mut Report,
     ) -> Result<Option<(Outcome, Outcome)>> {
-        let (expected, found) = self.both(sql).await?;
+        let (expected, found) = self.both_with(sql, values).await?;
         if let Some(message) = refusal(&expected, &found) {
             report.add_refused(&reason(message), sql);
             return Ok(None);
@@ -189,7 +270,7 @@ impl Court {
     }
 
     async fn read(&mut self, sql: &str, report: &mut Report) -> Result<()> {
-        let Some((expected, found)) = self.counted(sql, report).await? else {
+        let Some((expected, found)) = self.counted(sql, &[], report).await? else {
             return Ok(());
         };
         match self.judge(sql, &expected, &found).await? {
@@ -259,12 +340,23 @@ impl Court {
 
     fn tell(&self, sql: &str, details: &str, report: &mut Report) {
         report.wrong += 1;
-        println!("WRONG ({})\n{sql}\n{details}", self.origin);
+        println!(
+            "WRONG ({})\n{}\n{sql}\n{details}",
+            self.origin, self.session
+        );
     }
 
     /// Whether the table has the same rows afterwards.
-    async fn change(&mut self, sql: &str, table: &str, report: &mut Report) -> Result<bool> {
-        let Some((expected, found)) = self.counted(sql, report).await? else {
+    async fn change(
+        &mut self,
+        sql: &str,
+        values: &[Value],
+        table: &str,
+        report: &mut Report,
+    ) -> Result<bool> {
+        let counted = self.counted(sql, values, report).await?;
+        self.control(RESULTS_AS_USUAL).await?;
+        let Some((expected, found)) = counted else {
             return Ok(false);
         };
         report.changes += 1;
@@ -283,7 +375,7 @@ impl Court {
         {
             Some(reason) => report.add_open(&reason, sql),
             None => self.tell(
-                sql,
+                &format!("{sql} {values:?}"),
                 &(expected.beside(&found) + &whole.beside(&parts) + &sent),
                 report,
             ),

@@ -102,7 +102,7 @@ pub fn lookups() -> impl Iterator<Item = (String, String)> {
     })
 }
 
-const OTHERS: [(&str, Kind); 23] = [
+const OTHERS: [(&str, Kind); 29] = [
     ("is_new", Kind::Boolean),
     ("seen_at", Kind::Timestamp),
     ("note", Kind::Long),
@@ -126,13 +126,23 @@ const OTHERS: [(&str, Kind); 23] = [
     ("state", Kind::Enum),
     ("flags", Kind::Set),
     ("bits", Kind::Bit),
+    ("total", Kind::Medium),
+    ("data", Kind::Blob),
+    ("title", Kind::Wide),
+    ("code", Kind::Cyrillic),
+    ("shape", Kind::Geometry),
+    ("embedding", Kind::Vector),
 ];
 
-pub fn tables(dice: &mut Dice) -> Vec<Table> {
-    FORMS.iter().map(|form| table(form, dice)).collect()
+/// VECTOR came with MySQL 9.
+pub fn tables(dice: &mut Dice, has_vectors: bool) -> Vec<Table> {
+    FORMS
+        .iter()
+        .map(|form| table(form, dice, has_vectors))
+        .collect()
 }
 
-fn table(form: &Form, dice: &mut Dice) -> Table {
+fn table(form: &Form, dice: &mut Dice, has_vectors: bool) -> Table {
     let (name, vindex, keys, others) = *form;
     let mut columns: Vec<Column> = keys
         .iter()
@@ -153,9 +163,7 @@ fn table(form: &Form, dice: &mut Dice) -> Table {
     }
     for _ in 0..dice.between(3, 7) {
         let (name, kind) = *dice.pick(&OTHERS);
-        // A BIT is refused wherever it is read from several shards: most tables do without.
-        let is_new = columns.iter().all(|it| it.name != name);
-        if is_new && (kind != Kind::Bit || dice.chance(15)) {
+        if columns.iter().all(|it| it.name != name) && (has_vectors || kind != Kind::Vector) {
             let is_nullable = dice.chance(75);
             columns.push(Column {
                 name,
@@ -202,7 +210,10 @@ impl Table {
         parts.push(format!("PRIMARY KEY ({})", names(self.primary_count)));
         if let Some(other) = self.columns.get(self.primary_count)
             && self.is_indexed
-            && !matches!(other.kind, Kind::Json | Kind::Long)
+            && !matches!(
+                other.kind,
+                Kind::Json | Kind::Long | Kind::Blob | Kind::Geometry | Kind::Vector
+            )
         {
             parts.push(format!("KEY (`{}`)", other.name));
         }

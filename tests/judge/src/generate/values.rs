@@ -31,6 +31,14 @@ pub enum Kind {
     /// TEXT
     Long,
     FixedBytes,
+    Medium,
+    Blob,
+    /// In UTF-16.
+    Wide,
+    /// In a character set that has bytes without a character.
+    Cyrillic,
+    Geometry,
+    Vector,
 }
 
 /// What can be compared and computed with each other.
@@ -88,12 +96,26 @@ const BYTES: [&str; 11] = [
     "'zz'",
 ];
 
+const DOCUMENTS: [&str; 10] = [
+    "'{\"a\": 1, \"b\": [1, 2]}'",
+    "'[]'",
+    "'1'",
+    "'\"a\"'",
+    "'null'",
+    "'{\"a\": \"x\"}'",
+    "'1.5'",
+    "'true'",
+    "JSON_OBJECT('a', 19.90)",
+    "JSON_ARRAY(DATE'2024-02-29', 0.9999999999999999e0)",
+];
+
 impl Kind {
     pub fn class(self) -> Class {
         match self {
             Kind::Integer
             | Kind::Unsigned
             | Kind::Small
+            | Kind::Medium
             | Kind::Decimal
             | Kind::Double
             | Kind::Float
@@ -101,7 +123,7 @@ impl Kind {
             | Kind::Boolean
             | Kind::Bit => Class::Number,
             Kind::Date | Kind::DateTime | Kind::Timestamp | Kind::Time => Class::Moment,
-            Kind::Json => Class::Json,
+            Kind::Json | Kind::Geometry | Kind::Vector => Class::Json,
             _ => Class::Text,
         }
     }
@@ -131,6 +153,12 @@ impl Kind {
             Kind::Timestamp => "TIMESTAMP(6)",
             Kind::Long => "TEXT",
             Kind::FixedBytes => "BINARY(2)",
+            Kind::Medium => "MEDIUMINT",
+            Kind::Blob => "BLOB",
+            Kind::Wide => "VARCHAR(40) CHARACTER SET utf16",
+            Kind::Cyrillic => "VARCHAR(40) CHARACTER SET cp1251",
+            Kind::Geometry => "GEOMETRY",
+            Kind::Vector => "VECTOR(2)",
         }
     }
 
@@ -139,7 +167,9 @@ impl Kind {
         match self {
             Kind::Integer => &INTEGERS,
             Kind::Unsigned => &UNSIGNED,
-            Kind::Small => &["0", "1", "1", "2", "3", "4", "5", "-1", "32767", "-32768"],
+            Kind::Small | Kind::Medium => {
+                &["0", "1", "1", "2", "3", "4", "5", "-1", "32767", "-32768"]
+            }
             Kind::Decimal => &[
                 "0",
                 "1",
@@ -153,12 +183,22 @@ impl Kind {
             ],
             Kind::Double => &["0", "1", "1.5", "0.1", "-2.25", "1e10", "3"],
             Kind::Float => &["0", "1", "1.5", "0.1", "-2.25", "1e6", "3"],
-            Kind::Text | Kind::Padded | Kind::Long | Kind::Exact => &[
+            Kind::Text | Kind::Padded | Kind::Long | Kind::Exact | Kind::Wide => &[
                 "'a'", "'A'", "'á'", "'b'", "'B'", "'a '", "''", "'1'", "'01'", "'1.0'", "' 1'",
                 "'1abc'", "'abc'", "'ss'", "'ß'", "'日本'", "'x_y'", "'10'", "'it''s'",
             ],
             Kind::Char => &["'a'", "'A'", "'b'", "''", "'1'", "'01'", "'ab'", "'é'"],
-            Kind::Bytes | Kind::FixedBytes => &BYTES,
+            Kind::Cyrillic => &["'a'", "'A'", "''", "'1'", "'мир'", "_cp1251 x'98'"],
+            Kind::Geometry => &[
+                "POINT(1, 2)",
+                "POINT(0.1, -3)",
+                "ST_GeomFromText('LINESTRING(0 0, 1 1)', 4326)",
+            ],
+            Kind::Vector => &[
+                "STRING_TO_VECTOR('[1, 0.1]')",
+                "STRING_TO_VECTOR('[1.2345678]')",
+            ],
+            Kind::Bytes | Kind::FixedBytes | Kind::Blob => &BYTES,
             Kind::Date => &[
                 "'2024-02-29'",
                 "'2024-03-01'",
@@ -182,16 +222,7 @@ impl Kind {
                 "'12:30:00'",
             ],
             Kind::Year => &["2024", "1999", "2000", "1901", "2024"],
-            Kind::Json => &[
-                "'{\"a\": 1, \"b\": [1, 2]}'",
-                "'[]'",
-                "'1'",
-                "'\"a\"'",
-                "'null'",
-                "'{\"a\": \"x\"}'",
-                "'1.5'",
-                "'true'",
-            ],
+            Kind::Json => &DOCUMENTS,
             Kind::Enum => &["'new'", "'old'", "'b'", "'A'", "'1'"],
             Kind::Set => &["''", "'x'", "'x,y'", "'a'", "'a,y'", "'x,y,a'"],
             Kind::Bit => &["0", "1", "b'101'", "31", "2"],

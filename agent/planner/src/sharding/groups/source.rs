@@ -2,8 +2,7 @@
 
 use super::super::places::Used;
 use super::super::read::path;
-use super::super::refusal::Refusal;
-use super::super::ship::{arrived, as_row};
+use super::super::ship::{arrived, select_list};
 use super::super::splice::{Splices, Text, qualified};
 use super::super::{Column, Fetch, Part, Statement, types};
 use super::{Groups, name_of};
@@ -13,16 +12,14 @@ use crate::token::Span;
 
 impl<'a> Groups<'_, 'a> {
     /// What stands behind FROM instead, and nothing in the place of WHERE. None: rows of other servers cannot be written for this one.
-    pub fn source(&self, set: usize) -> Result<Option<Splices>, Refusal> {
+    pub fn source(&self, set: usize) -> Option<Splices> {
         let Statement { tree, .. } = self.statement;
-        let Some(from) = tree.child(self.block.node, |it| it == NodeKind::From) else {
-            return Ok(None);
-        };
+        let from = tree.child(self.block.node, |it| it == NodeKind::From)?;
         let home = &self.home().keyspace.shards;
         let (here, elsewhere): (Vec<usize>, Vec<usize>) =
             self.shards.iter().partition(|it| home[**it].set == set);
         if here.is_empty() || !elsewhere.is_empty() && !self.can_travel() {
-            return Ok(None);
+            return None;
         }
         let partials = self.partials.borrow();
         let untyped = |index| Column::of_type(&format!("p{index}"), "", "");
@@ -39,7 +36,7 @@ impl<'a> Groups<'_, 'a> {
         for set in sets {
             let there = elsewhere.iter().filter(|it| home[**it].set == set);
             let there: Vec<usize> = there.copied().collect();
-            union.unite(&arrived(&columns, Some(self.fetch(set, &there, from)?)));
+            union.unite(&arrived(&columns, Some(self.fetch(set, &there, from))));
         }
         let mut text = types::derived(self.statement, &union, &columns);
         text.push(b" AS `all groups`");
@@ -48,7 +45,7 @@ impl<'a> Groups<'_, 'a> {
         if let Some(filter) = tree.child(self.block.node, |it| it == NodeKind::Where) {
             splices.replace(tree.span(filter), Vec::new());
         }
-        Ok(Some(splices))
+        Some(splices)
     }
 
     /// A table whose rows are in several shards.
@@ -109,7 +106,7 @@ impl<'a> Groups<'_, 'a> {
         arms.collect::<Vec<_>>().join(&b" UNION ALL "[..])
     }
 
-    fn fetch(&self, set: usize, there: &[usize], from: NodeId) -> Result<usize, Refusal> {
+    fn fetch(&self, set: usize, there: &[usize], from: NodeId) -> usize {
         let partials = self.partials.borrow();
         let columns: Vec<_> = partials
             .iter()
@@ -121,7 +118,7 @@ impl<'a> Groups<'_, 'a> {
         );
         let sql = [
             b"SELECT ",
-            &as_row(&columns)?[..],
+            &select_list(&columns)[..],
             b" FROM (",
             &self.arms(there, from),
             limit.as_bytes(),
@@ -129,9 +126,7 @@ impl<'a> Groups<'_, 'a> {
         .concat();
         let home = self.home();
         let schema = home.keyspace.shards[there[0]].schema.clone();
-        Ok(self.statement.fetch(Fetch {
-            table: String::from_utf8_lossy(&home.name).into_owned(),
-            part: Part::new(set, schema, sql),
-        }))
+        let part = Part::new(set, schema, sql);
+        self.statement.fetch(Fetch::new(&home.name, &columns, part))
     }
 }

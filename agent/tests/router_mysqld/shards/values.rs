@@ -1,0 +1,282 @@
+//! Values of every type arrive unchanged, by each way in which a router carries them and whatever the session has set. `VT_SEED` chooses
+//! other random values.
+
+use mysql_async::prelude::Queryable;
+use mysql_async::{Conn, Params, Row, Value};
+use vt_judge::samples::{SESSION, Samples};
+
+use super::{Bed, number, run};
+
+const SETTINGS: [&str; 10] = [
+    "SET NAMES utf8mb4",
+    "SET NAMES utf8mb3",
+    "SET NAMES latin1",
+    "SET NAMES gbk, sql_mode = 'NO_BACKSLASH_ESCAPES,ANSI'",
+    "SET character_set_results = NULL, time_zone = '+05:30'",
+    "SET character_set_results = binary",
+    "SET character_set_results = utf16, character_set_connection = latin1",
+    "SET sql_select_limit = 2, sql_safe_updates = 0, max_join_size = 1000000",
+    "SET sql_select_limit = 0, group_concat_max_len = 4, div_precision_increment = 0",
+    "SET sql_mode = 'TRADITIONAL,PAD_CHAR_TO_FULL_LENGTH,HIGH_NOT_PRECEDENCE', sql_auto_is_null = 1",
+];
+
+async fn sessions(bed: &Bed, setting: &str) -> [Conn; 2] {
+    let mut both = [
+        Conn::new(bed.router.options("spread")).await.unwrap(),
+        bed.router.connect().await,
+    ];
+    for session in &mut both {
+        run(session, setting).await;
+    }
+    both
+}
+
+/// Tells the first value that differs.
+fn assert_same(what: &str, found: &[Vec<Value>], expected: &[Vec<Value>]) {
+    assert_eq!(found.len(), expected.len(), "rows of {what}");
+    for (found, expected) in found.iter().zip(expected) {
+        for (at, (one, other)) in found.iter().zip(expected).enumerate() {
+            let [one, other] = [one, other].map(|it| it.as_sql(true));
+            assert!(
+                one == other,
+                "{what}: row {:?}, value {at}: {one:.600} and not {other:.600}",
+                expected[0]
+            );
+        }
+    }
+}
+
+/// Read without ORDER BY, so that each server gives its own rows and the router carries nothing.
+async fn assert_stored(bed: &mut Bed, list: &str, table: &str, what: &str) {
+    let mut both = Vec::new();
+    for session in [&mut bed.spread, &mut bed.whole] {
+        let mut rows = run(session, &format!("SELECT id, {list} FROM {table}")).await;
+        rows.sort_by_key(|row| row[0].as_sql(true));
+        both.push(rows);
+    }
+    assert!(!both[1].is_empty(), "{what}");
+    assert_same(what, &both[0], &both[1]);
+}
+
+/// The same by one row at a time: a subquery in the list would make the rows travel.
+async fn assert_samples(bed: &mut Bed, samples: &Samples, table: &str, what: &str) {
+    assert_stored(bed, "1", table, what).await;
+    let ids: Vec<u64> = bed
+        .whole
+        .query(format!("SELECT id FROM {table}"))
+        .await
+        .unwrap();
+    for id in ids {
+        let sql = format!(
+            "SELECT id, {} FROM {table} WHERE id = {id}",
+            samples.fingerprint()
+        );
+        let (found, expected) = (
+            run(&mut bed.spread, &sql).await,
+            run(&mut bed.whole, &sql).await,
+        );
+        assert_same(what, &found, &expected);
+    }
+}
+
+async fn each(bed: &mut Bed, all: &[&str]) {
+    for session in [&mut bed.spread, &mut bed.whole] {
+        for sql in all {
+            run(session, sql).await;
+        }
+    }
+}
+
+pub async fn arrive_unchanged(bed: &mut Bed) {
+    let version: Option<String> = bed.servers[0]
+        .admin()
+        .await
+        .query_first("SELECT @@version")
+        .await
+        .unwrap();
+    let samples = Samples::of(&version.unwrap());
+    let seed = std::env::var("VT_SEED").map_or(1, |it| it.parse().unwrap());
+    let create = ["sample", "copy"].map(|it| format!("CREATE TABLE {it} {}", samples.definition()));
+    each(bed, &[SESSION, &create[0], &create[1]]).await;
+    let names = samples.names();
+    let assigned: Vec<_> = names
+        .iter()
+        .map(|it| format!("copy.{it} = sample.{it}"))
+        .collect();
+    let ways = [
+        // Each server reads its rows, and the router inserts them.
+        ("copy", "INSERT INTO copy SELECT * FROM sample".to_owned()),
+        ("copy", "DELETE FROM copy".to_owned()),
+        // They pass through another server first.
+        (
+            "copy",
+            format!(
+                "INSERT INTO copy SELECT id + 1, {} FROM sample ORDER BY id LIMIT 1000",
+                names.join(", ")
+            ),
+        ),
+        (
+            "copy",
+            format!(
+                "UPDATE copy JOIN sample ON sample.id = copy.id SET {}",
+                assigned.join(", ")
+            ),
+        ),
+        ("sample", "UPDATE sample SET id = id + 1000".to_owned()),
+    ];
+    for (round, setting) in SETTINGS.into_iter().enumerate() {
+        let rows = samples.rows(seed + round as u64, 8).join(", ");
+        let fill = format!("INSERT INTO sample VALUES {rows}");
+        each(bed, &["DELETE FROM sample", "DELETE FROM copy", &fill]).await;
+        let [mut spread, mut whole] = sessions(bed, setting).await;
+        let sql = "SELECT * FROM sample ORDER BY id LIMIT 1000";
+        let what = format!("{setting}; {sql}");
+        assert_same(
+            &what,
+            &run(&mut spread, sql).await,
+            &run(&mut whole, sql).await,
+        );
+        for (table, sql) in &ways {
+            let what = format!("seed {seed}; {setting}; {sql:.60}");
+            for session in [&mut whole, &mut spread] {
+                session.query_drop(sql).await.expect(&what);
+            }
+            assert_eq!(spread.affected_rows(), whole.affected_rows(), "{what}");
+            if !sql.starts_with("DELETE") {
+                assert_samples(bed, &samples, table, &what).await;
+            }
+        }
+    }
+    each(bed, &["DROP TABLE sample", "DROP TABLE copy"]).await;
+}
+
+pub async fn become_what_their_column_makes_of_them(bed: &mut Bed) {
+    each(bed, &[
+        "CREATE TABLE sample (id BIGINT PRIMARY KEY, f FLOAT, z INT(5) ZEROFILL, e ENUM('7', '5'), b BLOB, l VARCHAR(9) CHARSET latin1, j JSON, x BIT(8))",
+        "CREATE TABLE copy (id BIGINT PRIMARY KEY, f VARCHAR(30), z TEXT, e INT, b INT, l BLOB, j TEXT, x BLOB)",
+        "INSERT INTO sample VALUES (1, 0.1, 12, '5', '12', 'é', JSON_ARRAY(1.50), 65), (4, 0.3, 0, '7', '0', '', '1', 66)",
+        "INSERT INTO copy SELECT * FROM sample",
+        "SET @n = 10",
+        "INSERT INTO copy (id, e) VALUES (@n := @n + 1, 1)",
+    ]).await;
+    assert_stored(
+        bed,
+        "f, z, e, b, HEX(l), j, x",
+        "copy",
+        "columns of other types",
+    )
+    .await;
+    each(bed, &["DROP TABLE sample", "DROP TABLE copy"]).await;
+}
+
+pub async fn are_refused_by_name_where_they_would_change(bed: &mut Bed) {
+    // A zone whose clocks go back an hour at 1,000,000,000 s.
+    let zone = "INSERT INTO mysql.time_zone VALUES (1, 'N'); INSERT INTO mysql.time_zone_name VALUES ('Twice', 1); \
+        INSERT INTO mysql.time_zone_transition_type VALUES (1, 0, 7200, 1, 'S'), (1, 1, 3600, 0, 'W'); \
+        INSERT INTO mysql.time_zone_transition VALUES (1, 1, 0), (1, 1000000000, 1)";
+    for server in &bed.servers {
+        server.admin().await.query_drop(zone).await.unwrap();
+    }
+    each(bed, &[SESSION, "CREATE TABLE sample (id BIGINT PRIMARY KEY, day DATE, seen TIMESTAMP NULL, doc JSON, b BLOB)"]).await;
+    for (column, value, setting) in [
+        ("day", "'2020-00-01'", "SET sql_mode = 'NO_ZERO_IN_DATE'"),
+        (
+            "seen",
+            "FROM_UNIXTIME(1000000001)",
+            "SET time_zone = 'Twice'",
+        ),
+        ("doc", "JSON_ARRAY(b)", "DO 0"),
+    ] {
+        let fill = format!("UPDATE sample SET {column} = {value}");
+        each(
+            bed,
+            &[
+                "DELETE FROM sample",
+                "INSERT INTO sample (id, b) VALUES (1, 'a'), (4, 'a')",
+                &fill,
+            ],
+        )
+        .await;
+        let [mut spread, _] = sessions(bed, setting).await;
+        for sql in [
+            "UPDATE sample SET id = 6 WHERE id = 1",
+            "SELECT * FROM sample ORDER BY id LIMIT 5",
+        ] {
+            let said = spread.query_drop(sql).await.expect_err(&fill).to_string();
+            assert!(
+                said.contains("1235") && said.contains(&format!("Column {column} ")),
+                "{said}"
+            );
+        }
+        assert_stored(bed, "day, seen, doc", "sample", &fill).await;
+    }
+    each(
+        bed,
+        &[
+            "UPDATE sample SET doc = NULL, seen = 0, day = IF(id = 1, '2020-00-01', '0000-00-00')",
+            "UPDATE sample SET id = 7 - id ORDER BY id DESC",
+        ],
+    )
+    .await;
+    assert_stored(bed, "day, seen", "sample", "dates with zeros").await;
+    bed.same(&["SELECT * FROM sample ORDER BY id LIMIT 5"])
+        .await;
+    each(bed, &["DROP TABLE sample"]).await;
+}
+
+pub async fn are_bound_as_at_one_server(bed: &mut Bed) {
+    each(
+        bed,
+        &["CREATE TABLE sample (id BIGINT PRIMARY KEY, b LONGBLOB)"],
+    )
+    .await;
+    let long: Vec<u8> = (0..40_000_000_u32).map(|it| it as u8).collect();
+    let mut raw = crate::raw::RawClient::login(
+        bed.router.handle.local_address().port(),
+        crate::raw::NEW,
+        "caching_sha2_password",
+    );
+    raw.query("USE spread");
+    for (id, value) in [(b"21", &b"\0'"[..]), (b"22", &long)] {
+        let stored = raw.execute_with_blobs("INSERT INTO sample VALUES (?, ?)", &[id, value]);
+        assert_eq!((stored.error, stored.affected_rows), (None, 1));
+        let found =
+            raw.execute_with_blobs("SELECT 1 FROM sample WHERE id = ? AND b = ?", &[id, value]);
+        assert_eq!((found.error, found.rows), (None, 1));
+    }
+    let sql = "SELECT CRC32(b) FROM sample WHERE id = 22";
+    assert_eq!(
+        number(&mut bed.spread, sql).await,
+        i64::from(crc32fast::hash(&long))
+    );
+    // Each quote takes two bytes in a text.
+    let quotes = raw.execute_with_blobs(
+        "INSERT INTO sample VALUES (23, ?)",
+        &[&vec![b'\''; 40_000_000]],
+    );
+    assert_eq!(quotes.error, Some(1153));
+    each(bed, &["DROP TABLE sample"]).await;
+}
+
+pub async fn ignore_the_select_limit_of_any_session(bed: &mut Bed) {
+    // Nothing is known of the table yet, and the first to ask has a limit.
+    each(
+        bed,
+        &["CREATE TABLE copy (id BIGINT PRIMARY KEY, name VARCHAR(100), amount INT)"],
+    )
+    .await;
+    let [mut spread, mut whole] = sessions(bed, "SET sql_select_limit = 1").await;
+    for session in [&mut spread, &mut whole] {
+        run(session, "INSERT INTO copy SELECT * FROM product").await;
+        assert_eq!(session.affected_rows(), 5);
+        assert_eq!(run(session, "SELECT id FROM copy").await.len(), 1);
+        let rows: Vec<Row> = session
+            .exec("SELECT id FROM copy", Params::Empty)
+            .await
+            .unwrap();
+        assert_eq!(rows.len(), 1);
+    }
+    each(bed, &["UPDATE copy SET id = id + 100"]).await;
+    assert_stored(bed, "name, amount", "copy", "sql_select_limit").await;
+    each(bed, &["DROP TABLE copy"]).await;
+}

@@ -1,0 +1,63 @@
+//! Prepared statements. Their parameters are the values of a stored row, with the types that a driver gives them.
+
+use mysql_async::Value;
+
+use super::dice::Dice;
+use super::tables::Table;
+
+/// A statement with its parameters.
+pub struct Bound {
+    pub sql: String,
+    pub values: Vec<Value>,
+    pub is_change: bool,
+}
+
+fn order(table: &Table) -> String {
+    let primary = table.columns[..table.primary_count].iter();
+    primary.map(|it| it.name).collect::<Vec<_>>().join(", ")
+}
+
+/// Asks for all rows of the table, in one order.
+pub fn all_rows(table: &Table) -> String {
+    format!("SELECT * FROM {} ORDER BY {}", table.name, order(table))
+}
+
+/// A statement that takes values from two of the table's rows.
+pub fn bound(table: &Table, rows: &[Vec<Value>], dice: &mut Dice) -> Bound {
+    let (one, other) = (dice.pick(rows), dice.pick(rows));
+    let (name, key) = (table.name, table.columns[0].name);
+    let place = dice.below(table.columns.len());
+    let column = table.columns[place].name;
+    let (sql, values) = match dice.below(5) {
+        0 => (
+            format!("UPDATE {name} SET `{column}` = ? WHERE {key} = ?"),
+            vec![one[place].clone(), other[0].clone()],
+        ),
+        1 => (
+            format!(
+                "REPLACE INTO {name} VALUES ({})",
+                vec!["?"; one.len()].join(", ")
+            ),
+            [&other[..table.primary_count], &one[table.primary_count..]].concat(),
+        ),
+        2 => (
+            format!(
+                "SELECT * FROM {name} WHERE {key} IN (?, ?) ORDER BY {}",
+                order(table)
+            ),
+            vec![one[0].clone(), other[0].clone()],
+        ),
+        _ => (
+            format!(
+                "SELECT * FROM {name} WHERE `{column}` = ? ORDER BY {} LIMIT ?",
+                order(table)
+            ),
+            vec![one[place].clone(), Value::UInt(20)],
+        ),
+    };
+    Bound {
+        is_change: !sql.starts_with("SELECT"),
+        sql,
+        values,
+    }
+}
