@@ -1,26 +1,25 @@
 //! Copies tables of an earlier moment into other schemas of a live primary, as ordinary logged statements. It never writes into a table
 //! that it has not made. Views, triggers, routines and foreign keys are left out: they would point at the live tables.
 
-use std::{path::PathBuf, time::Duration};
+use std::path::PathBuf;
 
 use tokio::time::Instant;
 use vt_store::{Plan, Progress, Store};
 
 use crate::{
-    connection::{Connection, Row, within},
+    connection::{Connection, within},
+    definition,
     error::{BackupError, Result},
     folder::in_folder,
     restore::{Restored, lap, revive},
+    rows::{self, STEP_TIME_MAX},
     scratch::Mysqld,
-    server::{QUERY_TIME_MAX, Server, identifier},
-    tables::{Column, NEUTRAL_SESSION, Table},
+    server::{Server, identifier},
+    tables::{NEUTRAL_SESSION, Table},
 };
 
 /// Tables have such names until all of them are whole.
 const UNFINISHED: &str = "_vt_restoring_";
-/// Each INSERT is a transaction that the replicas must acknowledge, so it stays small.
-const INSERT_LENGTH: usize = 512 << 10;
-const STEP_TIME_MAX: Duration = Duration::from_secs(600);
 
 #[derive(Clone, Debug)]
 pub struct Beside {
@@ -147,6 +146,7 @@ async fn copy_all(
     let live = &mut order.into.connect().await?;
     live.run(NEUTRAL_SESSION).await?;
     scratch.run(NEUTRAL_SESSION).await?;
+    scratch.run("SET character_set_results = binary").await?;
     let present = std::collections::BTreeSet::from_iter(Table::all(live).await?);
     if let Some(clash) = moves.iter().find(|each| present.contains(&each.to)) {
         return Err(taken(&clash.to));
@@ -164,17 +164,17 @@ async fn copy_all(
         to,
     } in moves
     {
-        let [_, created] = scratch
-            .texts(&format!("SHOW CREATE TABLE {from}"), QUERY_TIME_MAX)
-            .await?
-            .pop()
-            .unwrap_or_default();
-        let definition = definition(&created, &from.name)
-            .ok_or_else(|| from.finding("its definition cannot be read".into()))?;
-        live.run(&format!("CREATE TABLE {unfinished}{definition}"))
-            .await?;
+        let columns = from.all_columns(scratch).await?;
+        let definition = definition::read(scratch, from, &columns).await?;
+        let create = [
+            format!("CREATE TABLE {unfinished}").into_bytes(),
+            definition,
+        ]
+        .concat();
+        within(STEP_TIME_MAX, live.begin_query(&create)).await?;
+        let stored: Vec<_> = columns.iter().filter(|it| !it.is_generated).collect();
+        rows::copy((scratch, from), (live, unfinished), &stored, progress).await?;
         let columns = from.columns(scratch).await?;
-        copy_rows((scratch, from), (live, unfinished), &columns, progress).await?;
         let (expected, found) = tokio::try_join!(
             from.digest(scratch, &columns),
             unfinished.digest(live, &columns)
@@ -195,86 +195,4 @@ async fn copy_all(
         .await?;
     }
     Ok(rows)
-}
-
-/// What follows the name in `SHOW CREATE TABLE`, without foreign keys. The server puts each on a line of its own.
-fn definition(created: &str, name: &str) -> Option<String> {
-    let rest = created
-        .strip_prefix("CREATE TABLE ")?
-        .strip_prefix(&identifier(name))?;
-    let mut lines: Vec<&str> = Vec::new();
-    for line in rest.split('\n') {
-        let mut outside_names = line.split('`').step_by(2).filter(|part| !part.is_empty());
-        if (outside_names.next(), outside_names.next())
-            != (Some("  CONSTRAINT "), Some(" FOREIGN KEY ("))
-        {
-            lines.push(line);
-        } else if !line.ends_with(',') {
-            let last = lines.last_mut()?;
-            *last = last.strip_suffix(',')?;
-        }
-    }
-    Some(lines.join("\n"))
-}
-
-async fn copy_rows(
-    (scratch, from): (&mut Connection, &Table),
-    (live, to): (&mut Connection, &Table),
-    columns: &[Column],
-    progress: &Progress,
-) -> Result<()> {
-    let names: Vec<_> = columns
-        .iter()
-        .map(|column| identifier(&column.name))
-        .collect();
-    let values: Vec<_> = columns
-        .iter()
-        .map(Column::exact)
-        .chain(["0".into()])
-        .collect();
-    let introducers: Vec<_> = columns.iter().map(Column::introducer).collect();
-    let mut insert = format!("INSERT INTO {to} ({}) VALUES ", names.join(", ")).into_bytes();
-    let start = insert.len();
-    // Texts come as the bytes that are stored, whatever their character set. The last value is for a table with generated columns alone.
-    scratch.run("SET character_set_results = binary").await?;
-    let select = format!("SELECT {} FROM {from}", values.join(", "));
-    let count = within(STEP_TIME_MAX, scratch.begin_query(select.as_bytes())).await?;
-    loop {
-        let row = within(STEP_TIME_MAX, scratch.next_row(count)).await?;
-        if insert.len() > start && (row.is_none() || insert.len() >= INSERT_LENGTH) {
-            insert.pop();
-            within(STEP_TIME_MAX, live.begin_query(&insert)).await?;
-            progress.advance(insert.len() as u64);
-            insert.truncate(start);
-        }
-        match row {
-            Some(row) => put_row(&mut insert, &row, &introducers),
-            None => return scratch.run("SET character_set_results = utf8mb4").await,
-        }
-    }
-}
-
-/// Appends `(...),`.
-fn put_row(out: &mut Vec<u8>, row: &Row, introducers: &[Option<&str>]) {
-    out.push(b'(');
-    for (value, introducer) in row.iter().zip(introducers) {
-        match (value, introducer) {
-            (None, _) => out.extend(b"NULL"),
-            (Some(number), None) => out.extend(number.iter().filter(|byte| byte.is_ascii_digit())),
-            (Some(text), Some(introducer)) => {
-                out.extend(introducer.as_bytes());
-                out.push(b'\'');
-                for &byte in &text[..] {
-                    if matches!(byte, b'\'' | b'\\') {
-                        out.push(byte);
-                    }
-                    out.push(byte);
-                }
-                out.push(b'\'');
-            }
-        }
-        out.push(b',');
-    }
-    out.pop_if(|last| *last == b',');
-    out.extend(b"),");
 }

@@ -5,6 +5,7 @@
 mod archive;
 mod beside;
 pub mod connection;
+mod definition;
 mod dump;
 mod error;
 mod feeder;
@@ -13,6 +14,7 @@ mod patience;
 mod proof;
 mod replay;
 mod restore;
+mod rows;
 mod scratch;
 mod server;
 mod tables;

@@ -21,7 +21,11 @@ pub(crate) struct Table {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Column {
     pub name: String,
-    kind: String,
+    /// `DATA_TYPE` of the information schema.
+    pub kind: String,
+    /// The whole type, as in `enum('a','b')`.
+    pub definition: String,
+    pub is_generated: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -44,23 +48,14 @@ impl fmt::Display for Digest {
 }
 
 impl Column {
-    /// An expression whose text loses nothing of the value.
-    pub fn exact(&self) -> String {
+    /// An expression whose text tells values apart. A checksum does not use what copies the values, so that it finds that code's faults.
+    fn exact(&self) -> String {
         let name = identifier(&self.name);
         match self.kind.as_str() {
             // A FLOAT is printed with six digits.
             "float" => format!("CAST({name} AS DOUBLE)"),
             "bit" | "enum" | "set" | "year" => format!("CAST({name} AS UNSIGNED)"),
             _ => name,
-        }
-    }
-
-    /// What stands in front of that text in quotes; `None`: it is a number, without quotes.
-    pub fn introducer(&self) -> Option<&'static str> {
-        match self.kind.as_str() {
-            "bit" | "enum" | "set" | "year" => None,
-            "json" => Some("_utf8mb4"),
-            _ => Some("_binary"),
         }
     }
 }
@@ -81,9 +76,15 @@ impl Table {
 
     /// All but the generated ones.
     pub async fn columns(&self, server: &mut Connection) -> Result<Vec<Column>> {
+        let mut columns = self.all_columns(server).await?;
+        columns.retain(|it| !it.is_generated);
+        Ok(columns)
+    }
+
+    pub async fn all_columns(&self, server: &mut Connection) -> Result<Vec<Column>> {
         let sql = format!(
-            "SELECT column_name, data_type FROM information_schema.columns \
-            WHERE table_schema = {} AND table_name = {} AND generation_expression = '' ORDER BY ordinal_position",
+            "SELECT column_name, data_type, column_type, generation_expression <> '' FROM information_schema.columns \
+            WHERE table_schema = {} AND table_name = {} ORDER BY ordinal_position",
             constant(&self.schema),
             constant(&self.name)
         );
@@ -91,7 +92,12 @@ impl Table {
             .texts(&sql, QUERY_TIME_MAX)
             .await?
             .into_iter()
-            .map(|[name, kind]| Column { name, kind })
+            .map(|[name, kind, definition, is_generated]| Column {
+                name,
+                kind,
+                definition,
+                is_generated: is_generated == "1",
+            })
             .collect())
     }
 

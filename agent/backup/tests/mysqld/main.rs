@@ -4,3 +4,4 @@
 mod archive;
 mod bed;
 mod copies;
+mod values;

@@ -1,0 +1,90 @@
+//! The definition of a table, as another server needs it to make a copy.
+
+use vt_planner::value::hex;
+
+use crate::{
+    connection::Connection,
+    error::Result,
+    server::{QUERY_TIME_MAX, identifier},
+    tables::{Column, Table},
+};
+
+/// A SET has no more members.
+const SET_MEMBERS_MAX: u64 = 64;
+
+/// What follows the name in `CREATE TABLE`, without foreign keys. The session has `character_set_results = binary`: any other would spoil
+/// characters of four bytes in the expressions of generated columns, defaults and checks.
+pub(crate) async fn read(
+    server: &mut Connection,
+    table: &Table,
+    columns: &[Column],
+) -> Result<Vec<u8>> {
+    let unreadable = || table.finding("its definition cannot be read".into());
+    let rows = server
+        .query(&format!("SHOW CREATE TABLE {table}"), QUERY_TIME_MAX)
+        .await?;
+    let created = rows.first().and_then(|row| row.get(1)?.as_deref());
+    let definition = created.and_then(|it| without_foreign_keys(it, &table.name));
+    let mut definition = definition.ok_or_else(unreadable)?;
+    // A server shows `?` for the characters of a member that utf8mb3 does not have.
+    let named = columns
+        .iter()
+        .filter(|it| matches!(&it.kind[..], "enum" | "set"));
+    for column in named.filter(|it| it.definition.contains('?')) {
+        let members = members(server, table, column).await?.join(",");
+        let name = format!("\n  {} ", identifier(&column.name));
+        let shown = format!("{name}{}", column.definition);
+        let at = definition
+            .windows(shown.len())
+            .position(|it| it == shown.as_bytes());
+        let at = at.ok_or_else(unreadable)?;
+        let exact = format!("{name}{}({members})", column.kind);
+        definition.splice(at..at + shown.len(), exact.into_bytes());
+    }
+    Ok(definition)
+}
+
+/// The members of an ENUM or SET as literals. Only rows that have them tell their bytes.
+async fn members(server: &mut Connection, table: &Table, column: &Column) -> Result<Vec<String>> {
+    let probe = format!("{}._vt_members", identifier(&table.schema));
+    let name = identifier(&column.name);
+    // Members may have commas, too. A number beyond the last one is stored as 0.
+    let count = column.definition.split(',').count() as u64;
+    let numbers: Vec<_> = match &column.kind[..] {
+        "enum" => (1..=count).map(|it| format!("({it})")).collect(),
+        _ => (0..count.min(SET_MEMBERS_MAX))
+            .map(|it| format!("({})", 1_u64 << it))
+            .collect(),
+    };
+    let create = format!("CREATE TEMPORARY TABLE {probe} SELECT {name} AS m FROM {table} LIMIT 0");
+    server.run(&create).await?;
+    server
+        .run(&format!("INSERT INTO {probe} VALUES {}", numbers.join(",")))
+        .await?;
+    let select = format!("SELECT m FROM {probe} WHERE m + 0 <> 0 ORDER BY CAST(m AS UNSIGNED)");
+    let rows = server.query(&select, QUERY_TIME_MAX).await?;
+    server.run(&format!("DROP TEMPORARY TABLE {probe}")).await?;
+    let members = rows.into_iter().flatten().flatten();
+    Ok(members.map(|it| format!("x'{}'", hex(&it))).collect())
+}
+
+/// The server puts each foreign key on a line of its own.
+fn without_foreign_keys(created: &[u8], name: &str) -> Option<Vec<u8>> {
+    let rest = created
+        .strip_prefix(b"CREATE TABLE ")?
+        .strip_prefix(identifier(name).as_bytes())?;
+    let mut lines: Vec<&[u8]> = Vec::new();
+    for line in rest.split(|it| *it == b'\n') {
+        let parts = line.split(|it| *it == b'`');
+        let mut outside_names = parts.step_by(2).filter(|part| !part.is_empty());
+        if (outside_names.next(), outside_names.next())
+            != (Some(b"  CONSTRAINT "), Some(b" FOREIGN KEY ("))
+        {
+            lines.push(line);
+        } else if !line.ends_with(b",") {
+            let last = lines.last_mut()?;
+            *last = last.strip_suffix(b",")?;
+        }
+    }
+    Some(lines.join(&b'\n'))
+}

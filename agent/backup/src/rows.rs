@@ -1,0 +1,148 @@
+//! Copies the rows of a table into one of the same definition on another server, each value as `vt_planner::value` carries it.
+
+use std::time::Duration;
+
+use vt_planner::value::{Form, Value, string};
+use vt_store::Progress;
+
+use crate::{
+    connection::{Connection, within},
+    error::{BackupError, Result},
+    server::{QUERY_TIME_MAX, identifier},
+    tables::{Column, Table},
+};
+
+/// Each INSERT is a transaction that the replicas must acknowledge, so it stays small.
+const INSERT_LENGTH: usize = 1 << 20;
+/// Where the values of a row are longer than an INSERT, those from this length on are sent ahead of it, into variables.
+const AHEAD_LENGTH_MIN: usize = 256;
+pub(crate) const STEP_TIME_MAX: Duration = Duration::from_secs(600);
+
+/// The server that gets the rows.
+struct Writer<'a> {
+    server: &'a mut Connection,
+    /// The table that they come from.
+    source: &'a Table,
+    packet_length_max: usize,
+    insert: String,
+    /// Of the INSERT without rows.
+    head_length: usize,
+    progress: &'a Progress,
+}
+
+pub(crate) async fn copy(
+    (scratch, from): (&mut Connection, &Table),
+    (live, to): (&mut Connection, &Table),
+    columns: &[&Column],
+    progress: &Progress,
+) -> Result<()> {
+    let names: Vec<_> = columns.iter().map(|it| identifier(&it.name)).collect();
+    let forms: Vec<_> = columns.iter().map(|it| Form::as_stored(&it.kind)).collect();
+    let list = forms.iter().zip(&names).map(|(form, it)| form.select(it));
+    // The last value is for a table with generated columns alone.
+    let list: Vec<_> = list.chain(["0".into()]).collect();
+    let limit = live
+        .texts("SELECT @@max_allowed_packet", QUERY_TIME_MAX)
+        .await?;
+    let insert = format!("INSERT INTO {to} ({}) VALUES ", names.join(", "));
+    let mut writer = Writer {
+        server: live,
+        source: from,
+        packet_length_max: limit
+            .first()
+            .and_then(|[it]| it.parse().ok())
+            .unwrap_or(INSERT_LENGTH),
+        head_length: insert.len(),
+        insert,
+        progress,
+    };
+    let select = format!("SELECT {} FROM {from}", list.join(", "));
+    let count = within(STEP_TIME_MAX, scratch.begin_query(select.as_bytes())).await?;
+    while let Some(row) = within(STEP_TIME_MAX, scratch.next_row(count)).await? {
+        let fields = forms.iter().zip(&row).zip(columns);
+        let values = fields.map(|((form, field), column)| {
+            let value = form.read(field.as_deref());
+            value.map_err(|reason| not_carried(from, &column.name, &reason))
+        });
+        let values: Vec<_> = values.collect::<Result<_>>()?;
+        writer.add(&values, columns).await?;
+    }
+    writer.flush().await
+}
+
+fn not_carried(table: &Table, column: &str, reason: &dyn std::fmt::Display) -> BackupError {
+    BackupError::Copy(format!(
+        "column {column} of {table} cannot be copied unchanged: it has {reason}. \
+         `vtctl restore replica-set` brings every value back, because it copies files"
+    ))
+}
+
+impl Writer<'_> {
+    async fn add(&mut self, values: &[Value<'_>], columns: &[&Column]) -> Result<()> {
+        // In hexadecimal a value is twice as long, and a row may stand behind others.
+        let length_max = INSERT_LENGTH.min(self.packet_length_max / 4);
+        let payloads = values.iter().filter_map(Value::payload);
+        let is_long = payloads.map(<[u8]>::len).sum::<usize>() > length_max / 2;
+        let mut literals = Vec::new();
+        for (at, (value, column)) in values.iter().zip(columns).enumerate() {
+            literals.push(match value.payload() {
+                Some(payload) if is_long && payload.len() >= AHEAD_LENGTH_MIN => {
+                    let variable = format!("@v{at}");
+                    self.send_ahead(&variable, payload, column).await?;
+                    value.of_variable(&variable)
+                }
+                _ => value.literal(),
+            });
+        }
+        let row = format!("({}),", literals.join(","));
+        if self.insert.len() + row.len() >= self.packet_length_max {
+            self.flush().await?;
+        }
+        if self.insert.len() + row.len() >= self.packet_length_max {
+            let lengths = literals.iter().map(String::len).zip(columns);
+            let longest = lengths.max_by_key(|it| it.0);
+            return Err(self.too_long(longest.map_or("", |it| &it.1.name), row.len()));
+        }
+        self.insert.push_str(&row);
+        match is_long || self.insert.len() >= length_max {
+            true => self.flush().await,
+            false => Ok(()),
+        }
+    }
+
+    async fn send_ahead(&mut self, variable: &str, payload: &[u8], column: &Column) -> Result<()> {
+        // CONCAT would give NULL.
+        if payload.len() > self.packet_length_max {
+            return Err(self.too_long(&column.name, payload.len()));
+        }
+        let mut before = "_binary ''";
+        for piece in payload.chunks(self.packet_length_max / 4) {
+            let sql = format!(
+                "SET {variable} = CONCAT({before}, {})",
+                string("binary", piece)
+            );
+            self.server.query(&sql, STEP_TIME_MAX).await?;
+            self.progress.advance(piece.len() as u64);
+            before = variable;
+        }
+        Ok(())
+    }
+
+    fn too_long(&self, column: &str, length: usize) -> BackupError {
+        let reason = format!(
+            "a value of {length} bytes, and the primary's max_allowed_packet is {}; raise that",
+            self.packet_length_max
+        );
+        not_carried(self.source, column, &reason)
+    }
+
+    async fn flush(&mut self) -> Result<()> {
+        if self.insert.len() > self.head_length {
+            self.insert.pop();
+            self.server.query(&self.insert, STEP_TIME_MAX).await?;
+            self.progress.advance(self.insert.len() as u64);
+            self.insert.truncate(self.head_length);
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,77 @@
+//! `restore table` brings back values of every type, and definitions, as they were. `VT_SEED` chooses other random values.
+
+use vt_backup::{BackupError, Beside, Restored};
+use vt_judge::samples::{SESSION, Samples};
+use vt_store::{Moment, Progress};
+
+use crate::bed::{Bed, Session, mysqld};
+
+const TABLES: &str = "CREATE TABLE d.odd (id INT PRIMARY KEY AUTO_INCREMENT, day DATE, e ENUM('a', '😀'), s VARCHAR(9), \
+        g VARCHAR(20) AS (CONCAT(s, '😀'))) CHARSET utf8mb4; \
+    SET sql_mode = 'ALLOW_INVALID_DATES,NO_AUTO_VALUE_ON_ZERO'; \
+    INSERT INTO d.odd (id, day, e, s) VALUES (0, '2020-02-31', 'wrong', 'a'), (1, '0000-00-00', 2, ''); \
+    CREATE TABLE d.long (id INT PRIMARY KEY, a LONGBLOB, b LONGTEXT, j JSON); \
+    INSERT INTO d.long VALUES (1, 'a', 'b', '1'), (2, REPEAT(x'27', 4000000), REPEAT('é', 2000000), JSON_ARRAY(1.50, REPEAT('z', 3000000))); \
+    CREATE TABLE d.longer (id INT PRIMARY KEY, a LONGBLOB); INSERT INTO d.longer VALUES (1, REPEAT('z', 5000000)); \
+    CREATE TABLE d.opaque (id INT PRIMARY KEY, j JSON); INSERT INTO d.opaque SELECT id, JSON_ARRAY(a) FROM d.long WHERE id = 1";
+
+async fn restore(bed: &Bed, tables: &[&str]) -> Result<Restored, BackupError> {
+    let order = Beside {
+        plan: bed
+            .store
+            .plan(&bed.shelf, &Moment::Backup, Some("b1"))
+            .await?,
+        mysqld: mysqld(),
+        work_dir: bed.path("beside"),
+        into: bed.live.server.clone(),
+        schemas: vec![("d".into(), "side".into())],
+        tables: tables.iter().map(|it| (*it).to_owned()).collect(),
+    };
+    Box::pin(vt_backup::restore_beside(
+        &bed.store,
+        &order,
+        &Progress::default(),
+    ))
+    .await
+}
+
+#[tokio::test]
+async fn restored_values_arrive_unchanged() {
+    let bed = Bed::new().await;
+    let mut live = Session::open(&bed.live.server).await;
+    let samples = Samples::of(&live.0.version);
+    let seed = std::env::var("VT_SEED").map_or(1, |it| it.parse().unwrap());
+    let (definition, rows) = (samples.definition(), samples.rows(seed, 200).join(", "));
+    live.sql(&format!(
+        "{SESSION}; CREATE DATABASE d; CREATE TABLE d.sample {definition}; INSERT INTO d.sample VALUES {rows}; {TABLES}"
+    )).await;
+    bed.take(bed.order("b1")).await.unwrap();
+    // The second row of d.long is longer than that, and each of its values shorter.
+    live.sql("SET GLOBAL max_allowed_packet = 4194304").await;
+    restore(&bed, &["sample", "odd", "long"]).await.unwrap();
+    for (table, list) in [
+        ("sample", &samples.fingerprint()[..]),
+        ("odd", "day, e + 0, HEX(e), HEX(g)"),
+        ("long", "CRC32(a), CRC32(b), CRC32(j)"),
+    ] {
+        let select = |schema| format!("SELECT id, {list} FROM {schema}.`{table}` ORDER BY id");
+        let (expected, found) = (
+            live.sql(&select("d")).await,
+            live.sql(&select("side")).await,
+        );
+        let mut pairs = expected.split(' ').zip(found.split(' '));
+        assert_eq!(
+            pairs.find(|(one, other)| one != other),
+            None,
+            "{table}, seed {seed}"
+        );
+        assert_eq!(expected.len(), found.len(), "{table}");
+    }
+    for (table, column) in [("longer", "column a "), ("opaque", "column j ")] {
+        let said = restore(&bed, &[table]).await.unwrap_err().to_string();
+        assert!(
+            said.contains(column) && said.contains("restore replica-set"),
+            "{said}"
+        );
+    }
+}
