@@ -7,7 +7,9 @@ use std::{
 };
 
 use object_store::{
-    ClientOptions, ObjectStore, RetryConfig, aws::AmazonS3Builder, prefix::PrefixStore,
+    ClientOptions, ObjectStore, RetryConfig,
+    aws::{AmazonS3Builder, Checksum},
+    prefix::PrefixStore,
 };
 use serde::{Deserialize, Serialize};
 use vt_proto::text::options;
@@ -112,6 +114,11 @@ impl Location {
 }
 
 impl Credentials {
+    /// Whether a text repeats the secret key or the session token.
+    pub fn appear_in(&self, text: &str) -> bool {
+        text.contains(&self.secret) || self.token.as_ref().is_some_and(|it| text.contains(it))
+    }
+
     pub fn read(path: Option<&Path>) -> Result<Self> {
         let path = path.ok_or_else(|| StoreError::Config(
             "an S3 store needs a credentials file with aws_access_key_id and aws_secret_access_key".into()))?;
@@ -159,6 +166,8 @@ impl Bucket {
             .with_access_key_id(&credentials.id)
             .with_secret_access_key(&credentials.secret)
             .with_bucket_name(&self.name)
+            // A bucket with Object Lock refuses a PUT without a checksum. The signature needs this one anyway.
+            .with_checksum_algorithm(Checksum::SHA256)
             .with_client_options(options)
             .with_retry(retry);
         if let Some(token) = &credentials.token {

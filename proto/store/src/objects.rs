@@ -20,6 +20,7 @@ use crate::{
 };
 
 pub(crate) const MARKER: &str = "store.json";
+const REASON_LENGTH_MAX: usize = 200;
 const PROBE_TIME_MAX: Duration = Duration::from_secs(30);
 /// A file system that hangs keeps every thread that touches it. It gets so many, however often the store is opened.
 const PROBES_MAX: usize = 4;
@@ -230,15 +231,28 @@ impl Objects {
             _ => {
                 let cause = std::iter::successors(error.source(), |&cause| cause.source()).last();
                 let text = cause.map_or(text, ToString::to_string);
-                // An S3 server's XML may repeat the request with its session token.
-                self.away(
-                    text.split('<')
-                        .next()
-                        .unwrap_or_default()
-                        .trim_end_matches([':', ' ']),
-                )
+                self.away(self.reason(&text))
             }
         }
+    }
+
+    /// An S3 server's XML may repeat the request with its session token, so only the code and the message are shown.
+    fn reason(&self, text: &str) -> String {
+        let cached = self.s3.lock().unwrap_or_else(PoisonError::into_inner);
+        let is_secret = |part: &str| cached.as_ref().is_some_and(|(it, _)| it.appear_in(part));
+        let start = text.split('<').next().unwrap_or_default();
+        let mut reason = start.trim_end_matches([':', ' ']).to_owned();
+        for tag in ["<Code>", "<Message>"] {
+            if let Some((_, rest)) = text.split_once(tag)
+                && let Some((part, _)) = rest.split_once('<')
+                && !is_secret(part)
+            {
+                reason.push_str(": ");
+                let printable = part.chars().filter(|it| !it.is_control());
+                reason.extend(printable.take(REASON_LENGTH_MAX));
+            }
+        }
+        reason
     }
 
     fn away(&self, reason: impl ToString) -> StoreError {

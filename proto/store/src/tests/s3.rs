@@ -156,6 +156,20 @@ async fn a_failing_server_is_asked_again_and_explained() {
             "create the bucket",
         ),
         (vec![(200, &MARKER[..30])], "damaged"),
+        (
+            vec![(
+                400,
+                "<Code>InvalidRequest</Code><Message>Wrong region</Message>",
+            )],
+            "InvalidRequest: Wrong region",
+        ),
+        (
+            vec![(
+                400,
+                "<Code>InvalidToken</Code><Message>Not hunter2</Message>",
+            )],
+            "InvalidToken",
+        ),
     ] {
         let (folder, listener) = (
             tempfile::tempdir().unwrap(),
@@ -184,6 +198,31 @@ async fn a_failing_server_is_asked_again_and_explained() {
             "{text}"
         );
     }
+}
+
+/// AWS requires it where the bucket has Object Lock with a default retention.
+#[tokio::test]
+async fn a_put_carries_a_checksum() {
+    let folder = tempfile::tempdir().unwrap();
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let config = config(&folder, listener.local_addr().unwrap().port(), "writer");
+    let server = std::thread::spawn(move || {
+        let (mut stream, _) = listener.accept().unwrap();
+        // The body is one line.
+        let request: Vec<String> = BufReader::new(&stream)
+            .lines()
+            .map(|line| line.unwrap())
+            .take_while(|line| line != "body")
+            .collect();
+        let answer =
+            b"HTTP/1.1 200 OK\r\nETag: \"1\"\r\nConnection: close\r\nContent-Length: 0\r\n\r\n";
+        stream.write_all(answer).unwrap();
+        request.join("\n").to_lowercase()
+    });
+    let objects = objects::Objects::new(&config).unwrap();
+    assert_eq!(code(objects.put("name", "body\n".into()).await), "ok");
+    let request = server.join().unwrap();
+    assert!(request.contains("\nx-amz-checksum-sha256: "), "{request}");
 }
 
 /// A client cannot be made without `Credentials`, so this needs none.
