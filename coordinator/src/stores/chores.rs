@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use anyhow::{Context as _, ensure};
+use anyhow::Context as _;
 use tokio::time::{Instant, timeout_at};
 use vt_coordinator_core::{
     Core,
@@ -23,7 +23,25 @@ const TOPOLOGIES_KEPT: usize = 500;
 /// An unused object is deleted so long after it was first seen unused.
 const GRACE_MS: u64 = DAY_MS;
 
+/// A collection has to wait. Nothing is wrong with the store.
+#[derive(Debug, thiserror::Error)]
+#[error("a backup, restore or collection of {0} is under way: try again after it")]
+pub(super) struct Busy(pub ReplicaSetName);
+
 impl Stores {
+    /// Collects and checks. A collection that fails is one more reason for the check.
+    pub(super) async fn collect_and_check(&self, set: &ReplicaSetName) -> anyhow::Result<()> {
+        let mut sum = TendStoreResponse::default();
+        let collected = Box::pin(self.collect(set, false, &mut sum)).await;
+        // To the check, a backup that is being written looks as if it had lost its manifest.
+        if collected.as_ref().is_err_and(|it| it.is::<Busy>()) {
+            return collected;
+        }
+        let checked = Box::pin(self.check(set, false, &mut sum)).await;
+        checked.context("the regular check has failed (try `vtctl store check`)")?;
+        collected.context("unused objects are not being deleted")
+    }
+
     pub(super) async fn save_topology(&self, name: &StoreName) -> anyhow::Result<()> {
         let copy = |core: &Core, status: &NodeStatus| (core.state().clone(), status.now.unix_ms);
         let (state, now_ms) = self.node.read(true, copy).await?;
@@ -157,10 +175,9 @@ impl Stores {
         }
         // It ends well before copies may begin again, also by the clock of another leader.
         let deadline = Instant::now() + Duration::from_millis(COLLECT_MS_MAX / 2);
-        ensure!(
-            self.note(&ledger, Finding::CollectionBegins).await?,
-            "a backup, restore or collection of {set} is under way: try again after it"
-        );
+        if !self.note(&ledger, Finding::CollectionBegins).await? {
+            return Err(Busy(set.clone()).into());
+        }
         let swept = timeout_at(deadline, sweep(&ledger, false, sum)).await;
         self.note(&ledger, Finding::CollectionEnds).await?;
         swept.context("there was more to delete than one collection has time for")?

@@ -10,10 +10,9 @@ use vt_coordinator_core::Core;
 use vt_proto::{
     epoch::Revision,
     ids::{ReplicaSetName, StoreName},
-    wire::TendStoreResponse,
 };
 
-use super::{Stores, apart};
+use super::{Stores, apart, chores::Busy};
 use crate::{metrics::Metrics, node::NodeStatus};
 
 const TICK: Duration = Duration::from_millis(500);
@@ -43,11 +42,7 @@ impl Chore {
         match &self {
             Chore::Topology(name) => stores.save_topology(name).await,
             Chore::Stock(set) => stores.take_stock(set).await,
-            Chore::Sweep(set) => {
-                let mut sum = TendStoreResponse::default();
-                stores.collect(set, false, &mut sum).await?;
-                stores.check(set, false, &mut sum).await
-            }
+            Chore::Sweep(set) => stores.collect_and_check(set).await,
         }
     }
 }
@@ -111,9 +106,13 @@ impl Keeper {
             .map(|it| (Chore::Topology(it), revision))
             .collect();
         for (set, store, revision) in sets {
-            let problem = [Chore::Stock(set.clone()), Chore::Topology(store)]
-                .iter()
-                .find_map(|it| self.turns.get(it)?.problem.clone());
+            let problem = [
+                Chore::Stock(set.clone()),
+                Chore::Topology(store),
+                Chore::Sweep(set.clone()),
+            ]
+            .iter()
+            .find_map(|it| self.turns.get(it)?.problem.clone());
             stores.stocks().entry(set.clone()).or_default().problem = problem;
             chores.extend([
                 (Chore::Stock(set.clone()), revision),
@@ -168,13 +167,51 @@ impl Keeper {
             .running_since
             .take()
             .map_or(Duration::ZERO, |it| it.elapsed());
-        let problem = outcome.err().map(|error| format!("{error:#}"));
+        let pause = if outcome.is_ok() { period } else { retry };
+        let problem = match outcome {
+            Ok(()) => None,
+            Err(error) if error.is::<Busy>() => turn.problem.clone(),
+            Err(error) => Some(format!("{error:#}")),
+        };
         if problem.is_some() && problem != turn.problem {
             tracing::warn!(?chore, problem, "work in a backup store has failed");
         }
         // A large topology or archive is gone through less often.
         turn.earliest = now + took * 4;
-        turn.latest = now + if problem.is_some() { retry } else { period };
+        turn.latest = now + pause;
         turn.problem = problem;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_failed_sweep_is_a_problem_and_one_that_has_to_wait_is_not() {
+        let set: ReplicaSetName = "main".parse().unwrap();
+        let (chore, now) = (Chore::Sweep(set.clone()), Instant::now());
+        let turn = Turn {
+            revision: Revision::ZERO,
+            earliest: now,
+            latest: now,
+            running_since: None,
+            problem: None,
+        };
+        let mut keeper = Keeper::default();
+        keeper.turns.insert(chore.clone(), turn);
+        let busy = || anyhow::Error::new(Busy(set.clone()));
+        for (outcome, problem) in [
+            (Err(busy()), None),
+            (Err(anyhow::anyhow!("away")), Some("away")),
+            (Err(busy()), Some("away")),
+            (Ok(()), None),
+        ] {
+            let is_done = outcome.is_ok();
+            keeper.ended(&chore, outcome);
+            let turn = &keeper.turns[&chore];
+            assert_eq!(turn.problem.as_deref(), problem);
+            assert_eq!(turn.latest - turn.earliest > HOUR, is_done);
+        }
     }
 }

@@ -1,6 +1,6 @@
 //! Deletes what no backup and no promised moment needs: first it is marked, and only a later run deletes it. It never deletes a manifest.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
@@ -13,6 +13,9 @@ use crate::{
     shelf::Shelf,
     store::Store,
 };
+
+/// The name of a pack has the time of the host that wrote it, which need not be the host of a backup that uses it.
+const CLOCK_DIFFERENCE_MAX_MS: u64 = 3_600_000;
 
 #[derive(Clone, Copy, Debug)]
 pub struct Collect {
@@ -57,8 +60,8 @@ impl Store {
 
     pub async fn collect(&self, shelf: &Shelf, order: &Collect) -> Result<Collected> {
         let before = self.marks(shelf).await?;
-        let mut unneeded = Box::pin(self.unneeded_packs(shelf)).await?;
-        unneeded.extend(Box::pin(self.unneeded_segments(shelf, order.log_from_ms)).await?);
+        let (mut unneeded, broken) = Box::pin(self.unneeded_packs(shelf)).await?;
+        unneeded.extend(Box::pin(self.unneeded_segments(shelf, order.log_from_ms, &broken)).await?);
         let (mut marks, mut collected) = (Marks::new(), Collected::default());
         for (name, bytes) in unneeded {
             let since = before.get(&name).copied();
@@ -93,30 +96,52 @@ impl Store {
         }
     }
 
-    /// A manifest or map that cannot be read ends the run: what it needs is not known.
-    async fn unneeded_packs(&self, shelf: &Shelf) -> Result<Vec<(String, u64)>> {
-        let mut present = Vec::new();
-        for folder in ["maps", "packs"] {
-            for (id, bytes) in self.objects.list(&shelf.name(folder)?).await? {
-                if folder == "maps" || pack_time(&id).is_some() {
-                    present.push((shelf.name(&format!("{folder}/{id}"))?, bytes));
-                }
-            }
+    /// Returns the ids of the backups whose manifest or map is lost too. Every pack that one of them may use stays: the lost object
+    /// may be put back.
+    async fn unneeded_packs(&self, shelf: &Shelf) -> Result<(Vec<(String, u64)>, Vec<String>)> {
+        let mut packs = self.objects.list(&shelf.name("packs")?).await?;
+        packs.retain(|id, _| pack_time(id).is_some());
+        let mut others = BTreeMap::new();
+        for (id, bytes) in self.objects.list(&shelf.name("maps")?).await? {
+            others.insert(shelf.name(&format!("maps/{id}"))?, bytes);
         }
-        let mut needed = BTreeSet::new();
+        let mut broken = Vec::new();
         for id in self.backup_ids(shelf).await? {
-            let manifest = self.manifest(shelf, &id).await?;
-            needed.insert(manifest.map_name()?);
-            for pack in self.map(&manifest).await?.packs {
-                needed.insert(shelf.pack_name(&pack.id)?);
+            let Some(manifest) = unless_lost(self.manifest(shelf, &id).await, &mut Vec::new())?
+            else {
+                packs.clear();
+                others.clear();
+                broken.push(id);
+                continue;
+            };
+            others.remove(&manifest.map_name()?);
+            let read = self.map(&manifest).await.map(|map| map.packs);
+            let Some(used) = unless_lost(read, &mut Vec::new())? else {
+                let limit = manifest.end_ms.saturating_add(CLOCK_DIFFERENCE_MAX_MS);
+                packs.retain(|pack, _| pack_time(pack) > Some(limit));
+                broken.push(id);
+                continue;
+            };
+            for pack in used {
+                packs.remove(&pack.id);
             }
         }
-        present.retain(|(name, _)| !needed.contains(name));
-        Ok(present)
+        let mut unneeded = Vec::from_iter(others);
+        for (id, bytes) in packs {
+            unneeded.push((shelf.pack_name(&id)?, bytes));
+        }
+        Ok((unneeded, broken))
     }
 
-    async fn unneeded_segments(&self, shelf: &Shelf, from_ms: u64) -> Result<Vec<(String, u64)>> {
-        let history = self.history(shelf).await?;
+    async fn unneeded_segments(
+        &self,
+        shelf: &Shelf,
+        from_ms: u64,
+        broken: &[String],
+    ) -> Result<Vec<(String, u64)>> {
+        let mut history = self.history(shelf).await?;
+        // The moments of a broken backup need the one before it, and the log from there on.
+        history.backups.retain(|it| !broken.contains(&it.id));
         // The newest copy before `from_ms` serves the first moments. The log of the two newest always stays: one of them may prove bad.
         let serving = history
             .backups

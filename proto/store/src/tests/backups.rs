@@ -188,7 +188,40 @@ async fn only_new_pages_are_stored_and_only_unreachable_ones_deleted() {
     }
     assert!(bed.read(&third).await.unwrap() == changed && foreign.exists());
     bed.damage(&third.map_name().unwrap(), Vec::clear);
-    assert_eq!(code(bed.collect(300, 0).await), "store.damaged");
+    assert_eq!(bed.collect(300, 0).await.unwrap(), Collected::default());
+}
+
+#[tokio::test]
+async fn a_lost_map_or_manifest_is_reported_and_does_not_stop_the_collection() {
+    for fault in ["missing", "flipped", "manifest"] {
+        let bed = Bed::new().await;
+        let base = now_ms() / 1000;
+        let mut backups = Vec::new();
+        for (second, number) in [(1, 25), (2, 45), (3, 55), (4, 58)] {
+            let gtid = format!("A:1-{number}");
+            backups.push(bed.back_up(base + second, &gtid, &pages([number])).await);
+        }
+        let segments = bed.archive(1, "", "A", 1..=60).await;
+        let lost = &backups[1];
+        let name = match fault {
+            "manifest" => bed.shelf.manifest_name(&lost.id).unwrap(),
+            _ => lost.map_name().unwrap(),
+        };
+        let saved = fs::read(bed.path(&name)).unwrap();
+        match fault {
+            "missing" => fs::remove_file(bed.path(&name)).unwrap(),
+            _ => bed.damage(&name, |bytes| bytes[30] ^= 1),
+        }
+        bed.collect(0, base + 2).await.unwrap();
+        bed.collect(10, base + 2).await.unwrap();
+        // The first backup now serves the oldest promised moment, so the log stays from A:21 on.
+        let kept: Vec<bool> = segments.iter().map(|it| bed.path(it).exists()).collect();
+        assert_eq!(kept, [false, false, true, true, true, true], "{fault}");
+        let checked = bed.check(false).await;
+        assert_eq!(checked.broken_backups, [lost.id.as_str()], "{fault}");
+        fs::write(bed.path(&name), saved).unwrap();
+        assert!(bed.read(lost).await.unwrap() == pages([45]), "{fault}");
+    }
 }
 
 #[tokio::test]
