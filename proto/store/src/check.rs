@@ -48,12 +48,8 @@ impl Store {
         Ok(checked)
     }
 
-    /// Each pack that is in use, with the backups that use it.
-    async fn check_maps(
-        &self,
-        shelf: &Shelf,
-        checked: &mut Checked,
-    ) -> Result<Vec<(PackName, Vec<String>)>> {
+    /// Also those of which only the map is left.
+    async fn ids_to_check(&self, shelf: &Shelf) -> Result<BTreeSet<String>> {
         let maps = self.objects.list(&shelf.name("maps")?).await?;
         let mut ids = BTreeSet::from_iter(self.backup_ids(shelf).await?);
         ids.extend(
@@ -61,25 +57,10 @@ impl Store {
                 .filter_map(|name| Some(name.rsplit_once('-')?.0.to_owned()))
                 .filter(|id| shelf.manifest_name(id).is_ok()),
         );
-        let mut packs = BTreeMap::new();
-        for id in ids {
-            checked.objects += 2;
-            let read = async { self.map(&self.manifest(shelf, &id).await?).await };
-            let Some(map) = unless_lost(read.await, &mut checked.problems)? else {
-                checked.broken_backups.push(id);
-                continue;
-            };
-            for pack in map.packs {
-                packs
-                    .entry(pack.id.clone())
-                    .or_insert((pack, Vec::new()))
-                    .1
-                    .push(id.clone());
-            }
-        }
-        Ok(packs.into_values().collect())
+        Ok(ids)
     }
 
+    /// One backup after the other, so that the memory does not grow with their number. A pack that they share is checked once.
     async fn check_packs(
         &self,
         shelf: &Shelf,
@@ -87,52 +68,72 @@ impl Store {
         progress: &Progress,
         checked: &mut Checked,
     ) -> Result<()> {
-        let packs = self.check_maps(shelf, checked).await?;
+        let ids = self.ids_to_check(shelf).await?;
         let (present, damaged) = (
             &self.objects.list(&shelf.name("packs")?).await?,
             &self.damaged_packs(shelf).await?,
         );
-        progress.begin(
-            "checking base copies",
-            packs.iter().map(|(pack, _)| pack.bytes).sum(),
-        );
-        let check = |(PackName { id, bytes, slots }, users): (PackName, Vec<String>)| async move {
-            let outcome = async {
-                let name = shelf.pack_name(&id)?;
-                match present.get(&id) {
-                    None => Err(StoreError::Missing(name)),
-                    Some(found) if *found != bytes || (!read_all && damaged.contains(&id)) => {
-                        Err(StoreError::Damaged(name))
-                    }
-                    Some(_) if !read_all => Ok(()),
-                    Some(_) => {
-                        self.read_pack(shelf, &id, move |mut pack| {
-                            (0..slots).try_for_each(|slot| pack.page(slot).map(drop))
-                        })
-                        .await?;
-                        if damaged.contains(&id) {
-                            // It was put back. Credentials that may not delete leave the note.
-                            let _ = self
-                                .objects
-                                .delete(&shelf.name(&format!("damaged/{id}"))?)
-                                .await;
-                        }
-                        Ok(())
-                    }
-                }
-            };
-            (outcome.await, bytes, users)
+        progress.begin("checking base copies", present.values().sum());
+        let check = |pack: PackName| async move {
+            let (size, is_noted) = (present.get(&pack.id).copied(), damaged.contains(&pack.id));
+            let outcome = Box::pin(self.check_pack(shelf, &pack, size, is_noted, read_all)).await;
+            (outcome, pack)
         };
-        let mut outcomes = stream::iter(packs).map(check).buffered(OBJECTS_AT_ONCE);
-        while let Some((outcome, bytes, users)) = outcomes.next().await {
-            checked.objects += 1;
-            checked.bytes += bytes;
-            progress.advance(bytes);
-            if unless_lost(outcome, &mut checked.problems)?.is_none() {
-                checked.broken_backups.extend(users);
+        let mut is_whole: BTreeMap<String, bool> = BTreeMap::new();
+        for id in ids {
+            checked.objects += 2;
+            let read = Box::pin(async { self.packs_of(&self.manifest(shelf, &id).await?).await });
+            let Some(mut packs) = unless_lost(read.await, &mut checked.problems)? else {
+                checked.broken_backups.push(id);
+                continue;
+            };
+            let mut is_broken = packs.iter().any(|it| is_whole.get(&it.id) == Some(&false));
+            packs.retain(|it| !is_whole.contains_key(&it.id));
+            let mut outcomes = stream::iter(packs).map(check).buffered(OBJECTS_AT_ONCE);
+            while let Some((outcome, pack)) = outcomes.next().await {
+                checked.objects += 1;
+                checked.bytes += pack.bytes;
+                progress.advance(pack.bytes);
+                let is_lost = unless_lost(outcome, &mut checked.problems)?.is_none();
+                is_broken |= is_lost;
+                is_whole.insert(pack.id, !is_lost);
+            }
+            if is_broken {
+                checked.broken_backups.push(id);
             }
         }
         Ok(())
+    }
+
+    /// `size` is what the listing says. `is_noted`: somebody has found the pack damaged before.
+    async fn check_pack(
+        &self,
+        shelf: &Shelf,
+        pack: &PackName,
+        size: Option<u64>,
+        is_noted: bool,
+        read_all: bool,
+    ) -> Result<()> {
+        let (name, slots) = (shelf.pack_name(&pack.id)?, pack.slots);
+        match size {
+            None => Err(StoreError::Missing(name)),
+            Some(size) if size != pack.bytes || (!read_all && is_noted) => {
+                Err(StoreError::Damaged(name))
+            }
+            Some(_) if !read_all => Ok(()),
+            Some(_) => {
+                self.read_pack(shelf, &pack.id, move |mut pack| {
+                    (0..slots).try_for_each(|slot| pack.page(slot).map(drop))
+                })
+                .await?;
+                if is_noted {
+                    // It was put back. Credentials that may not delete leave the note.
+                    let note = shelf.name(&format!("damaged/{}", pack.id))?;
+                    let _ = self.objects.delete(&note).await;
+                }
+                Ok(())
+            }
+        }
     }
 
     async fn check_archive(

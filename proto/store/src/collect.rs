@@ -102,8 +102,10 @@ impl Store {
         let mut packs = self.objects.list(&shelf.name("packs")?).await?;
         packs.retain(|id, _| pack_time(id).is_some());
         let mut others = BTreeMap::new();
-        for (id, bytes) in self.objects.list(&shelf.name("maps")?).await? {
-            others.insert(shelf.name(&format!("maps/{id}"))?, bytes);
+        for folder in ["maps", "packlists"] {
+            for (id, bytes) in self.objects.list(&shelf.name(folder)?).await? {
+                others.insert(shelf.name(&format!("{folder}/{id}"))?, bytes);
+            }
         }
         let mut broken = Vec::new();
         for id in self.backup_ids(shelf).await? {
@@ -115,7 +117,8 @@ impl Store {
                 continue;
             };
             others.remove(&manifest.map_name()?);
-            let read = self.map(&manifest).await.map(|map| map.packs);
+            others.remove(&manifest.pack_list_name()?);
+            let read = Box::pin(self.packs_of(&manifest)).await;
             let Some(used) = unless_lost(read, &mut Vec::new())? else {
                 let limit = manifest.end_ms.saturating_add(CLOCK_DIFFERENCE_MAX_MS);
                 packs.retain(|pack, _| pack_time(pack) > Some(limit));

@@ -11,6 +11,7 @@ mod location;
 mod map;
 mod objects;
 mod pack;
+mod pack_list;
 mod plan;
 mod progress;
 mod sealed;

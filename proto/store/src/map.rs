@@ -124,13 +124,14 @@ impl Map {
                 .get(run.pack as usize)
                 .is_some_and(|pack| run.slot.saturating_add(run.count) <= pack.slots)
         };
-        self.files.iter().all(|file| {
-            file.name
-                .split('/')
-                .all(|step| !["", ".", ".."].contains(&step))
-                && file.runs.iter().all(fits)
-        })
+        self.files
+            .iter()
+            .all(|file| is_below_data_dir(&file.name) && file.runs.iter().all(fits))
     }
+}
+
+pub(crate) fn is_below_data_dir(name: &str) -> bool {
+    name.split('/').all(|step| !["", ".", ".."].contains(&step))
 }
 
 impl Store {
@@ -155,11 +156,16 @@ impl Store {
         Ok(())
     }
 
-    /// Makes a backup of packs that are stored: the map, then the manifest.
+    /// Makes a backup of packs that are stored: the map, its list of packs, then the manifest.
     pub async fn finish_backup(&self, manifest: &Manifest, map: Map) -> Result<()> {
         self.require_packs(&manifest.shelf, &map).await?;
-        self.put_head(&manifest.map_name()?, blocking(move || encode(&map)).await)
-            .await?;
+        let packs = map.is_sound().then(|| map.packs.clone());
+        let (name, head) = (manifest.map_name()?, blocking(move || encode(&map)).await);
+        let written = Box::pin(self.put_sealed(&name, head)).await?;
+        let hash = written.map(|bytes| *blake3::hash(&bytes).as_bytes());
+        if let Some((hash, packs)) = hash.zip(packs) {
+            Box::pin(self.put_pack_list(manifest, hash, packs)).await?;
+        }
         self.put_head(
             &manifest.shelf.manifest_name(&manifest.id)?,
             encode(manifest),

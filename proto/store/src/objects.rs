@@ -138,6 +138,17 @@ impl Objects {
         .await
     }
 
+    /// BLAKE3 of an object, of which only a small piece is in memory at a time.
+    pub async fn hash(self: &Arc<Self>, name: &str) -> Result<[u8; 32]> {
+        let (client, path) = (self.client(false).await?, Path::from(name));
+        let answer = self.limited(name, Box::pin(client.get(&path))).await?;
+        let (mut pieces, mut hasher) = (answer.into_stream(), blake3::Hasher::new());
+        while let Some(piece) = self.limited(name, pieces.try_next()).await? {
+            hasher.update(&piece);
+        }
+        Ok(*hasher.finalize().as_bytes())
+    }
+
     /// The first bytes of an object; all of a shorter one.
     pub async fn get_start(self: &Arc<Self>, name: &str, length: usize) -> Result<Bytes> {
         let (client, path) = (self.client(false).await?, Path::from(name));

@@ -102,6 +102,11 @@ impl Manifest {
         self.shelf
             .name(&format!("maps/{}-{}", plain(&self.id)?, self.end_ms))
     }
+
+    pub(crate) fn pack_list_name(&self) -> Result<String> {
+        self.shelf
+            .name(&format!("packlists/{}-{}", plain(&self.id)?, self.end_ms))
+    }
 }
 
 impl Store {
@@ -237,13 +242,14 @@ impl Store {
         self.document(&shelf.manifest_name(id)?).await
     }
 
-    /// Deletes manifest and map. [`Store::collect`] deletes the packs that nothing else needs.
+    /// Deletes manifest, map and list of packs. [`Store::collect`] deletes the packs that nothing else needs.
     pub async fn delete_backup(&self, shelf: &Shelf, id: &str) -> Result<()> {
         let manifest = unless_lost(self.manifest(shelf, id).await, &mut Vec::new())?;
         self.objects.delete(&shelf.manifest_name(id)?).await?;
-        match manifest {
-            Some(manifest) => self.objects.delete(&manifest.map_name()?).await,
-            None => Ok(()),
+        if let Some(manifest) = manifest {
+            self.objects.delete(&manifest.map_name()?).await?;
+            self.objects.delete(&manifest.pack_list_name()?).await?;
         }
+        Ok(())
     }
 }

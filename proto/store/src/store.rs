@@ -2,6 +2,7 @@
 
 use std::{fmt, sync::Arc};
 
+use bytes::Bytes;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use vt_proto::cluster::{Kinship, kinship};
 
@@ -181,10 +182,15 @@ impl Store {
 
     /// Stores an object that is a head alone. Storing the same again is no error.
     pub(crate) async fn put_head(&self, name: &str, head: Vec<u8>) -> Result<()> {
-        let bytes = self.cipher.seal(name).finish(&head, &[]);
-        match self.objects.put(name, bytes.into()).await {
-            Err(StoreError::Conflict(_)) if self.head(name).await?.head == head => Ok(()),
-            other => other,
+        self.put_sealed(name, head).await.map(drop)
+    }
+
+    /// Returns the object's bytes, or `None` if the store had the same head already.
+    pub(crate) async fn put_sealed(&self, name: &str, head: Vec<u8>) -> Result<Option<Bytes>> {
+        let bytes = Bytes::from(self.cipher.seal(name).finish(&head, &[]));
+        match self.objects.put(name, bytes.clone()).await {
+            Err(StoreError::Conflict(_)) if self.head(name).await?.head == head => Ok(None),
+            other => other.map(|()| Some(bytes)),
         }
     }
 

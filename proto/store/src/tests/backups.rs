@@ -225,6 +225,27 @@ async fn a_lost_map_or_manifest_is_reported_and_does_not_stop_the_collection() {
 }
 
 #[tokio::test]
+async fn a_backup_is_whole_without_its_list_of_packs() {
+    let bed = Bed::new().await;
+    let backup = bed.back_up(1, "", &pages(1..9)).await;
+    let (list, packs) = (
+        backup.pack_list_name().unwrap(),
+        bed.store.map(&backup).await.unwrap().packs,
+    );
+    // Earlier versions wrote no list.
+    for fault in ["none", "flipped", "missing"] {
+        match fault {
+            "flipped" => bed.damage(&list, |bytes| bytes[30] ^= 1),
+            "missing" => fs::remove_file(bed.path(&list)).unwrap(),
+            _ => {}
+        }
+        assert_eq!(bed.store.packs_of(&backup).await.unwrap(), packs);
+        assert_eq!(bed.collect(0, 0).await.unwrap(), Collected::default());
+        assert_eq!(bed.check(true).await.problems, [""; 0], "{fault}");
+    }
+}
+
+#[tokio::test]
 async fn a_backup_whose_packs_were_collected_gets_no_manifest() {
     let bed = Bed::new().await;
     let ((in_time, _), (late, _)) = (bed.pack(&pages([1])).await, bed.pack(&pages([2])).await);

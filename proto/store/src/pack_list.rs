@@ -1,0 +1,70 @@
+//! Which packs a backup uses, without its map in memory: the map of a large server has tens of millions of runs.
+
+use std::io::BufReader;
+
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    error::{Result, unless_lost},
+    map::{PackName, is_below_data_dir},
+    objects::blocking,
+    sealed::{Opened, encode},
+    shelf::Manifest,
+    store::Store,
+};
+
+/// It lies beside a map and only repeats it, so a backup is whole without it.
+#[derive(Serialize, Deserialize)]
+struct PackList {
+    /// BLAKE3 of the map's object as it is stored.
+    map_hash: [u8; 32],
+    packs: Vec<PackName>,
+}
+
+/// A map without its runs, which the parser skips.
+#[derive(Deserialize)]
+struct Outline {
+    packs: Vec<PackName>,
+    files: Vec<FileName>,
+}
+
+#[derive(Deserialize)]
+struct FileName {
+    name: String,
+}
+
+fn packs_in(map: &Opened) -> Result<Vec<PackName>> {
+    let text = zstd::Decoder::with_buffer(&map.head[..]).map_err(|_| map.seal.damaged())?;
+    let outline: Outline =
+        serde_json::from_reader(BufReader::new(text)).map_err(|_| map.seal.damaged())?;
+    if outline.files.iter().all(|it| is_below_data_dir(&it.name)) {
+        Ok(outline.packs)
+    } else {
+        Err(map.seal.damaged())
+    }
+}
+
+impl Store {
+    pub(crate) async fn put_pack_list(
+        &self,
+        manifest: &Manifest,
+        map_hash: [u8; 32],
+        packs: Vec<PackName>,
+    ) -> Result<()> {
+        let list = encode(&PackList { map_hash, packs });
+        self.put_head(&manifest.pack_list_name()?, list).await
+    }
+
+    /// Fails if the map is missing or damaged.
+    pub(crate) async fn packs_of(&self, manifest: &Manifest) -> Result<Vec<PackName>> {
+        let (name, list_name) = (manifest.map_name()?, manifest.pack_list_name()?);
+        let list = self.document::<PackList>(&list_name).await;
+        if let Some(list) = unless_lost(list, &mut Vec::new())?
+            && Box::pin(self.objects.hash(&name)).await? == list.map_hash
+        {
+            return Ok(list.packs);
+        }
+        let map = Box::pin(self.head(&name)).await?;
+        blocking(move || packs_in(&map)).await
+    }
+}
