@@ -26,7 +26,7 @@ use vt_proto::{
     ids::ReplicaSetName,
     task::Reign,
 };
-use vt_store::{Shelf, Store, StoreConfig, StoreError};
+use vt_store::{Catalog, Shelf, Store, StoreConfig, StoreError};
 
 use crate::node::{Handle, NodeStatus, WriteError};
 
@@ -45,6 +45,7 @@ const CONFLICTS_MAX: usize = 5;
 pub struct Stores {
     node: Handle,
     stocks: Mutex<BTreeMap<ReplicaSetName, Stocktaking>>,
+    catalog: Catalog,
 }
 
 /// What the records say of one replica set, for work outside the node's loop.
@@ -143,6 +144,7 @@ impl Stores {
         Self {
             node,
             stocks: Mutex::default(),
+            catalog: Catalog::default(),
         }
     }
 

@@ -13,7 +13,7 @@ use vt_proto::{
     ids::{ReplicaSetName, StoreName},
     wire::TendStoreResponse,
 };
-use vt_store::{Collect, Manifest, Progress, Store};
+use vt_store::{Catalog, Collect, Manifest, Progress, Store};
 
 use super::{Ledger, Stores, config, topology_file};
 use crate::node::{self, NodeStatus};
@@ -37,7 +37,7 @@ impl Stores {
         if collected.as_ref().is_err_and(|it| it.is::<Busy>()) {
             return collected;
         }
-        let checked = Box::pin(self.check(set, false, &mut sum)).await;
+        let checked = Box::pin(self.check_by_catalog(set, false, &mut sum)).await;
         checked.context("the regular check has failed (try `vtctl store check`)")?;
         collected.context("unused objects are not being deleted")
     }
@@ -60,11 +60,13 @@ impl Stores {
     pub(super) async fn take_stock(&self, set: &ReplicaSetName) -> anyhow::Result<()> {
         let ledger = self.ledger(set).await?;
         let (store, shelves) = ledger.open().await?;
+        let store = store.with_catalog(&self.catalog);
         let mut manifests = Vec::new();
         for shelf in &shelves {
             manifests.append(&mut store.backups(shelf).await?);
         }
         let coverage = store.coverage(&ledger.shelf(ledger.policy.lineage)).await?;
+        tracing::debug!(%set, requests = store.requests(), "looked into the backup store");
         let gap = manifests
             .last()
             .map_or(0, |it| coverage.gaps.subtract(&it.gtid_low).count());
@@ -121,8 +123,18 @@ impl Stores {
         Ok(())
     }
 
-    /// Looks for missing and damaged objects, and adds what it finds to `sum`.
+    /// Lists everything anew, looks for missing and damaged objects, and adds what it finds to `sum`.
     pub async fn check(
+        &self,
+        set: &ReplicaSetName,
+        read_all: bool,
+        sum: &mut TendStoreResponse,
+    ) -> anyhow::Result<()> {
+        self.catalog.forget(set.as_str());
+        Box::pin(self.check_by_catalog(set, read_all, sum)).await
+    }
+
+    async fn check_by_catalog(
         &self,
         set: &ReplicaSetName,
         read_all: bool,
@@ -130,6 +142,7 @@ impl Stores {
     ) -> anyhow::Result<()> {
         let ledger = self.ledger(set).await?;
         let (store, shelves) = ledger.open().await?;
+        let store = store.with_catalog(&self.catalog);
         let mut problems = Vec::new();
         for shelf in shelves {
             let mut checked = store.check(&shelf, read_all, &Progress::default()).await?;
@@ -171,21 +184,27 @@ impl Stores {
     ) -> anyhow::Result<()> {
         let ledger = self.ledger(set).await?;
         if dry_run {
-            return sweep(&ledger, true, sum).await;
+            return sweep(&ledger, &self.catalog, true, sum).await;
         }
         // It ends well before copies may begin again, also by the clock of another leader.
         let deadline = Instant::now() + Duration::from_millis(COLLECT_MS_MAX / 2);
         if !self.note(&ledger, Finding::CollectionBegins).await? {
             return Err(Busy(set.clone()).into());
         }
-        let swept = timeout_at(deadline, sweep(&ledger, false, sum)).await;
+        let swept = timeout_at(deadline, sweep(&ledger, &self.catalog, false, sum)).await;
         self.note(&ledger, Finding::CollectionEnds).await?;
         swept.context("there was more to delete than one collection has time for")?
     }
 }
 
-async fn sweep(ledger: &Ledger, dry_run: bool, sum: &mut TendStoreResponse) -> anyhow::Result<()> {
+async fn sweep(
+    ledger: &Ledger,
+    catalog: &Catalog,
+    dry_run: bool,
+    sum: &mut TendStoreResponse,
+) -> anyhow::Result<()> {
     let (store, shelves) = ledger.open().await?;
+    let store = store.with_catalog(catalog);
     let order = Collect {
         now_ms: node::now().unix_ms,
         grace_ms: GRACE_MS,

@@ -74,6 +74,7 @@ pub async fn keep(stores: Arc<Stores>, metrics: Arc<Metrics>) {
         if !stores.node.status().borrow().is_leader {
             keeper = Keeper::default();
             stores.stocks().clear();
+            stores.catalog.clear();
             metrics.backups.clear();
         } else if keeper.idle_at != Some(revision) {
             keeper.round(&stores, &metrics, revision).await;

@@ -11,12 +11,12 @@ use crate::{
     progress::{Progress, now_ms},
     sealed::encode,
     segment::{Head, Transaction, epoch_of},
-    shelf::{READS_AT_ONCE, Shelf},
+    shelf::{Manifest, READS_AT_ONCE, Shelf},
     store::Store,
 };
 
 /// Two archivers may have written at once, with clocks that differ. Missing the furthest stream only stores something twice.
-const NEWEST_STREAMS: usize = 3;
+pub(crate) const NEWEST_STREAMS: usize = 3;
 
 /// Where an archiver goes on.
 #[derive(Clone, Debug, Default)]
@@ -28,7 +28,7 @@ pub struct ArchiveEnd {
 }
 
 impl Store {
-    async fn stretches_of(
+    pub(crate) async fn stretches_of(
         &self,
         shelf: &Shelf,
         stream: &str,
@@ -103,6 +103,29 @@ impl Store {
             stretches.extend(found);
             problems.extend(lost);
         }
+        self.history_of(shelf, stretches, backups, problems).await
+    }
+
+    /// Like [`Self::own_history`], but its stretches do not name their segments. Returns the number of segments too.
+    pub(crate) async fn own_summary(&self, shelf: &Shelf) -> Result<(History, u64)> {
+        let (mut stretches, mut problems, mut segments) = (Vec::new(), Vec::new(), 0);
+        let backups = self.readable_backups(shelf, &mut problems).await?;
+        for summary in self.summaries(shelf).await? {
+            stretches.extend_from_slice(&summary.stretches);
+            problems.extend_from_slice(&summary.problems);
+            segments += summary.segments;
+        }
+        let history = self.history_of(shelf, stretches, backups, problems).await?;
+        Ok((history, segments))
+    }
+
+    async fn history_of(
+        &self,
+        shelf: &Shelf,
+        stretches: Vec<Stretch>,
+        backups: Vec<Manifest>,
+        problems: Vec<String>,
+    ) -> Result<History> {
         let ends = self.epoch_ends(shelf).await?;
         let mut history = History::new(stretches, backups, &ends);
         history.breaks = self.breaks(shelf, &ends).await?;
@@ -110,23 +133,41 @@ impl Store {
         Ok(history)
     }
 
-    /// With what the shelf has inherited.
-    pub(crate) async fn history(&self, shelf: &Shelf) -> Result<History> {
-        let mut history = Box::pin(self.own_history(shelf)).await?;
-        let (mut child, mut limit) = (shelf.clone(), None);
-        let mut seen = BTreeSet::from([shelf.clone()]);
+    /// The shelves that this one inherits from, its parent first, each with the transactions that it inherits at most.
+    async fn ancestors(&self, shelf: &Shelf) -> Result<Vec<(Shelf, GtidSet)>> {
+        let mut ancestors: Vec<(Shelf, GtidSet)> = Vec::new();
+        let (mut child, mut seen) = (shelf.clone(), BTreeSet::from([shelf.clone()]));
         while let Some(origin) = self.origin(&child).await?
             && seen.insert(origin.parent.clone())
         {
-            let start = common(limit.as_ref().unwrap_or(&origin.start), &origin.start);
-            history.inherit(Box::pin(self.own_history(&origin.parent)).await?, &start);
-            (child, limit) = (origin.parent, Some(start));
+            let limit = ancestors.last().map_or(&origin.start, |it| &it.1);
+            let start = common(limit, &origin.start);
+            child = origin.parent;
+            ancestors.push((child.clone(), start));
+        }
+        Ok(ancestors)
+    }
+
+    /// With what the shelf has inherited.
+    pub(crate) async fn history(&self, shelf: &Shelf) -> Result<History> {
+        let mut history = Box::pin(self.own_history(shelf)).await?;
+        for (ancestor, start) in self.ancestors(shelf).await? {
+            history.inherit(Box::pin(self.own_history(&ancestor)).await?, &start);
+        }
+        Ok(history)
+    }
+
+    /// Like [`Self::history`], but its stretches do not name their segments.
+    pub(crate) async fn summary(&self, shelf: &Shelf) -> Result<History> {
+        let (mut history, _) = Box::pin(self.own_summary(shelf)).await?;
+        for (ancestor, start) in self.ancestors(shelf).await? {
+            history.inherit(Box::pin(self.own_summary(&ancestor)).await?.0, &start);
         }
         Ok(history)
     }
 
     pub async fn coverage(&self, shelf: &Shelf) -> Result<Coverage> {
-        Ok(self.history(shelf).await?.coverage())
+        Ok(self.summary(shelf).await?.coverage())
     }
 
     /// Records that the primary contradicts the archive, which ends at `position`. The next archiver goes on from there, and later moments

@@ -144,7 +144,7 @@ impl Store {
         checked: &mut Checked,
     ) -> Result<()> {
         self.origin(shelf).await?;
-        let history = self.own_history(shelf).await?;
+        let (history, segments) = Box::pin(self.own_summary(shelf)).await?;
         let coverage = history.coverage();
         let since_newest = history
             .backups
@@ -162,18 +162,19 @@ impl Store {
         checked.problems.extend(history.problems);
         checked.bytes += coverage.log_bytes;
         progress.begin("checking the archive", coverage.log_bytes);
-        for stretch in history.stretches {
-            checked.objects += stretch.sizes.len() as u64;
-            if read_all {
-                let reads = stream::iter(stretch.first..=stretch.last())
-                    .map(|number| self.segment(stretch.name(number)));
-                let mut reads = reads
-                    .buffered(OBJECTS_AT_ONCE)
-                    .zip(stream::iter(stretch.sizes.clone()));
-                while let Some((read, bytes)) = reads.next().await {
-                    unless_lost(read, &mut checked.problems)?;
-                    progress.advance(bytes);
-                }
+        checked.objects += segments;
+        if !read_all {
+            return Ok(());
+        }
+        for stretch in Box::pin(self.own_history(shelf)).await?.stretches {
+            let reads = stream::iter(stretch.first..=stretch.last())
+                .map(|number| self.segment(stretch.name(number)));
+            let mut reads = reads
+                .buffered(OBJECTS_AT_ONCE)
+                .zip(stream::iter(stretch.sizes.clone()));
+            while let Some((read, bytes)) = reads.next().await {
+                unless_lost(read, &mut checked.problems)?;
+                progress.advance(bytes);
             }
         }
         Ok(())

@@ -1,16 +1,18 @@
 //! Deletes what no backup and no promised moment needs: first it is marked, and only a later run deletes it. It never deletes a manifest.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
+use futures_util::{StreamExt, TryStreamExt, stream};
 use serde::{Deserialize, Serialize};
+use vt_proto::gtid::GtidSet;
 
 use crate::{
     error::{Result, StoreError, unless_lost},
-    history::common,
+    history::{common, counted},
     pack::pack_time,
     sealed::encode,
     segment::Head,
-    shelf::Shelf,
+    shelf::{READS_AT_ONCE, Shelf},
     store::Store,
 };
 
@@ -41,6 +43,9 @@ pub struct Collected {
 /// Since when each object has been unreachable.
 type Marks = BTreeMap<String, u64>;
 
+/// Names of objects, with their sizes.
+type Unneeded = Vec<(String, u64)>;
+
 fn marks_name(shelf: &Shelf, number: u64) -> Result<String> {
     shelf.name(&format!("marks/{number:020}"))
 }
@@ -63,18 +68,32 @@ impl Store {
         let (mut unneeded, broken) = Box::pin(self.unneeded_packs(shelf)).await?;
         unneeded.extend(Box::pin(self.unneeded_segments(shelf, order.log_from_ms, &broken)).await?);
         let (mut marks, mut collected) = (Marks::new(), Collected::default());
+        let mut due = Vec::new();
         for (name, bytes) in unneeded {
-            let since = before.get(&name).copied();
-            if since.is_none_or(|since| order.now_ms < since.saturating_add(order.grace_ms)) {
-                collected.marked += 1;
-            } else if order.dry_run || self.delete_unless_locked(&name).await? {
+            match before.get(&name).copied() {
+                Some(since) if order.now_ms >= since.saturating_add(order.grace_ms) => {
+                    due.push((name, bytes, since));
+                }
+                since => {
+                    collected.marked += 1;
+                    marks.insert(name, since.unwrap_or(order.now_ms));
+                }
+            }
+        }
+        let delete = |(name, bytes, since): (String, u64, u64)| async move {
+            let is_gone = order.dry_run || self.delete_unless_locked(&name).await?;
+            Ok::<_, StoreError>((is_gone, name, bytes, since))
+        };
+        let mut deletions = stream::iter(due).map(delete).buffered(READS_AT_ONCE);
+        while let Some((is_gone, name, bytes, since)) = deletions.try_next().await? {
+            if is_gone {
+                self.forget_stream_of(shelf, &name);
                 collected.deleted += 1;
                 collected.bytes_deleted += bytes;
-                continue;
             } else {
                 collected.locked += 1;
+                marks.insert(name, since);
             }
-            marks.insert(name, since.unwrap_or(order.now_ms));
         }
         if !order.dry_run && marks != before {
             let older = self.numbers(&shelf.name("marks")?).await?;
@@ -98,7 +117,7 @@ impl Store {
 
     /// Returns the ids of the backups whose manifest or map is lost too. Every pack that one of them may use stays: the lost object
     /// may be put back.
-    async fn unneeded_packs(&self, shelf: &Shelf) -> Result<(Vec<(String, u64)>, Vec<String>)> {
+    async fn unneeded_packs(&self, shelf: &Shelf) -> Result<(Unneeded, Vec<String>)> {
         let mut packs = self.objects.list(&shelf.name("packs")?).await?;
         packs.retain(|id, _| pack_time(id).is_some());
         let mut others = BTreeMap::new();
@@ -141,8 +160,8 @@ impl Store {
         shelf: &Shelf,
         from_ms: u64,
         broken: &[String],
-    ) -> Result<Vec<(String, u64)>> {
-        let mut history = self.history(shelf).await?;
+    ) -> Result<Unneeded> {
+        let mut history = self.summary(shelf).await?;
         // The moments of a broken backup need the one before it, and the log from there on.
         history.backups.retain(|it| !broken.contains(&it.id));
         // The newest copy before `from_ms` serves the first moments. The log of the two newest always stays: one of them may prove bad.
@@ -156,21 +175,37 @@ impl Store {
             .iter()
             .map(|backup| backup.gtid_low.clone())
             .reduce(|all, set| common(&all, &set));
-        let (own, archived, mut unneeded) = (shelf.name("log")?, history.archived(), Vec::new());
+        let follows_copy = |before: &GtidSet, after: &GtidSet| {
+            in_all
+                .as_ref()
+                .is_some_and(|all| !all.contains(&common(before, after)))
+        };
+        // Only streams that begin before those copies can have unneeded segments.
+        let (own, mut streams) = (shelf.name("log/")?, BTreeSet::new());
         for stretch in &history.stretches {
-            if !stretch.stream.starts_with(&own) {
-                continue;
+            if let Some(stream) = stretch.stream.strip_prefix(own.as_str())
+                && !follows_copy(&stretch.before, &stretch.after)
+            {
+                streams.insert(stream.to_owned());
             }
+        }
+        let mut stretches = Vec::new();
+        for stream in streams {
+            let mut lost = Vec::new();
+            stretches.extend(Box::pin(self.stretches_of(shelf, &stream, &mut lost)).await?);
+        }
+        let ends = self.epoch_ends(shelf).await?;
+        let (archived, mut unneeded) = (history.archived(), Vec::new());
+        for mut stretch in stretches {
+            stretch.after = counted(&stretch.after, stretch.epoch, &ends);
+            let stretch = &stretch;
             // By `before`, so that the first parts of a long transaction stay with its last. The segment in front of the found one stays too.
             let needed = |head: &Head| {
-                head.until_us / 1000 >= from_ms
-                    || in_all
-                        .as_ref()
-                        .is_some_and(|all| !all.contains(&common(&head.before, &stretch.after)))
+                head.until_us / 1000 >= from_ms || follows_copy(&head.before, &stretch.after)
             };
             let found = self.first_segment(stretch, needed).await?;
             let is_spent = found > stretch.last()
-                && stretch.after != archived
+                && !stretch.after.contains(&archived)
                 && in_all
                     .as_ref()
                     .is_none_or(|all| all.contains(&stretch.after));

@@ -1,6 +1,7 @@
 //! Where backups and the archive lie: objects, their names and formats (docs/backup-format.md). It knows no server and keeps no schedule.
 
 mod archive;
+mod catalog;
 mod check;
 mod collect;
 mod error;
@@ -20,6 +21,7 @@ mod shelf;
 mod store;
 
 pub use archive::ArchiveEnd;
+pub use catalog::Catalog;
 pub use check::Checked;
 pub use collect::{Collect, Collected};
 pub use error::StoreError;

@@ -3,7 +3,10 @@
 use std::{
     collections::BTreeMap,
     error::Error as _,
-    sync::{Arc, Mutex, PoisonError},
+    sync::{
+        Arc, Mutex, PoisonError,
+        atomic::{AtomicU64, Ordering},
+    },
     time::Duration,
 };
 
@@ -21,6 +24,7 @@ use crate::{
 
 pub(crate) const MARKER: &str = "store.json";
 const REASON_LENGTH_MAX: usize = 200;
+const NAMES_PER_PAGE: usize = 1000;
 const PROBE_TIME_MAX: Duration = Duration::from_secs(30);
 /// A file system that hangs keeps every thread that touches it. It gets so many, however often the store is opened.
 const PROBES_MAX: usize = 4;
@@ -38,6 +42,7 @@ pub(crate) struct Objects {
     location: Location,
     s3: Mutex<Option<(Credentials, Arc<dyn ObjectStore>)>>,
     probes: Arc<Semaphore>,
+    pub requests: AtomicU64,
 }
 
 /// Runs work that computes or waits for a disk on a thread where it holds up no other task.
@@ -65,11 +70,13 @@ impl Objects {
             location,
             s3: Mutex::default(),
             probes: Arc::clone(probes),
+            requests: AtomicU64::new(0),
         }))
     }
 
     /// Each request looks again: a folder may have been unmounted, and credentials renewed.
     async fn client(self: &Arc<Self>, founding: bool) -> Result<Arc<dyn ObjectStore>> {
+        self.requests.fetch_add(1, Ordering::Relaxed);
         let this = Arc::clone(self);
         let probe = async move {
             let permit = Arc::clone(&this.probes).acquire_owned().await;
@@ -171,6 +178,7 @@ impl Objects {
                 found.insert(name.to_owned(), object.size);
             }
         }
+        self.count_pages(found.len());
         Ok(found)
     }
 
@@ -187,7 +195,14 @@ impl Objects {
             .map(str::to_owned)
             .collect();
         names.sort();
+        self.count_pages(names.len());
         Ok(names)
+    }
+
+    /// The first page was counted with the request.
+    fn count_pages(&self, names: usize) {
+        let more = names.saturating_sub(1) / NAMES_PER_PAGE;
+        self.requests.fetch_add(more as u64, Ordering::Relaxed);
     }
 
     pub async fn delete(self: &Arc<Self>, name: &str) -> Result<()> {

@@ -231,8 +231,12 @@ impl Store {
         problems: &mut Vec<String>,
     ) -> Result<Vec<Manifest>> {
         let mut backups = Vec::new();
-        for id in self.backup_ids(shelf).await? {
-            backups.extend(unless_lost(self.manifest(shelf, &id).await, problems)?);
+        let mut listed = self.objects.list(&shelf.name("backups")?).await?;
+        listed.retain(|id, _| is_plain(id));
+        self.keep_manifests(shelf, &listed);
+        for (id, size) in listed {
+            let read = self.listed_manifest(shelf, &id, size).await;
+            backups.extend(unless_lost(read, problems)?);
         }
         backups.sort_by_key(|backup| backup.end_ms);
         Ok(backups)

@@ -1,12 +1,16 @@
 //! A store as a whole: its marker, its keys, small documents and the backups of the topology.
 
-use std::{fmt, sync::Arc};
+use std::{
+    fmt,
+    sync::{Arc, atomic::Ordering},
+};
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use vt_proto::cluster::{Kinship, kinship};
 
 use crate::{
+    catalog::Catalog,
     error::{Result, StoreError},
     key::Key,
     location::StoreConfig,
@@ -31,6 +35,7 @@ struct Marker {
 pub struct Store {
     pub(crate) objects: Arc<Objects>,
     pub(crate) cipher: Cipher,
+    pub(crate) catalog: Option<Catalog>,
     cluster_id: String,
     key_id: Option<String>,
 }
@@ -97,6 +102,7 @@ impl Store {
         Ok(Self {
             objects,
             cipher,
+            catalog: None,
             cluster_id: marker.cluster_id,
             key_id: key.map(|key| key.id()),
         })
@@ -104,6 +110,11 @@ impl Store {
 
     pub fn cluster_id(&self) -> &str {
         &self.cluster_id
+    }
+
+    /// How many requests it has made since it was opened. A listing counts once for each page of S3.
+    pub fn requests(&self) -> u64 {
+        self.objects.requests.load(Ordering::Relaxed)
     }
 
     /// The key that it was opened with.

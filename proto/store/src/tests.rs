@@ -3,6 +3,7 @@
 mod backups;
 mod moments;
 mod s3;
+mod scale;
 
 use std::{fs, ops::RangeInclusive, path::PathBuf};
 

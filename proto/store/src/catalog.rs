@@ -1,0 +1,190 @@
+//! What a long-running reader remembers of a store, so that it need not list the whole archive at every look. No restore is planned
+//! from it, and nothing is deleted without a new listing.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::{Arc, Mutex, PoisonError},
+    time::Instant,
+};
+
+use futures_util::{StreamExt, TryStreamExt, stream};
+
+use crate::{
+    archive::NEWEST_STREAMS,
+    error::{Result, StoreError},
+    history::Stretch,
+    shelf::{Manifest, READS_AT_ONCE, Shelf},
+    store::Store,
+};
+
+/// So many older streams are listed again at each look, in turn. That finds lost segments at a constant cost.
+const STREAMS_IN_TURN: usize = 3;
+
+/// Its clones share what it knows.
+#[derive(Clone, Debug, Default)]
+pub struct Catalog(Arc<Mutex<BTreeMap<Shelf, Known>>>);
+
+#[derive(Debug, Default)]
+struct Known {
+    streams: Streams,
+    /// By id, with the size of the object.
+    manifests: BTreeMap<String, (u64, Manifest)>,
+}
+
+type Streams = BTreeMap<String, Arc<Summary>>;
+
+/// One stream, in a size that does not depend on the number of its segments.
+#[derive(Debug)]
+pub(crate) struct Summary {
+    /// The `sizes` of each are one number, their sum. So they tell what the archive holds, but not which segments it has.
+    pub stretches: Vec<Stretch>,
+    pub segments: u64,
+    pub problems: Vec<String>,
+    listed: Instant,
+}
+
+impl Catalog {
+    pub fn clear(&self) {
+        self.0
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .clear();
+    }
+
+    /// The next look reads everything of this replica set again.
+    pub fn forget(&self, set: &str) {
+        let mut shelves = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        shelves.retain(|shelf, _| shelf.set != set);
+    }
+}
+
+/// The streams that are new, that may still grow, and whose turn it is.
+fn due(names: &[String], known: &Streams) -> BTreeSet<String> {
+    let (older, newest) = names.split_at(names.len().saturating_sub(NEWEST_STREAMS));
+    let mut due: BTreeSet<String> = newest.iter().cloned().collect();
+    let mut by_age = Vec::new();
+    for name in older {
+        if let Some(summary) = known.get(name) {
+            by_age.push((summary.listed, name.clone()));
+        } else {
+            due.insert(name.clone());
+        }
+    }
+    by_age.sort();
+    due.extend(by_age.into_iter().take(STREAMS_IN_TURN).map(|it| it.1));
+    due
+}
+
+/// The streams on both sides of each gap, unless they were listed `since`. A late upload may have closed the gap.
+fn beside_gaps(known: &Streams, since: Instant) -> BTreeSet<String> {
+    let mut stretches = Vec::new();
+    for (name, summary) in known {
+        for stretch in &summary.stretches {
+            stretches.push((name, summary.listed, stretch));
+        }
+    }
+    let gaps = stretches
+        .windows(2)
+        .filter(|pair| !pair[0].2.after.contains(&pair[1].2.before));
+    gaps.flatten()
+        .filter(|it| it.1 < since)
+        .map(|it| it.0.clone())
+        .collect()
+}
+
+impl Store {
+    /// Without a catalog, every call reads the store anew.
+    #[must_use]
+    pub fn with_catalog(mut self, catalog: &Catalog) -> Self {
+        self.catalog = Some(catalog.clone());
+        self
+    }
+
+    fn known<T>(&self, shelf: &Shelf, work: impl FnOnce(&mut Known) -> T) -> Option<T> {
+        let catalog = self.catalog.as_ref()?;
+        let mut shelves = catalog.0.lock().unwrap_or_else(PoisonError::into_inner);
+        Some(work(shelves.entry(shelf.clone()).or_default()))
+    }
+
+    /// Of each stream, oldest first.
+    pub(crate) async fn summaries(&self, shelf: &Shelf) -> Result<Vec<Arc<Summary>>> {
+        let began = Instant::now();
+        let names = self.objects.folders(&shelf.name("log")?).await?;
+        let remembered = self.known(shelf, |known| {
+            known
+                .streams
+                .retain(|it, _| names.binary_search(it).is_ok());
+            known.streams.clone()
+        });
+        let mut streams = remembered.unwrap_or_default();
+        let wanted = due(&names, &streams);
+        Box::pin(self.summarise(shelf, wanted, &mut streams)).await?;
+        let wanted = beside_gaps(&streams, began);
+        Box::pin(self.summarise(shelf, wanted, &mut streams)).await?;
+        Ok(streams.into_values().collect())
+    }
+
+    /// Each stream is remembered at once, so a first look that runs out of time is not in vain.
+    async fn summarise(
+        &self,
+        shelf: &Shelf,
+        names: BTreeSet<String>,
+        streams: &mut Streams,
+    ) -> Result<()> {
+        let read = |name: String| async move {
+            let (listed, mut problems, mut segments) = (Instant::now(), Vec::new(), 0);
+            let mut stretches = Box::pin(self.stretches_of(shelf, &name, &mut problems)).await?;
+            for stretch in &mut stretches {
+                segments += stretch.sizes.len() as u64;
+                stretch.sizes = vec![stretch.sizes.iter().sum::<u64>()];
+            }
+            stretches.shrink_to_fit();
+            let summary = Summary {
+                stretches,
+                segments,
+                problems,
+                listed,
+            };
+            Ok::<_, StoreError>((name, Arc::new(summary)))
+        };
+        let mut reads = stream::iter(names).map(read).buffered(READS_AT_ONCE);
+        while let Some((name, summary)) = reads.try_next().await? {
+            self.known(shelf, |it| it.streams.insert(name.clone(), summary.clone()));
+            streams.insert(name, summary);
+        }
+        Ok(())
+    }
+
+    /// `object` was deleted. If it was a segment, its stream is listed again.
+    pub(crate) fn forget_stream_of(&self, shelf: &Shelf, object: &str) {
+        if let Some(stream) = object.rsplit('/').nth(1) {
+            self.known(shelf, |it| it.streams.remove(stream));
+        }
+    }
+
+    /// Forgets the manifests that are no longer `listed` with the same size.
+    pub(crate) fn keep_manifests(&self, shelf: &Shelf, listed: &BTreeMap<String, u64>) {
+        self.known(shelf, |known| {
+            known
+                .manifests
+                .retain(|id, it| listed.get(id) == Some(&it.0));
+        });
+    }
+
+    /// A manifest never changes, so it is read once. [`Store::check`] reads it again.
+    pub(crate) async fn listed_manifest(
+        &self,
+        shelf: &Shelf,
+        id: &str,
+        size: u64,
+    ) -> Result<Manifest> {
+        let remembered = self.known(shelf, |it| it.manifests.get(id).cloned());
+        if let Some((_, manifest)) = remembered.flatten() {
+            return Ok(manifest);
+        }
+        let manifest = self.manifest(shelf, id).await?;
+        let entry = (size, manifest.clone());
+        self.known(shelf, |it| it.manifests.insert(id.to_owned(), entry));
+        Ok(manifest)
+    }
+}

@@ -1,0 +1,231 @@
+//! What the leader's housekeeping costs in a small and in a large generated store, and what its catalog must not hide.
+//!
+//! The stores have 1/200 of the pages and segments, and all the streams and backups. `VT_STORE_DIVISOR=1` gives the full size, which
+//! needs about 15 GB of disk and 4 GB of memory to generate.
+
+use std::{env, path::Path, process::Command};
+
+use super::*;
+
+/// A busy replica set fills so many, with 5,000 segments each.
+const STREAMS_PER_DAY: u64 = 17;
+const PACK_BYTES: u64 = 16 << 20;
+const PACK_SLOTS: u32 = 1024;
+/// Between two collections the leader looks into the store at least so often.
+const LOOKS: usize = 72;
+/// Names the store's folder to the process that is measured.
+const MEASURED: &str = "VT_STORE_MEASURED";
+const THIS_TEST: &str = "tests::scale::the_leader_needs_no_more_for_a_large_store";
+
+fn divisor() -> u64 {
+    env::var("VT_STORE_DIVISOR").map_or(200, |it| it.parse().unwrap())
+}
+
+fn stream_length() -> u64 {
+    (5000 / divisor()).max(1)
+}
+
+fn pack_count(gigabytes: u64) -> u64 {
+    (gigabytes * 1_000_000_000 / PACK_BYTES / divisor()).max(1)
+}
+
+/// Streams are ordered by the millisecond in their names.
+fn next_millisecond() {
+    let now = now_ms();
+    while now_ms() == now {
+        std::thread::yield_now();
+    }
+}
+
+fn write_file(path: &Path, bytes: &[u8]) {
+    fs::create_dir_all(path.parent().unwrap()).unwrap();
+    fs::write(path, bytes).unwrap();
+}
+
+/// Transaction n is committed at second n, and has a segment of its own. Returns the names of the segments.
+fn write_stream(bed: &Bed, behind: u64, length: u64) -> Vec<String> {
+    next_millisecond();
+    let position = set(&format!("A:1-{behind}"));
+    let mut writer = bed.store.segment_writer(&bed.shelf, 1, &position).unwrap();
+    let mut names = Vec::new();
+    for number in behind + 1..=behind + length {
+        let transaction = Transaction {
+            gtid: set(&format!("A:{number}")),
+            time_us: number * 1_000_000,
+            ..Transaction::default()
+        };
+        let object = writer.seal(&Segment {
+            format: Vec::new(),
+            entries: vec![Entry {
+                transaction,
+                length: 1,
+                ends: true,
+            }],
+            events: vec![0],
+        });
+        write_file(&bed.path(&object.name), &object.bytes);
+        names.push(object.name);
+    }
+    names
+}
+
+/// A backup for each day. The packs are sparse files, and in the newest map every other page begins a run.
+async fn generate(gigabytes: u64, days: u64) -> Bed {
+    let bed = Bed::new().await;
+    let mut packs = Vec::new();
+    for number in 0..pack_count(gigabytes) {
+        let id = format!("{:013}-{number:016x}", 1);
+        let path = bed.path(&bed.shelf.pack_name(&id).unwrap());
+        write_file(&path, &[]);
+        fs::File::create(path).unwrap().set_len(PACK_BYTES).unwrap();
+        packs.push(PackName {
+            id,
+            bytes: PACK_BYTES,
+            slots: PACK_SLOTS,
+        });
+    }
+    let (count, mut end) = (packs.len() as u32, 1);
+    for day in 1..=days {
+        let runs = if day == days {
+            count * (PACK_SLOTS / 2)
+        } else {
+            count
+        };
+        let run = |number: u32| Run {
+            page: u64::from(number) * 2,
+            count: 1,
+            pack: rand::random::<u32>() % count,
+            slot: rand::random::<u32>() % PACK_SLOTS,
+        };
+        let file = MappedFile {
+            runs: (0..runs).map(run).collect(),
+            ..MappedFile::new("d/t.ibd".into(), 0, 16_384, &[])
+        };
+        let map = Map {
+            packs: packs.clone(),
+            files: vec![file],
+        };
+        let manifest = bed.manifest(end, &format!("A:1-{end}"));
+        bed.store.finish_backup(&manifest, map).await.unwrap();
+        for _ in 0..STREAMS_PER_DAY {
+            write_stream(&bed, end, stream_length());
+            end += stream_length();
+        }
+    }
+    bed
+}
+
+/// What a leader does in twelve hours. Returns its requests, without those of its first look.
+async fn lead(folder: &Path) -> u64 {
+    let config = StoreConfig {
+        url: format!("file://{}/store", folder.display()),
+        credentials_file: None,
+        key_file: Some(folder.join("key")),
+    };
+    let store = Store::open(&config, None).await.unwrap();
+    let store = store.with_catalog(&Catalog::default());
+    let shelf = store.shelves().await.unwrap().remove(0);
+    let first = store.coverage(&shelf).await.unwrap();
+    assert!(first.gaps.is_empty() && first.from_ms == Some(1000));
+    let before = store.requests();
+    for _ in 0..LOOKS {
+        assert!(!store.backups(&shelf).await.unwrap().is_empty());
+        assert_eq!(store.coverage(&shelf).await.unwrap(), first);
+    }
+    // The first day has expired.
+    let day = STREAMS_PER_DAY * stream_length();
+    let order = Collect {
+        now_ms: 0,
+        grace_ms: 10,
+        log_from_ms: (day + 1) * 1000,
+        dry_run: false,
+    };
+    let marked = store.collect(&shelf, &order).await.unwrap().marked;
+    assert!((day - 2..=day).contains(&marked), "{marked} of {day}");
+    let checked = store.check(&shelf, false, &Progress::default()).await;
+    assert_eq!(checked.unwrap().problems, [""; 0]);
+    store.requests() - before
+}
+
+fn peak_kib() -> u64 {
+    let status = fs::read_to_string("/proc/self/status").unwrap();
+    let mut words = status.split_whitespace().skip_while(|it| *it != "VmHWM:");
+    words.nth(1).unwrap().parse().unwrap()
+}
+
+/// Requests and peak memory in KiB of a process that does nothing else.
+fn measure(bed: &Bed) -> (u64, u64) {
+    let output = Command::new(env::current_exe().unwrap())
+        .args(["--exact", THIS_TEST])
+        .env(MEASURED, bed.folder.path())
+        .env("MALLOC_ARENA_MAX", "1")
+        .output()
+        .unwrap();
+    let printed = String::from_utf8_lossy(&output.stdout);
+    assert!(output.status.success(), "{printed}");
+    let figures = fs::read(bed.folder.path().join("figures")).unwrap();
+    serde_json::from_slice(&figures).unwrap()
+}
+
+#[test]
+fn the_leader_needs_no_more_for_a_large_store() {
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .max_blocking_threads(2)
+        .enable_all()
+        .build()
+        .unwrap();
+    if let Some(folder) = env::var_os(MEASURED).map(PathBuf::from) {
+        let requests = runtime.block_on(Box::pin(lead(&folder)));
+        let figures = serde_json::to_vec(&(requests, peak_kib())).unwrap();
+        fs::write(folder.join("figures"), figures).unwrap();
+        return;
+    }
+    let [small, large] = [(100, 7), (1000, 35)].map(|(gigabytes, days)| {
+        let (requests, kib) = measure(&runtime.block_on(Box::pin(generate(gigabytes, days))));
+        println!("{gigabytes} GB, {days} days: {requests} requests, {kib} KiB");
+        (requests, kib)
+    });
+    assert!(large.0 <= small.0 * 6 / 5, "{small:?} {large:?}");
+    // Only the names of the packs and a summary of each stream are held: nothing for a page, a run or a segment.
+    let allowed_kib = 6 * 1024 + pack_count(1000) / 2;
+    assert!(large.1 <= small.1 + allowed_kib, "{small:?} {large:?}");
+}
+
+#[tokio::test]
+async fn the_catalog_follows_losses_late_uploads_and_collections() {
+    let bed = Bed::new().await;
+    for second in [1, 25, 31] {
+        bed.back_up(second, &format!("A:1-{second}"), &[]).await;
+    }
+    let streams: Vec<_> = (0..12)
+        .map(|it| write_stream(&bed, 1 + 3 * it, 3))
+        .collect();
+    let leader = bed.store.clone().with_catalog(&Catalog::default());
+    let whole = leader.coverage(&bed.shelf).await.unwrap();
+    let lost = bed.path(&streams[7][2]);
+    let saved = fs::read(&lost).unwrap();
+    fs::remove_file(&lost).unwrap();
+    // Nine older streams, three at a look.
+    for _ in 0..2 {
+        leader.coverage(&bed.shelf).await.unwrap();
+    }
+    assert_eq!(leader.coverage(&bed.shelf).await.unwrap().gaps, set("A:25"));
+    fs::write(&lost, saved).unwrap();
+    assert_eq!(leader.coverage(&bed.shelf).await.unwrap(), whole);
+    for now_ms in [0, 10] {
+        let order = Collect {
+            now_ms,
+            grace_ms: 10,
+            log_from_ms: 25_000,
+            dry_run: false,
+        };
+        leader.collect(&bed.shelf, &order).await.unwrap();
+    }
+    write_stream(&bed, 37, 3);
+    let exact = bed.store.history(&bed.shelf).await.unwrap().coverage();
+    assert_eq!(
+        (exact.from_ms, exact.until_ms),
+        (Some(25_000), Some(40_000))
+    );
+    assert_eq!(leader.coverage(&bed.shelf).await.unwrap(), exact);
+}
