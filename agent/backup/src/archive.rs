@@ -3,6 +3,7 @@
 
 mod follower;
 mod spool;
+mod timer;
 
 use std::{convert::Infallible, path::PathBuf, time::Duration};
 
@@ -10,6 +11,7 @@ use tokio::{sync::watch, time::sleep};
 use vt_proto::gtid::GtidSet;
 use vt_store::{Shelf, Store, StoreConfig};
 
+pub(crate) use self::timer::PROBE_WAIT_MAX;
 use self::{follower::Follower, spool::Spool};
 use crate::{
     error::{BackupError, Result},
@@ -38,7 +40,7 @@ pub struct ArchiveStatus {
     pub connected: bool,
     /// The archive needs none of these from a binary log any more.
     pub archived: GtidSet,
-    /// The store has everything that was committed until then. It moves on while nobody writes. 0: not known yet.
+    /// The store has everything that was committed until then, but for write probes. It moves on while nobody writes. 0: not known yet.
     pub fresh_ms: u64,
     pub spool_bytes: u64,
     /// The primary had purged these before they were archived. Later moments need a new base copy.

@@ -9,6 +9,7 @@ use vt_proto::gtid::GtidSet;
 use vt_store::{Moment, Plan, Progress, Shelf, Store, StoreError, now_ms};
 
 use crate::{
+    archive::PROBE_WAIT_MAX,
     connection::{Connection, ConnectionError},
     error::{BackupError, Result},
     folder::in_folder,
@@ -83,7 +84,8 @@ async fn choose(store: &Store, order: &Prove, progress: &Progress) -> Result<(Pl
         match witness(server, progress).await {
             Ok((gtid, digests)) => {
                 let begun = Instant::now();
-                while begun.elapsed() < WAIT_MAX {
+                // The write probes of an idle primary reach the archive late.
+                while begun.elapsed() < WAIT_MAX + PROBE_WAIT_MAX {
                     if let Some(plan) = reach(Moment::Set(gtid.clone())).await? {
                         return Ok((plan, digests));
                     }

@@ -26,6 +26,7 @@ const ANSWER_LIMIT: Duration = Duration::from_secs(300);
 const STANDSTILL_LIMIT: Duration = Duration::from_secs(12 * 3_600);
 /// An archiver that has diverged reports it so long, for the alarm to be seen. The next one goes on after the break.
 const DIVERGED_PAUSE: Duration = Duration::from_secs(120);
+const EXIT_LIMIT: Duration = Duration::from_millis(500);
 const RESTART_PAUSE: Duration = Duration::from_secs(1);
 
 /// What every child is started with.
@@ -37,9 +38,22 @@ pub(super) struct Launcher {
 }
 
 struct Process {
-    child: Child,
+    /// `None` only while it is dropped.
+    child: Option<Child>,
     line: UnixStream,
     order: wire::TaskOrder,
+}
+
+/// A child stops its work as soon as its socket closes. An archiver then stores the write probes that wait, and is killed after that.
+impl Drop for Process {
+    fn drop(&mut self) {
+        let runtime = tokio::runtime::Handle::try_current();
+        if let (Some(mut child), Ok(runtime)) = (self.child.take(), runtime) {
+            runtime.spawn(async move {
+                let _ = timeout(EXIT_LIMIT, child.wait()).await;
+            });
+        }
+    }
 }
 
 /// Starts a child, and returns it with its socket.
@@ -69,7 +83,11 @@ impl Launcher {
             tasks: Some(tasks.into()),
             ..Default::default()
         };
-        Ok(Process { child, line, order })
+        Ok(Process {
+            child: Some(child),
+            line,
+            order,
+        })
     }
 
     async fn ask(&self, process: &mut Process) -> anyhow::Result<TaskReports> {
@@ -81,10 +99,11 @@ impl Launcher {
             let sent = frames::send(&mut process.line, &order).await;
             match sent.and(frames::receive::<wire::TaskReports>(&mut process.line).await) {
                 Ok(reports) => Ok(reports.try_into()?),
-                Err(_) => bail!(
-                    "the task's process has ended ({}): see the agent's log",
-                    process.child.wait().await?
-                ),
+                Err(_) => {
+                    let child = process.child.as_mut().context("the task has no process")?;
+                    let status = child.wait().await?;
+                    bail!("the task's process has ended ({status}): see the agent's log")
+                }
             }
         };
         timeout(ANSWER_LIMIT, asking)

@@ -9,6 +9,7 @@ use crate::{
     error::{Result, StoreError, unless_lost},
     gtid_text,
     history::{History, Leg, Stretch, common},
+    map::Map,
     progress::now_ms,
     segment::Transaction,
     shelf::{Manifest, Shelf},
@@ -190,10 +191,11 @@ impl Store {
 
     /// A backup that was asked for by name is tried even if a pack was once found damaged: it may have been put back.
     async fn require_whole(&self, base: &Manifest, named: bool) -> Result<()> {
-        let (map, damaged) = (
-            self.map(base).await?,
-            self.damaged_packs(&base.shelf).await?,
-        );
+        let map = Map {
+            packs: Box::pin(self.packs_of(base)).await?,
+            files: Vec::new(),
+        };
+        let damaged = self.damaged_packs(&base.shelf).await?;
         if !named && let Some(pack) = map.packs.iter().find(|pack| damaged.contains(&pack.id)) {
             return Err(StoreError::Damaged(base.shelf.pack_name(&pack.id)?));
         }

@@ -2,7 +2,10 @@
 
 use std::{convert::Infallible, mem, time::Duration};
 
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::{
+    runtime::Handle,
+    time::{Instant, sleep, timeout_at},
+};
 use vt_proto::gtid::{GtidSet, GtidSource};
 use vt_store::{ArchiveEnd, Entry, Segment, SegmentWriter, Store, Transaction, blocking, now_ms};
 use vt_wire::{
@@ -11,14 +14,17 @@ use vt_wire::{
     response::{ERR_BYTE, OK_BYTE},
 };
 
-use super::{Archive, RETRY_PAUSE, Status, complain, spool::Spool};
+use super::{
+    Archive, RETRY_PAUSE, Status, complain,
+    spool::Spool,
+    timer::{Timer, is_probe},
+};
 use crate::{
     connection::{Connection, ConnectionError, within},
     error::{BackupError, Result},
     server::{QUERY_TIME_MAX, parse_set},
 };
 
-const SEGMENT_TIME: Duration = Duration::from_secs(1);
 const SEGMENT_BYTES: usize = 8 << 20;
 /// Between two transactions. The primary sends a heartbeat five times a second.
 const SILENCE_MAX: Duration = Duration::from_secs(5);
@@ -47,11 +53,50 @@ struct Dump {
     segment: Segment,
     /// The transaction whose events are coming, and how many bytes of it the segment has. `None` also while a known one is passed over.
     open: Option<Entry>,
-    /// The segment is sealed then, or at once if it gets its first transaction later.
-    due: Instant,
+    timer: Timer,
     /// The primary's set at the start. Until that has come, a heartbeat does not say that there is no more.
     backlog: GtidSet,
     is_behind: bool,
+    store: Store,
+    status: Status,
+}
+
+impl Dump {
+    /// Moves a transaction that has ended into the segment.
+    fn finish_transaction(&mut self) {
+        let Some(entry) = self.open.take_if(|open| open.ends) else {
+            return;
+        };
+        // The archive does not count as fresh until it has the backlog, so probes in it do not wait.
+        if is_probe(&entry.transaction) && !self.backlog.contains(&entry.transaction.gtid) {
+            self.timer.note_probe(Instant::now());
+        } else {
+            self.timer.note_write(Instant::now());
+        }
+        self.segment.entries.push(entry);
+    }
+}
+
+/// An archiver that is cancelled, as at a switchover, stores the probes that wait. A new primary that was cloned within the last
+/// minute does not have them in its binary log, and the archive would have a gap.
+impl Drop for Dump {
+    fn drop(&mut self) {
+        let is_next = self.status.borrow().spool_bytes == 0;
+        if self.segment.entries.is_empty() || self.timer.holds_write() || !is_next {
+            return;
+        }
+        let Ok(runtime) = Handle::try_current() else {
+            return;
+        };
+        let whole: usize = self.segment.entries.iter().map(|it| it.length).sum();
+        self.segment.events.truncate(whole);
+        let (store, object) = (self.store.clone(), self.writer.seal(&self.segment));
+        runtime.spawn(async move {
+            if let Err(error) = store.put(&object).await {
+                tracing::debug!(%error, "the next archiver has to read the last probes again");
+            }
+        });
+    }
 }
 
 impl<'a> Follower<'a> {
@@ -118,6 +163,8 @@ impl<'a> Follower<'a> {
         if matches!(outcome, Err(BackupError::Server(_))) {
             self.seal(&mut dump).await?;
         }
+        // The next connection reads the rest again.
+        dump.segment.entries.clear();
         outcome
     }
 
@@ -153,9 +200,11 @@ impl<'a> Follower<'a> {
             writer,
             segment: Segment::default(),
             open: None,
-            due: Instant::now(),
+            timer: Timer::new(Instant::now()),
             backlog,
             is_behind: true,
+            store: self.store.clone(),
+            status: self.status.clone(),
         })
     }
 
@@ -164,7 +213,7 @@ impl<'a> Follower<'a> {
             let (is_inside, is_waiting) =
                 (dump.reader.is_inside(), !dump.segment.entries.is_empty());
             if dump.segment.events.len() >= SEGMENT_BYTES
-                || (is_waiting && Instant::now() >= dump.due)
+                || (is_waiting && Instant::now() >= dump.timer.due())
             {
                 self.seal(dump).await?;
                 if self.is_full() && is_waiting {
@@ -184,7 +233,7 @@ impl<'a> Follower<'a> {
             };
             let payload = match timeout_at(
                 if is_waiting {
-                    dump.due
+                    dump.timer.due()
                 } else {
                     Instant::now() + silence
                 },
@@ -228,15 +277,14 @@ impl<'a> Follower<'a> {
             open.length += bytes.len();
             open.ends = !dump.reader.is_inside();
         }
-        dump.segment
-            .entries
-            .extend(dump.open.take_if(|open| open.ends));
+        dump.finish_transaction();
         Ok(())
     }
 
     fn note_silence(&self, dump: &Dump) {
         let position = dump.writer.position();
-        if dump.segment.events.is_empty()
+        if !dump.timer.holds_write()
+            && dump.open.is_none()
             && self.status.borrow().spool_bytes == 0
             && position.contains(&dump.backlog)
         {
@@ -279,7 +327,7 @@ impl<'a> Follower<'a> {
         if dump.segment.events.is_empty() {
             return Ok(());
         }
-        dump.due = Instant::now() + SEGMENT_TIME;
+        dump.timer.note_sealed(Instant::now());
         let mut segment = mem::take(&mut dump.segment);
         dump.segment.format.clone_from(&segment.format);
         let fresh_ms = segment

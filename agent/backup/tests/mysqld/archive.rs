@@ -28,6 +28,7 @@ async fn every_moment_comes_back_through_faults() {
     bed.live.sql(TABLES).await;
     archivers_come_and_go(&bed).await;
     the_store_is_away(&bed).await;
+    probes_that_wait_are_not_lost(&bed).await;
     a_dropped_table_comes_back_beside(&bed).await;
     let (next, order) = a_failover_takes_a_tail_back(&bed).await;
     gaps_and_contradictions_are_told(&bed, &next, order).await;
@@ -102,6 +103,27 @@ async fn the_store_is_away(bed: &Bed) {
             .problems,
         [""; 0]
     );
+}
+
+async fn probes_that_wait_are_not_lost(bed: &Bed) {
+    bed.live
+        .sql("CREATE DATABASE vitrail; CREATE TABLE vitrail.write_probes (id INT PRIMARY KEY)")
+        .await;
+    let mut archiver = bed.archive(bed.following(&bed.live));
+    archiver.catch_up(&bed.live).await;
+    bed.live
+        .sql("INSERT INTO vitrail.write_probes VALUES (1)")
+        .await;
+    let (end, now) = (bed.live.executed().await, vt_store::now_ms());
+    // The second heartbeat at the latest was sent after the probe.
+    archiver.until(|status| status.fresh_ms > now + 400).await;
+    archiver.stop().await;
+    let stored = Box::pin(async {
+        while bed.store.coverage(&bed.shelf).await.unwrap().archived != end {
+            sleep(Duration::from_millis(20)).await;
+        }
+    });
+    timeout(PATIENCE, stored).await.unwrap();
 }
 
 async fn a_dropped_table_comes_back_beside(bed: &Bed) {

@@ -25,6 +25,9 @@ use crate::{
 const PLAN_LIMIT: Duration = Duration::from_secs(3_600);
 /// How long a plan waits for the archive to reach the present.
 const ARCHIVE_PATIENCE: Duration = Duration::from_secs(10);
+/// The write probes of an idle primary are archived once a minute. A GTID set that includes them has to wait for that.
+const PROBE_PATIENCE: Duration = Duration::from_secs(55);
+const PROBES_MAX: u64 = 150;
 const ARCHIVE_PAUSE: Duration = Duration::from_millis(100);
 
 impl Backups {
@@ -50,6 +53,19 @@ impl Backups {
             }
             sleep(ARCHIVE_PAUSE).await;
         };
+        if let Aim::At(Moment::Set(wanted)) = &aim {
+            while Instant::now() < deadline + PROBE_PATIENCE {
+                let (wish, wanted) = (wish.clone(), wanted.clone());
+                let waits = self.read(move |desk| {
+                    let mut sets = desk.check_restore(&wish)?.into_iter();
+                    Ok(sets.any(|(it, _)| is_just_ahead(&it, &wanted)))
+                });
+                if !waits.await? {
+                    break;
+                }
+                sleep(ARCHIVE_PAUSE).await;
+            }
+        }
         if sets.len() > 1
             && (backup.is_some() || matches!(aim, Aim::At(Moment::Set(_) | Moment::Before(_))))
         {
@@ -111,6 +127,14 @@ impl Backups {
 fn is_behind(scene: &Scene<'_>, now_ms: u64) -> bool {
     let is_written = scene.policy.rules.archive && scene.set.primary.is_some();
     is_written && scene.archive().is_none_or(|it| it.fresh_ms < now_ms)
+}
+
+/// Whether the archive lacks so few of `wanted` that they may be write probes that wait.
+fn is_just_ahead(scene: &Scene<'_>, wanted: &vt_proto::gtid::GtidSet) -> bool {
+    let lacking = scene
+        .archive()
+        .map(|it| wanted.subtract(&it.archived).count());
+    lacking.is_some_and(|count| (1..=PROBES_MAX).contains(&count))
 }
 
 fn schemas(scene: &Scene<'_>, wish: &Wish) -> Vec<String> {
