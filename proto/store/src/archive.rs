@@ -17,6 +17,8 @@ use crate::{
 
 /// Two archivers may have written at once, with clocks that differ. Missing the furthest stream only stores something twice.
 pub(crate) const NEWEST_STREAMS: usize = 3;
+/// A search makes a request for each segment, and a busy day has 86,400.
+const SEARCHES_AT_ONCE: usize = 64;
 
 /// Where an archiver goes on.
 #[derive(Clone, Debug, Default)]
@@ -303,21 +305,26 @@ impl Store {
                 .sum(),
         );
         let mut found: Vec<Transaction> = Vec::new();
+        let wanted = &wanted;
+        // Only the matches are kept, because many indexes are under way at once.
+        let search = |name: String| async move {
+            let (_, mut transactions) = Box::pin(self.index(name)).await?;
+            transactions.retain(|it| matches(it, wanted));
+            transactions.shrink_to_fit();
+            Ok::<_, StoreError>(transactions)
+        };
         for mut stretch in history.stretches.into_iter().rev() {
             let names: Vec<_> = (stretch.first..=stretch.last())
                 .rev()
                 .map(|number| stretch.name(number))
                 .collect();
-            let mut indexes = stream::iter(names)
-                .map(|name| self.index(name))
-                .buffered(READS_AT_ONCE);
+            let mut indexes = stream::iter(names).map(search).buffered(SEARCHES_AT_ONCE);
             while found.len() < limit
-                && let Some((_, transactions)) = indexes.try_next().await?
+                && let Some(transactions) = indexes.try_next().await?
             {
                 progress.advance(stretch.sizes.pop().unwrap_or(0));
                 for transaction in transactions.into_iter().rev() {
                     if found.len() < limit
-                        && matches(&transaction, &wanted)
                         && stretch.after.contains(&transaction.gtid)
                         && !found.contains(&transaction)
                     {

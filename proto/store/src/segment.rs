@@ -12,13 +12,15 @@ use crate::{
     gtid_text,
     objects::{Object, blocking},
     progress::now_ms,
-    sealed::{Cipher, Opened, compress, encode},
+    sealed::{Cipher, Opened, compress, encode, head_end},
     shelf::Shelf,
     store::Store,
 };
 
 /// A new archiver lists the newest streams whole, so they stay short.
 const STREAM_SEGMENTS_MAX: u64 = 5000;
+/// Head and index of most segments are shorter, so that one request reads them.
+const INDEX_END_USUAL: usize = 32 << 10;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Transaction {
@@ -209,16 +211,20 @@ impl Store {
         )
     }
 
-    /// A segment's head and the transactions that end in it. Its events are not fetched.
+    /// A segment's head and the transactions that end in it. Of its events at most a few KiB are fetched.
     pub(crate) async fn index(&self, name: String) -> Result<(Head, Vec<Transaction>)> {
-        let opened = self.head(&name).await?;
-        let length = opened
-            .body
-            .saturating_add(opened.seal.decode::<Head>(&opened.head)?.index_length);
-        let (bytes, cipher) = (
-            self.objects.get_start(&name, length).await?,
-            self.cipher.clone(),
-        );
+        let mut bytes = self.objects.get_start(&name, INDEX_END_USUAL).await?;
+        if let Some(end) = head_end(&bytes).filter(|end| *end > bytes.len()) {
+            bytes = self.objects.get_start(&name, end).await?;
+        }
+        let end = {
+            let Opened { seal, head, body } = self.cipher.open(&name, &bytes)?;
+            body.saturating_add(seal.decode::<Head>(&head)?.index_length)
+        };
+        if end > bytes.len() {
+            bytes = self.objects.get_start(&name, end).await?;
+        }
+        let cipher = self.cipher.clone();
         let (head, segment) =
             blocking(move || open(&cipher, &Object { name, bytes }, false)).await?;
         let whole = segment.entries.into_iter().filter(|entry| entry.ends);

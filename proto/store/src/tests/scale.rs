@@ -229,3 +229,33 @@ async fn the_catalog_follows_losses_late_uploads_and_collections() {
     );
     assert_eq!(leader.coverage(&bed.shelf).await.unwrap(), exact);
 }
+
+#[tokio::test]
+async fn an_index_costs_one_request_unless_it_is_long() {
+    let bed = Bed::new().await;
+    let position = set("");
+    let mut writer = bed.store.segment_writer(&bed.shelf, 1, &position).unwrap();
+    for (number, words, requests) in [(1, 10, 1), (2, 10_000, 2)] {
+        let word = |_| format!("{:x} ", rand::random::<u64>());
+        let transaction = Transaction {
+            gtid: set(&format!("A:{number}")),
+            statement: (0..words).map(word).collect(),
+            ..Transaction::default()
+        };
+        let events = pages(1..20);
+        let object = writer.seal(&Segment {
+            format: Vec::new(),
+            entries: vec![Entry {
+                transaction: transaction.clone(),
+                length: events.len(),
+                ends: true,
+            }],
+            events,
+        });
+        bed.store.put(&object).await.unwrap();
+        let before = bed.store.requests();
+        let (_, read) = bed.store.index(object.name).await.unwrap();
+        assert!(read == [transaction]);
+        assert_eq!(bed.store.requests() - before, requests);
+    }
+}
