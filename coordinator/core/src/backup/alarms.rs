@@ -9,6 +9,8 @@ use super::Scene;
 
 /// A scheduled backup may take so long, with its proof.
 const LATE_MS: u64 = 2 * HOUR_MS;
+/// One that is under way gets more time by its size, at 20 MB/s: the test restore reads every table with a small buffer pool.
+const BYTES_PER_MS_MIN: u64 = 20_000;
 /// The archive may be so far behind.
 const LAG_MS_MAX: u64 = 30_000;
 
@@ -114,7 +116,13 @@ fn overdue(scene: &Scene<'_>, _: &Stocktaking) -> Option<String> {
         None => return None,
     };
     let (age_ms, set) = (scene.age_ms(since_ms), &scene.set.name);
-    (age_ms > allowed_ms).then(|| {
+    let sizes = scene
+        .backups()
+        .filter_map(|it| Some(it.copy.as_ref()?.bytes_data));
+    let bytes = sizes
+        .last()
+        .filter(|_| scene.backups().any(Backup::is_under_way));
+    (age_ms > allowed_ms + bytes.unwrap_or(0) / BYTES_PER_MS_MIN).then(|| {
         format!(
             "no verified backup for {} h: run `vtctl backup create {set}`",
             age_ms / HOUR_MS

@@ -210,6 +210,23 @@ fn a_backup_is_copied_verified_and_due_again_without_a_new_generation() {
 }
 
 #[test]
+fn a_large_backup_that_is_under_way_is_overdue_later() {
+    let mut stage = Stage::proven();
+    for backup in stage.core.state.backups.values_mut() {
+        backup.value.copy.as_mut().unwrap().bytes_data = 1_000_000_000_000;
+    }
+    for (ms, is_overdue) in [(DAY_MS + 10 * HOUR_MS, false), (7 * HOUR_MS, true)] {
+        stage.later(ms);
+        assert!(stage.scene().backups().any(Backup::is_under_way));
+        let alarms = backup::alarms(&stage.scene(), &Stocktaking::default());
+        assert_eq!(
+            alarms.iter().any(|it| it.code == "backup.overdue"),
+            is_overdue
+        );
+    }
+}
+
+#[test]
 fn only_a_fault_of_the_backup_marks_it_damaged() {
     for (code, state) in [
         ("store.damaged", BackupState::Damaged),
