@@ -7,7 +7,10 @@ use std::{
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
-use vt_proto::cluster::{Kinship, kinship};
+use vt_proto::{
+    backups::DAY_MS,
+    cluster::{Kinship, kinship},
+};
 
 use crate::{
     catalog::Catalog,
@@ -19,6 +22,8 @@ use crate::{
 };
 
 const FORMAT: u32 = 1;
+/// The topology is saved at each checkpoint of an archive, so the newest copies alone do not reach far back.
+const TOPOLOGY_DAYS: u64 = 35;
 /// Most heads are shorter, so that one request reads them.
 const HEAD_LENGTH_USUAL: usize = 4096;
 
@@ -172,10 +177,19 @@ impl Store {
         opened.seal.expand(&opened.head)
     }
 
-    /// Deletes all but the newest `keep`. The newest always stays.
+    /// Deletes all but the newest `keep`, and the last one of each recent day. The newest always stays.
     pub async fn trim_topologies(&self, keep: usize) -> Result<()> {
-        for time_ms in self.topologies().await?.into_iter().rev().skip(keep.max(1)) {
-            self.objects.delete(&topology_name(time_ms)).await?;
+        let mut times = self.topologies().await?;
+        times.reverse();
+        let today = times.first().map_or(0, |it| it / DAY_MS);
+        let mut later_day = None;
+        for (index, time_ms) in times.into_iter().enumerate() {
+            let day = time_ms / DAY_MS;
+            let is_last_of_day = later_day.replace(day) != Some(day);
+            let is_kept = index < keep || (is_last_of_day && day + TOPOLOGY_DAYS >= today);
+            if !is_kept {
+                self.objects.delete(&topology_name(time_ms)).await?;
+            }
         }
         Ok(())
     }

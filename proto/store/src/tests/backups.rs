@@ -330,6 +330,19 @@ async fn the_newest_topology_always_stays() {
 }
 
 #[tokio::test]
+async fn the_last_topology_of_each_recent_day_stays() {
+    let bed = Bed::new().await;
+    let times = [(1, 5), (20, 1), (20, 2), (40, 1), (40, 2), (40, 3)]
+        .map(|(day, ms): (u64, u64)| day * vt_proto::backups::DAY_MS + ms);
+    for time_ms in times {
+        bed.store.put_topology(time_ms, Vec::new()).await.unwrap();
+    }
+    bed.store.trim_topologies(2).await.unwrap();
+    let kept = bed.store.topologies().await.unwrap();
+    assert_eq!(kept, [times[2], times[4], times[5]]);
+}
+
+#[tokio::test]
 async fn a_map_of_a_hundred_thousand_tables_is_stored_and_read() {
     let bed = Bed::new().await;
     let mut packer = bed.store.packer(&bed.shelf, "").await.unwrap();
