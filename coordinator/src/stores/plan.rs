@@ -1,6 +1,6 @@
 //! From what an operator asks for to the exact position of one replica set.
 
-use std::collections::BTreeSet;
+use std::time::Duration;
 
 use anyhow::Context as _;
 use vt_proto::{
@@ -8,14 +8,12 @@ use vt_proto::{
     epoch::Epoch,
     wire,
 };
-use vt_store::{Moment, Plan, Progress, Shelf, Store, StoreError, Transaction};
+use vt_store::{Moment, Plan, Shelf, Store, StoreError, Transaction};
 
 use super::Ledger;
 
-/// Matches of a text that are looked at, well above the shards of a keyspace.
-const MATCHES_MAX: usize = 4_096;
-/// A router sends one statement to the shards of a replica set one after the other, at most so far apart.
-const SHARDS_APART_US: u64 = 600_000_000;
+/// Below the time limit of a whole plan, so that a search can still say how far it came.
+const SEARCH_LIMIT: Duration = Duration::from_secs(45 * 60);
 
 /// Where a restore ends.
 #[derive(Clone, Debug)]
@@ -41,11 +39,11 @@ impl Ledger {
         let moment = match aim {
             Aim::At(moment) => moment,
             Aim::Find(text) => {
-                let found = find(&store, &shelf, &text, &schemas).await?;
-                let first = first_part(&found, &schemas).with_context(|| {
+                let found = store.find_statement(&shelf, &text, &schemas, SEARCH_LIMIT);
+                let first = Box::pin(found).await?.with_context(|| {
                     format!("the archive of {} has no statement with '{text}': only DDL can be found, so use --to for changed rows", shelf.set)
                 })?;
-                Moment::Before(first.gtid.clone())
+                Moment::Before(first.gtid)
             }
         };
         let mut plan = match backup {
@@ -111,89 +109,11 @@ impl Ledger {
     }
 }
 
-/// Usually the newest matches are the ones that are meant, and the rest of the archive need not be read.
-async fn find(
-    store: &Store,
-    shelf: &Shelf,
-    text: &str,
-    schemas: &[String],
-) -> Result<Vec<Transaction>, StoreError> {
-    let (progress, expected) = (Progress::default(), schemas.len().max(1));
-    let found = store.find(shelf, text, expected, &progress).await?;
-    let is_meant = |it| match schemas {
-        [] => !schema(it).contains('$'),
-        _ => schemas.iter().any(|wanted| wanted == schema(it)),
-    };
-    if found.len() < expected || found.iter().all(is_meant) {
-        return Ok(found);
-    }
-    store.find(shelf, text, MATCHES_MAX, &progress).await
-}
-
-fn schema(transaction: &Transaction) -> &str {
-    let table = transaction.tables.first();
-    table
-        .and_then(|it| it.split('.').next())
-        .unwrap_or_default()
-}
-
-/// The log has one statement of a client once for each shard. This is the earliest of those of the newest one. `found` is newest first.
-fn first_part<'a>(found: &'a [Transaction], schemas: &[String]) -> Option<&'a Transaction> {
-    let keyspace = |it| schema(it).split('$').next();
-    let mut ours = found
-        .iter()
-        .filter(|it| schemas.is_empty() || schemas.iter().any(|wanted| wanted == schema(it)));
-    let mut first = ours.next()?;
-    let mut seen = BTreeSet::from([schema(first)]);
-    for earlier in ours {
-        if keyspace(earlier) != keyspace(first) {
-            continue;
-        }
-        if !seen.insert(schema(earlier)) || earlier.time_us + SHARDS_APART_US < first.time_us {
-            break;
-        }
-        first = earlier;
-    }
-    Some(first)
-}
-
 fn shown(it: Transaction) -> wire::ArchivedTransaction {
     wire::ArchivedTransaction {
         gtid: it.gtid.to_string(),
         time_us: it.time_us,
         tables: it.tables,
         statement: it.statement,
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_restore_stops_before_the_first_shard_of_the_newest_statement() {
-        let found = [
-            ("other", 6),
-            ("shop$80_", 5),
-            ("third", 4),
-            ("shop$_80", 3),
-            ("shop$80_", 2),
-            ("shop$_80", 1),
-        ]
-        .map(|(schema, time_us)| Transaction {
-            gtid: Default::default(),
-            time_us,
-            tables: vec![format!("{schema}.orders")],
-            statement: String::new(),
-        });
-        for (schemas, time_us) in [
-            (vec!["shop$_80", "shop$80_"], Some(3)),
-            (vec!["third"], Some(4)),
-            (vec![], Some(6)),
-            (vec!["none"], None),
-        ] {
-            let schemas: Vec<String> = schemas.into_iter().map(str::to_owned).collect();
-            assert_eq!(first_part(&found, &schemas).map(|it| it.time_us), time_us);
-        }
     }
 }

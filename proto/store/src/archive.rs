@@ -1,4 +1,4 @@
-//! Reads the archive's shape from the store, and searches it. It reads heads and indexes, never events.
+//! Reads the archive's shape from the store. It reads heads and indexes, never events.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,7 +8,7 @@ use vt_proto::gtid::GtidSet;
 use crate::{
     error::{Result, StoreError, unless_lost},
     history::{Break, Coverage, History, Stretch, common, counted},
-    progress::{Progress, now_ms},
+    progress::now_ms,
     sealed::encode,
     segment::{Head, Transaction, epoch_of},
     shelf::{Manifest, READS_AT_ONCE, Shelf},
@@ -17,8 +17,6 @@ use crate::{
 
 /// Two archivers may have written at once, with clocks that differ. Missing the furthest stream only stores something twice.
 pub(crate) const NEWEST_STREAMS: usize = 3;
-/// A search makes a request for each segment, and a busy day has 86,400.
-const SEARCHES_AT_ONCE: usize = 64;
 
 /// Where an archiver goes on.
 #[derive(Clone, Debug, Default)]
@@ -280,85 +278,8 @@ impl Store {
         }
         Ok(low)
     }
-
-    /// The newest transactions whose statement has the words of `text` in their order, or that changed rows of a table of that name.
-    pub async fn find(
-        &self,
-        shelf: &Shelf,
-        text: &str,
-        limit: usize,
-        progress: &Progress,
-    ) -> Result<Vec<Transaction>> {
-        let wanted = words(text);
-        if wanted.is_empty() {
-            return Err(StoreError::Config(
-                "say what to look for, as in 'DROP TABLE orders'".into(),
-            ));
-        }
-        let history = self.history(shelf).await?;
-        progress.begin(
-            "searching",
-            history
-                .stretches
-                .iter()
-                .flat_map(|stretch| &stretch.sizes)
-                .sum(),
-        );
-        let mut found: Vec<Transaction> = Vec::new();
-        let wanted = &wanted;
-        // Only the matches are kept, because many indexes are under way at once.
-        let search = |name: String| async move {
-            let (_, mut transactions) = Box::pin(self.index(name)).await?;
-            transactions.retain(|it| matches(it, wanted));
-            transactions.shrink_to_fit();
-            Ok::<_, StoreError>(transactions)
-        };
-        for mut stretch in history.stretches.into_iter().rev() {
-            let names: Vec<_> = (stretch.first..=stretch.last())
-                .rev()
-                .map(|number| stretch.name(number))
-                .collect();
-            let mut indexes = stream::iter(names).map(search).buffered(SEARCHES_AT_ONCE);
-            while found.len() < limit
-                && let Some(transactions) = indexes.try_next().await?
-            {
-                progress.advance(stretch.sizes.pop().unwrap_or(0));
-                for transaction in transactions.into_iter().rev() {
-                    if found.len() < limit
-                        && stretch.after.contains(&transaction.gtid)
-                        && !found.contains(&transaction)
-                    {
-                        found.push(transaction);
-                    }
-                }
-            }
-        }
-        Ok(found)
-    }
 }
 
 fn break_name(shelf: &Shelf, time_ms: u64) -> Result<String> {
     shelf.name(&format!("breaks/{time_ms:020}"))
-}
-
-fn words(text: &str) -> Vec<String> {
-    let words = text.split(|letter: char| !letter.is_alphanumeric() && letter != '_');
-    words
-        .filter(|word| !word.is_empty())
-        .map(str::to_lowercase)
-        .collect()
-}
-
-/// Words may stand between the wanted ones: the server logs ``DROP TABLE IF EXISTS `shop`.`orders` ``.
-fn matches(transaction: &Transaction, wanted: &[String]) -> bool {
-    transaction
-        .tables
-        .iter()
-        .chain([&transaction.statement])
-        .any(|text| {
-            let mut words = words(text).into_iter();
-            wanted
-                .iter()
-                .all(|wanted| words.any(|word| word == *wanted))
-        })
 }

@@ -1,5 +1,8 @@
 //! From a moment to the exact GTID set, the base copy and the segments that reach it. It writes nothing.
 
+mod pattern;
+mod search;
+
 use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
@@ -18,6 +21,8 @@ use crate::{
 
 /// A time further ahead of this host's clock is a mistake, often of the time zone.
 const CLOCK_DIFFERENCE_MAX_MS: u64 = 60_000;
+/// Most indexes are small, so the time of a search is that of its round trips to the store.
+const INDEXES_AT_ONCE: usize = 32;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]

@@ -135,10 +135,11 @@ pub async fn loss_and_dropped_table(bed: &Bed, figures: &mut Figures) {
         let progress = Progress::default();
         let found = bed
             .store
-            .find(&bed.shelf, "DROP TABLE orders", 1, &progress)
+            .find_statement(&bed.shelf, "DROP TABLE orders", &[], Duration::MAX)
             .await
+            .unwrap()
             .unwrap();
-        let before = Moment::Before(found[0].gtid.clone());
+        let before = Moment::Before(found.gtid);
         let order = Beside {
             plan: bed.store.plan(&bed.shelf, &before, None).await.unwrap(),
             mysqld: mysqld(),

@@ -142,13 +142,14 @@ async fn a_dropped_table_comes_back_beside(bed: &Bed) {
     archiver.stop().await;
     let found = bed
         .store
-        .find(&bed.shelf, "drop table ord`ers", 5, &Progress::default())
+        .find_statement(&bed.shelf, "drop table d.ord`ers", &[], PATIENCE)
         .await
+        .unwrap()
         .unwrap();
-    assert!(found.len() == 1 && found[0].tables == ["d."], "{found:?}");
+    assert_eq!(found.tables, ["d."]);
     let plan = bed
         .store
-        .plan(&bed.shelf, &Moment::Before(found[0].gtid.clone()), None)
+        .plan(&bed.shelf, &Moment::Before(found.gtid.clone()), None)
         .await
         .unwrap();
     assert_eq!(
@@ -156,7 +157,7 @@ async fn a_dropped_table_comes_back_beside(bed: &Bed) {
             .plan(
                 &bed.shelf,
                 &Moment::Time {
-                    unix_us: found[0].time_us - 1
+                    unix_us: found.time_us - 1
                 },
                 None
             )

@@ -1,5 +1,7 @@
 //! Which moments can be reached, through failovers, gaps, restores and the deletion of old segments.
 
+use std::time::Duration;
+
 use rand::{RngExt, SeedableRng, rngs::StdRng};
 
 use super::*;
@@ -28,6 +30,33 @@ async fn reaches(bed: &Bed, moment: Moment, base: &str, target: &str) {
 async fn refuses(bed: &Bed, moment: Moment, words: &str) {
     let text = bed.plan(moment).await.unwrap_err().to_string();
     assert!(text.contains(words), "{text}");
+}
+
+/// Archives transactions, each with what it changed and its statement. Number n is `A:n`, at second n; a segment has ten.
+async fn archive_of(bed: &Bed, transactions: Vec<(&str, String)>) -> Vec<String> {
+    let entry = |(number, (table, statement)): (u64, (&str, String))| Entry {
+        transaction: Transaction {
+            gtid: set(&format!("A:{number}")),
+            time_us: number * 1_000_000,
+            tables: vec![table.to_owned()],
+            statement,
+        },
+        length: 1,
+        ends: true,
+    };
+    let entries = Vec::from_iter((1_u64..).zip(transactions).map(entry));
+    let mut writer = bed.store.segment_writer(&bed.shelf, 1, &set("")).unwrap();
+    let mut names = Vec::new();
+    for entries in entries.chunks(10) {
+        let object = writer.seal(&Segment {
+            format: Vec::new(),
+            entries: entries.to_vec(),
+            events: vec![0; entries.len()],
+        });
+        bed.store.put(&object).await.unwrap();
+        names.push(object.name);
+    }
+    names
 }
 
 #[tokio::test]
@@ -83,19 +112,11 @@ async fn what_a_failover_took_back_is_in_no_restore() {
         (Some(5000), Some(125_000), vec!["at57".into()])
     );
     assert_eq!(bed.store.newest_epoch("main").await.unwrap(), 3);
-    for (text, expected) in [
-        ("drop table t2", vec![set("B:2"), set("A:2")]),
-        ("t56", vec![]),
-    ] {
+    for (text, expected) in [("drop table shop.t2", Some(set("B:2"))), ("t56", None)] {
         let found = bed
             .store
-            .find(&bed.shelf, text, 9, &Progress::default())
-            .await
-            .unwrap();
-        assert_eq!(
-            Vec::from_iter(found.into_iter().map(|found| found.gtid)),
-            expected
-        );
+            .find_statement(&bed.shelf, text, &[], Duration::MAX);
+        assert_eq!(found.await.unwrap().map(|found| found.gtid), expected);
     }
     fs::remove_dir_all(bed.path(&bed.shelf.name("epochs").unwrap())).unwrap();
     assert!(bed.plan(Moment::Latest).await.unwrap().notes[0].contains("how epoch 1 ended"));
@@ -326,4 +347,29 @@ async fn a_reader_gets_the_segments_that_it_lacks_or_the_gap() {
     fs::remove_file(bed.path(&names[2])).unwrap();
     let refused = bed.store.legs("main", &have, &wanted).await.unwrap_err();
     assert!(refused.to_string().contains(":21-30"), "{refused}");
+}
+
+#[tokio::test]
+async fn a_search_reads_no_further_back_than_it_must() {
+    let bed = Bed::new().await;
+    let drops = (1..=700).map(|number| ("shop$_80.", format!("DROP TABLE `t{number}`")));
+    let names = archive_of(&bed, drops.collect()).await;
+    bed.damage(&names[2], |bytes| bytes[30] ^= 1);
+    let (store, shelf) = (&bed.store, &bed.shelf);
+    let shards = ["shop$_80".to_owned(), "shop$80_".to_owned()];
+    // The only shard has the statement; or one of two has it, and the other is looked for in the ten minutes before.
+    for (schemas, number) in [(&shards[..1], 45), (&shards[..], 690), (&shards[..0], 690)] {
+        let text = format!("DROP TABLE t{number}");
+        let found = store.find_statement(shelf, &text, schemas, Duration::MAX);
+        assert_eq!(
+            found.await.unwrap().unwrap().gtid,
+            set(&format!("A:{number}"))
+        );
+    }
+    // The damaged segment may hold a newer match than any behind it.
+    let through_damage = store.find_statement(shelf, "t5", &[], Duration::MAX);
+    assert_eq!(code(through_damage.await), "store.damaged");
+    let late = store.find_statement(shelf, "t5", &[], Duration::ZERO);
+    let text = late.await.unwrap_err().to_string();
+    assert!(text.contains("since 1970-01-01 00:11:31"), "{text}");
 }

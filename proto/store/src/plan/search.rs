@@ -1,0 +1,173 @@
+//! Finds the statement that a restore stops before. It reads the indexes of segments, newest first, and no more than it needs.
+
+use std::{
+    collections::BTreeSet,
+    time::{Duration, Instant},
+};
+
+use futures_util::{StreamExt, TryStreamExt, stream};
+use vt_proto::gtid::GtidSet;
+
+use super::{
+    INDEXES_AT_ONCE,
+    pattern::{Pattern, keyspace_of, schemas_of},
+    time, unreachable,
+};
+use crate::{
+    error::{Result, StoreError},
+    segment::Transaction,
+    shelf::Shelf,
+    store::Store,
+};
+
+/// A router sends one statement to the shards of a replica set one after the other, at most so far apart.
+const SHARDS_APART_US: u64 = 600_000_000;
+
+/// The log has a client's statement once for each shard. This collects the parts of the newest one.
+#[derive(Default)]
+struct Parts<'a> {
+    /// Those that are restored; empty for a whole server.
+    schemas: &'a [String],
+    /// Of the parts so far. They are all of one keyspace.
+    seen: BTreeSet<String>,
+    /// Streams may overlap, and then bring a transaction twice.
+    gtids: GtidSet,
+    earliest: Option<Transaction>,
+}
+
+impl Parts<'_> {
+    /// Takes the matches, newest first. Returns whether no earlier one can be a part.
+    fn take(&mut self, found: Transaction) -> bool {
+        let keyspace = self.seen.first().map(|it| keyspace_of(it));
+        let ours: BTreeSet<String> = schemas_of(&found)
+            .filter(|schema| self.schemas.is_empty() || self.schemas.iter().any(|it| it == schema))
+            .filter(|schema| keyspace.is_none_or(|it| it == keyspace_of(schema)))
+            .map(str::to_owned)
+            .collect();
+        // A statement that changes very many schemas names none.
+        let is_any = self.schemas.is_empty() && self.earliest.is_none();
+        if (ours.is_empty() && !is_any) || self.gtids.contains(&found.gtid) {
+            return false;
+        }
+        if !self.seen.is_disjoint(&ours) || self.is_too_early(found.time_us) {
+            return true;
+        }
+        self.seen.extend(ours);
+        self.gtids = self.gtids.union(&found.gtid);
+        self.earliest = Some(found);
+        self.seen.len() == self.schemas.len() || !self.seen.iter().any(|it| it.contains('$'))
+    }
+
+    fn is_too_early(&self, time_us: u64) -> bool {
+        let earliest = self.earliest.as_ref();
+        earliest.is_some_and(|it| time_us.saturating_add(SHARDS_APART_US) < it.time_us)
+    }
+}
+
+impl Store {
+    /// The newest statement with the words of `text` that changed one of `schemas` (empty: any). If it ran on several shards, this is
+    /// the first of them. After `limit` the search fails, and says how far back it came.
+    pub async fn find_statement(
+        &self,
+        shelf: &Shelf,
+        text: &str,
+        schemas: &[String],
+        limit: Duration,
+    ) -> Result<Option<Transaction>> {
+        let Some(pattern) = Pattern::new(text) else {
+            return Err(StoreError::Config(
+                "say what to look for, as in 'DROP TABLE orders'".into(),
+            ));
+        };
+        let (begun, pattern) = (Instant::now(), &pattern);
+        let history = self.history(shelf).await?;
+        let mut parts = Parts {
+            schemas,
+            ..Parts::default()
+        };
+        // Only the matches wait in the buffer: an index may have many thousand transactions.
+        let read = |name: String| async move {
+            let (_, mut transactions) = Box::pin(self.index(name)).await?;
+            let oldest_us = transactions.first().map(|it| it.time_us);
+            transactions.retain(|it| pattern.matches(it));
+            transactions.shrink_to_fit();
+            Ok::<_, StoreError>((oldest_us, transactions))
+        };
+        for stretch in history.stretches.into_iter().rev() {
+            let names: Vec<String> = (stretch.first..=stretch.last())
+                .rev()
+                .map(|number| stretch.name(number))
+                .collect();
+            let mut indexes = stream::iter(names).map(read).buffered(INDEXES_AT_ONCE);
+            while let Some((oldest_us, matches)) = indexes.try_next().await? {
+                for found in matches.into_iter().rev() {
+                    if stretch.after.contains(&found.gtid) && parts.take(found) {
+                        return Ok(parts.earliest);
+                    }
+                }
+                let Some(oldest_us) = oldest_us else {
+                    continue;
+                };
+                if parts.is_too_early(oldest_us) {
+                    return Ok(parts.earliest);
+                }
+                if parts.earliest.is_none() && begun.elapsed() >= limit {
+                    return unreachable(format!(
+                        "no statement since {} has '{text}', and the search stopped there after {} minutes: check the text, or use --to with a time",
+                        time(oldest_us / 1000),
+                        limit.as_secs() / 60
+                    ));
+                }
+            }
+        }
+        Ok(parts.earliest)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The second at which the restore stops, and how many matches were needed to know it.
+    fn first_part(found: &[(&str, u64)], schemas: &[&str]) -> (Option<u64>, usize) {
+        let schemas = Vec::from_iter(schemas.iter().map(|it| it.to_string()));
+        let mut parts = Parts {
+            schemas: &schemas,
+            ..Parts::default()
+        };
+        let last = found.iter().position(|(schema, second)| {
+            let gtid = format!("3e11fa47-71ca-11e1-9e33-c80aa9429562:{second}");
+            parts.take(Transaction {
+                gtid: gtid.parse().unwrap(),
+                time_us: second * 1_000_000,
+                tables: vec![format!("{schema}.")],
+                statement: String::new(),
+            })
+        });
+        (
+            parts.earliest.map(|it| it.time_us / 1_000_000),
+            last.map_or(found.len(), |it| it + 1),
+        )
+    }
+
+    #[test]
+    fn a_restore_stops_before_the_first_shard_of_the_newest_statement() {
+        let found = [
+            ("other", 6),
+            ("shop$80_", 5),
+            ("shop$80_", 5),
+            ("third", 4),
+            ("shop$_80", 3),
+            ("shop$80_", 2),
+            ("shop$_80", 1),
+        ];
+        let shards = ["shop$_80", "shop$80_"];
+        assert_eq!(first_part(&found, &shards), (Some(3), 5));
+        assert_eq!(first_part(&found, &["third"]), (Some(4), 4));
+        assert_eq!(first_part(&found, &[]), (Some(6), 1));
+        assert_eq!(first_part(&found[1..], &[]), (Some(3), 5));
+        assert_eq!(first_part(&found, &["none"]), (None, 7));
+        let far_apart = [("shop$80_", 900), ("shop$_80", 1)];
+        assert_eq!(first_part(&far_apart, &shards), (Some(900), 2));
+    }
+}
