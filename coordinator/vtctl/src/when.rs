@@ -10,12 +10,43 @@ const UNITS: [(char, u64); 4] = [
     ('s', 1_000),
 ];
 
-/// Milliseconds of `90s`, `15m`, `6h` or `7d`.
+/// How a date is written, with `TIME` in place of the time of day.
+const DATES: [&str; 6] = [
+    "%Y-%m-%d TIME",
+    "%Y-%m-%dTTIME",
+    "%Y/%m/%d TIME",
+    // Web servers' logs, `date`, and `date` in British locales.
+    "%d/%b/%Y:TIME",
+    "%a %b %d TIME %Y",
+    "%a %d %b TIME %Y",
+];
+
+/// Milliseconds of `90s`, `7d`, `1h30m` or `2 hours 5 minutes`.
 pub fn period(text: &str) -> Result<u64, String> {
-    let found = UNITS.iter().find_map(|(unit, ms)| {
-        Some(u64::from(text.strip_suffix(*unit)?.parse::<u32>().ok()?) * ms)
-    });
-    found.ok_or_else(|| "write a number and a unit, as in 90s, 15m, 6h or 7d".to_owned())
+    sum_of_parts(text)
+        .ok_or_else(|| "write a number and a unit, as in 90s, 15m, 6h or 7d".to_owned())
+}
+
+fn sum_of_parts(text: &str) -> Option<u64> {
+    let (mut sum, mut rest) = (0_u64, text.trim());
+    loop {
+        let (number, behind) = rest.split_at(rest.find(|it: char| !it.is_ascii_digit())?);
+        let end = behind.find(|it: char| it.is_ascii_digit());
+        let (unit, behind) = behind.split_at(end.unwrap_or(behind.len()));
+        let unit_ms = match unit.trim() {
+            "s" | "sec" | "secs" | "second" | "seconds" => 1_000,
+            "m" | "min" | "mins" | "minute" | "minutes" => MINUTE_MS,
+            "h" | "hr" | "hrs" | "hour" | "hours" => HOUR_MS,
+            "d" | "day" | "days" => DAY_MS,
+            "week" | "weeks" => 7 * DAY_MS,
+            _ => return None,
+        };
+        sum = sum.checked_add(u64::from(number.parse::<u32>().ok()?) * unit_ms)?;
+        if behind.is_empty() {
+            return Some(sum);
+        }
+        rest = behind;
+    }
 }
 
 pub fn period_text(ms: u64) -> String {
@@ -33,19 +64,47 @@ pub fn time_of_day(text: &str) -> Result<u64, String> {
     Ok(u64::from(time.num_seconds_from_midnight()) * 1_000)
 }
 
-/// Unix microseconds of `2026-01-31T14:30:00+01:00`, `2026-01-31 13:30:00` or `15m ago`.
+/// Unix microseconds of `2026-01-31T14:30:00+01:00`, `2026-01-31 13:30:00`, `@1769866200` or `15m ago`. What has more than one
+/// meaning is refused: a date alone, `01/02/2026`, or a zone like `CST` without its offset.
 pub fn moment_us(text: &str, now: DateTime<Utc>) -> Option<u64> {
+    let text = text.trim();
     if let Some(ago) = text.strip_suffix(" ago") {
         return u64::try_from(now.timestamp_micros())
             .ok()?
             .checked_sub(period(ago).ok()?.checked_mul(1_000)?);
     }
-    let bare = text.trim_end_matches(" UTC").replace('T', " ");
-    let bare = ["%Y-%m-%d %H:%M:%S%.f", "%Y-%m-%d %H:%M"]
-        .iter()
-        .find_map(|form| NaiveDateTime::parse_from_str(&bare, form).ok());
-    let time = bare.or_else(|| Some(DateTime::parse_from_rfc3339(text).ok()?.naive_utc()))?;
+    if let Some(seconds) = text.strip_prefix('@') {
+        return seconds.parse::<u64>().ok()?.checked_mul(1_000_000);
+    }
+    let time = match DateTime::parse_from_rfc2822(text) {
+        // This format knows American zones by names that other countries use too.
+        Ok(time) if text.contains(['+', '-']) || text.ends_with("GMT") => time.naive_utc(),
+        _ => in_utc(text)?,
+    };
     time.and_utc().timestamp_micros().try_into().ok()
+}
+
+fn in_utc(text: &str) -> Option<NaiveDateTime> {
+    // `date -Ins` and Java's logs put a comma before the fraction.
+    let text = text.to_uppercase().replace(',', ".");
+    let bare = text.replace(" UTC", "").replace(" GMT", "");
+    // Go writes the zone's name behind its offset.
+    let unnamed = match text.rsplit_once(' ') {
+        Some((front, zone)) if zone.len() > 2 && zone.chars().all(char::is_alphabetic) => front,
+        _ => text.as_str(),
+    };
+    let forms = DATES
+        .iter()
+        .flat_map(|date| ["%H:%M:%S%.f", "%H:%M"].map(|time| date.replace("TIME", time)));
+    for form in forms {
+        if let Ok(time) = DateTime::parse_from_str(unnamed, &format!("{form} %#z")) {
+            return Some(time.naive_utc());
+        }
+        if let Ok(time) = NaiveDateTime::parse_from_str(&bare, &form) {
+            return Some(time);
+        }
+    }
+    None
 }
 
 /// RFC 3339, to the second.
@@ -74,14 +133,45 @@ mod tests {
             "2026-01-31T14:30:00+01:00",
             "2026-01-31 13:30:00.0 UTC",
             "2026-01-31 13:30",
+            "2026-01-31t13:30:00z",
+            "2026-01-31T14:30+01",
+            "2026-01-31 14:30:00 +0100",
+            "2026-01-31 14:30:00 +01:00",
+            "2026-01-31T08:00:00-0530",
+            "2026-01-31T14:30:00,000000000+01:00",
+            "2026-01-31 14:30:00 +0100 CET",
+            "2026-01-31 13:30:00 +0000 UTC",
+            "2026/01/31 13:30:00",
+            "31/Jan/2026:14:30:00 +0100",
+            "Sat, 31 Jan 2026 14:30:00 +0100",
+            "Sat Jan 31 13:30:00 UTC 2026",
+            "@1769866200",
             "15m ago",
+            "14m60s ago",
+            "900 seconds ago",
+            "0 hours 15 min ago",
         ] {
             assert_eq!(
-                moment_us(written, now).map(exact_text).unwrap(),
-                "2026-01-31T13:30:00Z"
+                moment_us(written, now).map(exact_text).as_deref(),
+                Some("2026-01-31T13:30:00Z"),
+                "{written}"
             );
         }
-        for wrong in ["13:30", "2026-02-30 10:00", "15 ago", "4000000000d ago"] {
+        for wrong in [
+            "13:30",
+            "2026-02-30 10:00",
+            "2026-01-31",
+            "01/02/2026 10:00",
+            "2026-01-31 01:30:00 PM",
+            "2026-01-31 14:30:00 CET",
+            "Sat Jan 31 14:30:00 CET 2026",
+            "Sat, 31 Jan 2026 07:30:00 CST",
+            "15 ago",
+            "1h30 ago",
+            "1.5h ago",
+            "1 month ago",
+            "4000000000d ago",
+        ] {
             assert_eq!(moment_us(wrong, now), None, "{wrong}");
         }
         assert_eq!(period("48h").map(period_text).unwrap(), "2d");

@@ -135,7 +135,7 @@ impl How {
             (_, Some(time_us), _) => Ok(Some(Moment::TimeUs(time_us))),
             (.., Ok(set)) if set.count() > 1 => Ok(Some(Moment::GtidSet(set.to_string()))),
             _ => Err(Failure::new(Kind::Usage, format!("--to '{to}' is neither a time nor a GTID set"))
-                .next("write '2026-01-31 13:30:00' (UTC), '15m ago' or UUID:1-500; for one GTID use --before")),
+                .next("write '2026-01-31 13:30:00' (UTC), '2026-01-31 14:30:00 +0100', '15m ago' or UUID:1-500; for one GTID use --before")),
         }
     }
 }
