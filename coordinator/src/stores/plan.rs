@@ -60,6 +60,9 @@ impl Ledger {
                 plan.base.id
             ));
         }
+        let (last_write, next_write) = Box::pin(store.writes_around(&plan, &schemas)).await?;
+        // An operator who named the transaction to stop before must see that one.
+        let next_write = next_write.filter(|_| !matches!(moment, Moment::Before(_)));
         let point = RestorePoint {
             lineage: plan.shelf.lineage,
             backup: plan.base.id,
@@ -74,6 +77,8 @@ impl Ledger {
             transactions: plan.transactions,
             last: plan.last.map(shown),
             next: plan.next.map(shown),
+            last_write: last_write.map(shown),
+            next_write: next_write.map(shown),
             notes: plan.notes,
         })
     }

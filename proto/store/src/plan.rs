@@ -2,6 +2,7 @@
 
 mod pattern;
 mod search;
+mod writes;
 
 use std::collections::BTreeSet;
 

@@ -373,3 +373,27 @@ async fn a_search_reads_no_further_back_than_it_must() {
     let text = late.await.unwrap_err().to_string();
     assert!(text.contains("since 1970-01-01 00:11:31"), "{text}");
 }
+
+#[tokio::test]
+async fn a_plan_names_the_writes_on_both_sides_of_the_probes() {
+    let bed = Bed::new().await;
+    // The write before the moment is in the base copy, so no segment of the plan has it.
+    bed.back_up(20, "A:1-20", &[]).await;
+    let table = |number: u64| match number {
+        3 | 5 | 62 | 64 => "shop.orders",
+        28 | 47 => "other.t",
+        _ => "vitrail.write_probes",
+    };
+    let rows = (1..=80).map(|number| (table(number), String::new()));
+    let names = archive_of(&bed, rows.collect()).await;
+    let plan = bed.plan(at(35)).await.unwrap();
+    let around = async |schemas: &[String]| {
+        let (last, next) = bed.store.writes_around(&plan, schemas).await.unwrap();
+        [last, next].map(|it| it.map(|it| it.time_us / 1_000_000))
+    };
+    assert_eq!(around(&["shop".to_owned()]).await, [Some(5), Some(62)]);
+    assert_eq!(around(&[]).await, [Some(28), Some(47)]);
+    assert_eq!(around(&["idle".to_owned()]).await, [None, None]);
+    bed.damage(&names[5], |bytes| bytes[30] ^= 1);
+    assert_eq!(around(&["shop".to_owned()]).await, [Some(5), None]);
+}

@@ -52,6 +52,8 @@ pub struct Plan {
     gtid: String,
     last: Option<Transaction>,
     next: Option<Transaction>,
+    last_write: Option<Transaction>,
+    next_write: Option<Transaction>,
     notes: Vec<String>,
 }
 
@@ -66,6 +68,8 @@ impl Plan {
             gtid: point.gtid,
             last: it.last.map(Transaction::of),
             next: it.next.map(Transaction::of),
+            last_write: it.last_write.map(Transaction::of),
+            next_write: it.next_write.map(Transaction::of),
             notes: it.notes,
         }
     }
@@ -78,8 +82,11 @@ impl Plan {
             self.transactions
         );
         let mut items = vec![("from", from), ("position", self.gtid.clone())];
-        items.extend(self.last.iter().map(|it| ("ends with", it.text())));
-        items.extend(self.next.iter().map(|it| ("stops before", it.text())));
+        // The very last and next transactions are mostly the agents' write probes, which tell an operator nothing.
+        let last = self.last_write.as_ref().or(self.last.as_ref());
+        let next = self.next_write.as_ref().or(self.next.as_ref());
+        items.extend(last.map(|it| ("ends with", it.text())));
+        items.extend(next.map(|it| ("stops before", it.text())));
         items.extend(self.notes.iter().map(|it| ("note", it.clone())));
         list(&items)
     }

@@ -1,0 +1,93 @@
+//! The applications' writes on both sides of a plan's moment. An operator checks the moment by them; they never change the plan.
+
+use futures_util::{StreamExt, stream};
+
+use super::{INDEXES_AT_ONCE, Plan, pattern::schemas_of};
+use crate::{
+    error::{Result, StoreError, unless_lost},
+    history::{History, common},
+    segment::Transaction,
+    store::Store,
+};
+
+/// The agents write their probes there, about twice a second.
+const INTERNAL_SCHEMA: &str = "vitrail";
+/// Segments that are read on each side, so that the plan for an idle keyspace does not read the whole archive.
+const SEGMENTS_MAX: usize = 1_000;
+
+/// Whether it changed one of `schemas`, or without any, a schema that is not Vitrail's own.
+fn is_write(transaction: &Transaction, schemas: &[String]) -> bool {
+    schemas_of(transaction).any(|schema| match schemas {
+        [] => schema != INTERNAL_SCHEMA,
+        _ => schemas.iter().any(|it| it == schema),
+    })
+}
+
+impl Store {
+    /// The last write to `schemas` (empty: any) that the plan restores, and the first that it leaves out. None where there is none
+    /// nearby, or a segment on the way is lost.
+    pub async fn writes_around(
+        &self,
+        plan: &Plan,
+        schemas: &[String],
+    ) -> Result<(Option<Transaction>, Option<Transaction>)> {
+        if !plan.exact {
+            return Ok((None, None));
+        }
+        let history = self.history(&plan.shelf).await?;
+        let last = Box::pin(self.nearest_write(&history, plan, schemas, true)).await;
+        let next = Box::pin(self.nearest_write(&history, plan, schemas, false)).await;
+        Ok((
+            unless_lost(last, &mut Vec::new())?.flatten(),
+            unless_lost(next, &mut Vec::new())?.flatten(),
+        ))
+    }
+
+    async fn nearest_write(
+        &self,
+        history: &History,
+        plan: &Plan,
+        schemas: &[String],
+        backwards: bool,
+    ) -> Result<Option<Transaction>> {
+        let (mut budget, count) = (SEGMENTS_MAX, history.stretches.len());
+        for step in 0..count {
+            let stretch = &history.stretches[if backwards { count - 1 - step } else { step }];
+            let restored = common(&stretch.holds(), &plan.target);
+            let left_out = stretch.holds().subtract(&restored);
+            let wanted = if backwards { &restored } else { &left_out };
+            if wanted.is_empty() || budget == 0 {
+                continue;
+            }
+            let start = self
+                .first_segment(stretch, |head| match backwards {
+                    true => head.after.contains(wanted),
+                    false => !common(&head.after, wanted).is_empty(),
+                })
+                .await?
+                .min(stretch.last());
+            let numbers: Vec<u64> = match backwards {
+                true => (stretch.first..=start).rev().take(budget).collect(),
+                false => (start..=stretch.last()).take(budget).collect(),
+            };
+            budget -= numbers.len();
+            let read = |number: u64| async move {
+                let (_, transactions) = Box::pin(self.index(stretch.name(number))).await?;
+                let mut writes = transactions
+                    .into_iter()
+                    .filter(|it| is_write(it, schemas) && wanted.contains(&it.gtid));
+                Ok::<_, StoreError>(match backwards {
+                    true => writes.next_back(),
+                    false => writes.next(),
+                })
+            };
+            let mut reads = stream::iter(numbers).map(read).buffered(INDEXES_AT_ONCE);
+            while let Some(found) = reads.next().await {
+                if let Some(write) = found? {
+                    return Ok(Some(write));
+                }
+            }
+        }
+        Ok(None)
+    }
+}
