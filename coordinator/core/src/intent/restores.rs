@@ -1,5 +1,7 @@
 //! Restores that operators ask for. None is begun over data: tables go into a new keyspace, and tablets set their data aside.
 
+mod split;
+
 use std::collections::BTreeMap;
 
 use vt_proto::{
@@ -10,6 +12,7 @@ use vt_proto::{
     topology::{Keyspace, Shard, TabletKind, VschemaTable},
 };
 
+pub use self::split::split_by_restore;
 use super::{backups::Desk, list, missing, refuse};
 use crate::{
     backup::{self, Commit, Scene, calendar},

@@ -6,7 +6,7 @@ use tokio::time::{Instant, sleep};
 use tonic::Status;
 use vt_coordinator_core::{
     backup::Scene,
-    intent::restores::{Planned, What, Wish},
+    intent::restores::{Planned, What, Wish, split_by_restore},
     vschema,
 };
 use vt_proto::{
@@ -73,13 +73,20 @@ impl Backups {
                 "the keyspace lies on several replica sets, and a GTID or backup belongs to one: use a time or --find",
             ));
         }
-        let mut plans = Vec::new();
+        let split = self.read(move |desk| {
+            Ok(match &wish.what {
+                What::ReplicaSet(set) => split_by_restore(desk.state, set),
+                What::Side(_) | What::Tablet(_) => Vec::new(),
+            })
+        });
+        let (split, mut plans) = (split.await?, Vec::new());
         for (ledger, schemas, is_behind) in sets {
             let planning = Box::pin(ledger.plan(aim.clone(), backup.clone(), schemas));
             let mut plan = apart(PLAN_LIMIT, planning).await.map_err(of_store)?;
             if is_behind {
                 plan.notes.push("the archive is behind, so it lacks the newest writes: see `vtctl archive status`".to_owned());
             }
+            plan.notes.extend_from_slice(&split);
             plans.push(plan);
         }
         Ok(plans)
