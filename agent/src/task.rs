@@ -22,6 +22,7 @@ use vt_store::Progress;
 use self::work::Work;
 use crate::{config::Config, tasks::frames};
 
+mod options;
 mod replay;
 mod work;
 

@@ -284,7 +284,8 @@ async fn errors(log: &Path, mark: &str) -> String {
     let text = String::from_utf8_lossy(&bytes);
     let errors = text
         .lines()
-        .filter(|line| line.contains(mark))
+        // A stopword table that the settings name and the data lack is no damage.
+        .filter(|line| line.contains(mark) && !line.contains("User stopword table"))
         .filter_map(|line| Some(line.split_once("[ERROR] ")?.1));
     errors.take(4).collect::<Vec<_>>().join(" ")
 }

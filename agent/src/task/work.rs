@@ -16,6 +16,7 @@ use vt_proto::{
 };
 use vt_store::{Moment, Plan, Progress, Shelf, Store, StoreConfig, StoreError};
 
+use super::options;
 use crate::{
     config::{Config, MysqldConfig, Secret, TabletConfig},
     mysqld::{
@@ -118,11 +119,19 @@ impl Work {
     }
 
     async fn scratch(&self) -> anyhow::Result<Mysqld> {
-        let program = Binaries::find(self.mysqld.prefix.as_deref()).await?.mysqld;
+        let binaries = Binaries::find(self.mysqld.prefix.as_deref()).await?;
+        let series = format!("{}.{}", binaries.version.major, binaries.version.minor);
+        let options = match &self.mysqld.include {
+            Some(path) => std::fs::read_to_string(path)
+                .map_err(anyhow::Error::from)
+                .and_then(|text| options::of_include(&text, &series))
+                .map_err(|error| anyhow::anyhow!("{}: {error}", path.display()))?,
+            None => Vec::new(),
+        };
         Ok(Mysqld {
-            program,
+            program: binaries.mysqld,
             user: default_user(&self.config.data_dir),
-            options: Vec::new(),
+            options,
         })
     }
 
