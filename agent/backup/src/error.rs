@@ -60,6 +60,8 @@ pub enum BackupError {
         needed: u64,
         free: u64,
     },
+    #[error("a test restore in {} would leave the tablet too little of the {} MiB that are free: make room, or add an rdonly tablet with a larger disk", path.display(), free >> 20)]
+    Reserve { path: PathBuf, free: u64 },
     #[error("mysqld cannot apply the archive: {0}")]
     Apply(String),
     #[error("{0}")]
@@ -86,7 +88,7 @@ impl BackupError {
             Self::Diverged(_) => "archive.diverged",
             Self::NotEmpty(_) => "restore.not_empty",
             Self::Version { .. } => "restore.version",
-            Self::Room { .. } => "restore.room",
+            Self::Room { .. } | Self::Reserve { .. } => "restore.room",
             Self::Apply(_) => "restore.apply",
             Self::Copy(_) => "restore.copy",
             Self::Start(_) => "verify.start",

@@ -17,6 +17,7 @@ use crate::{
     scratch::{Mysqld, Scratch},
     server::{SCAN_TIME_MAX, Server},
     tables::{Column, Digest, NEUTRAL_SESSION, Table},
+    unpack::keeping_reserve,
 };
 
 /// So much of the archive is applied.
@@ -40,6 +41,8 @@ pub struct Prove {
     pub work_dir: PathBuf,
     /// A tablet of the same replica set. Backups of the last hour are compared with it.
     pub live: Option<Server>,
+    /// Whether a disk with these free and total bytes is too full for the tablet on it. The test restore never makes it so.
+    pub is_short_of_space: fn(u64, u64) -> bool,
 }
 
 type Digests = BTreeMap<Table, (Vec<Column>, Digest)>;
@@ -48,12 +51,15 @@ pub async fn prove(store: &Store, order: &Prove, progress: &Progress) -> Result<
     progress.begin("preparing", 0);
     let (plan, live) = Box::pin(choose(store, order, progress)).await?;
     in_folder(&order.work_dir, |folder| async move {
-        let (mut scratch, mut restored) =
-            revive(store, &plan, &order.mysqld, &folder, progress).await?;
-        let checked = check(&mut scratch, live, &mut restored, progress).await;
-        scratch.explain(checked).await?;
-        scratch.kill().await;
-        Ok(restored)
+        let work = Box::pin(async {
+            let (mut scratch, mut restored) =
+                revive(store, &plan, &order.mysqld, &folder, progress).await?;
+            let checked = check(&mut scratch, live, &mut restored, progress).await;
+            scratch.explain(checked).await?;
+            scratch.kill().await;
+            Ok::<_, BackupError>(restored)
+        });
+        keeping_reserve(&folder, plan.base.bytes_data, order.is_short_of_space, work).await
     })
     .await
 }

@@ -69,11 +69,54 @@ pub(crate) async fn unpack(
         .await
 }
 
-fn require_room(path: &Path, needed: u64) -> Result<()> {
+/// Free and total bytes.
+fn disk_space(path: &Path) -> Result<(u64, u64)> {
     let disk = nix::sys::statvfs::statvfs(path)
         .map_err(io::Error::from)
         .map_err(at(path))?;
-    let free = disk.blocks_available().saturating_mul(disk.fragment_size());
+    Ok((
+        disk.blocks_available().saturating_mul(disk.fragment_size()),
+        disk.blocks().saturating_mul(disk.fragment_size()),
+    ))
+}
+
+/// Runs `work`, which writes about `bytes` into `folder`. It does not begin, or is cancelled, before the disk gets so full that
+/// `is_short` holds of its free and total bytes.
+pub(crate) async fn keeping_reserve<T>(
+    folder: &Path,
+    bytes: u64,
+    is_short: fn(u64, u64) -> bool,
+    work: impl Future<Output = Result<T>>,
+) -> Result<T> {
+    require_reserve(folder, bytes.saturating_add(SPARE_BYTES), is_short).await?;
+    let watch = async {
+        loop {
+            tokio::time::sleep(std::time::Duration::from_millis(500)).await;
+            if let Err(error) = require_reserve(folder, SPARE_BYTES / 2, is_short).await {
+                break error;
+            }
+        }
+    };
+    tokio::select! {
+        outcome = work => outcome,
+        error = watch => Err(error),
+    }
+}
+
+async fn require_reserve(folder: &Path, bytes: u64, is_short: fn(u64, u64) -> bool) -> Result<()> {
+    let path = folder.to_owned();
+    blocking(move || {
+        let (free, total) = disk_space(&path)?;
+        if is_short(free.saturating_sub(bytes), total) {
+            return Err(BackupError::Reserve { path, free });
+        }
+        Ok(())
+    })
+    .await
+}
+
+fn require_room(path: &Path, needed: u64) -> Result<()> {
+    let (free, _) = disk_space(path)?;
     if needed > free {
         Err(BackupError::Room {
             path: path.to_owned(),
@@ -160,5 +203,35 @@ impl Target {
             }
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::{AtomicBool, Ordering};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_test_restore_ends_when_the_disk_gets_short() {
+        static IS_SHORT: AtomicBool = AtomicBool::new(false);
+        let folder = tempfile::tempdir().unwrap();
+        let fills_the_disk = async {
+            IS_SHORT.store(true, Ordering::SeqCst);
+            std::future::pending::<Result<()>>().await
+        };
+        let is_short = |_: u64, _: u64| IS_SHORT.load(Ordering::SeqCst);
+        let ended = keeping_reserve(folder.path(), 0, is_short, fills_the_disk).await;
+        assert_eq!(ended.unwrap_err().code(), "restore.room");
+    }
+
+    #[tokio::test]
+    async fn a_test_restore_that_would_take_the_reserve_does_not_begin() {
+        let folder = tempfile::tempdir().unwrap();
+        for (bytes, begins) in [(0, true), (u64::MAX, false)] {
+            let work = std::future::ready(Ok(()));
+            let ended = keeping_reserve(folder.path(), bytes, |free, _| free == 0, work).await;
+            assert_eq!(ended.is_ok(), begins);
+        }
     }
 }

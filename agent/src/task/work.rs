@@ -4,6 +4,7 @@ use std::{path::PathBuf, time::Duration};
 
 use anyhow::Context as _;
 use tokio::{sync::watch, time::sleep};
+use vt_agent_core::tasks::is_short_of_space;
 use vt_backup::{
     Archive, ArchiveStatus, BackupError, Beside, Mysqld, Pace, Prove, Restore, Restored,
     SPOOL_BYTES_MAX, Server, Take,
@@ -216,6 +217,7 @@ impl Work {
                     mysqld: self.scratch().await?,
                     work_dir,
                     live,
+                    is_short_of_space,
                 };
                 report.restored = Some(facts(
                     Box::pin(vt_backup::prove(&store, &prove, &self.progress)).await?,

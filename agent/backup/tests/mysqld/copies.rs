@@ -50,6 +50,7 @@ async fn prove(bed: &Bed, backup: &str) -> Result<Restored, BackupError> {
         mysqld: mysqld(),
         work_dir: bed.path("proof"),
         live: Some(bed.live.server.clone()),
+        is_short_of_space: |free, _| free == 0,
     };
     let store = bed.store.clone();
     tokio::spawn(async move { vt_backup::prove(&store, &order, &Progress::default()).await })
