@@ -152,3 +152,12 @@ fn reports(
     }
     reports
 }
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn systemd_lets_the_agent_outlive_a_task_that_is_killed_for_memory() {
+        let unit = include_str!("../../systemd/vt-agent.service");
+        assert!(unit.lines().any(|line| line == "OOMPolicy=continue"));
+    }
+}

@@ -68,6 +68,8 @@ pub enum BackupError {
     Copy(String),
     #[error("mysqld does not run on the restored copy: {0}")]
     Start(String),
+    #[error("the restore's mysqld {0}: free memory on this host, or give it a smaller buffer pool")]
+    Memory(&'static str),
     #[error("the restored copy has the transactions {found}, and should have {expected}")]
     Position { found: GtidSet, expected: String },
     #[error("table {table}: {finding}")]
@@ -91,6 +93,7 @@ impl BackupError {
             Self::Room { .. } | Self::Reserve { .. } => "restore.room",
             Self::Apply(_) => "restore.apply",
             Self::Copy(_) => "restore.copy",
+            Self::Memory(_) => "restore.memory",
             Self::Start(_) => "verify.start",
             Self::Position { .. } => "verify.position",
             Self::Content { .. } => "verify.content",

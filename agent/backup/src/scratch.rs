@@ -3,9 +3,9 @@
 use std::{
     fs::{self, File},
     io,
-    os::fd::AsRawFd,
+    os::{fd::AsRawFd, unix::process::ExitStatusExt},
     path::{Path, PathBuf},
-    process::Stdio,
+    process::{ExitStatus, Stdio},
     time::Duration,
 };
 
@@ -36,6 +36,10 @@ const USER: &str = "vt_restore";
 const VERSION_TIME_MAX: Duration = Duration::from_secs(30);
 /// Recovery applies the redo log of a whole stage of the copy, and a clean stop writes the whole buffer pool.
 const START_OR_STOP_TIME_MAX: Duration = Duration::from_secs(2 * 3600);
+/// A killed process closes its connections a moment before it has ended.
+const EXIT_TIME_MAX: Duration = Duration::from_secs(5);
+const SIGKILL: i32 = 9;
+const KILLED: BackupError = BackupError::Memory("was killed, probably for lack of memory");
 /// Becomes the program in its arguments, and kills its own process group when the other end of its standard input closes. The kernel
 /// closes that end even if we are killed.
 const LIFELINE: &str = r#"exec 3<&0; (read -r _ <&3; kill -s KILL 0) & exec "$@" </dev/null 3<&-"#;
@@ -204,16 +208,17 @@ impl Scratch {
                     },
                 ) => Some(error.to_string()),
                 Err(error) if begun.elapsed() > START_OR_STOP_TIME_MAX => Some(error.to_string()),
-                Err(_) => child
-                    .try_wait()
-                    .map_err(at(&mysqld.program))?
-                    .map(|status| format!("it ended with {status}")),
+                Err(_) => match child.try_wait().map_err(at(&mysqld.program))? {
+                    Some(status) if was_killed(status) => return Err(KILLED),
+                    ended => ended.map(|status| format!("it ended with {status}")),
+                },
             };
             if let Some(reason) = reason {
-                return Err(BackupError::Start(format!(
-                    "{reason}. {}",
-                    errors(&log, "").await
-                )));
+                let errors = errors(&log, "").await;
+                if errors.contains("Cannot allocate memory") {
+                    return Err(BackupError::Memory("could not allocate its buffer pool"));
+                }
+                return Err(BackupError::Start(format!("{reason}. {errors}")));
             }
             sleep(Duration::from_millis(25)).await;
         }
@@ -232,9 +237,14 @@ impl Scratch {
     /// Where the connection broke, the server's log says more than the error does.
     pub async fn explain<T>(&mut self, outcome: Result<T>) -> Result<T> {
         match outcome {
-            Err(BackupError::Server(error @ ConnectionError::Io(_))) => Err(BackupError::Start(
-                format!("{error}. {}", errors(&self.log, "[InnoDB]").await),
-            )),
+            Err(BackupError::Server(error @ ConnectionError::Io(_))) => {
+                let ended = timeout(EXIT_TIME_MAX, self.child.wait()).await;
+                if matches!(ended, Ok(Ok(status)) if was_killed(status)) {
+                    return Err(KILLED);
+                }
+                let errors = errors(&self.log, "[InnoDB]").await;
+                Err(BackupError::Start(format!("{error}. {errors}")))
+            }
             other => other,
         }
     }
@@ -259,6 +269,11 @@ impl Scratch {
     pub async fn kill(mut self) {
         let _ = timeout(VERSION_TIME_MAX, self.child.kill()).await;
     }
+}
+
+/// Damaged data make mysqld abort. SIGKILL comes from outside, and must not mark the backup as damaged.
+fn was_killed(status: ExitStatus) -> bool {
+    status.signal() == Some(SIGKILL)
 }
 
 /// The accounts in the copy have passwords that may be lost, so the server makes one for us as it starts.
@@ -288,4 +303,36 @@ async fn errors(log: &Path, mark: &str) -> String {
         .filter(|line| line.contains(mark) && !line.contains("User stopword table"))
         .filter_map(|line| Some(line.split_once("[ERROR] ")?.1));
     errors.take(4).collect::<Vec<_>>().join(" ")
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::PermissionsExt;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_mysqld_that_is_killed_does_not_speak_against_the_backup() {
+        for (script, code) in [
+            ("kill -s KILL $$", "restore.memory"),
+            (
+                "echo '[ERROR] [InnoDB] Cannot allocate memory for the buffer pool' >&2",
+                "restore.memory",
+            ),
+            ("exit 1", "verify.start"),
+        ] {
+            let folder = tempfile::tempdir().unwrap();
+            let program = folder.path().join("mysqld");
+            fs::write(&program, format!("#!/bin/sh\n{script}\n")).unwrap();
+            fs::set_permissions(&program, fs::Permissions::from_mode(0o700)).unwrap();
+            let mysqld = Mysqld {
+                program,
+                user: None,
+                options: Vec::new(),
+            };
+            let manifest = Manifest::default();
+            let started = Box::pin(Scratch::start(&mysqld, folder.path(), &manifest)).await;
+            assert_eq!(started.err().map(|error| error.code()), Some(code));
+        }
+    }
 }
