@@ -43,6 +43,7 @@
   when: not vitrail_backup_store.startswith('s3://')
   vars:
     units: "{{ (['vt-coordinator'] if is_coordinator else []) + (['vt-agent'] if is_tablet else []) }}"
+    folder: "{{ vitrail_backup_store | regex_replace('^file://', '') }}"
   block:
     - name: Make the folders for the units' settings
       ansible.builtin.file:
@@ -51,12 +52,16 @@
         mode: "0755"
       loop: "{{ units }}"
 
-    - name: Name the store's folder
+    - name: Leave the store's folder writable
       ansible.builtin.copy:
-        # With the dash, a unit starts also while the folder is missing.
+        # systemd opens each path of ReadWritePaths= at every start, so a dead NFS server would keep routers and coordinators down.
+        # ProtectSystem=full does not touch the folder. It keeps /usr, /boot, /efi and /etc read-only, so only a folder there is named.
         content: |
           [Service]
-          ReadWritePaths="-{{ vitrail_backup_store | regex_replace('^file://', '') }}"
+          ProtectSystem=full
+          {% if folder is match('/(usr|boot|efi|etc)/') %}
+          ReadWritePaths="-{{ folder }}"
+          {% endif %}
         dest: "/etc/systemd/system/{{ item }}.service.d/backup-store.conf"
         mode: "0644"
       loop: "{{ units }}"
