@@ -39,6 +39,16 @@
     group: vitrail
     mode: "0600"
 
+- name: Warn if the hosts may not be able to read each other's backups
+  vars:
+    numbers: "{{ ansible_play_hosts | map('extract', hostvars, 'vitrail_uid_here') | map('int') | unique | list }}"
+  when: not vitrail_backup_store.startswith('s3://') and numbers | length > 1
+  ansible.builtin.debug:
+    msg: >-
+      WARNING: the user vitrail has the number {{ vitrail_uid_here }} here, and the hosts have {{ numbers }}. On NFS they cannot
+      read each other's backups. Give it one number everywhere (usermod, chown, and vitrail_uid for new hosts), or export the
+      folder with all_squash.
+
 - name: Let the units write the store's folder
   when: not vitrail_backup_store.startswith('s3://')
   vars:

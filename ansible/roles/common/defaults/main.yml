@@ -2,6 +2,8 @@
 vitrail_cluster: production
 vitrail_binaries: "{{ playbook_dir }}/../target/release"
 vitrail_address: "{{ ansible_host | default(inventory_hostname) }}"
+# The number of the user and group vitrail, where the playbook creates them. NFS needs the same on every host.
+vitrail_uid: 15306
 
 # Kept on the controller, 0600, made at the first run.
 vitrail_secrets: "{{ inventory_dir }}/secrets"

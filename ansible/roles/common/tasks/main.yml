@@ -81,13 +81,35 @@
       {{ ansible_facts['all_ipv4_addresses'] | join(', ') }}), vitrail_kind must be replica or rdonly (it is
       '{{ vitrail_kind }}'), and systemd must run the host (it is {{ ansible_facts['service_mgr'] }}).
 
+- name: Look for the account
+  ansible.builtin.command:
+    argv: [id, -u, vitrail]
+  register: account_before
+  changed_when: false
+  failed_when: false
+  check_mode: false
+
+# An account that exists keeps its numbers: its files and running programs have them.
+- name: Create the group
+  when: account_before.rc != 0
+  ansible.builtin.group:
+    name: vitrail
+    gid: "{{ vitrail_uid }}"
+    system: true
+
 - name: Create the account
   ansible.builtin.user:
     name: vitrail
+    uid: "{{ vitrail_uid if account_before.rc != 0 else omit }}"
+    group: "{{ 'vitrail' if account_before.rc != 0 else omit }}"
     system: true
     home: /var/lib/vitrail
     create_home: false
     shell: /usr/sbin/nologin
+
+- name: Note the account's number
+  ansible.builtin.set_fact:
+    vitrail_uid_here: "{{ (account_before.stdout if account_before.rc == 0 else vitrail_uid) | string }}"
 
 - name: Create the folders
   ansible.builtin.file:
