@@ -112,7 +112,8 @@ fn replica_set(
     }
 }
 
-/// All of its tablets that were heard do: one of an older version knows but one account for all users.
+/// False lets routers send everybody's statements as `vt_app`, so it needs evidence: the report of an agent that is too old to make accounts,
+/// or the word of the leader before. Without evidence routers log in as the user, and wait if the server does not know it.
 fn knows_users(
     sources: Sources<'_>,
     before: Option<&ReplicaSetRoute>,
@@ -121,7 +122,7 @@ fn knows_users(
     let tablets = sources.members.of_set(&record.name);
     let mut heard = tablets.filter_map(|alias| sources.health.get(alias));
     match heard.next() {
-        None => before.is_some_and(|before| before.knows_users),
+        None => before.is_none_or(|before| before.knows_users),
         Some(first) => first.report.knows_users && heard.all(|tablet| tablet.report.knows_users),
     }
 }

@@ -118,6 +118,32 @@ fn a_new_leader_says_first_what_the_one_before_said_of_tablets_it_could_not_hear
     assert_eq!((fit(0), fit(1)), (2, 1));
 }
 
+/// The first leader after all coordinators were down has no snapshot of the one before.
+#[test]
+fn users_lose_their_own_accounts_only_by_the_report_of_an_old_agent() {
+    let before = Stage::stable(1);
+    let mut stage = Stage {
+        core: Core::new(before.core.state().clone()),
+        effects: Vec::new(),
+        ..before
+    };
+    let told = |stage: &mut Stage| -> Vec<bool> {
+        let updates = published(stage).into_iter();
+        updates
+            .map(|it| it.snapshot.replica_sets[0].knows_users)
+            .collect()
+    };
+    stage.step(Event::LeadershipGained);
+    stage.pass(2 * health::ARRIVAL_MS, &[0, 1, 2]);
+    stage.report(0).knows_users = true;
+    stage.reports(0);
+    let all = told(&mut stage);
+    assert!(!all.is_empty() && !all.contains(&false), "{all:?}");
+    stage.report(1).knows_users = false;
+    stage.reports(1);
+    assert_eq!(told(&mut stage).last(), Some(&false));
+}
+
 #[test]
 fn nothing_is_published_before_the_first_entry_of_the_own_term() {
     let mut stage = Stage::stable(1);
