@@ -119,11 +119,10 @@ pub async fn run(config: Config, config_path: PathBuf) -> anyhow::Result<()> {
     let inspector = inspection::Inspector::new(own, router.as_ref(), live, registry.clone())?;
     let link = inspector.into_link(name(&config), &line, questions, router.as_ref());
     tasks.spawn(link.run(line.way_to_leader(&config), cancel.clone()));
-    if let Some(router) = &router {
-        let publish = Holder(topology.clone(), news);
-        let routing = routing_watch(&config, &line, router, publish, kept);
-        tasks.spawn(routing.run(cancel.clone()));
-    }
+    // Also without a router: the tablet needs the users' accounts for the routers of other hosts.
+    let publish = Holder(topology.clone(), news);
+    let routing = routing_watch(&config, &line, router.as_ref(), publish, kept);
+    tasks.spawn(routing.run(cancel.clone()));
     let (started, is_started) = watch::channel(false);
     let shown = config.router.is_some().then(|| topology.clone());
     let pages = Pages {
@@ -226,15 +225,15 @@ fn known_users(
     let own = section.map(|section| users::load(&section.users_file));
     Ok(KnownUsers {
         news: news.subscribe(),
-        own: own.transpose()?.map(users::known),
+        own: users::known(own.transpose()?.unwrap_or_default()),
     })
 }
 
-/// How the router hears of the cluster.
+/// How the router and the supervisor hear of keyspaces and users.
 fn routing_watch(
     config: &Config,
     line: &Line,
-    router: &RouterHandle,
+    router: Option<&RouterHandle>,
     publish: Holder,
     known: Option<Arc<RoutingSnapshot>>,
 ) -> RoutingWatch<Holder> {
@@ -243,7 +242,7 @@ fn routing_watch(
         tls: config.tls.clone(),
         data_dir: config.data_dir.clone(),
         known,
-        router: router.local_address().to_string(),
+        router: router.map_or_else(|| name(config), |it| it.local_address().to_string()),
         cluster_id: line.cluster_id.clone(),
         publish,
         connected: line.connected.clone(),

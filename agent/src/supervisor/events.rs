@@ -209,10 +209,7 @@ impl Keeper {
             definer.strip_suffix("@%").unwrap_or_default(),
             self.credentials.app.expose(),
         );
-        let known = accounts(
-            &self.users.news.borrow(),
-            self.users.own.as_deref().unwrap_or_default(),
-        );
+        let known = accounts(&self.users.news.borrow(), &self.users.own);
         let password = match known.iter().find(|it| it.name == user) {
             Some(account) => account.password(secret),
             None if user == APP_USER => secret.to_owned(),

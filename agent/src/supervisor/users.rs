@@ -41,13 +41,13 @@ type Checksums = Vec<(String, Option<u64>)>;
 pub struct KnownUsers {
     /// What coordinators say.
     pub news: watch::Receiver<Arc<RoutingSnapshot>>,
-    /// Of this host's router; `None`: there is none, and nobody follows the routing state here.
-    pub own: Option<Vec<Arc<User>>>,
+    /// Those in the users file of this host's router, if it has one.
+    pub own: Vec<Arc<User>>,
 }
 
 pub(super) struct Users {
     news: watch::Receiver<Arc<RoutingSnapshot>>,
-    own: Option<Vec<Arc<User>>>,
+    own: Vec<Arc<User>>,
     /// `None`: nothing was heard yet.
     wanted: Option<Vec<Account>>,
     /// The life in which all was as wanted, and what the tables of accounts held then.
@@ -79,10 +79,7 @@ impl Users {
         credentials: &Credentials,
     ) -> observed::Users {
         if self.news.has_changed().unwrap_or(false) {
-            let wanted = Some(accounts(
-                &self.news.borrow_and_update(),
-                self.own.as_deref().unwrap_or_default(),
-            ));
+            let wanted = Some(accounts(&self.news.borrow_and_update(), &self.own));
             if wanted != self.wanted {
                 self.wanted = wanted;
                 self.settled = None;
@@ -108,7 +105,7 @@ impl Users {
         }
         observed::Users {
             due: self.wanted.is_some() && !is_settled,
-            unheard: self.own.is_none(),
+            unheard: false,
         }
     }
 
