@@ -9,8 +9,10 @@ use crate::{
     ids::{KeyspaceName, NameError, UserName},
 };
 
-/// What the names of Vitrail's and MySQL's own accounts begin with.
-const INTERNAL_USERS: [&str; 3] = ["vt_", "vtr_", "mysql."];
+/// Vitrail's own accounts at the servers.
+const INTERNAL_USERS: [&str; 5] = ["vt_admin", "vt_app", "vt_clone", "vt_restore", STREAM_USER];
+/// What the names of the replication accounts and of MySQL's own accounts begin with.
+const INTERNAL_PREFIXES: [&str; 2] = ["vtr_", "mysql."];
 
 /// What a server keeps of a password. Whoever has it and hears a login can log in himself: as secret as the password.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -237,7 +239,8 @@ impl User {
     #[must_use]
     pub fn has_account(&self) -> bool {
         let name = self.name.as_str().to_ascii_lowercase();
-        !INTERNAL_USERS.iter().any(|prefix| name.starts_with(prefix))
+        !INTERNAL_USERS.contains(&name.as_str())
+            && !INTERNAL_PREFIXES.iter().any(|it| name.starts_with(it))
     }
 
     /// Stands for what it may do where: whoever knows the same grants finds the same number, in every version.

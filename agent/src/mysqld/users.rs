@@ -288,7 +288,16 @@ mod tests {
     #[test]
     fn the_agents_accounts_are_no_users() {
         // In the order of a snapshot.
-        let names = ["VT_admin", "app", "mysql.sys", "vt_app", "vtr_z-1", "vtx"];
+        let names = [
+            "VT_admin",
+            "app",
+            "mysql.sys",
+            "vt_app",
+            "vt_clone",
+            "vt_job",
+            "vtr_z-1",
+            "vtx",
+        ];
         let users = names.map(|name| {
             let user = User {
                 name: name.parse().unwrap(),
@@ -308,6 +317,6 @@ mod tests {
             .into_iter()
             .map(|it| it.name)
             .collect();
-        assert_eq!(known, ["app", "vtx"]);
+        assert_eq!(known, ["app", "vt_job", "vtx"]);
     }
 }

@@ -112,6 +112,10 @@ pub enum RouterError {
         user: String,
         waited_ms: u64,
     },
+    #[error(
+        "vitrail: user '{0}' has the name of an internal account, so servers cannot enforce its rights; create a user with another name: vtctl user create"
+    )]
+    UserReserved(String),
     /// As it came, though the router's own command caused it, which the statement needs.
     #[error("{message}")]
     OfServer {
@@ -331,6 +335,7 @@ impl RouterError {
             Self::ReplicaBehind { .. } => REPLICA_BEHIND,
             Self::BackendRefused { .. }
             | Self::BackendProtocol { .. }
+            | Self::UserReserved(_)
             | Self::UserUnknownThere { .. } => BACKEND_REFUSED,
             Self::OfServer { code, .. } => *code,
             Self::DiagnosticsLost => DIAGNOSTICS_LOST,

@@ -12,6 +12,7 @@ use vt_proto::user::server_password;
 use crate::server::{KeptUser, Mysqld, TestRouter, code};
 
 const TABLE_ACCESS_DENIED: u16 = 1142;
+const BACKEND_REFUSED: u16 = 9008;
 const INSERT: &str = "INSERT INTO product (name) VALUES ('a')";
 /// Whatever takes longer hangs.
 const PATIENCE: Duration = Duration::from_secs(20);
@@ -108,6 +109,23 @@ async fn a_user_who_replaces_one_of_the_file_does_not_get_the_account_of_the_rou
     make_account(&server, &router, "app").await;
     let who: Option<String> = router.connect().await.query_first(WHO).await.unwrap();
     assert_eq!(who.unwrap(), "app");
+    names_like_internal_ones(&server, &router).await;
+}
+
+/// Earlier versions let anybody create such users.
+async fn names_like_internal_ones(server: &Mysqld, router: &TestRouter) {
+    let grants = &[("shop", "read,write")];
+    router.keep(&[
+        KeptUser::new("vt_app", grants),
+        KeptUser::new("vt_job", grants),
+    ]);
+    make_account(server, router, "vt_job").await;
+    let who = async |name: &str| -> Result<Option<String>, Error> {
+        let mut session = Conn::new(router.options("shop").user(Some(name))).await?;
+        session.query_first(WHO).await
+    };
+    assert_eq!(who("vt_job").await.unwrap().unwrap(), "vt_job");
+    assert_eq!(code(who("vt_app").await), BACKEND_REFUSED);
 }
 
 /// It keeps its connection for SHOW WARNINGS, and a server reads the rights in a schema only when a connection enters it.

@@ -120,6 +120,12 @@ pub fn create_user(
             reason: format!("user {} exists already", user.name),
         });
     }
+    if !user.has_account() {
+        return refuse(format!(
+            "the name {} is reserved for an internal account of the servers: choose another",
+            user.name
+        ));
+    }
     if state.users.len() >= USERS_MAX {
         return refuse(format!("there are {USERS_MAX} users: drop some first"));
     }

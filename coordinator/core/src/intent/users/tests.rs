@@ -159,3 +159,20 @@ fn tools_and_the_audit_see_no_hash() {
     let bytes = prost::Message::encode_to_vec(&public.into_public_wire());
     assert!(!bytes.contains(&0xAB) && !bytes.contains(&0xCD));
 }
+
+#[test]
+fn names_of_internal_accounts_are_refused() {
+    for (name, is_free) in [
+        ("vt_job", true),
+        ("vt_app", false),
+        ("VT_admin", false),
+        ("vt_stream", false),
+        ("vtr_z-1", false),
+        ("mysql.sys", false),
+    ] {
+        let mut user = user(&[("shop", "read")]);
+        user.name = name.parse().unwrap();
+        let made = create_user(&state(), user, "1", NOW);
+        assert_eq!(made.is_ok(), is_free, "{name}");
+    }
+}
