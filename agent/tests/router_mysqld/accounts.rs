@@ -12,6 +12,7 @@ use vt_proto::user::server_password;
 use crate::server::{KeptUser, Mysqld, TestRouter, code};
 
 const TABLE_ACCESS_DENIED: u16 = 1142;
+const DATABASE_ACCESS_DENIED: u16 = 1044;
 const BACKEND_REFUSED: u16 = 9008;
 const INSERT: &str = "INSERT INTO product (name) VALUES ('a')";
 /// Whatever takes longer hangs.
@@ -114,7 +115,7 @@ async fn a_user_who_replaces_one_of_the_file_does_not_get_the_account_of_the_rou
 
 /// Earlier versions let anybody create such users.
 async fn names_like_internal_ones(server: &Mysqld, router: &TestRouter) {
-    let grants = &[("shop", "read,write")];
+    let grants = &[("shop", "read,write,ddl")];
     router.keep(&[
         KeptUser::new("vt_app", grants),
         KeptUser::new("vt_job", grants),
@@ -126,6 +127,13 @@ async fn names_like_internal_ones(server: &Mysqld, router: &TestRouter) {
     };
     assert_eq!(who("vt_job").await.unwrap().unwrap(), "vt_job");
     assert_eq!(code(who("vt_app").await), BACKEND_REFUSED);
+    let options = router.options("shop").user(Some("vt_job"));
+    let mut job = Conn::new(options).await.unwrap();
+    let elsewhere = "ALTER VSCHEMA ON t ADD VINDEX l(name) USING lookup WITH owner=t, table=`payroll.staff`, from=name, to=pin";
+    assert_eq!(
+        code(job.query_drop(elsewhere).await),
+        DATABASE_ACCESS_DENIED
+    );
 }
 
 /// It keeps its connection for SHOW WARNINGS, and a server reads the rights in a schema only when a connection enters it.
