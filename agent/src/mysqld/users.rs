@@ -1,7 +1,9 @@
 //! The accounts of the routers' users at a server: which rights each has there, and the statements that make it so. It talks to no server.
 //!
-//! The rights are never less than what routers let through, and end at the keyspaces that were granted. Where routers ask for less than
-//! MySQL does (to change rows by a condition is to read them), the account has what MySQL asks for.
+//! The rights are never less than what routers let through, and end at the keyspaces that were granted and at their sequences and lookup
+//! tables. Where routers ask for less than MySQL does (to change rows by a condition is to read them), the account has what MySQL asks for.
+
+mod tables;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -13,10 +15,13 @@ use vt_proto::{
     user::{Place, Rights, User, server_password},
 };
 
+use self::tables::{UsedTables, used_tables};
 use super::{INTERNAL_SCHEMAS, quoted};
 
 /// As MySQL's information schema spells them.
 type Privileges = BTreeSet<String>;
+/// By schema and table.
+type OfTables = BTreeMap<(String, String), Privileges>;
 
 const READ: &[&str] = &["SELECT", "SHOW VIEW"];
 const WRITE: &[&str] = &[
@@ -55,6 +60,8 @@ pub struct Account {
     /// On every schema but the internal ones.
     everywhere: Privileges,
     schemas: BTreeMap<String, Privileges>,
+    /// Sequences and lookup tables in other keyspaces.
+    tables: OfTables,
 }
 
 /// What an account has at a server.
@@ -62,6 +69,7 @@ pub struct Account {
 pub struct Held {
     pub everywhere: Privileges,
     pub schemas: BTreeMap<String, Privileges>,
+    pub tables: OfTables,
 }
 
 fn privileges(rights: Rights) -> Privileges {
@@ -85,11 +93,14 @@ pub fn accounts(snapshot: &RoutingSnapshot, own: &[Arc<User>]) -> Vec<Account> {
         .filter(|user| snapshot.user(user.name.as_str()).is_none());
     let known = snapshot.users.iter().chain(own);
     let known = known.filter(|user| user.has_account());
-    known.map(|user| Account::of(user, snapshot)).collect()
+    let used = used_tables(snapshot);
+    known
+        .map(|user| Account::of(user, snapshot, &used))
+        .collect()
 }
 
 impl Account {
-    fn of(user: &User, snapshot: &RoutingSnapshot) -> Self {
+    fn of(user: &User, snapshot: &RoutingSnapshot, used: &UsedTables<'_>) -> Self {
         let mut everywhere = Privileges::new();
         let mut schemas = BTreeMap::new();
         for (place, rights) in &user.grants {
@@ -109,11 +120,37 @@ impl Account {
         if user.grants.values().any(|it| it.write || it.admin) {
             everywhere.insert(XA.to_owned());
         }
-        Self {
+        let mut account = Self {
             name: user.name.to_string(),
             mark: user.mark(),
             everywhere,
             schemas,
+            tables: OfTables::new(),
+        };
+        account.add_tables(user, used);
+        account
+    }
+
+    /// Adds what the vschemas of its keyspaces need, as far as it has not got that for the whole schema.
+    fn add_tables(&mut self, user: &User, used: &UsedTables<'_>) {
+        for (place, rights) in &user.grants {
+            let Place::Keyspace(name) = place else {
+                continue;
+            };
+            for table in used.get(name.as_str()).into_iter().flatten() {
+                let of_schema = self.schemas.get(&table.schema);
+                for word in table.privileges(*rights) {
+                    if !self.everywhere.contains(*word)
+                        && of_schema.is_none_or(|it| !it.contains(*word))
+                    {
+                        let key = (table.schema.clone(), table.table.clone());
+                        self.tables
+                            .entry(key)
+                            .or_default()
+                            .insert((*word).to_owned());
+                    }
+                }
+            }
         }
     }
 
@@ -141,7 +178,9 @@ impl Account {
     /// Whether it has exactly what it shall have.
     #[must_use]
     pub fn is_as(&self, held: &Held) -> bool {
-        held.everywhere == self.everywhere && held.schemas == self.schemas
+        held.everywhere == self.everywhere
+            && held.schemas == self.schemas
+            && held.tables == self.tables
     }
 
     /// With a password that no router tries: until [`Self::seal`] the account lacks its rights.
@@ -210,6 +249,40 @@ impl Account {
                 statements.push(format!("REVOKE {words} ON `{place}`.* FROM {to}"));
             }
         }
+        statements.extend(self.table_grants(&held.tables));
+        statements
+    }
+
+    fn table_grants(&self, held: &OfTables) -> Vec<String> {
+        let to = self.quoted();
+        let place = |(schema, table): &(String, String)| {
+            format!(
+                "`{}`.`{}`",
+                schema.replace('`', "``"),
+                table.replace('`', "``")
+            )
+        };
+        let revoke = |words: &[&str], table: &(String, String)| {
+            format!("REVOKE {} ON {} FROM {to}", words.join(", "), place(table))
+        };
+        let nothing = Privileges::new();
+        let mut statements = Vec::new();
+        // First, for with lower_case_table_names these may be wanted tables in other letters.
+        for (table, has) in held {
+            let surplus = difference(has, self.tables.get(table).unwrap_or(&nothing));
+            if !surplus.is_empty() {
+                statements.push(revoke(&surplus, table));
+            }
+        }
+        for (table, wanted) in &self.tables {
+            let missing = difference(wanted, held.get(table).unwrap_or(&nothing));
+            if !missing.is_empty() {
+                // The table may be made later or lie at another replica set, and MySQL grants on a missing table only together with CREATE.
+                let words = missing.join(", ");
+                statements.push(format!("GRANT CREATE, {words} ON {} TO {to}", place(table)));
+                statements.push(revoke(&["CREATE"], table));
+            }
+        }
         statements
     }
 
@@ -267,6 +340,7 @@ mod tests {
         let held = Held {
             everywhere: reader.everywhere.clone(),
             schemas: reader.schemas.clone(),
+            tables: reader.tables.clone(),
         };
         assert!(reader.is_as(&held) && reader.grants(&held).is_empty());
         let moved = account("o'hara", &[("*", "read"), ("other", "read")]);

@@ -29,6 +29,8 @@ const ACCOUNTS: &str = "SELECT user, COALESCE(user_attributes->>'$.metadata.vitr
      account_locked = 'Y' FROM mysql.user WHERE host = '%'";
 const OF_SCHEMAS: &str =
     "SELECT grantee, table_schema, privilege_type FROM information_schema.schema_privileges";
+const OF_TABLES: &str = "SELECT grantee, table_schema, table_name, privilege_type FROM information_schema.table_privileges \
+     WHERE privilege_type <> 'USAGE'";
 const EVERYWHERE: &str = "SELECT grantee, privilege_type FROM information_schema.user_privileges \
      WHERE privilege_type <> 'USAGE'";
 
@@ -144,6 +146,13 @@ async fn find(conn: &mut AdminConn) -> Result<BTreeMap<String, Found>, AdminErro
     for (grantee, schema, privilege) in of_schemas {
         if let Some(account) = named(&grantee).and_then(|name| found.get_mut(name)) {
             let held = account.held.schemas.entry(schema).or_default();
+            held.insert(privilege);
+        }
+    }
+    let of_tables: Vec<(String, String, String, String)> = conn.rows(OF_TABLES).await?;
+    for (grantee, schema, table, privilege) in of_tables {
+        if let Some(account) = named(&grantee).and_then(|name| found.get_mut(name)) {
+            let held = account.held.tables.entry((schema, table)).or_default();
             held.insert(privilege);
         }
     }

@@ -32,7 +32,7 @@ const PERIOD: Duration = Duration::from_secs(10);
 const LOOK_LIMIT: Duration = Duration::from_secs(5);
 /// mysqld hashes each password once in its life; more users than this do so when they come.
 const INTRODUCED_MAX: usize = 100;
-const TABLES: &str = "CHECKSUM TABLE mysql.user, mysql.db, mysql.global_grants";
+const TABLES: &str = "CHECKSUM TABLE mysql.user, mysql.db, mysql.tables_priv, mysql.global_grants";
 
 type Checksums = Vec<(String, Option<u64>)>;
 

@@ -2,6 +2,8 @@
 //!
 //! Only what may have changed is looked at: what is published shares everything else with what was published before.
 
+mod sequences;
+
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
@@ -75,7 +77,7 @@ fn keyspace(state: &State, name: &KeyspaceName) -> KeyspaceRoute {
                 replica_set: shard.value.replica_set.clone(),
             })
             .collect(),
-        vschema: vschema::document(state, name),
+        vschema: vschema::document(state, name).map(|it| sequences::qualified(state, it)),
         routing_rules: vschema::rules_of(state, name).map(str::to_owned),
     }
 }
@@ -224,6 +226,8 @@ pub struct Publisher {
     /// These differ in what can wait.
     waiting: BTreeSet<ReplicaSetName>,
     keyspaces: BTreeSet<KeyspaceName>,
+    /// Tables whose vschema has changed: other keyspaces may use them as sequences.
+    tables: BTreeSet<String>,
     users: BTreeSet<UserName>,
     published_ms: u64,
 }
@@ -277,10 +281,12 @@ impl Publisher {
     pub fn record_changed(&mut self, key: &RecordKey) {
         match key {
             _ if !self.is_started() => {}
-            RecordKey::Keyspace(keyspace)
-            | RecordKey::Shard(keyspace, _)
-            | RecordKey::VschemaTable(keyspace, _) => {
+            RecordKey::Keyspace(keyspace) | RecordKey::Shard(keyspace, _) => {
                 self.keyspaces.insert(keyspace.clone());
+            }
+            RecordKey::VschemaTable(keyspace, table) => {
+                self.keyspaces.insert(keyspace.clone());
+                self.tables.insert(table.clone());
             }
             RecordKey::User(user) => drop(self.users.insert(user.clone())),
             RecordKey::Cell(_)
@@ -375,6 +381,17 @@ impl Publisher {
         last: &RoutingSnapshot,
         delta: &mut RoutingDelta,
     ) {
+        let tables = std::mem::take(&mut self.tables);
+        if !tables.is_empty() {
+            let may_use = |text: &String| {
+                text.contains("sequence") && tables.iter().any(|it| text.contains(it.as_str()))
+            };
+            for route in &last.keyspaces {
+                if route.vschema.as_ref().is_some_and(may_use) {
+                    self.keyspaces.insert(route.name.clone());
+                }
+            }
+        }
         for name in std::mem::take(&mut self.keyspaces) {
             let old = last.keyspace(name.as_str());
             if sources.state.keyspaces.contains_key(&name) {

@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use mysql_async::{Conn, Opts, OptsBuilder, prelude::Queryable};
 use vt_proto::{
-    routing::RoutingSnapshot,
+    keyrange::KeyRange,
+    routing::{KeyspaceRoute, RoutingSnapshot, ShardRoute},
     user::{PasswordHashes, User},
 };
 
@@ -15,6 +16,23 @@ use crate::mysqld::{
 };
 
 fn wanted(users: &[(&str, &[(&str, &str)])]) -> Vec<Account> {
+    wanted_with(users, None)
+}
+
+/// With this vschema of `shop`.
+fn wanted_with(users: &[(&str, &[(&str, &str)])], vschema: Option<&str>) -> Vec<Account> {
+    let keyspace = |name: &str, vschema: Option<&str>| {
+        Arc::new(KeyspaceRoute {
+            name: name.parse().unwrap(),
+            shards: vec![ShardRoute {
+                range: KeyRange::full(),
+                schema: name.to_owned(),
+                replica_set: "main".parse().unwrap(),
+            }],
+            vschema: vschema.map(str::to_owned),
+            routing_rules: None,
+        })
+    };
     let users = users.iter().map(|(name, grants)| {
         Arc::new(User {
             name: name.parse().unwrap(),
@@ -30,6 +48,7 @@ fn wanted(users: &[(&str, &[(&str, &str)])]) -> Vec<Account> {
     });
     let snapshot = RoutingSnapshot {
         users: users.collect(),
+        keyspaces: vec![keyspace("other", None), keyspace("shop", vschema)],
         ..RoutingSnapshot::default()
     };
     accounts(&snapshot, &[])
@@ -70,6 +89,54 @@ fn options(tablet: &TestTablet, account: &Account) -> Opts {
 
 async fn may(conn: &mut Conn, statement: &str) -> bool {
     conn.query_drop(statement).await.is_ok()
+}
+
+/// The grants come before the tables are there, and go with the vschema.
+async fn sequences_and_lookups_need_no_other_right(tablet: &TestTablet, known: &mut Prints) {
+    let vschema = r#"{"sharded": true,
+        "vindexes": {
+            "by_name": {"type": "lookup", "owner": "t", "params": {"table": "other.by_name", "from": "name", "to": "id"}},
+            "system": {"type": "lookup", "params": {"table": "mysql.user", "from": "user", "to": "host"}}},
+        "tables": {"t": {"auto_increment": {"column": "i", "sequence": "other.ids"}}}}"#;
+    let users: &[(&str, &[(&str, &str)])] = &[
+        ("reader", &[("shop", "read")]),
+        ("writer", &[("shop", "read,write")]),
+    ];
+    let with = wanted_with(users, Some(vschema));
+    settle_all(tablet, &with, known).await;
+    let mut admin = tablet.admin().await;
+    let found = find(&mut admin).await.unwrap();
+    assert!(with.iter().all(|it| it.is_as(&found[&it.name].held)));
+    admin
+        .carry_out(&[
+            "CREATE TABLE other.ids (id INT PRIMARY KEY, next_id BIGINT)",
+            "CREATE TABLE other.by_name (name INT PRIMARY KEY, id INT)",
+        ])
+        .await;
+    let mut reader = Conn::new(options(tablet, &with[0])).await.unwrap();
+    let mut writer = Conn::new(options(tablet, &with[1])).await.unwrap();
+    for (statement, allowed) in [
+        ("USE other", (true, true)),
+        ("SELECT id FROM by_name", (true, true)),
+        ("INSERT INTO by_name VALUES (1, 1)", (false, true)),
+        ("DELETE FROM by_name WHERE name = 1", (false, true)),
+        ("UPDATE ids SET next_id = next_id + 1", (false, true)),
+        ("DELETE FROM ids", (false, false)),
+        (
+            "CREATE TABLE IF NOT EXISTS ids (i INT PRIMARY KEY)",
+            (false, false),
+        ),
+        ("SELECT * FROM t", (false, false)),
+        ("SELECT * FROM mysql.user", (false, false)),
+    ] {
+        let done = (
+            may(&mut reader, statement).await,
+            may(&mut writer, statement).await,
+        );
+        assert_eq!(done, allowed, "{statement}");
+    }
+    settle_all(tablet, &wanted(users), known).await;
+    assert!(!may(&mut writer, "SELECT id FROM by_name").await);
 }
 
 #[tokio::test]
@@ -140,6 +207,7 @@ async fn users_have_their_rights_and_no_more() {
     let rights = "SELECT GROUP_CONCAT(user, account_locked ORDER BY user) FROM mysql.user WHERE user IN ('all', 'app', 'x')";
     assert_eq!(value(&mut admin, rights).await, "appY,xN");
     admin.carry_out(&["DROP USER x"]).await;
+    sequences_and_lookups_need_no_other_right(&tablet, &mut known).await;
 }
 
 /// Somebody with all rights has changed what is the agents' to keep, on a replica, whose binary log must not tell of it.

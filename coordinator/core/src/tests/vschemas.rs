@@ -78,6 +78,26 @@ fn a_table_keeps_the_places_of_its_rows() {
 }
 
 #[test]
+fn routers_are_told_the_keyspace_of_a_sequence() {
+    let mut stage = stage();
+    let mut apply = |keyspace: &str, table: &str, spec: &str| {
+        let (state, id) = (stage.core.state(), format!("apply-{}", stage.index));
+        let tables = vec![(table.to_owned(), spec.to_owned())];
+        let made = intent::apply_vschema(state, &name(keyspace), tables, &id, stage.now);
+        stage.submit(made.unwrap()).unwrap();
+        let told = stage.core.publisher.last().unwrap();
+        told.keyspace("shop").unwrap().vschema.clone().unwrap()
+    };
+    apply("old", "ids", r#"{"type":"sequence"}"#);
+    let numbered = r#"{"pinned":"80","auto_increment":{"column":"id","sequence":"ids"}}"#;
+    let told = apply("shop", "numbered", numbered);
+    assert!(told.contains(r#""sequence":"old.ids""#), "{told}");
+    assert!(told.contains(r#""sharded":true"#), "{told}");
+    let told = apply("old", "ids", "{}");
+    assert!(told.contains(r#""sequence":"ids""#), "{told}");
+}
+
+#[test]
 fn rules_lie_with_their_keyspaces_and_are_replaced_whole() {
     let mut stage = stage();
     let document = vschema::document(stage.core.state(), &name("shop"));
