@@ -237,6 +237,7 @@ mod tests {
                 replicas: Vec::new(),
                 candidate: None,
                 knows_users: false,
+                lineage: 0,
             })
         };
         Arc::new(RoutingSnapshot {

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, Error, Row};
 use tokio::task::JoinHandle;
-use vt_proto::epoch::Revision;
+use vt_proto::epoch::{Epoch, Revision};
 use vt_proto::user::server_password;
 
 use crate::server::{KeptUser, Mysqld, TestRouter, code};
@@ -182,4 +182,49 @@ async fn a_connection_that_came_before_its_rights_is_not_kept() {
         .await
         .unwrap();
     session.exec_drop(delete, ()).await.unwrap();
+}
+
+/// The set goes on in a new epoch, and the sequence is as it was at first.
+async fn put_back(admin: &mut Conn, router: &TestRouter, epoch: u64, lineage: u64) {
+    let back = "UPDATE shop.ids SET next_id = 1";
+    admin.query_drop(back).await.unwrap();
+    let mut snapshot = (*router.topology.load()).clone();
+    snapshot.version.revision = Revision(snapshot.version.revision.0 + 1);
+    let set = Arc::make_mut(&mut snapshot.replica_sets[0]);
+    (set.epoch, set.lineage) = (Epoch(epoch), lineage);
+    assert!(router.topology.publish(snapshot));
+}
+
+/// The user may not even read the rows that have the numbers.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restored_sequence_gives_no_number_that_a_row_has() {
+    let (server, router) = start().await;
+    router.spread(&[&server], 2).await;
+    router.keep(&[KeptUser::new("clerk", &[("shop", "read,write")])]);
+    make_account(&server, &router, "clerk").await;
+    let mut admin = server.admin().await;
+    for sql in [
+        "CREATE TABLE shop.ids (id INT PRIMARY KEY, next_id BIGINT, cache BIGINT)",
+        "INSERT INTO shop.ids VALUES (0, 1, 1000)",
+        "GRANT UPDATE ON shop.* TO clerk",
+    ] {
+        admin.query_drop(sql).await.unwrap();
+    }
+    let mut clerk = Conn::new(router.options("shop").user(Some("clerk")))
+        .await
+        .unwrap();
+    let mut next = async |count: u64| -> u64 {
+        let sql = format!("SELECT NEXT {count} VALUES FROM ids");
+        clerk.query_first(sql).await.unwrap().unwrap()
+    };
+    // So many make the router take 1000.
+    assert_eq!(next(300).await, 1);
+    put_back(&mut admin, &router, 2, 0).await;
+    assert_eq!(next(300).await, 1, "the rest of the block is dropped");
+
+    let mut writer = Conn::new(router.options("spread")).await.unwrap();
+    let rows = "INSERT INTO product (id) VALUES (1), (4), (2500)";
+    writer.query_drop(rows).await.unwrap();
+    put_back(&mut admin, &router, 3, 3).await;
+    assert_eq!(next(1).await, 2501);
 }

@@ -111,6 +111,16 @@ fn replica_set(
             _ => None,
         },
         knows_users: knows_users(sources, before, record),
+        lineage: lineage(sources.state, record),
+    }
+}
+
+/// After an accepted loss, the policy has the new lineage only when the set is open again. Routers must know before they write there.
+fn lineage(state: &State, record: &ReplicaSet) -> u64 {
+    match state.backup_policies.get(&record.name) {
+        Some(policy) if policy.value.is_left_by(record.epoch) => record.epoch.0,
+        Some(policy) => policy.value.lineage,
+        None => 0,
     }
 }
 
@@ -193,6 +203,7 @@ fn urgency(old: Option<&ReplicaSetRoute>, new: Option<&ReplicaSetRoute>) -> Urge
         && old.primary == new.primary
         && old.candidate == new.candidate
         && old.knows_users == new.knows_users
+        && old.lineage == new.lineage
         && old.replicas.len() == new.replicas.len();
     if !same {
         return Urgency::Now;

@@ -258,6 +258,7 @@ impl From<&ReplicaSetRoute> for wire::ReplicaSetRoute {
                 .as_ref()
                 .map_or_else(String::new, ToString::to_string),
             knows_users: set.knows_users,
+            lineage: set.lineage,
         }
     }
 }
@@ -279,6 +280,7 @@ impl TryFrom<wire::ReplicaSetRoute> for ReplicaSetRoute {
             replicas: list("replicas", set.replicas)?,
             candidate: parse_unless_empty("candidate", &set.candidate)?,
             knows_users: set.knows_users,
+            lineage: set.lineage,
         })
     }
 }
@@ -361,6 +363,7 @@ mod tests {
                 ],
                 candidate: (state == ServingState::Slowed).then(|| "zone1-2".parse().unwrap()),
                 knows_users: true,
+                lineage: 3,
             })
         };
         let shard = |range: &str, schema: &str| ShardRoute {

@@ -229,6 +229,7 @@ mod tests {
                 replicas: Vec::new(),
                 candidate: None,
                 knows_users: false,
+                lineage: 0,
             })
         };
         let keyspace = |(number, _): (&u8, &u64)| {

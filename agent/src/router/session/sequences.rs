@@ -1,9 +1,12 @@
 //! Numbers of a sequence for rows that are inserted: taken from its table in a transaction of their own, which stays whatever becomes of the
 //! statement. So numbers have gaps, and are never given twice.
 
+mod restored;
+
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
+use self::restored::History;
 use super::Session;
 use super::legs::{refused, request};
 use super::sharded::Sharded;
@@ -33,6 +36,8 @@ pub struct Block {
     since: Instant,
     /// Numbers given since then.
     given: u64,
+    /// As it was before the numbers were taken.
+    history: History,
 }
 
 impl Block {
@@ -43,6 +48,7 @@ impl Block {
             cache,
             since: Instant::now(),
             given: 0,
+            history: History::default(),
         }
     }
 
@@ -125,35 +131,69 @@ impl Session {
         count: u64,
     ) -> Result<u64, Failure> {
         let name = (keyspace.to_owned(), sequence.to_vec());
-        let known = self.worker.shards.sequences.borrow().get(&name).copied();
-        let mut block = match known {
-            Some(block) => block,
-            None => Block::new(self.cache_of(keyspace, sequence).await?),
-        };
-        if let Some(first) = block.give(count) {
-            self.worker
-                .shards
-                .sequences
-                .borrow_mut()
-                .insert(name, block);
+        loop {
+            let history = History::of(&self.worker.topology.load(), keyspace);
+            let known = self.worker.shards.sequences.borrow().get(&name).copied();
+            let mut block = match known {
+                Some(block) => block,
+                None => Block::new(self.cache_of(keyspace, sequence).await?),
+            };
+            if block.history != history {
+                // The table may not know any more that these numbers were taken.
+                block.next = block.end;
+                if history.restores > 0 && history.restores != block.history.restores {
+                    Box::pin(self.raise(keyspace, sequence)).await?;
+                }
+                block.history = history;
+            }
+            let first = match block.give(count) {
+                Some(first) => first,
+                None => {
+                    let wanted = block.wanted(count, Instant::now());
+                    let first = self.take_numbers(keyspace, sequence, wanted).await?;
+                    let now = History::of(&self.worker.topology.load(), keyspace);
+                    if now.restores != history.restores {
+                        // The UPDATE has waited through a restore, so the sequence is not raised yet.
+                        continue;
+                    }
+                    (block.next, block.end) = (first + count, first + wanted);
+                    first
+                }
+            };
+            let sequences = &self.worker.shards.sequences;
+            sequences.borrow_mut().insert(name, block);
             return Ok(first);
         }
-        let wanted = block.wanted(count, Instant::now());
-        let table = [&quoted(keyspace.as_bytes())[..], b".", &quoted(sequence)].concat();
+    }
+
+    /// Takes so many numbers from the table, and returns the first.
+    async fn take_numbers(
+        &mut self,
+        keyspace: &str,
+        sequence: &[u8],
+        wanted: u64,
+    ) -> Result<u64, Failure> {
         let taken = format!(" SET next_id = LAST_INSERT_ID(next_id) + {wanted} WHERE id = 0");
-        let sql = [b"UPDATE ", &table[..], taken.as_bytes()].concat();
-        let (summary, _) = self.apart(&sql).await?;
+        let (summary, _) = self.apart(&update(keyspace, sequence, &taken)).await?;
         if summary.affected_rows == 0 {
             return Err(no_row(keyspace, sequence).into());
         }
-        let first = summary.last_insert_id;
-        (block.next, block.end) = (first + count, first + wanted);
-        self.worker
-            .shards
-            .sequences
-            .borrow_mut()
-            .insert(name, block);
-        Ok(first)
+        Ok(summary.last_insert_id)
+    }
+
+    /// Moves the sequence above every number that a row has.
+    async fn raise(&mut self, keyspace: &str, sequence: &[u8]) -> Result<(), Failure> {
+        let largest = self.largest_in_use(keyspace, sequence).await?;
+        if largest == 0 {
+            return Ok(());
+        }
+        let above = format!(" SET next_id = {largest} + 1 WHERE id = 0 AND next_id <= {largest}");
+        let (summary, _) = self.apart(&update(keyspace, sequence, &above)).await?;
+        if summary.affected_rows > 0 {
+            let sequence = String::from_utf8_lossy(sequence);
+            tracing::warn!(keyspace, %sequence, largest, "a restored sequence is raised above the numbers in use");
+        }
+        Ok(())
     }
 
     async fn cache_of(&mut self, keyspace: &str, sequence: &[u8]) -> Result<u64, Failure> {
@@ -200,6 +240,11 @@ impl Session {
             None => Ok((summary, answer)),
         }
     }
+}
+
+fn update(keyspace: &str, sequence: &[u8], rest: &str) -> Vec<u8> {
+    let table = [&quoted(keyspace.as_bytes())[..], b".", &quoted(sequence)].concat();
+    [b"UPDATE ", &table[..], rest.as_bytes()].concat()
 }
 
 fn no_row(keyspace: &str, sequence: &[u8]) -> RouterError {

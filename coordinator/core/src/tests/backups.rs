@@ -426,6 +426,8 @@ fn a_restored_set_forms_only_of_restored_data_and_refuses_its_old_hosts() {
             (&stage.set(0).phase, stage.scene().policy.lineage),
             (&Phase::Forming, 9)
         );
+        let told = stage.core.publisher.last().unwrap();
+        assert_eq!(told.replica_sets[0].lineage, 9);
         stage.report(index).serving = None;
         stage.position(index, "A:1-5", "A:1-5");
         stage.end_jobs(index, None);
