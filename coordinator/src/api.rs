@@ -1,5 +1,5 @@
 //! What others may ask of a coordinator by gRPC: operators, agents, routers. It reads by the node's handle and proposes what the
-//! core's intents say; it decides nothing and keeps nothing but the streams that are open.
+//! core's intents say; it decides nothing and keeps nothing but the streams that are open and the passwords of followed servers.
 
 use std::sync::Arc;
 
@@ -40,6 +40,7 @@ mod coordinators;
 mod leadership;
 mod lost;
 mod outgoing;
+mod passwords;
 mod prepared;
 mod streams;
 mod users;

@@ -113,7 +113,7 @@ pub fn topology_file(state: &State, time_unix_ms: u64) -> Vec<u8> {
         index: state.applied,
         time_unix_ms,
         written_by: env!("CARGO_PKG_VERSION").to_owned(),
-        state: codec::encode_state(state),
+        state: codec::encode_backup(state),
     };
     backup.to_bytes()
 }

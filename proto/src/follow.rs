@@ -69,6 +69,7 @@ pub struct Follow {
     pub id: String,
     pub source: Endpoint,
     pub user: String,
+    /// Empty in records, unless an earlier version wrote them. The leader adds it for the set's agents.
     pub password: Password,
     pub tls: bool,
     /// Each is the keyspace of its name. What the server writes elsewhere is left out.
@@ -90,6 +91,13 @@ impl Follow {
     /// The old server as host:port.
     pub fn address(&self) -> String {
         format!("{}:{}", self.source.host, self.source.port)
+    }
+
+    /// Fills a missing password in, if `other` is for the same account of the same server.
+    pub fn take_password_of(&mut self, other: &Self) {
+        if self.password.0.is_empty() && self.source == other.source && self.user == other.user {
+            self.password.clone_from(&other.password);
+        }
     }
 
     /// As everybody but the set's agents may see it.

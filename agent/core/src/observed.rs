@@ -86,8 +86,6 @@ pub struct Schemas {
 pub struct Users {
     /// They are not as the coordinators keep them.
     pub due: bool,
-    /// The agent has no router, so it hears of no users and makes no accounts.
-    pub unheard: bool,
 }
 
 /// Tables of other engines than InnoDB, as they are there from before these were refused.

@@ -69,7 +69,7 @@ pub fn report(
         mysql_version: server.and_then(|server| server.version),
         committing: server.and_then(|server| server.committing.clone()),
         // Also while accounts cannot be made: routers would else run everybody's statements with their own account, which may everything.
-        knows_users: !observed.users.unheard,
+        knows_users: true,
         not_copied: observed.not_copied.tables.clone(),
         lacks_rows: observed.not_copied.lacks_rows,
         starved: observed.starved,

@@ -155,6 +155,7 @@ mod tests {
                 replicas: Vec::new(),
                 candidate: None,
                 knows_users: false,
+                lineage: 0,
             })],
             ..RoutingSnapshot::default()
         }

@@ -105,7 +105,6 @@ impl Users {
         }
         observed::Users {
             due: self.wanted.is_some() && !is_settled,
-            unheard: false,
         }
     }
 

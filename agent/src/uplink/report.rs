@@ -159,6 +159,13 @@ impl Uplink {
         learn(&self.cluster_id, &arrival.cluster_id);
         let mut goal = arrival.clone();
         goal.desired.tasks = None;
+        // Only the leader that was given the password of a followed server knows it.
+        if let Some(follow) = &mut goal.desired.follow
+            && let Some(before) = self.arrivals.borrow().as_ref()
+            && let Some(before) = &before.desired.follow
+        {
+            follow.take_password_of(before);
+        }
         self.arrivals.send_replace(Some(goal));
         self.tasks.orders.send_replace(Some(arrival));
     }

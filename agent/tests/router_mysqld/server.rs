@@ -346,6 +346,7 @@ pub fn snapshot(
             replicas: replicas.collect(),
             candidate: None,
             knows_users: false,
+            lineage: 0,
         })],
     }
 }

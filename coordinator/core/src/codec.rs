@@ -152,6 +152,18 @@ fn refusal_from_wire(refused: wire::StoredRequest) -> Result<Command, ConvertErr
     }
 }
 
+/// The bytes of a state for a backup: without the passwords of followed servers, which records of earlier versions have.
+pub fn encode_backup(state: &State) -> Vec<u8> {
+    if state.follows.is_empty() {
+        return encode_state(state);
+    }
+    let mut state = state.clone();
+    for record in state.follows.values_mut() {
+        record.value = record.value.clone().without_password();
+    }
+    encode_state(&state)
+}
+
 /// The bytes of a state: the same for equal states.
 pub fn encode_state(state: &State) -> Vec<u8> {
     let events = state.events.iter().cloned();

@@ -172,7 +172,12 @@ impl wire::admin_server::Admin for Admin {
         let request = caller::take(request);
         let follow = vt_proto::convert::required("follow", request.follow);
         let follow = follow.map_err(|error| error::of_conversion(&error))?;
-        let make = move |core: &Core, id: &str, now| core.desk(now).follow(&follow, id);
+        let streams = Arc::clone(&self.streams);
+        let make = move |core: &Core, id: &str, now| {
+            let made = core.desk(now).follow(&follow, id);
+            // Before the commit, which sends agents their orders; and not for a request that is refused.
+            made.inspect(|_| streams.passwords.keep(&follow))
+        };
         answer(self.write(request.request_id, make).await?)
     }
 
@@ -183,11 +188,13 @@ impl wire::admin_server::Admin for Admin {
         let request = caller::take(request);
         let set = parse("replica_set", &request.replica_set);
         let set = set.map_err(|error| error::of_conversion(&error))?;
+        let ended = ReplicaSetName::clone(&set);
         let make = move |core: &Core, id: &str, now| match request.forget {
             true => core.desk(now).forget_following(&set, id),
             false => core.desk(now).open_following(&set, id),
         };
-        answer(self.write(request.request_id, make).await?)
+        let written = self.write(request.request_id, make).await?;
+        answer(written).inspect(|_| self.streams.passwords.forget(&ended))
     }
 
     async fn list_tablets(

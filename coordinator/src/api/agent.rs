@@ -207,10 +207,14 @@ impl Link {
     fn message(&self, desired: &Desired) -> CoordinatorMessage {
         let status = self.status.borrow();
         debug!(tablet = %desired.alias, generation = %desired.generation, "sending a desired state");
+        let mut desired = desired.clone();
+        if let Some(follow) = &mut desired.follow {
+            self.streams.passwords.complete(follow);
+        }
         CoordinatorMessage {
             cluster_id: status.cluster_id.clone(),
             leader_term: status.term,
-            desired: Some(desired.clone().into()),
+            desired: Some(desired.into()),
             lost_request: None,
         }
     }

@@ -16,6 +16,8 @@ use vt_proto::{
     wire::{LostAnswer, LostRequest},
 };
 
+use super::passwords::Passwords;
+
 /// A stream that brought no report for so long does not keep another host away: agents report several times a second.
 const HELD: Duration = Duration::from_secs(3);
 
@@ -53,6 +55,8 @@ struct Inner {
 #[derive(Default)]
 pub struct Streams {
     inner: Mutex<Inner>,
+    /// What goes to agents by their streams alone.
+    pub passwords: Passwords,
 }
 
 /// One stream's hold on its alias.

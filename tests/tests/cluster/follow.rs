@@ -179,6 +179,10 @@ async fn meanwhile(cluster: &LocalCluster, old: &PlainServer) -> anyhow::Result<
         told += &fs::read_to_string(process.log)?;
     }
     told += &String::from_utf8_lossy(&fs::read(cluster.dir().join("data/zone1-100/last-order"))?);
+    let backup = cluster.dir().join("topology-of-follow");
+    let path = backup.to_str().context("a path of ASCII")?;
+    cluster.vtctl(&["coordinator", "backup", path]).await?;
+    told += &String::from_utf8_lossy(&fs::read(&backup)?);
     ensure!(!told.contains("Secret-1"), "the password is told");
     Ok(())
 }

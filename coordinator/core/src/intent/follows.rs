@@ -21,13 +21,20 @@ use super::{
 use crate::{
     command::{Change, Command, RecordKey, RecordValue},
     failover::membership::forming_set,
+    records::Record as _,
     refusal::Refusal,
     state::Versioned,
 };
 
+/// In MySQL's error 1045 for a login without a password.
+const NO_PASSWORD: &str = "(using password: NO)";
+
 impl<'a> Desk<'a> {
-    /// Begins to follow; or, for the same server and dump, takes another login and how far the import is.
+    /// Begins to follow; or, for the same server and dump, takes another login and how far the import is. The password is only checked:
+    /// the command does not have it.
     pub fn follow(&self, asked: &Follow, request_id: &str) -> Result<Command, Refusal> {
+        Follow::validate(None, asked).map_err(|reason| Refusal::Invalid { reason })?;
+        let asked = &asked.clone().without_password();
         let (state, name) = (self.state, &asked.set);
         let known = state.follows.get(name);
         let (mut changes, follow) = match known {
@@ -208,6 +215,12 @@ impl<'a> Desk<'a> {
             .into_iter()
             .map(|(why, aliases)| format!("{}: {why}", aliases.join(", ")))
             .collect();
+        if all.iter().any(|it| it.contains(NO_PASSWORD)) {
+            all.push(
+                "the old server's password is kept in memory only and was lost in a restart: run `vtctl replica-set create` again"
+                    .to_owned(),
+            );
+        }
         let record = self.state.replica_sets.get(&follow.set);
         let needed = record.map_or(1, |it| it.value.durability.acks()) + 1;
         if promotable < needed {

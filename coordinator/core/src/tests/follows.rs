@@ -172,14 +172,44 @@ fn a_set_with_keyspaces_never_follows_and_forgetting_leaves_none() {
     assert!(refusal.contains("holds keyspace live"), "{refusal}");
 }
 
+fn has_password(bytes: &[u8]) -> bool {
+    String::from_utf8_lossy(bytes).contains(PASSWORD)
+}
+
 #[test]
-fn only_agents_are_told_the_password() {
+fn no_log_entry_state_or_backup_has_the_password() {
     let stage = Stage::level();
-    let (state, desired) = (stage.core.state(), stage.core.desired(&alias(1)).unwrap());
-    assert_eq!(desired.follow.as_ref().unwrap().password.0, PASSWORD);
-    assert!(!format!("{state:?}{desired:?}").contains(PASSWORD));
-    assert_eq!(desired.without_secrets().follow.unwrap().password.0, "");
-    let record = command::RecordValue::Follow(state.follows[&set_name(0)].value.clone());
-    let shown = prost::Message::encode_to_vec(&record.without_secrets().into_wire());
-    assert!(!String::from_utf8_lossy(&shown).contains(PASSWORD));
+    let command = stage.core.desk(stage.now).follow(&asked(None), "again");
+    assert!(!has_password(&codec::encode_command(&command.unwrap())));
+    assert!(!has_password(&codec::encode_state(stage.core.state())));
+    // As an earlier version has stored it.
+    let mut state = stage.core.state().clone();
+    let record = &mut state.follows.get_mut(&set_name(0)).unwrap().value;
+    record.take_password_of(&asked(None));
+    let shown = command::RecordValue::Follow(record.clone()).without_secrets();
+    assert!(!has_password(&prost::Message::encode_to_vec(
+        &shown.into_wire()
+    )));
+    assert!(has_password(&codec::encode_state(&state)));
+    assert!(!has_password(&codec::encode_backup(&state)));
+    assert!(!format!("{state:?}").contains(PASSWORD));
+}
+
+#[test]
+fn a_password_goes_to_its_own_server_alone() {
+    let mut other = Follow {
+        source: endpoint(8),
+        ..asked(None).without_password()
+    };
+    other.take_password_of(&asked(None));
+    assert_eq!(other.password.0, "");
+}
+
+#[test]
+fn a_lost_password_is_named_with_its_remedy() {
+    let mut stage = Stage::level();
+    let denied = "Access denied for user 'mover'@'host' (using password: NO)";
+    stage.all(|it| it.followed = Some(Followed::Waits(denied.to_owned())));
+    let refusal = stage.open().unwrap_err();
+    assert!(refusal.contains("kept in memory only"), "{refusal}");
 }
