@@ -11,6 +11,7 @@ use std::{
 };
 
 use rustls::pki_types::{CertificateDer, pem::PemObject};
+use vt_agent_core::locks::APPLIER_WAIT_MS_DEFAULT;
 use vt_proto::{
     ids::{CellName, ReplicaSetName, TabletAlias},
     text::line_of,
@@ -80,6 +81,8 @@ pub struct MysqldConfig {
     pub innodb_buffer_pool_size: Option<String>,
     /// Fresh data that all tablets of this host begin with, made by the first that needs them.
     pub template_dir: Option<PathBuf>,
+    /// A client whose lock blocks the applier for longer is ended.
+    pub applier_wait_max: Duration,
 }
 
 /// A certificate and its key, in PEM.
@@ -314,6 +317,7 @@ fn resolve_mysqld(
     let include = section.optional_path("include");
     let innodb_buffer_pool_size = section.optional("innodb_buffer_pool_size");
     let template_dir = section.optional_path("template_dir");
+    let applier_wait_max = section.seconds("applier_wait_max_s");
     if let Some(include) = include.as_deref().filter(|include| !include.is_file()) {
         section.mistake(&format!("include: {} is not a file", include.display()));
     }
@@ -325,6 +329,8 @@ fn resolve_mysqld(
         include,
         innodb_buffer_pool_size,
         template_dir,
+        applier_wait_max: applier_wait_max
+            .unwrap_or(Duration::from_millis(APPLIER_WAIT_MS_DEFAULT)),
     })
 }
 

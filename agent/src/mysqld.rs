@@ -13,6 +13,7 @@ pub mod adopt;
 pub mod binaries;
 pub mod certificates;
 pub mod clone;
+pub mod contended;
 pub mod error_log;
 pub mod init;
 pub mod lock_waits;

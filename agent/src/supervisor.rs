@@ -42,6 +42,7 @@ mod disk;
 mod door;
 mod events;
 mod install;
+mod locks;
 mod probes;
 mod refusal;
 mod reporter;

@@ -154,6 +154,19 @@ fn a_host_that_was_installed_anew_has_forgotten() {
     SEEDS.hold(2, with(Focus::Reinstallation));
 }
 
+/// Readers never leave by themselves: where agents do not end them, a failover waits for ever.
+#[test]
+fn idle_readers_block_no_failover() {
+    stories::hold(1..=FOCUS_SEEDS, with(Focus::Readers));
+    let plan = |seed| Plan {
+        sabotage: Some(Sabotage::SpareReaders),
+        ..with(Focus::Readers)(seed)
+    };
+    let is_stuck = |violation: &str| violation.contains("still applies");
+    let found = failing(1..SABOTAGE_SEEDS_MAX, plan, is_stuck, 1);
+    assert!(!found.is_empty(), "no reader blocked a failover");
+}
+
 /// Saturation is an alarm: nobody is deposed for it.
 #[test]
 fn too_much_to_do_is_no_death() {

@@ -10,6 +10,7 @@ pub mod action;
 pub mod claims;
 pub mod converge;
 pub mod events;
+pub mod locks;
 pub mod memory;
 pub mod observed;
 pub mod persisted;

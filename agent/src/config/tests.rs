@@ -75,6 +75,16 @@ fn a_complete_file_is_read_with_its_defaults() {
 }
 
 #[test]
+fn the_applier_waits_five_seconds_unless_the_file_says_otherwise() {
+    for (line, seconds) in [("", 5), ("applier_wait_max_s = 600\n", 600)] {
+        let section = format!("[mysqld]\n{line}");
+        let (_dir, loaded) = load_text(|dir| complete(dir).replace("[mysqld]\n", &section));
+        let (_, mysqld) = loaded.unwrap().tablet.unwrap();
+        assert_eq!(mysqld.applier_wait_max, Duration::from_secs(seconds));
+    }
+}
+
+#[test]
 fn a_router_alone_needs_no_tablet() {
     let alone = |dir: &Path| {
         let text = complete(dir);

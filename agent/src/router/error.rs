@@ -50,7 +50,7 @@ pub enum RouterError {
     )]
     OutcomeUnknown { replica_set: String },
     #[error(
-        "vitrail: the transaction was rolled back because the primary of {replica_set} was replaced; send ROLLBACK and repeat the transaction"
+        "vitrail: the transaction was rolled back because its connection to {replica_set} ended: the primary was replaced, or the transaction blocked replication on a replica (applier_wait_max_s); send ROLLBACK and repeat the transaction"
     )]
     TransactionLost { replica_set: String },
     #[error("vitrail: {0} has no server that answers; rows of its shards may be missing")]

@@ -24,6 +24,7 @@ use super::{
     elapsed_ms,
     events::{Duty, Events},
     is_up,
+    locks::Locks,
     probes::Probes,
     refusal::Refusal,
     starved::wants_processor,
@@ -98,6 +99,7 @@ pub struct Host {
     old_server: Asking,
     pub(super) users: Users,
     events: Events,
+    pub(super) locks: Locks,
     tables: Tables,
     widened: Option<Widened>,
     /// What is written to the agent's directory for the guard.
@@ -133,6 +135,11 @@ fn unheard() -> Status {
     }
 }
 
+fn boot_id() -> io::Result<String> {
+    let text = fs::read_to_string("/proc/sys/kernel/random/boot_id")?;
+    Ok(text.trim().to_owned())
+}
+
 /// The account with which this tablet replicates.
 fn own_account(tablet: &TabletConfig, mysqld: &MysqldConfig) -> String {
     let at = Endpoint {
@@ -153,10 +160,7 @@ impl Host {
         users: KnownUsers,
         cancel: CancellationToken,
     ) -> Result<Self, HostError> {
-        let boot_id = fs::read_to_string("/proc/sys/kernel/random/boot_id")
-            .map_err(HostError::BootId)?
-            .trim()
-            .to_owned();
+        let boot_id = boot_id().map_err(HostError::BootId)?;
         let binaries = Binaries::find(mysqld.prefix.as_deref()).await?;
         let layout = Layout::new(&config.data_dir, Some(&mysqld.data_dir));
         let settings = Settings {
@@ -178,7 +182,9 @@ impl Host {
             alias: tablet.alias.clone(),
             conn: None,
         };
+        let admin = credentials.admin.clone();
         let mut host = Self {
+            locks: Locks::start(layout.socket(), admin, mysqld.applier_wait_max),
             pool: AdminPool::new(layout.socket(), credentials.admin.clone()),
             passwords: Passwords {
                 admin: credentials.admin.expose().to_owned(),
@@ -354,7 +360,7 @@ impl Host {
         }
     }
 
-    /// Tells those who write beside the loop whether they may.
+    /// Tells the tasks beside the loop whether they may write, and what depends on the applier.
     pub(super) fn note_serving(
         &self,
         observed: &Observed,
@@ -362,6 +368,7 @@ impl Host {
         desired: Option<&Desired>,
     ) {
         self.probes.note_serving(observed, report.serving.is_some());
+        self.locks.note(observed, desired.map(|it| &it.goal));
         // What it was told last holds for a mysqld that is silent, or is open while no coordinator answers.
         match (report.serving, desired) {
             (None, _) if observed.server.is_some() => self.events.order(Duty::None),

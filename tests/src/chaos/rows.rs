@@ -12,7 +12,7 @@ mod networks;
 mod replication;
 
 /// Scenarios are numbered up to here; what follows them is the soak.
-pub const SCENARIOS: u32 = 81;
+pub const SCENARIOS: u32 = 82;
 
 /// Everything that is played.
 pub const ALL: &[&[Row]] = &[

@@ -7,7 +7,7 @@ use std::{
 };
 
 use anyhow::{Context, bail, ensure};
-use mysql_async::{Conn, prelude::Queryable};
+use mysql_async::{Conn, Opts, prelude::Queryable};
 use nix::sys::signal::Signal;
 use tokio::task::JoinSet;
 
@@ -196,6 +196,7 @@ impl<'a> Stage<'a> {
                 self.held.push(session);
                 Ok(())
             }
+            Step::HoldAsClient(_, statements) => self.hold_as_client(number, statements).await,
             Step::Begin(_, statements) => {
                 let options = self.bed.files.admin(number);
                 self.tasks.spawn(async move {
@@ -245,16 +246,13 @@ impl<'a> Stage<'a> {
 
     /// A session at a host's mysqld in which these statements were carried out.
     pub async fn sql(&self, host: usize, statements: &[&str]) -> anyhow::Result<Conn> {
-        let connecting = Conn::new(self.bed.files.admin(host));
-        let mut session = tokio::time::timeout(STATEMENT_TIMEOUT, connecting)
-            .await
-            .context("wait for a session")??;
-        for statement in statements {
-            tokio::time::timeout(STATEMENT_TIMEOUT, session.query_drop(*statement))
-                .await
-                .with_context(|| format!("wait for {statement}"))??;
-        }
-        Ok(session)
+        session_after(self.bed.files.admin(host), statements).await
+    }
+
+    async fn hold_as_client(&mut self, host: usize, statements: &[&str]) -> anyhow::Result<()> {
+        let options = self.bed.files.mysqld(host).options(None);
+        self.held.push(session_after(options, statements).await?);
+        Ok(())
     }
 
     fn load(&mut self, host: usize, load: Load) -> anyhow::Result<()> {
@@ -325,6 +323,18 @@ impl<'a> Stage<'a> {
         ensure!(outcome.is_err(), "the switchover took place: {outcome:?}");
         Ok(())
     }
+}
+
+async fn session_after(options: Opts, statements: &[&str]) -> anyhow::Result<Conn> {
+    let mut session = tokio::time::timeout(STATEMENT_TIMEOUT, Conn::new(options))
+        .await
+        .context("wait for a session")??;
+    for statement in statements {
+        tokio::time::timeout(STATEMENT_TIMEOUT, session.query_drop(*statement))
+            .await
+            .with_context(|| format!("wait for {statement}"))??;
+    }
+    Ok(session)
 }
 
 /// So long after now.

@@ -79,6 +79,8 @@ pub enum Step {
     BeginAsRoot(Who, &'static str),
     /// At its mysqld, in a session that stays.
     Hold(Who, &'static [&'static str]),
+    /// The same with the account of applications.
+    HoldAsClient(Who, &'static [&'static str]),
     Load(Who, Load),
     /// A client prepares a transaction, and leaves.
     Prepare(Who),
@@ -155,6 +157,7 @@ impl Step {
             | Self::Sql(who, _)
             | Self::Begin(who, _)
             | Self::Hold(who, _)
+            | Self::HoldAsClient(who, _)
             | Self::Load(who, _) => Some(who),
             _ => None,
         }

@@ -32,6 +32,8 @@ pub enum Kind {
     StallApplier {
         host: usize,
     },
+    /// On every server that runs, a client opens a transaction that blocks the applier. It never leaves, also when all else is healed.
+    IdleReaders,
     /// Its data are changed behind replication's back: it cannot apply what comes next. Only other data heal that.
     BreakData {
         host: usize,
@@ -152,6 +154,8 @@ pub enum Focus {
     Reinstallation,
     /// Hosts and links that are slow, and nothing else: no primary may be deposed.
     Slow,
+    /// Clients whose locks block every applier, and primaries that die or hand over meanwhile.
+    Readers,
 }
 
 impl Focus {
@@ -168,6 +172,7 @@ impl Focus {
             Focus::Leadership => &[1, 11, 12, 13, 14],
             Focus::Policy => &[0, 1, 4, 7, 8, 13, 14, 16],
             Focus::Broken => &[0, 2, 14],
+            Focus::Readers => &[1, 14, 16],
             Focus::Strangers if random.chance(50) => &[],
             Focus::Strangers => &[0, 2, 7, 14, 16],
             // No loss of power: with a whole host it is more than one acknowledgement promises to survive.
@@ -236,6 +241,7 @@ pub fn beside(seed: u64, focus: Focus, hosts: usize, members: usize) -> Vec<Faul
     faults.extend(strangers(&mut random("strangers"), focus, hosts));
     faults.extend(reinstallation(&mut random("reinstallation"), focus, hosts));
     faults.extend(slowness(&mut random("slowness"), focus, hosts));
+    faults.extend(readers(&mut random("readers"), focus));
     faults
 }
 
@@ -390,6 +396,23 @@ fn slowness(random: &mut Random, focus: Focus, hosts: usize) -> Vec<Fault> {
         at_ms += lasts_ms + random.between(500, 4_000);
     }
     faults
+}
+
+/// Readers that block the appliers, and a primary that dies before or after the applier's limit.
+fn readers(random: &mut Random, focus: Focus) -> Vec<Fault> {
+    if focus != Focus::Readers {
+        return Vec::new();
+    }
+    let fault = |at_ms, kind| Fault {
+        at_ms,
+        lasts_ms: 50,
+        kind,
+    };
+    let at_ms = random.between(4_000, FAULTS_END_MS - 10_000);
+    vec![
+        fault(at_ms, Kind::IdleReaders),
+        fault(at_ms + random.between(100, 8_000), Kind::KillPrimary),
+    ]
 }
 
 /// Policies that are asked for, a few in each story.

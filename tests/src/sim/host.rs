@@ -3,7 +3,9 @@
 //! The shell here does what the real one does: observe, ask `vt-agent-core` for the next action, carry it out, one at a time.
 
 use vt_agent_core::{
-    Action, Memory, Observed, Persisted, Process, Schemas, Server, alone, converge, report,
+    Action, Memory, Observed, Persisted, Process, Schemas, Server, alone, converge,
+    locks::{APPLIER_WAIT_MS_DEFAULT, Applier, LockWatch},
+    report,
 };
 use vt_proto::{
     desired::Desired,
@@ -82,6 +84,8 @@ pub struct Host {
     pub slow_until_ms: u64,
     /// While true the applier makes no progress.
     pub applier_stalled: bool,
+    /// What the agent has seen of mysqld's locks.
+    lock_watch: LockWatch,
     pub suffering: Suffering,
     pub uuids: u64,
     /// What a sabotaged agent has claimed for an epoch: it stays with that.
@@ -111,6 +115,7 @@ impl Host {
             paused_until_ms: 0,
             slow_until_ms: 0,
             applier_stalled: false,
+            lock_watch: LockWatch::default(),
             suffering: Suffering::none(!index.is_multiple_of(2)),
             uuids: 1,
             claimed: None,
@@ -255,6 +260,20 @@ impl Host {
         }
     }
 
+    /// What the agent does beside its loop about clients that block the applier.
+    fn end_readers(&mut self, observed: &Observed, now_ms: u64) {
+        let (Some(agent), Some(server)) = (&self.agent, &observed.server) else {
+            self.lock_watch = LockWatch::default();
+            return;
+        };
+        let goal = agent.desired.as_ref().map(|desired| &desired.goal);
+        let limit_ms = Applier::of(server, goal).limit_ms(APPLIER_WAIT_MS_DEFAULT);
+        let locks = self.mysqld.contended_locks();
+        if !self.lock_watch.look(&locks, limit_ms, now_ms).is_empty() {
+            self.mysqld.run.has_idle_reader = false;
+        }
+    }
+
     /// One turn of the agent's loop: what to do next and what to report. Nothing while there is no agent.
     pub fn think(
         &mut self,
@@ -264,6 +283,9 @@ impl Host {
     ) -> Option<(Option<Action>, Report)> {
         self.look_at_waiters(now_ms);
         let mut observed = self.observe(now_ms, ackers);
+        if sabotage != Some(Sabotage::SpareReaders) {
+            self.end_readers(&observed, now_ms);
+        }
         let agent = self.agent.as_mut()?;
         let mut desired = agent.desired.clone();
         if sabotage == Some(Sabotage::OpenBeforeDrain) {

@@ -49,6 +49,11 @@ impl World {
                 }
             }
             Kind::StallApplier { host } => self.hosts[*host].applier_stalled = true,
+            Kind::IdleReaders => {
+                for host in self.hosts.iter_mut().filter(|it| it.life == Life::Up) {
+                    host.mysqld.run.has_idle_reader = true;
+                }
+            }
             Kind::Starve { host } => self.hosts[*host].slow_until_ms = until_ms,
             Kind::SlowLinks => self.network.slow_until_ms = until_ms,
             Kind::BreakData { host } => {

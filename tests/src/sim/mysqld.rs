@@ -6,7 +6,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use vt_agent_core::{Action, Channel};
+use vt_agent_core::{
+    Action, Channel,
+    locks::{Lock, Session},
+};
 use vt_proto::{
     epoch::Epoch,
     gtid::{GtidSet, GtidSource},
@@ -114,6 +117,8 @@ pub struct Run {
     /// Connections of replicas that were made so far, and the newest acker's among them by replica.
     pub connections: u64,
     pub ackers: BTreeMap<usize, u64>,
+    /// A client's open transaction holds a lock that the next transaction of the relay log needs.
+    pub has_idle_reader: bool,
 }
 
 impl Run {
@@ -138,6 +143,7 @@ impl Run {
             waiters: Vec::new(),
             connections: 0,
             ackers: BTreeMap::new(),
+            has_idle_reader: false,
         }
     }
 }
@@ -323,13 +329,39 @@ impl Mysqld {
         self.relay.push(transaction);
     }
 
-    /// The SQL thread applies the next transaction. With source-side semi-sync on it waits for ackers of its own, like any commit.
-    pub fn apply_one(&mut self) {
+    /// Whether the SQL thread runs and has a transaction to begin.
+    fn has_next(&self) -> bool {
         let applying = self
             .replication
             .as_ref()
             .is_some_and(|replication| replication.sql == ThreadState::On);
-        if !applying || !self.run.waiters.is_empty() || self.relay.is_empty() {
+        applying && self.run.waiters.is_empty() && !self.relay.is_empty()
+    }
+
+    /// The locks that somebody waits for, as the agent reads them.
+    pub fn contended_locks(&self) -> Vec<Lock> {
+        let lock = |mode: &str, is_client: bool| Lock {
+            object: "table t".to_owned(),
+            mode: mode.to_owned(),
+            is_granted: is_client,
+            event: self.executed.count(),
+            session: Session {
+                id: u64::from(is_client),
+                user: String::new(),
+                is_applier: !is_client,
+                is_client,
+                idle_ms: is_client.then_some(0),
+            },
+        };
+        match self.run.has_idle_reader && self.has_next() {
+            true => vec![lock("SHARED_READ", true), lock("EXCLUSIVE", false)],
+            false => Vec::new(),
+        }
+    }
+
+    /// The SQL thread applies the next transaction. With source-side semi-sync on it waits for ackers of its own, like any commit.
+    pub fn apply_one(&mut self) {
+        if !self.has_next() || self.run.has_idle_reader {
             return;
         }
         if self.broken {

@@ -38,6 +38,8 @@ pub enum Sabotage {
     KillWithoutLock,
     /// Leaves the accounts of tablets that were deleted.
     KeepAccounts,
+    /// Never ends a client whose lock blocks the applier.
+    SpareReaders,
 }
 
 /// What a sabotaged agent has claimed for an epoch.

@@ -20,6 +20,7 @@ use crate::{
 
 mod accounts;
 mod alone;
+mod applier;
 mod copy;
 mod disk;
 mod follow;

@@ -9,8 +9,8 @@ use crate::chaos::{
     step::{
         Load::Commits,
         Step::{
-            Begin, BeginSwitchover, CommitPrepared, CutData, HealNetwork, Load, Moves, Pause,
-            Prepare, RefuseSchema, Signal, SlowDown, Sql, Swept, Told, Writes,
+            Begin, BeginSwitchover, CommitPrepared, CutData, HealNetwork, HoldAsClient, Load,
+            Moves, Pause, Prepare, RefuseSchema, Signal, SlowDown, Sql, Swept, Told, Writes,
         },
         Who::{First, Present, Primary, Replicas},
     },
@@ -146,4 +146,20 @@ pub const ROWS: &[Row] = &[
         ],
     )
     .any_gap(),
+    row(
+        "82",
+        "idle-readers-block-the-appliers",
+        "the readers are ended at once; another serves",
+        &[
+            Sql(Primary, &["CREATE TABLE IF NOT EXISTS commerce.seen (id INT PRIMARY KEY)"]),
+            Pause(3_000),
+            HoldAsClient(Replicas, &["BEGIN", "SELECT * FROM commerce.seen"]),
+            Sql(Primary, &["TRUNCATE TABLE commerce.seen"]),
+            Pause(300),
+            Signal(Primary, &[Mysqld], SIGKILL),
+            Moves,
+        ],
+    )
+    // Twice this is still well below the applier's limit outside a failover.
+    .moves(1_500),
 ];

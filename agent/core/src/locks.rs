@@ -1,0 +1,170 @@
+//! Who waits for whose lock in mysqld, and which clients are ended because the applier waits for them. It runs no query.
+//!
+//! MySQL lets an applier wait a year for a metadata lock, and a failover waits for the applier.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use vt_proto::desired::{Candidacy, Goal};
+
+use crate::observed::Server;
+
+/// The default of `applier_wait_max_s`.
+pub const APPLIER_WAIT_MS_DEFAULT: u64 = 5_000;
+/// The object and the mode of all row locks.
+pub const ROW: &str = "a row";
+/// InnoDB gives a wait for a row up after 50 s. The applier then begins again, so it would never reach a longer limit.
+const ROW_WAIT_MS_MAX: u64 = 40_000;
+
+/// A connection of mysqld.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Session {
+    /// As in the process list.
+    pub id: u64,
+    pub user: String,
+    pub is_applier: bool,
+    /// An application's: not of an agent, a backup or the host's root user.
+    pub is_client: bool,
+    /// None while a statement runs.
+    pub idle_ms: Option<u64>,
+}
+
+/// A lock that a session has or waits for.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Lock {
+    /// As in `table shop.orders`.
+    pub object: String,
+    /// As `performance_schema.metadata_locks` names it.
+    pub mode: String,
+    pub is_granted: bool,
+    /// Tells one wait of a session from its next one.
+    pub event: u64,
+    pub session: Session,
+}
+
+/// What depends on a server's applier.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Applier {
+    /// The server replicates from nobody.
+    Absent,
+    /// It may wait for a client up to the limit.
+    Running,
+    /// Writers wait until it has applied its relay log.
+    Awaited,
+}
+
+impl Applier {
+    pub fn of(server: &Server, goal: Option<&Goal>) -> Self {
+        let is_changing_primary = match goal {
+            Some(Goal::Revoke | Goal::Fence | Goal::Reveal { .. } | Goal::Primary { .. }) => true,
+            Some(Goal::Replica { candidacy, .. }) => *candidacy == Candidacy::Awaited,
+            Some(Goal::Standby | Goal::Demote { .. }) | None => false,
+        };
+        if server.channel.is_none() {
+            Self::Absent
+        } else if is_changing_primary && !server.executed.contains(&server.received) {
+            Self::Awaited
+        } else {
+            Self::Running
+        }
+    }
+
+    /// How long it may wait for a client, where the setting says `configured_ms`.
+    pub fn limit_ms(self, configured_ms: u64) -> u64 {
+        match self {
+            Self::Awaited => 0,
+            Self::Absent | Self::Running => configured_ms,
+        }
+    }
+}
+
+/// One KILL.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Kill {
+    pub session: Session,
+    /// What the applier waits for.
+    pub object: String,
+    /// KILL QUERY. It comes first because the last bytes for a killed connection can reach a client that logs in at that moment.
+    pub is_statement_only: bool,
+}
+
+/// What one look at the locks leaves to the next.
+#[derive(Clone, Debug, Default)]
+pub struct LockWatch {
+    /// When each wait was first seen. The process list cannot say it: an applier's time there is the age of its transaction.
+    since_ms: BTreeMap<(u64, u64, String), u64>,
+    /// The sessions that got a KILL at the last look.
+    killed: BTreeSet<u64>,
+}
+
+fn key(wait: &Lock) -> (u64, u64, String) {
+    (wait.session.id, wait.event, wait.object.clone())
+}
+
+impl LockWatch {
+    /// Notes the waits among `locks`, and names the clients that have blocked the applier for `limit_ms`.
+    pub fn look(&mut self, locks: &[Lock], limit_ms: u64, now_ms: u64) -> Vec<Kill> {
+        let before = std::mem::take(&mut self.since_ms);
+        let waits = locks.iter().filter(|lock| !lock.is_granted);
+        for wait in waits.clone().map(key) {
+            let since_ms = before.get(&wait).copied().unwrap_or(now_ms);
+            self.since_ms.insert(wait, since_ms);
+        }
+        let mut kills = BTreeMap::new();
+        for wait in waits.filter(|wait| wait.session.is_applier) {
+            let limit_ms = match wait.object == ROW {
+                true => limit_ms.min(ROW_WAIT_MS_MAX),
+                false => limit_ms,
+            };
+            if self.waited_ms(wait, now_ms) < limit_ms {
+                continue;
+            }
+            for session in blockers(locks, wait).filter(|session| session.is_client) {
+                let is_running = session.idle_ms.is_none();
+                let kill = Kill {
+                    session: session.clone(),
+                    object: wait.object.clone(),
+                    is_statement_only: is_running && !self.killed.contains(&session.id),
+                };
+                kills.insert(session.id, kill);
+            }
+        }
+        self.killed = kills.keys().copied().collect();
+        kills.into_values().collect()
+    }
+
+    fn waited_ms(&self, wait: &Lock, now_ms: u64) -> u64 {
+        let since_ms = self.since_ms.get(&key(wait));
+        since_ms.map_or(0, |since_ms| now_ms.saturating_sub(*since_ms))
+    }
+}
+
+/// The other sessions that hold a lock which conflicts with the one that is waited for.
+fn blockers<'a>(locks: &'a [Lock], wait: &'a Lock) -> impl Iterator<Item = &'a Session> {
+    let blocking = locks.iter().filter(move |held| {
+        held.is_granted
+            && held.session.id != wait.session.id
+            && held.object == wait.object
+            && conflicts(&held.mode, &wait.mode)
+    });
+    blocking.map(|held| &held.session)
+}
+
+/// Whether two sessions cannot hold these modes together. The relation is symmetric, so each pair is listed once.
+fn conflicts(one: &str, other: &str) -> bool {
+    let excludes = |strong: &str, weak: &str| match strong {
+        "EXCLUSIVE" | ROW => true,
+        "SHARED_NO_READ_WRITE" => !matches!(weak, "SHARED" | "SHARED_HIGH_PRIO"),
+        "SHARED_NO_WRITE" => {
+            weak.starts_with("SHARED_WRITE")
+                || matches!(weak, "SHARED_UPGRADABLE" | "SHARED_NO_WRITE")
+        }
+        "SHARED_READ_ONLY" => weak.starts_with("SHARED_WRITE"),
+        "SHARED_UPGRADABLE" => weak == "SHARED_UPGRADABLE",
+        "INTENTION_EXCLUSIVE" => weak == "SHARED",
+        _ => false,
+    };
+    excludes(one, other) || excludes(other, one)
+}
+
+#[cfg(test)]
+mod tests;

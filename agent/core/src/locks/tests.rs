@@ -1,0 +1,111 @@
+//! Locks as real servers list them, and who is ended for them.
+
+use super::*;
+
+const APPLIER: u64 = 1;
+/// The host's root user, or a backup.
+const OPERATOR: u64 = 2;
+
+/// Sessions from 10 on are clients; from 20 on they run a statement.
+fn lock(id: u64, mode: &str, is_granted: bool) -> Lock {
+    Lock {
+        object: if mode == ROW { ROW } else { "table d.t" }.to_owned(),
+        mode: mode.to_owned(),
+        is_granted,
+        event: 7,
+        session: Session {
+            id,
+            user: "app".to_owned(),
+            is_applier: id == APPLIER,
+            is_client: id >= 10,
+            idle_ms: (10..20).contains(&id).then_some(30_000),
+        },
+    }
+}
+
+fn holds(id: u64, mode: &str) -> Lock {
+    lock(id, mode, true)
+}
+
+fn wants(id: u64, mode: &str) -> Lock {
+    lock(id, mode, false)
+}
+
+/// An ALTER behind an idle reader, and a SELECT behind the ALTER.
+fn alter(by: u64) -> Vec<Lock> {
+    vec![
+        holds(by, "SHARED_UPGRADABLE"),
+        wants(by, "EXCLUSIVE"),
+        holds(10, "SHARED_READ"),
+        wants(20, "SHARED_READ"),
+    ]
+}
+
+fn ids(kills: Vec<Kill>) -> Vec<u64> {
+    kills.iter().map(|kill| kill.session.id).collect()
+}
+
+#[test]
+fn a_client_that_blocks_the_applier_is_ended_at_the_limit() {
+    let (mut watch, locks) = (LockWatch::default(), alter(APPLIER));
+    assert!(watch.look(&locks, 5_000, 1_000).is_empty());
+    assert!(watch.look(&locks, 5_000, 5_999).is_empty());
+    assert_eq!(ids(watch.look(&locks, 5_000, 6_000)), [10]);
+}
+
+#[test]
+fn each_wait_of_the_applier_has_the_whole_limit() {
+    let (mut watch, mut locks) = (LockWatch::default(), alter(APPLIER));
+    watch.look(&locks, 5_000, 0);
+    locks[1].event += 1;
+    assert!(watch.look(&locks, 5_000, 5_000).is_empty());
+    watch.look(&[], 5_000, 6_000);
+    assert!(watch.look(&locks, 5_000, 10_000).is_empty());
+}
+
+#[test]
+fn only_clients_whose_locks_conflict_with_the_applier_are_ended() {
+    let elsewhere = Lock {
+        object: "table d.other".to_owned(),
+        ..holds(11, "SHARED_READ")
+    };
+    let lock_tables = vec![
+        wants(APPLIER, "SHARED_WRITE"),
+        holds(10, "SHARED_READ_ONLY"),
+        holds(11, "SHARED_READ"),
+    ];
+    let drop = || wants(APPLIER, "EXCLUSIVE");
+    for (locks, ended) in [
+        (alter(APPLIER), vec![10]),
+        (alter(21), vec![]),
+        (lock_tables, vec![10]),
+        (vec![wants(APPLIER, ROW), holds(10, ROW)], vec![10]),
+        (vec![drop(), holds(OPERATOR, "SHARED_READ")], vec![]),
+        (vec![drop(), elsewhere], vec![]),
+    ] {
+        let kills = LockWatch::default().look(&locks, 0, 0);
+        assert_eq!(ids(kills), ended, "{locks:?}");
+    }
+}
+
+#[test]
+fn a_running_statement_is_ended_before_its_connection() {
+    let mut watch = LockWatch::default();
+    let locks = [
+        wants(APPLIER, "EXCLUSIVE"),
+        holds(10, "SHARED_READ"),
+        holds(20, "SHARED_READ"),
+    ];
+    for expected in [[false, true], [false, false]] {
+        let kills = watch.look(&locks, 0, 0);
+        let statements_only = Vec::from_iter(kills.iter().map(|kill| kill.is_statement_only));
+        assert_eq!(statements_only, expected);
+    }
+}
+
+#[test]
+fn a_row_lock_is_ended_before_innodb_gives_the_wait_up() {
+    let (mut watch, locks) = (LockWatch::default(), [wants(APPLIER, ROW), holds(10, ROW)]);
+    watch.look(&locks, 3_600_000, 0);
+    assert_eq!(ids(watch.look(&locks, 3_600_000, 45_000)), [10]);
+}

@@ -1,0 +1,86 @@
+//! The locks that somebody waits for in mysqld, with all who hold or want them. It ends nobody.
+
+use vt_agent_core::locks::{Lock, ROW, Session};
+
+use super::{
+    IS_CLIENT,
+    admin_conn::{AdminConn, AdminError},
+};
+
+const APPLIERS: &str = "('thread/sql/replica_sql', 'thread/sql/replica_worker')";
+/// Far more than the locks of all connections on a few tables.
+const LOCKS_MAX: usize = 20_000;
+
+/// Object, mode, granted and event; then the session: id, user, applier, client, idle, and seconds in that state.
+type Listed = (
+    String,
+    String,
+    bool,
+    u64,
+    u64,
+    String,
+    bool,
+    bool,
+    bool,
+    u64,
+);
+
+fn session_columns() -> String {
+    format!(
+        "processlist_id, COALESCE(processlist_user, ''), name IN {APPLIERS}, COALESCE({IS_CLIENT}, 0), \
+         COALESCE(processlist_command = 'Sleep', 0), GREATEST(COALESCE(processlist_time, 0), 0)"
+    )
+}
+
+/// Without those of `GET_LOCK`: applications wait for them on purpose.
+pub async fn metadata_locks(conn: &mut AdminConn) -> Result<Vec<Lock>, AdminError> {
+    let session = session_columns();
+    let query = format!(
+        "SELECT CONCAT_WS(' ', LOWER(l.object_type), NULLIF(CONCAT_WS('.', l.object_schema, l.object_name), '')), \
+         l.lock_type, l.lock_status = 'GRANTED', COALESCE(l.owner_event_id, 0), {session} \
+         FROM (SELECT DISTINCT object_type, object_schema, object_name FROM performance_schema.metadata_locks \
+         WHERE lock_status = 'PENDING' AND object_type NOT IN ('USER LEVEL LOCK', 'LOCKING SERVICE')) wanted \
+         JOIN performance_schema.metadata_locks l ON l.object_type = wanted.object_type \
+         AND l.object_schema <=> wanted.object_schema AND l.object_name <=> wanted.object_name \
+         JOIN performance_schema.threads ON thread_id = l.owner_thread_id \
+         WHERE l.lock_status IN ('PENDING', 'GRANTED') AND processlist_id IS NOT NULL LIMIT {LOCKS_MAX}"
+    );
+    locks(conn, &query).await
+}
+
+/// The row locks that the applier waits for: a read-only server allows FOR SHARE and SERIALIZABLE.
+///
+/// It avoids `innodb_trx`, which is not refreshed as long as somebody reads it more than ten times a second.
+pub async fn applier_row_locks(conn: &mut AdminConn) -> Result<Vec<Lock>, AdminError> {
+    let session = session_columns();
+    let query = format!(
+        "SELECT '{ROW}', '{ROW}', thread_id <> requesting_thread_id, 0, {session} \
+         FROM performance_schema.data_lock_waits \
+         JOIN performance_schema.threads ON thread_id IN (requesting_thread_id, blocking_thread_id) \
+         WHERE requesting_thread_id IN (SELECT thread_id FROM performance_schema.threads WHERE name IN {APPLIERS}) \
+         AND processlist_id IS NOT NULL LIMIT {LOCKS_MAX}"
+    );
+    locks(conn, &query).await
+}
+
+async fn locks(conn: &mut AdminConn, query: &str) -> Result<Vec<Lock>, AdminError> {
+    let rows: Vec<Listed> = conn.rows(query).await?;
+    Ok(rows.into_iter().map(lock).collect())
+}
+
+fn lock(row: Listed) -> Lock {
+    let (object, mode, is_granted, event, id, user, is_applier, is_client, is_idle, seconds) = row;
+    Lock {
+        object,
+        mode,
+        is_granted,
+        event,
+        session: Session {
+            id,
+            user,
+            is_applier,
+            is_client: is_client && !is_applier,
+            idle_ms: is_idle.then_some(seconds.saturating_mul(1_000)),
+        },
+    }
+}

@@ -1,0 +1,139 @@
+//! Ends the clients whose locks block the applier; `vt_agent_core::locks` says which.
+//!
+//! It runs beside the supervisor's loop on its own connection, because the loop's statements may wait for that applier.
+
+use std::{
+    path::PathBuf,
+    time::{Duration, Instant},
+};
+
+use tokio::{sync::watch, time::sleep};
+use tokio_util::task::AbortOnDropHandle;
+use vt_agent_core::{
+    Observed,
+    locks::{Applier, Kill, LockWatch},
+};
+use vt_proto::desired::Goal;
+
+use super::elapsed_ms;
+use crate::{
+    config::Secret,
+    mysqld::{
+        admin_conn::{AdminConn, AdminError},
+        contended,
+    },
+};
+
+const PERIOD: Duration = Duration::from_millis(500);
+/// While writers wait for the applier, and after a KILL.
+const PERIOD_URGENT: Duration = Duration::from_millis(50);
+
+/// The task that watches the locks; it ends with this.
+pub(super) struct Locks {
+    /// None while mysqld does not run.
+    applier: watch::Sender<Option<Applier>>,
+    _task: AbortOnDropHandle<()>,
+}
+
+struct Watcher {
+    socket: PathBuf,
+    password: Secret,
+    limit_ms: u64,
+    conn: Option<AdminConn>,
+    waits: LockWatch,
+    started: Instant,
+}
+
+impl Locks {
+    /// `limit` is how long the applier may wait for a client outside a failover.
+    pub(super) fn start(socket: PathBuf, password: Secret, limit: Duration) -> Self {
+        let (applier, orders) = watch::channel(None);
+        let watcher = Watcher {
+            socket,
+            password,
+            limit_ms: u64::try_from(limit.as_millis()).unwrap_or(u64::MAX),
+            conn: None,
+            waits: LockWatch::default(),
+            started: Instant::now(),
+        };
+        let _task = AbortOnDropHandle::new(tokio::spawn(watcher.run(orders)));
+        Self { applier, _task }
+    }
+
+    /// For a mysqld that runs and does not answer, the last observation holds.
+    pub(super) fn note(&self, observed: &Observed, goal: Option<&Goal>) {
+        match &observed.server {
+            Some(server) => self.order(Some(Applier::of(server, goal))),
+            None if observed.is_down() => self.order(None),
+            None => {}
+        }
+    }
+
+    fn order(&self, applier: Option<Applier>) {
+        self.applier
+            .send_if_modified(|known| std::mem::replace(known, applier) != applier);
+    }
+}
+
+impl Watcher {
+    async fn run(mut self, mut orders: watch::Receiver<Option<Applier>>) {
+        loop {
+            let order = *orders.borrow_and_update();
+            let pause = match order {
+                Some(applier) => self.look(applier).await.unwrap_or_else(|error| {
+                    tracing::debug!(%error, "mysqld's locks cannot be read");
+                    PERIOD
+                }),
+                None => {
+                    self.conn = None;
+                    self.waits = LockWatch::default();
+                    PERIOD
+                }
+            };
+            tokio::select! {
+                () = sleep(pause) => {}
+                changed = orders.changed() => if changed.is_err() { return },
+            }
+        }
+    }
+
+    /// Returns the pause before the next look. After an error the next look connects anew.
+    async fn look(&mut self, applier: Applier) -> Result<Duration, AdminError> {
+        let mut conn = match self.conn.take() {
+            Some(conn) => conn,
+            None => AdminConn::connect(&self.socket, self.password.expose()).await?,
+        };
+        let mut locks = contended::metadata_locks(&mut conn).await?;
+        if applier != Applier::Absent {
+            locks.extend(contended::applier_row_locks(&mut conn).await?);
+        }
+        let (limit_ms, now_ms) = (applier.limit_ms(self.limit_ms), elapsed_ms(self.started));
+        let kills = self.waits.look(&locks, limit_ms, now_ms);
+        for kill in &kills {
+            end(&mut conn, kill, limit_ms).await?;
+        }
+        self.conn = Some(conn);
+        Ok(match applier == Applier::Awaited || !kills.is_empty() {
+            true => PERIOD_URGENT,
+            false => PERIOD,
+        })
+    }
+}
+
+async fn end(conn: &mut AdminConn, kill: &Kill, limit_ms: u64) -> Result<(), AdminError> {
+    let what = match kill.is_statement_only {
+        true => "QUERY",
+        false => "CONNECTION",
+    };
+    let statement = format!("KILL {what} {}", kill.session.id);
+    tracing::warn!(%statement, user = %kill.session.user, lock = %kill.object, limit_ms,
+        "ending a client whose lock blocks replication; see applier_wait_max_s");
+    match conn.execute(&statement).await {
+        Err(error) if error.ends_connection() => Err(error),
+        // It may have ended by itself meanwhile.
+        _ => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,75 @@
+//! On real servers: whatever lock a client holds on a replica, the applier gets past it.
+
+use mysql_async::prelude::Queryable as _;
+use vt_proto::topology::Endpoint;
+
+use super::*;
+use crate::{
+    mysqld::{
+        APP_USER,
+        testing::{OPEN_WITH_TABLE, TestTablet, until, value},
+    },
+    replication::{accounts, control},
+};
+
+/// What a client runs on the replica, and the statement of the source that waits for it there.
+const CONFLICTS: [(&[&str], &str); 3] = [
+    (&["BEGIN", "SELECT * FROM d.t"], "ALTER TABLE d.t ADD c INT"),
+    (
+        &["BEGIN", "SELECT * FROM d.t FOR SHARE"],
+        "INSERT INTO d.t (i) VALUES (1)",
+    ),
+    (&["LOCK TABLES d.t READ"], "INSERT INTO d.t (i) VALUES (2)"),
+];
+
+async fn replicate(source: &TestTablet, replica: &TestTablet) {
+    let (mut ours, mut theirs) = (source.admin().await, replica.admin().await);
+    ours.carry_out(&OPEN_WITH_TABLE).await;
+    let (password, users) = (&source.passwords.replication, ["vtr_z-2".to_owned()]);
+    let settled = accounts::settle(source.admin().await, &mut ours, &users, password);
+    settled.await.unwrap();
+    let endpoint = Endpoint {
+        host: "127.0.0.1".to_owned(),
+        port: source.settings.port,
+    };
+    let configured = control::configure(&mut theirs, &endpoint, &users[0], password);
+    configured.await.unwrap();
+    theirs.carry_out(&["START REPLICA"]).await;
+}
+
+async fn catch_up(source: &mut AdminConn, replica: &mut AdminConn) {
+    let executed = value(source, "SELECT @@global.gtid_executed").await;
+    let has_all = format!("SELECT CAST(GTID_SUBSET('{executed}', @@global.gtid_executed) AS CHAR)");
+    until("the replica to catch up", async || {
+        (value(replica, &has_all).await == "1").then_some(())
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn clients_that_block_the_applier_are_ended_and_others_are_not() {
+    let (source, replica) = (TestTablet::up("z-1").await, TestTablet::up("z-2").await);
+    replicate(&source, &replica).await;
+    let (mut ours, mut theirs) = (source.admin().await, replica.admin().await);
+    ours.carry_out(&["CREATE TABLE d.other (i INT PRIMARY KEY)"])
+        .await;
+    catch_up(&mut ours, &mut theirs).await;
+    let mut bystander = replica.login(APP_USER, &replica.passwords.app).await;
+    for statement in ["BEGIN", "SELECT * FROM d.other"] {
+        bystander.query_drop(statement).await.unwrap();
+    }
+    let password = Secret::new(replica.passwords.admin.clone());
+    let locks = Locks::start(replica.layout().socket(), password, Duration::MAX);
+    for (statements, blocked) in CONFLICTS {
+        locks.order(Some(Applier::Running));
+        let mut client = replica.login(APP_USER, &replica.passwords.app).await;
+        for statement in statements {
+            client.query_drop(*statement).await.unwrap();
+        }
+        ours.carry_out(&[blocked]).await;
+        locks.order(Some(Applier::Awaited));
+        catch_up(&mut ours, &mut theirs).await;
+        assert!(client.query_drop("DO 1").await.is_err(), "{blocked}");
+    }
+    bystander.query_drop("COMMIT").await.unwrap();
+}
