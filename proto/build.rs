@@ -50,6 +50,7 @@ fn main() -> Result<(), Box<dyn Error>> {
         .bytes(".vitrail.v1.RoutingUpdate")
         // Rare and large: they would enlarge every report and desired state.
         .boxed(".vitrail.v1.Report.tasks")
+        .boxed(".vitrail.v1.Report.lock_queue")
         .boxed(".vitrail.v1.Desired.tasks")
         .boxed(".vitrail.v1.Desired.follow")
         .boxed(".vitrail.v1.SessionAnswer.inspection")

@@ -351,7 +351,7 @@ impl Supervisor {
             }
             self.logged.1.clone_from(&step.blocked);
         }
-        let report = report(
+        let mut report = report(
             &self.tablet,
             observed,
             self.state.state(),
@@ -359,6 +359,7 @@ impl Supervisor {
             self.desired.as_ref(),
             step,
         );
+        report.lock_queue = self.host.locks.queue().map(Box::new);
         let server = observed.server.as_ref();
         let wait_sessions = server.map_or(0, |server| server.wait_sessions);
         self.metrics.observe(&report, wait_sessions);

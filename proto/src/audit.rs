@@ -165,6 +165,7 @@ words! {
         TabletSilent = "tablet-silent",
         MysqldDown = "mysqld-down",
         ReplicationStopped = "replication-stopped",
+        LockWait = "lock-wait",
         Lag = "lag",
         Blocked = "blocked",
         OneLossStopsWrites = "one-loss-stops-writes",

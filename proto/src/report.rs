@@ -165,6 +165,33 @@ pub struct Lost {
     pub left_out: u32,
 }
 
+/// The connection that a queue waits for.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LockHolder {
+    /// As in mysqld's process list.
+    pub connection: u64,
+    pub user: String,
+    /// An application's: not of an agent, a backup or the host's root user.
+    pub is_client: bool,
+    /// None while it runs a statement.
+    pub idle_ms: Option<u64>,
+}
+
+/// Those who wait for a metadata lock on one object, or an applier that waits for a row. It has no text of statements, which may hold
+/// users' data.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LockQueue {
+    /// As in `table shop.orders`.
+    pub object: String,
+    /// Of the longest wait.
+    pub waited_ms: u64,
+    /// How many wait besides the applier.
+    pub statements: u32,
+    pub stops_applier: bool,
+    /// None where no connection holds the lock, as with a prepared XA transaction.
+    pub holder: Option<LockHolder>,
+}
+
 /// What is true on one host at one moment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Report {
@@ -230,6 +257,8 @@ pub struct Report {
     pub lacks_rows: bool,
     /// Its host has no processor time to give: whoever is late there may be well.
     pub starved: bool,
+    /// The queue with the longest wait. None if there is none, and from agents that do not look.
+    pub lock_queue: Option<Box<LockQueue>>,
     /// None unless it follows an old server, or has yet to leave one.
     pub followed: Option<Followed>,
     /// None until the agent is given tasks.

@@ -4,7 +4,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use vt_proto::desired::{Candidacy, Goal};
+use vt_proto::{
+    desired::{Candidacy, Goal},
+    report::{LockHolder, LockQueue},
+};
 
 use crate::observed::Server;
 
@@ -14,6 +17,8 @@ pub const APPLIER_WAIT_MS_DEFAULT: u64 = 5_000;
 pub const ROW: &str = "a row";
 /// InnoDB gives a wait for a row up after 50 s. The applier then begins again, so it would never reach a longer limit.
 const ROW_WAIT_MS_MAX: u64 = 40_000;
+/// A holder that waits itself is followed through so many queues; a circle has no head.
+const CHAIN_MAX: usize = 8;
 
 /// A connection of mysqld.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -132,10 +137,58 @@ impl LockWatch {
         kills.into_values().collect()
     }
 
+    /// The queue with the longest wait, of the `locks` of the last look. A wait that only this look has seen makes none.
+    pub fn queue(&self, locks: &[Lock], now_ms: u64) -> Option<LockQueue> {
+        let waits = locks.iter().filter(|lock| !lock.is_granted);
+        let oldest = waits
+            .clone()
+            .max_by_key(|wait| self.waited_ms(wait, now_ms))?;
+        let waited_ms = self.waited_ms(oldest, now_ms);
+        if waited_ms == 0 {
+            return None;
+        }
+        let mut queued = waits.filter(|wait| wait.object == oldest.object);
+        let statements = queued.clone().filter(|wait| !wait.session.is_applier);
+        Some(LockQueue {
+            object: oldest.object.clone(),
+            waited_ms,
+            statements: u32::try_from(statements.count()).unwrap_or(u32::MAX),
+            stops_applier: queued.any(|wait| wait.session.is_applier),
+            holder: head(locks, &oldest.object).map(|session| LockHolder {
+                connection: session.id,
+                user: session.user.clone(),
+                is_client: session.is_client,
+                idle_ms: session.idle_ms,
+            }),
+        })
+    }
+
     fn waited_ms(&self, wait: &Lock, now_ms: u64) -> u64 {
         let since_ms = self.since_ms.get(&key(wait));
         since_ms.map_or(0, |since_ms| now_ms.saturating_sub(*since_ms))
     }
+}
+
+/// The session to end so that the queue for `object` moves: one that blocks it and waits for nobody, the longest idle first.
+fn head<'a>(locks: &'a [Lock], mut object: &'a str) -> Option<&'a Session> {
+    let waits = locks.iter().filter(|lock| !lock.is_granted);
+    let wanted: BTreeMap<u64, &str> = waits
+        .clone()
+        .map(|wait| (wait.session.id, wait.object.as_str()))
+        .collect();
+    let mut found = None;
+    for _ in 0..CHAIN_MAX {
+        let queued = waits.clone().filter(|wait| wait.object == object);
+        let holder = queued
+            .flat_map(|wait| blockers(locks, wait))
+            .max_by_key(|session| (!wanted.contains_key(&session.id), session.idle_ms))?;
+        found = Some(holder);
+        match wanted.get(&holder.id) {
+            Some(next) => object = next,
+            None => break,
+        }
+    }
+    found
 }
 
 /// The other sessions that hold a lock which conflicts with the one that is waited for.

@@ -73,6 +73,7 @@ pub fn report(
         not_copied: observed.not_copied.tables.clone(),
         lacks_rows: observed.not_copied.lacks_rows,
         starved: observed.starved,
+        lock_queue: None,
         followed: follow::progress(observed, desired, step),
         tasks: None,
     }

@@ -1,4 +1,4 @@
-//! Ends the clients whose locks block the applier; `vt_agent_core::locks` says which.
+//! Watches who waits for locks, and ends the clients that block the applier; `vt_agent_core::locks` says which.
 //!
 //! It runs beside the supervisor's loop on its own connection, because the loop's statements may wait for that applier.
 
@@ -13,7 +13,7 @@ use vt_agent_core::{
     Observed,
     locks::{Applier, Kill, LockWatch},
 };
-use vt_proto::desired::Goal;
+use vt_proto::{desired::Goal, report::LockQueue};
 
 use super::elapsed_ms;
 use crate::{
@@ -32,6 +32,7 @@ const PERIOD_URGENT: Duration = Duration::from_millis(50);
 pub(super) struct Locks {
     /// None while mysqld does not run.
     applier: watch::Sender<Option<Applier>>,
+    queue: watch::Receiver<Option<LockQueue>>,
     _task: AbortOnDropHandle<()>,
 }
 
@@ -41,6 +42,7 @@ struct Watcher {
     limit_ms: u64,
     conn: Option<AdminConn>,
     waits: LockWatch,
+    queue: watch::Sender<Option<LockQueue>>,
     started: Instant,
 }
 
@@ -48,16 +50,27 @@ impl Locks {
     /// `limit` is how long the applier may wait for a client outside a failover.
     pub(super) fn start(socket: PathBuf, password: Secret, limit: Duration) -> Self {
         let (applier, orders) = watch::channel(None);
+        let (found, queue) = watch::channel(None);
         let watcher = Watcher {
             socket,
             password,
             limit_ms: u64::try_from(limit.as_millis()).unwrap_or(u64::MAX),
             conn: None,
             waits: LockWatch::default(),
+            queue: found,
             started: Instant::now(),
         };
         let _task = AbortOnDropHandle::new(tokio::spawn(watcher.run(orders)));
-        Self { applier, _task }
+        Self {
+            applier,
+            queue,
+            _task,
+        }
+    }
+
+    /// The queue with the longest wait, as of the last look.
+    pub(super) fn queue(&self) -> Option<LockQueue> {
+        self.queue.borrow().clone()
     }
 
     /// For a mysqld that runs and does not answer, the last observation holds.
@@ -82,10 +95,12 @@ impl Watcher {
             let pause = match order {
                 Some(applier) => self.look(applier).await.unwrap_or_else(|error| {
                     tracing::debug!(%error, "mysqld's locks cannot be read");
+                    self.queue.send_replace(None);
                     PERIOD
                 }),
                 None => {
                     self.conn = None;
+                    self.queue.send_replace(None);
                     self.waits = LockWatch::default();
                     PERIOD
                 }
@@ -109,6 +124,7 @@ impl Watcher {
         }
         let (limit_ms, now_ms) = (applier.limit_ms(self.limit_ms), elapsed_ms(self.started));
         let kills = self.waits.look(&locks, limit_ms, now_ms);
+        self.queue.send_replace(self.waits.queue(&locks, now_ms));
         for kill in &kills {
             end(&mut conn, kill, limit_ms).await?;
         }

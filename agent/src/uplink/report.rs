@@ -268,6 +268,7 @@ fn differs(one: &Report, other: &Report, with_positions: bool) -> bool {
     let essence = |report: &Report| {
         let mut report = report.clone();
         report.disk_free_bytes = None;
+        report.lock_queue = None;
         if let Some(replication) = &mut report.replication {
             replication.heartbeat_age_ms = None;
             replication.lag_ms = None;

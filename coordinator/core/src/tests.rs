@@ -121,6 +121,7 @@ fn fresh_report(index: u32) -> Report {
         not_copied: Vec::new(),
         lacks_rows: false,
         starved: false,
+        lock_queue: None,
         followed: None,
         tasks: None,
     }

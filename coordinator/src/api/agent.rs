@@ -370,6 +370,7 @@ pub mod tests {
             not_copied: Vec::new(),
             lacks_rows: false,
             starved: false,
+            lock_queue: None,
             followed: None,
             tasks: None,
         }

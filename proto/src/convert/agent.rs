@@ -5,8 +5,9 @@ use crate::{
     desired::{Candidacy, Desired, Goal, SchemaTask},
     epoch::{Epoch, Generation, Incarnation},
     report::{
-        DiskProbe, DiskState, GtidPosition, Lost, LostTransactions, MysqldState, Replication,
-        Report, SchemaResult, ThreadState, WriteCause, WriteFailure, WriteProbe,
+        DiskProbe, DiskState, GtidPosition, LockHolder, LockQueue, Lost, LostTransactions,
+        MysqldState, Replication, Report, SchemaResult, ThreadState, WriteCause, WriteFailure,
+        WriteProbe,
     },
     topology::REPLICATION_USERS,
     wire,
@@ -54,6 +55,7 @@ impl From<Report> for wire::Report {
             not_copied: report.not_copied,
             lacks_rows: report.lacks_rows,
             starved: report.starved,
+            lock_queue: report.lock_queue.map(|it| Box::new((*it).into())),
             followed: report.followed.map(Into::into),
             tasks: report.tasks.map(|it| Box::new((*it).into())),
         }
@@ -106,6 +108,7 @@ impl TryFrom<wire::Report> for Report {
             not_copied: report.not_copied,
             lacks_rows: report.lacks_rows,
             starved: report.starved,
+            lock_queue: report.lock_queue.map(|it| Box::new((*it).into())),
             followed: report.followed.map(Into::into),
             tasks: understood(report.tasks),
         })
@@ -119,6 +122,40 @@ fn promise(epoch: u64) -> Result<Epoch, ConvertError> {
         return Err(ConvertError::new("promised", reason));
     }
     Ok(Epoch(epoch))
+}
+
+impl From<LockQueue> for wire::LockQueue {
+    fn from(queue: LockQueue) -> Self {
+        Self {
+            object: queue.object,
+            waited_ms: queue.waited_ms,
+            statements: queue.statements,
+            stops_applier: queue.stops_applier,
+            holder: queue.holder.map(|holder| wire::LockHolder {
+                connection: holder.connection,
+                user: holder.user,
+                is_client: holder.is_client,
+                idle_ms: holder.idle_ms,
+            }),
+        }
+    }
+}
+
+impl From<wire::LockQueue> for LockQueue {
+    fn from(queue: wire::LockQueue) -> Self {
+        Self {
+            object: queue.object,
+            waited_ms: queue.waited_ms,
+            statements: queue.statements,
+            stops_applier: queue.stops_applier,
+            holder: queue.holder.map(|holder| LockHolder {
+                connection: holder.connection,
+                user: holder.user,
+                is_client: holder.is_client,
+                idle_ms: holder.idle_ms,
+            }),
+        }
+    }
 }
 
 impl From<LostTransactions> for wire::LostTransactions {

@@ -110,6 +110,7 @@ fn report() -> Report {
         not_copied: Vec::new(),
         lacks_rows: false,
         starved: false,
+        lock_queue: None,
         followed: None,
         tasks: None,
     }

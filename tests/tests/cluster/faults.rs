@@ -54,7 +54,7 @@ const FAULTS: &[Fault] = faults! {
     servers::planned_work: "not-backed-up held drained", "";
     servers::nobody_to_hand_over_to: "blocked", "FailoverBlocked";
     servers::other_engine: "tables-not-copied", "";
-    servers::lag: "lag", "Lag SwitchoverTakenBack";
+    servers::lag: "lag lock-wait", "Lag SwitchoverTakenBack";
     servers::replica_cut_off: "replication-stopped", "ReplicationStopped SourceSilent";
     servers::mysqld_cannot_start: "mysqld-down", "MysqldDown Blocked";
     servers::replicas_hang: "writes-wait", "WritesHang CommitsWait";

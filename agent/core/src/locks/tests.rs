@@ -109,3 +109,48 @@ fn a_row_lock_is_ended_before_innodb_gives_the_wait_up() {
     watch.look(&locks, 3_600_000, 0);
     assert_eq!(ids(watch.look(&locks, 3_600_000, 45_000)), [10]);
 }
+
+fn queue_after(locks: &[Lock], waited_ms: u64) -> Option<LockQueue> {
+    let mut watch = LockWatch::default();
+    watch.look(locks, u64::MAX, 0);
+    watch.look(locks, u64::MAX, waited_ms);
+    watch.queue(locks, waited_ms)
+}
+
+#[test]
+fn a_queue_names_the_idle_reader_and_not_the_alter_behind_it() {
+    assert_eq!(queue_after(&alter(21), 0), None);
+    let expected = LockQueue {
+        object: "table d.t".to_owned(),
+        waited_ms: 20_000,
+        statements: 2,
+        stops_applier: false,
+        holder: Some(LockHolder {
+            connection: 10,
+            user: "app".to_owned(),
+            is_client: true,
+            idle_ms: Some(30_000),
+        }),
+    };
+    assert_eq!(queue_after(&alter(21), 20_000), Some(expected));
+    let on_replica = queue_after(&alter(APPLIER), 20_000).unwrap();
+    assert_eq!((on_replica.statements, on_replica.stops_applier), (1, true));
+}
+
+#[test]
+fn a_holder_that_waits_for_another_table_is_followed_there() {
+    let other = |lock: Lock| Lock {
+        object: "table d.other".to_owned(),
+        ..lock
+    };
+    let mut locks = vec![
+        wants(20, "SHARED_READ"),
+        holds(21, "EXCLUSIVE"),
+        other(wants(21, "EXCLUSIVE")),
+        other(holds(10, "SHARED_READ")),
+    ];
+    assert_eq!(head(&locks, "table d.t").map(|it| it.id), Some(10));
+    // A prepared XA transaction has no connection.
+    locks.pop();
+    assert_eq!(head(&locks, "table d.t"), None);
+}

@@ -67,6 +67,12 @@ async fn clients_that_block_the_applier_are_ended_and_others_are_not() {
             client.query_drop(*statement).await.unwrap();
         }
         ours.carry_out(&[blocked]).await;
+        let id = u64::from(client.id());
+        let names_client =
+            |it: &LockQueue| it.holder.as_ref().is_some_and(|it| it.connection == id);
+        let queue = until("the queue", async || locks.queue().filter(names_client)).await;
+        assert!(queue.stops_applier, "{queue:?}");
+        client.query_drop("DO 1").await.unwrap();
         locks.order(Some(Applier::Awaited));
         catch_up(&mut ours, &mut theirs).await;
         assert!(client.query_drop("DO 1").await.is_err(), "{blocked}");

@@ -2,7 +2,7 @@
 
 use vt_proto::{
     audit::{FindingId as Id, Severity},
-    report::{DiskState, MysqldState, Report, ThreadState},
+    report::{DiskState, LockQueue, MysqldState, Report, ThreadState},
     text::{bytes_text, duration_text},
     topology::{Phase, ReplicaSet, Tablet},
 };
@@ -11,6 +11,8 @@ use super::{About, Sight};
 
 /// As in docs/alerts.yml.
 const LAG_MS_MAX: u64 = 10_000;
+/// As long as `vtctl schema apply` waits for a table.
+const LOCK_WAIT_MS_MAX: u64 = 10_000;
 const DISK_FREE_BYTES_MIN: u64 = 5_000_000_000;
 
 pub(super) fn look(sight: Sight<'_>, set: &ReplicaSet, tablet: &Tablet, about: &mut About<'_>) {
@@ -41,6 +43,7 @@ pub(super) fn look(sight: Sight<'_>, set: &ReplicaSet, tablet: &Tablet, about: &
     };
     disk(report, about);
     server(set, report, about);
+    lock_wait(report, about);
     if !report.lost.kept.is_empty() {
         let count: u64 = report.lost.kept.iter().map(|it| it.transactions).sum();
         let sentence = format!(
@@ -142,7 +145,7 @@ fn server(set: &ReplicaSet, report: &Report, about: &mut About<'_>) {
         about.warn(
             Id::Lag,
             format!("{alias} is {} behind", duration_text(lag)),
-            "Slow down or split the largest writes: `vtctl queries top --by rows`".to_owned(),
+            lag_advice(report),
         );
     } else if let Some(why) = report
         .blocked
@@ -150,5 +153,63 @@ fn server(set: &ReplicaSet, report: &Report, about: &mut About<'_>) {
         .filter(|_| set.phase == Phase::Stable)
     {
         about.warn(Id::Blocked, format!("{alias} is blocked: {why}"), next());
+    }
+}
+
+fn lag_advice(report: &Report) -> String {
+    match report.lock_queue.as_deref().filter(|it| it.stops_applier) {
+        Some(queue) => format!("Replication waits for a lock. {}", unblock(report, queue)),
+        None => "Slow down or split the largest writes: `vtctl queries top --by rows`".to_owned(),
+    }
+}
+
+fn lock_wait(report: &Report, about: &mut About<'_>) {
+    let queue = report.lock_queue.as_deref();
+    let Some(queue) = queue.filter(|it| it.waited_ms > LOCK_WAIT_MS_MAX) else {
+        return;
+    };
+    let who = match (queue.stops_applier, queue.statements) {
+        (true, 0) => "replication waits".to_owned(),
+        (true, _) => "replication and other statements wait".to_owned(),
+        (false, 1) => "a statement waits".to_owned(),
+        (false, count) => format!("{count} statements wait"),
+    };
+    let holder = match &queue.holder {
+        Some(it) => {
+            let state = match it.idle_ms {
+                Some(ms) => format!("has been idle for {}", duration_text(ms)),
+                None => "runs a statement".to_owned(),
+            };
+            format!(
+                "connection {} of user {} holds it and {state}",
+                it.connection, it.user
+            )
+        }
+        None => "no connection holds it".to_owned(),
+    };
+    let sentence = format!(
+        "{who} for a lock at {}: on {}, for {}; {holder}",
+        report.tablet.alias,
+        queue.object,
+        duration_text(queue.waited_ms)
+    );
+    let severity = match queue.statements {
+        0 => Severity::Warning,
+        _ => Severity::Severe,
+    };
+    about.add(severity, Id::LockWait, sentence, unblock(report, queue));
+}
+
+fn unblock(report: &Report, queue: &LockQueue) -> String {
+    match &queue.holder {
+        Some(it) if it.is_client => format!(
+            "`vtctl top` shows the session of {} that blocks others: end it with `vtctl session kill`",
+            it.user
+        ),
+        Some(it) => format!(
+            "Connection {} at the mysqld of {} is no application's: let it finish, or KILL it there",
+            it.connection, report.tablet.alias
+        ),
+        None => "A prepared transaction may hold it: `vtctl xa list`".to_owned(),
     }
 }

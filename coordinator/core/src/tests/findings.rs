@@ -2,13 +2,13 @@
 
 use vt_proto::{
     audit::FindingId,
-    report::{DiskProbe, DiskState, WriteCause, WriteFailure, WriteProbe},
+    report::{DiskProbe, DiskState, LockHolder, LockQueue, WriteCause, WriteFailure, WriteProbe},
     wire::{HostFacts, ProcessFacts},
 };
 
 use super::*;
 use crate::{
-    findings::{Host, Hosts, Sight, findings, objections_to_stop},
+    findings::{Finding, Host, Hosts, Sight, findings, objections_to_stop},
     member::{MemberStatus, NodeStatus, Part},
 };
 
@@ -137,6 +137,52 @@ fn each_fault_has_its_findings() {
         found(&stage, &group(&stage, 9_000), Some(5)),
         "coordinator-missing certificate-soon"
     );
+}
+
+/// The findings about tablet 1 while an idle reader has blocked somebody there for so long.
+fn behind_a_reader(waited_ms: u64, statements: u32) -> Vec<Finding> {
+    let mut stage = Stage::stable(1);
+    let stops_applier = statements == 0;
+    stage.replication(1).lag_ms = stops_applier.then_some(waited_ms);
+    stage.report(1).lock_queue = Some(Box::new(LockQueue {
+        object: "table shop.orders".to_owned(),
+        waited_ms,
+        statements,
+        stops_applier,
+        holder: Some(LockHolder {
+            connection: 42,
+            user: "reports".to_owned(),
+            is_client: true,
+            idle_ms: Some(30_000),
+        }),
+    }));
+    stage.everybody_reports();
+    let sight = Sight {
+        core: &stage.core,
+        status: &group(&stage, 0),
+    };
+    findings(sight, &|_| Default::default(), None, &Hosts::new())
+}
+
+#[test]
+fn a_long_wait_for_a_lock_names_the_blocker() {
+    assert!(behind_a_reader(9_000, 2).is_empty());
+    let found = behind_a_reader(20_000, 2);
+    assert_eq!(found.len(), 1, "{found:?}");
+    assert_eq!(
+        found[0].sentence,
+        "2 statements wait for a lock at zone1-101: on table shop.orders, for 20.0 s; \
+         connection 42 of user reports holds it and has been idle for 30.0 s"
+    );
+    let found = behind_a_reader(20_000, 0);
+    let ids = Vec::from_iter(found.iter().map(|it| it.id));
+    assert_eq!(ids, [FindingId::LockWait, FindingId::Lag]);
+    for finding in found {
+        assert!(
+            finding.next_step.contains("session of reports"),
+            "{finding:?}"
+        );
+    }
 }
 
 #[test]

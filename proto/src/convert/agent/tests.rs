@@ -58,6 +58,7 @@ fn bare_report() -> Report {
         not_copied: Vec::new(),
         lacks_rows: false,
         starved: false,
+        lock_queue: None,
         followed: None,
         tasks: None,
     }
@@ -143,6 +144,25 @@ fn full_report() -> Report {
         knows_users: true,
         not_copied: vec!["a.b (CSV)".to_owned()],
         starved: true,
+        ..report_with_lock_queue()
+    }
+}
+
+fn report_with_lock_queue() -> Report {
+    let queue = LockQueue {
+        object: "table a.b".to_owned(),
+        waited_ms: 18,
+        statements: 19,
+        stops_applier: true,
+        holder: Some(LockHolder {
+            connection: 20,
+            user: "app".to_owned(),
+            is_client: true,
+            idle_ms: Some(21),
+        }),
+    };
+    Report {
+        lock_queue: Some(Box::new(queue)),
         ..bare_report()
     }
 }
