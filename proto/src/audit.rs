@@ -172,6 +172,7 @@ words! {
         DiskSoonFull = "disk-soon-full",
         TransactionsLost = "transactions-lost",
         TablesNotCopied = "tables-not-copied",
+        SharedAccount = "shared-account",
         CoordinatorMissing = "coordinator-missing",
         CertificateSoon = "certificate-soon",
         ClockOff = "clock-off",

@@ -86,8 +86,12 @@ const FAULTS: &[Fault] = faults! {
     backups::segments_removed: "restore-gap", "ArchiveBroken";
 };
 
-/// Findings that take hours or another release of MySQL, and the tests that cause them.
-const ELSEWHERE: [(FindingId, &str); 2] = [
+/// Findings that take hours or another release of MySQL or of the agent, and the tests that cause them.
+const ELSEWHERE: [(FindingId, &str); 3] = [
+    (
+        FindingId::SharedAccount,
+        "coordinator/core/src/tests/findings.rs",
+    ),
     (
         FindingId::BackupOld,
         "coordinator/core/src/tests/backups.rs",

@@ -102,6 +102,30 @@ pub(super) fn look(sight: Sight<'_>, set: &ReplicaSet, about: &mut About<'_>) {
         );
     }
     versions(sight, name, about);
+    shared_account(sight, name, about);
+}
+
+/// Routers go by the last report of each tablet, also of a silent one, and so does this.
+fn shared_account(sight: Sight<'_>, name: &ReplicaSetName, about: &mut About<'_>) {
+    if sight.core.state().users.is_empty() {
+        return;
+    }
+    let makes_no_accounts = |tablet: &&Tablet| {
+        let heard = sight.core.health().get(&tablet.alias);
+        heard.is_some_and(|it| !it.report.knows_users)
+    };
+    let fix = |tablet: &Tablet| match tablet.router {
+        Some(_) => format!("upgrade the agent of {}", tablet.alias),
+        None => format!("add [router] to the agent.toml of {}", tablet.alias),
+    };
+    let fixes = Vec::from_iter(sight.tablets(name).filter(makes_no_accounts).map(fix));
+    if !fixes.is_empty() {
+        about.warn(
+            Id::SharedAccount,
+            format!("all users reach {name} as vt_app: its servers do not enforce their rights, because an agent makes no accounts"),
+            format!("To give each user its own account, {}", fixes.join("; ")),
+        );
+    }
 }
 
 fn versions(sight: Sight<'_>, name: &ReplicaSetName, about: &mut About<'_>) {

@@ -3,6 +3,7 @@
 use vt_proto::{
     audit::FindingId,
     report::{DiskProbe, DiskState, LockHolder, LockQueue, WriteCause, WriteFailure, WriteProbe},
+    user::{PasswordHashes, User},
     wire::{HostFacts, ProcessFacts},
 };
 
@@ -183,6 +184,33 @@ fn a_long_wait_for_a_lock_names_the_blocker() {
             "{finding:?}"
         );
     }
+}
+
+#[test]
+fn one_agent_without_accounts_makes_all_users_share_one() {
+    let mut stage = Stage::stable_in(format::NEWEST);
+    for index in [0, 1] {
+        stage.report(index).knows_users = true;
+    }
+    stage.everybody_reports();
+    assert_eq!(ids(&stage), "", "there are no users");
+    let user = User {
+        name: "app".parse().unwrap(),
+        password: PasswordHashes {
+            native: [0xAB; 20],
+            sha2: [0xCD; 32],
+        },
+        grants: BTreeMap::new(),
+        connections_max: None,
+        statements_per_second_max: None,
+        certificate: None,
+    };
+    let command = intent::create_user(stage.core.state(), user, "user", stage.now);
+    stage.submit(command.unwrap()).unwrap();
+    assert_eq!(ids(&stage), "shared-account");
+    stage.report(2).knows_users = true;
+    stage.everybody_reports();
+    assert_eq!(ids(&stage), "");
 }
 
 #[test]
