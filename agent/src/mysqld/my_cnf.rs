@@ -122,6 +122,8 @@ impl Settings {
             // A host that was cut off must never come back into a denial of service by its own retries.
             ("max_connect_errors", "1000000"),
             ("binlog_expire_logs_seconds", BINLOG_EXPIRE_S),
+            // Readers of a stream get the names of columns and the members of ENUM and SET from the log.
+            ("binlog_row_metadata", "FULL"),
             // The commits of many writers share one sync on the primary; an applier with fewer workers than writers falls behind, and
             // a failover waits for what it has not applied.
             ("replica_parallel_workers", "16"),
@@ -456,6 +458,7 @@ mod tests {
                 .unwrap_or_else(|| panic!("no {part} in {text}"))
         };
         assert!(at("max_connections=512") < at("!include "));
+        assert!(at("binlog_row_metadata=FULL") < at("!include "));
         assert!(
             text.contains("max_user_connections=68"),
             "of the user's 77: {text}"

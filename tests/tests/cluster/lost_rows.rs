@@ -89,11 +89,11 @@ async fn binary_log_end(connection: &mut Conn) -> anyhow::Result<u64> {
         .context("a position in the binary log")
 }
 
-/// The changes as they were written, by columns that have no names in the log.
+/// The changes as they were written, by the names of their columns.
 fn expected() -> [Value; 2] {
     let row = |values: [Value; 7]| {
-        let named = (1..).zip(values).map(|(at, it)| (format!("@{at}"), it));
-        Value::Object(named.collect())
+        let names = ["id", "name", "price", "made", "bytes", "note", "small"];
+        Value::Object(names.map(str::to_owned).into_iter().zip(values).collect())
     };
     let only = |id: u32, name: Value| {
         let none = Value::Null;
@@ -151,7 +151,7 @@ async fn look(cluster: &LocalCluster, first: &str) -> anyhow::Result<()> {
     // A part, and what it lacks.
     let part = [&show[..], &["--transactions", "1", "--rows", "1"]].concat();
     let part = cluster.vtctl(&part).await?;
-    for words in ["@2 = \"vier\"", "left out: 1 transactions, and 3 rows"] {
+    for words in ["name = \"vier\"", "left out: 1 transactions, and 3 rows"] {
         ensure!(part.contains(words) && !part.contains("drei"), "{part}");
     }
 

@@ -31,7 +31,7 @@ pub enum Command {
     },
     /// Show the transactions that a tablet's host keeps: statements, and rows with their values
     ///
-    /// Columns are numbered from @1 where the binary log does not name them, as MySQL has it by default. What is no readable text is
+    /// Columns are numbered from @1 where the binary log does not name them. What is no readable text is
     /// shown in hex. Needs a certificate of the role operator: these are rows of users.
     #[command(after_help = "Example:\n  vtctl lost show zone1-100 -o json")]
     Show {
