@@ -19,6 +19,7 @@ pub mod init;
 pub mod lock_waits;
 pub mod lost;
 pub mod my_cnf;
+pub mod orphans;
 pub mod prepared;
 pub mod probe;
 pub mod rewind;

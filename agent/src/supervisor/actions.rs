@@ -19,6 +19,7 @@ use crate::{
         APP_USER,
         admin_conn::{AdminConn, QUERY_TIMEOUT},
         clone::{CloneError, STALLED_LIMIT, clone_beside, clone_from, verify},
+        orphans,
         rewind::{Rewind, forget_identity, forget_start, rewind},
         version::Version,
     },
@@ -130,6 +131,7 @@ async fn on_connection(host: &mut Host, action: &Action) -> Outcome {
             let conn = host.pool.main().await.map_err(said)?;
             return old_server::follow(conn, follow).await.map_err(said);
         }
+        Action::StartSqlThread => return start_applier(host).await,
         Action::SettleUsers => return settle_users(host).await,
         Action::LockOut { accounts } => return lock_out(host, accounts).await,
         Action::CloseForDemotion => {
@@ -147,7 +149,6 @@ async fn on_connection(host: &mut Host, action: &Action) -> Outcome {
         Action::OpenForAgent => fence::open_for_agent(conn).await,
         Action::OpenForAll => fence::open_for_all(conn).await,
         Action::StartIoThread => control::start_io_thread(conn).await,
-        Action::StartSqlThread => control::start_sql_thread(conn).await,
         Action::ConfigureChannel { source } => {
             control::configure(conn, source, &user, password.expose()).await
         }
@@ -160,6 +161,13 @@ async fn on_connection(host: &mut Host, action: &Action) -> Outcome {
         other => return Err(format!("{} needs no connection", other.name())),
     };
     done.map_err(said)
+}
+
+async fn start_applier(host: &mut Host) -> Outcome {
+    let conn = host.pool.main().await.map_err(said)?;
+    let removed = orphans::remove(conn, &host.layout.mysql_dir).await;
+    removed.map_err(said)?;
+    control::start_sql_thread(conn).await.map_err(said)
 }
 
 async fn settle_accounts(host: &mut Host, open: &[String]) -> Outcome {

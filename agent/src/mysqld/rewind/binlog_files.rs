@@ -59,6 +59,7 @@ impl Tail {
 }
 
 /// The tail of `uuid`'s transactions that are not in `kept`; the error says why it cannot be cut.
+/// An empty `kept` is no missing knowledge: it is what remains of a first epoch that never opened.
 pub fn find_tail(mysql_dir: &Path, uuid: &str, kept: &GtidSet) -> Result<Option<Tail>, String> {
     let files = list(mysql_dir).map_err(|error| format!("{INDEX} cannot be read: {error}"))?;
     let mut tail = None;
@@ -95,9 +96,6 @@ pub fn find_tail(mysql_dir: &Path, uuid: &str, kept: &GtidSet) -> Result<Option<
         if found.has_kept {
             break;
         }
-    }
-    if tail.is_some() && kept.of_server(uuid).is_empty() && kept.is_empty() {
-        return Err("nothing is known of what was kept".to_owned());
     }
     Ok(tail)
 }

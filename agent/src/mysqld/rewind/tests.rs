@@ -116,7 +116,7 @@ async fn without_a_cut_the_row_would_appear_and_what_is_no_tail_is_not_cut() {
         .await
         .unwrap();
     assert!(matches!(found, Rewind::NeedsClone { .. }), "{found:?}");
-    // And with nothing known, nothing is cut.
+    // The same where nothing was kept.
     let nothing = GtidSet::new();
     let found = rewind(tablet.layout(), &tablet.binaries, &nothing, Epoch(3))
         .await
@@ -150,4 +150,20 @@ async fn what_a_start_has_committed_before_it_was_ended_is_not_cut() {
     // For people all the same.
     let lost = fs::read_dir(tablet.layout().lost_dir()).unwrap();
     assert_eq!(lost.count(), 1);
+}
+
+/// A first primary that was deposed before its first commit was acknowledged. In a set of two, a copy could never replace the cut.
+#[tokio::test]
+async fn the_tail_of_an_epoch_that_kept_nothing_is_cut() {
+    let tablet = TestTablet::up("zone1-100").await;
+    let waiting = tablet
+        .write_unacknowledged("CREATE DATABASE d".to_owned())
+        .await;
+    tablet.kill().await;
+    assert!(waiting.await.unwrap().is_err());
+    let nothing = GtidSet::new();
+    let found = rewind(tablet.layout(), &tablet.binaries, &nothing, Epoch(1)).await;
+    assert!(matches!(found, Ok(Rewind::Cut(_))), "{found:?}");
+    tablet.start().await;
+    assert_eq!(executed(&mut tablet.admin().await).await, nothing);
 }

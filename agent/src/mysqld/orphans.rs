@@ -1,0 +1,57 @@
+//! The directory of a CREATE DATABASE that crash recovery has rolled back. It removes nothing but an empty directory that mysqld complains of.
+//!
+//! MySQL 8.0 leaves it behind after a cut, and then stops the applier when the next primary creates the same schema. Only mysqld can tell it
+//! from the directory of a schema without tables.
+
+use std::{fs, path::Path};
+
+use super::admin_conn::{AdminConn, AdminError};
+
+/// ER_SCHEMA_DIR_EXISTS. `SHOW REPLICA STATUS` has only the number, and not the worker's message.
+const ERRORS: &str = "SELECT last_error_message FROM performance_schema.replication_applier_status_by_worker \
+     WHERE last_error_number = 3678";
+
+/// Removes the directory that the applier has stopped at, if there is one.
+pub async fn remove(conn: &mut AdminConn, mysql_dir: &Path) -> Result<(), AdminError> {
+    let messages: Vec<String> = conn.rows(ERRORS).await?;
+    for message in &messages {
+        let Some(name) = directory(message) else {
+            continue;
+        };
+        let path = mysql_dir.join(name);
+        let outcome = tokio::task::spawn_blocking(move || fs::remove_dir(path)).await;
+        tracing::warn!(
+            directory = name,
+            ?outcome,
+            "removing the directory of a schema that does not exist"
+        );
+    }
+    Ok(())
+}
+
+/// MySQL encodes every other character of a schema's name in its directory's.
+fn directory(message: &str) -> Option<&str> {
+    let (_, rest) = message.split_once("Schema directory './")?;
+    let (name, _) = rest.split_once("' already exists")?;
+    let is_encoded = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'@');
+    (!name.is_empty() && name.bytes().all(is_encoded)).then_some(name)
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn only_a_directory_in_the_data_directory_is_named() {
+        for (path, expected) in [
+            ("./vitrail", Some("vitrail")),
+            ("./shop@0024_80", Some("shop@0024_80")),
+            ("./../other", None),
+            ("./", None),
+            ("/etc", None),
+        ] {
+            let message = format!(
+                "Worker 1 failed; Error 'Schema directory '{path}' already exists.' on query."
+            );
+            assert_eq!(super::directory(&message), expected, "{path}");
+        }
+    }
+}
