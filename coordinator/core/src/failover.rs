@@ -107,6 +107,12 @@ impl<'a> Situation<'a> {
             .filter(|tablet| tablet.kind == TabletKind::Replica)
     }
 
+    /// Whether the set's first primary is chosen and has not opened yet.
+    pub fn is_opening_first(&self) -> bool {
+        let record = self.record();
+        record.phase == Phase::Establishing && record.history.is_empty()
+    }
+
     /// Whether this tablet may be promoted.
     pub fn is_promotable(&self, alias: &TabletAlias) -> bool {
         self.state.tablets.get(alias).is_some_and(|tablet| {

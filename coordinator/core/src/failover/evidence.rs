@@ -63,6 +63,10 @@ pub fn death(situation: &Situation<'_>, primary: &TabletAlias) -> Option<Death> 
     {
         return Some(death);
     }
+    // Its first commit waits for ackers that connect for the first time, and no client waits for it yet.
+    if situation.is_opening_first() && situation.phase_age_ms() <= EXCUSED_MS {
+        return None;
+    }
     // Told by the agent itself, so that no silence of ours can feign it.
     if let Some(death) = writes::death(situation, primary) {
         return Some(death);

@@ -206,3 +206,32 @@ fn an_acker_that_has_not_turned_to_its_primary_yet_has_not_lost_it() {
     stage.pass(6_000, &[0]);
     assert!(matches!(stage.set(0).phase, Phase::Revoking { .. }));
 }
+
+/// Tablet 0 is chosen as the first primary, and the others try to connect to it.
+fn just_formed() -> Stage {
+    let mut stage = Stage::empty(format::NEWEST);
+    for index in 0..3 {
+        stage.reports.insert(index, fresh_report(index));
+    }
+    stage.everybody_reports();
+    for acker in [1, 2] {
+        stage.replicate(acker, 0);
+        let replication = stage.replication(acker);
+        (replication.io, replication.heartbeat_age_ms) = (ThreadState::Connecting, None);
+    }
+    stage.everybody_reports();
+    stage
+}
+
+#[test]
+fn the_first_primary_has_time_to_open_unless_it_exits() {
+    let mut stage = just_formed();
+    stage.pass(5_000, &[0]);
+    assert_eq!(stage.set(0).phase, Phase::Establishing);
+    stage.pass(6_000, &[0]);
+    assert!(matches!(stage.set(0).phase, Phase::Revoking { .. }));
+    let mut stage = just_formed();
+    stage.exit(0);
+    stage.reports(0);
+    assert!(matches!(stage.set(0).phase, Phase::Revoking { .. }));
+}
