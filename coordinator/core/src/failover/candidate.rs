@@ -16,6 +16,25 @@ use crate::{durability, format};
 /// The operator's way out where an answer is waited for that will never come.
 pub const OR_GIVE_UP: &str = "; whoever is gone for good, its host off or wiped, is given up by `vtctl tablet delete ALIAS --accept-loss`";
 
+/// A tablet that is silent for longer is more than late.
+const GONE_MS: u64 = 3_000;
+
+/// [`OR_GIVE_UP`] if one of the awaited tablets may be gone for good. Nobody is advised to accept a loss for one that is only slow or new.
+pub fn or_give_up(situation: &Situation<'_>, awaited: &[&TabletAlias]) -> &'static str {
+    let has_lost_data = |report: &Report| {
+        let is_held = matches!(report.mysqld, MysqldState::Held { .. });
+        is_held || (report.amnesiac && !situation.is_opening_first())
+    };
+    let may_be_gone = |alias: &&TabletAlias| {
+        situation.health.silent_ms(alias, situation.now) > GONE_MS
+            || situation.last_report(alias).is_some_and(has_lost_data)
+    };
+    match awaited.iter().any(may_be_gone) {
+        true => OR_GIVE_UP,
+        false => "",
+    }
+}
+
 /// Whether this report says that the IO thread was stopped under the promise of the record's epoch, or a later one.
 ///
 /// It stays true although the report grows old: the promise is on disk and the thread is not started again below it.
@@ -417,15 +436,16 @@ pub fn prospect(situation: &Situation<'_>) -> Result<GtidSet, String> {
             {
                 sets.extend(received(situation, report).map(|received| (acker, received)));
             }
-            _ => missing.push(acker.to_string()),
+            _ => missing.push(acker),
         }
     }
     if sets.len() < needed {
         return Err(format!(
-            "{} of {} ackers answer with intact data and a healthy disk and {needed} are needed to find every acknowledged write: bring back {}{OR_GIVE_UP}",
+            "{} of {} ackers answer with intact data and a healthy disk and {needed} are needed to find every acknowledged write: bring back {}{}",
             sets.len(),
             record.ackers.len(),
-            missing.join(" or ")
+            Vec::from_iter(missing.iter().map(ToString::to_string)).join(" or "),
+            or_give_up(situation, &missing)
         ));
     }
     let maximum = durability::maximum(sets.iter().map(|(_, set)| set)).map_err(|diverged| {

@@ -235,3 +235,30 @@ fn the_first_primary_has_time_to_open_unless_it_exits() {
     stage.reports(0);
     assert!(matches!(stage.set(0).phase, Phase::Revoking { .. }));
 }
+
+#[test]
+fn accepting_a_loss_is_advised_only_for_a_tablet_that_may_be_gone() {
+    let advises = |stage: &Stage| {
+        let blocked = stage.core.blocked(&set_name(0)).unwrap();
+        assert!(blocked.contains("zone1-102"), "{blocked}");
+        blocked.contains("--accept-loss")
+    };
+    // An acker is slow, and then silent.
+    let mut stage = Stage::stable(1);
+    stage.replication(1).heartbeat_age_ms = Some(1_500);
+    stage.report(2).mysqld = MysqldState::Unresponsive { since_ms: 1_000 };
+    stage.pass(4_000, &[0]);
+    assert!(!advises(&stage));
+    stage.pass(4_000, &[0, 2]);
+    assert!(advises(&stage));
+
+    // A failover has just begun, and one acker has yet to answer.
+    let mut stage = Stage::stable(1);
+    stage.exit(0);
+    stage.reports(0);
+    stage.revoke(1);
+    stage.pass(400, &[]);
+    assert!(!advises(&stage));
+    stage.pass(4_000, &[2]);
+    assert!(advises(&stage));
+}

@@ -17,8 +17,8 @@ use crate::durability::{self, answers_needed};
 use crate::failover::{
     Situation, Verdict,
     candidate::{
-        OR_GIVE_UP, ackers_after_failover, awaited, candidates, cannot_apply, is_fenced_alive,
-        is_revoked, position, received, writer_to_be,
+        ackers_after_failover, awaited, candidates, cannot_apply, is_fenced_alive, is_revoked,
+        or_give_up, position, received, writer_to_be,
     },
     engines::lacking,
     history::longer_history,
@@ -294,7 +294,7 @@ fn discovered(situation: &Situation<'_>, previous: &TabletAlias) -> Result<GtidS
 }
 
 fn missing(situation: &Situation<'_>) -> String {
-    let waiting: Vec<String> = situation
+    let waiting: Vec<&TabletAlias> = situation
         .record()
         .ackers
         .iter()
@@ -303,9 +303,9 @@ fn missing(situation: &Situation<'_>) -> String {
                 .last_report(acker)
                 .is_some_and(|report| is_revoked(situation, report) && !report.amnesiac)
         })
-        .map(TabletAlias::to_string)
         .collect();
-    format!("waiting for {}{OR_GIVE_UP}", waiting.join(", "))
+    let names = Vec::from_iter(waiting.iter().map(ToString::to_string)).join(", ");
+    format!("waiting for {names}{}", or_give_up(situation, &waiting))
 }
 
 fn establish(
