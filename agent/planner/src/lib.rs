@@ -43,6 +43,7 @@ pub mod catalogue;
 mod change;
 mod classify;
 mod cursor;
+mod engine;
 mod key;
 mod keyword;
 mod lexer;
@@ -63,6 +64,7 @@ pub mod vschema;
 
 pub use change::{ChangeError, ChangeReason, check_change};
 pub use classify::{classify, statements};
+pub use engine::{WAS_MYISAM, with_innodb};
 pub use key::append_key;
 pub use lexer::Lexer;
 pub use options::{ClientCharset, LexOptions};

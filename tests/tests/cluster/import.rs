@@ -22,6 +22,7 @@ async fn dumps_come_whole_through_interruptions_and_the_console_shows_it() -> an
     on_a_cluster(async |cluster| {
         whole(cluster).await.context("an unsharded keyspace")?;
         sharded(cluster).await.context("a sharded keyspace")?;
+        myisam(cluster).await.context("MyISAM at a router")?;
         interrupted(cluster)
             .await
             .context("an interrupted import")?;
@@ -171,6 +172,25 @@ async fn sharded(cluster: &LocalCluster) -> anyhow::Result<()> {
     .await?;
     let ids = ask(cluster, "Far-Apart", "SELECT id FROM customer ORDER BY id").await?;
     ensure!(ids == "1 2 7 8", "{ids}");
+    Ok(())
+}
+
+async fn myisam(cluster: &LocalCluster) -> anyhow::Result<()> {
+    for keyspace in ["My-Shop", "Far-Apart"] {
+        let mut session = cluster.routers().await?[0].connect(Some(keyspace)).await?;
+        for sql in [
+            "CREATE TABLE finder (body TEXT) ENGINE = MyISAM ROW_FORMAT = FIXED",
+            "ALTER TABLE finder ENGINE = MyISAM",
+        ] {
+            session.query_drop(sql).await?;
+            ensure!(keyspace == "Far-Apart" || session.get_warnings() > 0);
+            let shown: Vec<(String, u16, String)> = session.query("SHOW WARNINGS").await?;
+            ensure!(shown.iter().any(|it| it.1 == 1266), "{sql}: {shown:?}");
+        }
+        let shown: Vec<(String, String)> = session.query("SHOW CREATE TABLE finder").await?;
+        ensure!(shown[0].1.contains("ENGINE=InnoDB"), "{shown:?}");
+        session.query_drop("DROP TABLE finder").await?;
+    }
     Ok(())
 }
 

@@ -1,6 +1,8 @@
 //! COM_QUERY: what the router answers itself, what a cut transaction refuses, and the rest, which is sent on.
 
-use vt_planner::{Kind, Plan, Statement, Traits};
+mod engine;
+
+use vt_planner::{Kind, Plan, Statement, Traits, Unsupported, WAS_MYISAM, with_innodb};
 use vt_wire::scanner::Answer;
 
 use super::analysis::{Analysis, analyse, end_of};
@@ -31,10 +33,7 @@ impl Session {
         let sql = &payload[payload.len() - length..];
         let mut analysis = match analyse(sql, &self.state.lex) {
             Ok(analysis) => analysis,
-            Err(error) if keyspaces::is_of_database(&error) => {
-                return Box::pin(self.change_database(sql, error, sequence)).await;
-            }
-            Err(error) => return self.reply_error(&error, sequence).await,
+            Err(error) => return Box::pin(self.query_refused(incoming, length, error)).await,
         };
         if self.state.database.is_none()
             && let Some(home) = self.home_of(&analysis, sql)
@@ -91,6 +90,30 @@ impl Session {
         self.send_query(incoming, length, analysis, digest).await
     }
 
+    /// Answers a statement that the planner refuses as it is written.
+    async fn query_refused(
+        &mut self,
+        incoming: &mut Incoming,
+        length: usize,
+        error: RouterError,
+    ) -> Result<(), End> {
+        let sequence = incoming.reply_sequence;
+        let payload = incoming.payload();
+        let sql = &payload[payload.len() - length..];
+        if keyspaces::is_of_database(&error) {
+            return self.change_database(sql, error, sequence).await;
+        }
+        let rewritten = match error {
+            RouterError::Unsupported(Unsupported::Engine) => with_innodb(sql, &self.state.lex),
+            _ => None,
+        };
+        let Some(text) = rewritten else {
+            return self.reply_error(&error, sequence).await;
+        };
+        incoming.replace_text(length, &text);
+        Box::pin(self.query(incoming, text.len())).await
+    }
+
     /// Carries one text out as if the keyspace were selected, in a session without a database.
     async fn query_in(
         &mut self,
@@ -140,6 +163,8 @@ impl Session {
         if self.diagnostics.is_some() && analysis.traits.intersects(Traits::ASKS_BACK) && is_alone {
             return Box::pin(self.show_diagnostics(&analysis.first.kind, sql, sequence)).await;
         }
+        let was_myisam =
+            matches!(analysis.first.kind, Kind::Ddl) && sql.starts_with(WAS_MYISAM.as_bytes());
         let (mut target, mut names) = (None, None);
         if let Some(seen) = self.seen_shards(&analysis) {
             names = seen.names();
@@ -155,6 +180,10 @@ impl Session {
                     // In a box: else each session would have room for all of this.
                     match Box::pin(self.place_over_shards(seen, sql, &analysis, asked)).await? {
                         Some(text) => (text.target, text.sql),
+                        None if was_myisam => {
+                            Box::pin(self.warn_of_engine()).await;
+                            return Ok(());
+                        }
                         None => return Ok(()),
                     }
                 }
@@ -176,6 +205,9 @@ impl Session {
         request.names = names;
         request.origins = self.legs.origins.take();
         self.trace_query(&mut request, length);
+        if was_myisam && is_alone {
+            return Box::pin(self.run_as_innodb(request, sequence, kind)).await;
+        }
         self.carry_out(request, sequence, kind).await
     }
 
