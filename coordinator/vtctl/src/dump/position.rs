@@ -7,7 +7,8 @@ use std::{
 };
 
 use anyhow::{Context as _, ensure};
-use vt_proto::{follow::Position, gtid::GtidSet};
+use serde_json::Value;
+use vt_proto::{follow::Position, gtid::GtidSet, text::unmarked};
 
 use super::Part;
 
@@ -49,6 +50,11 @@ impl Made {
         let mut found = None;
         for path in paths {
             let text = notes(path).with_context(|| path.display().to_string())?;
+            ensure!(
+                !is_inconsistent(&text),
+                "{}: MySQL Shell notes that the binary log position does not match the rows of this dump: dump again with consistent: true, as a user with RELOAD",
+                path.display()
+            );
             let made = Self::read(&text);
             ensure!(
                 found.as_ref().is_none_or(|first| *first == made),
@@ -97,6 +103,12 @@ impl Made {
     }
 }
 
+/// MySQL Shell writes a position also when it could not stop writes while it took its snapshot.
+fn is_inconsistent(notes: &str) -> bool {
+    serde_json::from_str::<Value>(unmarked(notes))
+        .is_ok_and(|it| it["gtidExecutedInconsistent"] == true || it["consistent"] == false)
+}
+
 fn notes(path: &Path) -> anyhow::Result<String> {
     let found = fs::metadata(path)?;
     ensure!(
@@ -121,6 +133,19 @@ fn notes(path: &Path) -> anyhow::Result<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_position_that_does_not_match_the_rows_is_refused() {
+        let folder = tempfile::tempdir().unwrap();
+        for (inconsistent, consistent) in [(false, true), (true, true), (false, false)] {
+            let notes = format!(
+                r#"{{"binlogFile": "log.000002", "binlogPosition": 157, "gtidExecutedInconsistent": {inconsistent}, "consistent": {consistent}}}"#
+            );
+            fs::write(folder.path().join("@.json"), &notes).unwrap();
+            let made = Made::of(&[folder.path().to_owned()]);
+            assert_eq!(made.is_ok(), consistent && !inconsistent, "{notes}");
+        }
+    }
 
     #[test]
     fn each_tool_notes_it_in_its_own_way() {
