@@ -3,7 +3,10 @@
 //! One session loads a table, in the dump's order and in whole transactions. So the number of a table's rows says exactly where an
 //! interrupted import goes on. An empty table named after the dump's fingerprint says that these rows are this dump's.
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use anyhow::Context as _;
 use mysql_async::Row;
@@ -144,10 +147,17 @@ impl Import<'_> {
         }
     }
 
-    /// A sequence must not give a number that an imported row has.
+    /// A sequence must not give a number that the old table has given. That of an empty table needs its first row, too.
     async fn raise_sequences(&mut self) -> anyhow::Result<()> {
         let mut by_hand = Vec::new();
-        for table in self.survey.contents.keys() {
+        let mut tables = BTreeMap::from_iter(self.survey.contents.keys().map(|it| (it, 1_u64)));
+        for definition in &self.survey.definitions {
+            if definition.thing <= Thing::Keys {
+                let first = tables.entry(&definition.name).or_insert(1);
+                *first = definition.next_id.max(*first);
+            }
+        }
+        for (table, first) in tables {
             let known = self
                 .vschema
                 .as_ref()
@@ -160,7 +170,10 @@ impl Import<'_> {
                 quoted(&numbered.column),
                 quoted(table)
             );
-            let next = self.link.number(&highest).await?.saturating_add(1);
+            let rows = self.link.ask(&highest).await?;
+            // NULL for an empty table.
+            let highest: Option<u64> = rows.first().and_then(|row| row.get_opt(0)?.ok());
+            let next = highest.unwrap_or(0).saturating_add(1).max(first);
             let sequence = &numbered.sequence;
             let name: Vec<String> = sequence
                 .keyspace

@@ -172,6 +172,29 @@ async fn sharded(cluster: &LocalCluster) -> anyhow::Result<()> {
     .await?;
     let ids = ask(cluster, "Far-Apart", "SELECT id FROM customer ORDER BY id").await?;
     ensure!(ids == "1 2 7 8", "{ids}");
+    empty_tables(cluster).await
+}
+
+/// An empty table needs its entry in the vschema, and its sequence a first number.
+async fn empty_tables(cluster: &LocalCluster) -> anyhow::Result<()> {
+    let file = cluster.dir().join("empty.sql").display().to_string();
+    fs::write(
+        &file,
+        "CREATE TABLE link (id BIGINT AUTO_INCREMENT PRIMARY KEY, n INT) AUTO_INCREMENT = 40;",
+    )?;
+    let import = ["keyspace", "import", "Far-Apart", &file];
+    ensure!(cluster.vtctl(&import).await.is_err(), "not in the vschema");
+    let sequence = "CREATE TABLE link_seq (id INT PRIMARY KEY, next_id BIGINT, cache BIGINT) COMMENT 'vitess_sequence'";
+    ask(cluster, KEYSPACE, sequence).await?;
+    for sql in [
+        "ALTER VSCHEMA ON link ADD VINDEX xxhash(id) USING xxhash".to_owned(),
+        format!("ALTER VSCHEMA ON link ADD AUTO_INCREMENT id USING {KEYSPACE}.link_seq"),
+    ] {
+        ask(cluster, "Far-Apart", &sql).await?;
+    }
+    cluster.vtctl(&import).await?;
+    let next = ask(cluster, KEYSPACE, "SELECT next_id FROM link_seq").await?;
+    ensure!(next == "40", "{next}");
     Ok(())
 }
 

@@ -42,6 +42,8 @@ pub struct Definition {
     pub sql: Vec<u8>,
     /// Of a table, in their order.
     pub columns: Vec<String>,
+    /// The table option AUTO_INCREMENT; 0 if it has none.
+    pub next_id: u64,
     /// What was rewritten, for people.
     pub differences: Vec<String>,
 }
@@ -82,6 +84,7 @@ impl<'a> Rewrite<'a> {
             },
             sql: Vec::new(),
             columns: Vec::new(),
+            next_id: 0,
             differences: Vec::new(),
         };
         let mut rewrite = Self {
@@ -151,6 +154,8 @@ impl<'a> Rewrite<'a> {
                 "InnoDB cannot take the place of the engine {}",
                 words.name(value)
             ));
+        } else if words.is(at, "auto_increment") {
+            self.made.next_id = words.name(value).parse().unwrap_or(self.made.next_id);
         } else if (words.is(at, "row_format") && words.is(value, "fixed page"))
             || words.is(at, "page_checksum transactional")
         {

@@ -6,6 +6,10 @@ use vt_planner::{Plan, catalogue, classify, vschema::CompiledKeyspace};
 
 use crate::dump::{Definition, Severity, Survey, Thing};
 
+/// A router can neither read nor write such a table, so an empty one is refused as well.
+const NOT_IN_VSCHEMA: &str =
+    "is not in the vschema: say with `vtctl vschema apply` how it is sharded";
+
 /// What a keyspace has of the tables that a dump names.
 #[derive(Debug, Default)]
 pub struct Present {
@@ -56,6 +60,14 @@ pub fn judge(
             }
         }
     }
+    for table in defined.keys() {
+        if vschema.is_some_and(|it| it.table(table.as_bytes()).is_none()) {
+            survey.remark(
+                Severity::Obstacle,
+                format!("table {table} {NOT_IN_VSCHEMA}"),
+            );
+        }
+    }
     let tables: Vec<String> = survey.contents.keys().cloned().collect();
     for table in tables {
         if let Some(why) = obstacle(&table, defined.get(&table), vschema, present) {
@@ -90,7 +102,7 @@ fn obstacle(
 ) -> Option<&'static str> {
     let names = |columns: &[String]| columns.join("\0").to_lowercase();
     if vschema.is_some_and(|it| it.table(table.as_bytes()).is_none()) {
-        return Some("is not in the vschema: say with `vtctl vschema apply` how it is sharded");
+        return Some(NOT_IN_VSCHEMA);
     }
     match (columns, present.tables.get(table)) {
         (None, None) => Some("has rows and no definition: name the file with the schema too"),
