@@ -3,6 +3,7 @@
 
 mod definition;
 mod files;
+mod metadata;
 mod position;
 mod reader;
 mod script;
@@ -36,6 +37,8 @@ pub enum Item {
     Database(String),
     Definition(Definition),
     Rows(Rows),
+    /// The dump's tool noted that it wrote so many rows of this table.
+    Count(String, u64),
     Remark(Severity, String),
 }
 

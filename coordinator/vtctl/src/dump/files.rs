@@ -11,7 +11,11 @@ use anyhow::{Context as _, bail, ensure};
 use serde_json::Value;
 use vt_proto::text::unmarked;
 
-use super::{Settings, tabbed::Tabbed};
+use super::{
+    Settings,
+    metadata::{Count, counts},
+    tabbed::Tabbed,
+};
 
 const BUFFER_BYTES: usize = 256 << 10;
 
@@ -36,6 +40,8 @@ pub(super) enum Form {
         /// Before compression, as MySQL Shell noted it. Its first versions did not.
         bytes: Option<u64>,
     },
+    /// The file `metadata` of mydumper.
+    Counts(Vec<Count>),
 }
 
 impl Part {
@@ -149,6 +155,10 @@ fn folder(path: &Path) -> anyhow::Result<Vec<Part>> {
             !name.starts_with("metadata.partial") || is_mydumper,
             "mydumper has not finished this dump: make it again"
         );
+        ensure!(
+            !plain(name).ends_with("-schema-create.sql") || is_mydumper,
+            "the file `metadata` of this mydumper folder is missing: copy the whole folder"
+        );
         let (stem, extension) = plain(name).rsplit_once('.').unwrap_or_default();
         ensure!(
             !["dat", "csv", "tsv"].contains(&extension),
@@ -176,6 +186,14 @@ fn folder(path: &Path) -> anyhow::Result<Vec<Part>> {
         !parts.is_empty(),
         "the folder has no .sql files: name the folder that the dump was written to"
     );
+    if is_mydumper {
+        let path = path.join("metadata");
+        let text = fs::read(&path).context("read metadata")?;
+        parts.push(Part {
+            form: Form::Counts(counts(&String::from_utf8_lossy(&text))),
+            ..Part::script(path)
+        });
+    }
     Ok(parts)
 }
 

@@ -34,6 +34,12 @@ impl Dump {
                     false => Ok(()),
                 }
             }
+            Form::Counts(counts) => {
+                for count in counts.iter().filter(|it| self.takes(Some(&it.database))) {
+                    visit(Item::Count(count.table.clone(), count.rows), 1);
+                }
+                Ok(())
+            }
         };
         outcome.with_context(|| part.path.display().to_string())
     }

@@ -63,6 +63,7 @@ impl Survey {
                         );
                     }
                     Item::Remark(severity, message) => survey.remark(severity, message),
+                    Item::Count(table, rows) => survey.compare(&table, rows),
                     Item::Rows(rows) => {
                         survey.digest.update(rows.table.as_bytes());
                         survey.digest.update(&rows.values);
@@ -94,6 +95,22 @@ impl Survey {
     /// The same for two dumps only if they have the same rows in the same order.
     pub fn fingerprint(&self) -> String {
         self.digest.finalize().to_hex()[..16].to_owned()
+    }
+
+    /// With what the dump's tool noted, after all files of its folder were read.
+    fn compare(&mut self, table: &str, noted: u64) {
+        let found = self.contents.get(table).map_or(0, |it| it.rows);
+        if found < noted {
+            self.remark(
+                Severity::Obstacle,
+                format!("table {table} has {found} rows in the folder, and mydumper wrote {noted}: copy the whole folder, or correct `metadata` if you removed rows"),
+            );
+        } else if found == 0 && !self.definitions.iter().any(|it| it.name == table) {
+            self.remark(
+                Severity::Different,
+                format!("table {table} is listed in `metadata`, and the folder has no file for it"),
+            );
+        }
     }
 
     fn judge_databases(&mut self, dump: &Dump) {

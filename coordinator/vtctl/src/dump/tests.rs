@@ -254,6 +254,29 @@ fn folders_of_mydumper_are_read() {
 }
 
 #[test]
+fn a_mydumper_folder_must_have_the_rows_that_it_lists() {
+    let folder = tempfile::tempdir().unwrap();
+    let write = |name: &str, text: &str| fs::write(folder.path().join(name), text).unwrap();
+    write("old-schema-create.sql", "CREATE DATABASE `old`;");
+    write("old.mydumper_0-schema.sql", "CREATE TABLE `a b` (a INT);");
+    write(
+        "old.mydumper_0.00000.sql",
+        "INSERT INTO `a b` VALUES (1),(2);",
+    );
+    assert!(Part::find(folder.path()).is_err(), "no metadata");
+    write(
+        "metadata",
+        "[config]\nrows = 9\n[`old`.`mydumper_0`]\nreal_table_name=a b\nrows = 3\n[`mysql`.`user`]\nrows = 5\n",
+    );
+    let remarks = || survey(&dump(Part::find(folder.path()).unwrap())).remarks;
+    let remark = remarks().pop_first().unwrap();
+    assert_eq!(remark.severity, Severity::Obstacle);
+    assert!(remark.message.contains("a b has 2 rows"), "{remark:?}");
+    write("old.mydumper_0.00001.sql", "INSERT INTO `a b` VALUES (3);");
+    assert_eq!(remarks().first(), None);
+}
+
+#[test]
 fn folders_of_mysql_shell_are_read() {
     let files = [
         ("@.done.json", r#"{"chunkFileBytes": {"old@t@@0.tsv": 21}}"#),

@@ -1,0 +1,34 @@
+//! The file `metadata` of a mydumper folder: how many rows were written for each table. Nothing else shows that a file of rows is missing.
+
+/// One table's section.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Count {
+    pub database: String,
+    pub table: String,
+    pub rows: u64,
+}
+
+/// Empty for the versions of mydumper that note no rows there.
+pub fn counts(text: &str) -> Vec<Count> {
+    let (mut counts, mut section) = (Vec::new(), None::<(&str, &str)>);
+    for line in text.lines().map(str::trim) {
+        if let Some(name) = line.strip_prefix('[').and_then(|it| it.strip_suffix(']')) {
+            let quoted = name.trim_matches(['`', '"']);
+            section = quoted.split_once("`.`").or(quoted.split_once("\".\""));
+        }
+        let (Some((database, table)), Some((key, value))) = (section, line.split_once('=')) else {
+            continue;
+        };
+        match (key.trim(), value.trim().parse::<u64>()) {
+            // The section has the name of the table's files, which differs for names with unusual characters.
+            ("real_table_name", _) => section = Some((database, value.trim())),
+            ("rows", Ok(rows)) => counts.push(Count {
+                database: database.to_owned(),
+                table: table.to_owned(),
+                rows,
+            }),
+            _ => {}
+        }
+    }
+    counts
+}
