@@ -1,13 +1,16 @@
-//! Reads dumps as mysqldump, mydumper, MySQL Shell and pscale write them. A dump is read for what it holds, never obeyed: what comes out
-//! are definitions and rows of one database, each with the settings under which it was written. Nothing here talks to a server.
+//! Reads dumps as mysqldump, mydumper, MySQL Shell and pscale write them. What comes out are the definitions, rows and other
+//! statements of one database, each with the settings under which it was written. Nothing here talks to a server.
 
+mod defaults;
 mod definition;
 mod files;
 mod metadata;
+mod order;
 mod position;
 mod reader;
 mod script;
 mod session;
+mod step;
 mod survey;
 mod tabbed;
 #[cfg(test)]
@@ -18,8 +21,10 @@ pub use definition::{Definition, Thing};
 pub use files::Part;
 pub use position::Made;
 pub use session::Settings;
+pub use step::{Effect, Step};
 pub use survey::{Remark, Severity, Survey};
 pub use words::quoted;
+use words::{Words, code};
 
 /// The files of a dump, and what is wanted of them.
 #[derive(Debug)]
@@ -35,7 +40,11 @@ pub struct Dump {
 pub enum Item {
     /// What follows belongs to this database.
     Database(String),
+    /// The character set and collation of a database, as table options.
+    Defaults(String, String),
+    DropDatabase(String),
     Definition(Definition),
+    Step(Step),
     Rows(Rows),
     /// The dump's tool noted that it wrote so many rows of this table.
     Count(String, u64),
@@ -59,5 +68,32 @@ impl Rows {
     pub fn insert(&self) -> Vec<u8> {
         let head = format!("INSERT INTO {} ", quoted(&self.table));
         [head.as_bytes(), &self.columns, b" VALUES ", &self.values].concat()
+    }
+
+    /// Whether `test` holds for a token of some row's value for `column`. `all` are the table's columns.
+    fn has_value(&self, all: &[String], column: &str, test: impl Fn(&[u8]) -> bool) -> bool {
+        let options = self.settings.options();
+        let listed = Words::new(&self.columns, &options, usize::MAX);
+        let position = match listed.tokens.len() {
+            0 => all.iter().position(|it| it.eq_ignore_ascii_case(column)),
+            count => (1..count)
+                .step_by(2)
+                .position(|at| listed.name(at).eq_ignore_ascii_case(column)),
+        };
+        let Some(position) = position else {
+            return false;
+        };
+        let (mut depth, mut index) = (0_u32, 0);
+        for token in code(&self.values, &options) {
+            match token.span.of(&self.values) {
+                b"(" => depth += 1,
+                b")" => depth = depth.saturating_sub(1),
+                b"," if depth == 0 => index = 0,
+                b"," if depth == 1 => index += 1,
+                text if index == position && test(text) => return true,
+                _ => {}
+            }
+        }
+        false
     }
 }

@@ -2,6 +2,8 @@
 //!
 //! One session loads a table, in the dump's order and in whole transactions. So the number of a table's rows says exactly where an
 //! interrupted import goes on. An empty table named after the dump's fingerprint says that these rows are this dump's.
+//!
+//! A dump whose result depends on the order of its statements is run by `ordered` instead.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -20,6 +22,7 @@ use crate::{
 mod batches;
 mod fit;
 mod link;
+mod ordered;
 mod replicas;
 mod rows;
 
@@ -32,6 +35,9 @@ pub use replicas::Replicas;
 const MARK: &str = "_vt_import_";
 /// A table, column, key, primary key, routine, trigger, event, foreign key or check of this name is there.
 const EXISTS: [u16; 9] = [1050, 1060, 1061, 1068, 1304, 1359, 1537, 1826, 3822];
+
+/// A syntax error, an unknown character set, an unknown collation.
+const UNREADABLE: [u16; 3] = [1064, 1115, 1273];
 
 /// One import, from the first table to the last trigger.
 pub struct Import<'a> {
@@ -53,10 +59,14 @@ pub async fn look(link: &mut Link, survey: &Survey) -> anyhow::Result<Present> {
             .collect()
     };
     let mut present = Present::default();
+    let is_ordered = survey.order.reason.is_some();
     let defined: BTreeSet<&String> = survey.definitions.iter().map(|it| &it.name).collect();
     for table in column(link.ask("SHOW TABLES").await?, 0) {
-        present.is_resumed |= table.strip_prefix(MARK) == Some(&survey.fingerprint());
-        let gets_rows = survey.contents.contains_key(&table);
+        present.is_resumed |=
+            !is_ordered && table.strip_prefix(MARK) == Some(&survey.fingerprint());
+        // In order, a trigger or an UPDATE may write to any table that the dump names.
+        let gets_rows = survey.contents.contains_key(&table)
+            || (is_ordered && survey.order.names.contains(&table));
         let name = quoted(&table);
         if gets_rows
             && !link
@@ -77,6 +87,40 @@ pub async fn look(link: &mut Link, survey: &Survey) -> anyhow::Result<Present> {
     Ok(present)
 }
 
+/// Has a server parse each CREATE TABLE, which finds what only MariaDB or an older MySQL accepts. PREPARE creates nothing.
+pub async fn check_syntax(link: &Link, survey: &mut Survey) {
+    // The keyspace may not be there yet. A server parses a statement before it misses the database.
+    let (mut link, mut obstacles) = (link.in_keyspace(""), Vec::new());
+    for table in survey
+        .definitions
+        .iter()
+        .filter(|it| it.thing == Thing::Table)
+    {
+        let escapes = !table.settings.options().no_backslash_escapes;
+        let mut sql = b"PREPARE vt_import FROM '".to_vec();
+        for &byte in &table.sql {
+            sql.extend((byte == b'\'' || (escapes && byte == b'\\')).then_some(byte));
+            sql.push(byte);
+        }
+        sql.push(b'\'');
+        let Err(error) = link.send_in_session(&table.settings, &sql).await else {
+            continue;
+        };
+        if !link::is_refusal(&error) {
+            break;
+        }
+        if server_error(&error).is_some_and(|it| UNREADABLE.contains(&it.code)) {
+            let name = &table.name;
+            obstacles.push(format!(
+                "table {name}: MySQL refuses its definition, so change that in the dump: {error:#}"
+            ));
+        }
+    }
+    for message in obstacles {
+        survey.remark(Severity::Obstacle, message);
+    }
+}
+
 impl Import<'_> {
     pub async fn run(mut self) -> anyhow::Result<()> {
         let mark = format!("{MARK}{}", self.survey.fingerprint());
@@ -86,6 +130,19 @@ impl Import<'_> {
                 "CREATE TABLE IF NOT EXISTS {mark} (id INT PRIMARY KEY) COMMENT '{comment}'"
             ))
             .await?;
+        match self.survey.order.reason.is_some() {
+            true => self.run_in_order().await?,
+            false => self.run_in_parallel().await?,
+        }
+        self.raise_sequences().await?;
+        self.replicas.wait_for_all(self.survey).await?;
+        self.link
+            .ask(&format!("DROP TABLE IF EXISTS {mark}"))
+            .await
+            .map(drop)
+    }
+
+    async fn run_in_parallel(&mut self) -> anyhow::Result<()> {
         let definitions = self.survey.definitions.clone();
         let (tables, later): (Vec<_>, Vec<_>) =
             definitions.iter().partition(|it| it.thing == Thing::Table);
@@ -96,13 +153,7 @@ impl Import<'_> {
         }
         drop(progress);
         self.load_rows().await?;
-        self.define_later(later).await?;
-        self.raise_sequences().await?;
-        self.replicas.wait_for_all(self.survey).await?;
-        self.link
-            .ask(&format!("DROP TABLE IF EXISTS {mark}"))
-            .await
-            .map(drop)
+        self.define_later(later).await
     }
 
     async fn define(&mut self, definition: &Definition) -> anyhow::Result<()> {

@@ -22,6 +22,7 @@ async fn dumps_come_whole_through_interruptions_and_the_console_shows_it() -> an
     on_a_cluster(async |cluster| {
         whole(cluster).await.context("an unsharded keyspace")?;
         sharded(cluster).await.context("a sharded keyspace")?;
+        in_order(cluster).await.context("a dump in order")?;
         myisam(cluster).await.context("MyISAM at a router")?;
         interrupted(cluster)
             .await
@@ -195,6 +196,41 @@ async fn empty_tables(cluster: &LocalCluster) -> anyhow::Result<()> {
     cluster.vtctl(&import).await?;
     let next = ask(cluster, KEYSPACE, "SELECT next_id FROM link_seq").await?;
     ensure!(next == "40", "{next}");
+    Ok(())
+}
+
+/// Each statement here gives other rows if it is moved.
+const SCRIPT: &str = "CREATE DATABASE old COLLATE utf8mb4_bin; USE old;
+    CREATE TABLE recipe (id INT AUTO_INCREMENT PRIMARY KEY, title VARCHAR(3));
+    CREATE TABLE search (id INT, words TEXT, FOREIGN KEY (id) REFERENCES recipe (id) ON DELETE CASCADE);
+    INSERT INTO recipe VALUES (1, 'old'); DELETE FROM recipe;
+    ALTER TABLE old.recipe MODIFY title VARCHAR(30);
+    CREATE TRIGGER fill AFTER INSERT ON recipe FOR EACH ROW INSERT INTO search VALUES (NEW.id, NEW.title);
+    SET @title = 'Soup'; INSERT INTO recipe VALUES (5, @title), (6, 'bread');
+    DELETE FROM recipe WHERE id = 6; REPLACE INTO recipe VALUES (6, 'Bread');
+    INSERT INTO recipe VALUES (0, 'soup'); INSERT INTO search VALUES (LAST_INSERT_ID(), 'more');
+    BEGIN; INSERT INTO recipe VALUES (9, 'never'); ROLLBACK;";
+
+async fn in_order(cluster: &LocalCluster) -> anyhow::Result<()> {
+    let file = cluster.dir().join("script.sql").display().to_string();
+    let import = ["keyspace", "import", "My-Shop", &file];
+    let dry_run = [&import[..], &["--dry-run"]].concat();
+    for refused in [
+        "CREATE TABLE history (n INT) WITH SYSTEM VERSIONING;",
+        "CREATE TABLE note (n INT); DELETE FROM visit WHERE page = '/';",
+    ] {
+        fs::write(&file, refused)?;
+        ensure!(cluster.vtctl(&dry_run).await.is_err(), "{refused}");
+    }
+    fs::write(&file, SCRIPT)?;
+    let told = cluster.vtctl(&import).await?;
+    ensure!(
+        told.contains(": 7 rows") && told.contains("in order"),
+        "{told}"
+    );
+    let sql = "SELECT CONCAT(id, words) FROM search ORDER BY words";
+    let found = ask(cluster, "My-Shop", sql).await?;
+    ensure!(found == "6Bread 5Soup 7more 7soup", "{found}");
     Ok(())
 }
 

@@ -4,10 +4,17 @@ use vt_planner::{Span, Statement, TokenKind};
 
 use super::{
     Item, Settings, Severity,
-    words::{Words, quoted},
+    session::nearest_collation,
+    words::{Words, edited, quoted},
 };
 
-/// In the order in which they are made. Rows come after tables, so that no trigger fires for them.
+/// The words with which a key or a constraint begins.
+const KEYS: &str = "primary unique key index constraint foreign fulltext spatial check";
+/// MySQL takes a default for these types only in parentheses.
+const LARGE_TYPES: &str =
+    "tinytext text mediumtext longtext tinyblob blob mediumblob longblob json";
+
+/// In the order in which a parallel import makes them. Rows come after tables.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Thing {
     Table,
@@ -38,10 +45,21 @@ impl Thing {
 pub struct Definition {
     pub thing: Thing,
     pub name: String,
+    /// Of an index or a trigger; otherwise the same as `name`.
+    pub table: String,
     pub settings: Settings,
     pub sql: Vec<u8>,
     /// Of a table, in their order.
     pub columns: Vec<String>,
+    /// The AUTO_INCREMENT column.
+    pub(super) numbered: Option<String>,
+    pub(super) generated: Vec<String>,
+    /// Where the options begin in `sql`, if the table names no character set or collation.
+    pub(super) options_at: Option<usize>,
+    /// A trigger on INSERT, or an ALTER TABLE that does more than add keys.
+    pub(super) affects_rows: bool,
+    /// It copies another table's rows or definition, or renames something.
+    pub(super) involves_others: bool,
     /// The table option AUTO_INCREMENT; 0 if it has none.
     pub next_id: u64,
     /// What was rewritten, for people.
@@ -67,16 +85,19 @@ pub struct Rewrite<'a> {
     edits: Vec<(Span, String)>,
     made: Definition,
     /// Why it cannot come.
-    obstacle: Option<String>,
+    obstacle: Option<(Severity, String)>,
 }
 
 impl<'a> Rewrite<'a> {
     /// Of the thing whose name is this token.
     pub fn new(words: &'a Words<'a>, thing: Thing, name: usize, settings: &Settings) -> Self {
         let is_of_table = thing <= Thing::Keys;
+        let has_target = thing == Thing::Trigger || (thing == Thing::Keys && words.is(0, "create"));
+        let on = (name..words.tokens.len()).find(|at| has_target && words.is(*at, "on"));
         let made = Definition {
             thing,
             name: words.name(name),
+            table: words.name(on.map_or(name, |on| words.qualified(on + 1).1)),
             settings: if is_of_table {
                 settings.for_rows()
             } else {
@@ -84,6 +105,11 @@ impl<'a> Rewrite<'a> {
             },
             sql: Vec::new(),
             columns: Vec::new(),
+            numbered: None,
+            generated: Vec::new(),
+            options_at: None,
+            affects_rows: thing == Thing::Trigger && words.is(name + 2, "insert"),
+            involves_others: false,
             next_id: 0,
             differences: Vec::new(),
         };
@@ -93,10 +119,13 @@ impl<'a> Rewrite<'a> {
             made,
             obstacle: None,
         };
-        match is_of_table {
-            true => rewrite.table(name + 1),
-            false => rewrite.definer(name),
+        match thing {
+            Thing::Table => rewrite.create_table(name + 1),
+            Thing::Keys if words.is(0, "alter") => rewrite.alter_table(name + 1),
+            Thing::Keys => {}
+            _ => rewrite.definer(name),
         }
+        rewrite.collations();
         rewrite
     }
 
@@ -123,17 +152,101 @@ impl<'a> Rewrite<'a> {
         ));
     }
 
-    fn table(&mut self, from: usize) {
+    /// `from`: the token after the table's name.
+    fn create_table(&mut self, from: usize) {
         let words = self.words;
-        let (mut depth, mut has_ended) = (0, !words.is(from, "("));
+        let has_list = words.is(from, "(") && !words.is(from + 1, "select like with");
+        let end = if has_list { words.after(from) } else { from };
+        let mut at = from;
+        while at + 1 < end {
+            if words.is(at, "( ,") && !words.is(at + 1, KEYS) {
+                self.column(at + 1);
+            }
+            at += 1;
+            while at + 1 < end && !words.is(at, ",") {
+                at = words.after(at);
+            }
+        }
+        let source = (end..words.tokens.len()).find(|at| words.is(*at, "select like table"));
+        self.made.involves_others = source.is_some();
+        if !source.is_some_and(|at| words.is(at, "like")) {
+            self.made.options_at = Some(words.span(end - 1).end);
+        }
+        for at in end..source.unwrap_or(words.tokens.len()) {
+            self.option(at);
+        }
+    }
+
+    fn alter_table(&mut self, from: usize) {
+        let words = self.words;
+        let mut at = from;
+        while at < words.tokens.len() {
+            if at == from || words.is(at - 1, ",") {
+                self.made.affects_rows |= !(words.is(at, "add") && words.is(at + 1, KEYS));
+                self.made.involves_others |= words.is(at, "rename exchange");
+            }
+            at = words.after(at);
+        }
         for at in from..words.tokens.len() {
-            depth += i32::from(words.is(at, "(")) - i32::from(words.is(at, ")"));
-            has_ended |= depth == 0;
-            let keys = "primary unique key index constraint foreign fulltext spatial check like";
-            if has_ended {
-                self.option(at);
-            } else if depth == 1 && words.is(at, "( ,") && !words.is(at + 1, keys) {
-                self.made.columns.push(words.name(at + 1));
+            self.option(at);
+        }
+    }
+
+    /// The column whose name is this token.
+    fn column(&mut self, first: usize) {
+        let (words, name) = (self.words, self.words.name(first));
+        if words.is(first + 1, "uuid inet4 inet6") {
+            let why = format!(
+                "MySQL has no type {}: make column {name} a VARCHAR in the dump",
+                words.name(first + 1)
+            );
+            self.obstacle = Some((Severity::Obstacle, why));
+        }
+        let mut at = first + 1;
+        while at < words.tokens.len() && !words.is(at, ", )") {
+            if words.is(at, "as") {
+                self.made.generated.push(name.clone());
+            } else if words.is(at, "auto_increment serial") {
+                self.made.numbered = Some(name.clone());
+            } else if words.is(at, "default") {
+                self.column_default(first, at + 1);
+            }
+            at = words.after(at);
+        }
+        self.made.columns.push(name);
+    }
+
+    /// MariaDB writes defaults without the parentheses that MySQL needs.
+    fn column_default(&mut self, column: usize, value: usize) {
+        let words = self.words;
+        let is_call = words.kind(value) == Some(TokenKind::Word) && words.is(value + 1, "(");
+        let is_clock = words.is(column + 1, "timestamp datetime")
+            && words.is(value, "current_timestamp now localtime localtimestamp");
+        let is_string = matches!(words.kind(value), Some(TokenKind::Text | TokenKind::Hex));
+        let last = if is_call && !is_clock && !words.is(value, "check as") {
+            words.after(value + 1) - 1
+        } else if is_string && words.is(column + 1, LARGE_TYPES) {
+            value
+        } else {
+            return;
+        };
+        let (start, end) = (words.span(value).start, words.span(last).end);
+        self.edits.push((Span::new(start, start), "(".to_owned()));
+        self.edits.push((Span::new(end, end), ")".to_owned()));
+        self.made.differences.push(format!(
+            "defaults of table {} become expressions in parentheses",
+            self.made.name
+        ));
+    }
+
+    fn collations(&mut self) {
+        let words = self.words;
+        for at in (0..words.tokens.len()).filter(|at| words.is(*at, "collate")) {
+            let value = words.skip(at + 1, "=");
+            let name = words.name(value);
+            if let Some(nearest) = nearest_collation(&name) {
+                self.replace(value, value, nearest);
+                self.made.differences.push(other_collation(&name, nearest));
             }
         }
     }
@@ -150,17 +263,21 @@ impl<'a> Rewrite<'a> {
                 words.name(value)
             ));
         } else if words.is(at, "engine") && value > at + 1 && !words.is(value, "innodb") {
-            self.obstacle = Some(format!(
+            let why = format!(
                 "InnoDB cannot take the place of the engine {}",
                 words.name(value)
-            ));
+            );
+            self.obstacle = Some((Severity::LeftOut, why));
+        } else if words.is(at, "charset character collate") {
+            self.made.options_at = None;
         } else if words.is(at, "auto_increment") {
             self.made.next_id = words.name(value).parse().unwrap_or(self.made.next_id);
         } else if (words.is(at, "row_format") && words.is(value, "fixed page"))
-            || words.is(at, "page_checksum transactional")
+            || (words.is(at, "page_checksum transactional") && value > at + 1)
         {
             self.replace(at, value, "");
-        } else if words.is(at, "tablespace")
+        } else if (words.is(at, "tablespace")
+            && !words.is(at - 1, "add column modify change drop after to ("))
             || (words.is(at, "directory") && words.is(at - 1, "data index"))
         {
             self.replace(at - usize::from(words.is(at, "directory")), value, "");
@@ -186,20 +303,23 @@ impl<'a> Rewrite<'a> {
     }
 
     pub fn finish(mut self) -> Item {
-        if let Some(why) = self.obstacle {
-            return Item::Remark(
-                Severity::LeftOut,
-                format!("table {}: {why}", self.made.name),
-            );
+        if let Some((severity, why)) = self.obstacle {
+            return Item::Remark(severity, format!("table {}: {why}", self.made.name));
         }
-        self.edits.sort();
-        let (sql, mut at) = (self.words.sql, 0);
-        for (span, text) in self.edits {
-            self.made.sql.extend(Span::new(at, span.start).of(sql));
-            self.made.sql.extend(text.as_bytes());
-            at = span.end;
-        }
-        self.made.sql.extend(&sql[at..]);
+        let sql = self.words.sql;
+        // The edits before that position move it.
+        self.made.options_at = self.made.options_at.map(|at| {
+            let before = self.edits.iter().filter(|(span, _)| span.end <= at);
+            edited(&sql[..at], before.cloned().collect()).len()
+        });
+        self.made.sql = edited(sql, self.edits);
         Item::Definition(self.made)
     }
+}
+
+/// The remark for a collation of MariaDB.
+pub fn other_collation(name: &str, nearest: &str) -> String {
+    format!(
+        "MariaDB's collation {name} becomes {nearest}: trailing spaces and newer characters may compare differently"
+    )
 }

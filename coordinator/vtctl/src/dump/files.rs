@@ -28,6 +28,8 @@ pub struct Part {
     pub(super) database: Option<String>,
     pub(super) settings: Settings,
     pub(super) form: Form,
+    /// False in a folder of mydumper or MySQL Shell, whose loaders choose the order themselves.
+    pub(super) has_order: bool,
 }
 
 #[derive(Debug)]
@@ -65,6 +67,7 @@ impl Part {
             database: None,
             settings: Settings::default(),
             form: Form::Script { delimiter: ";" },
+            has_order: true,
         }
     }
 
@@ -173,6 +176,7 @@ fn folder(path: &Path) -> anyhow::Result<Vec<Part>> {
         );
         let mut part = Part::script(path.join(name));
         if is_mydumper {
+            part.has_order = false;
             let first = stem.split('.').next().unwrap_or(stem);
             part.database = first.split("-schema-").next().map(str::to_owned);
             // Within the body of a program, mydumper puts a blank behind a semicolon that ends a line.
@@ -224,6 +228,7 @@ fn of_shell(path: &Path, names: &[String]) -> anyhow::Result<Vec<Part>> {
     for name in names {
         let mut part = Part {
             settings: settings.clone(),
+            has_order: false,
             ..Part::script(path.join(name))
         };
         match plain(name).rsplit_once('.') {

@@ -2,10 +2,11 @@
 
 use std::io::{BufRead, Read as _};
 
-use anyhow::{Context as _, anyhow, ensure};
+use anyhow::{Context as _, anyhow, bail, ensure};
 
 use super::{
-    Dump, Item, Part, Severity, files::Form, script::Script, session::Session, tabbed::Tabbed,
+    Dump, Effect, Item, Part, Severity, files::Form, script::Script, session::Session,
+    tabbed::Tabbed,
 };
 use crate::statements::Splitter;
 
@@ -13,6 +14,11 @@ use crate::statements::Splitter;
 const STATEMENT_BYTES_MAX: usize = 1 << 30;
 /// Rows of a MySQL Shell dump that make one item.
 const ROWS_BYTES: usize = 256 << 10;
+
+/// `vtctl backup export` writes this line at its start, and `-- Dump completed` at its end.
+const EXPORT_START: &[u8] =
+    b"SET time_zone = '+00:00', sql_mode = 'NO_AUTO_VALUE_ON_ZERO', foreign_key_checks = 0;";
+const CUT_OFF: &str = "the file is cut off, make the dump again";
 
 /// Takes an item with its line; false ends the reading.
 type Visit<'a> = &'a mut dyn FnMut(Item, usize) -> bool;
@@ -55,19 +61,15 @@ impl Dump {
             dump: self,
             session: Session::default(),
             database: part.database.clone(),
+            has_order: part.has_order,
+            has_distinct_rows: !part.has_order,
         };
         script.session.settings = part.settings.clone();
         let (mut file, mut line, mut statements) = (part.open()?, Vec::new(), Vec::new());
-        let mut is_complete = true;
         let refused = |why| vec![Item::Remark(Severity::Obstacle, why)];
         while next_line(&mut file, &mut line, splitter.held())? {
-            if splitter.held() == 0 && line.starts_with(b"-- ") {
-                let comment = String::from_utf8_lossy(&line);
-                if comment.starts_with("-- Host: ") {
-                    script.database = database_in(&comment).or(script.database);
-                    is_complete = false;
-                }
-                is_complete |= comment.starts_with("-- Dump completed");
+            if splitter.held() == 0 {
+                read_mark(&mut script, &line)?;
             }
             splitter.push(&line, &mut statements);
             for statement in statements.drain(..) {
@@ -78,27 +80,50 @@ impl Dump {
                 splitter.escapes = !script.session.settings.options().no_backslash_escapes;
             }
         }
-        let cut_off = "the file is cut off, make the dump again";
         if let Some(last) = splitter
             .finish()
-            .map_err(|error| anyhow!("{cut_off}: {error}"))?
+            .map_err(|error| anyhow!("{CUT_OFF}: {error}"))?
         {
             for item in script.read(&last.sql, wants).unwrap_or_else(refused) {
-                let is_open = matches!(item, Item::Rows(_) | Item::Remark(Severity::Obstacle, _));
+                let is_open = match &item {
+                    Item::Step(step) => step.effect != Effect::Session,
+                    item => matches!(item, Item::Rows(_) | Item::Remark(Severity::Obstacle, _)),
+                };
                 ensure!(
                     !is_open,
-                    "{cut_off}: no semicolon ends the statement of line {}",
+                    "{CUT_OFF}: no semicolon ends the statement of line {}",
                     last.line
                 );
-                visit(item, last.line);
+                if !visit(item, last.line) {
+                    return Ok(());
+                }
             }
         }
-        ensure!(
-            is_complete || !script.session.awaits_end,
-            "{cut_off}: its last line is not `-- Dump completed`"
-        );
+        if let Some(what) = script.session.missing() {
+            bail!("{CUT_OFF}: {what}");
+        }
         Ok(())
     }
+}
+
+/// Takes note of the lines with which tools begin and end a dump.
+fn read_mark(script: &mut Script<'_>, line: &[u8]) -> anyhow::Result<()> {
+    script.session.awaits_end |= line.trim_ascii_end() == EXPORT_START;
+    if line.starts_with(b"-- MySQL dump ") || line.starts_with(b"-- MariaDB dump ") {
+        ensure!(
+            !(script.has_distinct_rows && script.session.awaits_end),
+            "{CUT_OFF}: another dump begins before its end"
+        );
+        // Another file, or what stands before this line, may have rows with the same keys.
+        script.has_distinct_rows |= script.dump.parts.len() == 1 && script.database.is_none();
+    } else if line.starts_with(b"-- Host: ") {
+        let named = database_in(&String::from_utf8_lossy(line));
+        script.database = named.or(script.database.take());
+    } else if line.starts_with(b"-- Dump completed") {
+        (script.session.awaits_end, script.session.is_locked) = (false, false);
+        script.has_distinct_rows = !script.has_order;
+    }
+    Ok(())
 }
 
 /// Of `-- Host: h    Database: d`.

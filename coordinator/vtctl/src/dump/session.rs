@@ -1,8 +1,8 @@
-//! Follows the SET statements of a dump. Only the settings that change what a text means are kept; no other reaches a server.
+//! Follows the SET statements of a dump. It keeps the settings that change what a text means, and what a whole file has to close.
 
 use std::collections::BTreeMap;
 
-use vt_planner::{Assignment, ClientCharset, LexOptions, Scope, unquote};
+use vt_planner::{Assignment, ClientCharset, Kind, LexOptions, Scope, Statement, Traits, unquote};
 
 /// Modes of MySQL 5.7 and MariaDB that newer servers refuse, and that change no stored value.
 const GONE_MODES: [&str; 4] = [
@@ -12,6 +12,29 @@ const GONE_MODES: [&str; 4] = [
     "NO_TABLE_OPTIONS",
 ];
 
+/// The collation of MySQL that is nearest to a collation of MariaDB.
+pub fn nearest_collation(name: &str) -> Option<&'static str> {
+    Some(match name.to_lowercase().replace("_nopad", "").as_str() {
+        "utf8mb4_uca1400_ai_ci" => "utf8mb4_0900_ai_ci",
+        "utf8mb4_uca1400_as_ci" => "utf8mb4_0900_as_ci",
+        "utf8mb4_uca1400_as_cs" => "utf8mb4_0900_as_cs",
+        "utf8mb3_uca1400_ai_ci" => "utf8_unicode_520_ci",
+        _ => return None,
+    })
+}
+
+/// What a session gets beyond what the dump sets.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Purpose {
+    /// Tables come in any order, so foreign keys are not checked.
+    #[default]
+    Parallel,
+    /// Likewise. Where the dump names no mode, an id of 0 and the dates that the old server had stay as they are.
+    Rows,
+    /// Nothing.
+    InOrder,
+}
+
 /// How a text is to be read. Empty: as the server does by default.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Settings {
@@ -20,6 +43,7 @@ pub struct Settings {
     /// None: the dump does not say.
     sql_mode: Option<String>,
     time_zone: String,
+    purpose: Purpose,
 }
 
 impl Settings {
@@ -30,7 +54,9 @@ impl Settings {
             "character_set_client" => text.clone_into(&mut self.charset),
             // Older versions of mydumper name a character set here.
             "collation_connection" if !text.contains('_') => self.collation.clear(),
-            "collation_connection" => text.clone_into(&mut self.collation),
+            "collation_connection" => nearest_collation(text)
+                .unwrap_or(text)
+                .clone_into(&mut self.collation),
             "time_zone" => text.clone_into(&mut self.time_zone),
             "sql_mode" => {
                 let modes: Vec<&str> = text
@@ -67,14 +93,26 @@ impl Settings {
         }
     }
 
-    /// For tables and rows where the dump names no mode: an id of 0 and the dates that the old server had stay as they are.
+    /// For tables and rows that are loaded in parallel.
     #[must_use]
     pub fn for_rows(&self) -> Self {
-        let mut settings = self.clone();
-        settings
-            .sql_mode
-            .get_or_insert_with(|| "NO_AUTO_VALUE_ON_ZERO".to_owned());
-        settings
+        Self {
+            purpose: Purpose::Rows,
+            ..self.clone()
+        }
+    }
+
+    /// For a dump that runs statement by statement.
+    #[must_use]
+    pub fn in_order(&self) -> Self {
+        Self {
+            purpose: Purpose::InOrder,
+            ..self.clone()
+        }
+    }
+
+    pub(super) fn names_mode(&self) -> bool {
+        self.sql_mode.is_some()
     }
 
     fn charset(&self) -> &str {
@@ -94,15 +132,17 @@ impl Settings {
         options.with_sql_mode(self.sql_mode.as_deref().unwrap_or_default().as_bytes())
     }
 
-    /// What gives a session these settings. Tables come in any order, so foreign keys are not checked.
+    /// What gives a session these settings.
     pub fn statements(&self) -> [String; 2] {
-        let value =
-            |text: Option<&String>| text.map_or("DEFAULT".to_owned(), |it| format!("'{it}'"));
-        let zone = value(Some(&self.time_zone).filter(|it| !it.is_empty()));
-        let mut others = format!(
-            "SET foreign_key_checks = 0, sql_mode = {}, time_zone = {zone}",
-            value(self.sql_mode.as_ref())
-        );
+        let value = |text: Option<&str>| text.map_or("DEFAULT".to_owned(), |it| format!("'{it}'"));
+        let zone = value(Some(self.time_zone.as_str()).filter(|it| !it.is_empty()));
+        let implied = (self.purpose == Purpose::Rows).then_some("NO_AUTO_VALUE_ON_ZERO");
+        let mode = value(self.sql_mode.as_deref().or(implied));
+        let checks = match self.purpose {
+            Purpose::InOrder => "",
+            Purpose::Parallel | Purpose::Rows => "foreign_key_checks = 0, ",
+        };
+        let mut others = format!("SET {checks}sql_mode = {mode}, time_zone = {zone}");
         if !self.collation.is_empty() {
             others += &format!(", collation_connection = '{}'", self.collation);
         }
@@ -115,22 +155,79 @@ impl Settings {
 pub struct Session {
     pub settings: Settings,
     saved: BTreeMap<String, Option<String>>,
-    /// mysqldump saves the mode at its start and restores it at its end.
+    /// mysqldump, HeidiSQL and Workbench save the mode at their start and restore it at their end.
     pub awaits_end: bool,
+    /// After LOCK TABLES.
+    pub is_locked: bool,
+    /// After a write without autocommit.
+    awaits_commit: bool,
+    /// By BEGIN. phpMyAdmin ends it in its last lines, though its first CREATE TABLE has done so already.
+    has_begun: bool,
+    lacks_autocommit: bool,
 }
 
 impl Session {
+    /// Follows transactions and locks.
+    pub fn follow(&mut self, statement: &Statement) {
+        self.awaits_commit &= !statement.traits.contains(Traits::IMPLICIT_COMMIT);
+        match statement.kind {
+            Kind::Begin(_) => self.has_begun = true,
+            Kind::Commit(end) | Kind::Rollback(end) => {
+                (self.has_begun, self.awaits_commit) = (end.chain, false);
+            }
+            Kind::LockTables => self.is_locked = true,
+            Kind::UnlockTables => self.is_locked = false,
+            Kind::Update | Kind::Delete => self.note_write(),
+            _ => {}
+        }
+    }
+
+    pub fn note_write(&mut self) {
+        self.awaits_commit |= self.lacks_autocommit;
+    }
+
+    /// What is missing if the file ends here.
+    pub fn missing(&self) -> Option<&'static str> {
+        if self.has_begun || self.awaits_commit {
+            Some("no COMMIT ends its last transaction")
+        } else if self.awaits_end || self.is_locked {
+            Some(
+                "it lacks the closing statements of a dump (if you know that it is whole, add a last line `-- Dump completed`)",
+            )
+        } else {
+            None
+        }
+    }
+
+    /// None for DEFAULT, and for what the server has by default.
+    fn value(&self, written: &str) -> Option<String> {
+        let lower = written.to_lowercase();
+        // HeidiSQL restores its settings in this way.
+        let fallback = lower
+            .strip_prefix("ifnull(@")
+            .and_then(|it| it.strip_suffix(')')?.split_once(','));
+        if let Some((variable, otherwise)) = fallback {
+            let saved = self.saved.get(variable.trim()).cloned();
+            return saved.unwrap_or_else(|| Some(otherwise.trim().trim_matches('\'').to_owned()));
+        }
+        match (lower.strip_prefix("@@"), lower.strip_prefix('@')) {
+            (Some(variable), _) => self.settings.get(variable.trim_start_matches("session.")),
+            (_, Some(variable)) => self.saved.get(variable).cloned().flatten(),
+            _ => (lower != "default").then(|| written.to_owned()),
+        }
+    }
+
     pub fn assign(&mut self, assignment: &Assignment, sql: &[u8]) -> Result<(), String> {
         let text =
             |bytes: &[u8]| String::from_utf8_lossy(&unquote(bytes.trim_ascii())).into_owned();
         let (name, written) = (text(&assignment.name), assignment.value.of(sql));
-        let lower = text(written).to_lowercase();
-        let value = match (lower.strip_prefix("@@"), lower.strip_prefix('@')) {
-            (Some(variable), _) => self.settings.get(variable.trim_start_matches("session.")),
-            (_, Some(variable)) => self.saved.get(variable).cloned().flatten(),
-            _ => (lower != "default").then(|| text(written)),
-        };
-        self.awaits_end = name == "old_sql_mode" || (self.awaits_end && lower != "@old_sql_mode");
+        let (value, lower) = (self.value(&text(written)), text(written).to_lowercase());
+        let restores = lower.contains("@old_sql_mode");
+        self.awaits_end = name == "old_sql_mode" || (self.awaits_end && !restores);
+        if assignment.scope == Scope::Session && name == "autocommit" {
+            self.lacks_autocommit = ["0", "off", "false"].contains(&lower.as_str());
+            self.awaits_commit &= self.lacks_autocommit;
+        }
         match assignment.scope {
             Scope::User => drop(self.saved.insert(name, value)),
             Scope::Session => self.settings.set(&name, value.as_deref())?,

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
 
-use super::{Definition, Dump, Item, Thing};
+use super::{Definition, Dump, Effect, Item, Rows, Step, Thing, defaults::Defaults, order::Order};
 
 /// A file with more obstacles is no dump; the rest of it is not read.
 const OBSTACLES_MAX: usize = 20;
@@ -42,6 +42,7 @@ pub struct Survey {
     pub definitions: Vec<Definition>,
     pub contents: BTreeMap<String, Contents>,
     pub remarks: BTreeSet<Remark>,
+    pub order: Order,
     databases: BTreeSet<String>,
     digest: blake3::Hasher,
 }
@@ -50,38 +51,118 @@ impl Survey {
     /// Reads all of a dump; `progress` hears how many bytes of rows there were so far.
     pub fn of(dump: &Dump, progress: &mut dyn FnMut(u64)) -> anyhow::Result<Self> {
         let (mut survey, mut bytes, mut obstacles) = (Self::default(), 0, 0);
+        let mut defaults = Defaults::default();
         for (number, part) in dump.parts.iter().enumerate() {
-            dump.read(part, &mut |_| true, &mut |item, line| {
+            let place = |line: usize| format!("{}, line {line}", part.path.display());
+            dump.read(part, &mut |_| true, &mut |mut item, line| {
+                defaults.see(&mut item);
+                if part.has_order
+                    && let Some(why) = survey.order.see(&item)
+                    && survey.order.reason.is_none()
+                {
+                    survey.order.reason = Some(format!("{}: {why}", place(line)));
+                }
                 match item {
                     Item::Database(name) => drop(survey.databases.insert(name)),
+                    Item::Defaults(..) => {}
+                    Item::DropDatabase(name) => {
+                        let is_filled = !survey.definitions.is_empty() || !survey.contents.is_empty();
+                        if is_filled && survey.databases.contains(&name) && dump.takes(Some(&name)) {
+                            let why = "the dump drops the database that it has filled: remove the statements before this one";
+                            survey.remark(Severity::Obstacle, format!("{}: {why}", place(line)));
+                        }
+                    }
                     Item::Definition(definition) => survey.definitions.push(definition),
+                    Item::Step(step) => bytes += survey.add_step(step),
                     Item::Remark(Severity::Obstacle, why) => {
                         obstacles += 1;
-                        survey.remark(
-                            Severity::Obstacle,
-                            format!("{}, line {line}: {why}", part.path.display()),
-                        );
+                        survey.remark(Severity::Obstacle, format!("{}: {why}", place(line)));
                     }
                     Item::Remark(severity, message) => survey.remark(severity, message),
                     Item::Count(table, rows) => survey.compare(&table, rows),
-                    Item::Rows(rows) => {
-                        survey.digest.update(rows.table.as_bytes());
-                        survey.digest.update(&rows.values);
-                        let contents = survey.contents.entry(rows.table).or_default();
-                        contents.rows += rows.count;
-                        contents.bytes += rows.values.len() as u64;
-                        contents.parts.insert(number);
-                        bytes += rows.values.len() as u64;
-                        progress(bytes);
-                    }
+                    Item::Rows(rows) => bytes += survey.add_rows(rows, number),
                 }
+                progress(bytes);
                 obstacles < OBSTACLES_MAX
             })?;
         }
         survey.judge_databases(dump);
         survey.name_empty_files(dump)?;
-        survey.order();
+        survey.sort_definitions();
+        survey.judge_order(dump);
         Ok(survey)
+    }
+
+    /// Returns their bytes.
+    fn add_rows(&mut self, rows: Rows, part: usize) -> u64 {
+        if let Some(column) = self.order.generated_in(&rows) {
+            let message = format!(
+                "table {} has values for its generated column {column}, which MySQL refuses: make it a plain column in the dump, and a generated one after the import",
+                rows.table
+            );
+            self.remark(Severity::Obstacle, message);
+        }
+        self.digest.update(rows.table.as_bytes());
+        self.digest.update(&rows.values);
+        let bytes = rows.values.len() as u64;
+        let contents = self.contents.entry(rows.table).or_default();
+        contents.rows += rows.count;
+        contents.bytes += bytes;
+        contents.parts.insert(part);
+        bytes
+    }
+
+    /// Returns the bytes of its rows.
+    fn add_step(&mut self, step: Step) -> u64 {
+        match step.effect {
+            Effect::Insert(table) => {
+                let bytes = step.sql.len() as u64;
+                self.contents.entry(table).or_default().bytes += bytes;
+                return bytes;
+            }
+            // A table takes its keys and triggers with it.
+            Effect::Drop(Thing::Table) => self.definitions.retain(|it| {
+                let is_of_table = it.thing <= Thing::Keys || it.thing == Thing::Trigger;
+                !(is_of_table && step.names.contains(&it.table))
+            }),
+            Effect::Drop(thing) => self
+                .definitions
+                .retain(|it| it.thing != thing || !step.names.contains(&it.name)),
+            Effect::Session | Effect::Truncate | Effect::Change => {}
+        }
+        0
+    }
+
+    fn judge_order(&mut self, dump: &Dump) {
+        let advice = "name the file with the schema first";
+        let Some(reason) = self.order.reason.clone() else {
+            let early = &self.order.early;
+            let is_idle = |it: &&Definition| {
+                it.thing == Thing::Trigger && it.affects_rows && early.contains(&it.table)
+            };
+            let idle = self.definitions.iter().filter(is_idle).map(|it| Remark {
+                severity: Severity::Different,
+                message: format!(
+                    "trigger {} does not fire for the rows of {}, which come before its CREATE TABLE: if it should, {advice}",
+                    it.name, it.table
+                ),
+            });
+            self.remarks.extend(idle);
+            return;
+        };
+        if let Some(table) = self.order.early.first() {
+            let message = format!("rows of table {table} come before its CREATE TABLE: {advice}");
+            self.remark(Severity::Obstacle, message);
+        }
+        if dump.parts.iter().any(|it| !it.has_order) {
+            let message =
+                "a folder of mydumper or MySQL Shell cannot run in order: import it alone";
+            self.remark(Severity::Obstacle, message.to_owned());
+        }
+        self.remark(
+            Severity::Different,
+            format!("the statements run in order in one session, and an interrupted import cannot resume ({reason})"),
+        );
     }
 
     pub fn remark(&mut self, severity: Severity, message: String) {
@@ -159,7 +240,7 @@ impl Survey {
     }
 
     /// Dumps first define a stand-in for each view, as a view or as a table; the view's last definition counts.
-    fn order(&mut self) {
+    fn sort_definitions(&mut self) {
         let mut all = std::mem::take(&mut self.definitions);
         all.sort_by_key(|it| it.thing);
         let mut seen = BTreeSet::new();
@@ -170,7 +251,7 @@ impl Survey {
             }
             if seen.insert((thing, name.clone())) || thing == Thing::Keys {
                 self.definitions.push(definition);
-            } else if thing == Thing::Table {
+            } else if thing == Thing::Table && self.order.reason.is_none() {
                 self.remark(
                     Severity::Obstacle,
                     format!("table {name} is defined twice: import one dump at a time"),

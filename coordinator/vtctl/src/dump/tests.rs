@@ -1,5 +1,7 @@
 //! Dumps as their tools write them, and as they arrive when something went wrong.
 
+mod order;
+
 use std::{fs, io::Write as _};
 
 use super::*;
@@ -67,7 +69,7 @@ fn statements_are_rewritten_or_dropped() {
         ),
         ("USE mysql; INSERT INTO user VALUES (1);", &[]),
         (
-            "REPLACE INTO old.t (a) VALUES ('),('),(2);",
+            "-- MySQL dump 10.13\nREPLACE INTO old.t (a) VALUES ('),('),(2);",
             &["INSERT INTO `t` (a) VALUES ('),('),(2)"],
         ),
         (
@@ -86,9 +88,64 @@ fn statements_are_rewritten_or_dropped() {
             "CREATE DEFINER=CURRENT_USER() FUNCTION f() RETURNS INT RETURN 1;",
             &["CREATE FUNCTION f() RETURNS INT RETURN 1"],
         ),
+        (
+            "CREATE TABLE t (a INT); CREATE INDEX i ON t (a); DROP TABLE t; CREATE TABLE t (b INT); ALTER TABLE t ADD transactional INT;",
+            &[
+                "CREATE TABLE t (b INT)",
+                "ALTER TABLE t ADD transactional INT",
+            ],
+        ),
     ];
     for (text, expected) in cases {
         assert_eq!(statements(&piped(text)), *expected, "{text}");
+    }
+}
+
+#[test]
+fn tables_take_the_collation_of_their_database() {
+    let text = "CREATE SCHEMA unused CHARSET latin1; CREATE DATABASE old; USE old; CREATE TABLE a (n TEXT);
+        ALTER DATABASE old DEFAULT CHARACTER SET = utf8mb4 COLLATE = utf8mb4_bin;
+        CREATE TABLE old.b (n TEXT COLLATE latin1_bin)ENGINE=MyISAM; CREATE TABLE c (n TEXT) CHARSET=latin1;";
+    assert_eq!(
+        statements(&piped(text)),
+        [
+            "CREATE TABLE a (n TEXT)",
+            "CREATE TABLE `new`.b (n TEXT COLLATE latin1_bin) CHARACTER SET `utf8mb4` COLLATE `utf8mb4_bin` ENGINE=InnoDB",
+            "CREATE TABLE c (n TEXT) CHARSET=latin1",
+        ]
+    );
+}
+
+#[test]
+fn definitions_of_mariadb_are_rewritten() {
+    let text = "CREATE TABLE t (a date DEFAULT current_timestamp(), b datetime(3) DEFAULT current_timestamp(3), c text DEFAULT 'x') COLLATE=utf8mb4_uca1400_ai_ci;";
+    assert_eq!(
+        statements(&piped(text)),
+        [
+            "CREATE TABLE t (a date DEFAULT (current_timestamp()), b datetime(3) DEFAULT current_timestamp(3), c text DEFAULT ('x')) COLLATE=utf8mb4_0900_ai_ci"
+        ]
+    );
+}
+
+#[test]
+fn a_file_must_close_what_it_has_opened() {
+    let export = "SET NAMES utf8mb4;\nSET time_zone = '+00:00', sql_mode = 'NO_AUTO_VALUE_ON_ZERO', foreign_key_checks = 0;";
+    let saves = "/*!40101 SET @OLD_SQL_MODE=@@SQL_MODE, SQL_MODE='' */;";
+    for (start, end) in [
+        (export, "-- Dump completed"),
+        (saves, "/*!40101 SET SQL_MODE=@OLD_SQL_MODE */;"),
+        (saves, "/*!40101 SET SQL_MODE=IFNULL(@OLD_SQL_MODE, '') */;"),
+        ("START TRANSACTION;", "COMMIT;"),
+        ("SET autocommit = 0;", "COMMIT;"),
+        ("LOCK TABLES t WRITE;", "UNLOCK TABLES;"),
+    ] {
+        let text = format!("{start}\nCREATE TABLE t (a INT);\nINSERT INTO t VALUES (1);\n");
+        let error = Survey::of(&piped(&text), &mut |_| {}).unwrap_err();
+        assert!(
+            format!("{error:#}").contains("cut off"),
+            "{text}: {error:#}"
+        );
+        assert_eq!(survey(&piped(text + end)).remarks.first(), None, "{end}");
     }
 }
 
@@ -167,11 +224,18 @@ fn what_does_not_fit_is_told() {
     };
     for (text, severity, words) in [
         ("", Obstacle, "no tables"),
-        ("\nDELETE FROM t;", Obstacle, "d.sql, line 2"),
+        ("\nBINLOG 'AAAA';", Obstacle, "d.sql, line 2"),
+        ("UPDATE mysql.user SET a = 1;", Obstacle, "cannot run"),
         (
-            "INSERT INTO `empty` SELECT 1, 2;",
+            "CREATE TABLE t (a INT); DROP TABLE old.u; DROP DATABASE old;",
             Obstacle,
-            "no such statement",
+            "drops the database",
+        ),
+        ("CREATE TABLE t (u uuid);", Obstacle, "no type uuid"),
+        (
+            "CREATE TABLE t (a INT, b INT AS (a * 2)); INSERT INTO t VALUES (1, DEFAULT), (2, 4);",
+            Obstacle,
+            "generated column b",
         ),
         ("SET NAMES sjis;", Obstacle, "utf8mb4"),
         ("SET time_zone = f();", Obstacle, "expression"),

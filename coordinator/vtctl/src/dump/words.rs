@@ -1,6 +1,8 @@
 //! The tokens of one statement of a dump, by their number.
 
-use vt_planner::{LexOptions, Lexer, Span, Token};
+use std::collections::BTreeSet;
+
+use vt_planner::{LexOptions, Lexer, Span, Token, TokenKind};
 
 pub struct Words<'a> {
     pub sql: &'a [u8],
@@ -15,6 +17,29 @@ pub fn code<'a>(sql: &'a [u8], options: &LexOptions) -> impl Iterator<Item = Tok
 /// A name for a statement.
 pub fn quoted(name: &str) -> String {
     format!("`{}`", name.replace('`', "``"))
+}
+
+/// Every word and quoted name of a statement.
+pub fn names(sql: &[u8], options: &LexOptions) -> BTreeSet<String> {
+    code(sql, options)
+        .filter(|token| token.kind.is_name())
+        .map(|token| String::from_utf8_lossy(&token.span.name_of(sql)).into_owned())
+        .collect()
+}
+
+/// The text with these ranges replaced. An edit inside an earlier one is left out.
+pub fn edited(sql: &[u8], mut edits: Vec<(Span, String)>) -> Vec<u8> {
+    edits.sort();
+    let (mut text, mut at) = (Vec::new(), 0);
+    for (span, new) in edits {
+        if span.start >= at {
+            text.extend_from_slice(&sql[at..span.start]);
+            text.extend_from_slice(new.as_bytes());
+            at = span.end;
+        }
+    }
+    text.extend_from_slice(&sql[at..]);
+    text
 }
 
 impl<'a> Words<'a> {
@@ -45,6 +70,22 @@ impl<'a> Words<'a> {
             at += 1;
         }
         at
+    }
+
+    pub fn kind(&self, at: usize) -> Option<TokenKind> {
+        self.tokens.get(at).map(|token| token.kind)
+    }
+
+    /// The token after this one; for an opening parenthesis, after the one that closes it.
+    pub fn after(&self, mut at: usize) -> usize {
+        let mut depth = 0;
+        loop {
+            depth += i32::from(self.is(at, "(")) - i32::from(self.is(at, ")"));
+            at += 1;
+            if depth <= 0 || at >= self.tokens.len() {
+                return at;
+            }
+        }
     }
 
     pub fn name(&self, at: usize) -> String {

@@ -68,7 +68,13 @@ pub fn judge(
             );
         }
     }
-    let tables: Vec<String> = survey.contents.keys().cloned().collect();
+    let mut tables: BTreeSet<String> = survey.contents.keys().cloned().collect();
+    if survey.order.may_rename() {
+        tables.retain(|it| defined.contains_key(it) || present.tables.contains_key(it));
+    }
+    if survey.order.reason.is_some() {
+        tables.extend(present.filled.iter().cloned());
+    }
     for table in tables {
         if let Some(why) = obstacle(&table, defined.get(&table), vschema, present) {
             survey.remark(Severity::Obstacle, format!("table {table} {why}"));
@@ -77,7 +83,7 @@ pub fn judge(
 }
 
 /// What a router would answer.
-fn refusal(
+pub(super) fn refusal(
     definition: &Definition,
     keyspace: &str,
     vschema: Option<&CompiledKeyspace>,

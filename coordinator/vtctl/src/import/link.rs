@@ -14,6 +14,8 @@ use crate::{
 
 /// To count or index a large table takes long.
 const STATEMENT_TIME_MAX: Duration = Duration::from_secs(6 * 3_600);
+/// Servers warn so of every `_binary` string, and store it as it is.
+const NOT_TEXT: u16 = 1300;
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 
 pub struct Link {
@@ -21,7 +23,8 @@ pub struct Link {
     keyspace: String,
     /// For how long an interruption is waited out.
     patience: Duration,
-    session: Option<(Conn, Settings)>,
+    /// With its settings, if they are known.
+    session: Option<(Conn, Option<Settings>)>,
 }
 
 pub fn server_error(error: &anyhow::Error) -> Option<&ServerError> {
@@ -60,8 +63,21 @@ impl Link {
 
     /// One attempt. After an error the session is gone, and its transaction with it.
     pub async fn send(&mut self, settings: &Settings, sql: &[u8]) -> anyhow::Result<Vec<Row>> {
-        let (mut connection, known) = match self.session.take() {
-            Some((connection, known)) => (connection, Some(known)),
+        let sent = self.send_in_session(settings, sql).await;
+        if sent.is_err() {
+            self.session = None;
+        }
+        sent
+    }
+
+    /// One attempt. The session outlives an error that a server has answered with.
+    pub async fn send_in_session(
+        &mut self,
+        settings: &Settings,
+        sql: &[u8],
+    ) -> anyhow::Result<Vec<Row>> {
+        let (mut connection, mut known) = match self.session.take() {
+            Some(session) => session,
             None => (
                 connect(&self.login, &self.keyspace, CONNECT_TIMEOUT).await?,
                 None,
@@ -69,29 +85,35 @@ impl Link {
         };
         let work = async {
             if known.as_ref() != Some(settings) {
+                known = None;
                 for statement in settings.statements() {
                     connection.query_drop(statement).await?;
                 }
+                known = Some(settings.clone());
             }
             connection.query(sql).await
         };
-        let rows = match tokio::time::timeout(STATEMENT_TIME_MAX, work)
-            .await
-            .context("the router does not answer")?
-        {
-            Err(mysql_async::Error::Server(error)) => return Err(error.into()),
+        let answer = tokio::time::timeout(STATEMENT_TIME_MAX, work).await;
+        let rows: anyhow::Result<Vec<Row>> = match answer.context("the router does not answer")? {
+            Err(mysql_async::Error::Server(error)) => Err(error.into()),
             Err(error) => return Err(Failure::new(Kind::Unreachable, error).into()),
-            Ok(rows) => rows,
+            Ok(rows) => Ok(rows),
         };
-        self.session = Some((connection, settings.clone()));
-        Ok(rows)
+        self.session = Some((connection, known));
+        rows
     }
 
-    /// Whether the last statement had warnings.
-    pub fn has_warnings(&self) -> bool {
-        self.session
-            .as_ref()
-            .is_some_and(|(connection, _)| connection.get_warnings() > 0)
+    /// Of the last statement, which had these settings.
+    pub async fn first_warning(&mut self, settings: &Settings) -> anyhow::Result<Option<String>> {
+        let count = self.session.as_ref().map_or(0, |(it, _)| it.get_warnings());
+        if count == 0 {
+            return Ok(None);
+        }
+        let shown = self.send(settings, b"SHOW WARNINGS").await?.into_iter();
+        let mut shown =
+            shown.filter_map(|row| mysql_async::from_row_opt::<(String, u16, String)>(row).ok());
+        let first = shown.find(|(_, code, _)| *code != NOT_TEXT);
+        Ok(first.map(|(.., text)| text))
     }
 
     /// Waits before the next attempt, or gives the error back. `since` is when the first attempt failed.

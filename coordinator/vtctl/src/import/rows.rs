@@ -28,8 +28,6 @@ use crate::{
 };
 
 const LOOK_INTERVAL: Duration = Duration::from_millis(500);
-/// Servers warn so of every `_binary` string, and store it as it is.
-const NOT_TEXT: u16 = 1300;
 
 /// Bytes of rows.
 #[derive(Default)]
@@ -190,13 +188,10 @@ impl Loader {
         let (link, settings) = (&mut self.link, &rows.settings);
         link.send(settings, b"BEGIN").await?;
         link.send(settings, &rows.insert()).await?;
-        if link.has_warnings() && !self.warnings.contains_key(&rows.table) {
-            let shown = link.send(settings, b"SHOW WARNINGS").await?.into_iter();
-            let mut shown = shown
-                .filter_map(|row| mysql_async::from_row_opt::<(String, u16, String)>(row).ok());
-            let first = shown.find(|(_, code, _)| *code != NOT_TEXT);
+        if !self.warnings.contains_key(&rows.table) {
+            let first = link.first_warning(settings).await?;
             self.warnings
-                .extend(first.map(|(.., text)| (rows.table.clone(), text)));
+                .extend(first.map(|text| (rows.table.clone(), text)));
         }
         link.send(settings, b"COMMIT").await.map(drop)
     }

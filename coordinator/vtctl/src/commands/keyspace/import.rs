@@ -146,6 +146,7 @@ async fn load(
         false => (Present::default(), None),
     };
     import::judge(&mut survey, name, vschema.as_ref(), &present);
+    import::check_syntax(&link, &mut survey).await;
     let imports = !arguments.dry_run && !survey.has(Severity::Obstacle);
     if imports && !exists {
         let request = super::request(

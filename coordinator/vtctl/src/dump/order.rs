@@ -1,0 +1,171 @@
+//! Whether a dump gives the same rows when its tables are loaded in parallel, and the replay of one that does not.
+//!
+//! A parallel import creates all tables, loads the rows, and then runs ALTER TABLE and creates everything else. Whatever could notice
+//! that change of order makes the whole dump run statement by statement.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::{
+    Definition, Dump, Effect, Item, Rows, Settings, Step, Thing, defaults::Defaults, words::names,
+};
+
+/// What the statements so far mean for those that follow.
+#[derive(Debug, Default)]
+pub struct Order {
+    /// Why the dump must run in order: the first reason, with its file and line.
+    pub reason: Option<String>,
+    /// Every word of the dump that may be the name of a table.
+    pub names: BTreeSet<String>,
+    /// Tables whose rows come before their CREATE TABLE.
+    pub early: BTreeSet<String>,
+    created: BTreeSet<String>,
+    altered: BTreeSet<String>,
+    filled: BTreeSet<String>,
+    /// Tables whose further rows depend on a trigger or an ALTER TABLE, and why.
+    dependent: BTreeMap<String, String>,
+    /// The tables that have an AUTO_INCREMENT or a generated column.
+    special: BTreeMap<String, Definition>,
+}
+
+impl Order {
+    /// Takes the next item. Returns why it needs the dump's order, if it does.
+    pub(super) fn see(&mut self, item: &Item) -> Option<String> {
+        match item {
+            Item::Definition(definition) => self.definition(definition),
+            Item::Rows(rows) => self.rows(rows),
+            Item::Step(step) => self.step(step),
+            _ => None,
+        }
+    }
+
+    /// A generated column for which these rows have values. MySQL refuses them; MariaDB ignores them, and its dumps have them.
+    pub(super) fn generated_in(&self, rows: &Rows) -> Option<&String> {
+        let table = self.special.get(&rows.table)?;
+        let is_value = |text: &[u8]| !text.eq_ignore_ascii_case(b"default");
+        let mut generated = table.generated.iter();
+        generated.find(|it| rows.has_value(&table.columns, it, is_value))
+    }
+
+    /// Whether tables may come into being without a CREATE TABLE of their name.
+    pub fn may_rename(&self) -> bool {
+        let is_it = |it: &String| ["rename", "temporary"].contains(&it.to_lowercase().as_str());
+        self.reason.is_some() && self.names.iter().any(is_it)
+    }
+
+    fn definition(&mut self, definition: &Definition) -> Option<String> {
+        let (thing, table) = (definition.thing, &definition.table);
+        let named = names(&definition.sql, &definition.settings.options());
+        let refers_to_altered = !self.altered.is_disjoint(&named);
+        self.names.extend(named);
+        if thing == Thing::Table {
+            if self.created.insert(table.clone()) && self.filled.contains(table) {
+                self.early.insert(table.clone());
+            }
+            if definition.numbered.is_some() || !definition.generated.is_empty() {
+                self.special.insert(table.clone(), definition.clone());
+            }
+        } else if thing == Thing::Keys {
+            self.altered.insert(table.clone());
+        }
+        if definition.affects_rows && thing == Thing::Trigger {
+            let name = &definition.name;
+            let why =
+                format!("trigger {name} is created before rows of {table} and fires for them");
+            self.dependent.insert(table.clone(), why);
+        } else if definition.affects_rows {
+            self.special.remove(table);
+            let why = format!("rows of {table} follow an ALTER TABLE");
+            self.dependent.insert(table.clone(), why);
+        }
+        (definition.involves_others || (thing == Thing::Table && refers_to_altered))
+            .then(|| format!("the definition of {table} depends on the statements before it"))
+    }
+
+    fn rows(&mut self, rows: &Rows) -> Option<String> {
+        let table = &rows.table;
+        self.fill(table);
+        if let Some(why) = self.dependent.get(table) {
+            return Some(why.clone());
+        }
+        let definition = self.special.get(table)?;
+        let column = definition.numbered.as_ref()?;
+        let is_zero = |text: &[u8]| matches!(text, b"0" | b"'0'" | b"\"0\"");
+        (!rows.settings.names_mode() && rows.has_value(&definition.columns, column, is_zero))
+            .then(|| format!("no sql_mode is set, so a 0 in {table}.{column} becomes the next AUTO_INCREMENT number"))
+    }
+
+    fn fill(&mut self, table: &str) {
+        if !self.filled.contains(table) {
+            self.filled.insert(table.to_owned());
+            self.names.insert(table.to_owned());
+        }
+    }
+
+    fn step(&mut self, step: &Step) -> Option<String> {
+        self.names.extend(step.names.iter().cloned());
+        match &step.effect {
+            Effect::Session => None,
+            Effect::Insert(table) => {
+                self.fill(table);
+                Some(format!(
+                    "{} is more than a list of new rows",
+                    step.summary()
+                ))
+            }
+            Effect::Change => Some(format!("the position of {} matters", step.summary())),
+            Effect::Truncate => {
+                let table = step.names.intersection(&self.filled).next()?;
+                Some(format!("{table} is emptied after it got rows"))
+            }
+            Effect::Drop(Thing::Table) => {
+                let mut dropped = step.names.iter();
+                let table =
+                    dropped.find(|it| self.created.contains(*it) && self.filled.contains(*it));
+                let why = table.map(|it| format!("{it} is dropped after it got rows"));
+                self.special.retain(|name, _| !step.names.contains(name));
+                why
+            }
+            Effect::Drop(_) => None,
+        }
+    }
+}
+
+impl Dump {
+    /// Gives `send` the definitions, rows and steps in the order of the dump, each with its file and line, until it returns false.
+    pub fn replay(&self, send: &mut dyn FnMut(Item, String) -> bool) -> anyhow::Result<()> {
+        let (mut defaults, mut touched) = (Defaults::default(), BTreeSet::new());
+        let mut is_heard = true;
+        for part in &self.parts {
+            let path = part.path.display();
+            self.read(part, &mut |_| true, &mut |mut item, line| {
+                defaults.see(&mut item);
+                if is_run(&item, &mut touched) {
+                    is_heard = send(item, format!("{path}, line {line}"));
+                }
+                is_heard
+            })?;
+            // As if the next file had a session of its own, but for user variables.
+            let reset = b"SET autocommit = 1, foreign_key_checks = 1";
+            let reset = Step::new(Effect::Session, &Settings::default(), reset);
+            if !is_heard || !send(Item::Step(reset), format!("the end of {path}")) {
+                break;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// DROP and TRUNCATE run only for what the dump itself has made or filled: what was in the keyspace before stays.
+fn is_run(item: &Item, touched: &mut BTreeSet<String>) -> bool {
+    match item {
+        Item::Definition(it) if it.thing == Thing::Table => touched.extend([it.name.clone()]),
+        Item::Definition(it) => touched.extend(names(&it.sql, &it.settings.options())),
+        Item::Rows(it) => touched.extend([it.table.clone()]),
+        Item::Step(it) if matches!(it.effect, Effect::Drop(_) | Effect::Truncate) => {
+            return !touched.is_disjoint(&it.names);
+        }
+        Item::Step(it) => touched.extend(it.names.iter().cloned()),
+        _ => return false,
+    }
+    true
+}

@@ -1,0 +1,46 @@
+//! A statement of a dump that is neither a definition nor a list of new rows. It is run only when the dump runs in order.
+
+use std::collections::BTreeSet;
+
+use vt_planner::summarize;
+
+use super::{Settings, Thing};
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Effect {
+    /// BEGIN, COMMIT and most of SET: plain rows are the same without it.
+    Session,
+    Drop(Thing),
+    /// TRUNCATE, and DELETE of all rows.
+    Truncate,
+    /// REPLACE, INSERT IGNORE, INSERT ... SELECT and the like, into this table.
+    Insert(String),
+    /// Anything else that may change rows.
+    Change,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+pub struct Step {
+    pub effect: Effect,
+    pub settings: Settings,
+    pub sql: Vec<u8>,
+    /// What it drops or empties; for other statements, every word that may be a name.
+    pub names: BTreeSet<String>,
+}
+
+impl Step {
+    /// One that names no table.
+    pub(super) fn new(effect: Effect, settings: &Settings, sql: &[u8]) -> Self {
+        Self {
+            effect,
+            settings: settings.clone(),
+            sql: sql.to_vec(),
+            names: BTreeSet::new(),
+        }
+    }
+
+    /// The statement in a few words, without its values.
+    pub fn summary(&self) -> String {
+        String::from_utf8_lossy(&summarize(&self.sql, &self.settings.options())).into_owned()
+    }
+}

@@ -1,0 +1,141 @@
+//! Which dumps run in order, and what is sent for them.
+
+use super::{SHOP, dump, piped, survey};
+use crate::{
+    dump::{Dump, Item, Part, Severity},
+    import::{Present, judge},
+};
+
+const TABLE: &str = "CREATE TABLE t (id INT AUTO_INCREMENT PRIMARY KEY, n INT);";
+const ROW: &str = "INSERT INTO t VALUES (1, 1);";
+const TRIGGER: &str =
+    "CREATE TRIGGER x AFTER INSERT ON t FOR EACH ROW INSERT INTO u VALUES (NEW.id);";
+
+fn replayed(dump: &Dump) -> Vec<String> {
+    let mut all = Vec::new();
+    let mut send = |item: Item, _: String| {
+        let sql = match item {
+            Item::Definition(it) => it.sql,
+            Item::Rows(it) => it.insert(),
+            Item::Step(it) => it.sql,
+            other => panic!("{other:?}"),
+        };
+        all.push(String::from_utf8(sql).unwrap());
+        true
+    };
+    dump.replay(&mut send).unwrap();
+    all
+}
+
+#[test]
+fn what_depends_on_its_position_runs_in_order() {
+    for (text, why) in [
+        ("<trigger> <row>", "trigger x"),
+        ("<row> TRUNCATE t; <row>", "emptied"),
+        ("<row> DELETE FROM t; <row>", "emptied"),
+        ("<row> DROP TABLE t; <table>", "dropped"),
+        ("ALTER TABLE t MODIFY n TEXT; <row>", "ALTER"),
+        ("<row> ALTER TABLE t RENAME TO u;", "definition of t"),
+        (
+            "<row> CREATE TABLE u AS SELECT * FROM t;",
+            "definition of u",
+        ),
+        ("<row> RENAME TABLE t TO u;", "position"),
+        ("<row> UPDATE t SET n = 2;", "position"),
+        ("<row> DELETE FROM t WHERE n = 1;", "position"),
+        ("BEGIN; <row> ROLLBACK;", "position"),
+        ("SET auto_increment_increment = 2; <row>", "position"),
+        ("<row> REPLACE INTO t VALUES (1, 2);", "new rows"),
+        ("<row> INSERT IGNORE INTO t VALUES (1, 2);", "new rows"),
+        (
+            "INSERT INTO t VALUES (1, 2) ON DUPLICATE KEY UPDATE n = 3;",
+            "new rows",
+        ),
+        ("SET @a = 1; INSERT INTO t VALUES (1, @a);", "new rows"),
+        ("INSERT INTO t VALUES (1, LAST_INSERT_ID());", "new rows"),
+        (
+            "INSERT INTO t VALUES (1, (SELECT MAX(a) FROM u));",
+            "new rows",
+        ),
+        ("INSERT INTO t (n, id) VALUES (1, 1), (2, 0);", "t.id"),
+    ] {
+        let text = text.replace("<trigger>", TRIGGER).replace("<row>", ROW);
+        let found = survey(&piped(format!(
+            "{TABLE} {}",
+            text.replace("<table>", TABLE)
+        )));
+        assert!(
+            !found.has(Severity::Obstacle),
+            "{text}: {:?}",
+            found.remarks
+        );
+        let reason = found.order.reason.unwrap_or_default();
+        assert!(reason.contains(why), "{text}: {reason}");
+    }
+}
+
+#[test]
+fn ordinary_dumps_load_in_parallel() {
+    for text in [
+        SHOP.to_owned(),
+        SHOP.replace("INSERT INTO", "REPLACE INTO"),
+        format!("DROP TABLE IF EXISTS t; {TABLE} DELETE FROM t; {ROW} {TRIGGER}"),
+        format!("START TRANSACTION; {TABLE} {ROW} ALTER TABLE t MODIFY n BIGINT; COMMIT;"),
+        format!("{TABLE} ALTER TABLE t ADD KEY (n, id), ADD UNIQUE (n); SHOW WARNINGS; {ROW}"),
+        format!("{TABLE} INSERT INTO t VALUES (1, 0), (NULL, UNHEX('30'));"),
+        format!("SET sql_mode = 'NO_AUTO_VALUE_ON_ZERO'; {TABLE} INSERT INTO t VALUES (0, 0);"),
+        format!("{ROW} DROP TABLE IF EXISTS t; {TABLE}"),
+    ] {
+        let found = survey(&piped(&text));
+        assert!(
+            !found.has(Severity::Obstacle),
+            "{text}: {:?}",
+            found.remarks
+        );
+        assert_eq!(found.order.reason, None, "{text}");
+    }
+}
+
+#[test]
+fn a_replay_has_the_statements_that_matter_and_names_the_keyspace() {
+    let text = "SET sql_log_bin = 0, @a = 1, foreign_key_checks = 0; USE mysql; DELETE FROM user WHERE 1; USE old;
+        DROP TABLE IF EXISTS t; CREATE TABLE t (n INT); LOCK TABLES t WRITE; REPLACE INTO old.t VALUES (@a); UNLOCK TABLES;
+        SELECT 'done'; TRUNCATE old.t;";
+    assert_eq!(
+        replayed(&piped(text)),
+        [
+            "SET @`a` = 1,SESSION foreign_key_checks = 0",
+            "CREATE TABLE t (n INT)",
+            "COMMIT",
+            "REPLACE INTO `new`.t VALUES (@a)",
+            "COMMIT",
+            "TRUNCATE `new`.t",
+            "SET autocommit = 1, foreign_key_checks = 1",
+        ]
+    );
+}
+
+#[test]
+fn the_order_of_files_counts() {
+    let file = |text: &str| Part::of_pipe("f.sql".into(), text.as_bytes()).unwrap();
+    let schema = format!("{TABLE} {TRIGGER}");
+    let found = survey(&dump(vec![file(&schema), file(ROW)]));
+    assert!(found.order.reason.is_some());
+    let mut found = survey(&dump(vec![file(ROW), file(&schema)]));
+    let remark = found.remarks.pop_first().unwrap();
+    assert!(remark.message.contains("does not fire"), "{remark:?}");
+}
+
+#[test]
+fn nothing_runs_in_order_on_a_table_that_has_rows() {
+    let present = Present {
+        tables: [("u".to_owned(), Vec::new())].into(),
+        filled: ["u".to_owned()].into(),
+        ..Present::default()
+    };
+    let mut found = survey(&piped(format!("{TABLE} UPDATE u SET a = 1;")));
+    assert!(found.order.names.contains("u"));
+    judge(&mut found, "new", None, &present);
+    let worst = found.remarks.first().unwrap();
+    assert!(worst.message.contains("u has rows already"), "{worst:?}");
+}

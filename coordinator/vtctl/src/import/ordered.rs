@@ -1,0 +1,152 @@
+//! Runs a dump statement by statement in one session, as the `mysql` client would. Nothing is repeated: user variables and open
+//! transactions end with the session, and a statement whose outcome is unknown may have run.
+
+use std::{
+    collections::BTreeSet,
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use anyhow::{Context as _, bail};
+use tokio::sync::mpsc;
+
+use super::{EXISTS, Import, Link, fit, link};
+use crate::{
+    dump::{Definition, Effect, Item, Settings, Severity, Thing, quoted},
+    failure::{Failure, Kind},
+    progress::Progress,
+};
+
+const LOOK_INTERVAL: Duration = Duration::from_millis(500);
+/// So many statements have their first warning listed.
+const WARNINGS_MAX: usize = 20;
+
+impl Import<'_> {
+    pub(super) async fn run_in_order(&mut self) -> anyhow::Result<()> {
+        if let Err(error) = self.replay().await {
+            let kind = error
+                .downcast_ref::<Failure>()
+                .map_or(Kind::Failed, |it| it.kind);
+            let next = "an import that runs in order cannot resume: fix that, drop the tables that it has made, and run the command again";
+            return Err(Failure::new(kind, format!("{error:#}")).next(next).into());
+        }
+        self.count_rows().await
+    }
+
+    async fn replay(&mut self) -> anyhow::Result<()> {
+        let (sender, mut items) = mpsc::channel(1);
+        let dump = Arc::clone(&self.dump);
+        std::thread::spawn(move || {
+            let mut send =
+                |item: Item, place: String| sender.blocking_send(Ok(Some((item, place)))).is_ok();
+            let read = dump.replay(&mut send);
+            sender.blocking_send(read.map(|()| None)).is_ok()
+        });
+        let mut session = self.link.in_keyspace(&self.dump.keyspace);
+        let (mut progress, mut looked, mut warned) = (Progress::quietly(), None::<Instant>, 0);
+        loop {
+            let received: anyhow::Result<Option<(Item, String)>> = items
+                .recv()
+                .await
+                .context("the reader of the dump ended early")?;
+            let Some((item, place)) = received? else {
+                return Ok(());
+            };
+            if looked.is_none_or(|it| it.elapsed() > LOOK_INTERVAL) {
+                while let Some(alias) = self.replicas.late().await {
+                    progress.count(&format!("waiting for {alias} to catch up"));
+                    tokio::time::sleep(LOOK_INTERVAL).await;
+                }
+                progress.count(&place);
+                looked = Some(Instant::now());
+            }
+            let (settings, sql, writes) = match item {
+                Item::Definition(definition) => {
+                    let defined = self.define_in(&mut session, &definition).await;
+                    defined.context(place)?;
+                    continue;
+                }
+                Item::Rows(rows) => (rows.settings.in_order(), rows.insert(), true),
+                Item::Step(step) => {
+                    let writes = matches!(step.effect, Effect::Insert(_) | Effect::Change);
+                    (step.settings.in_order(), step.sql, writes)
+                }
+                _ => bail!("{place}: this is no statement"),
+            };
+            let warning = run(
+                &mut session,
+                &settings,
+                &sql,
+                writes && warned < WARNINGS_MAX,
+            )
+            .await;
+            if let Some(warning) = warning.with_context(|| place.clone())? {
+                warned += 1;
+                self.survey
+                    .remark(Severity::Different, format!("{place}: {warning}"));
+            }
+        }
+    }
+
+    async fn define_in(
+        &mut self,
+        session: &mut Link,
+        definition: &Definition,
+    ) -> anyhow::Result<()> {
+        // What a router would refuse is among the remarks already.
+        if fit::refusal(definition, &self.dump.keyspace, self.vschema.as_ref()).is_some() {
+            return Ok(());
+        }
+        let what = format!("{} {}", definition.thing.word(), definition.name);
+        let settings = definition.settings.in_order();
+        let Err(error) = session.send_in_session(&settings, &definition.sql).await else {
+            return Ok(());
+        };
+        if link::server_error(&error).is_some_and(|it| EXISTS.contains(&it.code)) {
+            self.survey.remark(Severity::Different, fit::kept(&what));
+        } else if link::is_refusal(&error) && definition.thing > Thing::Keys {
+            self.survey
+                .remark(Severity::LeftOut, format!("{what}: {error:#}"));
+        } else {
+            return Err(error.context(what));
+        }
+        Ok(())
+    }
+
+    /// The dump's INSERTs do not say how many rows there are in the end.
+    async fn count_rows(&mut self) -> anyhow::Result<()> {
+        let mut tables = BTreeSet::new();
+        for row in self.link.ask("SHOW FULL TABLES").await? {
+            let (name, kind): (String, String) = mysql_async::from_row_opt(row)?;
+            if kind != "VIEW" && self.survey.order.names.contains(&name) {
+                tables.insert(name);
+            }
+        }
+        self.survey.contents.retain(|name, _| tables.contains(name));
+        for table in tables {
+            let count = format!("SELECT COUNT(*) FROM {}", quoted(&table));
+            match self.link.number(&count).await {
+                Ok(rows) => self.survey.contents.entry(table).or_default().rows = rows,
+                Err(error) => {
+                    let message = format!("table {table} cannot be read: {error:#}");
+                    self.survey.remark(Severity::LeftOut, message);
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Returns the statement's first warning, if that is wanted.
+async fn run(
+    session: &mut Link,
+    settings: &Settings,
+    sql: &[u8],
+    wants_warning: bool,
+) -> anyhow::Result<Option<String>> {
+    session.send(settings, sql).await?;
+    match wants_warning {
+        true => session.first_warning(settings).await,
+        false => Ok(None),
+    }
+}
