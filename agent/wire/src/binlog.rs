@@ -40,6 +40,12 @@ impl EventType {
     pub const HEARTBEAT_V2: Self = Self(41);
     pub const GTID_TAGGED: Self = Self(42);
 
+    /// A table's description, its changed rows in any version, or the statement that changed them.
+    fn is_of_rows(self) -> bool {
+        matches!(self, Self::TABLE_MAP | Self::ROWS_QUERY)
+            || matches!(self.0, 23..=25 | 30..=32 | 39)
+    }
+
     fn is_gtid(self) -> bool {
         matches!(self, Self::GTID | Self::GTID_TAGGED)
     }

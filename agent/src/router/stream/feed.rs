@@ -7,7 +7,7 @@ use vt_proto::gtid::{GtidSet, GtidSource};
 use vt_proto::user::User;
 use vt_wire::Malformed;
 use vt_wire::binlog::request::DumpRequest;
-use vt_wire::binlog::stream::{Event, StreamReader, without_checksum};
+use vt_wire::binlog::stream::{Event, StreamReader, without_checksum, without_rows};
 use vt_wire::binlog::{EventHeader, EventType};
 use vt_wire::packet::put_packet;
 use vt_wire::response::OK_BYTE;
@@ -19,8 +19,10 @@ use crate::router::error::RouterError;
 const HELD_BYTES_MAX: usize = 1 << 20;
 /// Of a client's set. A set that grew by failovers alone has far fewer.
 const INTERVALS_MAX: usize = 4_096;
+/// The agents' own tables, such as their heartbeat. Readers look up each table of a stream, and stop at one that they may not see.
+const INTERNAL_SCHEMA: &str = "vitrail";
 /// They have no rows of any keyspace: the agents' own schema, and what sessions use in place of none.
-const OPEN_SCHEMAS: [&str; 3] = ["", "vitrail", "information_schema"];
+const OPEN_SCHEMAS: [&str; 3] = ["", INTERNAL_SCHEMA, "information_schema"];
 
 /// One transaction.
 pub type Gtid = (GtidSource, u64);
@@ -42,6 +44,8 @@ pub struct Feed {
     held: Vec<Bytes>,
     /// Of the open transaction so far, held or sent.
     open_bytes: usize,
+    /// Whether all tables of the open transaction so far are the agents' own. `None` before its first table.
+    is_internal: Option<bool>,
 }
 
 fn source(sid: [u8; 16], tag: &[u8]) -> Result<GtidSource, Malformed> {
@@ -82,6 +86,7 @@ impl Feed {
             open: None,
             held: Vec::new(),
             open_bytes: 0,
+            is_internal: None,
         })
     }
 
@@ -118,8 +123,14 @@ impl Feed {
                 let source = source(begin.id.sid, &begin.id.tag).map_err(unreadable)?;
                 self.open = Some((source, begin.id.gno));
                 self.open_bytes = event.len();
+                self.is_internal = None;
                 self.held.push(event);
                 return Ok(self.open.clone());
+            }
+            Event::Table { schema, .. } => {
+                let is_internal = schema == INTERNAL_SCHEMA.as_bytes();
+                self.is_internal = Some(is_internal && self.is_internal != Some(false));
+                self.hold(event);
             }
             _ => self.hold(event),
         }
@@ -130,6 +141,9 @@ impl Feed {
         self.open_bytes = self.open_bytes.saturating_add(event.len());
         self.held.push(event);
         let is_whole = !self.reader.is_inside();
+        if is_whole && self.open_bytes <= HELD_BYTES_MAX && self.is_internal == Some(true) {
+            self.drop_held_rows();
+        }
         if is_whole || self.open_bytes > HELD_BYTES_MAX {
             for event in std::mem::take(&mut self.held) {
                 self.put(&event);
@@ -138,6 +152,14 @@ impl Feed {
         if let Some((source, number)) = self.open.take_if(|_| is_whole) {
             self.have.add(source, number, number);
             self.open_bytes = 0;
+        }
+    }
+
+    /// The transaction itself stays: without its GTID, the client's position would have a gap for each heartbeat.
+    fn drop_held_rows(&mut self) {
+        let events: Vec<&[u8]> = self.held.iter().map(|it| &it[..]).collect();
+        if let Some(kept) = without_rows(&events, self.reader.has_checksums()) {
+            self.held = kept.into_iter().map(Bytes::from).collect();
         }
     }
 
@@ -187,14 +209,21 @@ mod tests {
 
     /// Its GTID, its table, and so many bytes of rows, twice.
     fn transaction(number: u64, schema: &str, rows: usize) -> Vec<Bytes> {
+        let rows = event(30, &vec![7; rows]);
+        with_gtid(number, vec![table(schema), rows.clone(), rows])
+    }
+
+    fn table(schema: &str) -> Bytes {
         let names = [
             &[0; 8][..],
             &[schema.len() as u8],
             schema.as_bytes(),
             b"\0\x01t",
         ];
-        let rows = event(30, &vec![7; rows]);
-        let mut events = vec![event(19, &names.concat()), rows.clone(), rows];
+        event(19, &names.concat())
+    }
+
+    fn with_gtid(number: u64, mut events: Vec<Bytes>) -> Vec<Bytes> {
         let head = [&[0][..], &[1; 16], &number.to_le_bytes(), &[0; 24], &[0xFE]].concat();
         let length = 19 + head.len() + 8 + events.iter().map(Bytes::len).sum::<usize>();
         let body = [&head[..], &(length as u64).to_le_bytes()].concat();
@@ -233,6 +262,29 @@ mod tests {
         take(&mut feed, &long[..3], &user).unwrap();
         assert_eq!((feed.sequence, feed.have.count()), (8, 1));
         assert!(!feed.change_source());
+    }
+
+    #[test]
+    fn a_heartbeat_write_becomes_an_empty_transaction() {
+        let (rows, commit) = (event(31, &[7; 300]), event(16, &[0; 8]));
+        for (schemas, is_emptied) in [
+            (&["vitrail"][..], true),
+            (&["shop"], false),
+            (&["vitrail", "shop"], false),
+            (&["shop", "vitrail"], false),
+        ] {
+            let events = schemas.iter().flat_map(|it| [table(it), rows.clone()]);
+            let whole = with_gtid(1, events.chain([commit.clone()]).collect());
+            let sent = match is_emptied {
+                true => with_gtid(1, vec![commit.clone()]),
+                false => whole.clone(),
+            };
+            let (mut found, mut expected) = (feed(), feed());
+            take(&mut found, &whole, &user("*")).unwrap();
+            sent.iter().for_each(|it| expected.put(it));
+            assert_eq!(found.ready, expected.ready, "{schemas:?}");
+            assert_eq!(found.have.count(), 1);
+        }
     }
 
     #[test]

@@ -1,5 +1,7 @@
 //! The binary log as a source sends it to a replica: where transactions begin and end, and what they touch. It never reads rows.
 
+use std::ops::Range;
+
 use super::{
     CHECKSUM_LENGTH, EVENT_HEADER_LENGTH, EventHeader, EventType, TransactionId, checksum,
     expect_field, format_has_checksums, parse_gtid, parse_tagged_gtid, variable_signed,
@@ -230,6 +232,46 @@ pub fn rotation(server_id: u32, file: &str, format: &[u8]) -> Vec<u8> {
         event.extend(checksum(&event).to_le_bytes());
     }
     event
+}
+
+/// The events of one whole transaction without its tables and rows. Its GTID event gets the new length. `None`: it has no untagged GTID.
+#[must_use]
+pub fn without_rows(events: &[&[u8]], has_checksums: bool) -> Option<Vec<Vec<u8>>> {
+    let is_kept = |event: &&&[u8]| EventHeader::parse(event).is_ok_and(|it| !it.kind.is_of_rows());
+    let mut kept: Vec<Vec<u8>> = events
+        .iter()
+        .filter(is_kept)
+        .map(|it| it.to_vec())
+        .collect();
+    let length = kept.iter().map(Vec::len).sum::<usize>() as u64;
+    let gtid = kept.first_mut()?;
+    let field = length_field(gtid).ok()?;
+    // The field keeps its width, which the smaller number fits. So the event's own length stays.
+    let width = field.len();
+    gtid.get_mut(field)?
+        .copy_from_slice(length.to_le_bytes().get(..width)?);
+    if has_checksums {
+        let (content, sum) = gtid.split_last_chunk_mut::<CHECKSUM_LENGTH>()?;
+        *sum = checksum(content).to_le_bytes();
+    }
+    Some(kept)
+}
+
+/// Where an untagged GTID event has the length of its transaction, without the byte that says the field's width.
+fn length_field(event: &[u8]) -> Result<Range<usize>, Malformed> {
+    let reader = &mut Reader::new(event);
+    if EventHeader::parse(reader.take(EVENT_HEADER_LENGTH)?)?.kind != EventType::GTID {
+        return Err(Malformed("transaction without an untagged GTID"));
+    }
+    parse_gtid(reader)?;
+    reader.take(1 + 8 + 8)?;
+    if commit_time(reader)? & ORIGINAL_TIME_FOLLOWS != 0 {
+        commit_time(reader)?;
+    }
+    let start = event.len() - reader.rest().len();
+    reader.lenenc()?;
+    let end = event.len() - reader.rest().len();
+    Ok(start + usize::from(end - start > 1)..end)
 }
 
 /// An event that ends with a checksum, for a reader that expects none.

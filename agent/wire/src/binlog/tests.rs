@@ -204,3 +204,25 @@ fn a_stream_tells_time_and_length_and_refuses_damage() {
         assert!(reader.is_inside() && reader.take(&event).is_err());
     }
 }
+
+#[test]
+fn a_transaction_without_its_rows_has_the_right_length_and_checksum() {
+    let event = |kind: u8, body: &[u8]| {
+        let length = (23 + body.len() as u32).to_le_bytes();
+        let mut event = [&[0, 0, 0, 0, kind, 0, 0, 0, 0][..], &length, &[0; 6], body].concat();
+        event.extend(checksum(&event).to_le_bytes());
+        event
+    };
+    let (gtid, table) = (hex(GTID_1), event(19, &[0; 40]));
+    let (rows, commit) = (event(30, &[7; 92]), event(16, &[0; 8]));
+    let kept = stream::without_rows(&[&gtid, &table, &rows, &commit], true).unwrap();
+    assert_eq!(kept[1..], [commit]);
+    let mut reader = stream::StreamReader::default();
+    reader.take(&hex(FORMAT_DESCRIPTION)).unwrap();
+    assert!(reader.has_checksums());
+    for event in &kept {
+        reader.take(event).unwrap();
+    }
+    assert!(!reader.is_inside());
+    assert_eq!(stream::without_rows(&[&hex(GTID_TAGGED_1)], true), None);
+}
