@@ -5,6 +5,7 @@ use std::time::Duration;
 use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, Row, Value};
 use vt_proto::routing::ServingState::Serving;
+use vt_proto::user::{STREAM_USER, stream_password};
 use vt_wire::command::CommandByte;
 use vt_wire::packet::HEADER_LENGTH;
 use vt_wire::response::OkPacket;
@@ -351,6 +352,60 @@ async fn sessions_go_where_the_least_is_under_way() {
         let mut app = connect(&router, "shop@replica").await;
         let (_, next) = read(&mut app).await;
         assert_ne!(next, first, "its one connection is in use");
+    }
+    a_position_is_never_ahead_of_the_reads(&pair, &other, &router).await;
+}
+
+/// Waits until the replica has applied all that the primary has now.
+async fn catch_up(replica: &Mysqld, primary: &Mysqld) {
+    let all = executed(&mut primary.admin().await).await;
+    let wait = format!("SELECT WAIT_FOR_EXECUTED_GTID_SET('{all}', 60)");
+    let timed_out: Option<u8> = replica.admin().await.query_first(wait).await.unwrap();
+    assert_eq!(timed_out, Some(0));
+}
+
+async fn executed(session: &mut Conn) -> String {
+    let set = session.query_first("SELECT @@GLOBAL.gtid_executed").await;
+    set.unwrap().unwrap()
+}
+
+async fn position(session: &mut Conn) -> String {
+    let status: Option<(String, u64, String, String, String)> =
+        session.query_first("SHOW BINARY LOG STATUS").await.unwrap();
+    status.unwrap().4
+}
+
+/// A connector asks for a position and then reads its snapshot. One replica is busy, and `late` lacks a row.
+async fn a_position_is_never_ahead_of_the_reads(pair: &Pair, late: &Mysqld, router: &TestRouter) {
+    let mut admin = pair.primary.admin().await;
+    let password = stream_password("router-password");
+    for sql in [
+        format!("CREATE USER {STREAM_USER}@'%' IDENTIFIED BY '{password}'"),
+        format!("GRANT REPLICATION CLIENT ON *.* TO {STREAM_USER}@'%'"),
+    ] {
+        admin.query_drop(sql).await.unwrap();
+    }
+    catch_up(late, &pair.primary).await;
+    late.admin().await.query_drop("STOP REPLICA").await.unwrap();
+    let insert = "INSERT INTO shop.product (name) VALUES ('new')";
+    admin.query_drop(insert).await.unwrap();
+    catch_up(&pair.replica, &pair.primary).await;
+    for _ in 0..4 {
+        let mut reader = connect(router, "shop@replica").await;
+        assert_eq!(position(&mut reader).await, executed(&mut reader).await);
+    }
+    let serve = |revision, replica: &Mysqld| {
+        let primary = Some(pair.primary.endpoint());
+        let routes = snapshot(revision, 1, Serving, primary, &[replica.endpoint()]);
+        assert!(router.topology.publish(routes));
+    };
+    for (revision, database) in [(3, "shop@replica"), (5, "shop@split")] {
+        serve(revision, &pair.replica);
+        let mut reader = connect(router, database).await;
+        position(&mut reader).await;
+        serve(revision + 1, late);
+        let found = read(&mut reader).await;
+        assert_eq!(found, (1, pair.primary.port), "{database}");
     }
 }
 

@@ -12,15 +12,20 @@ use tokio::time::{Instant, sleep};
 use vt_backup::connection::{Connection, within};
 use vt_proto::gtid::GtidSet;
 use vt_proto::ids::ReplicaSetName;
+use vt_proto::topology::Endpoint;
 use vt_wire::binlog::request::DumpRequest;
 use vt_wire::binlog::{EventHeader, EventType};
 use vt_wire::command::CommandByte;
 use vt_wire::response::{EOF_BYTE, ErrPacket, OK_BYTE, put_rows_end};
 use vt_wire::result_set::{Column, TextResult};
+use vt_wire::scanner::Answer;
 
 use super::rights::renew_account;
 use super::{End, Incoming, Session};
 use crate::router::error::{self, RouterError};
+use crate::router::executor::Request;
+use crate::router::executor::route::{Resolution, resolve};
+use crate::router::state::Written;
 use crate::router::stream::feed::Feed;
 use crate::router::stream::source::{ANSWER_TIME_MAX, Witness, ask_set, connect};
 use crate::router::stream::{self, Servers, Stop};
@@ -105,7 +110,8 @@ impl Session {
         };
         let began = Instant::now();
         let rows = loop {
-            match self.ask_log(&set, columns == STATUS).await {
+            let reader = self.reading_server(&set);
+            match self.ask_log(&set, reader.as_ref(), columns == STATUS).await {
                 Ok(rows) => break rows,
                 Err(_) if began.elapsed() < ANSWER_TIME_MAX => sleep(RETRY_PAUSE).await,
                 Err(why) => {
@@ -121,6 +127,10 @@ impl Session {
                 }
             }
         };
+        let executed = rows.first().and_then(|row| row.get(EXECUTED)?.as_ref());
+        if let Some(position) = executed.and_then(|it| Written::parse(it)) {
+            self.await_position(set, position);
+        }
         let column = |(at, name): (usize, &&str)| match at {
             1 => Column::number(name.as_bytes()),
             _ => Column::text(name.as_bytes()),
@@ -134,12 +144,39 @@ impl Session {
         self.reply_result(&result, sequence).await.map(|()| true)
     }
 
+    /// The server that answers the session's reads, and from now on if none has yet. A position from another one may be ahead of these
+    /// reads, and the rows in between would be neither in the client's snapshot nor in its stream.
+    fn reading_server(&mut self, set: &ReplicaSetName) -> Option<Endpoint> {
+        let lease = self.state.lease.as_ref();
+        if let Some(lease) =
+            lease.filter(|it| self.state.is_in_transaction() && it.place.replica_set == *set)
+        {
+            return Some(lease.place.endpoint().clone());
+        }
+        self.state.forget_places();
+        let request = Request::new(Vec::new(), Answer::Results);
+        match resolve(&self.worker, &mut self.state, &request, false) {
+            Resolution::Ready(place) => Some(place.endpoint().clone()),
+            Resolution::Wait { .. } | Resolution::Refuse(_) => None,
+        }
+    }
+
+    /// Should the session's reads go to another replica later, they wait there for the position as for the session's own writes.
+    fn await_position(&self, set: ReplicaSetName, position: Written) {
+        let mut written = self.state.written.borrow_mut();
+        let both = written.get(&set).map(|it| it.with(&position));
+        written.insert(set, both.unwrap_or(position));
+    }
+
     async fn ask_log(
         &self,
         set: &ReplicaSetName,
+        reader: Option<&Endpoint>,
         is_status: bool,
     ) -> Result<Vec<Vec<Option<Bytes>>>, Stop> {
-        let servers = self.servers(set, None).ok_or_else(no_server)?;
+        let (snapshot, role) = (self.worker.topology.load(), self.state.role());
+        let servers = stream::servers(&snapshot, (set, role), reader, self.state.id);
+        let servers = servers.ok_or_else(no_server)?;
         let mut server = connect(&self.shared.access, &servers.source).await?;
         let sql = match is_status {
             true if server.version.starts_with("8.0.") => "SHOW MASTER STATUS",
@@ -397,6 +434,8 @@ fn ended_by(payload: &[u8]) -> Stop {
     }
 }
 
+/// The column of [`STATUS`] with the GTID set.
+const EXECUTED: usize = 4;
 const STATUS: &[&str] = &[
     "File",
     "Position",

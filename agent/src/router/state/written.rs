@@ -4,6 +4,7 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
+use vt_proto::gtid::GtidSet;
 use vt_proto::ids::ReplicaSetName;
 
 /// All legs of a session share it.
@@ -27,6 +28,16 @@ impl Written {
         })
     }
 
+    /// This and the transactions of `position` together.
+    #[must_use]
+    pub fn with(&self, position: &Self) -> Self {
+        let both = format!("{},{}", self.text, position.text);
+        let joined = both.parse::<GtidSet>().map(|it| it.to_string());
+        Self {
+            text: joined.unwrap_or(both).into(),
+        }
+    }
+
     #[must_use]
     pub fn text(&self) -> &str {
         &self.text
@@ -36,7 +47,9 @@ impl Written {
     #[must_use]
     pub fn last(&self) -> Option<(&[u8], u64)> {
         let (source, number) = self.text.rsplit_once(':')?;
-        let is_one = !source.contains(',');
+        // Behind the server's name stands at most a tag, which never begins with a digit.
+        let is_interval = |part: &str| part.starts_with(|it: char| it.is_ascii_digit());
+        let is_one = !source.contains(',') && !source.split(':').skip(1).any(is_interval);
         let number = number.parse().ok().filter(|_| is_one)?;
         Some((source.as_bytes(), number))
     }
@@ -45,6 +58,16 @@ impl Written {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_position_adds_to_what_was_written() {
+        let server = "b96f0e88-e690-11f1-8ddc-02fc00000001";
+        let of = |numbers: &str| Written::parse(format!("{server}:{numbers}").as_bytes()).unwrap();
+        assert_eq!(of("9").with(&of("1-7")), of("1-7:9"));
+        assert_eq!(of("1-7:9").with(&of("1-12")), of("1-12"));
+        // A replica that has the last number need not have the whole set.
+        assert_eq!(of("1-7:9").last(), None);
+    }
 
     #[test]
     fn what_was_written_last_is_kept() {
