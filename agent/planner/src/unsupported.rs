@@ -56,6 +56,10 @@ unsupported! {
         "The router does not let clients administer a database host; the agents do that: see vtctl help"),
     FlushServer(1227, b"42000",
         "The router does not support this FLUSH; leave it out: the agents administer the database hosts, and rights hold without it"),
+    /// No user's account at a server has the right, so advice to grant one would not help. mysqldump sends it by default.
+    FlushTables(1227, b"42000",
+        "The router does not support FLUSH TABLES, whatever rights the user has; run mysqldump with --single-transaction \
+        --set-gtid-purged=OFF, and without --source-data, --lock-all-tables and --flush-logs"),
     LockInstance(1227, b"42000",
         "The router does not support LOCK INSTANCE; dump a keyspace with mysqldump --single-transaction"),
     /// CLONE copies the rows of InnoDB alone, so a server that was copied lacks all others.
@@ -113,6 +117,7 @@ pub(crate) fn reason(statement: &Statement) -> Option<Unsupported> {
         Kind::Account => Some(Unsupported::Account),
         Kind::Administration => Some(Unsupported::Administration),
         Kind::Flush(Flush::Other) => Some(Unsupported::FlushServer),
+        Kind::Flush(Flush::Tables | Flush::TablesWithLock) => Some(Unsupported::FlushTables),
         Kind::LockInstance => Some(Unsupported::LockInstance),
         Kind::Ddl if statement.traits.contains(Traits::OTHER_ENGINE) => Some(Unsupported::Engine),
         Kind::SetTransaction {

@@ -58,6 +58,13 @@ async fn tools_get_the_answers_of_a_server() {
         let error = app.query_drop(line).await.unwrap_err().to_string();
         assert!(error.contains("vtctl keyspace import"), "{error}");
     }
+    for line in [
+        "FLUSH /*!40101 LOCAL */ TABLES",
+        "FLUSH TABLES WITH READ LOCK",
+    ] {
+        let error = app.query_drop(line).await.unwrap_err().to_string();
+        assert!(error.contains("--set-gtid-purged=OFF"), "{error}");
+    }
     assert_eq!(
         code(
             app.query_drop(format!("SELECT '{}'", "x".repeat(20 << 20)))
