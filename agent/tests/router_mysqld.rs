@@ -43,6 +43,8 @@ mod processes;
 mod protocol;
 #[path = "router_mysqld/reads.rs"]
 mod reads;
+#[path = "router_mysqld/replica_sets.rs"]
+mod replica_sets;
 #[path = "router_mysqld/sessions.rs"]
 mod sessions;
 #[path = "router_mysqld/shards.rs"]

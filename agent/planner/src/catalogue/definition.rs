@@ -23,6 +23,8 @@ pub struct Definition<'a> {
     pub tables: Vec<Vec<u8>>,
     /// Servers answer with rows, as to ANALYZE TABLE.
     pub has_rows: bool,
+    /// One of these tables is named without a keyspace, so it is one of the session's own.
+    pub has_unqualified_table: bool,
 }
 
 impl<'a> Definition<'a> {
@@ -49,7 +51,7 @@ impl<'a> Definition<'a> {
                 "{other}.. in the definition of something in {keyspace}: keyspaces lie on servers of their own"
             ));
         }
-        let tables = text.tables(thing);
+        let (tables, has_unqualified_table) = text.tables(thing);
         if thing == Keyword::Table
             && let Some(child) = tables.first()
         {
@@ -61,6 +63,7 @@ impl<'a> Definition<'a> {
             qualifiers: statement.schemas,
             tables,
             has_rows: statement.kind == Kind::Maintenance,
+            has_unqualified_table,
         })
     }
 
@@ -91,7 +94,11 @@ pub fn defined_table(sql: &[u8], options: &LexOptions) -> Option<Vec<u8>> {
     let text = Words { sql, items: &items };
     let thing = text.thing();
     let has_table = matches!(thing, Keyword::Table | Keyword::View | Keyword::Index);
-    text.tables(thing).into_iter().next().filter(|_| has_table)
+    text.tables(thing)
+        .0
+        .into_iter()
+        .next()
+        .filter(|_| has_table)
 }
 
 fn refuse<T>(what: impl Into<String>) -> Result<T, Refusal> {
@@ -210,11 +217,11 @@ impl Words<'_> {
         })
     }
 
-    /// The tables that it names first, without their schema.
-    fn tables(&self, thing: Keyword) -> Vec<Vec<u8>> {
+    /// The tables that it names first, without their schema; and whether one of them is written without a schema.
+    fn tables(&self, thing: Keyword) -> (Vec<Vec<u8>>, bool) {
         let word = match thing {
             Keyword::Index => Keyword::On,
-            Keyword::Trigger => return Vec::new(),
+            Keyword::Trigger => return (Vec::new(), false),
             other => other,
         };
         let is_word = |item: &Item| {
@@ -227,10 +234,12 @@ impl Words<'_> {
         while ["if", "not", "exists"].iter().any(|it| self.is(at, it)) {
             at += 1;
         }
-        let mut tables = Vec::new();
+        let (mut tables, mut has_unqualified) = (Vec::new(), false);
         while self.items.get(at).is_some_and(|it| it.kind.is_name()) {
             if self.symbol(at + 1) == b'.' {
                 at += 2;
+            } else {
+                has_unqualified = true;
             }
             tables.push(self.name(at));
             let continues =
@@ -240,7 +249,7 @@ impl Words<'_> {
             }
             at += 2;
         }
-        tables
+        (tables, has_unqualified)
     }
 
     /// The errors of a server that has done it already: of MySQL 9.7, when each statement is sent twice.

@@ -178,9 +178,21 @@ impl Session {
         traits: Traits,
         sql: &[u8],
     ) -> Result<Defined, RouterError> {
-        let home = seen.home().ok_or(RouterError::NoKeyspace)?;
+        let several = || {
+            let what = "a definition that names tables of several keyspaces; to move a table, create it in its new keyspace and copy \
+                        its rows with INSERT ... SELECT";
+            RouterError::OverShards(Refusal::Construct(what.to_owned()))
+        };
+        let home = seen.home().ok_or_else(several)?;
         let read = Definition::read(sql, &self.state.lex, home.keyspace, home.vschema);
         let definition = read.map_err(RouterError::OverShards)?;
+        // Each shard would look such a table up in its own schema.
+        if definition.has_unqualified_table && home.keyspace != self.state.database_name() {
+            return Err(match self.state.database {
+                Some(_) => several(),
+                None => RouterError::NoDatabase,
+            });
+        }
         let texts = home.shards.iter().map(|shard| {
             Ok(Text {
                 target: Some(self.worker.shards.target(shard)?),
