@@ -34,6 +34,7 @@ pub mod rights;
 pub mod sequences;
 pub mod sharded;
 pub mod spans;
+mod start;
 pub mod status;
 pub mod stream;
 pub mod sums;
@@ -99,6 +100,7 @@ pub struct Session {
     pub(super) state: State,
     pub(super) phase: watch::Receiver<Phase>,
     legs: Legs,
+    start: start::Start,
     /// Of the command that runs, if it has any.
     limits: Option<Box<limits::Limits>>,
     /// Of the last statement, if no single server knows them.
@@ -163,6 +165,7 @@ impl Session {
             state: State::new(id, Arc::clone(listed.process())),
             phase,
             legs: Legs::default(),
+            start: start::Start::default(),
             limits: None,
             diagnostics: None,
             listed,
@@ -426,6 +429,10 @@ impl Session {
         if is_single {
             self.check_writer(request)?;
         }
+        let was_unused = self.has_unused_transaction() || !self.state.is_in_transaction();
+        if self.has_unused_transaction() {
+            Box::pin(self.move_transaction(request)).await?;
+        }
         self.diagnostics = None;
         self.legs.aimed.clone_from(&request.target);
         let result = match self.leg_for(request) {
@@ -442,6 +449,8 @@ impl Session {
         if is_single {
             self.note_writer(request);
         }
+        let is_done = result.as_ref().is_ok_and(|it| it.error.is_none());
+        self.note_start(request, was_unused, is_done);
         let elapsed = started.elapsed();
         self.worker.metrics.latency.observe(elapsed.as_secs_f64());
         if let Some(digest) = request.digest {
@@ -535,6 +544,7 @@ impl Session {
     /// Takes the session's connections away from it, and with them what is open there.
     fn release_all(&mut self) {
         self.release_legs();
+        self.start = start::Start::default();
         settle::release(&self.worker, &mut self.state);
     }
 

@@ -43,6 +43,68 @@ async fn tools_work_on_every_replica_set() {
     }));
     assert!(router.topology.publish(snapshot));
     definitions_stay_in_one_keyspace(&router).await;
+    a_dump_has_one_snapshot(&router).await;
+    transactions_need_no_database(&router).await;
+}
+
+async fn count(session: &mut Conn, table: &str) -> i64 {
+    let sql = format!("SELECT COUNT(*) FROM {table}");
+    session.query_first(sql).await.unwrap().unwrap()
+}
+
+/// The statements of `mysqldump --single-transaction`. Rows 1 and 4 of `spread` are on different replica sets.
+async fn a_dump_has_one_snapshot(router: &TestRouter) {
+    for keyspace in ["shop", "stock", "spread"] {
+        let mut writer = connect(router, keyspace).await;
+        run(&mut writer, &["INSERT INTO product (id) VALUES (1), (4)"]).await;
+        let mut dump = connect(router, "").await;
+        let start = [
+            "/*!40100 SET @@SQL_MODE='' */",
+            "SET @@SESSION.terminology_use_previous = NONE",
+            "SET SESSION TRANSACTION ISOLATION LEVEL REPEATABLE READ",
+            "START TRANSACTION /*!40100 WITH CONSISTENT SNAPSHOT */",
+            "UNLOCK TABLES",
+            "SHOW VARIABLES LIKE 'gtid_mode'",
+            &format!("USE {keyspace}"),
+            "SAVEPOINT sp",
+            "show tables",
+            "show table status like 'product'",
+        ];
+        run(&mut dump, &start).await;
+        for _ in 0..2 {
+            let all = "SELECT /*!40001 SQL_NO_CACHE */ id FROM `product`";
+            let mut rows: Vec<i64> = dump.query(all).await.unwrap();
+            rows.sort_unstable();
+            assert_eq!(rows, [1, 4], "{keyspace}");
+            run(&mut dump, &["ROLLBACK TO SAVEPOINT sp"]).await;
+            run(&mut writer, &["DELETE FROM product"]).await;
+        }
+        run(&mut dump, &["RELEASE SAVEPOINT sp", "COMMIT"]).await;
+        assert_eq!(count(&mut dump, "product").await, 0, "{keyspace}");
+    }
+}
+
+async fn transactions_need_no_database(router: &TestRouter) {
+    let mut session = connect(router, "").await;
+    for begin in ["BEGIN", "SET autocommit = 0"] {
+        for keyspace in ["stock", "shop", "spread"] {
+            let table = format!("{keyspace}.product");
+            let insert = format!("INSERT INTO {table} (id) VALUES (4)");
+            let undone = [begin, &insert, "SELECT 1", "SAVEPOINT a", "ROLLBACK"];
+            run(&mut session, &undone).await;
+            assert_eq!(count(&mut session, &table).await, 0, "{begin}: {table}");
+            run(&mut session, &["COMMIT"]).await;
+        }
+    }
+    let insert = "INSERT INTO stock.product (id) VALUES (4)";
+    run(&mut session, &["BEGIN", "SAVEPOINT a", insert]).await;
+    // It is in use now, and stays where it is.
+    let elsewhere = session.query_drop("SELECT * FROM shop.product").await;
+    assert_eq!(code(elsewhere), 9010);
+    run(&mut session, &["ROLLBACK TO a", "COMMIT"]).await;
+    assert_eq!(count(&mut session, "stock.product").await, 0);
+    run(&mut session, &["COMMIT", "START TRANSACTION READ ONLY"]).await;
+    assert_eq!(code(session.query_drop(insert).await), 1792);
 }
 
 async fn definitions_stay_in_one_keyspace(router: &TestRouter) {

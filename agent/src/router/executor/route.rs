@@ -6,6 +6,8 @@ use std::ops::Range;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use vt_planner::Traits;
+use vt_proto::ids::ReplicaSetName;
 use vt_proto::keyrange::KeyRange;
 use vt_proto::routing::{
     KeyspaceRoute, ReplicaSetRoute, RoutingSnapshot, ServingState, ShardRoute,
@@ -61,7 +63,6 @@ pub fn resolve(
     request: &Request,
     at_primary: bool,
 ) -> Resolution {
-    let schemas = &request.schemas;
     let role = role_for(state, request, state.role(), at_primary);
     let kind = match role {
         Role::Primary | Role::Split => None,
@@ -119,18 +120,46 @@ pub fn resolve(
             .map(|server| worker.pool.bucket(&key(server))),
         snapshot: Arc::clone(&snapshot),
     });
-    if kind.is_some() && state.replica.as_ref() != Some(place.endpoint()) {
+    remember(state, request, &place);
+    Resolution::Ready(place)
+}
+
+/// Keeps the place for the session's next statements of this kind.
+fn remember(state: &mut State, request: &Request, place: &Rc<Place>) {
+    if place.kind.is_some() && state.replica.as_ref() != Some(place.endpoint()) {
         state.replica = Some(place.endpoint().clone());
     }
     if request.target.is_some() {
         if state.aimed.len() >= AIMED_MAX {
             state.aimed.remove(0);
         }
-        state.aimed.push(Rc::clone(&place));
-    } else if schemas.is_empty() {
-        state.place = Some(Rc::clone(&place));
+        state.aimed.push(Rc::clone(place));
+    } else if request.schemas.is_empty() && held_set(state, request).is_none() {
+        state.place = Some(Rc::clone(place));
     }
-    Resolution::Ready(place)
+}
+
+fn has_keyspace(state: &State) -> bool {
+    matches!(
+        state.database,
+        Some(Database::Keyspace { .. } | Database::Shard { .. })
+    )
+}
+
+/// Whether a keyspace decides where the statement goes. If none does, any replica set can answer it.
+#[must_use]
+pub fn needs_keyspace(snapshot: &RoutingSnapshot, state: &State, request: &Request) -> bool {
+    let mut named = request.schemas.iter();
+    request.target.is_some()
+        || has_keyspace(state)
+        || named.any(|it| snapshot.keyspace(it).is_some())
+}
+
+/// The replica set where a session without a keyspace has its transaction, or something else that the statement may need.
+fn held_set<'a>(state: &'a State, request: &Request) -> Option<&'a ReplicaSetName> {
+    let lease = state.lease.as_ref().filter(|_| !has_keyspace(state))?;
+    let is_needed = state.is_bound() || request.traits.intersects(Traits::ASKS_BACK);
+    is_needed.then_some(&lease.place.replica_set)
 }
 
 /// Where the session's last such statements went, if that still holds.
@@ -149,7 +178,11 @@ fn known_place(
                     && place.schema.as_deref() == Some(&target.schema[..])
             })
         }
-        None if request.schemas.is_empty() => state.place.as_ref(),
+        None if request.schemas.is_empty() => {
+            let held = held_set(state, request);
+            let place = state.place.as_ref();
+            place.filter(|place| held.is_none_or(|it| *it == place.replica_set))
+        }
         None => None,
     };
     let is_current = |place: &&Rc<Place>| {
@@ -174,13 +207,16 @@ fn is_in_shards(snapshot: &RoutingSnapshot, state: &State) -> bool {
 }
 
 /// Where the request was sent by its plan, else where its keyspaces are.
-fn find_set<'a>(
+pub fn find_set<'a>(
     snapshot: &'a RoutingSnapshot,
     state: &'a State,
     request: &'a Request,
 ) -> Result<Found<'a>, RouterError> {
     let Some(target) = &request.target else {
-        return find_replica_set(snapshot, state.database.as_ref(), &request.schemas);
+        let (set, schema) = find_replica_set(snapshot, state.database.as_ref(), &request.schemas)?;
+        let held = held_set(state, request).filter(|_| !needs_keyspace(snapshot, state, request));
+        let held = held.and_then(|name| snapshot.replica_set(name));
+        return Ok((held.unwrap_or(set), schema));
     };
     let set = snapshot.replica_set(&target.replica_set);
     set.map(|set| (set, Some(&*target.schema)))

@@ -9,7 +9,7 @@ pub type Settings = BTreeMap<Vec<u8>, Vec<u8>>;
 
 /// Variables that the server is asked to report when a statement sets them, in order. Not `*`: that
 /// reports the number of every statement as well. A session that sets any other keeps its connection.
-const TRACKED: [&str; 88] = [
+const TRACKED: [&str; 89] = [
     "auto_increment_increment",
     "auto_increment_offset",
     "autocommit",
@@ -89,6 +89,7 @@ const TRACKED: [&str; 88] = [
     "sql_safe_updates",
     "sql_select_limit",
     "sql_warnings",
+    "terminology_use_previous",
     "time_zone",
     "tmp_table_size",
     "transaction_isolation",

@@ -146,7 +146,7 @@ impl Session {
             .opening
             .iter()
             .cloned()
-            .chain([begin.to_vec()])
+            .chain(self.start.statements(begin))
             .collect()
     }
 

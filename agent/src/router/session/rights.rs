@@ -111,7 +111,7 @@ impl Session {
                 error => error,
             }
         })?;
-        match self.leaves_schema(named) {
+        match self.leaves_schema(needs, named) {
             true => rights::check_information(user, text),
             false => Ok(()),
         }
@@ -119,10 +119,12 @@ impl Session {
 
     /// Whether a text that names these keyspaces takes the session's connection out of its schema. It goes to the information schema
     /// then, for it cannot be without one again, and names without a keyspace are looked up there.
-    fn leaves_schema(&self, named: &[String]) -> bool {
+    fn leaves_schema(&self, needs: Needs, named: &[String]) -> bool {
         let own = self.state.database_name();
         let lease = self.state.lease.as_ref();
-        if named.iter().all(|name| name == own)
+        // A session without a database may hold a connection that is in a keyspace's schema.
+        let reads_without_database = own.is_empty() && needs != Needs::NONE;
+        if (!reads_without_database && named.iter().all(|name| name == own))
             || lease.is_none_or(|lease| lease.connection.schema.is_none())
         {
             return false;

@@ -52,6 +52,9 @@ impl Session {
             self.begin_at(requests.first().and_then(|it| it.target.as_ref()))
                 .await?;
         }
+        if let Some(first) = requests.first().filter(|_| self.has_unused_transaction()) {
+            Box::pin(self.move_transaction(first)).await?;
+        }
         // Locks are taken in one order: no server would see a deadlock that spans two of them.
         let locks = requests
             .iter()

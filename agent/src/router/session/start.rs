@@ -1,0 +1,235 @@
+//! How the open transaction was started, so that it can be started alike at another replica set.
+//!
+//! A session without a database starts its transaction at any replica set: mysqldump selects its database only afterwards. Until the
+//! transaction has used a keyspace nothing is in it, and it moves to the replica set of the first statement that needs one.
+
+use vt_planner::{Kind, Traits, classify};
+use vt_wire::Capabilities;
+use vt_wire::command::Command;
+use vt_wire::packet::HEADER_LENGTH;
+
+use super::Session;
+use super::legs::{self, refused};
+use crate::router::executor::route::{find_set, needs_keyspace};
+use crate::router::executor::sink::Sink;
+use crate::router::executor::{Failure, Request, settle, single};
+use crate::router::state::State;
+
+/// A transaction with more is not moved, and other replica sets join it without its savepoints.
+const SAVEPOINTS_MAX: usize = 32;
+/// Longer statements are not read a second time.
+const STATEMENT_LENGTH_MAX: usize = 4096;
+
+#[derive(Debug, Default)]
+pub(super) struct Start {
+    /// WITH CONSISTENT SNAPSHOT
+    has_snapshot: bool,
+    /// The name and statement of each, oldest first. Kept only while the transaction is unused or has a snapshot.
+    savepoints: Vec<(Vec<u8>, Vec<u8>)>,
+    /// The transaction had used no keyspace when the session's own state had answered so many statements.
+    unused_at: Option<u64>,
+}
+
+impl Start {
+    /// The statements that start the transaction at one more server; `begin` is START TRANSACTION with its access mode. A server without
+    /// the savepoints would have to leave the transaction at ROLLBACK TO SAVEPOINT, and would lose its snapshot.
+    pub(super) fn statements(&self, begin: &[u8]) -> Vec<Vec<u8>> {
+        let snapshot: &[u8] = match (self.has_snapshot, begin.ends_with(b"ONLY")) {
+            (false, _) => b"",
+            (true, false) => b" WITH CONSISTENT SNAPSHOT",
+            (true, true) => b", WITH CONSISTENT SNAPSHOT",
+        };
+        let mut all = vec![[begin, snapshot].concat()];
+        all.extend(self.savepoints.iter().map(|(_, sql)| sql.clone()));
+        all
+    }
+
+    /// Follows a statement that has succeeded. False: it may have put something into the transaction that is not repeated elsewhere.
+    fn follow(&mut self, kind: &Kind, sql: &[u8]) -> bool {
+        let name = match kind {
+            Kind::Begin(begin) => {
+                *self = Self::default();
+                self.has_snapshot = begin.consistent_snapshot;
+                return true;
+            }
+            Kind::Savepoint { name }
+            | Kind::RollbackToSavepoint { name }
+            | Kind::ReleaseSavepoint { name } => name.name_of(sql).to_ascii_lowercase(),
+            other => {
+                return matches!(
+                    other,
+                    Kind::Set(_) | Kind::SetTransaction { .. } | Kind::UnlockTables
+                );
+            }
+        };
+        let at = self.savepoints.iter().position(|it| it.0 == name);
+        match (kind, at) {
+            (Kind::Savepoint { .. }, _) => {
+                self.savepoints.retain(|it| it.0 != name);
+                self.savepoints.push((name, sql.to_vec()));
+            }
+            (Kind::RollbackToSavepoint { .. }, Some(at)) => self.savepoints.truncate(at + 1),
+            (_, Some(at)) => self.savepoints.truncate(at),
+            (_, None) => {}
+        }
+        if self.savepoints.len() > SAVEPOINTS_MAX {
+            *self = Self::default();
+            return false;
+        }
+        true
+    }
+}
+
+/// The text of a request, if it is a short COM_QUERY.
+pub(super) fn short_query(request: &Request, capabilities: Capabilities) -> Option<&[u8]> {
+    let payload = request.wire.get(HEADER_LENGTH..)?;
+    match Command::parse(payload, capabilities) {
+        Ok(Command::Query(sql)) if payload.len() <= STATEMENT_LENGTH_MAX => Some(sql),
+        _ => None,
+    }
+}
+
+impl Session {
+    /// Whether a transaction is open that has used no keyspace yet.
+    pub(super) fn has_unused_transaction(&self) -> bool {
+        self.start.unused_at == Some(self.state.answered)
+            && self.state.is_in_transaction()
+            && self.legs.is_empty()
+    }
+
+    /// After each request. `was_unused`: before it there was no transaction, or an unused one.
+    pub(super) fn note_start(&mut self, request: &Request, was_unused: bool, is_done: bool) {
+        if !self.state.is_in_transaction() {
+            self.start = Start::default();
+            return;
+        }
+        let may_begin = request.traits.intersects(Traits::IMPLICIT_COMMIT);
+        let keeps_savepoint = self.start.has_snapshot && request.savepoint.is_some();
+        let (mut is_unused, mut is_harmless) = (was_unused, request.is_read_only);
+        if is_done
+            && (may_begin || keeps_savepoint || was_unused && !is_harmless)
+            && let Some(sql) = short_query(request, self.state.capabilities)
+        {
+            let statement = classify(sql, &self.state.lex);
+            if statement.rest.is_none() {
+                is_unused |= matches!(statement.kind, Kind::Begin(_));
+                is_harmless |= self.start.follow(&statement.kind, sql);
+            }
+        }
+        is_unused = is_unused
+            && is_harmless
+            && !needs_keyspace(&self.worker.topology.load(), &self.state, request);
+        self.start.unused_at = is_unused.then_some(self.state.answered);
+        if !is_unused && !self.start.has_snapshot {
+            self.start.savepoints.clear();
+        }
+    }
+
+    /// Moves an unused transaction to the replica set that the request needs.
+    pub(super) async fn move_transaction(&mut self, request: &Request) -> Result<(), Failure> {
+        if !self.has_unused_transaction() || !self.must_move(request) {
+            return Ok(());
+        }
+        // It is the client's transaction that moves, also where a lookup's statement is the first.
+        let is_ahead = std::mem::take(&mut self.legs.is_ahead);
+        let beginning = self.beginning();
+        self.legs.is_ahead = is_ahead;
+        let mut moved = self.state.leg();
+        for sql in &beginning {
+            if let Err(failure) = self.run_beside(&mut moved, sql, request).await {
+                settle::release(&self.worker, &mut moved);
+                return Err(failure);
+            }
+        }
+        settle::release(&self.worker, &mut self.state);
+        self.state.lease = moved.lease.take();
+        if let Some(lease) = &mut self.state.lease {
+            lease.connection.answered = 0;
+        }
+        if moved.replica.is_some() {
+            self.state.replica = moved.replica.take();
+        }
+        self.state.pins.diagnostics = false;
+        self.state.may_have_ended = false;
+        Ok(())
+    }
+
+    /// Variables, locks and cursors cannot leave their connection, so they keep the transaction where it is.
+    fn must_move(&self, request: &Request) -> bool {
+        let (state, snapshot) = (&self.state, self.worker.topology.load());
+        let kept_for = state.kept_for();
+        let ends_here = request.only_ends && request.target.is_none();
+        if kept_for.state || kept_for.cursor || ends_here {
+            return false;
+        }
+        match (&state.lease, find_set(&snapshot, state, request)) {
+            (Some(lease), Ok((set, _))) => set.name != lease.place.replica_set,
+            _ => false,
+        }
+    }
+
+    /// Runs a statement of the router's own where `request` will run.
+    async fn run_beside(
+        &self,
+        state: &mut State,
+        sql: &[u8],
+        request: &Request,
+    ) -> Result<(), Failure> {
+        let mut own = legs::request(sql, state)?;
+        own.target.clone_from(&request.target);
+        own.schemas.clone_from(&request.schemas);
+        let mut answer = Vec::new();
+        let mut sink = Sink::Kept(&mut answer);
+        let summary = single::run(&self.worker, state, &mut sink, &mut own).await?;
+        match summary.error {
+            None => Ok(()),
+            Some(code) => Err(refused(&answer, code).into()),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use vt_planner::LexOptions;
+
+    use super::*;
+
+    fn follow(start: &mut Start, sql: &str) -> bool {
+        let statement = classify(sql.as_bytes(), &LexOptions::default());
+        start.follow(&statement.kind, sql.as_bytes())
+    }
+
+    #[test]
+    fn a_transaction_starts_elsewhere_with_its_snapshot_and_savepoints() {
+        let mut start = Start::default();
+        for sql in [
+            "START TRANSACTION /*!40100 WITH CONSISTENT SNAPSHOT */",
+            "UNLOCK TABLES",
+            "SAVEPOINT a",
+            "SAVEPOINT b",
+            "SAVEPOINT `A`",
+            "SAVEPOINT c",
+            "ROLLBACK TO SAVEPOINT a",
+            "SAVEPOINT d",
+            "RELEASE SAVEPOINT d",
+        ] {
+            assert!(follow(&mut start, sql), "{sql}");
+        }
+        assert_eq!(
+            start.statements(b"START TRANSACTION READ ONLY").join(&b';'),
+            b"START TRANSACTION READ ONLY, WITH CONSISTENT SNAPSHOT;SAVEPOINT b;SAVEPOINT `A`"
+        );
+        assert!(!follow(&mut start, "DELETE FROM t"));
+        assert!(follow(&mut start, "BEGIN"));
+        let plain = start.statements(b"START TRANSACTION");
+        assert_eq!(plain.join(&b';'), b"START TRANSACTION");
+    }
+
+    #[test]
+    fn savepoints_are_bounded() {
+        let mut start = Start::default();
+        let kept = (0..=SAVEPOINTS_MAX).map(|it| follow(&mut start, &format!("SAVEPOINT s{it}")));
+        assert_eq!(kept.filter(|it| *it).count(), SAVEPOINTS_MAX);
+        assert!(start.savepoints.is_empty());
+    }
+}
