@@ -23,6 +23,7 @@ mod query;
 mod renames;
 mod session;
 mod show;
+mod subject;
 mod tables;
 #[cfg(test)]
 mod tests;
@@ -40,6 +41,7 @@ use crate::token::{Span, TokenKind};
 pub use definition::{Definition, defined_table};
 pub use renames::Renames;
 pub use session::{Fact, with_facts};
+pub use subject::{Question, Subject};
 
 /// A sharded keyspace, and the shard that answers for it.
 #[derive(Debug, Clone, Copy)]

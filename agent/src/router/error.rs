@@ -136,6 +136,10 @@ pub enum RouterError {
     )]
     SeveralReplicaSets { first: String, second: String },
     #[error(
+        "vitrail: no single server has all that this query asks of information_schema (keyspaces such as {0}); select one keyspace first, or ask for one by table_schema = 'NAME', without DATABASE(), variables and other tables"
+    )]
+    CatalogueApart(String),
+    #[error(
         "vitrail: the transaction is committed on {committed}, and not on {failed}; read before you repeat it"
     )]
     PartlyCommitted { committed: String, failed: String },
@@ -339,7 +343,7 @@ impl RouterError {
             | Self::UserUnknownThere { .. } => BACKEND_REFUSED,
             Self::OfServer { code, .. } => *code,
             Self::DiagnosticsLost => DIAGNOSTICS_LOST,
-            Self::SeveralReplicaSets { .. } => SEVERAL_REPLICA_SETS,
+            Self::SeveralReplicaSets { .. } | Self::CatalogueApart(_) => SEVERAL_REPLICA_SETS,
             Self::PartlyCommitted { .. } => PARTLY_COMMITTED,
             Self::AnswerTooLong(_) => error_code::TOO_BIG_SELECT,
             Self::XaOnReplica => error_code::OPTION_PREVENTS_STATEMENT,

@@ -15,6 +15,7 @@ pub mod gather;
 #[cfg(test)]
 pub mod handover;
 pub mod handshake;
+mod information_schema;
 pub mod keyspaces;
 pub mod legs;
 pub mod limits;
@@ -59,7 +60,7 @@ use super::digests::{DigestId, Outcome};
 use super::error::RouterError;
 use super::executor::route::shards;
 use super::executor::sink::Goal;
-use super::executor::{Failure, Request, Worker, settle, single};
+use super::executor::{Failure, Request, Target, Worker, settle, single};
 use super::memory::Share;
 use super::metrics::{ErrorClass, QueryKind};
 use super::processlist::{Kill, Listed};
@@ -101,6 +102,8 @@ pub struct Session {
     pub(super) phase: watch::Receiver<Phase>,
     legs: Legs,
     start: start::Start,
+    /// While a query of `information_schema` about another keyspace runs: where it goes, or why it is refused.
+    detour: Option<Box<Result<Target, RouterError>>>,
     /// Of the command that runs, if it has any.
     limits: Option<Box<limits::Limits>>,
     /// Of the last statement, if no single server knows them.
@@ -166,6 +169,7 @@ impl Session {
             phase,
             legs: Legs::default(),
             start: start::Start::default(),
+            detour: None,
             limits: None,
             diagnostics: None,
             listed,
@@ -354,7 +358,7 @@ impl Session {
                 statement_id,
                 flags,
                 ..
-            } => self.execute(incoming, statement_id, flags).await,
+            } => self.execute_statement(incoming, statement_id, flags).await,
             Command::StmtSendLongData { statement_id, .. } => {
                 self.keep_long_data(incoming, statement_id)
             }
@@ -424,6 +428,7 @@ impl Session {
     ) -> Result<Summary, Failure> {
         let started = Instant::now();
         self.worker.metrics.count_query(kind);
+        self.aim_detour(request)?;
         // What is committed ahead changes no answer without the rows.
         let is_single = self.state.variables.is_single && !self.legs.is_ahead;
         if is_single {

@@ -45,6 +45,62 @@ async fn tools_work_on_every_replica_set() {
     definitions_stay_in_one_keyspace(&router).await;
     a_dump_has_one_snapshot(&router).await;
     transactions_need_no_database(&router).await;
+    information_schema_knows_every_keyspace(&router).await;
+    information_schema_gives_no_part_for_the_whole(&router).await;
+}
+
+/// Only the second server has `stock` and the shard `spread$c0_`.
+async fn information_schema_knows_every_keyspace(router: &TestRouter) {
+    for database in ["", "information_schema", "shop", "stock", "spread"] {
+        let mut session = connect(router, database).await;
+        let table = match database {
+            "information_schema" => "columns",
+            _ => "information_schema.columns",
+        };
+        let sql = format!(
+            "SELECT table_schema FROM {table} WHERE table_name = 'product' AND table_schema = ?"
+        );
+        let prepared = session.prep(sql.as_str()).await.unwrap();
+        let mut schemas = vec!["stock", "spread", "shop"];
+        schemas.extend((database != "spread").then_some("spread$c0_"));
+        for begin in ["DO 1", "BEGIN"] {
+            run(&mut session, &[begin]).await;
+            for schema in &schemas {
+                let text = sql.replace('?', &format!("'{schema}'"));
+                let found: Vec<String> = session.query(text).await.unwrap();
+                assert_eq!(found, [*schema; 3], "in '{database}' after {begin}");
+                let found: Vec<String> = session.exec(&prepared, (*schema,)).await.unwrap();
+                assert_eq!(found, [*schema; 3], "in '{database}' after {begin}");
+            }
+        }
+        run(&mut session, &["COMMIT"]).await;
+    }
+    // Afterwards the session's statements are in its own keyspace again.
+    let mut session = connect(router, "shop").await;
+    let about = "SELECT 1 FROM information_schema.tables WHERE table_schema = 'spread'";
+    let insert = session.prep("INSERT INTO product (id) VALUES (1)").await;
+    run(&mut session, &["BEGIN", about]).await;
+    session.exec_drop(insert.unwrap(), ()).await.unwrap();
+    assert_eq!(count(&mut session, "product").await, 1);
+    run(&mut session, &["ROLLBACK"]).await;
+}
+
+async fn information_schema_gives_no_part_for_the_whole(router: &TestRouter) {
+    for (database, condition) in [
+        ("", "table_name = 'product'"),
+        ("", "table_schema IN ('shop', 'stock')"),
+        ("shop", "table_schema IN (DATABASE(), 'stock')"),
+    ] {
+        let mut session = connect(router, database).await;
+        let sql = format!("SELECT 1 FROM information_schema.tables WHERE {condition}");
+        assert_eq!(code(session.query_drop(sql.as_str()).await), 9010, "{sql}");
+        assert_eq!(
+            code(session.exec_drop(sql.as_str(), ()).await),
+            9010,
+            "{sql}"
+        );
+        run(&mut session, &["DO 1"]).await;
+    }
 }
 
 async fn count(session: &mut Conn, table: &str) -> i64 {

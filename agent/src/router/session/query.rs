@@ -160,6 +160,9 @@ impl Session {
         let (kind, is_alone) = (analysis.kind(), analysis.first.rest.is_none());
         let payload = incoming.payload();
         let sql = &payload[payload.len() - length..];
+        if let Some(detour) = self.detour_of(&analysis, sql) {
+            return Box::pin(self.query_by_detour(detour, incoming, length)).await;
+        }
         if self.diagnostics.is_some() && analysis.traits.intersects(Traits::ASKS_BACK) && is_alone {
             return Box::pin(self.show_diagnostics(&analysis.first.kind, sql, sequence)).await;
         }

@@ -118,7 +118,8 @@ impl Session {
         }
         is_unused = is_unused
             && is_harmless
-            && !needs_keyspace(&self.worker.topology.load(), &self.state, request);
+            && (self.detour.is_some()
+                || !needs_keyspace(&self.worker.topology.load(), &self.state, request));
         self.start.unused_at = is_unused.then_some(self.state.answered);
         if !is_unused && !self.start.has_snapshot {
             self.start.savepoints.clear();

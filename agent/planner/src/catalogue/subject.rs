@@ -1,0 +1,274 @@
+//! Which schemas a query of `information_schema` asks about. A server knows only its own, so this decides which one can answer.
+
+use crate::options::LexOptions;
+use crate::syntax::names::{Names, Source};
+use crate::syntax::{Literal, Modes, NodeId, NodeKind, Operator, Prefix, Tree, parse_from};
+use crate::token::{Span, string_value};
+use crate::vitess::Like;
+
+use super::edits::Edits;
+use super::own_names;
+use super::tables::{Listed, may_name_schema};
+
+const INFORMATION_SCHEMA: &[u8] = b"information_schema";
+
+/// A statement, and how its session reads it.
+#[derive(Debug, Clone, Copy)]
+pub struct Question<'a> {
+    pub sql: &'a [u8],
+    pub options: &'a LexOptions,
+    pub modes: Modes,
+    /// The session's database is `information_schema`.
+    pub is_inside: bool,
+    /// The value of each `?`, where it is a string.
+    pub parameters: &'a [Option<Vec<u8>>],
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+enum SchemaName {
+    Exact(Vec<u8>),
+    Pattern(Like),
+}
+
+/// What a query of `information_schema` is about.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Subject {
+    /// `None`: no condition limits it to certain schemas.
+    schemas: Option<Vec<SchemaName>>,
+    /// It reads no other tables and does not call DATABASE(), so `sql` means the same in every database.
+    pub is_portable: bool,
+    /// The query with `information_schema` written before each table of it.
+    pub sql: Vec<u8>,
+}
+
+impl Subject {
+    /// `None`: it is no query, or reads no table of `information_schema` that lists what schemas contain.
+    pub fn of(question: &Question<'_>) -> Option<Self> {
+        let sql = question.sql;
+        let tree = parse_from(sql, 0, question.options, question.modes).ok()?;
+        if tree.kind(tree.root()) != NodeKind::Query {
+            return None;
+        }
+        let own = own_names(sql, 0, question.options);
+        let (mut is_portable, mut lists) = (own.is_empty(), false);
+        let mut edits = Edits::default();
+        for table in &Names::of(&tree, sql, &()).tables {
+            let Source::Stored { schema, name } = table.source else {
+                is_portable &= !matches!(table.source, Source::Unclear { .. });
+                continue;
+            };
+            let is_it = |it: Span| it.name_of(sql).eq_ignore_ascii_case(INFORMATION_SCHEMA);
+            if !schema.map_or(question.is_inside, is_it) {
+                is_portable = false;
+                continue;
+            }
+            // Files and connections are a server's own, whatever keyspaces it has.
+            let listed = Listed::of(Some(INFORMATION_SCHEMA), &name.name_of(sql));
+            lists |= listed.is_some_and(|it| !it.is_of_file && it.name != "PROCESSLIST");
+            if schema.is_none() {
+                edits.insert(name.start, " information_schema.");
+            }
+        }
+        if !lists {
+            return None;
+        }
+        let nodes = || tree.descendants(tree.root());
+        let reader = Conditions {
+            question,
+            tree: &tree,
+            own,
+            placeholders: nodes()
+                .filter(|it| tree.kind(*it) == NodeKind::Parameter)
+                .collect(),
+        };
+        let clauses = nodes().filter(|it| {
+            matches!(
+                tree.kind(*it),
+                NodeKind::Where | NodeKind::On | NodeKind::Having
+            )
+        });
+        Some(Self {
+            schemas: reader.all_of(clauses.flat_map(|it| tree.children(it))),
+            is_portable,
+            sql: edits.apply(sql),
+        })
+    }
+
+    /// Whether a condition limits it to certain schemas.
+    pub fn is_limited(&self) -> bool {
+        self.schemas.is_some()
+    }
+
+    /// Whether rows of this schema may be in its answer.
+    pub fn includes(&self, schema: &str) -> bool {
+        let is_it = |name: &SchemaName| match name {
+            SchemaName::Exact(name) => name == schema.as_bytes(),
+            SchemaName::Pattern(pattern) => pattern.matches(schema.as_bytes()),
+        };
+        self.schemas
+            .as_ref()
+            .is_none_or(|all| all.iter().any(is_it))
+    }
+}
+
+struct Conditions<'a> {
+    question: &'a Question<'a>,
+    tree: &'a Tree,
+    /// The places of DATABASE().
+    own: Vec<Span>,
+    /// In the order of the text.
+    placeholders: Vec<NodeId>,
+}
+
+impl Conditions<'_> {
+    /// The schemas that any of these conditions names: they may be of different tables.
+    fn all_of(&self, conditions: impl Iterator<Item = NodeId>) -> Option<Vec<SchemaName>> {
+        let found: Vec<_> = conditions.filter_map(|it| self.schemas(it)).collect();
+        (!found.is_empty()).then(|| found.concat())
+    }
+
+    /// The only schemas for which a condition can be true. `None`: it may be true for any.
+    fn schemas(&self, condition: NodeId) -> Option<Vec<SchemaName>> {
+        let condition = self.tree.bare(condition);
+        let children: Vec<NodeId> = self.tree.children(condition).collect();
+        match (self.tree.kind(condition), &children[..]) {
+            (NodeKind::Operator(Operator::And), all) => self.all_of(all.iter().copied()),
+            (NodeKind::Operator(Operator::Or), all) => {
+                let each: Option<Vec<_>> = all.iter().map(|it| self.schemas(*it)).collect();
+                Some(each?.concat())
+            }
+            (NodeKind::Operator(Operator::Equal | Operator::NullSafeEqual), &[left, right]) => self
+                .equal(left, &[right])
+                .or_else(|| self.equal(right, &[left])),
+            (NodeKind::In { negated: false }, &[column, list])
+                if self.tree.kind(list) == NodeKind::List =>
+            {
+                self.equal(column, &Vec::from_iter(self.tree.children(list)))
+            }
+            (NodeKind::Like { negated: false }, &[column, pattern])
+                if self.names_schema(column) =>
+            {
+                let patterns = self.value(pattern)?;
+                let is_limited = !patterns.iter().any(|it| it == b"%");
+                let patterns = patterns.into_iter().map(Like::new);
+                is_limited.then(|| patterns.map(SchemaName::Pattern).collect())
+            }
+            _ => None,
+        }
+    }
+
+    fn equal(&self, column: NodeId, values: &[NodeId]) -> Option<Vec<SchemaName>> {
+        if !self.names_schema(column) {
+            return None;
+        }
+        let values: Option<Vec<_>> = values.iter().map(|it| self.value(*it)).collect();
+        Some(
+            values?
+                .into_iter()
+                .flatten()
+                .map(SchemaName::Exact)
+                .collect(),
+        )
+    }
+
+    fn names_schema(&self, column: NodeId) -> bool {
+        let column = self.plain(column);
+        let name = self
+            .tree
+            .children(column)
+            .last()
+            .map(|it| self.tree.span(it));
+        self.tree.kind(column) == NodeKind::Column
+            && name.is_some_and(|it| may_name_schema(&it.name_of(self.question.sql)))
+    }
+
+    /// The one string that a constant is; none for NULL and DATABASE(), which name no other schema. `None`: it is no constant.
+    fn value(&self, id: NodeId) -> Option<Vec<Vec<u8>>> {
+        let id = self.plain(id);
+        let span = self.tree.span(id);
+        match self.tree.kind(id) {
+            NodeKind::Literal(Literal::Text) => {
+                let text = string_value(span.of(self.question.sql), self.question.options);
+                Some(vec![text.into_owned()])
+            }
+            NodeKind::Parameter => {
+                let index = self.placeholders.iter().position(|it| *it == id)?;
+                Some(Vec::from_iter(self.question.parameters.get(index)?.clone()))
+            }
+            NodeKind::Literal(Literal::Null) => Some(Vec::new()),
+            _ => self.own.contains(&span).then(Vec::new),
+        }
+    }
+
+    /// Without parentheses, COLLATE and BINARY.
+    fn plain(&self, mut id: NodeId) -> NodeId {
+        while let NodeKind::Parentheses | NodeKind::Collate | NodeKind::Prefix(Prefix::Binary) =
+            self.tree.kind(id)
+            && let Some(inner) = self.tree.children(id).next()
+        {
+            id = inner;
+        }
+        id
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn subject(sql: &str, is_inside: bool) -> Option<Subject> {
+        Subject::of(&Question {
+            sql: sql.as_bytes(),
+            options: &LexOptions::default(),
+            modes: Modes::default(),
+            is_inside,
+            parameters: &[Some(b"near".to_vec()), Some(b"far".to_vec())],
+        })
+    }
+
+    #[test]
+    fn conditions_say_which_schemas_are_meant() {
+        for (condition, expected) in [
+            ("table_schema = 'far' AND table_name = 'near'", "far"),
+            ("('far' = BINARY c.`TABLE_SCHEMA`)", "far"),
+            ("table_name = ? AND table_schema = ?", "far"),
+            ("table_schema IN ('near', 'far')", "near far"),
+            (
+                "table_schema = 'near' OR table_schema LIKE 'f_r'",
+                "near far",
+            ),
+            ("table_schema = DATABASE()", ""),
+            ("table_schema = 'far' OR table_name = 't'", "near far other"),
+            ("NOT table_schema = 'far'", "near far other"),
+            ("table_schema NOT IN ('far')", "near far other"),
+            ("table_schema LIKE '%'", "near far other"),
+        ] {
+            let sql = format!("SELECT 1 FROM information_schema.columns c WHERE {condition}");
+            let found = subject(&sql, false).unwrap();
+            let meant = ["near", "far", "other"]
+                .into_iter()
+                .filter(|it| found.includes(it));
+            assert_eq!(Vec::from_iter(meant).join(" "), expected, "{condition}");
+            assert_eq!(
+                found.is_limited(),
+                !expected.contains("other"),
+                "{condition}"
+            );
+            assert_eq!(
+                found.is_portable,
+                !condition.contains("DATABASE"),
+                "{condition}"
+            );
+        }
+    }
+
+    #[test]
+    fn tables_get_their_schema() {
+        let found = subject("SELECT 1 FROM`columns`", true).unwrap();
+        assert_eq!(found.sql, b"SELECT 1 FROM information_schema.`columns`");
+        assert_eq!(subject("SELECT 1 FROM `columns`", false), None);
+        assert_eq!(subject("SELECT 1 FROM processlist", true), None);
+        let joined = subject("SELECT 1 FROM information_schema.tables, t", false);
+        assert!(!joined.unwrap().is_portable);
+    }
+}
