@@ -8,6 +8,7 @@
 pub mod accounts;
 pub mod control;
 pub mod fence;
+pub mod holders;
 pub mod old_server;
 pub mod receiver;
 pub mod schemas;

@@ -23,7 +23,7 @@ pub use claims::{Claims, claims};
 pub use converge::{Step, alone::alone, converge};
 pub use memory::Memory;
 pub use observed::{
-    Channel, Foreign, Observed, OldServer, Process, SchemaChangeState, Schemas, Server,
+    Channel, Foreign, Holders, Observed, OldServer, Process, SchemaChangeState, Schemas, Server,
 };
 pub use persisted::{Acking, Persisted, Primaryship, Record};
 pub use report::report;

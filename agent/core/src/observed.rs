@@ -130,8 +130,18 @@ pub struct Server {
     pub received: GtidSet,
     /// Open transactions of the application's account.
     pub app_transactions: u32,
+    pub holders: Holders,
     /// None where the observation is of a time when nobody asked for them.
     pub schemas: Option<Schemas>,
+}
+
+/// What clients are in the middle of, besides transactions.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Holders {
+    /// Locks of `GET_LOCK` whose holders are at work.
+    pub user_locks: u64,
+    /// For how long the oldest ALTER TABLE, or other DDL, has been running.
+    pub ddl_age_s: Option<u64>,
 }
 
 /// Everything that is known about this host at one moment.

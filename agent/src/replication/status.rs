@@ -7,7 +7,7 @@ use mysql_async::{Row, from_row_opt, prelude::FromRow};
 use vt_agent_core::{Channel, Foreign, Server};
 use vt_proto::{gtid::GtidSet, report::ThreadState, topology::Endpoint};
 
-use super::{old_server, receiver::Receiver, schemas::KeptSchemas};
+use super::{holders, old_server, receiver::Receiver, schemas::KeptSchemas};
 use crate::mysqld::{
     IS_CLIENT,
     admin_conn::{AdminConn, AdminError},
@@ -161,7 +161,6 @@ pub async fn observe(
             channel.heartbeat_age_ms = youngest(channel.heartbeat_age_ms, received_ms);
         }
     }
-    let transactions: Option<(u32,)> = first(transactions)?;
     let newest_acker = match interest.ackers {
         true => newest_acker(conn).await?,
         false => None,
@@ -187,7 +186,8 @@ pub async fn observe(
         channel,
         executed,
         received,
-        app_transactions: transactions.map_or(0, |(count,)| count),
+        app_transactions: first::<(u32,)>(transactions)?.map_or(0, |(count,)| count),
+        holders: holders::look(conn, flags.1).await?,
         schemas,
     })
 }

@@ -41,7 +41,7 @@ pub use super::pool::place::Target;
 use super::pool::settings::Untracked;
 use super::shards::{Names, Origins, Shards};
 use super::spans::Sampler;
-use super::state::{Sight, TransactionEnd};
+use super::state::{LockChange, Sight, TransactionEnd};
 use super::statement_log::StatementLog;
 use super::topology::Topology;
 use super::variables::Defaults;
@@ -144,6 +144,8 @@ pub struct Request {
     pub only_ends: bool,
     /// It sets a savepoint or goes back to one, at every replica set where the transaction is open.
     pub savepoint: Option<Savepoint>,
+    /// It takes or releases a lock of GET_LOCK() in a way that can be counted.
+    pub lock: Option<LockChange>,
     /// It asks the server to ask for a file of the client.
     pub uploads: bool,
     /// Under what it is counted.
@@ -174,6 +176,7 @@ impl Request {
             ends_transaction: None,
             only_ends: false,
             savepoint: None,
+            lock: None,
             uploads: false,
             digest: None,
             prepared: None,

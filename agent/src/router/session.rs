@@ -65,7 +65,7 @@ use super::memory::Share;
 use super::metrics::{ErrorClass, QueryKind};
 use super::processlist::{Kill, Listed};
 use super::socket::{Channel, give_back, lend_buffer};
-use super::state::{Broken, Database, Sight, State, TransactionEnd, parse_database};
+use super::state::{Broken, Database, LockChange, Sight, State, TransactionEnd, parse_database};
 use super::statement_log::Line;
 use super::users::Needs;
 
@@ -429,6 +429,10 @@ impl Session {
         let started = Instant::now();
         self.worker.metrics.count_query(kind);
         self.aim_detour(request)?;
+        if request.traits.contains(Traits::ADVISORY_LOCK) || !self.state.pins.locks.is_empty() {
+            let sql = start::short_query(request, self.state.capabilities);
+            request.lock = sql.and_then(|it| LockChange::of(it, &self.state.lex));
+        }
         // What is committed ahead changes no answer without the rows.
         let is_single = self.state.variables.is_single && !self.legs.is_ahead;
         if is_single {

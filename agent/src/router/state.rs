@@ -4,6 +4,7 @@
 
 mod changes;
 mod database;
+mod locks;
 mod written;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -30,6 +31,7 @@ use super::users::{Known, Needs, Seat};
 use super::variables::Variables;
 
 pub use database::{Database, Role, SYSTEM_SCHEMAS, parse_database};
+pub use locks::{LockChange, Locks};
 pub use written::{Writes, Written};
 
 /// Capabilities that both legs of a session must share: they change what packets mean.
@@ -145,6 +147,8 @@ pub struct Lease {
 pub struct Pins {
     /// State that no replay can bring back: until the session is reset.
     pub state: bool,
+    /// Those of GET_LOCK() that can be counted: until they are released.
+    pub locks: Locks,
     /// SET TRANSACTION for the next one alone: until that has begun.
     pub next_transaction: bool,
     /// What the next statement may ask about (warnings, errors): until one ends without any.
@@ -152,6 +156,14 @@ pub struct Pins {
     /// These statements have open cursors.
     pub cursors: BTreeSet<u32>,
     pub xa: Xa,
+}
+
+impl Pins {
+    /// Whether the connection has variables, temporary tables or locks of the session.
+    #[must_use]
+    pub fn has_state(&self) -> bool {
+        self.state || !self.locks.is_empty()
+    }
 }
 
 /// The transaction with a name that a session is at.
@@ -449,7 +461,7 @@ impl State {
     #[must_use]
     pub fn is_bound(&self) -> bool {
         self.is_in_transaction()
-            || self.pins.state
+            || self.pins.has_state()
             || self.pins.next_transaction
             || self.pins.xa == Xa::Open
             || !self.pins.cursors.is_empty()
@@ -489,7 +501,7 @@ impl State {
     pub fn kept_for(&self) -> KeptFor {
         KeptFor {
             transaction: self.is_in_transaction(),
-            state: self.pins.state || self.pins.xa != Xa::None,
+            state: self.pins.has_state() || self.pins.xa != Xa::None,
             next_transaction: self.pins.next_transaction,
             cursor: !self.pins.cursors.is_empty(),
             diagnostics: self.pins.diagnostics,

@@ -534,3 +534,23 @@ async fn replicas_and_drain() {
         .unwrap();
     assert_eq!(rows, Some(1));
 }
+
+#[tokio::test]
+async fn the_holder_of_a_lock_finishes_while_the_primary_hands_over() {
+    let server = Mysqld::start().await;
+    let router = TestRouter::start(&server, |_| {});
+    let publish = |revision, epoch, state| {
+        let routes = snapshot(revision, epoch, state, Some(server.endpoint()), &[]);
+        assert!(router.topology.publish(routes));
+    };
+    let (mut short, mut long) = (router.connect().await, router.connect().await);
+    short.query_drop("DO GET_LOCK('a', 0)").await.unwrap();
+    long.query_drop("DO GET_LOCK('b', 0)").await.unwrap();
+    publish(2, 1, Moving);
+    assert_eq!(count(&mut short).await, 0);
+    let released = short.query_first("SELECT RELEASE_LOCK('a')").await;
+    assert_eq!(released.unwrap(), Some(1_u8));
+    publish(3, 2, Serving);
+    assert_eq!(count(&mut short).await, 0);
+    assert_eq!(code(long.query_drop("DO 1").await), 9003);
+}

@@ -253,6 +253,7 @@ impl Host {
             executed: mysqld.executed.clone(),
             received: mysqld.received.clone(),
             app_transactions: 0,
+            holders: Default::default(),
             schemas: Some(Schemas {
                 present: mysqld.schemas.clone(),
                 ..Schemas::default()

@@ -6,6 +6,11 @@ use crate::{
     claims,
 };
 
+/// How long clients may take to release a lock of `GET_LOCK`, or to finish DDL. It is half of the time that a switchover may hold writes.
+const HOLDERS_GRACE_MS: u64 = 1_000;
+/// DDL that has been running for so long is not waited for: writes would be held in vain.
+const LONG_DDL_S: u64 = 2;
+
 pub(super) fn step(view: &View<'_>, grace_ms: u64) -> Step {
     if view.observed.is_down() {
         return Step::blocked("mysqld has ended; the demotion cannot be finished");
@@ -19,6 +24,17 @@ pub(super) fn step(view: &View<'_>, grace_ms: u64) -> Step {
     // What is closed in the middle of one is done by half, and the server would wait for its statement first.
     if matches!(view.memory.work, Some(Work::SchemaChange(_))) {
         return Step::blocked("a schema change is under way; hand over when it is done");
+    }
+    let may_wait = view.goal_age_ms() < HOLDERS_GRACE_MS;
+    match server.holders.ddl_age_s {
+        Some(age_s) if may_wait && age_s < LONG_DDL_S => return Step::rest(),
+        Some(_) => {
+            return Step::blocked(
+                "a client's ALTER TABLE or other DDL is running; hand over when it is done, or find it with `vtctl session list` and end it",
+            );
+        }
+        None if may_wait && server.holders.user_locks > 0 => return Step::rest(),
+        None => {}
     }
     if server.app_transactions > 0 && view.goal_age_ms() < grace_ms {
         return Step::rest();

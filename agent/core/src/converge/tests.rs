@@ -123,6 +123,7 @@ impl Host {
             executed: set("A:1-10,B:1-5"),
             received: set("A:1-10,B:1-5"),
             app_transactions: 0,
+            holders: Default::default(),
             schemas: Some(Schemas {
                 present: BTreeSet::from(["commerce".to_owned()]),
                 ..Schemas::default()

@@ -64,6 +64,7 @@ fn server(states: &[(u64, &str, SchemaChangeState)]) -> Server {
         executed: GtidSet::new(),
         received: GtidSet::new(),
         app_transactions: 0,
+        holders: Default::default(),
         schemas: Some(Schemas {
             changes: changes.collect(),
             ..Schemas::default()

@@ -180,6 +180,7 @@ async fn keep_lease(
     request: &Request,
 ) -> Result<Kept, RouterError> {
     let in_transaction = state.is_in_transaction();
+    let may_finish = in_transaction || finishes_lock(worker, state, &lease, resolution);
     // A sequence or another replica set may have made the newest number.
     let lacks_id = request.traits.intersects(Traits::LAST_INSERT_ID)
         && !lease.connection.insert_id.is_for(&state.insert_id);
@@ -197,7 +198,7 @@ async fn keep_lease(
             replica_set,
             schema,
             ..
-        } if in_transaction => (replica_set.as_str(), schema),
+        } if may_finish => (replica_set.as_str(), schema),
         Resolution::Wait { .. } => {
             state.lease = Some(lease);
             return Ok(Kept::Later);
@@ -211,7 +212,7 @@ async fn keep_lease(
     let there = match resolution {
         Resolution::Ready(place) if place.is_same_server(&lease.place) => Some(Rc::clone(place)),
         // The transaction goes on where it is, in the schema that is meant now.
-        _ if in_transaction && same_set => Some(Rc::new(Place {
+        _ if may_finish && same_set => Some(Rc::new(Place {
             schema: schema.clone(),
             ..(*lease.place).clone()
         })),
@@ -220,7 +221,7 @@ async fn keep_lease(
     if let Some(place) = there {
         return Ok(Kept::Yes(turn(worker, state, lease, place).await?));
     }
-    if in_transaction || (state.pins.state && !same_set) {
+    if in_transaction || (state.pins.has_state() && !same_set) {
         let first = lease.place.replica_set.to_string();
         let second = replica_set.to_owned();
         state.lease = Some(lease);
@@ -234,6 +235,20 @@ async fn keep_lease(
     lease.connection.needs_reset |= state.pins.diagnostics;
     worker.pool.put_back(&lease.place.bucket, lease.connection);
     Ok(Kept::No)
+}
+
+/// Whether the session holds a lock of GET_LOCK() at a primary that is about to hand over. That primary waits a moment for the release,
+/// so the statements up to it must not be held.
+fn finishes_lock(worker: &Worker, state: &State, lease: &Lease, resolution: &Resolution) -> bool {
+    matches!(
+        resolution,
+        Resolution::Wait {
+            role: Role::Primary,
+            ..
+        }
+    ) && !state.pins.locks.is_empty()
+        && lease.place.is_primary()
+        && !lease.place.is_replaced(&worker.topology.load())
 }
 
 /// Whether the connection has other rights than the session, which keeps it only for warnings that this request does not ask for. Each

@@ -149,7 +149,6 @@ fn pin(state: &mut State, request: &Request, summary: &Summary) {
     let until_reset = Traits::INTO_VARIABLE
         | Traits::ASSIGNS_USER_VARIABLE
         | Traits::TEMPORARY_TABLE
-        | Traits::ADVISORY_LOCK
         | Traits::TABLE_LOCK
         | Traits::HANDLER
         | Traits::TEXT_PREPARE
@@ -166,6 +165,7 @@ fn pin(state: &mut State, request: &Request, summary: &Summary) {
     if request.untracked > Untracked::Nothing || request.traits.intersects(until_reset) {
         state.pins.state = true;
     }
+    pin_locks(state, request, is_error);
     // A statement without tables does not begin it, and UNLOCK TABLES or a DDL that fails early do not end it. Those that do cannot be
     // told from them, and keep it needlessly.
     let is_over = request.ends_transaction.is_some() && !is_error;
@@ -188,6 +188,16 @@ fn pin(state: &mut State, request: &Request, summary: &Summary) {
             state.pins.cursors.remove(&id);
         }
     }
+}
+
+fn pin_locks(state: &mut State, request: &Request, is_error: bool) {
+    let is_counted = request.lock.as_ref().is_some_and(|change| {
+        // Under this limit a server calls no function, in DO either.
+        let limit = state.settings.get(&b"sql_select_limit"[..]);
+        let has_run = !is_error && limit.is_none_or(|it| it != b"0");
+        state.pins.locks.note(change, has_run)
+    });
+    state.pins.state |= request.traits.contains(Traits::ADVISORY_LOCK) && !is_counted;
 }
 
 pub fn keep_if_whole(worker: &Worker, state: &mut State, connection: Connection, place: Rc<Place>) {

@@ -243,6 +243,30 @@ fn demoting() {
 }
 
 #[test]
+fn demoting_waits_for_short_locks_and_never_ends_ddl() {
+    for (user_locks, ddl_age_s, waited_ms, expect) in [
+        (1, None, 999, Rest),
+        (1, None, 1_000, Do(Action::CloseForDemotion)),
+        (0, Some(0), 999, Rest),
+        (0, Some(1), 1_000, Blocked("ALTER TABLE")),
+        (1, Some(2), 0, Blocked("ALTER TABLE")),
+    ] {
+        let mut host = Host::primary();
+        host.server().holders = crate::Holders {
+            user_locks,
+            ddl_age_s,
+        };
+        host.order(4, Goal::Demote { grace_ms: 100 });
+        host.now_ms += waited_ms;
+        check(
+            &format!("{ddl_age_s:?} after {waited_ms} ms"),
+            &expect,
+            &host,
+        );
+    }
+}
+
+#[test]
 fn schema_changes_run_once() {
     let task = SchemaTask {
         id: 3,
