@@ -10,19 +10,25 @@ pub mod kill;
 pub mod place;
 pub mod prepared;
 pub mod settings;
+mod shares;
 mod turns;
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::{Instant, timeout_at};
+use vt_proto::ids::ReplicaSetName;
+use vt_proto::routing::RoutingSnapshot;
 use vt_proto::topology::Endpoint;
 
 use self::connection::{Access, ConnectError, ConnectOptions, Connection, connect};
 use self::inner::{Bucket, Limit, PoolKey, Slot};
+use self::place::Place;
 use self::prepared::Contents;
+use self::shares::Shares;
 use super::metrics::{Metrics, PoolState};
 
 /// Connections of one router thread to one server, unless configured.
@@ -83,6 +89,7 @@ pub struct Pool {
     metrics: Metrics,
     buckets: RefCell<BTreeMap<PoolKey, Rc<Bucket>>>,
     servers: RefCell<BTreeMap<Endpoint, Rc<Limit>>>,
+    shares: RefCell<Shares>,
     /// Connections that end what others run: apart, for those of the pool may all be in use.
     kills: Rc<Limit>,
     /// What the sessions of the thread have prepared.
@@ -100,6 +107,7 @@ impl Pool {
             metrics,
             buckets,
             servers,
+            shares: RefCell::default(),
             kills,
             contents: RefCell::default(),
         })
@@ -132,18 +140,73 @@ impl Pool {
         limit
     }
 
-    /// Lends a connection, not yet aligned: the session's own last one, an unowned one, a new one, or
-    /// the one that has been idle longest, in this order.
-    pub async fn checkout(
+    /// The limit of one keyspace at a server. `None`: it may use all connections.
+    pub fn share(
+        &self,
+        snapshot: &Arc<RoutingSnapshot>,
+        server: (&ReplicaSetName, &Endpoint),
+        keyspace: &str,
+    ) -> Option<Rc<Limit>> {
+        let mut shares = self.shares.borrow_mut();
+        shares.of(snapshot, server, keyspace, self.limits.connections)
+    }
+
+    /// Lends a connection, not yet aligned, once the keyspace has room in its share. Both waits together have one deadline.
+    pub async fn checkout(&self, place: &Place, session: u64) -> Result<Connection, CheckoutError> {
+        let mut deadline = None;
+        let share = match &place.share {
+            Some(share) => Some(self.enter_share(share, &mut deadline).await?),
+            None => None,
+        };
+        let lent = self.lend(&place.bucket, session, place.schema.as_ref(), deadline);
+        let mut connection = lent.await?;
+        connection.share = share;
+        Ok(connection)
+    }
+
+    async fn enter_share(
+        &self,
+        share: &Rc<Limit>,
+        deadline: &mut Option<Instant>,
+    ) -> Result<Slot, CheckoutError> {
+        let (mut has_turn, mut has_waited) = (share.may_pass(), false);
+        loop {
+            if has_turn && let Some(slot) = share.reserve() {
+                return Ok(slot);
+            }
+            self.wait_for_turn(share, has_waited, deadline).await?;
+            (has_turn, has_waited) = (true, true);
+        }
+    }
+
+    async fn wait_for_turn(
+        &self,
+        limit: &Rc<Limit>,
+        has_waited: bool,
+        deadline: &mut Option<Instant>,
+    ) -> Result<(), CheckoutError> {
+        let until = match *deadline {
+            Some(until) => until,
+            None => *deadline.insert(self.may_wait_until(limit)?),
+        };
+        let mut waiter = limit.wait(has_waited);
+        let turn = timeout_at(until, waiter.turn()).await;
+        turn.map_err(|_| CheckoutError::Exhausted {
+            size: limit.maximum(),
+        })
+    }
+
+    /// The session's own last connection, an unowned one, a new one, or the one that has been idle longest, in this order.
+    async fn lend(
         &self,
         bucket: &Rc<Bucket>,
         session: u64,
         schema: Option<&Rc<str>>,
+        mut deadline: Option<Instant>,
     ) -> Result<Connection, CheckoutError> {
         let limit = &bucket.limit;
         let mut has_turn = limit.may_pass();
         let mut has_waited = false;
-        let mut deadline = None;
         loop {
             if has_turn {
                 if let Some(connection) = bucket.take_own(session).or_else(|| bucket.take_unowned())
@@ -160,16 +223,7 @@ impl Pool {
                     continue;
                 }
             }
-            let until = match deadline {
-                Some(until) => until,
-                None => *deadline.insert(self.may_wait_until(limit)?),
-            };
-            let mut waiter = limit.wait(has_waited);
-            if timeout_at(until, waiter.turn()).await.is_err() {
-                return Err(CheckoutError::Exhausted {
-                    size: limit.maximum(),
-                });
-            }
+            self.wait_for_turn(limit, has_waited, &mut deadline).await?;
             (has_turn, has_waited) = (true, true);
         }
     }
@@ -249,6 +303,7 @@ impl Pool {
         if !is_fit || !connection.is_at_boundary() || connection.is_old(self.limits.life, now) {
             return;
         }
+        connection.share = None;
         connection.channel.rest();
         connection.last_used = now;
         let limit = Rc::clone(connection.slot.limit());

@@ -216,3 +216,34 @@ async fn nobody_looks_at_others_from_where_no_schema_is() {
     let found: Option<String> = session.query_first(kept).await.unwrap();
     assert_eq!(found.as_deref(), Some("stock"));
 }
+
+#[tokio::test]
+async fn clients_that_wait_for_a_table_leave_connections_to_other_keyspaces() {
+    const CLIENTS: usize = 4;
+    let server = server().await;
+    let router = TestRouter::start(&server, |config| {
+        config.pool.connections = CLIENTS;
+        config.pool.wait = std::time::Duration::from_secs(20);
+    });
+    let serving = snapshot(2, 1, Serving, Some(server.endpoint()), &[]);
+    router.topology.publish(with_stock(serving, "rs0"));
+    let mut admin = server.admin().await;
+    run(&mut admin, &["LOCK TABLES shop.product WRITE"]).await;
+    // The driver runs a query when it connects, so all connect before the first one waits.
+    let mut sessions = Vec::new();
+    for _ in 0..CLIENTS {
+        sessions.push(router.connect().await);
+    }
+    let mut waiting = Vec::new();
+    for mut session in sessions {
+        waiting.push(tokio::spawn(async move { name(&mut session).await }));
+    }
+    server.wait_for_running("metadata lock", CLIENTS - 1).await;
+    let mut other = Conn::new(router.options("stock")).await.unwrap();
+    assert_eq!(name(&mut other).await, "stock");
+    server.wait_for_running("metadata lock", CLIENTS - 1).await;
+    run(&mut admin, &["UNLOCK TABLES"]).await;
+    for session in waiting {
+        assert_eq!(session.await.unwrap(), "shop");
+    }
+}

@@ -363,10 +363,7 @@ async fn checkout(
     place: &Rc<Place>,
 ) -> Result<Result<Connection, Absent>, RouterError> {
     loop {
-        let lent = worker
-            .pool
-            .checkout(&place.bucket, state.id, place.schema.as_ref())
-            .await;
+        let lent = worker.pool.checkout(place, state.id).await;
         let mut connection = match lent {
             Ok(connection) => connection,
             Err(CheckoutError::Exhausted { size }) => {

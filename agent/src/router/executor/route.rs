@@ -108,8 +108,14 @@ pub fn resolve(
         has_schema: schema.is_some(),
     };
     let is_slowed = kind.is_none() && set.state == ServingState::Slowed;
+    let share = keyspace_of(&snapshot, request, schema).and_then(|it| {
+        worker
+            .pool
+            .share(&snapshot, (&set.name, &server.endpoint), it)
+    });
     let place = Rc::new(Place {
         replica_set: set.name.clone(),
+        share,
         bucket: worker.pool.bucket(&key(server)),
         schema: schema.map(Rc::from),
         kind,
@@ -122,6 +128,19 @@ pub fn resolve(
     });
     remember(state, request, &place);
     Resolution::Ready(place)
+}
+
+/// The keyspace whose share of the pool a statement uses: the first that it names, else that of its schema.
+fn keyspace_of<'a>(
+    snapshot: &RoutingSnapshot,
+    request: &'a Request,
+    schema: Option<&'a str>,
+) -> Option<&'a str> {
+    let named = request.schemas.iter().filter(|_| request.target.is_none());
+    // The schema of a shard is `KEYSPACE$FROM_TO`.
+    let own = schema.and_then(|it| it.split('$').next());
+    let mut all = named.map(String::as_str).chain(own);
+    all.find(|it| snapshot.keyspace(it).is_some())
 }
 
 /// Keeps the place for the session's next statements of this kind.

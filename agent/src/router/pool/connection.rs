@@ -112,6 +112,8 @@ pub struct Connection {
     pub opened: Instant,
     pub last_used: Instant,
     pub slot: Slot,
+    /// While it is lent: its place among those that one keyspace may use.
+    pub share: Option<Slot>,
     /// Somebody ends what it runs, over another connection. Nothing else may be sent before that is over: it would be ended
     /// instead.
     pub killing: Option<JoinHandle<()>>,
@@ -162,6 +164,7 @@ pub async fn connect(
         opened: Instant::now(),
         last_used: Instant::now(),
         slot,
+        share: None,
         killing: None,
     })
 }

@@ -9,7 +9,7 @@ use vt_proto::ids::ReplicaSetName;
 use vt_proto::routing::RoutingSnapshot;
 use vt_proto::topology::{Endpoint, TabletKind};
 
-use super::inner::{Bucket, Purpose};
+use super::inner::{Bucket, Limit, Purpose};
 
 /// Where a part of a sharded keyspace lies. A clone allocates nothing.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -25,6 +25,8 @@ pub struct Place {
     pub snapshot: Arc<RoutingSnapshot>,
     pub replica_set: ReplicaSetName,
     pub bucket: Rc<Bucket>,
+    /// The part of the pool that its keyspace may use, where the server has other keyspaces too.
+    pub share: Option<Rc<Limit>>,
     pub schema: Option<Rc<str>>,
     /// Its keyspace has other shards, or may have.
     pub is_sharded: bool,
