@@ -20,7 +20,10 @@ pub enum StoreError {
     Absent(String),
     #[error("{0} is missing from the store: run `vtctl store check` to see what depends on it")]
     Missing(String),
-    #[error("{0} in the store is damaged: run `vtctl store check` to see what depends on it")]
+    // Without --read-all, a check compares only lengths.
+    #[error(
+        "{0} in the store is damaged: run `vtctl store check --read-all` to see what depends on it"
+    )]
     Damaged(String),
     #[error("{0} is already in the store with other content, and objects are never overwritten")]
     Conflict(String),

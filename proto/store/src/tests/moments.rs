@@ -152,6 +152,7 @@ async fn a_gap_is_named_and_never_crossed() {
     bed.damage(&names[5], |bytes| bytes[30] ^= 1);
     reaches(&bed, at(45), "at30", "A:1-45").await;
     refuses(&bed, Moment::Latest, &names[5]).await;
+    refuses(&bed, Moment::Latest, "`vtctl store check --read-all`").await;
     assert!(
         bed.check(true)
             .await
