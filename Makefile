@@ -41,7 +41,7 @@ versions: ## VERSIONS="": real clusters on the oldest and newest releases of MyS
 upgrade-mysql: ## VERSIONS="": a cluster goes from one release of MySQL to the next under writers
 	$(scripts)/upgrade-mysql $(VERSIONS)
 
-upgrade-test: ## BEFORE=REVISION: a cluster of the version before goes on with the programs of now, and back
+upgrade-test: ## BEFORE="": a cluster of each released version, or of that revision, goes on with the programs of now, and back
 	$(scripts)/upgrade-test $(BEFORE)
 
 check: ## format and lints, as CI wants them
