@@ -55,7 +55,7 @@ pub enum Inexact {
     #[error("a value that is longer than max_allowed_packet; raise that")]
     TooLong,
     #[error(
-        "a date that this session's sql_mode would change; take NO_ZERO_IN_DATE out of sql_mode, and add ALLOW_INVALID_DATES"
+        "a date that this session's sql_mode would change; take NO_ZERO_DATE and NO_ZERO_IN_DATE out of sql_mode, and add ALLOW_INVALID_DATES"
     )]
     InvalidDate,
     #[error(
@@ -114,6 +114,17 @@ impl Form {
         format!("IF(ISNULL({column}), x'', {})", self.tagged(column))
     }
 
+    /// The same behind a temporary table, which makes a zero of each date that the session's `sql_mode` forbids.
+    pub fn select_copied(&self, column: &str) -> String {
+        let select = self.select(column);
+        match self {
+            Form::Date | Form::DateTime => format!(
+                "IF({column} + 0 = 0 AND LOCATE('NO_ZERO', @@sql_mode), x'{INEXACT:02x}', {select})"
+            ),
+            _ => select,
+        }
+    }
+
     fn tagged(&self, column: &str) -> String {
         let tag = |tag: u8, value: &str| format!("CONCAT(x'{tag:02x}', CAST({value} AS BINARY))");
         let unless = |is_inexact: String| {
@@ -124,7 +135,8 @@ impl Form {
         match self {
             Form::Number | Form::Bytes | Form::Time => tag(PLAIN, column),
             Form::Unsigned => tag(PLAIN, &format!("CAST({column} AS UNSIGNED)")),
-            Form::Double => tag(PLAIN, &format!("CAST({column} AS DOUBLE)")),
+            // As a string, a DOUBLE is rounded to 22 characters.
+            Form::Double => tag(PLAIN, &format!("CAST(CAST({column} AS DOUBLE) AS JSON)")),
             Form::Text => tag(PLAIN, &utf8),
             Form::TextFor(charset) => format!(
                 "IF(CHARSET({column}) = '{charset}' AND CAST(CONVERT({utf8} USING {charset}) AS BINARY) <> CAST({column} AS BINARY), {}, {})",
@@ -138,8 +150,9 @@ impl Form {
             ),
             // The session that reads a value has the settings of the one that writes it.
             Form::Date | Form::DateTime => unless(format!("ISNULL(CAST({utf8} AS DATETIME(6)))")),
+            // Through a derived table, a server itself knows only the local time. So both hours that have that time are refused.
             Form::Timestamp => unless(format!(
-                "UNIX_TIMESTAMP({column}) <> UNIX_TIMESTAMP(CAST({column} AS DATETIME(6)))"
+                "UNIX_TIMESTAMP({column} + INTERVAL 1 HOUR) - UNIX_TIMESTAMP({column} + INTERVAL 0 HOUR) > 3600"
             )),
             Form::Json => format!("CONCAT(x'{PLAIN:02x}', {})", json::select(column)),
         }

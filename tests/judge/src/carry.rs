@@ -182,7 +182,7 @@ impl Carrier {
         let reading = match query.reading() {
             Some(reading) => reading,
             None => {
-                let description = there(Query::description(&text));
+                let description = there(query.description(&text));
                 let Outcome::Rows { columns, .. } = self.part(&description, &[]).await? else {
                     return Err(anyhow!("a question has no columns").into());
                 };

@@ -110,7 +110,7 @@ impl<'s, 'a> Arms<'s, 'a> {
 
     /// Asks another server for its rows; returns the number of the fetch.
     fn fetch(&self, set: usize, there: Vec<usize>) -> usize {
-        let row = select_list(&self.columns);
+        let row = select_list(self.statement, &self.columns);
         let arms: Vec<_> = there
             .iter()
             .map(|shard| self.select(&row, *shard, &self.far_tail))

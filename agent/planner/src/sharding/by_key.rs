@@ -173,7 +173,7 @@ impl<'s, 'a> Change<'s, 'a> {
         items.extend(targets.map(|it| Item::Computed(self.used.column(statement, it).cloned())));
         items.extend(Item::all(columns, more));
         let query = self.query(&list.join(&b", "[..]))?;
-        self.found(Query::new(query, items), list.len())
+        self.found(Query::of(statement, query, items), list.len())
     }
 
     fn found(&self, query: Query, width: usize) -> Result<Vec<Found<'a>>, Refusal> {

@@ -185,18 +185,14 @@ impl Column {
 
     /// The literal for `COLUMN_DEFAULT` of the information schema, which has a `?` for each character of four bytes.
     fn default_literal(&self, shown: &str) -> Option<String> {
-        let is_digit = |it: u8| it.is_ascii_hexdigit();
         match self.kind {
             ColumnKind::Bit => {
                 let digits = shown.strip_prefix("b'")?.strip_suffix('\'')?;
                 Some(u64::from_str_radix(digits, 2).ok()?.to_string())
             }
-            ColumnKind::Binary | ColumnKind::FixedBinary(_) if !shown.is_empty() => {
-                let digits = shown
-                    .strip_prefix("0x")
-                    .filter(|it| it.bytes().all(is_digit));
-                Some(format!("_binary x'{}'", digits?))
-            }
+            // Bytes are shown up to the first zero, and a FLOAT with six digits.
+            ColumnKind::Binary | ColumnKind::FixedBinary(_) if !shown.is_empty() => None,
+            ColumnKind::Float => None,
             _ if shown.contains('?') => None,
             _ if shown.is_ascii() && !shown.contains(['\\', '\'', '\0']) => {
                 Some(format!("'{shown}'"))
@@ -264,7 +260,7 @@ mod tests {
             ("int", None, Some("NULL")),
             ("varchar", Some("a\\b"), Some("_utf8mb4 x'615c62'")),
             ("varchar", Some("?"), None),
-            ("varbinary", Some("0x6162"), Some("_binary x'6162'")),
+            ("varbinary", Some("0x6162"), None),
             ("bit", Some("b'101'"), Some("5")),
         ] {
             let row = ["a", kind, kind, "", "", "YES"]

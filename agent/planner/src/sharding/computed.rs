@@ -38,7 +38,7 @@ pub fn again(
         }
         let texts: Vec<_> = values.iter().map(|it| statement.text(*it)).collect();
         let query = [b"SELECT ", &texts.join(&b", "[..])[..]].concat();
-        let query = Query::new(query, values.iter().map(item).collect());
+        let query = Query::of(statement, query, values.iter().map(item).collect());
         let rows = statement.dialogue.new_rows(query)?;
         let Some(row) = rows.first().filter(|it| it.len() == values.len()) else {
             return Err(Refusal::Confused);

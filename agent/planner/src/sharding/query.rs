@@ -2,7 +2,9 @@
 //! client's character sets nor its `sql_select_limit` changes them.
 
 use super::column::{Column, ColumnKind};
-use super::{ROWS_ASKED_MAX, Refusal};
+use super::{ROWS_ASKED_MAX, Refusal, Statement};
+use crate::syntax::NodeKind;
+use crate::syntax::names::has_volatile;
 use crate::value::Form;
 
 /// The text as a client might send it, and what is known of each column of its result.
@@ -10,6 +12,10 @@ use crate::value::Form;
 pub struct Query {
     pub sql: Vec<u8>,
     items: Vec<Item>,
+    /// It computes something like UUID(), which has another value each time.
+    is_volatile: bool,
+    /// A UNION or a query in parentheses, with an ORDER BY or LIMIT of the whole.
+    is_nested: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -33,7 +39,7 @@ pub struct ResultColumn {
 /// How the rows of a query are read.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Reading<'a> {
-    items: &'a [Item],
+    query: &'a Query,
     forms: Vec<Form>,
 }
 
@@ -60,7 +66,36 @@ impl Item {
 
 impl Query {
     pub(super) fn new(sql: Vec<u8>, items: Vec<Item>) -> Self {
-        Query { sql, items }
+        Query {
+            sql,
+            items,
+            is_volatile: false,
+            is_nested: false,
+        }
+    }
+
+    /// One with expressions of the client's statement.
+    pub(super) fn of(statement: &Statement<'_>, sql: Vec<u8>, items: Vec<Item>) -> Self {
+        let tree = statement.tree;
+        let is_nested = tree
+            .child(tree.root(), |it| it == NodeKind::Query)
+            .is_some_and(|query| {
+                let has = |wanted: fn(NodeKind) -> bool| tree.child(query, wanted).is_some();
+                has(|it| matches!(it, NodeKind::OrderBy | NodeKind::Limit { .. }))
+                    && !has(|it| matches!(it, NodeKind::Select { .. }))
+            });
+        Query {
+            is_volatile: has_volatile(tree, statement.sql),
+            is_nested,
+            ..Query::new(sql, items)
+        }
+    }
+
+    /// The text as a derived table, with a name for each column.
+    fn derived(&self, text: &[u8]) -> Vec<u8> {
+        let names: Vec<_> = (0..self.items.len()).map(|it| format!("c{it}")).collect();
+        let alias = format!("\n) AS vt_rows ({})", names.join(", "));
+        [b"(", text, alias.as_bytes()].concat()
     }
 
     /// None: a server has to describe the query first.
@@ -71,13 +106,18 @@ impl Query {
         });
         Some(Reading {
             forms: forms.collect::<Option<_>>()?,
-            items: &self.items,
+            query: self,
         })
     }
 
-    /// Gives the columns of a text that the query was planned as, and computes nothing: not even `@n := @n + 1`, as a derived table would.
-    pub fn description(text: &[u8]) -> Vec<u8> {
-        [b"(", text, b"\n) LIMIT 0"].concat()
+    /// Gives the columns of a text that the query was planned as, without rows.
+    pub fn description(&self, text: &[u8]) -> Vec<u8> {
+        match self.is_nested {
+            // MySQL 8.0.26 takes no second LIMIT around it.
+            true => [b"SELECT * FROM ", &self.derived(text)[..], b" LIMIT 0"].concat(),
+            // A derived table without FROM would be computed, and with it `@n := @n + 1`.
+            false => [b"(", text, b"\n) LIMIT 0"].concat(),
+        }
     }
 
     /// With the columns that [`Query::description`] gave.
@@ -91,7 +131,7 @@ impl Query {
         });
         Ok(Reading {
             forms: forms.collect(),
-            items: &self.items,
+            query: self,
         })
     }
 }
@@ -129,23 +169,26 @@ fn form_of(source: ResultColumn, target: Option<&Column>) -> Form {
 impl Reading<'_> {
     /// What a server gets for a text that the query was planned as.
     pub fn select(&self, text: &[u8]) -> Vec<u8> {
-        let names: Vec<_> = (0..self.forms.len()).map(|it| format!("c{it}")).collect();
-        let list = self.forms.iter().zip(&names);
-        let list: Vec<_> = list.map(|(form, name)| form.select(name)).collect();
+        let list = self.forms.iter().zip(&self.query.items).enumerate();
+        let list = list.map(|(at, (form, item))| match item {
+            Item::Stored(..) => form.select_copied(&format!("c{at}")),
+            // One server converts such a date, too, when it copies it into another column.
+            Item::Computed(_) => form.select(&format!("c{at}")),
+        });
         // A form names its column several times, and UUID() must be computed once.
-        let hint = match self.items.iter().any(|it| matches!(it, Item::Computed(_))) {
-            true => "/*+ NO_MERGE(vt_rows) */ ",
-            false => "",
+        let hint = if self.query.is_volatile {
+            "/*+ NO_MERGE(vt_rows) */ "
+        } else {
+            ""
         };
-        let head = format!("SELECT {hint}{} FROM (", list.join(", "));
-        let limit = ROWS_ASKED_MAX + 1;
-        let tail = format!("\n) AS vt_rows ({}) LIMIT {limit}", names.join(", "));
-        [head.as_bytes(), text, tail.as_bytes()].concat()
+        let head = format!("SELECT {hint}{} FROM ", list.collect::<Vec<_>>().join(", "));
+        let limit = format!(" LIMIT {}", ROWS_ASKED_MAX + 1);
+        [head.as_bytes(), &self.query.derived(text), limit.as_bytes()].concat()
     }
 
     /// A row of that as literals, for [`super::Answer::Rows`].
     pub fn literals(&self, row: &[Option<Vec<u8>>]) -> Result<Vec<Vec<u8>>, Refusal> {
-        let fields = self.items.iter().zip(&self.forms).zip(row);
+        let fields = self.query.items.iter().zip(&self.forms).zip(row);
         let literals = fields.map(|((item, form), field)| match form.read(field.as_deref()) {
             Ok(value) => Ok(value.literal().into_bytes()),
             Err(reason) => Err(Refusal::Inexact(item.name().to_owned(), reason)),

@@ -12,6 +12,7 @@ use crate::syntax::names::{Owner, Source, TableId};
 use crate::syntax::{NodeId, NodeKind};
 use crate::value::string;
 use crate::vschema::CompiledTable;
+use crate::{LexOptions, Lexer};
 
 pub fn route(insert: &Insert<'_, '_>, vschema: &CompiledTable) -> Result<Route, Refusal> {
     match Rows::of(insert).and_then(|rows| rows.only_shard(vschema)) {
@@ -29,7 +30,7 @@ pub fn as_values(insert: &Insert<'_, '_>) -> Result<Route, Refusal> {
         return construct("INSERT without rows");
     };
     check_duplicates(insert)?;
-    let mut text = statement.text(query).to_vec();
+    let mut text = without_options(statement.text(query), statement.options);
     if insert.all.len() > 1 && may_lock(insert, query) {
         // As one server does: nobody changes the rows before they are copied.
         text.extend_from_slice(b" FOR SHARE");
@@ -45,7 +46,7 @@ pub fn as_values(insert: &Insert<'_, '_>) -> Result<Route, Refusal> {
     };
     let targets = names.iter().map(|it| insert.table.column(statement, it));
     let items = targets.map(|it| Item::Computed(it.cloned())).collect();
-    let rows = statement.dialogue.rows(Query::new(text, items))?;
+    let rows = statement.dialogue.rows(Query::of(statement, text, items))?;
     if rows.is_empty() {
         return Ok(Route::Steps(Vec::new()));
     }
@@ -65,6 +66,18 @@ pub fn as_values(insert: &Insert<'_, '_>) -> Result<Route, Refusal> {
     let values = [b"VALUES ", &rows.join(&b", "[..])[..]].concat();
     splices.replace(tree.span(query), values);
     statement.again(&splices.apply(statement.sql).bytes, Settled::default())
+}
+
+/// The query without the options that a server takes only from an outermost SELECT. None of them changes its rows.
+fn without_options(query: &[u8], options: &LexOptions) -> Vec<u8> {
+    const OPTIONS: [&[u8]; 3] = [
+        b"HIGH_PRIORITY",
+        b"SQL_BUFFER_RESULT",
+        b"SQL_CALC_FOUND_ROWS",
+    ];
+    let tokens = Lexer::new(query, options).map(|it| it.span.of(query));
+    let kept = tokens.filter(|token| !OPTIONS.iter().any(|it| it.eq_ignore_ascii_case(token)));
+    kept.flatten().copied().collect()
 }
 
 /// A server copies the empty text that stands for a wrong value of an ENUM, but takes it from no literal.

@@ -4,7 +4,8 @@
 use super::refusal::Refusal;
 use super::splice::{Text, quoted_name};
 use super::types::collated;
-use super::{Column, ColumnKind};
+use super::{Column, ColumnKind, Statement};
+use crate::syntax::NodeKind;
 use crate::value::{Document, Form, Inexact, Value, hex};
 
 /// In the place of rows that nobody has.
@@ -28,9 +29,16 @@ fn form(column: &Column) -> &Form {
 }
 
 /// The select list that reads a row.
-pub fn select_list(columns: &[&Column]) -> Vec<u8> {
-    let list = columns.iter();
-    let list = list.map(|it| form(it).select(&quoted_name(&it.name)));
+pub fn select_list(statement: &Statement<'_>, columns: &[&Column]) -> Vec<u8> {
+    let is_query = statement.tree.kind(statement.tree.root()) == NodeKind::Query;
+    let list = columns.iter().map(|column| {
+        let form = match form(column) {
+            // A query shows the local time, which is the same in both hours that have it.
+            Form::Timestamp if is_query => &Form::DateTime,
+            form => form,
+        };
+        form.select(&quoted_name(&column.name))
+    });
     list.collect::<Vec<_>>().join(", ").into_bytes()
 }
 

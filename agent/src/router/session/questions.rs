@@ -119,7 +119,7 @@ impl Session {
         }
         let description = Text {
             target: text.target.clone(),
-            sql: Query::description(&text.sql),
+            sql: query.description(&text.sql),
         };
         let columns = self.result_of(&description).await?.columns;
         let columns = columns.iter().map(|it| ResultColumn {

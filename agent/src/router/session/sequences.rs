@@ -198,7 +198,7 @@ impl Session {
 
     async fn cache_of(&mut self, keyspace: &str, sequence: &[u8]) -> Result<u64, Failure> {
         let table = [&quoted(keyspace.as_bytes())[..], b".", &quoted(sequence)].concat();
-        let sql = [b"SELECT cache FROM ", &table[..], b" WHERE id = 0"].concat();
+        let sql = [b"SELECT cache FROM ", &table[..], b" WHERE id = 0 LIMIT 1"].concat();
         let (_, answer) = self.apart(&sql).await?;
         let capabilities = self.state.shared_capabilities();
         let result = TextResult::parse(&answer, capabilities).map_err(RouterError::from)?;

@@ -156,6 +156,8 @@ pub async fn become_what_their_column_makes_of_them(bed: &mut Bed) {
         "CREATE TABLE copy (id BIGINT PRIMARY KEY, f VARCHAR(30), z TEXT, e INT, b INT, l BLOB, j TEXT, x BLOB)",
         "INSERT INTO sample VALUES (1, 0.1, 12, '5', '12', 'é', JSON_ARRAY(1.50), 65), (4, 0.3, 0, '7', '0', '', '1', 66)",
         "INSERT INTO copy SELECT * FROM sample",
+        "INSERT INTO copy (id, f) SELECT SQL_BUFFER_RESULT id + 20, CONCAT('x', -1.2345678901234568e-15 * id) FROM sample",
+        "INSERT INTO copy (id) SELECT id + 30 FROM sample UNION ALL SELECT 39 ORDER BY 1 LIMIT 2",
         "SET @n = 10",
         "INSERT INTO copy (id, e) VALUES (@n := @n + 1, 1)",
     ]).await;
@@ -198,10 +200,16 @@ pub async fn are_refused_by_name_where_they_would_change(bed: &mut Bed) {
         )
         .await;
         let [mut spread, _] = sessions(bed, setting).await;
+        let query = "SELECT * FROM sample ORDER BY id LIMIT 5";
+        // A query shows the local time of a TIMESTAMP, and that is right.
+        let query = (column != "seen").then_some(query);
         for sql in [
             "UPDATE sample SET id = 6 WHERE id = 1",
-            "SELECT * FROM sample ORDER BY id LIMIT 5",
-        ] {
+            "UPDATE sample SET id = id + 7 ORDER BY id LIMIT 2",
+        ]
+        .into_iter()
+        .chain(query)
+        {
             let said = spread.query_drop(sql).await.expect_err(&fill).to_string();
             assert!(
                 said.contains("1235") && said.contains(&format!("Column {column} ")),

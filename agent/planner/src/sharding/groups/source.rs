@@ -118,7 +118,7 @@ impl<'a> Groups<'_, 'a> {
         );
         let sql = [
             b"SELECT ",
-            &select_list(&columns)[..],
+            &select_list(self.statement, &columns)[..],
             b" FROM (",
             &self.arms(there, from),
             limit.as_bytes(),

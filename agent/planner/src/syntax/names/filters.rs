@@ -160,6 +160,19 @@ fn is_steady(tree: &Tree, sql: &[u8], expression: NodeId) -> bool {
     is_pure(tree, sql, expression, is_volatile)
 }
 
+/// Whether something in the statement may have another value each time that it is computed.
+pub fn has_volatile(tree: &Tree, sql: &[u8]) -> bool {
+    tree.descendants(tree.root())
+        .any(|node| match tree.kind(node) {
+            NodeKind::UserVariable | NodeKind::Opaque => true,
+            NodeKind::Call {
+                function: Function::Other,
+                ..
+            } => !is_steady(tree, sql, node),
+            _ => false,
+        })
+}
+
 fn is_pure(
     tree: &Tree,
     sql: &[u8],
