@@ -168,8 +168,12 @@ impl Store {
         let serving = history
             .backups
             .iter()
-            .rposition(|backup| backup.end_ms <= from_ms)
-            .unwrap_or(0);
+            .rposition(|backup| backup.end_ms <= from_ms);
+        // Only a broken backup may reach the first moments, and its lost object may be put back.
+        if serving.is_none() && !broken.is_empty() {
+            return Ok(Vec::new());
+        }
+        let serving = serving.unwrap_or(0);
         let backups = &history.backups[serving.min(history.backups.len().saturating_sub(2))..];
         let in_all = backups
             .iter()

@@ -225,6 +225,28 @@ async fn a_lost_map_or_manifest_is_reported_and_does_not_stop_the_collection() {
 }
 
 #[tokio::test]
+async fn the_log_of_the_oldest_backup_stays_while_its_map_or_manifest_is_lost() {
+    for fault in ["map", "manifest"] {
+        let bed = Bed::new().await;
+        let base = now_ms() / 1000;
+        let oldest = bed.back_up(base, "A:1-25", &pages([1])).await;
+        bed.back_up(base + 2, "A:1-45", &pages([2])).await;
+        bed.back_up(base + 3, "A:1-55", &pages([3])).await;
+        bed.archive(1, "", "A", 1..=60).await;
+        let name = match fault {
+            "map" => oldest.map_name().unwrap(),
+            _ => bed.shelf.manifest_name(&oldest.id).unwrap(),
+        };
+        bed.damage(&name, |bytes| bytes[30] ^= 1);
+        bed.collect(0, base + 1).await.unwrap();
+        bed.collect(10, base + 1).await.unwrap();
+        bed.damage(&name, |bytes| bytes[30] ^= 1);
+        let plan = bed.plan(Moment::Before(set("A:40"))).await.unwrap();
+        assert_eq!(plan.base.id, oldest.id, "{fault}");
+    }
+}
+
+#[tokio::test]
 async fn a_backup_is_whole_without_its_list_of_packs() {
     let bed = Bed::new().await;
     let backup = bed.back_up(1, "", &pages(1..9)).await;
