@@ -58,13 +58,14 @@ impl Catalog {
     }
 }
 
-/// The streams that are new, that may still grow, and whose turn it is.
+/// The streams that are new, that may still grow, and whose turn it is. Those with a problem too: a segment may have been put back,
+/// or only seemed lost because a collection deleted it while its stream was read.
 fn due(names: &[String], known: &Streams) -> BTreeSet<String> {
     let (older, newest) = names.split_at(names.len().saturating_sub(NEWEST_STREAMS));
     let mut due: BTreeSet<String> = newest.iter().cloned().collect();
     let mut by_age = Vec::new();
     for name in older {
-        if let Some(summary) = known.get(name) {
+        if let Some(summary) = known.get(name).filter(|it| it.problems.is_empty()) {
             by_age.push((summary.listed, name.clone()));
         } else {
             due.insert(name.clone());

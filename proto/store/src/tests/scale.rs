@@ -231,6 +231,28 @@ async fn the_catalog_follows_losses_late_uploads_and_collections() {
 }
 
 #[tokio::test]
+async fn the_catalog_does_not_repeat_a_problem_that_is_gone() {
+    let bed = Bed::new().await;
+    bed.back_up(1, "A:1", &[]).await;
+    let streams: Vec<_> = (0..12)
+        .map(|it| write_stream(&bed, 1 + 3 * it, 3))
+        .collect();
+    let (leader, progress) = (
+        bed.store.clone().with_catalog(&Catalog::default()),
+        Progress::default(),
+    );
+    leader.coverage(&bed.shelf).await.unwrap();
+    // The loss of the oldest segment leaves no gap, and it is not its stream's turn at the check.
+    let first = &streams[0][0];
+    bed.damage(first, |bytes| bytes.push(0));
+    leader.forget_stream_of(&bed.shelf, first);
+    leader.coverage(&bed.shelf).await.unwrap();
+    bed.damage(first, |bytes| bytes.truncate(bytes.len() - 1));
+    let checked = leader.check(&bed.shelf, false, &progress).await.unwrap();
+    assert_eq!(checked.problems, [""; 0]);
+}
+
+#[tokio::test]
 async fn an_index_costs_one_request_unless_it_is_long() {
     let bed = Bed::new().await;
     let position = set("");
