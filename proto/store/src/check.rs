@@ -83,7 +83,13 @@ impl Store {
         for id in ids {
             checked.objects += 2;
             let read = Box::pin(async { self.packs_of(&self.manifest(shelf, &id).await?).await });
-            let Some(mut packs) = unless_lost(read.await, &mut checked.problems)? else {
+            let read = read.await;
+            // Reading every byte takes hours, and a backup may have expired since the listing.
+            let is_lost = read.as_ref().is_err_and(StoreError::is_loss);
+            if is_lost && !Box::pin(self.ids_to_check(shelf)).await?.contains(&id) {
+                continue;
+            }
+            let Some(mut packs) = unless_lost(read, &mut checked.problems)? else {
                 checked.broken_backups.push(id);
                 continue;
             };

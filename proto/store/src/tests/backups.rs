@@ -1,6 +1,6 @@
 //! Keys, packs and their deletion, with objects that are damaged, missing or foreign.
 
-use std::os::unix::fs::PermissionsExt;
+use std::{future::poll_fn, os::unix::fs::PermissionsExt, task::Poll};
 
 use super::*;
 
@@ -244,6 +244,28 @@ async fn the_log_of_the_oldest_backup_stays_while_its_map_or_manifest_is_lost() 
         let plan = bed.plan(Moment::Before(set("A:40"))).await.unwrap();
         assert_eq!(plan.base.id, oldest.id, "{fault}");
     }
+}
+
+#[tokio::test]
+async fn a_backup_that_expires_during_a_check_is_no_problem() {
+    let bed = Bed::new().await;
+    for second in 1..=3 {
+        bed.back_up(second, "", &pages(1..9)).await;
+    }
+    let progress = Progress::default();
+    let mut check = Box::pin(bed.store.check(&bed.shelf, true, &progress));
+    // The check is paused as soon as it has listed the backups.
+    let paused = poll_fn(|context| match check.as_mut().poll(context) {
+        Poll::Pending if progress.now().name.is_empty() => Poll::Pending,
+        other => Poll::Ready(other),
+    })
+    .await;
+    bed.store.delete_backup(&bed.shelf, "at3").await.unwrap();
+    let checked = match paused {
+        Poll::Ready(checked) => checked,
+        Poll::Pending => check.await,
+    };
+    assert_eq!(checked.unwrap().problems, [""; 0]);
 }
 
 #[tokio::test]
