@@ -4,8 +4,10 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use vt_proto::{
-    backups::{BackupState, RestorePoint},
+    backups::{Backup, BackupState, MINUTE_MS, RestorePoint},
     epoch::Epoch,
+    gtid::GtidSet,
+    ids::ReplicaSetName,
     wire,
 };
 use vt_store::{Moment, Plan, Shelf, Store, StoreError, Transaction};
@@ -14,6 +16,8 @@ use super::Ledger;
 
 /// Below the time limit of a whole plan, so that a search can still say how far it came.
 const SEARCH_LIMIT: Duration = Duration::from_secs(45 * 60);
+/// Write probes wait a minute for the archive. The rest allows for clocks that differ.
+const NEW_BACKUP_MS: u64 = 5 * MINUTE_MS;
 
 /// Where a restore ends.
 #[derive(Clone, Debug)]
@@ -24,6 +28,26 @@ pub enum Aim {
 }
 
 impl Ledger {
+    /// The transactions that the plan needs in the archive and that may still be on their way there, as write probes are.
+    pub async fn needed_from_archive(
+        self,
+        aim: Aim,
+        backup: Option<String>,
+        now_ms: u64,
+    ) -> anyhow::Result<Option<(ReplicaSetName, GtidSet)>> {
+        let set = self.policy.set.clone();
+        if let Aim::At(Moment::Set(wanted)) = aim {
+            return Ok(Some((set, wanted)));
+        }
+        let Some(base) = new_base(&self.backups, &aim, backup.as_deref(), now_ms) else {
+            return Ok(None);
+        };
+        let (store, _) = self.open().await?;
+        let copy = store.manifest(&self.shelf(base.lineage), &base.id).await?;
+        // A copy whose position is known exactly needs no log.
+        Ok((copy.gtid_low != copy.gtid_high).then_some((set, copy.gtid_high)))
+    }
+
     /// `schemas` are those that are restored; none for a whole server.
     pub async fn plan(
         self,
@@ -114,11 +138,73 @@ impl Ledger {
     }
 }
 
+/// The backup that a restore to a time or to the latest moment would begin with, if it is so new that it may be ahead of the archive.
+fn new_base<'a>(
+    backups: &'a [Backup],
+    aim: &Aim,
+    named: Option<&str>,
+    now_ms: u64,
+) -> Option<&'a Backup> {
+    let until_ms = match aim {
+        Aim::At(Moment::Latest) => u64::MAX,
+        Aim::At(Moment::Time { unix_us }) => unix_us / 1000,
+        Aim::At(Moment::Backup | Moment::Set(_) | Moment::Before(_)) | Aim::Find(_) => return None,
+    };
+    backups
+        .iter()
+        .filter(|it| named.map_or(it.is_usable(), |id| it.id == id))
+        .rfind(|it| {
+            it.copy
+                .as_ref()
+                .is_some_and(|copy| copy.begin_ms <= until_ms)
+        })
+        .filter(|it| now_ms.saturating_sub(it.time_ms()) < NEW_BACKUP_MS)
+}
+
 fn shown(it: Transaction) -> wire::ArchivedTransaction {
     wire::ArchivedTransaction {
         gtid: it.gtid.to_string(),
         time_us: it.time_us,
         tables: it.tables,
         statement: it.statement,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use vt_proto::backups::CopyFacts;
+
+    use super::*;
+
+    #[test]
+    fn a_restore_waits_only_for_a_new_backup_that_it_would_begin_with() {
+        let backups = [("old", 1), ("new", 60)].map(|(id, minute): (&str, u64)| {
+            let begin_ms = minute * MINUTE_MS;
+            Backup {
+                state: BackupState::Stored,
+                copy: Some(CopyFacts {
+                    begin_ms,
+                    end_ms: begin_ms + 1000,
+                    ..CopyFacts::default()
+                }),
+                ..Backup::asked("main".parse().unwrap(), id.to_owned(), 1, begin_ms)
+            }
+        });
+        let at = |minute: u64| Moment::Time {
+            unix_us: minute * MINUTE_MS * 1000,
+        };
+        for (moment, named, minute, expected) in [
+            (Moment::Latest, None, 61, Some("new")),
+            (at(61), None, 61, Some("new")),
+            (at(61), Some("new"), 61, Some("new")),
+            (at(61), Some("old"), 61, None),
+            (at(59), None, 61, None),
+            (Moment::Backup, Some("new"), 61, None),
+            (Moment::Latest, None, 70, None),
+        ] {
+            let aim = Aim::At(moment);
+            let base = new_base(&backups, &aim, named, minute * MINUTE_MS);
+            assert_eq!(base.map(|it| it.id.as_str()), expected, "{aim:?} {named:?}");
+        }
     }
 }

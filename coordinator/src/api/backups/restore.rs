@@ -11,6 +11,8 @@ use vt_coordinator_core::{
 };
 use vt_proto::{
     convert::{ConvertError, parse, required},
+    gtid::GtidSet,
+    ids::ReplicaSetName,
     wire::{self, plan_restore_request, restore_target},
 };
 use vt_store::Moment;
@@ -25,9 +27,11 @@ use crate::{
 const PLAN_LIMIT: Duration = Duration::from_secs(3_600);
 /// How long a plan waits for the archive to reach the present.
 const ARCHIVE_PATIENCE: Duration = Duration::from_secs(10);
-/// The write probes of an idle primary are archived once a minute. A GTID set that includes them has to wait for that.
+/// The write probes of an idle primary are archived once a minute. A GTID set or a new backup that includes them has to wait for that.
 const PROBE_PATIENCE: Duration = Duration::from_secs(55);
 const PROBES_MAX: u64 = 150;
+/// For reading one manifest.
+const MANIFEST_LIMIT: Duration = Duration::from_secs(10);
 const ARCHIVE_PAUSE: Duration = Duration::from_millis(100);
 
 impl Backups {
@@ -53,17 +57,14 @@ impl Backups {
             }
             sleep(ARCHIVE_PAUSE).await;
         };
-        if let Aim::At(Moment::Set(wanted)) = &aim {
-            while Instant::now() < deadline + PROBE_PATIENCE {
-                let (wish, wanted) = (wish.clone(), wanted.clone());
-                let waits = self.read(move |desk| {
-                    let mut sets = desk.check_restore(&wish)?.into_iter();
-                    Ok(sets.any(|(it, _)| is_just_ahead(&it, &wanted)))
-                });
-                if !waits.await? {
-                    break;
-                }
-                sleep(ARCHIVE_PAUSE).await;
+        for (ledger, ..) in &sets {
+            let needs = ledger
+                .clone()
+                .needed_from_archive(aim.clone(), backup.clone(), now_ms);
+            // The plan reports a store or a manifest that cannot be read.
+            if let Ok(Some((set, wanted))) = apart(MANIFEST_LIMIT, Box::pin(needs)).await {
+                self.wait_for_probes(set, wanted, deadline + PROBE_PATIENCE)
+                    .await?;
             }
         }
         if sets.len() > 1
@@ -90,6 +91,23 @@ impl Backups {
             plans.push(plan);
         }
         Ok(plans)
+    }
+
+    async fn wait_for_probes(
+        &self,
+        set: ReplicaSetName,
+        wanted: GtidSet,
+        deadline: Instant,
+    ) -> Result<(), Status> {
+        while Instant::now() < deadline {
+            let (set, wanted) = (set.clone(), wanted.clone());
+            let waits = self.read(move |desk| Ok(is_just_ahead(&desk.scene(&set)?, &wanted)));
+            if !waits.await? {
+                break;
+            }
+            sleep(ARCHIVE_PAUSE).await;
+        }
+        Ok(())
     }
 
     pub(super) async fn start(
@@ -137,7 +155,7 @@ fn is_behind(scene: &Scene<'_>, now_ms: u64) -> bool {
 }
 
 /// Whether the archive lacks so few of `wanted` that they may be write probes that wait.
-fn is_just_ahead(scene: &Scene<'_>, wanted: &vt_proto::gtid::GtidSet) -> bool {
+fn is_just_ahead(scene: &Scene<'_>, wanted: &GtidSet) -> bool {
     let lacking = scene
         .archive()
         .map(|it| wanted.subtract(&it.archived).count());
