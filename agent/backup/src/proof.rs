@@ -89,13 +89,13 @@ async fn choose(store: &Store, order: &Prove, progress: &Progress) -> Result<(Pl
     if let Some(server) = &order.live {
         match witness(server, progress).await {
             Ok((gtid, digests)) => {
-                let begun = Instant::now();
-                // The write probes of an idle primary reach the archive late.
-                while begun.elapsed() < WAIT_MAX + PROBE_WAIT_MAX {
-                    if let Some(plan) = reach(Moment::Set(gtid.clone())).await? {
-                        return Ok((plan, digests));
-                    }
-                    sleep(Duration::from_millis(500)).await;
+                let mut plan = reach(Moment::Set(gtid.clone())).await?;
+                if plan.is_none() {
+                    Box::pin(wait_for_archive(store, &order.shelf, &gtid)).await?;
+                    plan = reach(Moment::Set(gtid)).await?;
+                }
+                if let Some(plan) = plan {
+                    return Ok((plan, digests));
                 }
             }
             Err(error) => {
@@ -107,6 +107,24 @@ async fn choose(store: &Store, order: &Prove, progress: &Progress) -> Result<(Pl
         reach(Moment::Latest).await?.unwrap_or(alone),
         Digests::new(),
     ))
+}
+
+/// The write probes of an idle primary reach the archive late. A plan lists the whole archive, so this reads only its end.
+async fn wait_for_archive(store: &Store, shelf: &Shelf, wanted: &GtidSet) -> Result<()> {
+    let begun = Instant::now();
+    while begun.elapsed() < WAIT_MAX + PROBE_WAIT_MAX {
+        sleep(archive_pause(begun.elapsed())).await;
+        let end = store.archive_end(shelf).await?;
+        if end.position.is_some_and(|it| it.contains(wanted)) {
+            break;
+        }
+    }
+    Ok(())
+}
+
+/// A busy replica set is archived within a second, an idle one within a minute.
+fn archive_pause(waited: Duration) -> Duration {
+    (waited / 2).clamp(Duration::from_millis(500), Duration::from_secs(8))
 }
 
 /// Begins a snapshot whose GTID set is known, because nothing was committed while it was taken.
@@ -203,4 +221,20 @@ async fn check(
     }
     restored.check_ms = lap(&mut clock);
     scratch.require_clean_log().await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_wait_for_an_idle_archive_reads_the_store_seldom() {
+        let (mut waited, mut reads) = (Duration::ZERO, 0);
+        while waited < WAIT_MAX + PROBE_WAIT_MAX {
+            waited += archive_pause(waited);
+            reads += 1;
+        }
+        assert!(reads <= 16, "{reads}");
+        assert!(archive_pause(Duration::ZERO) < Duration::from_secs(1));
+    }
 }
