@@ -33,8 +33,13 @@ impl Pattern {
     /// None if the text has no word.
     pub fn new(text: &str) -> Option<Self> {
         let mut wanted = canonical(text);
-        // MySQL logs DROP TABLE without them.
-        wanted.pop_if(|last| matches!(last.text.as_str(), "cascade" | "restrict"));
+        // MySQL logs DROP TABLE without CASCADE and RESTRICT. The first word after TABLE is a name in any case.
+        let drops = wanted.len() > 3
+            && wanted[0].text == "drop"
+            && matches!(wanted[1].text.as_str(), "table" | "view");
+        if drops && ends_with_drop_option(text) {
+            wanted.pop();
+        }
         (!wanted.is_empty()).then_some(Self(wanted))
     }
 
@@ -53,6 +58,16 @@ impl Pattern {
     }
 }
 
+/// Whether the last word is CASCADE or RESTRICT, and not a name: quoted, qualified or in a list.
+fn ends_with_drop_option(text: &str) -> bool {
+    let text = text.trim_end().trim_end_matches([';', ' ']).to_lowercase();
+    let before = text
+        .strip_suffix("cascade")
+        .or(text.strip_suffix("restrict"));
+    before
+        .is_some_and(|it| it.ends_with(char::is_whitespace) && !it.trim_end().ends_with([',', '.']))
+}
+
 /// The schemas that a transaction changed. One may come more than once.
 pub(super) fn schemas_of(transaction: &Transaction) -> impl Iterator<Item = &str> {
     let tables = transaction.tables.iter();
@@ -66,7 +81,12 @@ pub(super) fn keyspace_of(schema: &str) -> &str {
 
 fn is_same(wanted: &Word, logged: &Word, transaction: &Transaction) -> bool {
     let names = |wanted: &str, logged: &str| wanted == logged || wanted == keyspace_of(logged);
-    names(&wanted.text, &logged.text)
+    // Only a schema has a shard's suffix, as in DROP DATABASE. The table `orders$old` is not `orders`.
+    let is_schema = || {
+        logged.schema.is_none()
+            && schemas_of(transaction).any(|it| it.to_lowercase() == logged.text)
+    };
+    (wanted.text == logged.text || (names(&wanted.text, &logged.text) && is_schema()))
         && match (&wanted.schema, &logged.schema) {
             (None, _) => true,
             (Some(wanted), Some(logged)) => names(wanted, logged),
@@ -161,6 +181,17 @@ mod tests {
         yes|ALTER TABLE t DROP COLUMN c|shop.|ALTER TABLE t DROP c
         yes|ALTER TABLE t DROP INDEX c|shop.|ALTER TABLE t DROP KEY c
         yes|shop.orders|shop$_80.orders|
+        yes|DROP TABLE `cascade`|shop.|DROP TABLE `cascade`
+        yes|DROP TABLE `cascade` RESTRICT;|shop.|DROP TABLE `cascade`
+        yes|DROP TABLE orders$old|shop.|DROP TABLE `orders$old`
+        no|DROP TABLE `cascade`|shop.|DROP TABLE `gone`
+        no|DROP TABLE IF EXISTS cascade|shop.|DROP TABLE `gone`
+        no|DROP TABLE shop.restrict|shop.|DROP TABLE `gone`
+        no|DROP TABLE gone, cascade|shop.|DROP TABLE `gone`
+        no|ALTER TABLE t DROP COLUMN `cascade`|shop.|ALTER TABLE t DROP c
+        no|DROP TABLE orders|shop.|DROP TABLE `orders$old`
+        no|DROP TABLE shop.orders|shop$_80.|DROP TABLE `shop$_80`.`orders$old`
+        no|orders|shop.orders$old|
         no|DROP TABLE shop.gone|other.|DROP TABLE `gone`
         no|DROP TABLE shop.gone|shop.|DROP TABLE `shop`.`first`,`other`.`gone`
         no|DROP TABLE shop|shop.|DROP TABLE `shop`.`gone`
