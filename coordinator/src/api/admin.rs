@@ -172,11 +172,11 @@ impl wire::admin_server::Admin for Admin {
         let request = caller::take(request);
         let follow = vt_proto::convert::required("follow", request.follow);
         let follow = follow.map_err(|error| error::of_conversion(&error))?;
-        let streams = Arc::clone(&self.streams);
+        let (streams, status) = (Arc::clone(&self.streams), self.node.status());
         let make = move |core: &Core, id: &str, now| {
             let made = core.desk(now).follow(&follow, id);
             // Before the commit, which sends agents their orders; and not for a request that is refused.
-            made.inspect(|_| streams.passwords.keep(&follow))
+            made.inspect(|_| streams.passwords.keep(&follow, status.borrow().term))
         };
         answer(self.write(request.request_id, make).await?)
     }

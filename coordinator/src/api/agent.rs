@@ -209,7 +209,7 @@ impl Link {
         debug!(tablet = %desired.alias, generation = %desired.generation, "sending a desired state");
         let mut desired = desired.clone();
         if let Some(follow) = &mut desired.follow {
-            self.streams.passwords.complete(follow);
+            self.streams.passwords.complete(follow, status.term);
         }
         CoordinatorMessage {
             cluster_id: status.cluster_id.clone(),

@@ -8,14 +8,14 @@ use std::{
 
 use vt_proto::{follow::Follow, ids::ReplicaSetName};
 
-/// The last accepted request of each replica set that follows a server.
+/// The last accepted request of each replica set that follows a server, with the raft term in which it came.
 #[derive(Default)]
-pub struct Passwords(Mutex<BTreeMap<ReplicaSetName, Follow>>);
+pub struct Passwords(Mutex<BTreeMap<ReplicaSetName, (u64, Follow)>>);
 
 impl Passwords {
     /// Keeps the password of a request.
-    pub fn keep(&self, asked: &Follow) {
-        self.lock().insert(asked.set.clone(), asked.clone());
+    pub fn keep(&self, asked: &Follow, term: u64) {
+        self.lock().insert(asked.set.clone(), (term, asked.clone()));
     }
 
     /// The set follows no more.
@@ -23,14 +23,50 @@ impl Passwords {
         self.lock().remove(set);
     }
 
-    /// Adds the password to what an agent is told, if it is known here.
-    pub fn complete(&self, follow: &mut Follow) {
-        if let Some(asked) = self.lock().get(&follow.set) {
+    /// Adds the password to what an agent is told, if it was given in this term. Since an earlier one, another leader may have been
+    /// given a newer password, which the agents have.
+    pub fn complete(&self, follow: &mut Follow, term: u64) {
+        if let Some((given_in, asked)) = self.lock().get(&follow.set)
+            && *given_in == term
+        {
             follow.take_password_of(asked);
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<ReplicaSetName, Follow>> {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<ReplicaSetName, (u64, Follow)>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use vt_proto::{follow::Password, gtid::GtidSet, topology::Endpoint};
+
+    use super::*;
+
+    #[test]
+    fn a_password_is_used_only_in_the_term_in_which_it_was_given() {
+        let asked = Follow {
+            set: "main".parse().unwrap(),
+            id: String::new(),
+            source: Endpoint {
+                host: "db1".to_owned(),
+                port: 3306,
+            },
+            user: "mover".to_owned(),
+            password: Password("secret".to_owned()),
+            tls: true,
+            databases: Vec::new(),
+            dump: None,
+            loaded: Vec::new(),
+            base: GtidSet::new(),
+        };
+        let passwords = Passwords::default();
+        passwords.keep(&asked, 3);
+        for (term, expected) in [(3, "secret"), (5, "")] {
+            let mut told = asked.clone().without_password();
+            passwords.complete(&mut told, term);
+            assert_eq!(told.password.0, expected, "term {term}");
+        }
     }
 }
