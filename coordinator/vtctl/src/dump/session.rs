@@ -115,6 +115,11 @@ impl Settings {
         self.sql_mode.is_some()
     }
 
+    pub(super) fn keeps_zero(&self) -> bool {
+        let mut modes = self.sql_mode.as_deref().unwrap_or_default().split(',');
+        modes.any(|it| it.eq_ignore_ascii_case("NO_AUTO_VALUE_ON_ZERO"))
+    }
+
     fn charset(&self) -> &str {
         if self.charset.is_empty() {
             "utf8mb4"

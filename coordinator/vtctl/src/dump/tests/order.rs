@@ -58,6 +58,8 @@ fn what_depends_on_its_position_runs_in_order() {
             "new rows",
         ),
         ("INSERT INTO t (n, id) VALUES (1, 1), (2, 0);", "t.id"),
+        ("<row> INSERT INTO t VALUES (NULL, 2);", "only some rows"),
+        ("INSERT INTO t VALUES (DEFAULT, 2); <row>", "only some rows"),
     ] {
         let text = text.replace("<trigger>", TRIGGER).replace("<row>", ROW);
         let found = survey(&piped(format!(
@@ -85,6 +87,7 @@ fn ordinary_dumps_load_in_parallel() {
         format!("{TABLE} INSERT INTO t VALUES (1, 0), (NULL, UNHEX('30'));"),
         format!("SET sql_mode = 'NO_AUTO_VALUE_ON_ZERO'; {TABLE} INSERT INTO t VALUES (0, 0);"),
         format!("{ROW} DROP TABLE IF EXISTS t; {TABLE}"),
+        format!("{TABLE} INSERT INTO t VALUES (NULL, 1); INSERT INTO t VALUES (NULL, 2);"),
     ] {
         let found = survey(&piped(&text));
         assert!(
