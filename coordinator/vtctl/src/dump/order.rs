@@ -6,7 +6,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{
-    Definition, Dump, Effect, Item, Rows, Settings, Step, Thing, defaults::Defaults, words::names,
+    Definition, Dump, Effect, Item, Rows, Settings, Step, Thing,
+    defaults::Defaults,
+    words::{Words, names},
 };
 
 /// What the statements so far mean for those that follow.
@@ -20,6 +22,8 @@ pub struct Order {
     pub early: BTreeSet<String>,
     created: BTreeSet<String>,
     altered: BTreeSet<String>,
+    /// The names in views that select `*`, which MySQL expands when it creates the view.
+    expanded: BTreeSet<String>,
     filled: BTreeSet<String>,
     /// Tables whose further rows depend on a trigger or an ALTER TABLE, and why.
     dependent: BTreeMap<String, String>,
@@ -60,6 +64,9 @@ impl Order {
         let (thing, table) = (definition.thing, &definition.table);
         let named = names(&definition.sql, &definition.settings.options());
         let refers_to_altered = !self.altered.is_disjoint(&named);
+        if thing == Thing::View && selects_all(definition) {
+            self.expanded.extend(named.iter().cloned());
+        }
         self.names.extend(named);
         if thing == Thing::Table {
             if self.created.insert(table.clone()) && self.filled.contains(table) {
@@ -80,6 +87,11 @@ impl Order {
             self.special.remove(table);
             let why = format!("rows of {table} follow an ALTER TABLE");
             self.dependent.insert(table.clone(), why);
+            if self.expanded.contains(table) {
+                return Some(format!(
+                    "a view selects * from {table} before it is altered"
+                ));
+            }
         }
         (definition.involves_others || (thing == Thing::Table && refers_to_altered))
             .then(|| format!("the definition of {table} depends on the statements before it"))
@@ -149,6 +161,12 @@ impl Order {
             Effect::Drop(_) => None,
         }
     }
+}
+
+fn selects_all(view: &Definition) -> bool {
+    let words = Words::new(&view.sql, &view.settings.options(), usize::MAX);
+    (1..words.tokens.len())
+        .any(|at| words.is(at, "*") && words.is(at - 1, "select distinct all , ."))
 }
 
 fn is_zero(text: &[u8]) -> bool {

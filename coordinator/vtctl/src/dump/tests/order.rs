@@ -58,6 +58,10 @@ fn what_depends_on_its_position_runs_in_order() {
             "new rows",
         ),
         ("INSERT INTO t (n, id) VALUES (1, 1), (2, 0);", "t.id"),
+        (
+            "CREATE VIEW v AS SELECT * FROM t; ALTER TABLE t ADD secret INT;",
+            "a view selects",
+        ),
         ("<row> INSERT INTO t VALUES (NULL, 2);", "only some rows"),
         ("INSERT INTO t VALUES (DEFAULT, 2); <row>", "only some rows"),
     ] {
@@ -87,6 +91,9 @@ fn ordinary_dumps_load_in_parallel() {
         format!("{TABLE} INSERT INTO t VALUES (1, 0), (NULL, UNHEX('30'));"),
         format!("SET sql_mode = 'NO_AUTO_VALUE_ON_ZERO'; {TABLE} INSERT INTO t VALUES (0, 0);"),
         format!("{ROW} DROP TABLE IF EXISTS t; {TABLE}"),
+        format!(
+            "{TABLE} CREATE VIEW v AS SELECT COUNT(*) * 2 FROM t; ALTER TABLE t MODIFY n BIGINT;"
+        ),
         format!("{TABLE} INSERT INTO t VALUES (NULL, 1); INSERT INTO t VALUES (NULL, 2);"),
     ] {
         let found = survey(&piped(&text));
