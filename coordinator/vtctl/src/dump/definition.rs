@@ -59,7 +59,7 @@ pub struct Definition {
     /// A trigger on INSERT, or an ALTER TABLE that does more than add keys.
     pub(super) affects_rows: bool,
     /// It copies another table's rows or definition, or renames something.
-    pub(super) involves_others: bool,
+    pub involves_others: bool,
     /// The table option AUTO_INCREMENT; 0 if it has none.
     pub next_id: u64,
     /// What was rewritten, for people.

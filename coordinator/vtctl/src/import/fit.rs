@@ -43,6 +43,13 @@ pub fn judge(
             defined.insert(definition.name.clone(), definition.columns.clone());
         }
         match refusal(&definition, keyspace, vschema) {
+            // The statement would not run, and the table would stay without the rows that it selects.
+            _ if is_there && definition.involves_others => survey.remark(
+                Severity::Obstacle,
+                format!(
+                    "{what} is there already, and the dump makes it from another table: drop it"
+                ),
+            ),
             Some(_) if is_there => survey.remark(Severity::Different, kept(&what)),
             None if is_there && !present.is_resumed => {
                 survey.remark(Severity::Different, kept(&what))

@@ -149,3 +149,15 @@ fn nothing_runs_in_order_on_a_table_that_has_rows() {
     let worst = found.remarks.first().unwrap();
     assert!(worst.message.contains("u has rows already"), "{worst:?}");
 }
+
+#[test]
+fn a_table_that_is_there_cannot_be_made_from_a_query() {
+    let present = Present {
+        tables: [("u".to_owned(), Vec::new())].into(),
+        ..Present::default()
+    };
+    let text = format!("{TABLE} {ROW} CREATE TABLE u AS SELECT * FROM t;");
+    let mut found = survey(&piped(text));
+    judge(&mut found, "new", None, &present);
+    assert!(found.has(Severity::Obstacle), "{:?}", found.remarks);
+}
