@@ -17,7 +17,8 @@ use super::{
 /// Tokens of an INSERT up to the name of its table, at most.
 const HEAD_TOKENS: usize = 8;
 /// Functions that read neither tables nor the session's history. Rows that call any other one run in order.
-const PLAIN_FUNCTIONS: &str = "convert cast unhex from_base64 st_geomfromtext st_geomfromwkb uuid_to_bin now current_timestamp concat";
+const PLAIN_FUNCTIONS: &str = "convert cast unhex from_base64 st_geomfromtext st_geomfromwkb uuid_to_bin now current_timestamp concat \
+    conv str_to_date point json_object json_array";
 /// Session variables that change nothing about plain rows, but about what runs in order.
 const FORWARDED: &str = "autocommit foreign_key_checks group_concat_max_len cte_max_recursion_depth \
     div_precision_increment lc_time_names block_encryption_mode default_week_format";

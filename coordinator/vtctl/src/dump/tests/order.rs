@@ -91,6 +91,7 @@ fn ordinary_dumps_load_in_parallel() {
         format!("{TABLE} INSERT INTO t VALUES (1, 0), (NULL, UNHEX('30'));"),
         format!("SET sql_mode = 'NO_AUTO_VALUE_ON_ZERO'; {TABLE} INSERT INTO t VALUES (0, 0);"),
         format!("{ROW} DROP TABLE IF EXISTS t; {TABLE}"),
+        format!("{TABLE} INSERT INTO t VALUES (1, CONV('101', 2, 10) + 0);"),
         format!(
             "{TABLE} CREATE VIEW v AS SELECT COUNT(*) * 2 FROM t; ALTER TABLE t MODIFY n BIGINT;"
         ),
