@@ -1,25 +1,40 @@
 //! CREATE and ALTER TABLE that ask for MyISAM, rewritten for InnoDB. Installers name MyISAM for its FULLTEXT indexes, which InnoDB has too.
 
-use crate::classify::classify;
+use crate::classify::statements;
 use crate::cursor::{Cursor, Item};
 use crate::options::LexOptions;
 use crate::sharding::splice::Splices;
 use crate::statement::Kind;
 use crate::token::Span;
 
-/// A rewritten statement begins with it, so the process list and the binary log show why it differs from what the client sent.
+/// A text whose first statement is rewritten begins with it, so the process list and the binary log show why it differs from what the client sent.
 pub const WAS_MYISAM: &str = "/* vitrail: InnoDB in place of MyISAM */ ";
 
-/// The statement with InnoDB. None if the text is not a single CREATE or ALTER TABLE that names MyISAM.
+/// The text with InnoDB. None if none of its statements is a CREATE or ALTER TABLE that names MyISAM.
 pub fn with_innodb(sql: &[u8], options: &LexOptions) -> Option<Vec<u8>> {
-    let statement = classify(sql, options);
-    let items: Vec<Item> = Cursor::new(sql, 0, options).of_one_statement().collect();
+    let (mut splices, mut from) = (Splices::default(), 0);
+    for statement in statements(sql, options) {
+        if statement.kind == Kind::Ddl {
+            for (span, text) in edits(sql, from, options) {
+                splices.replace(span, text);
+            }
+        }
+        from = statement.rest.unwrap_or(sql.len());
+    }
+    (!splices.is_empty()).then(|| splices.apply(sql).bytes)
+}
+
+/// For the statement that begins at `from`. Empty if it stays as it is.
+fn edits(sql: &[u8], from: usize, options: &LexOptions) -> Vec<(Span, &'static str)> {
+    let items: Vec<Item> = Cursor::new(sql, from, options).of_one_statement().collect();
     let span = |at: usize| items.get(at).map_or(Span::default(), |it| it.span);
     let is = |at: usize, word: &str| span(at).of(sql).eq_ignore_ascii_case(word.as_bytes());
-    if statement.kind != Kind::Ddl || statement.rest.is_some() || !is(1, "table") {
-        return None;
+    if !is(1, "table") {
+        return Vec::new();
     }
-    let (mut splices, mut depth, mut names_myisam) = (Splices::default(), 0_i32, false);
+    // A later statement may begin inside a versioned comment, where no other comment belongs.
+    let mut found = Vec::from_iter((from == 0).then_some((Span::new(0, 0), WAS_MYISAM)));
+    let (mut depth, mut names_myisam) = (0_i32, false);
     for at in 2..items.len() {
         depth += i32::from(is(at, "(")) - i32::from(is(at, ")"));
         // In parentheses, in a query and after these words, `engine` is a column.
@@ -31,15 +46,14 @@ pub fn with_innodb(sql: &[u8], options: &LexOptions) -> Option<Vec<u8>> {
         }
         let value = at + 1 + usize::from(is(at + 1, "="));
         if is(at, "engine") && span(value).name_of(sql).eq_ignore_ascii_case(b"myisam") {
-            splices.replace(span(value), " InnoDB ");
+            found.push((span(value), " InnoDB "));
             names_myisam = true;
         } else if is(at, "row_format") && is(value, "fixed") {
             // InnoDB refuses it.
-            splices.replace(span(value), "DYNAMIC");
+            found.push((span(value), "DYNAMIC"));
         }
     }
-    splices.insert(0, WAS_MYISAM);
-    names_myisam.then(|| splices.apply(sql).bytes)
+    if names_myisam { found } else { Vec::new() }
 }
 
 #[cfg(test)]
@@ -70,7 +84,10 @@ mod tests {
             ("ALTER TABLE t CHANGE engine myisam INT", None),
             ("CREATE TABLE t (a INT) ENGINE = MEMORY", None),
             ("CREATE TEMPORARY TABLE t (a INT) ENGINE = MyISAM", None),
-            ("CREATE TABLE t (a INT) ENGINE = MyISAM; DO 1", None),
+            (
+                "CREATE TABLE t (a INT) ENGINE = MyISAM; DO 1",
+                Some("CREATE TABLE t (a INT) ENGINE = InnoDB ; DO 1"),
+            ),
         ] {
             let text = with_innodb(sql.as_bytes(), &LexOptions::default());
             let text = text.map(|it| String::from_utf8(it).unwrap());
@@ -78,5 +95,16 @@ mod tests {
             let expected = expected.map(|it| format!("{WAS_MYISAM}{it}"));
             assert_eq!(words, expected, "{sql}");
         }
+    }
+
+    #[test]
+    fn the_other_statements_of_a_text_stay() {
+        let first = "ALTER TABLE u ROW_FORMAT=FIXED; UPDATE u SET engine = 'MyISAM';";
+        let sql = format!("{first}ALTER TABLE t ENGINE=MyISAM");
+        let text = with_innodb(sql.as_bytes(), &LexOptions::default()).unwrap();
+        assert_eq!(
+            String::from_utf8(text).unwrap(),
+            format!("{first}ALTER TABLE t ENGINE= InnoDB ")
+        );
     }
 }
