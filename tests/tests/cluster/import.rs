@@ -250,6 +250,14 @@ async fn myisam(cluster: &LocalCluster) -> anyhow::Result<()> {
         ensure!(shown[0].1.contains("ENGINE=InnoDB"), "{shown:?}");
         session.query_drop("DROP TABLE finder").await?;
     }
+    let mut session = cluster.routers().await?[0].connect(Some("My-Shop")).await?;
+    let prepared = "CREATE TABLE finder (body TEXT) ENGINE = MyISAM";
+    session.exec_drop(prepared, ()).await?;
+    let shown: Vec<(String, u16, String)> = session.query("SHOW WARNINGS").await?;
+    ensure!(shown.iter().any(|it| it.1 == 1266), "{shown:?}");
+    let shown: Vec<(String, String)> = session.query("SHOW CREATE TABLE finder").await?;
+    ensure!(shown[0].1.contains("ENGINE=InnoDB"), "{shown:?}");
+    session.query_drop("DROP TABLE finder").await?;
     Ok(())
 }
 

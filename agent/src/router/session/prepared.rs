@@ -5,7 +5,7 @@
 
 use std::rc::Rc;
 
-use vt_planner::{LexOptions, Traits, classify};
+use vt_planner::{LexOptions, Traits, Unsupported, WAS_MYISAM, classify, with_innodb};
 use vt_wire::Capabilities;
 use vt_wire::command::Command;
 use vt_wire::packet::{HEADER_LENGTH, join_payload};
@@ -43,7 +43,7 @@ struct Elsewhere {
 impl Session {
     pub(super) async fn prepare(&mut self, incoming: &mut Incoming) -> Result<(), End> {
         let sequence = incoming.reply_sequence;
-        let mut analysis = match analyse(&incoming.payload()[COMMAND_LENGTH..], &self.state.lex) {
+        let mut analysis = match analyse_as_innodb(incoming, &self.state.lex) {
             Ok(analysis) => analysis,
             Err(error) => return self.reply_error(&error, sequence).await,
         };
@@ -132,6 +132,9 @@ impl Session {
             Ok(()) => self.execute_here(incoming, id, flags).await,
             Err(error) => self.reply_error(&error, incoming.reply_sequence).await,
         };
+        if result.is_ok() && self.state.statements.get(&id).is_some_and(was_myisam) {
+            Box::pin(self.warn_of_engine()).await;
+        }
         self.come_back(own);
         // Whatever became of it: the client sends them again before the next execution.
         self.forget_long_data(id);
@@ -336,6 +339,24 @@ impl Session {
         self.come_back(own);
         result
     }
+}
+
+/// Analyses a COM_STMT_PREPARE. A table that asks for MyISAM gets InnoDB, as in a query.
+fn analyse_as_innodb(incoming: &mut Incoming, lex: &LexOptions) -> Result<Analysis, RouterError> {
+    let sql = &incoming.payload()[COMMAND_LENGTH..];
+    let refusal = match analyse(sql, lex) {
+        Err(error @ RouterError::Unsupported(Unsupported::Engine)) => error,
+        other => return other,
+    };
+    let (length, text) = (sql.len(), with_innodb(sql, lex).ok_or(refusal)?);
+    incoming.replace_text(length, &text);
+    analyse(&text, lex)
+}
+
+fn was_myisam(statement: &Prepared) -> bool {
+    let sent = &statement.prepare_wire[PREPARE_TEXT_OFFSET..];
+    let sql = statement.over_shards.as_deref().unwrap_or(sent);
+    sql.starts_with(WAS_MYISAM.as_bytes())
 }
 
 /// What the executor has to know of an execution, without its packets.

@@ -46,7 +46,7 @@ impl Session {
     }
 
     /// Keeps the warning for SHOW WARNINGS, after those of the server. A statement that failed gets none.
-    pub(super) async fn warn_of_engine(&mut self) {
+    pub(in crate::router::session) async fn warn_of_engine(&mut self) {
         if self.diagnostics.as_ref().is_some_and(|it| it.is_error) {
             return;
         }
