@@ -255,6 +255,9 @@ async fn myisam(cluster: &LocalCluster) -> anyhow::Result<()> {
     session.exec_drop(prepared, ()).await?;
     let shown: Vec<(String, u16, String)> = session.query("SHOW WARNINGS").await?;
     ensure!(shown.iter().any(|it| it.1 == 1266), "{shown:?}");
+    let sql = "ALTER TABLE finder ENGINE = MyISAM";
+    let apply = ["schema", "apply", "--keyspace", "My-Shop", "--sql", sql];
+    cluster.vtctl(&apply).await?;
     let shown: Vec<(String, String)> = session.query("SHOW CREATE TABLE finder").await?;
     ensure!(shown[0].1.contains("ENGINE=InnoDB"), "{shown:?}");
     session.query_drop("DROP TABLE finder").await?;

@@ -8,6 +8,7 @@ use std::{
 use anyhow::Context as _;
 use clap::Subcommand;
 use serde::Serialize;
+use vt_planner::{LexOptions, with_innodb};
 use vt_proto::{
     text::unmarked,
     wire::{self, ApplySchemaRequest, GetSchemaChangeRequest},
@@ -77,7 +78,7 @@ pub async fn run(command: Command, global: &Global) -> anyhow::Result<()> {
     let mut client = global.client()?;
     let request = ApplySchemaRequest {
         keyspace: keyspace.clone(),
-        statements,
+        statements: statements.into_iter().map(as_innodb).collect(),
         request_id: request_id(),
     };
     let answer = client
@@ -110,6 +111,17 @@ pub async fn run(command: Command, global: &Global) -> anyhow::Result<()> {
         .into()),
         None => Ok(()),
     }
+}
+
+/// A table that asks for MyISAM gets InnoDB, as at a router.
+fn as_innodb(statement: String) -> String {
+    let Some(text) = with_innodb(statement.as_bytes(), &LexOptions::default()) else {
+        return statement;
+    };
+    output::note(
+        "warning: using storage engine InnoDB in place of MyISAM, whose rows would be missing from clones and backups",
+    );
+    String::from_utf8_lossy(&text).into_owned()
 }
 
 async fn wait(client: &mut Client, id: u64, limit: Duration) -> anyhow::Result<Change> {
