@@ -70,17 +70,21 @@ impl Rows {
         [head.as_bytes(), &self.columns, b" VALUES ", &self.values].concat()
     }
 
-    /// Whether `test` holds for a token of some row's value for `column`. `all` are the table's columns.
-    fn has_value(&self, all: &[String], column: &str, test: impl Fn(&[u8]) -> bool) -> bool {
-        let options = self.settings.options();
-        let listed = Words::new(&self.columns, &options, usize::MAX);
-        let position = match listed.tokens.len() {
+    /// Where `column` stands in each row. `all` are the table's columns.
+    fn position(&self, all: &[String], column: &str) -> Option<usize> {
+        let listed = Words::new(&self.columns, &self.settings.options(), usize::MAX);
+        match listed.tokens.len() {
             0 => all.iter().position(|it| it.eq_ignore_ascii_case(column)),
             count => (1..count)
                 .step_by(2)
                 .position(|at| listed.name(at).eq_ignore_ascii_case(column)),
-        };
-        let Some(position) = position else {
+        }
+    }
+
+    /// Whether `test` holds for a token of some row's value for `column`.
+    fn has_value(&self, all: &[String], column: &str, test: impl Fn(&[u8]) -> bool) -> bool {
+        let options = self.settings.options();
+        let Some(position) = self.position(all, column) else {
             return false;
         };
         let (mut depth, mut index) = (0_u32, 0);

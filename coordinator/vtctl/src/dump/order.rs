@@ -29,10 +29,6 @@ pub struct Order {
     dependent: BTreeMap<String, String>,
     /// The tables that have an AUTO_INCREMENT or a generated column.
     special: BTreeMap<String, Definition>,
-    /// Tables with rows that have their AUTO_INCREMENT number.
-    given: BTreeSet<String>,
-    /// Tables with rows that ask for one by NULL, DEFAULT or 0.
-    asking: BTreeSet<String>,
 }
 
 impl Order {
@@ -99,32 +95,12 @@ impl Order {
 
     fn rows(&mut self, rows: &Rows) -> Option<String> {
         let table = &rows.table;
-        let is_first = !self.filled.contains(table);
         self.fill(table);
         if let Some(why) = self.dependent.get(table) {
             return Some(why.clone());
         }
         let definition = self.special.get(table)?;
-        let column = definition.numbered.as_ref()?;
-        // Tools that set this mode write every number, and their dumps are too large to read once more.
-        if rows.settings.keeps_zero() {
-            return None;
-        }
-        let has = |test: &dyn Fn(&[u8]) -> bool| rows.has_value(&definition.columns, column, test);
-        if !rows.settings.names_mode() && has(&is_zero) {
-            return Some(format!(
-                "no sql_mode is set, so a 0 in {table}.{column} becomes the next AUTO_INCREMENT number"
-            ));
-        }
-        if !self.given.contains(table) && has(&|text: &[u8]| !asks_for_number(text)) {
-            self.given.insert(table.clone());
-        }
-        if has(&asks_for_number) {
-            self.asking.insert(table.clone());
-        }
-        // A parallel import joins statements, and MySQL skips numbers after a statement that has rows of both kinds.
-        (!is_first && self.given.contains(table) && self.asking.contains(table))
-            .then(|| format!("only some rows have a value for {table}.{column}"))
+        generated_ids(rows, &definition.columns, definition.numbered.as_ref()?)
     }
 
     fn fill(&mut self, table: &str) {
@@ -169,12 +145,18 @@ fn selects_all(view: &Definition) -> bool {
         .any(|at| words.is(at, "*") && words.is(at - 1, "select distinct all , ."))
 }
 
-fn is_zero(text: &[u8]) -> bool {
-    matches!(text, b"0" | b"'0'" | b"\"0\"")
-}
-
-fn asks_for_number(text: &[u8]) -> bool {
-    is_zero(text) || text.eq_ignore_ascii_case(b"null") || text.eq_ignore_ascii_case(b"default")
+/// Says so if the server chooses a value of the AUTO_INCREMENT `column` for one of these rows. A parallel import would get other
+/// values: it joins statements, and repeats those that were rolled back, which have used up numbers.
+pub(super) fn generated_ids(rows: &Rows, all: &[String], column: &str) -> Option<String> {
+    let keeps_zero = rows.settings.keeps_zero();
+    let asks = |text: &[u8]| {
+        (!keeps_zero && matches!(text, b"0" | b"'0'" | b"\"0\""))
+            || text.eq_ignore_ascii_case(b"null")
+            || text.eq_ignore_ascii_case(b"default")
+    };
+    let is_omitted = rows.position(all, column).is_none() || rows.values.starts_with(b"()");
+    (is_omitted || rows.has_value(all, column, asks))
+        .then(|| format!("rows get {}.{column} from AUTO_INCREMENT", rows.table))
 }
 
 impl Dump {

@@ -111,10 +111,6 @@ impl Settings {
         }
     }
 
-    pub(super) fn names_mode(&self) -> bool {
-        self.sql_mode.is_some()
-    }
-
     pub(super) fn keeps_zero(&self) -> bool {
         let mut modes = self.sql_mode.as_deref().unwrap_or_default().split(',');
         modes.any(|it| it.eq_ignore_ascii_case("NO_AUTO_VALUE_ON_ZERO"))

@@ -62,8 +62,14 @@ fn what_depends_on_its_position_runs_in_order() {
             "CREATE VIEW v AS SELECT * FROM t; ALTER TABLE t ADD secret INT;",
             "a view selects",
         ),
-        ("<row> INSERT INTO t VALUES (NULL, 2);", "only some rows"),
-        ("INSERT INTO t VALUES (DEFAULT, 2); <row>", "only some rows"),
+        ("<row> INSERT INTO t VALUES (NULL, 2);", "t.id"),
+        ("INSERT INTO t VALUES (DEFAULT, 2); <row>", "t.id"),
+        ("INSERT INTO t (n) VALUES (1);", "t.id"),
+        ("INSERT INTO t VALUES ();", "t.id"),
+        (
+            "SET sql_mode = 'NO_AUTO_VALUE_ON_ZERO'; <row> INSERT INTO t VALUES (NULL, 2);",
+            "t.id",
+        ),
     ] {
         let text = text.replace("<trigger>", TRIGGER).replace("<row>", ROW);
         let found = survey(&piped(format!(
@@ -88,14 +94,14 @@ fn ordinary_dumps_load_in_parallel() {
         format!("DROP TABLE IF EXISTS t; {TABLE} DELETE FROM t; {ROW} {TRIGGER}"),
         format!("START TRANSACTION; {TABLE} {ROW} ALTER TABLE t MODIFY n BIGINT; COMMIT;"),
         format!("{TABLE} ALTER TABLE t ADD KEY (n, id), ADD UNIQUE (n); SHOW WARNINGS; {ROW}"),
-        format!("{TABLE} INSERT INTO t VALUES (1, 0), (NULL, UNHEX('30'));"),
+        format!("{TABLE} INSERT INTO t VALUES (1, 0), (2, UNHEX('30'));"),
         format!("SET sql_mode = 'NO_AUTO_VALUE_ON_ZERO'; {TABLE} INSERT INTO t VALUES (0, 0);"),
         format!("{ROW} DROP TABLE IF EXISTS t; {TABLE}"),
         format!("{TABLE} INSERT INTO t VALUES (1, CONV('101', 2, 10) + 0);"),
         format!(
             "{TABLE} CREATE VIEW v AS SELECT COUNT(*) * 2 FROM t; ALTER TABLE t MODIFY n BIGINT;"
         ),
-        format!("{TABLE} INSERT INTO t VALUES (NULL, 1); INSERT INTO t VALUES (NULL, 2);"),
+        format!("{TABLE} INSERT INTO t VALUES (1, NULL); INSERT INTO t (n, id) VALUES (NULL, 2);"),
     ] {
         let found = survey(&piped(&text));
         assert!(
