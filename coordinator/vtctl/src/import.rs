@@ -78,7 +78,12 @@ pub async fn look(link: &mut Link, survey: &Survey) -> anyhow::Result<Present> {
         }
         if gets_rows || defined.contains(&table) {
             let columns = link.ask(&format!("SHOW COLUMNS FROM {name}")).await?;
-            present.tables.insert(table, column(columns, 0));
+            let (names, extras) = (column(columns.clone(), 0), column(columns, 5));
+            let numbered = fit::numbered(&names, &extras);
+            present
+                .numbered
+                .extend(numbered.map(|it| (table.clone(), it)));
+            present.tables.insert(table, names);
         }
     }
     present.triggered = column(link.ask("SHOW TRIGGERS").await?, 2)

@@ -50,6 +50,15 @@ impl Order {
         generated.find(|it| rows.has_value(&table.columns, it, is_value))
     }
 
+    /// Whether the rows of `table` were checked against a CREATE TABLE with this AUTO_INCREMENT column.
+    pub(super) fn has_checked(&self, table: &str, column: &str) -> bool {
+        let numbered = self
+            .special
+            .get(table)
+            .and_then(|it| it.numbered.as_deref());
+        numbered == Some(column) && !self.early.contains(table)
+    }
+
     /// Whether tables may come into being without a CREATE TABLE of their name.
     pub fn may_rename(&self) -> bool {
         let is_it = |it: &String| ["rename", "temporary"].contains(&it.to_lowercase().as_str());

@@ -4,7 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
 
-use super::{Definition, Dump, Effect, Item, Rows, Step, Thing, defaults::Defaults, order::Order};
+use super::{
+    Definition, Dump, Effect, Item, Rows, Step, Thing,
+    defaults::Defaults,
+    order::{Order, generated_ids},
+};
 
 /// A file with more obstacles is no dump; the rest of it is not read.
 const OBSTACLES_MAX: usize = 20;
@@ -91,6 +95,42 @@ impl Survey {
         survey.sort_definitions();
         survey.judge_order(dump);
         Ok(survey)
+    }
+
+    /// Checks the rows for tables that are in the keyspace already. `tables` has the visible columns and the AUTO_INCREMENT column
+    /// of each. Returns whether the dump must now run in order.
+    pub fn check_ids(
+        &mut self,
+        dump: &Dump,
+        tables: &BTreeMap<String, (Vec<String>, String)>,
+    ) -> anyhow::Result<bool> {
+        let mut tables = tables.clone();
+        tables.retain(|name, (_, column)| !self.order.has_checked(name, column));
+        if tables.is_empty() || self.order.reason.is_some() {
+            return Ok(false);
+        }
+        for part in dump.parts.iter().filter(|it| it.has_order) {
+            let mut reason = None;
+            dump.read(
+                part,
+                &mut |table| tables.contains_key(table),
+                &mut |item, line| {
+                    if let Item::Rows(rows) = &item
+                        && let Some((all, column)) = tables.get(&rows.table)
+                        && let Some(why) = generated_ids(rows, all, column)
+                    {
+                        reason = Some(format!("{}, line {line}: {why}", part.path.display()));
+                    }
+                    reason.is_none()
+                },
+            )?;
+            if reason.is_some() {
+                self.order.reason = reason;
+                self.judge_order(dump);
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     /// Returns their bytes.

@@ -15,12 +15,27 @@ const NOT_IN_VSCHEMA: &str =
 pub struct Present {
     /// With their columns.
     pub tables: BTreeMap<String, Vec<String>>,
+    /// The visible columns and the AUTO_INCREMENT column of the tables that have one.
+    pub numbered: BTreeMap<String, (Vec<String>, String)>,
     /// Tables with rows.
     pub filled: BTreeSet<String>,
     /// Tables with triggers.
     pub triggered: BTreeSet<String>,
     /// An import of the same dump was interrupted.
     pub is_resumed: bool,
+}
+
+/// An entry of `Present::numbered`, from `Field` and `Extra` of SHOW COLUMNS.
+pub(super) fn numbered(names: &[String], extras: &[String]) -> Option<(Vec<String>, String)> {
+    let mut columns = names.iter().zip(extras);
+    let visible = columns
+        .clone()
+        .filter(|(_, extra)| !extra.contains("INVISIBLE"));
+    let (column, _) = columns.find(|(_, extra)| extra.contains("auto_increment"))?;
+    Some((
+        visible.map(|(name, _)| name.clone()).collect(),
+        column.clone(),
+    ))
 }
 
 pub(super) fn kept(what: &str) -> String {

@@ -138,13 +138,17 @@ async fn load(
     let mut link = Link::open(login, if exists { name } else { "" }, patience).await?;
     let (dump, mut survey) =
         read(arguments).map_err(|error| Failure::new(Kind::Usage, format!("{error:#}")))?;
-    let (present, vschema) = match exists {
+    let (mut present, vschema) = match exists {
         true => (
             import::look(&mut link, &survey).await?,
             sharding(client, name).await?,
         ),
         false => (Present::default(), None),
     };
+    if survey.check_ids(&dump, &present.numbered)? {
+        // In order, more tables must be empty, and nothing resumes.
+        present = import::look(&mut link, &survey).await?;
+    }
     import::judge(&mut survey, name, vschema.as_ref(), &present);
     import::check_syntax(&link, &mut survey).await;
     let imports = !arguments.dry_run && !survey.has(Severity::Obstacle);

@@ -168,3 +168,24 @@ fn a_table_that_is_there_cannot_be_made_from_a_query() {
     judge(&mut found, "new", None, &present);
     assert!(found.has(Severity::Obstacle), "{:?}", found.remarks);
 }
+
+#[test]
+fn ids_are_checked_against_a_table_that_is_there() {
+    let columns = vec!["id".to_owned(), "n".to_owned()];
+    let tables = [("t".to_owned(), (columns, "id".to_owned()))].into();
+    for (text, is_ordered) in [
+        (ROW, false),
+        ("INSERT INTO t VALUES (0, 1);", true),
+        ("INSERT INTO t VALUES (1, 1), (NULL, 2);", true),
+        ("INSERT INTO t (n) VALUES (1);", true),
+    ] {
+        let file = piped(text);
+        let mut found = survey(&file);
+        assert_eq!(
+            found.check_ids(&file, &tables).unwrap(),
+            is_ordered,
+            "{text}"
+        );
+        assert_eq!(found.order.reason.is_some(), is_ordered, "{text}");
+    }
+}
