@@ -20,6 +20,8 @@ pub struct Order {
     pub names: BTreeSet<String>,
     /// Tables whose rows come before their CREATE TABLE.
     pub early: BTreeSet<String>,
+    /// Tables of the keyspace for which the dump has a TRUNCATE that is not run.
+    pub(super) untruncated: BTreeSet<String>,
     created: BTreeSet<String>,
     altered: BTreeSet<String>,
     /// The names in views that select `*`, which MySQL expands when it creates the view.
@@ -119,6 +121,21 @@ impl Order {
         }
     }
 
+    fn empty(&mut self, step: &Step) -> Option<String> {
+        if let Some(table) = step.names.intersection(&self.filled).next() {
+            return Some(format!("{table} is emptied after it got rows"));
+        }
+        // DELETE keeps the AUTO_INCREMENT counter.
+        if !Words::new(&step.sql, &step.settings.options(), 1).is(0, "truncate") {
+            return None;
+        }
+        self.untruncated
+            .extend(step.names.difference(&self.created).cloned());
+        let mut tables = step.names.iter().filter_map(|it| self.special.get(it));
+        let table = &tables.find(|it| it.next_id > 1)?.name;
+        Some(format!("TRUNCATE resets the AUTO_INCREMENT of {table}"))
+    }
+
     fn step(&mut self, step: &Step) -> Option<String> {
         self.names.extend(step.names.iter().cloned());
         match &step.effect {
@@ -131,10 +148,7 @@ impl Order {
                 ))
             }
             Effect::Change => Some(format!("the position of {} matters", step.summary())),
-            Effect::Truncate => {
-                let table = step.names.intersection(&self.filled).next()?;
-                Some(format!("{table} is emptied after it got rows"))
-            }
+            Effect::Truncate => self.empty(step),
             Effect::Drop(Thing::Table) => {
                 let mut dropped = step.names.iter();
                 let table =

@@ -190,6 +190,12 @@ impl Survey {
             self.remarks.extend(idle);
             return;
         };
+        for table in self.order.untruncated.clone() {
+            let message = format!(
+                "TRUNCATE does not run for table {table}, which the dump does not create: AUTO_INCREMENT ids continue from its current counter"
+            );
+            self.remark(Severity::Different, message);
+        }
         if let Some(table) = self.order.early.first() {
             let message = format!("rows of table {table} come before its CREATE TABLE: {advice}");
             self.remark(Severity::Obstacle, message);

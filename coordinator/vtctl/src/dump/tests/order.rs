@@ -189,3 +189,20 @@ fn ids_are_checked_against_a_table_that_is_there() {
         assert_eq!(found.order.reason.is_some(), is_ordered, "{text}");
     }
 }
+
+#[test]
+fn truncate_resets_auto_increment_or_the_result_says_that_it_does_not() {
+    let table = TABLE.replace(';', " AUTO_INCREMENT=50;");
+    let file = piped(format!("{table} TRUNCATE t; {ROW}"));
+    assert!(survey(&file).order.reason.unwrap().contains("resets"));
+    assert_eq!(replayed(&file)[1], "TRUNCATE t");
+    let found = survey(&piped(format!("{table} DELETE FROM t; {ROW}")));
+    assert_eq!(found.order.reason, None);
+    let found = survey(&piped("TRUNCATE t; REPLACE INTO t (n) VALUES (1);"));
+    assert!(
+        found
+            .remarks
+            .iter()
+            .any(|it| it.message.contains("TRUNCATE does not run"))
+    );
+}
