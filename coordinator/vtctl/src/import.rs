@@ -170,7 +170,8 @@ impl Import<'_> {
         {
             Err(error) if server_error(&error).is_some_and(|it| EXISTS.contains(&it.code)) => {
                 if !self.present.is_resumed {
-                    self.survey.remark(Severity::Different, fit::kept(&what));
+                    self.survey
+                        .remark(Severity::Different, fit::skipped(definition, &error));
                 }
                 Ok(())
             }

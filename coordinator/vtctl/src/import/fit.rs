@@ -42,6 +42,17 @@ pub(super) fn kept(what: &str) -> String {
     format!("{what} is there already and keeps its definition")
 }
 
+/// The remark for a statement that MySQL refused because something of that name exists.
+pub(super) fn skipped(definition: &Definition, error: &anyhow::Error) -> String {
+    match definition.thing {
+        Thing::Keys => format!(
+            "an ALTER TABLE or CREATE INDEX for table {} was refused with all its clauses ({error:#}): compare the table with the dump",
+            definition.table
+        ),
+        thing => kept(&format!("{} {}", thing.word(), definition.name)),
+    }
+}
+
 /// Adds the remarks, and takes out the definitions that cannot come.
 pub fn judge(
     survey: &mut Survey,

@@ -102,8 +102,12 @@ impl Import<'_> {
         let Err(error) = session.send_in_session(&settings, &definition.sql).await else {
             return Ok(());
         };
-        if link::server_error(&error).is_some_and(|it| EXISTS.contains(&it.code)) {
-            self.survey.remark(Severity::Different, fit::kept(&what));
+        // Only a table that was there before may have what an ALTER TABLE adds.
+        let may_exist =
+            definition.thing != Thing::Keys || self.present.tables.contains_key(&definition.table);
+        if may_exist && link::server_error(&error).is_some_and(|it| EXISTS.contains(&it.code)) {
+            self.survey
+                .remark(Severity::Different, fit::skipped(definition, &error));
         } else if link::is_refusal(&error) && definition.thing > Thing::Keys {
             self.survey
                 .remark(Severity::LeftOut, format!("{what}: {error:#}"));
