@@ -220,7 +220,7 @@ fn what_does_not_fit_is_told() {
             .collect(),
         filled: ["full".to_owned()].into(),
         triggered: ["fires".to_owned()].into(),
-        is_resumed: false,
+        ..Present::default()
     };
     for (text, severity, words) in [
         ("", Obstacle, "no tables"),
