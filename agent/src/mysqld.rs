@@ -51,8 +51,10 @@ pub const APP_USER: &str = "vt_app";
 pub const INTERNAL_SCHEMA: &str = "vitrail";
 /// What no application may see, by partial revokes.
 const INTERNAL_SCHEMAS: [&str; 3] = ["mysql", "sys", INTERNAL_SCHEMA];
-/// Whose sessions are those of applications, for a `processlist_user`: everybody's but the agents', the host's root user's and the server's own.
-pub const IS_CLIENT: &str = "processlist_user NOT IN ('vt_admin', 'vt_clone', 'root', 'event_scheduler', 'system user') \
+/// Which rows of `performance_schema.threads` are sessions of applications: all but the agents', the host's root user's and the server's own.
+/// A user of the routers may be named root too, and comes over TCP.
+pub const IS_CLIENT: &str = "processlist_user NOT IN ('vt_admin', 'vt_clone', 'event_scheduler', 'system user') \
+     AND (processlist_user <> 'root' OR COALESCE(processlist_host, 'localhost') <> 'localhost') \
      AND processlist_user NOT LIKE 'vtr\\_%'";
 
 /// A text inside single quotes of a statement.

@@ -58,11 +58,23 @@ async fn clients_that_block_the_applier_are_ended_and_others_are_not() {
     for statement in ["BEGIN", "SELECT * FROM d.other"] {
         bystander.query_drop(statement).await.unwrap();
     }
+    // The name of the host's own user protects no application.
+    theirs
+        .carry_out(&[
+            "SET SESSION sql_log_bin = 0",
+            "SET GLOBAL super_read_only = OFF",
+            "CREATE USER root IDENTIFIED BY 'secret'",
+            "GRANT SELECT, LOCK TABLES ON d.* TO root",
+            "SET GLOBAL super_read_only = ON",
+        ])
+        .await;
+    let app = (APP_USER, replica.passwords.app.as_str());
+    let logins = [app, app, ("root", "secret")];
     let password = Secret::new(replica.passwords.admin.clone());
     let locks = Locks::start(replica.layout().socket(), password, Duration::MAX);
-    for (statements, blocked) in CONFLICTS {
+    for ((statements, blocked), (user, secret)) in CONFLICTS.into_iter().zip(logins) {
         locks.order(Some(Applier::Running));
-        let mut client = replica.login(APP_USER, &replica.passwords.app).await;
+        let mut client = replica.login(user, secret).await;
         for statement in statements {
             client.query_drop(*statement).await.unwrap();
         }
