@@ -89,11 +89,13 @@ async fn binary_log_end(connection: &mut Conn) -> anyhow::Result<u64> {
         .context("a position in the binary log")
 }
 
-/// The changes as they were written, by the names of their columns.
+/// The changes as they were written, by the names and the numbers of their columns.
 fn expected() -> [Value; 2] {
     let row = |values: [Value; 7]| {
         let names = ["id", "name", "price", "made", "bytes", "note", "small"];
-        Value::Object(names.map(str::to_owned).into_iter().zip(values).collect())
+        let named = names.map(str::to_owned).into_iter().zip(values.clone());
+        let numbered = (1..).zip(values).map(|(at, it)| (format!("@{at}"), it));
+        Value::Object(named.chain(numbered).collect())
     };
     let only = |id: u32, name: Value| {
         let none = Value::Null;

@@ -10,9 +10,19 @@ const VALUE_LENGTH_MAX: usize = 200;
 #[derive(Clone, Debug, PartialEq)]
 pub struct Row(pub Vec<(String, Value)>);
 
+/// A named column also has its number: scripts were written for logs without names.
 impl Serialize for Row {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.collect_map(self.0.iter().map(|(name, value)| (name, value)))
+        let mut entries = self.0.clone();
+        if entries.iter().any(|(name, _)| !name.starts_with('@')) {
+            for (index, (_, value)) in self.0.iter().enumerate() {
+                let number = format!("@{}", index + 1);
+                if self.0.iter().all(|(name, _)| *name != number) {
+                    entries.push((number, value.clone()));
+                }
+            }
+        }
+        serializer.collect_map(entries)
     }
 }
 
@@ -161,6 +171,19 @@ mod tests {
         Row(named
             .map(|(at, it)| (format!("@{at}"), it.clone()))
             .collect())
+    }
+
+    #[test]
+    fn json_has_a_named_column_under_its_number_too() {
+        let named = Row(vec![
+            ("id".to_owned(), json!(7)),
+            ("name".to_owned(), json!("a")),
+        ]);
+        let both = json!({"id": 7, "name": "a", "@1": 7, "@2": "a"});
+        assert_eq!(serde_json::to_value(&named).unwrap(), both);
+        assert_eq!(named.text(), "id = 7, name = \"a\"");
+        let numbered = serde_json::to_string(&row(&[json!(7)])).unwrap();
+        assert_eq!(numbered, r#"{"@1":7}"#);
     }
 
     #[test]
