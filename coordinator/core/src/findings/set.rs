@@ -114,10 +114,7 @@ fn shared_account(sight: Sight<'_>, name: &ReplicaSetName, about: &mut About<'_>
         let heard = sight.core.health().get(&tablet.alias);
         heard.is_some_and(|it| !it.report.knows_users)
     };
-    let fix = |tablet: &Tablet| match tablet.router {
-        Some(_) => format!("upgrade the agent of {}", tablet.alias),
-        None => format!("add [router] to the agent.toml of {}", tablet.alias),
-    };
+    let fix = |tablet: &Tablet| format!("upgrade the agent of {}", tablet.alias);
     let fixes = Vec::from_iter(sight.tablets(name).filter(makes_no_accounts).map(fix));
     if !fixes.is_empty() {
         about.warn(
