@@ -9,7 +9,9 @@ use crate::mysqld::{
 
 /// A holder of `GET_LOCK` that has been idle, or in one statement, for two seconds is not about to release it. DDL is found by the locks
 /// that only DDL takes, so that a prepared statement and a procedure count too.
-const QUERY: &str = "SELECT COUNT(IF(object_type = 'USER LEVEL LOCK' AND processlist_time < 2, 1, NULL)), \
+///
+/// It reads every metadata lock, of which one client can take any number, so its time is limited.
+const QUERY: &str = "SELECT /*+ MAX_EXECUTION_TIME(250) */ COUNT(IF(object_type = 'USER LEVEL LOCK' AND processlist_time < 2, 1, NULL)), \
      MAX(IF(object_type = 'TABLE' AND lock_type IN ('SHARED_UPGRADABLE', 'SHARED_NO_WRITE', 'EXCLUSIVE') \
      AND processlist_command <> 'Sleep', GREATEST(processlist_time, 0), NULL)) \
      FROM performance_schema.metadata_locks JOIN performance_schema.threads ON thread_id = owner_thread_id \
@@ -21,10 +23,36 @@ pub async fn look(conn: &mut AdminConn, is_read_only: bool) -> Result<Holders, A
         return Ok(Holders::default());
     }
     let query = format!("{QUERY} AND {IS_CLIENT}");
-    let rows: Vec<(u64, Option<u64>)> = conn.rows(&query).await?;
+    let rows: Vec<(u64, Option<u64>)> = match conn.rows(&query).await {
+        // This is part of every look at a primary, which must not count as silent for it.
+        Err(error) if !error.ends_connection() => {
+            tracing::debug!(%error, "the holders of locks cannot be read");
+            Vec::new()
+        }
+        answer => answer?,
+    };
     let (user_locks, ddl_age_s) = rows.into_iter().next().unwrap_or_default();
     Ok(Holders {
         user_locks,
         ddl_age_s,
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use mysql_async::prelude::Queryable as _;
+
+    use super::*;
+    use crate::mysqld::{APP_USER, testing::TestTablet};
+
+    #[tokio::test]
+    async fn a_query_that_mysqld_gives_up_does_not_fail_the_look() {
+        let tablet = TestTablet::up("z-1").await;
+        let mut admin = tablet.admin().await;
+        let mut client = tablet.login(APP_USER, &tablet.passwords.app).await;
+        client.query_drop("DO GET_LOCK('a', 0)").await.unwrap();
+        admin.carry_out(&["SET SESSION max_join_size = 1"]).await;
+        assert_eq!(look(&mut admin, false).await.unwrap(), Holders::default());
+        assert!(admin.is_open());
+    }
 }
