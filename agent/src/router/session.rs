@@ -20,6 +20,7 @@ pub mod keyspaces;
 pub mod legs;
 pub mod limits;
 pub mod local;
+mod locks;
 mod lookups;
 pub mod memory;
 pub mod merge;
@@ -65,7 +66,7 @@ use super::memory::Share;
 use super::metrics::{ErrorClass, QueryKind};
 use super::processlist::{Kill, Listed};
 use super::socket::{Channel, give_back, lend_buffer};
-use super::state::{Broken, Database, LockChange, Sight, State, TransactionEnd, parse_database};
+use super::state::{Broken, Database, Sight, State, TransactionEnd, parse_database};
 use super::statement_log::Line;
 use super::users::Needs;
 
@@ -102,6 +103,8 @@ pub struct Session {
     pub(super) phase: watch::Receiver<Phase>,
     legs: Legs,
     start: start::Start,
+    /// Has the locks of GET_LOCK() that the session took while its own connection was at another replica set.
+    lock_holder: Option<Box<State>>,
     /// While a query of `information_schema` about another keyspace runs: where it goes, or why it is refused.
     detour: Option<Box<Result<Target, RouterError>>>,
     /// Of the command that runs, if it has any.
@@ -169,6 +172,7 @@ impl Session {
             phase,
             legs: Legs::default(),
             start: start::Start::default(),
+            lock_holder: None,
             detour: None,
             limits: None,
             diagnostics: None,
@@ -189,6 +193,7 @@ impl Session {
             self.count_error(error);
         }
         self.release_all();
+        self.release_lock_holder();
         let own = self.state.own_statements();
         self.worker.pool.forget_session(self.state.id, &own);
         self.close().await;
@@ -429,22 +434,20 @@ impl Session {
         let started = Instant::now();
         self.worker.metrics.count_query(kind);
         self.aim_detour(request)?;
-        if request.traits.contains(Traits::ADVISORY_LOCK) || !self.state.pins.locks.is_empty() {
-            let sql = start::short_query(request, self.state.capabilities);
-            request.lock = sql.and_then(|it| LockChange::of(it, &self.state.lex));
-        }
+        let is_at_lock_holder = self.place_lock(request)?;
         // What is committed ahead changes no answer without the rows.
         let is_single = self.state.variables.is_single && !self.legs.is_ahead;
         if is_single {
             self.check_writer(request)?;
         }
         let was_unused = self.has_unused_transaction() || !self.state.is_in_transaction();
-        if self.has_unused_transaction() {
+        if self.has_unused_transaction() && !is_at_lock_holder {
             Box::pin(self.move_transaction(request)).await?;
         }
         self.diagnostics = None;
         self.legs.aimed.clone_from(&request.target);
         let result = match self.leg_for(request) {
+            _ if is_at_lock_holder => Box::pin(self.run_at_lock_holder(request, goal)).await,
             None => {
                 let mut sink = goal.sink(&mut self.client);
                 single::run(&self.worker, &mut self.state, &mut sink, request).await
@@ -560,6 +563,7 @@ impl Session {
     /// As after a fresh handshake.
     pub(super) fn reset(&mut self) {
         self.release_all();
+        self.release_lock_holder();
         let own = self.state.own_statements();
         self.worker.pool.forget_session(self.state.id, &own);
         self.state.reset();

@@ -45,6 +45,7 @@ async fn tools_work_on_every_replica_set() {
     definitions_stay_in_one_keyspace(&router).await;
     a_dump_has_one_snapshot(&router).await;
     transactions_need_no_database(&router).await;
+    a_named_lock_has_one_holder(&router).await;
     information_schema_knows_every_keyspace(&router).await;
     information_schema_gives_no_part_for_the_whole(&router).await;
 }
@@ -161,6 +162,42 @@ async fn transactions_need_no_database(router: &TestRouter) {
     assert_eq!(count(&mut session, "stock.product").await, 0);
     run(&mut session, &["COMMIT", "START TRANSACTION READ ONLY"]).await;
     assert_eq!(code(session.query_drop(insert).await), 1792);
+}
+
+async fn number(session: &mut Conn, sql: &str) -> Option<i64> {
+    let row: Option<Option<i64>> = session.query_first(sql).await.unwrap();
+    row.unwrap()
+}
+
+/// The first session's transaction is at the second replica set, and the other session has none.
+async fn a_named_lock_has_one_holder(router: &TestRouter) {
+    for (database, table) in [("spread", "product"), ("", "stock.product")] {
+        let (mut first, mut other) = (
+            connect(router, database).await,
+            connect(router, database).await,
+        );
+        let take = "SELECT GET_LOCK('job', 0)";
+        let insert = format!("INSERT INTO {table} (id) VALUES (4)");
+        run(&mut first, &["SET autocommit = 0", &insert]).await;
+        assert_eq!(number(&mut first, take).await, Some(1), "{table}");
+        assert_eq!(number(&mut other, take).await, Some(0), "{table}");
+        assert_eq!(count(&mut first, table).await, 1, "{table}");
+        // The lock outlives the transaction.
+        run(&mut first, &["ROLLBACK"]).await;
+        assert_eq!(count(&mut first, table).await, 0, "{table}");
+        assert_eq!(number(&mut other, take).await, Some(0), "{table}");
+        let release = "SELECT RELEASE_LOCK('job')";
+        assert_eq!(number(&mut first, release).await, Some(1), "{table}");
+        assert_eq!(number(&mut other, take).await, Some(1), "{table}");
+        if database == "spread" {
+            run(&mut first, &["ROLLBACK", &insert]).await;
+            let taken = first.exec_first("SELECT GET_LOCK(?, 0)", ("job",)).await;
+            let taken: Option<i64> = taken.unwrap();
+            assert_eq!(taken, Some(0));
+        }
+        run(&mut other, &[release]).await;
+        run(&mut first, &["ROLLBACK"]).await;
+    }
 }
 
 async fn definitions_stay_in_one_keyspace(router: &TestRouter) {

@@ -9,6 +9,7 @@ use vt_wire::error_code::TOO_BIG_SELECT;
 use super::analysis::Analysis;
 use super::catalogue::{Defined, Named};
 use super::gather::{Several, Text};
+use super::locks::concerns_lock;
 use super::{End, Session};
 use crate::router::digests::{DigestId, Outcome};
 use crate::router::error::RouterError;
@@ -135,7 +136,8 @@ impl Session {
     pub(super) fn anywhere(&self, seen: &Seen, analysis: &Analysis) -> Option<Target> {
         match analysis.traits.intersects(Traits::ASKS_BACK) {
             true => self.legs.aimed.clone(),
-            false if seen.chosen.is_some() => None,
+            // Without a target it goes to the first shard, where all sessions have their locks.
+            false if seen.chosen.is_some() || concerns_lock(analysis.traits) => None,
             false => self.state.lease_target().or_else(|| {
                 let shard =
                     seen.any_shard(self.state.database_name(), &self.worker.topology.load())?;
