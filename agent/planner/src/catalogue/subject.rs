@@ -1,9 +1,10 @@
 //! Which schemas a query of `information_schema` asks about. A server knows only its own, so this decides which one can answer.
 
+use crate::lexer::Lexer;
 use crate::options::LexOptions;
 use crate::syntax::names::{Names, Source};
 use crate::syntax::{Literal, Modes, NodeId, NodeKind, Operator, Prefix, Tree, parse_from};
-use crate::token::{Span, string_value};
+use crate::token::{Span, TokenKind, string_value};
 use crate::vitess::Like;
 
 use super::edits::Edits;
@@ -191,6 +192,15 @@ impl Conditions<'_> {
                 let text = string_value(span.of(self.question.sql), self.question.options);
                 Some(vec![text.into_owned()])
             }
+            // Drivers write `_binary'shop'` for a parameter of bytes.
+            NodeKind::Literal(Literal::JoinedText) => {
+                let (text, options) = (span.of(self.question.sql), self.question.options);
+                let parts = Lexer::new(text, options).filter(|it| it.kind == TokenKind::Text);
+                let parts = parts.map(|it| string_value(it.span.of(text), options).into_owned());
+                parts
+                    .reduce(|all, it| [all, it].concat())
+                    .map(|it| vec![it])
+            }
             NodeKind::Parameter => {
                 let index = self.placeholders.iter().position(|it| *it == id)?;
                 Some(Vec::from_iter(self.question.parameters.get(index)?.clone()))
@@ -231,6 +241,8 @@ mod tests {
         for (condition, expected) in [
             ("table_schema = 'far' AND table_name = 'near'", "far"),
             ("('far' = BINARY c.`TABLE_SCHEMA`)", "far"),
+            ("table_schema = _binary'far'", "far"),
+            ("table_schema = _utf8mb4 'f' 'ar'", "far"),
             ("table_name = ? AND table_schema = ?", "far"),
             ("table_schema IN ('near', 'far')", "near far"),
             (
