@@ -48,6 +48,26 @@ async fn tools_work_on_every_replica_set() {
     a_named_lock_has_one_holder(&router).await;
     information_schema_knows_every_keyspace(&router).await;
     information_schema_gives_no_part_for_the_whole(&router).await;
+    information_schema_answers_without_a_database(&router).await;
+}
+
+async fn information_schema_answers_without_a_database(router: &TestRouter) {
+    let mut session = connect(router, "").await;
+    let tables = "SELECT table_schema FROM information_schema.tables WHERE";
+    for (sql, expected) in [
+        (
+            "SELECT schema_name FROM information_schema.schemata".to_owned(),
+            "shop",
+        ),
+        (
+            format!("{tables} table_schema = CONCAT('sh', 'op')"),
+            "shop",
+        ),
+        (format!("{tables} UPPER(table_schema) = 'STOCK'"), "stock"),
+    ] {
+        let found: Vec<String> = session.query(sql.as_str()).await.unwrap();
+        assert!(found.iter().any(|it| it == expected), "{sql}: {found:?}");
+    }
 }
 
 /// Only the second server has `stock` and the shard `spread$c0_`.
@@ -89,6 +109,14 @@ async fn information_schema_knows_every_keyspace(router: &TestRouter) {
 async fn information_schema_gives_no_part_for_the_whole(router: &TestRouter) {
     for (database, condition) in [
         ("", "table_name = 'product'"),
+        (
+            "",
+            "table_schema = 'shop' UNION SELECT 2 FROM information_schema.views",
+        ),
+        (
+            "shop",
+            "table_schema = 'stock' UNION SELECT 2 FROM information_schema.views",
+        ),
         ("", "table_schema IN ('shop', 'stock')"),
         ("shop", "table_schema IN (DATABASE(), 'stock')"),
     ] {

@@ -29,6 +29,18 @@ pub struct Question<'a> {
 enum SchemaName {
     Exact(Vec<u8>),
     Pattern(Like),
+    /// In lower case, and compared with names in lower case.
+    AnyCase(Box<SchemaName>),
+}
+
+impl SchemaName {
+    fn matches(&self, schema: &[u8]) -> bool {
+        match self {
+            Self::Exact(name) => name == schema,
+            Self::Pattern(pattern) => pattern.matches(schema),
+            Self::AnyCase(name) => name.matches(&schema.to_ascii_lowercase()),
+        }
+    }
 }
 
 /// What a query of `information_schema` is about.
@@ -36,6 +48,11 @@ enum SchemaName {
 pub struct Subject {
     /// `None`: no condition limits it to certain schemas.
     schemas: Option<Vec<SchemaName>>,
+    /// It reads a table that no condition limits, if only in one branch of a UNION.
+    pub is_open: bool,
+    /// It is open, but one server's answer is better than an error: clients read SCHEMATA when they connect, and a condition that
+    /// cannot be read here may well mean a schema of that server.
+    pub may_be_partial: bool,
     /// It reads no other tables and does not call DATABASE(), so `sql` means the same in every database.
     pub is_portable: bool,
     /// The query with `information_schema` written before each table of it.
@@ -51,7 +68,7 @@ impl Subject {
             return None;
         }
         let own = own_names(sql, 0, question.options);
-        let (mut is_portable, mut lists) = (own.is_empty(), false);
+        let (mut is_portable, mut lists) = (own.is_empty(), Vec::new());
         let mut edits = Edits::default();
         for table in &Names::of(&tree, sql, &()).tables {
             let Source::Stored { schema, name } = table.source else {
@@ -65,12 +82,14 @@ impl Subject {
             }
             // Files and connections are a server's own, whatever keyspaces it has.
             let listed = Listed::of(Some(INFORMATION_SCHEMA), &name.name_of(sql));
-            lists |= listed.is_some_and(|it| !it.is_of_file && it.name != "PROCESSLIST");
+            if let Some(listed) = listed.filter(|it| !it.is_of_file && it.name != "PROCESSLIST") {
+                lists.push((name, listed.name.starts_with("SCHEMATA")));
+            }
             if schema.is_none() {
                 edits.insert(name.start, " information_schema.");
             }
         }
-        if !lists {
+        if lists.is_empty() {
             return None;
         }
         let nodes = || tree.descendants(tree.root());
@@ -82,14 +101,18 @@ impl Subject {
                 .filter(|it| tree.kind(*it) == NodeKind::Parameter)
                 .collect(),
         };
-        let clauses = nodes().filter(|it| {
-            matches!(
-                tree.kind(*it),
-                NodeKind::Where | NodeKind::On | NodeKind::Having
-            )
-        });
+        let (mut is_open, mut is_tolerated) = (false, true);
+        for (name, lists_schemas) in lists {
+            let conditions = reader.conditions(Some(name));
+            if reader.all_of(conditions.iter().copied()).is_none() {
+                is_open = true;
+                is_tolerated &= lists_schemas || conditions.iter().any(|it| reader.is_unread(*it));
+            }
+        }
         Some(Self {
-            schemas: reader.all_of(clauses.flat_map(|it| tree.children(it))),
+            schemas: reader.all_of(reader.conditions(None).into_iter()),
+            is_open,
+            may_be_partial: is_open && is_tolerated,
             is_portable,
             sql: edits.apply(sql),
         })
@@ -102,10 +125,7 @@ impl Subject {
 
     /// Whether rows of this schema may be in its answer.
     pub fn includes(&self, schema: &str) -> bool {
-        let is_it = |name: &SchemaName| match name {
-            SchemaName::Exact(name) => name == schema.as_bytes(),
-            SchemaName::Pattern(pattern) => pattern.matches(schema.as_bytes()),
-        };
+        let is_it = |name: &SchemaName| name.matches(schema.as_bytes());
         self.schemas
             .as_ref()
             .is_none_or(|all| all.iter().any(is_it))
@@ -122,6 +142,56 @@ struct Conditions<'a> {
 }
 
 impl Conditions<'_> {
+    /// The conditions of the query. With the place of a table, those in other branches of its UNION are left out.
+    fn conditions(&self, table: Option<Span>) -> Vec<NodeId> {
+        let has_table = |id: NodeId| {
+            let span = self.tree.span(id);
+            table.is_some_and(|it| span.start <= it.start && it.end <= span.end)
+        };
+        let (mut found, mut open) = (Vec::new(), vec![self.tree.root()]);
+        while let Some(id) = open.pop() {
+            let kind = self.tree.kind(id);
+            if matches!(kind, NodeKind::Where | NodeKind::On | NodeKind::Having) {
+                found.extend(self.tree.children(id));
+            }
+            let is_fork = matches!(kind, NodeKind::SetOperation { .. }) && has_table(id);
+            open.extend(
+                self.tree
+                    .children(id)
+                    .filter(|it| !is_fork || has_table(*it)),
+            );
+        }
+        found
+    }
+
+    /// Whether it uses a column with names of schemas, other than to compare it with constants or with another such column.
+    fn is_unread(&self, id: NodeId) -> bool {
+        let is_known = |it: NodeId| match self.tree.kind(it) {
+            NodeKind::List => self.tree.children(it).all(|it| self.value(it).is_some()),
+            _ => self.names_schema(it) || self.value(it).is_some(),
+        };
+        let children: Vec<NodeId> = self.tree.children(id).collect();
+        match (self.tree.kind(id), &children[..]) {
+            (NodeKind::Column, _) => self.names_schema(id),
+            (NodeKind::Subquery, _) => false,
+            (
+                NodeKind::Operator(Operator::Equal | Operator::NullSafeEqual | Operator::NotEqual)
+                | NodeKind::In { .. }
+                | NodeKind::Like { .. },
+                &[left, right],
+            ) if is_known(left) && is_known(right) => false,
+            _ => children.iter().any(|it| self.is_unread(*it)),
+        }
+    }
+
+    /// What a string stands for when it is compared with this column. LOWER, UPPER and COLLATE may hide the case of a name.
+    fn name(&self, column: NodeId, text: Vec<u8>, make: fn(Vec<u8>) -> SchemaName) -> SchemaName {
+        match self.tree.kind(self.tree.bare(column)) {
+            NodeKind::Column => make(text),
+            _ => SchemaName::AnyCase(Box::new(make(text.to_ascii_lowercase()))),
+        }
+    }
+
     /// The schemas that any of these conditions names: they may be of different tables.
     fn all_of(&self, conditions: impl Iterator<Item = NodeId>) -> Option<Vec<SchemaName>> {
         let found: Vec<_> = conditions.filter_map(|it| self.schemas(it)).collect();
@@ -151,8 +221,8 @@ impl Conditions<'_> {
             {
                 let patterns = self.value(pattern)?;
                 let is_limited = !patterns.iter().any(|it| it == b"%");
-                let patterns = patterns.into_iter().map(Like::new);
-                is_limited.then(|| patterns.map(SchemaName::Pattern).collect())
+                let name = |text| self.name(column, text, |it| SchemaName::Pattern(Like::new(it)));
+                is_limited.then(|| patterns.into_iter().map(name).collect())
             }
             _ => None,
         }
@@ -167,13 +237,23 @@ impl Conditions<'_> {
             values?
                 .into_iter()
                 .flatten()
-                .map(SchemaName::Exact)
+                .map(|it| self.name(column, it, SchemaName::Exact))
                 .collect(),
         )
     }
 
     fn names_schema(&self, column: NodeId) -> bool {
         let column = self.plain(column);
+        if let NodeKind::Call { .. } = self.tree.kind(column) {
+            let parts: Vec<NodeId> = self.tree.children(column).collect();
+            let &[function, argument] = &parts[..] else {
+                return false;
+            };
+            let function = self.tree.span(function).of(self.question.sql);
+            let is_it = |it: &&str| function.eq_ignore_ascii_case(it.as_bytes());
+            return ["lower", "upper", "lcase", "ucase"].iter().any(is_it)
+                && self.names_schema(argument);
+        }
         let name = self
             .tree
             .children(column)
@@ -242,6 +322,9 @@ mod tests {
             ("table_schema = 'far' AND table_name = 'near'", "far"),
             ("('far' = BINARY c.`TABLE_SCHEMA`)", "far"),
             ("table_schema = _binary'far'", "far"),
+            ("LOWER(table_schema) = 'far'", "far"),
+            ("UPPER(c.table_schema) LIKE 'F_R'", "far"),
+            ("table_schema COLLATE utf8mb3_general_ci IN ('Far')", "far"),
             ("table_schema = _utf8mb4 'f' 'ar'", "far"),
             ("table_name = ? AND table_schema = ?", "far"),
             ("table_schema IN ('near', 'far')", "near far"),
@@ -270,6 +353,39 @@ mod tests {
                 found.is_portable,
                 !condition.contains("DATABASE"),
                 "{condition}"
+            );
+        }
+    }
+
+    #[test]
+    fn each_branch_needs_a_condition() {
+        let far = "tables WHERE table_schema = 'far'";
+        for (from, is_open, may_be_partial) in [
+            ("schemata", true, true),
+            ("schemata, tables", true, false),
+            ("tables WHERE table_schema = @db", true, true),
+            ("tables WHERE table_schema = CONCAT('f', 'ar')", true, true),
+            ("tables WHERE table_schema NOT IN ('sys')", true, false),
+            (
+                "tables t JOIN views v ON t.table_schema = v.table_schema",
+                true,
+                false,
+            ),
+            ("FAR UNION SELECT 1 FROM views", true, false),
+            ("FAR UNION SELECT 1 FROM FAR", false, false),
+            ("FAR UNION SELECT 1", false, false),
+            (
+                "(SELECT table_schema FROM views UNION SELECT table_schema FROM tables) u WHERE table_schema = 'far'",
+                false,
+                false,
+            ),
+        ] {
+            let sql = format!("SELECT 1 FROM {}", from.replace("FAR", far));
+            let found = subject(&sql, true).unwrap();
+            assert_eq!(
+                (found.is_open, found.may_be_partial),
+                (is_open, may_be_partial),
+                "{sql}"
             );
         }
     }

@@ -64,7 +64,7 @@ fn is_inside(database: Option<&Database>) -> bool {
 fn asked<'a>(
     snapshot: &'a RoutingSnapshot,
     database: Option<&Database>,
-    subject: &Subject,
+    includes: impl Fn(&str) -> bool,
     may_read: impl Fn(&str) -> bool,
 ) -> Vec<Asked<'a>> {
     // A session in a sharded keyspace sees no shards. One that has chosen shards sees them, and not their keyspace.
@@ -78,10 +78,10 @@ fn asked<'a>(
     let mut all = Vec::new();
     for keyspace in snapshot.keyspaces.iter().map(|it| &**it) {
         let name = keyspace.name.as_str();
-        let is_shard = !subject.includes(name);
+        let is_shard = !includes(name);
         let shards = keyspace.shards.iter().enumerate();
         let meant = shards.filter(|(index, shard)| match is_shard {
-            true => !hides_shards && subject.includes(&shard.schema),
+            true => !hides_shards && includes(&shard.schema),
             false => *index == 0 && chosen != Some(name),
         });
         all.extend(meant.filter(|_| may_read(name)).map(|(_, shard)| Asked {
@@ -103,7 +103,9 @@ fn choose<'a>(
     let own = database.map(Database::name);
     let is_named = |name: &str| own == Some(name) || named.iter().any(|it| it == name);
     let has_one_set = snapshot.replica_sets.len() < 2;
+    // Whether a table that no condition limits stands for the usual server's keyspaces only.
     let is_placed = has_one_set
+        || (subject.may_be_partial && subject.is_limited())
         || snapshot
             .keyspaces
             .iter()
@@ -114,7 +116,8 @@ fn choose<'a>(
     let Ok((usual, _)) = find_replica_set(snapshot, database, named) else {
         return Ok(None);
     };
-    let all = asked(snapshot, database, subject, may_read);
+    let includes = |name: &str| (subject.is_open && !is_placed) || subject.includes(name);
+    let all = asked(snapshot, database, includes, may_read);
     let is_there = |it: &Asked<'_>| {
         is_placed
             && it.shard.replica_set == usual.name
@@ -127,7 +130,13 @@ fn choose<'a>(
     let is_together = all
         .windows(2)
         .all(|it| it[0].shard.replica_set == it[1].shard.replica_set);
-    if !subject.is_portable || !is_together || renamed.len() > 1 {
+    // One branch of a UNION needs the usual server, and another one does not.
+    let is_torn =
+        subject.is_open && is_placed && all.iter().any(|it| it.shard.replica_set != usual.name);
+    if !subject.is_portable || !is_together || is_torn || renamed.len() > 1 {
+        if subject.may_be_partial && !subject.is_limited() {
+            return Ok(None);
+        }
         let names = all
             .iter()
             .take(NAMED_MAX)
