@@ -187,7 +187,8 @@ fn put_value(out: &mut Vec<u8>, name: &[u8], value: &[u8]) {
     } else if is_number(value) {
         out.extend_from_slice(value);
     } else {
-        out.push(b'\'');
+        // Else it would be converted into the `character_set_connection` that the session before has left.
+        out.extend_from_slice(b"_utf8mb4'");
         for byte in value {
             if *byte == b'\'' {
                 out.push(b'\'');
@@ -235,7 +236,7 @@ mod tests {
         assert_eq!(
             String::from_utf8(out).unwrap(),
             "@@SESSION.character_set_results=NULL,@@SESSION.long_query_time=1.500000,\
-             @@SESSION.max_execution_time=100,@@SESSION.sql_mode='',@@SESSION.time_zone='+0''1'"
+             @@SESSION.max_execution_time=100,@@SESSION.sql_mode=_utf8mb4'',@@SESSION.time_zone=_utf8mb4'+0''1'"
         );
     }
 
