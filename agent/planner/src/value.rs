@@ -119,7 +119,7 @@ impl Form {
         let select = self.select(column);
         match self {
             Form::Date | Form::DateTime => format!(
-                "IF({column} + 0 = 0 AND LOCATE('NO_ZERO', @@sql_mode), x'{INEXACT:02x}', {select})"
+                "IF({column} + 0 = 0 AND LOCATE(_ascii'NO_ZERO', @@sql_mode), x'{INEXACT:02x}', {select})"
             ),
             _ => select,
         }
@@ -139,12 +139,12 @@ impl Form {
             Form::Double => tag(PLAIN, &format!("CAST(CAST({column} AS DOUBLE) AS JSON)")),
             Form::Text => tag(PLAIN, &utf8),
             Form::TextFor(charset) => format!(
-                "IF(CHARSET({column}) = '{charset}' AND CAST(CONVERT({utf8} USING {charset}) AS BINARY) <> CAST({column} AS BINARY), {}, {})",
+                "IF(CHARSET({column}) = _ascii'{charset}' AND CAST(CONVERT({utf8} USING {charset}) AS BINARY) <> CAST({column} AS BINARY), {}, {})",
                 tag(STORED, column),
                 tag(PLAIN, &utf8)
             ),
             Form::BytesOr(text) => format!(
-                "IF(CHARSET({column}) = 'binary', {}, {})",
+                "IF(CHARSET({column}) = _ascii'binary', {}, {})",
                 tag(BINARY, column),
                 text.tagged(column)
             ),

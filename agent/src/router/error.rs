@@ -323,12 +323,10 @@ pub enum RouterError {
 
 impl RouterError {
     #[must_use]
-    #[expect(clippy::too_many_lines, reason = "a table with a line for each error")]
     pub fn code(&self) -> ErrorCode {
         match self {
-            Self::OutcomeUnknown { .. }
-            | Self::TransactionUnknown { .. }
-            | Self::FirstCommitUnknown { .. } => OUTCOME_UNKNOWN,
+            Self::OutcomeUnknown { .. } | Self::TransactionUnknown { .. } => OUTCOME_UNKNOWN,
+            Self::FirstCommitUnknown { .. } => OUTCOME_UNKNOWN,
             Self::TransactionLost { .. } => TRANSACTION_LOST,
             Self::TransactionTooLong { .. } => TRANSACTION_TOO_LONG,
             Self::SessionStateLost { .. } => SESSION_STATE_LOST,
@@ -337,10 +335,8 @@ impl RouterError {
             Self::PoolExhausted { .. } | Self::QueueTooLong { .. } => POOL_EXHAUSTED,
             Self::NoReplica { .. } => NO_REPLICA,
             Self::ReplicaBehind { .. } => REPLICA_BEHIND,
-            Self::BackendRefused { .. }
-            | Self::BackendProtocol { .. }
-            | Self::UserReserved(_)
-            | Self::UserUnknownThere { .. } => BACKEND_REFUSED,
+            Self::BackendRefused { .. } | Self::BackendProtocol { .. } => BACKEND_REFUSED,
+            Self::UserReserved(_) | Self::UserUnknownThere { .. } => BACKEND_REFUSED,
             Self::OfServer { code, .. } => *code,
             Self::DiagnosticsLost => DIAGNOSTICS_LOST,
             Self::SeveralReplicaSets { .. } | Self::CatalogueApart(_) => SEVERAL_REPLICA_SETS,
@@ -383,18 +379,15 @@ impl RouterError {
             Self::WrongValue { .. } | Self::WrongChoice { .. } | Self::WrongDirective(_) => {
                 error_code::WRONG_VALUE_FOR_VARIABLE
             }
-            Self::KillUnknown(_)
-            | Self::KillUnsure { .. }
-            | Self::KillAmbiguous { .. }
-            | Self::KillExpression => error_code::NO_SUCH_THREAD,
+            Self::KillUnknown(_) | Self::KillUnsure { .. } => error_code::NO_SUCH_THREAD,
+            Self::KillAmbiguous { .. } | Self::KillExpression => error_code::NO_SUCH_THREAD,
             Self::KillDenied(_) => error_code::KILL_DENIED,
             Self::Interrupted => error_code::QUERY_INTERRUPTED,
             Self::StatementTooLong { .. } => error_code::QUERY_TIMEOUT,
             Self::Killed => error_code::SESSION_WAS_KILLED,
             Self::MemoryExhausted { .. } => MEMORY_EXHAUSTED,
-            Self::PacketTooLarge(_) | Self::ShardStatementTooLong(_) => {
-                error_code::NET_PACKET_TOO_LARGE
-            }
+            Self::PacketTooLarge(_) => error_code::NET_PACKET_TOO_LARGE,
+            Self::ShardStatementTooLong(_) => error_code::NET_PACKET_TOO_LARGE,
             Self::PacketsOutOfOrder => error_code::PACKETS_OUT_OF_ORDER,
             Self::Malformed(_) => error_code::MALFORMED_PACKET,
             Self::TooManyConnections => error_code::TOO_MANY_CONNECTIONS,

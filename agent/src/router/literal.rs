@@ -28,6 +28,12 @@ impl Writer<'_> {
             Value::Decimal(digits) if is_decimal(digits) => digits.clone(),
             // The client chooses these bytes: they must stay a value.
             Value::Decimal(text) => self.text(text),
+            // Drivers bind bytes as strings, too, and a VECTOR takes no text.
+            Value::Text(bytes)
+                if self.charset.starts_with("utf8") && str::from_utf8(bytes).is_err() =>
+            {
+                self.bytes(bytes)
+            }
             Value::Text(text) => self.text(text),
             Value::Bytes(bytes) => self.bytes(bytes),
             Value::Json(text) => [b"CAST(", &self.text(text)[..], b" AS JSON)"].concat(),

@@ -227,15 +227,15 @@ impl Column {
     }
 }
 
-/// A query of the information schema, whose answer all sessions share: no setting of the session that asks may convert it, cut it short
-/// or refuse it.
+/// A query of the information schema, whose answer all sessions share: no setting of the session that asks may convert it or cut it
+/// short.
 pub(super) fn catalog_query(fields: &[&str], from: &str) -> String {
     let fields: Vec<_> = fields
         .iter()
         .map(|it| format!("CAST({it} AS BINARY)"))
         .collect();
     format!(
-        "SELECT /*+ SET_VAR(sql_big_selects = ON) */ {} FROM {from} LIMIT {}",
+        "SELECT {} FROM {from} LIMIT {}",
         fields.join(", "),
         u64::MAX
     )

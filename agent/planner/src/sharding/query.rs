@@ -140,6 +140,8 @@ impl Query {
 fn form_of(source: ResultColumn, target: Option<&Column>) -> Form {
     let kind = target.map(|it| it.kind);
     let into_string = kind.is_some_and(ColumnKind::is_string);
+    let into_blob =
+        target.is_some_and(|it| it.definition.ends_with("text") || it.definition.ends_with("blob"));
     let text = match target.map(|it| &it.form) {
         Some(form @ (Form::TextFor(_) | Form::Bytes)) => form.clone(),
         _ => Form::Text,
@@ -147,15 +149,15 @@ fn form_of(source: ResultColumn, target: Option<&Column>) -> Form {
     let into_number =
         target.is_some_and(|it| matches!(it.form, Form::Number | Form::Unsigned | Form::Double));
     match source.kind {
-        // As a string, a FLOAT has six digits and a ZEROFILL its zeros.
-        0..=5 | 8 | 9 | 13 | 246 if into_string => Form::Text,
+        // A TEXT or BLOB gets a number as it is printed: a FLOAT with six digits, a ZEROFILL with its zeros.
+        0..=5 | 8 | 9 | 13 | 246 if into_blob => Form::Text,
         4 | 5 => Form::Double,
         0..=3 | 6 | 8 | 9 | 13 | 246 => Form::Number,
         7 if target.is_none_or(|it| it.form == Form::Timestamp) => Form::Timestamp,
         7 | 12 => Form::DateTime,
         10 | 14 => Form::Date,
         11 => Form::Time,
-        16 if into_string => Form::Bytes,
+        16 if into_blob => Form::Bytes,
         16 => Form::Unsigned,
         245 if into_string => text,
         245 => Form::Json,
@@ -212,7 +214,8 @@ mod tests {
         let (bytes, named) = (source(253, true, false), source(254, false, true));
         for (source, target, collation, expected) in [
             (float, "double", "", Form::Double),
-            (float, "varchar", "utf8mb4_bin", Form::Text),
+            (float, "varchar", "utf8mb4_bin", Form::Double),
+            (float, "text", "utf8mb4_bin", Form::Text),
             (text, "blob", "", Form::Bytes),
             (text, "text", "sjis_bin", Form::TextFor("sjis".to_owned())),
             (bytes, "int", "", Form::BytesOr(Box::new(Form::Text))),

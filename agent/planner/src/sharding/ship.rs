@@ -156,8 +156,13 @@ pub fn arrived(columns: &[&Column], fetch: Option<usize>) -> Text {
             // It sets the SRID that the value has, and so gives the bytes the type of a geometry.
             (ColumnKind::Geometry, _) => format!("ST_SRID(UNHEX(c{at}), ST_SRID(UNHEX(c{at})))"),
             (_, Form::Bytes) => format!("UNHEX(c{at})"),
+            // The text takes the place of a column's one character, and so gets its collation. That of COLLATE would outrank all others.
             (_, Form::TextFor(charset)) => {
-                collated(&format!("CONVERT(UNHEX(c{at}) USING {charset})"), column)
+                types.push(format!(
+                    "k{at} {} EXISTS PATH '$'",
+                    collated("varchar(1)", column)
+                ));
+                format!("INSERT(k{at}, 1, 1, CONVERT(UNHEX(c{at}) USING {charset}))")
             }
             // A strict session takes 0000-00-00 from no text, but from an EXISTS that is false. That warns, so only rows that need it get one.
             _ if is_date(column) => {
@@ -204,6 +209,8 @@ fn type_of(column: &Column) -> String {
     match (column.kind, &column.form) {
         (ColumnKind::Integer { min: 0, .. }, _) => format!("{} unsigned", before(&['(', ' '])),
         (ColumnKind::Integer { .. }, _) => before(&['(', ' ']).to_owned(),
+        // JSON_TABLE spoils the bits that fill no whole byte.
+        (ColumnKind::Bit, _) => format!("bit({})", characters.unwrap_or(1).next_multiple_of(8)),
         (_, Form::Bytes) => digits(2),
         (_, Form::TextFor(_)) => digits(2 * CHARACTER_LENGTH_MAX),
         (ColumnKind::Named, _) => collated(&text(characters), column),

@@ -184,8 +184,15 @@ impl Session {
     }
 }
 
-/// Asks the server itself: a router's routing may be old, and a connection broken without its knowing.
+/// It asks the server, too: a router's routing may be old, and a connection broken without its knowing.
 async fn can_commit(worker: &Worker, leg: &mut Leg) -> bool {
+    // A primary that was replaced may still answer, and gets no acknowledgement for a commit.
+    let lease = leg.state.lease.as_ref();
+    if lease
+        .is_some_and(|it| it.place.is_primary() && it.place.is_replaced(&worker.topology.load()))
+    {
+        return false;
+    }
     let mut answer = Vec::new();
     if control(worker, &mut leg.state, IS_CLOSED, &mut answer)
         .await

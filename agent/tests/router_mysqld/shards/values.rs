@@ -14,7 +14,7 @@ const SETTINGS: [&str; 10] = [
     "SET NAMES gbk, sql_mode = 'NO_BACKSLASH_ESCAPES,ANSI'",
     "SET character_set_results = NULL, time_zone = '+05:30'",
     "SET character_set_results = binary",
-    "SET character_set_results = utf16, character_set_connection = latin1",
+    "SET character_set_results = ascii, character_set_connection = utf16",
     "SET sql_select_limit = 2, sql_safe_updates = 0, max_join_size = 1000000",
     "SET sql_select_limit = 0, group_concat_max_len = 4, div_precision_increment = 0",
     "SET sql_mode = 'TRADITIONAL,PAD_CHAR_TO_FULL_LENGTH,HIGH_NOT_PRECEDENCE', sql_auto_is_null = 1",
@@ -36,9 +36,10 @@ fn assert_same(what: &str, found: &[Vec<Value>], expected: &[Vec<Value>]) {
     assert_eq!(found.len(), expected.len(), "rows of {what}");
     for (found, expected) in found.iter().zip(expected) {
         for (at, (one, other)) in found.iter().zip(expected).enumerate() {
-            let [one, other] = [one, other].map(|it| it.as_sql(true));
+            let is_same = one == other;
+            let [one, other] = [one, other].map(|it| it.as_sql(true).escape_debug().to_string());
             assert!(
-                one == other,
+                is_same,
                 "{what}: row {:?}, value {at}: {one:.600} and not {other:.600}",
                 expected[0]
             );
@@ -103,6 +104,17 @@ pub async fn arrive_unchanged(bed: &mut Bed) {
         .iter()
         .map(|it| format!("copy.{it} = sample.{it}"))
         .collect();
+    // A UNION of shards shows a ZEROFILL column without its zeros, also on one server.
+    let shown = names.iter().map(|it| {
+        match samples
+            .definition()
+            .contains(&format!("{it} INT(6) ZEROFILL"))
+        {
+            true => format!("{it} + 0"),
+            false => it.clone(),
+        }
+    });
+    let shown: Vec<_> = shown.collect();
     let ways = [
         // Each server reads its rows, and the router inserts them.
         ("copy", "INSERT INTO copy SELECT * FROM sample".to_owned()),
@@ -129,8 +141,11 @@ pub async fn arrive_unchanged(bed: &mut Bed) {
         let fill = format!("INSERT INTO sample VALUES {rows}");
         each(bed, &["DELETE FROM sample", "DELETE FROM copy", &fill]).await;
         let [mut spread, mut whole] = sessions(bed, setting).await;
-        let sql = "SELECT * FROM sample ORDER BY id LIMIT 1000";
-        let what = format!("{setting}; {sql}");
+        let sql = &format!(
+            "SELECT id, {} FROM sample ORDER BY id LIMIT 1000",
+            shown.join(", ")
+        );
+        let what = format!("{setting}; a query");
         assert_same(
             &what,
             &run(&mut spread, sql).await,
@@ -155,9 +170,14 @@ pub async fn become_what_their_column_makes_of_them(bed: &mut Bed) {
         "CREATE TABLE sample (id BIGINT PRIMARY KEY, f FLOAT, z INT(5) ZEROFILL, e ENUM('7', '5'), b BLOB, l VARCHAR(9) CHARSET latin1, j JSON, x BIT(8))",
         "CREATE TABLE copy (id BIGINT PRIMARY KEY, f VARCHAR(30), z TEXT, e INT, b INT, l BLOB, j TEXT, x BLOB)",
         "INSERT INTO sample VALUES (1, 0.1, 12, '5', '12', 'é', JSON_ARRAY(1.50), 65), (4, 0.3, 0, '7', '0', '', '1', 66)",
-        "INSERT INTO copy SELECT * FROM sample",
+        // Only one shard has the zeros of a ZEROFILL.
+        "INSERT INTO copy SELECT * FROM sample WHERE id = 1",
+        "INSERT INTO copy SELECT id + 60, f, z, e, b, l, j, x FROM sample WHERE id = 4",
+        "INSERT INTO copy (id, f, e, b, l, j, x) SELECT id + 70, f, e, b, l, j, x FROM sample",
         "INSERT INTO copy (id, f) SELECT SQL_BUFFER_RESULT id + 20, CONCAT('x', -1.2345678901234568e-15 * id) FROM sample",
         "INSERT INTO copy (id) SELECT id + 30 FROM sample UNION ALL SELECT 39 ORDER BY 1 LIMIT 2",
+        "INSERT INTO copy (id, f, z) SELECT id + 40, z, f FROM sample",
+        "INSERT INTO copy (id, f, z) SELECT id + 50, x, x FROM sample",
         "SET @n = 10",
         "INSERT INTO copy (id, e) VALUES (@n := @n + 1, 1)",
     ]).await;
