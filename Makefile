@@ -2,7 +2,7 @@
 # Every target honours CARGO_TARGET_DIR (default: target) and VT_MYSQL_PREFIX (see install-mysql).
 
 .DEFAULT_GOAL := help
-.PHONY: help demo demo-stop run build build-tools test test-long versions upgrade-mysql upgrade-test check sim judge bench bench-coordinator bench-failover bench-sharding bench-backup restore-test streams-test suites chaos soak router-soak fire fuzz hosts-test install-mysql follow-test bench-import findings-test hosts-replace-test
+.PHONY: help demo demo-stop run build build-tools test test-long versions upgrade-mysql upgrade-test check sim judge judge-router bench bench-coordinator bench-failover bench-sharding bench-backup restore-test streams-test suites chaos soak router-soak fire fuzz hosts-test install-mysql follow-test bench-import findings-test hosts-replace-test
 
 scripts := tests/scripts
 # What measures, and what runs for long, takes the optimised programs.
@@ -55,6 +55,9 @@ sim: ## SEEDS=N FIRST_SEED=M: simulated coordinator groups and failovers, a seed
 
 judge: ## SEED=1 STATEMENTS=2000 CASES="": answers over shards compared with those of one server; CASES is a folder with Vitess' cases
 	$(scripts)/judge $(or $(SEED),1) $(or $(STATEMENTS),2000) $(CASES)
+
+judge-router: ## STATEMENTS=20000: the same through a real router on two replica sets, also as prepared statements
+	VT_JUDGE_STATEMENTS=$(or $(STATEMENTS),20000) $(scripts)/run-tests --profile judge
 
 bench: build-tools ## side by side with HAProxy and MySQL Router; figures into target/bench
 	tests/bench/run

@@ -121,6 +121,11 @@ pub trait Catalog {
         true
     }
 
+    /// Whether the session has MySQL's default for `div_precision_increment`.
+    fn has_usual_precision(&self) -> bool {
+        true
+    }
+
     /// Whether a query of several shards does without those of this replica set.
     fn is_left_out(&self, _set: usize) -> bool {
         false

@@ -121,6 +121,7 @@ impl Shards {
             named: named.iter().filter_map(|name| find(name)).collect(),
             sources: Vec::new(),
             is_private: false,
+            has_usual_precision: true,
             may_scatter: true,
             left_out: Vec::new(),
             chosen: None,
@@ -388,6 +389,7 @@ pub struct Seen {
     sources: Vec<Rc<Known>>,
     /// What it learns of tables may depend on its session, and is kept for no other statement.
     pub is_private: bool,
+    pub has_usual_precision: bool,
     pub may_scatter: bool,
     /// Replica sets that a query of several shards does without.
     pub left_out: Vec<usize>,
@@ -534,6 +536,10 @@ impl Catalog for Seen {
 
     fn may_scatter(&self, _keyspace: &str) -> bool {
         self.may_scatter
+    }
+
+    fn has_usual_precision(&self) -> bool {
+        self.has_usual_precision
     }
 
     fn is_left_out(&self, set: usize) -> bool {

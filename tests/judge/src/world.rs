@@ -23,6 +23,8 @@ pub struct World {
 
     /// Where names without a schema are meant.
     pub default: Option<String>,
+    /// The session has set `div_precision_increment`.
+    pub has_own_precision: bool,
 }
 
 impl Place {
@@ -144,6 +146,10 @@ impl Catalog for World {
 
     fn columns(&self, keyspace: &str, table: &[u8]) -> Option<&[Column]> {
         self.place(keyspace)?.columns.get(table).map(|it| &it[..])
+    }
+
+    fn has_usual_precision(&self) -> bool {
+        !self.has_own_precision
     }
 
     fn range(&self, keyspace: &str, shard: usize) -> Option<(Vec<u8>, Vec<u8>)> {

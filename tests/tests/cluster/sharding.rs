@@ -96,7 +96,7 @@ pub async fn lies_on_two_sets(cluster: &LocalCluster) -> anyhow::Result<()> {
     generated_statements(cluster, router).await
 }
 
-/// The judge's statements through a real router, beside a server of the judge's own. `VT_JUDGE_STATEMENTS` asks for more of them.
+/// The judge's statements through a real router, beside a server of the judge's own. `make judge-router` asks for more of them.
 async fn generated_statements(cluster: &LocalCluster, router: &Login) -> anyhow::Result<()> {
     create(
         cluster,

@@ -147,6 +147,7 @@ impl<'a> Shipment<'a> {
 /// A SELECT of the rows of a fetch, or of none.
 pub fn arrived(columns: &[&Column], fetch: Option<usize>) -> Text {
     let (mut list, mut types, mut zeros) = (Vec::new(), Vec::new(), Vec::new());
+    let mut fixed = Vec::new();
     for (at, column) in columns.iter().enumerate() {
         let kind = type_of(column);
         types.push(format!("c{at} {kind} PATH '$[{at}]' ERROR ON ERROR"));
@@ -155,8 +156,19 @@ pub fn arrived(columns: &[&Column], fetch: Option<usize>) -> Text {
             (ColumnKind::Vector, _) => format!("STRING_TO_VECTOR(c{at})"),
             // It sets the SRID that the value has, and so gives the bytes the type of a geometry.
             (ColumnKind::Geometry, _) => format!("ST_SRID(UNHEX(c{at}), ST_SRID(UNHEX(c{at})))"),
-            (_, Form::Bytes) => format!("UNHEX(c{at})"),
-            // The text takes the place of a column's one character, and so gets its collation. That of COLLATE would outrank all others.
+            // No function gives a BINARY. A second table does, but it would make base64 of a BLOB.
+            (ColumnKind::FixedBinary(_), _) => {
+                fixed.push(format!(
+                    ", JSON_TABLE(JSON_ARRAY(UNHEX(sent.c{at})), '$' COLUMNS (b{at} {} PATH '$[0]' ERROR ON ERROR)) AS bytes{at}",
+                    column.definition
+                ));
+                format!("b{at}")
+            }
+            // The value takes the place of a column's one character, and so has a column's rank when collations meet.
+            (_, Form::Bytes) => {
+                types.push(format!("k{at} varbinary(1) EXISTS PATH '$'"));
+                format!("INSERT(k{at}, 1, 1, UNHEX(c{at}))")
+            }
             (_, Form::TextFor(charset)) => {
                 types.push(format!(
                     "k{at} {} EXISTS PATH '$'",
@@ -188,7 +200,14 @@ pub fn arrived(columns: &[&Column], fetch: Option<usize>) -> Text {
         Some(fetch) => text.push_hole(fetch),
         None => text.push(NO_ROWS),
     }
-    text.push(format!(", '$[*]' COLUMNS ({})) AS sent)", types.join(", ")).as_bytes());
+    text.push(
+        format!(
+            ", '$[*]' COLUMNS ({})) AS sent{})",
+            types.join(", "),
+            fixed.concat()
+        )
+        .as_bytes(),
+    );
     text
 }
 

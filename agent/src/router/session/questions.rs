@@ -40,6 +40,8 @@ impl Session {
         self.worker
             .shards
             .add_sources(seen, &self.worker.topology.load());
+        let increment = self.state.settings.get(&b"div_precision_increment"[..]);
+        seen.has_usual_precision = increment.is_none_or(|it| it == b"4");
         let mut answers = Vec::new();
         for _ in 0..QUESTIONS_MAX {
             let plan = plan(seen, &answers).map_err(RouterError::OverShards)?;

@@ -39,6 +39,7 @@ pub fn plan(folder: &Path) -> Result<()> {
 
 fn world_of(text: &str) -> Result<World> {
     let mut world = World {
+        has_own_precision: false,
         default: Some(KEYSPACE.to_owned()),
         places: Vec::new(),
     };

@@ -165,6 +165,9 @@ impl Court {
             self.control(setting).await?;
             self.doubt.set(setting).await?;
             self.session = setting;
+            if let Side::Carrier(carrier) = &mut self.side {
+                carrier.world.has_own_precision = !setting.ends_with("increment = DEFAULT");
+            }
         }
         // Only a router takes parameters.
         if matches!(self.side, Side::Router(_)) && writer.dice.chance(15) {

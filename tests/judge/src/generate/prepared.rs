@@ -4,6 +4,7 @@ use mysql_async::Value;
 
 use super::dice::Dice;
 use super::tables::Table;
+use super::values::Kind;
 
 /// A statement with its parameters.
 pub struct Bound {
@@ -27,8 +28,13 @@ pub fn bound(table: &Table, rows: &[Vec<Value>], dice: &mut Dice) -> Bound {
     let (one, other) = (dice.pick(rows), dice.pick(rows));
     let (name, key) = (table.name, table.columns[0].name);
     let place = dice.below(table.columns.len());
-    let column = table.columns[place].name;
-    let (sql, values) = match dice.below(5) {
+    let (column, kind) = (table.columns[place].name, table.columns[place].kind);
+    // A BIT is compared as a number, and a driver gives it as bytes.
+    let searched = match (&one[place], kind) {
+        (Value::Bytes(bytes), Kind::Bit) => Value::UInt(bytes.last().copied().unwrap_or(0).into()),
+        (value, _) => value.clone(),
+    };
+    let (sql, values) = match dice.below(if kind.is_comparable() { 5 } else { 3 }) {
         0 => (
             format!("UPDATE {name} SET `{column}` = ? WHERE {key} = ?"),
             vec![one[place].clone(), other[0].clone()],
@@ -52,7 +58,7 @@ pub fn bound(table: &Table, rows: &[Vec<Value>], dice: &mut Dice) -> Bound {
                 "SELECT * FROM {name} WHERE `{column}` = ? ORDER BY {} LIMIT ?",
                 order(table)
             ),
-            vec![one[place].clone(), Value::UInt(20)],
+            vec![searched, Value::UInt(20)],
         ),
     };
     Bound {

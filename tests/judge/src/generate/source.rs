@@ -16,6 +16,7 @@ impl Writer<'_> {
     pub fn fields_of(&self, table: &Table, alias: &str) -> Vec<Field> {
         let columns = table.columns.iter().enumerate();
         columns
+            .filter(|(_, column)| column.kind.is_comparable())
             .map(|(index, column)| Field {
                 text: match alias {
                     "" => column.name.to_owned(),

@@ -164,7 +164,8 @@ fn table(form: &Form, dice: &mut Dice, has_vectors: bool) -> Table {
     for _ in 0..dice.between(3, 7) {
         let (name, kind) = *dice.pick(&OTHERS);
         if columns.iter().all(|it| it.name != name) && (has_vectors || kind != Kind::Vector) {
-            let is_nullable = dice.chance(75);
+            // IGNORE would give a VECTOR no bytes, which MySQL itself cannot copy.
+            let is_nullable = dice.chance(75) || kind == Kind::Vector;
             columns.push(Column {
                 name,
                 kind,

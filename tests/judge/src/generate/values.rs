@@ -128,6 +128,11 @@ impl Kind {
         }
     }
 
+    /// Geometry and vectors are stored, listed and copied, but stand in no expression: MySQL compares them with nothing else.
+    pub fn is_comparable(self) -> bool {
+        !matches!(self, Kind::Geometry | Kind::Vector)
+    }
+
     pub fn definition(self) -> &'static str {
         match self {
             Kind::Integer => "BIGINT",

@@ -17,6 +17,7 @@ pub fn digits(statement: &Statement<'_>, average: NodeId) -> Option<&'static [u8
         (NodeKind::SelectList | NodeKind::Aliased | NodeKind::Sort { .. }, _) => {
             (statement.names.blocks.len() == 1).then_some(b"")
         }
+        _ if !statement.catalog.has_usual_precision() => None,
         (NodeKind::Operator(Less | LessEqual | Greater | GreaterEqual), [other]) => {
             (tree.kind(*other) == NodeKind::Literal(Literal::Number)).then_some(MORE)
         }
