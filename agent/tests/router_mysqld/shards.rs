@@ -138,6 +138,7 @@ async fn values_arrive_unchanged() {
     values::ignore_the_select_limit_of_any_session(&mut bed).await;
     values::arrive_unchanged(&mut bed).await;
     values::are_refused_by_name_where_they_would_change(&mut bed).await;
+    values::zero_dates_are_found_as_null(&mut bed).await;
     values::are_bound_as_at_one_server(&mut bed).await;
     values::become_what_their_column_makes_of_them(&mut bed).await;
 }

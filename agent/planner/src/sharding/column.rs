@@ -24,6 +24,7 @@ pub struct Column {
     pub definition: String,
     /// Empty where it has none.
     pub collation: String,
+    pub is_nullable: bool,
     /// `*` means it, too.
     pub is_visible: bool,
     /// The server computes it from others, and takes no value for it.
@@ -134,6 +135,7 @@ impl Column {
             form: Form::of_column(data_type, collation),
             definition: column_type.to_owned(),
             collation: collation.to_owned(),
+            is_nullable: true,
             is_visible: !extra.contains("INVISIBLE"),
             is_generated: ["VIRTUAL GENERATED", "STORED GENERATED"]
                 .iter()
@@ -175,12 +177,17 @@ impl Column {
             [name, kind, whole, collation, extra, is_nullable]
                 .map(|it| it.as_deref().unwrap_or_default());
         let column = Column::described(name, kind, whole, collation, extra);
+        let is_nullable = is_nullable == "YES";
         let default = match default.as_deref() {
             _ if extra.contains("DEFAULT_GENERATED") => None,
-            None => (is_nullable == "YES").then(|| "NULL".to_owned()),
+            None => is_nullable.then(|| "NULL".to_owned()),
             Some(shown) => column.default_literal(shown),
         };
-        Some(Column { default, ..column })
+        Some(Column {
+            default,
+            is_nullable,
+            ..column
+        })
     }
 
     /// The literal for `COLUMN_DEFAULT` of the information schema, which has a `?` for each character of four bytes.

@@ -6,8 +6,9 @@ use super::refusal::construct;
 use super::splice::Splices;
 use super::stars::Named as Columns;
 use super::{ColumnKind, Refusal, Statement};
-use crate::syntax::NodeKind;
 use crate::syntax::names::{ColumnName, Value};
+use crate::syntax::{NodeId, NodeKind, Operator, Test};
+use crate::value::Form;
 
 /// For a statement that reads a union of shards.
 pub fn put_remedies(
@@ -17,6 +18,7 @@ pub fn put_remedies(
 ) -> Result<(), Refusal> {
     put_sums(statement, all, splices);
     put_decimals(statement, all, splices);
+    put_zero_dates(statement, all, splices);
     check_rollups(statement)
 }
 
@@ -81,6 +83,40 @@ fn put_decimals(statement: &Statement<'_>, all: &[Used<'_>], splices: &mut Splic
         if is_wide && !is_nullable {
             splices.insert(tree.span(value).start, "CAST(");
             splices.insert(tree.span(value).end, " AS DECIMAL(20))");
+        }
+    }
+}
+
+/// In WHERE, `day IS NULL` finds 0000-00-00 if the column is NOT NULL. That of a union never is.
+fn put_zero_dates(statement: &Statement<'_>, all: &[Used<'_>], splices: &mut Splices) {
+    let tree = statement.tree;
+    let nodes = tree.descendants(tree.root());
+    let mut conditions: Vec<_> = nodes
+        .filter(|it| tree.kind(*it) == NodeKind::Where)
+        .collect();
+    while let Some(node) = conditions.pop() {
+        match tree.kind(node) {
+            NodeKind::Where
+            | NodeKind::Parentheses
+            | NodeKind::Operator(Operator::And | Operator::Or) => {
+                conditions.extend(tree.children(node));
+            }
+            NodeKind::Is {
+                test: Test::Null,
+                negated: false,
+            } => {
+                let has_zeros = |value: &NodeId| {
+                    let stored = (Columns { statement, all }).stored(*value);
+                    stored.is_some_and(|(_, it)| {
+                        !it.is_nullable && matches!(it.form, Form::Date | Form::DateTime)
+                    })
+                };
+                if let Some(value) = tree.children(node).next().filter(has_zeros) {
+                    splices.insert(tree.span(value).start, "NULLIF(");
+                    splices.insert(tree.span(value).end, " + 0, 0)");
+                }
+            }
+            _ => {}
         }
     }
 }

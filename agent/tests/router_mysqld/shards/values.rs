@@ -88,6 +88,18 @@ async fn each(bed: &mut Bed, all: &[&str]) {
     }
 }
 
+/// A UNION of shards shows a ZEROFILL column without its zeros, also on one server.
+fn shown(samples: &Samples) -> String {
+    let definition = samples.definition();
+    let list = samples.names().into_iter().map(|it| {
+        match definition.contains(&format!("{it} INT(6) ZEROFILL")) {
+            true => format!("{it} + 0"),
+            false => it,
+        }
+    });
+    list.collect::<Vec<_>>().join(", ")
+}
+
 pub async fn arrive_unchanged(bed: &mut Bed) {
     let version: Option<String> = bed.servers[0]
         .admin()
@@ -104,17 +116,6 @@ pub async fn arrive_unchanged(bed: &mut Bed) {
         .iter()
         .map(|it| format!("copy.{it} = sample.{it}"))
         .collect();
-    // A UNION of shards shows a ZEROFILL column without its zeros, also on one server.
-    let shown = names.iter().map(|it| {
-        match samples
-            .definition()
-            .contains(&format!("{it} INT(6) ZEROFILL"))
-        {
-            true => format!("{it} + 0"),
-            false => it.clone(),
-        }
-    });
-    let shown: Vec<_> = shown.collect();
     let ways = [
         // Each server reads its rows, and the router inserts them.
         ("copy", "INSERT INTO copy SELECT * FROM sample".to_owned()),
@@ -143,7 +144,7 @@ pub async fn arrive_unchanged(bed: &mut Bed) {
         let [mut spread, mut whole] = sessions(bed, setting).await;
         let sql = &format!(
             "SELECT id, {} FROM sample ORDER BY id LIMIT 1000",
-            shown.join(", ")
+            shown(&samples)
         );
         let what = format!("{setting}; a query");
         assert_same(
@@ -249,6 +250,25 @@ pub async fn are_refused_by_name_where_they_would_change(bed: &mut Bed) {
     assert_stored(bed, "day, seen", "sample", "dates with zeros").await;
     bed.same(&["SELECT * FROM sample ORDER BY id LIMIT 5"])
         .await;
+    each(bed, &["DROP TABLE sample"]).await;
+}
+
+pub async fn zero_dates_are_found_as_null(bed: &mut Bed) {
+    each(
+        bed,
+        &[
+            SESSION,
+            "CREATE TABLE sample (id BIGINT PRIMARY KEY, day DATE NOT NULL, seen DATETIME)",
+            "INSERT INTO sample VALUES (1, 0, 0), (2, '2020-01-02', NULL), (4, 0, 0)",
+        ],
+    )
+    .await;
+    bed.same(&[
+        "SELECT id FROM sample WHERE day IS NULL ORDER BY id",
+        "SELECT id FROM sample WHERE (id = 7 OR day IS NULL) AND seen IS NOT NULL ORDER BY id",
+        "SELECT id FROM sample WHERE seen IS NULL ORDER BY id",
+    ])
+    .await;
     each(bed, &["DROP TABLE sample"]).await;
 }
 

@@ -260,7 +260,7 @@ impl Court {
         report: &mut Report,
     ) -> Result<Option<(Outcome, Outcome)>> {
         let (expected, found) = self.both_with(sql, values).await?;
-        if let Some(message) = refusal(&expected, &found) {
+        if let Some(message) = refusal(sql, &expected, &found) {
             report.add_refused(&reason(message), sql);
             return Ok(None);
         }
@@ -388,7 +388,7 @@ impl Court {
 }
 
 /// The message of a refusal: 1235, or a sharding key that IGNORE would let one server change.
-fn refusal<'a>(expected: &Outcome, found: &'a Outcome) -> Option<&'a str> {
+fn refusal<'a>(sql: &str, expected: &Outcome, found: &'a Outcome) -> Option<&'a str> {
     match found {
         _ if expected.code() == found.code() => None,
         Outcome::Failed {
@@ -399,6 +399,11 @@ fn refusal<'a>(expected: &Outcome, found: &'a Outcome) -> Option<&'a str> {
             code: 1048 | 1406,
             message,
         } if message.contains("shard") => Some(message),
+        // The manual names this: a row that reaches its shard alone is treated as a one-row INSERT, which takes no NULL in any sql_mode.
+        Outcome::Failed {
+            code: 1048,
+            message,
+        } if expected.code().is_none() && sql.contains("), (") => Some(message),
         _ => None,
     }
 }
