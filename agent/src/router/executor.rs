@@ -145,7 +145,7 @@ pub struct Request {
     /// It sets a savepoint or goes back to one, at every replica set where the transaction is open.
     pub savepoint: Option<Savepoint>,
     /// It takes or releases a lock of GET_LOCK() in a way that can be counted.
-    pub lock: Option<LockChange>,
+    pub lock: Option<Box<LockChange>>,
     /// It asks the server to ask for a file of the client.
     pub uploads: bool,
     /// Under what it is counted.

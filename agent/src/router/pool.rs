@@ -151,15 +151,35 @@ impl Pool {
         shares.of(snapshot, server, keyspace, self.limits.connections)
     }
 
-    /// Lends a connection, not yet aligned, once the keyspace has room in its share. Both waits together have one deadline.
+    /// Lends a connection, not yet aligned, once the keyspace has room in its share. Both waits together have one deadline. It is
+    /// the session's own last connection, an unowned one, a new one, or the one that has been idle longest, in this order.
     pub async fn checkout(&self, place: &Place, session: u64) -> Result<Connection, CheckoutError> {
         let mut deadline = None;
         let share = match &place.share {
             Some(share) => Some(self.enter_share(share, &mut deadline).await?),
             None => None,
         };
-        let lent = self.lend(&place.bucket, session, place.schema.as_ref(), deadline);
-        let mut connection = lent.await?;
+        let (bucket, limit) = (&place.bucket, &place.bucket.limit);
+        let (mut has_turn, mut has_waited) = (limit.may_pass(), false);
+        let mut connection = loop {
+            if has_turn {
+                if let Some(connection) = bucket.take_own(session).or_else(|| bucket.take_unowned())
+                {
+                    break connection;
+                }
+                if let Some(slot) = limit.reserve() {
+                    break self.connect(bucket, place.schema.as_ref(), slot).await?;
+                }
+                if let Some(connection) = bucket.take_oldest() {
+                    break connection;
+                }
+                if self.close_idle_of_other_keys(&bucket.key.endpoint) {
+                    continue;
+                }
+            }
+            self.wait_for_turn(limit, has_waited, &mut deadline).await?;
+            (has_turn, has_waited) = (true, true);
+        };
         connection.share = share;
         Ok(connection)
     }
@@ -194,38 +214,6 @@ impl Pool {
         turn.map_err(|_| CheckoutError::Exhausted {
             size: limit.maximum(),
         })
-    }
-
-    /// The session's own last connection, an unowned one, a new one, or the one that has been idle longest, in this order.
-    async fn lend(
-        &self,
-        bucket: &Rc<Bucket>,
-        session: u64,
-        schema: Option<&Rc<str>>,
-        mut deadline: Option<Instant>,
-    ) -> Result<Connection, CheckoutError> {
-        let limit = &bucket.limit;
-        let mut has_turn = limit.may_pass();
-        let mut has_waited = false;
-        loop {
-            if has_turn {
-                if let Some(connection) = bucket.take_own(session).or_else(|| bucket.take_unowned())
-                {
-                    return Ok(connection);
-                }
-                if let Some(slot) = limit.reserve() {
-                    return self.connect(bucket, schema, slot).await;
-                }
-                if let Some(connection) = bucket.take_oldest() {
-                    return Ok(connection);
-                }
-                if self.close_idle_of_other_keys(&bucket.key.endpoint) {
-                    continue;
-                }
-            }
-            self.wait_for_turn(limit, has_waited, &mut deadline).await?;
-            (has_turn, has_waited) = (true, true);
-        }
     }
 
     /// Who begins to wait now waits until then at most; not at all, if that is in vain.

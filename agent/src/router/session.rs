@@ -360,10 +360,13 @@ impl Session {
             }
             Command::StmtPrepare(_) => self.prepare(incoming).await,
             Command::StmtExecute {
-                statement_id,
+                statement_id: id,
                 flags,
                 ..
-            } => self.execute_statement(incoming, statement_id, flags).await,
+            } => match self.detour_of_execution(incoming.payload(), id) {
+                None => self.execute(incoming, id, flags).await,
+                Some(detour) => Box::pin(self.execute_by_detour(detour, incoming, id, flags)).await,
+            },
             Command::StmtSendLongData { statement_id, .. } => {
                 self.keep_long_data(incoming, statement_id)
             }
@@ -440,8 +443,9 @@ impl Session {
         if is_single {
             self.check_writer(request)?;
         }
-        let was_unused = self.has_unused_transaction() || !self.state.is_in_transaction();
-        if self.has_unused_transaction() && !is_at_lock_holder {
+        let is_unused = self.has_unused_transaction();
+        let was_unused = is_unused || !self.state.is_in_transaction();
+        if is_unused && !is_at_lock_holder {
             Box::pin(self.move_transaction(request)).await?;
         }
         self.diagnostics = None;

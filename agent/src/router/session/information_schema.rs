@@ -283,20 +283,12 @@ impl Session {
         done
     }
 
-    /// COM_STMT_EXECUTE. Its values may say which keyspace it asks about.
-    pub(super) async fn execute_statement(
-        &mut self,
-        incoming: &mut Incoming,
+    /// The values of a COM_STMT_EXECUTE may say which keyspace it asks about.
+    pub(super) fn detour_of_execution(
+        &self,
+        payload: &[u8],
         id: u32,
-        flags: u8,
-    ) -> Result<(), End> {
-        match self.detour_of_execution(incoming.payload(), id) {
-            None => self.execute(incoming, id, flags).await,
-            Some(detour) => Box::pin(self.execute_by_detour(detour, incoming, id, flags)).await,
-        }
-    }
-
-    fn detour_of_execution(&self, payload: &[u8], id: u32) -> Option<Result<Detour, RouterError>> {
+    ) -> Option<Result<Detour, RouterError>> {
         let statement = self.state.statements.get(&id)?;
         let database = statement.database.as_ref().or(self.state.database.as_ref());
         if !reads_information_schema(database, &statement.schemas) {
@@ -311,7 +303,7 @@ impl Session {
     }
 
     /// For this execution it is a statement of that keyspace, which is sent with its values in its text.
-    async fn execute_by_detour(
+    pub(super) async fn execute_by_detour(
         &mut self,
         detour: Result<Detour, RouterError>,
         incoming: &mut Incoming,

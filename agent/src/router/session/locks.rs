@@ -27,7 +27,9 @@ impl Session {
             return Ok(false);
         }
         let sql = start::short_query(request, state.capabilities);
-        request.lock = sql.and_then(|it| LockChange::of(it, &state.lex));
+        request.lock = sql
+            .and_then(|it| LockChange::of(it, &state.lex))
+            .map(Box::new);
         // In a sharded keyspace, a statement with tables has the target of its plan.
         let is_sharded = has_trait && self.seen_named(&[], false).is_some();
         let statement = request.prepared.map(PreparedUse::id);

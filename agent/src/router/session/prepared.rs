@@ -354,6 +354,13 @@ fn analyse_as_innodb(incoming: &mut Incoming, lex: &LexOptions) -> Result<Analys
 }
 
 fn was_myisam(statement: &Prepared) -> bool {
+    // Every execution asks, and nearly none is DDL.
+    if !statement
+        .traits
+        .intersects(Traits::IMPLICIT_COMMIT | Traits::TEMPORARY_TABLE)
+    {
+        return false;
+    }
     let sent = &statement.prepare_wire[PREPARE_TEXT_OFFSET..];
     let sql = statement.over_shards.as_deref().unwrap_or(sent);
     sql.starts_with(WAS_MYISAM.as_bytes())

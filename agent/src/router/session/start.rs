@@ -100,7 +100,12 @@ impl Session {
     /// After each request. `was_unused`: before it there was no transaction, or an unused one.
     pub(super) fn note_start(&mut self, request: &Request, was_unused: bool, is_done: bool) {
         if !self.state.is_in_transaction() {
-            self.start = Start::default();
+            if self.start.has_snapshot
+                || self.start.unused_at.is_some()
+                || !self.start.savepoints.is_empty()
+            {
+                self.start = Start::default();
+            }
             return;
         }
         let may_begin = request.traits.intersects(Traits::IMPLICIT_COMMIT);
