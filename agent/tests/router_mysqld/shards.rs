@@ -118,6 +118,7 @@ async fn shards_answer_as_one_server() {
     counts_and_warnings(&mut bed).await;
     names_and_sizes(&mut bed).await;
     prepared_statements(&mut bed).await;
+    changed_unsharded_table(&mut bed).await;
     long_orders(&mut bed).await;
     lookups::follow_their_rows(&mut bed).await;
 }
@@ -272,6 +273,18 @@ async fn prepared_statements(bed: &mut Bed) {
         code(shard.prep("INSERT INTO product (id) VALUES (?)").await),
         1235
     );
+}
+
+/// Its rows travel to the second server, with the columns that the router knows.
+async fn changed_unsharded_table(bed: &mut Bed) {
+    let join = "SELECT * FROM product p JOIN shop.rate r WHERE p.id IN (4, 6) ORDER BY p.id";
+    for change in [
+        "CREATE TABLE rate AS SELECT 1 AS a",
+        "ALTER TABLE rate ADD b INT DEFAULT 2",
+    ] {
+        run(&mut bed.whole, change).await;
+        bed.same(&[join]).await;
+    }
 }
 
 async fn long_orders(bed: &mut Bed) {

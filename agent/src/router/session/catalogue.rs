@@ -210,6 +210,14 @@ impl Session {
         })
     }
 
+    /// Plans over shards know the columns of unsharded keyspaces, too. The session that changes a table must find it changed.
+    pub(super) fn forget_columns(&self, analysis: &Analysis) {
+        let named = analysis.schemas.iter().map(String::as_str);
+        for keyspace in named.chain([self.state.database_name()]) {
+            self.worker.shards.forget(keyspace);
+        }
+    }
+
     /// Carries a definition out in each shard. What some have already is no error, so that sending it again finishes what was cut.
     pub(super) async fn carry_out_definition(
         &mut self,

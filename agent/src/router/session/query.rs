@@ -166,8 +166,11 @@ impl Session {
         if self.diagnostics.is_some() && analysis.traits.intersects(Traits::ASKS_BACK) && is_alone {
             return Box::pin(self.show_diagnostics(&analysis.first.kind, sql, sequence)).await;
         }
-        let was_myisam =
-            matches!(analysis.first.kind, Kind::Ddl) && sql.starts_with(WAS_MYISAM.as_bytes());
+        let is_ddl = matches!(analysis.first.kind, Kind::Ddl);
+        let was_myisam = is_ddl && sql.starts_with(WAS_MYISAM.as_bytes());
+        if is_ddl {
+            self.forget_columns(&analysis);
+        }
         let (mut target, mut names) = (None, None);
         if let Some(seen) = self.seen_shards(&analysis) {
             names = seen.names();
