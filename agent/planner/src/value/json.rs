@@ -256,10 +256,29 @@ fn replacement(text: &[u8], kind: Option<&str>) -> Result<Option<String>, Inexac
         }
         Some("DECIMAL") if text.contains('.') => Some(text.to_owned()),
         Some("DECIMAL") => Some(format!("CAST({text} AS DECIMAL({digits}))")),
-        Some(keyword @ ("DATE" | "TIME")) => Some(format!("{keyword}'{text}'")),
+        Some("DATE") => Some(format!("DATE'{text}'")),
+        Some("TIME") => Some(time(text).ok_or(Inexact::Unreadable)?),
         Some("DATETIME") => Some(format!("TIMESTAMP'{text}'")),
         Some(_) => return Err(Inexact::Unreadable),
     })
+}
+
+/// MySQL 8 counts every 32 hours of a TIME as one day when it puts it into JSON, so `TIME'40:00:00'` is stored as 32 hours. The receiving
+/// server is asked whether it does that, and then gets the time that it turns into the wanted one.
+fn time(text: &str) -> Option<String> {
+    const STORED_HOURS_MAX: u32 = 630;
+    let sign = if text.starts_with('-') { "-" } else { "" };
+    let (hours, rest) = text[sign.len()..].split_once(':')?;
+    let hours: u32 = hours.parse().ok()?;
+    let for_mysql_8 = match hours {
+        0..32 => return Some(format!("TIME'{text}'")),
+        32..=STORED_HOURS_MAX => format!("TIME'{sign}{}:{rest}'", hours / 24 * 32 + hours % 24),
+        // No time gives this one, so the statement must fail: the text is not valid JSON.
+        _ => "CAST(JSON_TYPE(CONCAT('x')) AS TIME)".to_owned(),
+    };
+    Some(format!(
+        "IF(LOCATE(3, CAST(TIME'32:00:00' AS JSON)), TIME'{text}', {for_mysql_8})"
+    ))
 }
 
 /// A server breaks its lines after 76 characters.
@@ -313,6 +332,20 @@ mod tests {
         );
         let root = replaced(r#"{"1": "DECIMAL"}"#, "{}", "19.90");
         assert_eq!(root.unwrap(), "$ = 19.90");
+    }
+
+    #[test]
+    fn long_times_allow_for_what_mysql_8_makes_of_them() {
+        assert_eq!(time("-31:59:59.5").unwrap(), "TIME'-31:59:59.5'");
+        for (stored, sent) in [
+            ("32:00:00", "TIME'40:00:00')"),
+            ("-630:59:59", "TIME'-838:59:59')"),
+            ("631:00:00", "AS TIME))"),
+        ] {
+            let literal = time(stored).unwrap();
+            assert!(literal.contains(&format!("TIME'{stored}', ")), "{literal}");
+            assert!(literal.ends_with(sent), "{literal}");
+        }
     }
 
     #[test]
