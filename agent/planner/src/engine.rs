@@ -3,7 +3,7 @@
 use crate::classify::statements;
 use crate::cursor::{Cursor, Item};
 use crate::options::LexOptions;
-use crate::sharding::splice::Splices;
+use crate::splice::Splices;
 use crate::statement::Kind;
 use crate::token::Span;
 

@@ -36,13 +36,13 @@ mod shape;
 mod ship;
 #[cfg(test)]
 mod shop;
-pub(crate) mod splice;
 mod stars;
 mod template;
 #[cfg(test)]
 mod tests;
 mod types;
 mod unique;
+mod vindex_query;
 mod vindex_table;
 mod write;
 #[cfg(test)]
@@ -52,10 +52,12 @@ use std::borrow::Cow;
 use std::cell::RefCell;
 
 use crate::LexOptions;
+use crate::splice::Splices;
 use crate::syntax::names::{Columns, Names};
 use crate::syntax::{Modes, NodeId, NodeKind, Tree, parse};
 use crate::vschema::CompiledKeyspace;
 
+pub use crate::splice::{Hole, Text, quoted};
 pub use arms::ROWS_SHIPPED_MAX;
 pub use column::{Column, ColumnKind};
 pub use consistent::{Entries, Leftovers};
@@ -67,9 +69,9 @@ pub use refusal::Refusal;
 pub use rules::Rules;
 pub use shape::shape;
 pub use ship::Shipment;
-pub use splice::{Hole, Text, quoted};
 pub use template::{Skeleton, Template};
 pub use unique::{Keys, UniqueKey};
+pub use vindex_query::{ShardRange, VindexQuery};
 
 /// Where some ids of a keyspace live.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -412,7 +414,7 @@ impl Context<'_> {
 fn restated(statement: &Statement<'_>) -> Result<Option<Vec<u8>>, Refusal> {
     // No server knows `USE VINDEX (a)`, and every vindex that can narrow the shards does.
     let tree = statement.tree;
-    let mut splices = splice::Splices::default();
+    let mut splices = Splices::default();
     for node in tree.descendants(tree.root()) {
         if tree.kind(node) == NodeKind::VindexHints {
             splices.replace(tree.span(node), Vec::new());

@@ -2,8 +2,8 @@
 
 use std::ops::{Deref, DerefMut};
 
-use crate::sharding::splice::Splices;
-pub use crate::sharding::splice::quoted;
+use crate::splice::Splices;
+pub use crate::splice::quoted;
 
 #[derive(Debug, Default)]
 pub struct Edits(Splices);

@@ -6,9 +6,9 @@ use super::column::Column;
 use super::places::Used;
 use super::refusal::construct;
 use super::ship::{arrived, select_list};
-use super::splice::{Text, qualified, quoted};
 use super::types;
 use super::{Fetch, Part, Refusal, Statement};
+use crate::splice::{Text, qualified, quoted};
 use crate::syntax::names::Owner;
 use crate::syntax::{JoinKind, Literal, NodeId, NodeKind};
 

@@ -7,8 +7,8 @@ use super::given::Given;
 use super::insert::Insert;
 use super::query::{Item, Query};
 use super::refusal::construct;
-use super::splice::Splices;
 use super::{Refusal, Settled, Statement};
+use crate::splice::Splices;
 use crate::syntax::{NodeId, NodeKind};
 
 /// So many are asked for by one query. They pass through a temporary table, which as one of InnoDB has 1,017 columns at most.

@@ -12,9 +12,9 @@ use super::Statement;
 use super::column::{Column, ColumnKind};
 use super::places::{Used, together};
 use super::read::unqualify;
-use super::splice::{Splices, quoted};
 use super::stars::Named;
 use super::types::{Usage, usage};
+use crate::splice::{Splices, quoted};
 use crate::syntax::names::{Block, BlockId, Owner, TableId, is_repeatable};
 use crate::syntax::{Function, Literal, NodeId, NodeKind, Operator, Prefix, Tree};
 

@@ -6,8 +6,8 @@ use super::given::id_of;
 use super::keys::{Key, stored_literal};
 use super::places::Used;
 use super::refusal::construct;
-use super::splice::quoted;
 use super::{Refusal, Statement, unique};
+use crate::splice::quoted;
 use crate::vindex::KeyspaceId;
 
 /// The columns of the primary key, and those that decide where the row lies.

@@ -6,11 +6,11 @@ use super::given::{Given, Row, is_literal};
 use super::places::{Used, owners, used};
 use super::read::Target;
 use super::refusal::construct;
-use super::splice::quoted;
 use super::{
     Part, Refusal, Route, Settled, Statement, Step, StepKind, computed, conflict, copies, lookup,
     owned, selected, sequence,
 };
+use crate::splice::quoted;
 use crate::syntax::{Function, NodeId, NodeKind};
 use crate::token::Span;
 use crate::vindex::{Destination, KeyspaceId};

@@ -4,10 +4,10 @@
 use std::cmp::Ordering;
 
 use super::places::{stored, used};
-use super::splice::{Splices, quoted_name};
 use super::stars::Named;
 use super::{Catalog, Column, ColumnKind, Part, Statement, appended, inspect};
 use crate::LexOptions;
+use crate::splice::{Splices, quoted_name};
 use crate::syntax::{Modes, NodeKind};
 
 /// Texts whose rows are the client's when they are merged. Their last column is not the client's: it is ASCII, never NULL, and begins

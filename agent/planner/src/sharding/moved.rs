@@ -7,8 +7,8 @@ use super::owned::uncounted;
 use super::places::{Used, owners};
 use super::refusal::construct;
 use super::selected::check_copy;
-use super::splice::{qualified, quoted};
 use super::{Refusal, Route, Settled, Statement, Step, StepKind, unique};
+use crate::splice::{qualified, quoted};
 use crate::syntax::NodeKind;
 use crate::vindex::Destination;
 

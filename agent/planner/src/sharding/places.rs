@@ -7,8 +7,8 @@ use crate::syntax::names::{
     Block, ColumnName, Fact, Owner, Place, Source, TableId, Value, gathers,
 };
 use crate::syntax::{JoinKind, NodeId, NodeKind};
+use crate::target::Target;
 use crate::vindex::{Destination, Function, Lookup};
-use crate::vitess::Target;
 use crate::vschema::{CompiledTable, TableKind};
 
 /// A table of a keyspace where the statement uses it.

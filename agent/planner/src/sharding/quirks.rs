@@ -3,9 +3,9 @@
 use super::groups::{key_of, value_of};
 use super::places::Used;
 use super::refusal::construct;
-use super::splice::Splices;
 use super::stars::Named as Columns;
 use super::{ColumnKind, Refusal, Statement};
+use crate::splice::Splices;
 use crate::syntax::names::{ColumnName, Value};
 use crate::syntax::{NodeId, NodeKind, Operator, Test};
 use crate::value::Form;

@@ -1,7 +1,7 @@
 //! A text with other tables in the place of some. Columns go on calling them by their old names.
 
 use super::read::keep_names;
-use super::splice::{Splices, qualified, quoted};
+use crate::splice::{Splices, qualified, quoted};
 use crate::syntax::names::{Names, Owner, Source, TableId};
 use crate::syntax::{NodeId, NodeKind, Tree};
 use crate::token::Span;

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::Refusal;
 use super::rename::{Rename, renamed};
-use super::splice::qualified;
+use crate::splice::qualified;
 use crate::syntax::names::{Names, Source, TableId};
 use crate::syntax::{Modes, Problem, parse_from};
 use crate::vschema::{Keyspace, TableName, Vschema};

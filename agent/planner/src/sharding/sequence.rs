@@ -4,8 +4,8 @@
 use super::column::{Column, ColumnKind};
 use super::keys::Key;
 use super::refusal::construct;
-use super::splice::{Splices, quoted};
 use super::{Part, Refusal, Route, Statement};
+use crate::splice::{Splices, quoted};
 use crate::syntax::names::Source;
 use crate::syntax::{Literal, NodeId, NodeKind};
 use crate::vschema::TableKind;

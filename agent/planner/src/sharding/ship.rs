@@ -2,9 +2,9 @@
 //! of them, and the other server reads that by JSON_TABLE, whose columns have the types and collations of the table's own.
 
 use super::refusal::Refusal;
-use super::splice::{Text, quoted_name};
 use super::types::collated;
 use super::{Column, ColumnKind, Statement};
+use crate::splice::{Text, quoted_name};
 use crate::syntax::NodeKind;
 use crate::value::{Document, Form, Inexact, Value, hex};
 

@@ -2,8 +2,8 @@
 
 use super::groups::value_of;
 use super::places::Used;
-use super::splice::quoted;
 use super::{Column, ColumnKind, Statement, identity};
+use crate::splice::quoted;
 use crate::syntax::names::{Block, Owner, Source, TableId};
 use crate::syntax::{JoinKind, Literal, NodeId, NodeKind};
 

@@ -3,8 +3,8 @@
 //! row passes through one.
 
 use super::groups::value_of;
-use super::splice::{Text, quoted_name};
 use super::{Column, ColumnKind, Statement};
+use crate::splice::{Text, quoted_name};
 use crate::syntax::names::Owner;
 use crate::syntax::{Literal, NodeId, NodeKind};
 

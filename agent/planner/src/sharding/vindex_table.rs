@@ -1,12 +1,12 @@
 //! `SELECT keyspace_id, shard FROM vindex WHERE id = 5`: the rows are computed here, and any server tells them to the client.
 
 use super::refusal::construct;
-use super::splice::quoted;
+use super::vindex_query::{ShardRange, VindexQuery};
 use super::{Keyspace, Part, Refusal, Route, Statement};
+use crate::splice::quoted;
 use crate::syntax::names::Source;
 use crate::value::Value;
 use crate::vindex::Vindex;
-use crate::vitess::{ShardRange, VindexQuery};
 
 /// None: the statement names no vindex.
 pub fn route(statement: &Statement<'_>) -> Option<Result<Route, Refusal>> {

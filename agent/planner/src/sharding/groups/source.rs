@@ -3,9 +3,9 @@
 use super::super::places::Used;
 use super::super::read::path;
 use super::super::ship::{arrived, select_list};
-use super::super::splice::{Splices, Text, qualified};
 use super::super::{Column, Fetch, Part, Statement, types};
 use super::{Groups, name_of};
+use crate::splice::{Splices, Text, qualified};
 use crate::syntax::names::is_repeatable;
 use crate::syntax::{NodeId, NodeKind};
 use crate::token::Span;

@@ -1,4 +1,4 @@
-//! Texts with parts replaced. Everything between them stays byte by byte.
+//! Replaces ranges of a SQL text and quotes names. All other bytes stay as the client sent them.
 
 use std::cmp::Reverse;
 
@@ -31,14 +31,14 @@ impl Text {
     }
 
     /// Adds an arm to a union.
-    pub(super) fn unite(&mut self, arm: &Text) {
+    pub(crate) fn unite(&mut self, arm: &Text) {
         if !self.bytes.is_empty() {
             self.push(b" UNION ALL ");
         }
         self.append(arm);
     }
 
-    pub(super) fn append(&mut self, other: &Text) {
+    pub(crate) fn append(&mut self, other: &Text) {
         let before = self.bytes.len();
         self.push(&other.bytes);
         let moved = other.holes.iter().map(|hole| Hole {

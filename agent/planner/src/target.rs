@@ -1,9 +1,8 @@
-//! Where a session or a name points to: `shop`, `shop@replica`, `shop:-80`, `shop[40-80]@rdonly`. It says nothing of whether that is
-//! there.
+//! Parses a target, Vitess's form of a database name: `shop`, `shop@replica`, `shop:-80`,
+//! `shop[40-80]@rdonly`. Does not check that the keyspace or shard exists.
 
-use crate::Statement;
-use crate::sharding::quoted;
-use crate::sharding::splice::Splices;
+use crate::splice::{Splices, quoted};
+use crate::statement::Statement;
 use crate::vindex::KeyspaceId;
 
 /// Read from the back, for keyspaces may have a `:` in their own names.

@@ -1,8 +1,8 @@
 //! `SELECT id, keyspace_id, shard FROM vindex WHERE id = 5`: in which shard a row lies, asked by the vindex as if it were a table.
 
-use super::Rows;
+use super::Refusal;
 use crate::options::LexOptions;
-use crate::sharding::Refusal;
+use crate::rows::Rows;
 use crate::syntax::{Literal, Modes, NodeId, NodeKind, Operator, Prefix, Tree, parse};
 use crate::token::string_value;
 use crate::vindex::{Destination, KeyspaceId, Value, Vindex};
