@@ -1,21 +1,27 @@
-//! Vindexes that are tables: what they say is asked for by queries, to be planned in their turn. The server compares the values, by the
-//! collation of the table that has them.
+//! Lookup vindexes, which map values to keyspace ids through a table: the queries that read that
+//! table, and the form of its rows. The server compares the values, by that table's collation.
 
-use super::column::ColumnKind;
-use super::consistent::is_apart;
-use super::given::Given;
-use super::insert::{Insert, disagreement};
-use super::keys::{Key, stored_literal};
-use super::places::{Used, facts, owners};
-use super::query::{Item, Query};
-use super::refusal::construct;
-use super::{Refusal, Statement};
+pub mod consistent;
+
+use std::collections::BTreeSet;
+
+use crate::sharding::catalog::column::ColumnKind;
+use crate::sharding::context::Statement;
+use crate::sharding::plan::entries::Entry;
+use crate::sharding::plan::query::{Item, Query};
+use crate::sharding::refusal::Refusal;
+use crate::sharding::sql::literal::{Key, stored_literal};
+use crate::sharding::table::identity::condition;
+use crate::sharding::table::{Used, facts, owners};
 use crate::splice::{qualified, quoted};
 use crate::syntax::names::Value;
 use crate::syntax::{NodeId, NodeKind};
 use crate::value::{Form, string};
 use crate::vindex::{Destination, KeyspaceId, Lookup, ReadLock};
 use crate::vschema::{TableName, TableVindex};
+
+/// Rows of a vindex's table in one statement.
+pub const ENTRIES_PER_STATEMENT: usize = 1_000;
 
 /// The shards of the rows that constants of the statement lead to. None: the vindex says nothing of them.
 pub fn shards(
@@ -75,7 +81,7 @@ fn searched(statement: &Statement<'_>, lookup: &Lookup, node: NodeId) -> Option<
 }
 
 /// The number that stands for a text.
-fn first_value(lookup: &Lookup, key: &Key<'_>) -> Option<Vec<u8>> {
+pub fn first_value(lookup: &Lookup, key: &Key<'_>) -> Option<Vec<u8>> {
     written(lookup.key(key.value()?)?)
 }
 
@@ -90,7 +96,7 @@ fn written(value: crate::vindex::Value<'_>) -> Option<Vec<u8>> {
 }
 
 /// The rows of a query of the vindex's table, with these columns and then `to`. A statement that writes or locks holds them.
-fn ask<'a>(
+pub fn ask<'a>(
     statement: &Statement<'a>,
     used: &Used<'_>,
     lookup: &Lookup,
@@ -143,9 +149,6 @@ pub fn id(statement: &Statement<'_>, lookup: &Lookup, literal: &[u8]) -> Option<
     lookup.id(stored_literal(literal, statement.options, kind).value()?)
 }
 
-/// A row of a vindex's table, as literals: the values, then what stands for the id.
-pub type Entry = Vec<Vec<u8>>;
-
 /// What leads to a row with these values. None: nothing does, because one is NULL.
 pub fn entry(
     statement: &Statement<'_>,
@@ -180,96 +183,34 @@ pub fn entry(
     Ok(Some(entry))
 }
 
-/// The ids that the vindex has for the value of each row. Values that are NULL have none.
-fn found(
-    insert: &Insert<'_, '_>,
-    vindex: &TableVindex,
-    given: &Given<'_>,
-) -> Result<Vec<Vec<KeyspaceId>>, Refusal> {
-    let statement = insert.statement;
-    let mut ids = vec![Vec::new(); given.rows.len()];
-    let (Some(lookup), Some(column)) = (vindex.vindex.lookup(), vindex.columns.first()) else {
-        return Ok(ids);
+/// Whether a vindex is kept in this way.
+pub fn is_apart(statement: &Statement<'_>, used: &Used<'_>, lookup: &Lookup) -> bool {
+    if !lookup.is_consistent {
+        return false;
+    }
+    let home = lookup.keyspace().unwrap_or(used.keyspace.name);
+    let Some(home) = statement.catalog.keyspace(Some(home.as_bytes())) else {
+        return true;
     };
-    let mut values = Vec::new();
-    for (index, row) in given.rows.iter().enumerate() {
-        let value = given.literal(statement, row, column);
-        let value = value.ok_or_else(|| Refusal::NoKey(column.clone()))?;
-        let value = match lookup.is_of_loose_text {
-            true => first_value(
-                lookup,
-                &stored_literal(value, statement.options, ColumnKind::Text),
-            ),
-            false => Some(value.to_vec()),
-        };
-        let value = value.unwrap_or_else(|| b"NULL".to_vec());
-        values.push([format!("ROW({index}, ").as_bytes(), &value, b")"].concat());
-    }
-    let sql = [
-        b"SELECT v.n, l.",
-        &quoted(lookup.to.as_bytes())[..],
-        b" FROM (VALUES ",
-        &values.join(&b", "[..]),
-        b") AS v(n, k) JOIN ",
-        &table(lookup, insert.table),
-        b" AS l ON l.",
-        &quoted(lookup.from[0].as_bytes()),
-        b" = v.k",
-    ];
-    let number = Item::Stored("n".to_owned(), Form::Number);
-    for row in ask(statement, insert.table, lookup, sql.concat(), vec![number])? {
-        let [index, to] = &row[..] else {
-            return Err(Refusal::Confused);
-        };
-        let index = std::str::from_utf8(index)
-            .ok()
-            .and_then(|it| it.parse().ok());
-        let of_row = index.and_then(|it: usize| ids.get_mut(it));
-        if let (Some(of_row), Some(id)) = (of_row, id(statement, lookup, to)) {
-            of_row.push(id);
-        }
-    }
-    Ok(ids)
+    let shards = used.keyspace.shards.iter().chain(home.shards);
+    shards.map(|it| it.set).collect::<BTreeSet<_>>().len() > 1
 }
 
-/// Where the rows lie whose primary vindex is a table.
-pub fn places(
-    insert: &Insert<'_, '_>,
-    primary: &TableVindex,
-    given: &Given<'_>,
-) -> Result<Vec<KeyspaceId>, Refusal> {
-    let ids = found(insert, primary, given)?.into_iter().enumerate();
-    let ids = ids.map(|(index, ids)| match &ids[..] {
-        [id] => Ok(id.clone()),
-        _ => {
-            let column = primary.columns.join(", ");
-            let row = &given.rows[index];
-            let value = given.literal(insert.statement, row, &primary.columns[0]);
-            let value = String::from_utf8_lossy(value.unwrap_or_default()).into_owned();
-            Err(Refusal::NoPlace { column, value })
-        }
-    });
-    ids.collect()
+pub fn deletion(
+    lookup: &Lookup,
+    used: &Used<'_>,
+    entries: &[Entry],
+) -> impl Iterator<Item = Vec<u8>> {
+    let columns: Vec<String> = columns(lookup).map(str::to_owned).collect();
+    let table = table(lookup, used);
+    entries.chunks(ENTRIES_PER_STATEMENT).map(move |entries| {
+        let rows: Vec<&[Vec<u8>]> = entries.iter().map(Vec::as_slice).collect();
+        let condition = condition(&columns, &columns[..1], &rows);
+        [b"DELETE FROM ", &table[..], b" WHERE ", &condition].concat()
+    })
 }
 
-/// Refuses rows that would not be found by a vindex that another table keeps up.
-pub fn verify(
-    insert: &Insert<'_, '_>,
-    vindex: &TableVindex,
-    given: &Given<'_>,
-    ids: &[KeyspaceId],
-) -> Result<(), Refusal> {
-    if vindex.vindex.lookup().is_none_or(|it| it.no_verify) {
-        return Ok(());
-    }
-    let is_null = |index: usize| {
-        let value = given.literal(insert.statement, &given.rows[index], &vindex.columns[0]);
-        value.is_some_and(|it| it.eq_ignore_ascii_case(b"NULL"))
-    };
-    let found = found(insert, vindex, given)?;
-    let mut rows = found.iter().zip(ids).enumerate();
-    match rows.any(|(index, (found, id))| !found.contains(id) && !is_null(index)) {
-        true => construct(disagreement(vindex)),
-        false => Ok(()),
-    }
+pub fn columns(lookup: &Lookup) -> impl Iterator<Item = &str> {
+    let from = lookup.from.iter().map(String::as_str);
+    from.chain([lookup.to.as_str()])
 }

@@ -1,6 +1,7 @@
-//! What cannot be answered over shards yet, with the way out. Never a wrong answer in its place.
+//! Why the planner refuses a statement, with MySQL's error number. A statement that might get a
+//! wrong result over shards is refused, and the message names a workaround.
 
-use super::{ROWS_ASKED_MAX, ROWS_SHIPPED_MAX};
+use crate::sharding::limits::{ROWS_ASKED_MAX, ROWS_SHIPPED_MAX};
 use crate::syntax::{Problem, SyntaxError};
 use crate::value::Inexact;
 
@@ -55,7 +56,7 @@ pub enum Refusal {
         "The statement has to know more than {ROWS_ASKED_MAX} rows at once; split it by narrower conditions or LIMIT"
     )]
     TooManyAnswers,
-    /// Planning stopped at a question. [`super::route`] returns that in its place.
+    /// Planning stopped at a question. [`crate::sharding::route()`] returns that in its place.
     #[error("a question has no answer yet")]
     Unanswered,
     #[error("an answer belongs to another question")]
@@ -95,7 +96,7 @@ impl Refusal {
     }
 }
 
-pub(super) fn construct<T>(what: impl Into<String>) -> Result<T, Refusal> {
+pub(crate) fn construct<T>(what: impl Into<String>) -> Result<T, Refusal> {
     Err(Refusal::Construct(what.into()))
 }
 

@@ -1,10 +1,10 @@
-//! Which table a name means: by routing rules, and in a session without a database by the only keyspace that has it. The client's text is
-//! changed once, before anything else reads it.
+//! Resolves table names by routing rules and, in a session without a database, by the only keyspace
+//! that has the table. The statement is rewritten once, before planning.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::Refusal;
-use super::rename::{Rename, renamed};
+use crate::sharding::refusal::Refusal;
+use crate::sharding::sql::rename::{Rename, renamed};
 use crate::splice::qualified;
 use crate::syntax::names::{Names, Source, TableId};
 use crate::syntax::{Modes, Problem, parse_from};

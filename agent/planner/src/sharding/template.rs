@@ -1,14 +1,16 @@
-//! Plans that hold for other values, too: one number or text says in which shard the rows of the only table lie, and everything else of the
-//! text goes there as it is. Nearly all statements of applications are of this kind, and the same text comes again and again.
+//! Reusable plans for single-table statements in which one literal determines the shard and the
+//! rest is passed on unchanged. Most statements of applications have this form, and they repeat.
 
 use std::sync::Arc;
 
-use super::given::{self, Given};
-use super::places::{Used, facts, stored};
-use super::read::path;
-use super::{Catalog, Column, ColumnKind, Keyspace, Part, Statement, inspect};
 use crate::LexOptions;
 use crate::lexer::Lexer;
+use crate::sharding::catalog::column::{Column, ColumnKind};
+use crate::sharding::catalog::{Catalog, Keyspace};
+use crate::sharding::context::{Statement, inspect};
+use crate::sharding::dml::insert_rows::{self, Given};
+use crate::sharding::plan::Part;
+use crate::sharding::table::{Used, facts, path, stored};
 use crate::splice::push_quoted;
 use crate::syntax::names::Value as Told;
 use crate::syntax::{Literal, Modes, NodeId, NodeKind, Tree};
@@ -203,8 +205,8 @@ fn deciding(statement: &Statement<'_>, table: &Used<'_>, column: &str) -> Option
             return None;
         };
         return match given.value(row, column) {
-            given::Value::Given(node) => Some(node),
-            given::Value::Default(_) => None,
+            insert_rows::Value::Given(node) => Some(node),
+            insert_rows::Value::Default(_) => None,
         };
     }
     let mut told = facts(statement, table.id, column).map(|it| it.value);

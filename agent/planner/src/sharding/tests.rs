@@ -1,7 +1,10 @@
-//! Statements of a small shop in four shards, and what servers get of them. A case is lines of SQL, `----`, what is expected, an empty
-//! line.
+//! Plans of statements against a keyspace of four shards. A case is lines of SQL, `----`, the
+//! expected plan and an empty line.
 
-use super::shop::{Shop, check_cases};
+mod shop;
+mod writes;
+
+use self::shop::{Shop, check_cases};
 use super::*;
 use crate::vschema::Vschema;
 

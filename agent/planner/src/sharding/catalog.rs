@@ -1,0 +1,86 @@
+//! What the caller tells the planner about keyspaces, shards and tables.
+
+pub mod column;
+pub mod keys;
+
+use self::column::Column;
+use self::keys::Keys;
+use crate::sharding::limits::ROWS_SHIPPED_MAX;
+use crate::target::Target;
+use crate::vschema::CompiledKeyspace;
+
+/// Where some ids of a keyspace live.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Shard {
+    /// Its schema on the server.
+    pub schema: String,
+    /// A number for its replica set: shards with the same one share a server.
+    pub set: usize,
+}
+
+/// Finds the shards that may own ids from the first to the second, which is not one of them; an empty second is no bound.
+pub type Owners = dyn Fn(&[u8], &[u8]) -> Vec<usize>;
+
+/// A keyspace as statements name it.
+#[derive(Clone, Copy)]
+pub struct Keyspace<'a> {
+    pub name: &'a str,
+    /// None: it is not sharded.
+    pub vschema: Option<&'a CompiledKeyspace>,
+    pub shards: &'a [Shard],
+    pub owners: &'a Owners,
+}
+
+/// What is known of keyspaces and tables.
+pub trait Catalog {
+    /// By the name in the text, or the session's own.
+    fn keyspace(&self, name: Option<&[u8]>) -> Option<Keyspace<'_>>;
+
+    /// The columns of a table, in their order. None: not known yet.
+    fn columns(&self, keyspace: &str, table: &[u8]) -> Option<&[Column]>;
+
+    /// What tells the rows of a sharded table apart. None: not known yet.
+    fn keys(&self, _keyspace: &str, _table: &[u8]) -> Option<&Keys> {
+        None
+    }
+
+    /// The first id of a shard and the first behind it; an empty one is no bound.
+    fn range(&self, _keyspace: &str, _shard: usize) -> Option<(Vec<u8>, Vec<u8>)> {
+        None
+    }
+
+    /// So many rows of one table may be sent to another server.
+    fn rows_shipped_max(&self) -> usize {
+        ROWS_SHIPPED_MAX
+    }
+
+    /// Whether a statement may go to all shards because no condition narrows it.
+    fn may_scatter(&self, _keyspace: &str) -> bool {
+        true
+    }
+
+    /// Whether the session has MySQL's default for `div_precision_increment`.
+    fn has_usual_precision(&self) -> bool {
+        true
+    }
+
+    /// Whether a query of several shards does without those of this replica set.
+    fn is_left_out(&self, _set: usize) -> bool {
+        false
+    }
+}
+
+/// The keyspace that a qualifier means, and the qualifier if it names some of its shards: `shop:-80`, `shop[40-c0]`.
+pub fn home<'a>(
+    catalog: &'a dyn Catalog,
+    schema: Option<&[u8]>,
+) -> Option<(Keyspace<'a>, Option<Target>)> {
+    if let Some(keyspace) = catalog.keyspace(schema) {
+        return Some((keyspace, None));
+    }
+    let target = Target::of_shards(schema?)?;
+    Some((
+        catalog.keyspace(Some(target.keyspace.as_bytes()))?,
+        Some(target),
+    ))
+}

@@ -1,0 +1,281 @@
+//! The columns of a table, and the query that reads them from `information_schema`.
+
+use crate::value::{Form, hex, string};
+
+const GEOMETRIES: [&str; 8] = [
+    "geometry",
+    "point",
+    "linestring",
+    "polygon",
+    "multipoint",
+    "multilinestring",
+    "multipolygon",
+    "geomcollection",
+];
+
+/// A column of a table, as the server describes it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Column {
+    pub name: String,
+    pub kind: ColumnKind,
+    /// How its values are read for another server.
+    pub form: Form,
+    /// The whole type, `varchar(20)`.
+    pub definition: String,
+    /// Empty where it has none.
+    pub collation: String,
+    pub is_nullable: bool,
+    /// `*` means it, too.
+    pub is_visible: bool,
+    /// The server computes it from others, and takes no value for it.
+    pub is_generated: bool,
+    /// AUTO_INCREMENT: the server has a number for a row that has none.
+    pub is_numbered: bool,
+    /// It tells when the row was changed last, unless a statement sets it.
+    pub is_updated: bool,
+    /// What a row has that does not name it, as a literal. None: not known, or computed for each row.
+    pub default: Option<String>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ColumnKind {
+    Integer {
+        min: i128,
+        max: i128,
+    },
+    /// VARCHAR and texts.
+    Text,
+    /// CHAR: stored without the blanks at its end.
+    FixedText,
+    /// VARBINARY and BLOBs.
+    Binary,
+    /// BINARY: filled with zeros to this length.
+    FixedBinary(usize),
+    /// ENUM and SET: texts that sort as numbers.
+    Named,
+    Bit,
+    Decimal,
+    Double,
+    Float,
+    Date,
+    Time,
+    /// DATETIME and TIMESTAMP.
+    DateTime,
+    Year,
+    Json,
+    Geometry,
+    Vector,
+    /// Whatever is new.
+    Other,
+}
+
+impl ColumnKind {
+    /// Characters or bytes.
+    pub(crate) fn is_string(self) -> bool {
+        matches!(
+            self,
+            Self::Text | Self::FixedText | Self::Binary | Self::FixedBinary(_)
+        )
+    }
+}
+
+impl Column {
+    /// Reads `DATA_TYPE` and `COLUMN_TYPE` of the information schema.
+    pub fn of_type(name: &str, data_type: &str, column_type: &str) -> Self {
+        Self::described(name, data_type, column_type, "", "")
+    }
+
+    /// The same with `COLLATION_NAME` and `EXTRA`.
+    pub fn described(
+        name: &str,
+        data_type: &str,
+        column_type: &str,
+        collation: &str,
+        extra: &str,
+    ) -> Self {
+        let is_unsigned = column_type.contains("unsigned");
+        let integer = |bits: u32| match is_unsigned {
+            true => ColumnKind::Integer {
+                min: 0,
+                max: (1_i128 << bits) - 1,
+            },
+            false => ColumnKind::Integer {
+                min: -(1_i128 << (bits - 1)),
+                max: (1_i128 << (bits - 1)) - 1,
+            },
+        };
+        let kind = match data_type {
+            "tinyint" => integer(8),
+            "smallint" => integer(16),
+            "mediumint" => integer(24),
+            "int" => integer(32),
+            "bigint" => integer(64),
+            "varchar" | "tinytext" | "text" | "mediumtext" | "longtext" => ColumnKind::Text,
+            "char" => ColumnKind::FixedText,
+            "varbinary" | "tinyblob" | "blob" | "mediumblob" | "longblob" => ColumnKind::Binary,
+            "binary" => ColumnKind::FixedBinary(size(column_type, 0).unwrap_or(1)),
+            "enum" | "set" => ColumnKind::Named,
+            "bit" => ColumnKind::Bit,
+            "decimal" => ColumnKind::Decimal,
+            "double" => ColumnKind::Double,
+            "float" => ColumnKind::Float,
+            "date" => ColumnKind::Date,
+            "time" => ColumnKind::Time,
+            "datetime" | "timestamp" => ColumnKind::DateTime,
+            "year" => ColumnKind::Year,
+            "json" => ColumnKind::Json,
+            "vector" => ColumnKind::Vector,
+            _ if GEOMETRIES.contains(&data_type) => ColumnKind::Geometry,
+            _ => ColumnKind::Other,
+        };
+        let extra = extra.to_ascii_uppercase();
+        Column {
+            name: name.to_owned(),
+            kind,
+            form: Form::of_column(data_type, collation),
+            definition: column_type.to_owned(),
+            collation: collation.to_owned(),
+            is_nullable: true,
+            is_visible: !extra.contains("INVISIBLE"),
+            is_generated: ["VIRTUAL GENERATED", "STORED GENERATED"]
+                .iter()
+                .any(|it| extra.contains(it)),
+            is_numbered: extra.contains("AUTO_INCREMENT"),
+            is_updated: extra.contains("ON UPDATE"),
+            default: None,
+        }
+    }
+
+    /// Asks a server for the columns of a table: rows for [`Column::of_row`].
+    pub fn query(schema: &str, table: &[u8]) -> String {
+        let fields = [
+            "column_name",
+            "data_type",
+            "column_type",
+            "collation_name",
+            "extra",
+            "is_nullable",
+            "column_default",
+        ];
+        let from = format!(
+            "information_schema.columns WHERE table_schema = 0x{} AND table_name = 0x{} ORDER BY ordinal_position",
+            hex(schema.as_bytes()),
+            hex(table)
+        );
+        catalog_query(&fields, &from)
+    }
+
+    pub fn of_row(row: Vec<Option<Vec<u8>>>) -> Option<Self> {
+        let texts: Vec<_> = row
+            .iter()
+            .map(|it| it.as_deref().map(String::from_utf8_lossy))
+            .collect();
+        let [name, kind, whole, collation, extra, is_nullable, default] = &texts[..] else {
+            return None;
+        };
+        let [name, kind, whole, collation, extra, is_nullable] =
+            [name, kind, whole, collation, extra, is_nullable]
+                .map(|it| it.as_deref().unwrap_or_default());
+        let column = Column::described(name, kind, whole, collation, extra);
+        let is_nullable = is_nullable == "YES";
+        let default = match default.as_deref() {
+            _ if extra.contains("DEFAULT_GENERATED") => None,
+            None => is_nullable.then(|| "NULL".to_owned()),
+            Some(shown) => column.default_literal(shown),
+        };
+        Some(Column {
+            default,
+            is_nullable,
+            ..column
+        })
+    }
+
+    /// The literal for `COLUMN_DEFAULT` of the information schema, which has a `?` for each character of four bytes.
+    fn default_literal(&self, shown: &str) -> Option<String> {
+        match self.kind {
+            ColumnKind::Bit => {
+                let digits = shown.strip_prefix("b'")?.strip_suffix('\'')?;
+                Some(u64::from_str_radix(digits, 2).ok()?.to_string())
+            }
+            // Bytes are shown up to the first zero, and a FLOAT with six digits.
+            ColumnKind::Binary | ColumnKind::FixedBinary(_) if !shown.is_empty() => None,
+            ColumnKind::Float => None,
+            _ if shown.contains('?') => None,
+            _ if shown.is_ascii() && !shown.contains(['\\', '\'', '\0']) => {
+                Some(format!("'{shown}'"))
+            }
+            _ => Some(string("utf8mb4", shown.as_bytes())),
+        }
+    }
+
+    /// The first or second number of the type: `decimal(12,3)`.
+    pub(crate) fn size(&self, place: usize) -> Option<usize> {
+        size(&self.definition, place)
+    }
+
+    /// Whether a server stores all of this text.
+    pub(crate) fn holds(&self, text: &[u8]) -> bool {
+        let length = match self.kind {
+            ColumnKind::Text | ColumnKind::FixedText => {
+                text.iter().filter(|it| **it & 0xC0 != 0x80).count()
+            }
+            _ => text.len(),
+        };
+        self.size(0).is_none_or(|max| length <= max)
+    }
+
+    /// The same with its default, as a literal.
+    #[must_use]
+    pub fn with_default(self, default: Option<&str>) -> Self {
+        Column {
+            default: default.map(str::to_owned),
+            ..self
+        }
+    }
+}
+
+/// A query of the information schema, whose answer all sessions share: no setting of the session that asks may convert it or cut it
+/// short.
+pub(crate) fn catalog_query(fields: &[&str], from: &str) -> String {
+    let fields: Vec<_> = fields
+        .iter()
+        .map(|it| format!("CAST({it} AS BINARY)"))
+        .collect();
+    format!(
+        "SELECT {} FROM {from} LIMIT {}",
+        fields.join(", "),
+        u64::MAX
+    )
+}
+
+fn size(definition: &str, place: usize) -> Option<usize> {
+    definition
+        .split(['(', ',', ')'])
+        .nth(place + 1)?
+        .parse()
+        .ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn defaults_are_literals_for_every_session() {
+        for (kind, shown, expected) in [
+            ("int", Some("7"), Some("'7'")),
+            ("int", None, Some("NULL")),
+            ("varchar", Some("a\\b"), Some("_utf8mb4 x'615c62'")),
+            ("varchar", Some("?"), None),
+            ("varbinary", Some("0x6162"), None),
+            ("bit", Some("b'101'"), Some("5")),
+        ] {
+            let row = ["a", kind, kind, "", "", "YES"]
+                .map(Some)
+                .into_iter()
+                .chain([shown]);
+            let column = Column::of_row(row.map(|it| it.map(Vec::from)).collect()).unwrap();
+            assert_eq!(column.default.as_deref(), expected, "{shown:?}");
+        }
+    }
+}

@@ -1,0 +1,203 @@
+//! The statement being planned: its parse tree, resolved names, catalog and the answers so far. A
+//! rewritten statement is planned in the same context, through [`Statement::again`].
+
+pub mod questions;
+
+use std::borrow::Cow;
+use std::cell::RefCell;
+
+use self::questions::Dialogue;
+use crate::LexOptions;
+use crate::sharding::catalog::column::Column;
+use crate::sharding::catalog::{Catalog, home};
+use crate::sharding::plan::{Answer, Fetch, Plan, Route};
+use crate::sharding::refusal::{Refusal, construct};
+use crate::syntax::names::{Columns, Names};
+use crate::syntax::{Modes, NodeId, NodeKind, Tree, parse};
+
+/// Plans with the answers so far; a question that stays open is the plan.
+pub fn converse(
+    options: &LexOptions,
+    modes: Modes,
+    catalog: &dyn Catalog,
+    answers: &[Answer],
+    plan: impl FnOnce(Context<'_>) -> Result<Route, Refusal>,
+) -> Result<Plan, Refusal> {
+    let dialogue = Dialogue::new(answers);
+    let fetches = RefCell::default();
+    let context = Context {
+        options,
+        modes,
+        catalog,
+        dialogue: &dialogue,
+        fetches: &fetches,
+        settled: Settled::default(),
+        // Only `Context::plan` leads to rewrites, and it sets its own.
+        dispatch: |_| construct("a rewrite of a statement that is only inspected"),
+    };
+    let found = plan(context);
+    if let Some(question) = dialogue.open() {
+        return Ok(Plan {
+            fetches: Vec::new(),
+            route: Route::Ask(question),
+            insert_id: None,
+        });
+    }
+    Ok(Plan {
+        route: found?,
+        fetches: fetches.into_inner(),
+        insert_id: dialogue.insert_id.get(),
+    })
+}
+
+/// Looks at a text without asking anything. None: it cannot be read, or something is not known.
+pub fn inspect<T>(
+    sql: &[u8],
+    (options, modes): (&LexOptions, Modes),
+    catalog: &dyn Catalog,
+    look: impl FnOnce(&Statement<'_>) -> Option<T>,
+) -> Option<T> {
+    let mut found = None;
+    let plan = converse(options, modes, catalog, &[], |context| {
+        found = context.with(sql, |statement| Ok(look(statement)))?;
+        Ok(Route::Anywhere)
+    });
+    found.filter(|_| plan.is_ok_and(|it| it.route == Route::Anywhere))
+}
+
+/// The top of the planner. A pointer, so that lower layers can plan a rewritten statement without
+/// importing the layers above them.
+pub type Dispatch = fn(&Statement<'_>) -> Result<Route, Refusal>;
+
+/// What a text has in common with those that the planner makes of it.
+#[derive(Clone, Copy)]
+pub struct Context<'a> {
+    options: &'a LexOptions,
+    modes: Modes,
+    catalog: &'a dyn Catalog,
+    dialogue: &'a Dialogue<'a>,
+    fetches: &'a RefCell<Vec<Fetch>>,
+    settled: Settled,
+    dispatch: Dispatch,
+}
+
+impl Context<'_> {
+    /// Parses a text and finds its names.
+    pub fn with<T>(
+        self,
+        sql: &[u8],
+        then: impl FnOnce(&Statement<'_>) -> Result<T, Refusal>,
+    ) -> Result<T, Refusal> {
+        let tree = parse(sql, self.options, self.modes)?;
+        then(&Statement {
+            sql,
+            options: self.options,
+            modes: self.modes,
+            tree: &tree,
+            names: &Names::of(&tree, sql, &Known(self.catalog)),
+            catalog: self.catalog,
+            dialogue: self.dialogue,
+            fetches: self.fetches,
+            settled: self.settled,
+            dispatch: self.dispatch,
+        })
+    }
+
+    /// Plans a text with `dispatch`, which also gets every text that this one is rewritten to.
+    pub fn plan(self, sql: &[u8], dispatch: Dispatch) -> Result<Route, Refusal> {
+        Context { dispatch, ..self }.with(sql, dispatch)
+    }
+}
+
+/// A parsed text with everything that is known of it.
+pub struct Statement<'a> {
+    pub sql: &'a [u8],
+    pub options: &'a LexOptions,
+    pub modes: Modes,
+    pub tree: &'a Tree,
+    pub names: &'a Names,
+    pub catalog: &'a dyn Catalog,
+    pub dialogue: &'a Dialogue<'a>,
+    /// What its texts need from other servers.
+    fetches: &'a RefCell<Vec<Fetch>>,
+    pub settled: Settled,
+    dispatch: Dispatch,
+}
+
+impl Statement<'_> {
+    /// Plans what this text was made into, `settled` being seen to besides what was before.
+    pub fn again(&self, sql: &[u8], settled: Settled) -> Result<Route, Refusal> {
+        let context = Context {
+            options: self.options,
+            modes: self.modes,
+            catalog: self.catalog,
+            dialogue: self.dialogue,
+            fetches: self.fetches,
+            settled: self.settled.with(settled),
+            dispatch: self.dispatch,
+        };
+        context.with(sql, self.dispatch)
+    }
+
+    /// Adds what is needed from another server, once, and returns its number.
+    pub fn fetch(&self, fetch: Fetch) -> usize {
+        let mut fetches = self.fetches.borrow_mut();
+        if let Some(known) = fetches.iter().position(|it| *it == fetch) {
+            return known;
+        }
+        fetches.push(fetch);
+        fetches.len() - 1
+    }
+
+    /// The name of a column, without its table. None: the node is something else.
+    pub fn column_name(&self, node: NodeId) -> Option<Cow<'_, [u8]>> {
+        let node =
+            Some(self.tree.bare(node)).filter(|it| self.tree.kind(*it) == NodeKind::Column)?;
+        Some(
+            self.tree
+                .span(self.tree.children(node).last()?)
+                .name_of(self.sql),
+        )
+    }
+
+    /// The text of a node.
+    pub fn text(&self, node: NodeId) -> &[u8] {
+        self.tree.span(node).of(self.sql)
+    }
+}
+
+/// The catalog as the parser's names ask for it.
+struct Known<'a>(&'a dyn Catalog);
+
+impl Columns for Known<'_> {
+    fn has(&self, schema: Option<&[u8]>, table: &[u8], column: &[u8]) -> Option<bool> {
+        let (keyspace, _) = home(self.0, schema)?;
+        let columns = self.0.columns(keyspace.name, table)?;
+        let is_same = |it: &Column| it.name.as_bytes().eq_ignore_ascii_case(column);
+        Some(columns.iter().any(is_same))
+    }
+}
+
+/// What other steps see to, so that a text of the planner's own need not.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct Settled {
+    /// The rows lie in the right shards when their keys have changed.
+    pub places: bool,
+    /// The tables of lookup vindexes.
+    pub lookups: bool,
+    /// Expressions are computed as often as they should be.
+    pub values: bool,
+    /// No other row is in the way of those that are inserted, unless in their own shard.
+    pub conflicts: bool,
+}
+
+impl Settled {
+    pub fn with(self, other: Settled) -> Self {
+        Settled {
+            places: self.places || other.places,
+            lookups: self.lookups || other.lookups,
+            values: self.values || other.values,
+            conflicts: self.conflicts || other.conflicts,
+        }
+    }
+}

@@ -1,0 +1,89 @@
+//! Matches the planner's questions with the caller's answers, by position. The statement is planned
+//! again after each answer, so it must ask the same questions in the same order each time.
+
+use std::cell::{Cell, RefCell};
+
+use crate::sharding::limits::ROWS_ASKED_MAX;
+use crate::sharding::plan::query::Query;
+use crate::sharding::plan::{Answer, Question};
+use crate::sharding::refusal::Refusal;
+
+pub struct Dialogue<'a> {
+    answers: &'a [Answer],
+    /// In their order.
+    asked: RefCell<Vec<Question>>,
+    /// The first that has no answer.
+    open: RefCell<Option<Question>>,
+    /// See [`crate::sharding::Plan::insert_id`].
+    pub insert_id: Cell<Option<u64>>,
+}
+
+impl<'a> Dialogue<'a> {
+    pub fn new(answers: &'a [Answer]) -> Self {
+        Dialogue {
+            answers,
+            asked: RefCell::default(),
+            open: RefCell::default(),
+            insert_id: Cell::default(),
+        }
+    }
+
+    pub fn open(&self) -> Option<Question> {
+        self.open.take()
+    }
+
+    /// Asks for what the catalog lacks.
+    pub fn learn(&self, question: Question) -> Refusal {
+        self.open.borrow_mut().get_or_insert(question);
+        Refusal::Unanswered
+    }
+
+    fn ask(&self, question: Question, repeats: bool) -> Result<&'a Answer, Refusal> {
+        let mut asked = self.asked.borrow_mut();
+        let known = asked.iter().position(|it| repeats && *it == question);
+        let index = known.unwrap_or_else(|| {
+            asked.push(question.clone());
+            asked.len() - 1
+        });
+        match self.answers.get(index) {
+            Some(answer) => Ok(answer),
+            None => Err(self.learn(question)),
+        }
+    }
+
+    /// The rows of a query, each value as a literal. What was asked before is not asked again.
+    pub fn rows(&self, query: Query) -> Result<&'a [Vec<Vec<u8>>], Refusal> {
+        self.rows_of(self.ask(Question::Rows(query), true)?)
+    }
+
+    /// The same of the table of a consistent lookup.
+    pub fn lookup_rows(&self, query: Query) -> Result<&'a [Vec<Vec<u8>>], Refusal> {
+        self.rows_of(self.ask(Question::Lookup(query), true)?)
+    }
+
+    /// The same of a query that answers otherwise each time, as `SELECT UUID()` does.
+    pub fn new_rows(&self, query: Query) -> Result<&'a [Vec<Vec<u8>>], Refusal> {
+        self.rows_of(self.ask(Question::Rows(query), false)?)
+    }
+
+    fn rows_of(&self, answer: &'a Answer) -> Result<&'a [Vec<Vec<u8>>], Refusal> {
+        match answer {
+            Answer::Rows(rows) if rows.len() > ROWS_ASKED_MAX => Err(Refusal::TooManyAnswers),
+            Answer::Rows(rows) => Ok(rows),
+            Answer::Numbers(_) => Err(Refusal::Confused),
+        }
+    }
+
+    /// The first of so many numbers.
+    pub fn numbers(&self, keyspace: &str, sequence: &[u8], count: u64) -> Result<u64, Refusal> {
+        let question = Question::Numbers {
+            keyspace: keyspace.to_owned(),
+            sequence: sequence.to_vec(),
+            count,
+        };
+        match self.ask(question, false)? {
+            Answer::Numbers(first) => Ok(*first),
+            Answer::Rows(_) => Err(Refusal::Confused),
+        }
+    }
+}

@@ -1,0 +1,49 @@
+//! Applies the rewrites that all statements get, and passes each statement to the planner for its
+//! kind.
+
+use crate::sharding::context::{Settled, Statement};
+use crate::sharding::dml::{insert, reference_tables, sequence, update_delete};
+use crate::sharding::plan::Route;
+use crate::sharding::refusal::Refusal;
+use crate::sharding::select::vindex_table;
+use crate::sharding::{select, table};
+use crate::splice::Splices;
+use crate::syntax::NodeKind;
+
+/// Chooses the planner for the kind of statement.
+pub fn dispatch(statement: &Statement<'_>) -> Result<Route, Refusal> {
+    if let Some(next) = sequence::next(statement) {
+        return next;
+    }
+    if let Some(text) = restated(statement)? {
+        return statement.again(&text, Settled::default());
+    }
+    if let Some(answer) = vindex_table::route(statement) {
+        return answer;
+    }
+    if let Some(question) = table::unknown(statement) {
+        return Err(statement.dialogue.learn(question));
+    }
+    update_delete::check_targets(statement)?;
+    match statement.tree.kind(statement.tree.root()) {
+        NodeKind::Insert { .. } => insert::route(statement),
+        NodeKind::Update { .. } | NodeKind::Delete { .. } => update_delete::route(statement),
+        _ => select::route(statement),
+    }
+}
+
+/// The text that is planned in the place of this one, if there is another.
+pub fn restated(statement: &Statement<'_>) -> Result<Option<Vec<u8>>, Refusal> {
+    // No server knows `USE VINDEX (a)`, and every vindex that can narrow the shards does.
+    let tree = statement.tree;
+    let mut splices = Splices::default();
+    for node in tree.descendants(tree.root()) {
+        if tree.kind(node) == NodeKind::VindexHints {
+            splices.replace(tree.span(node), Vec::new());
+        }
+    }
+    match splices.is_empty() {
+        true => reference_tables::with_sources(statement),
+        false => Ok(Some(splices.apply(statement.sql).bytes)),
+    }
+}

@@ -1,0 +1,15 @@
+//! Plans writes. `insert` and `update_delete` are the entry points; the other modules handle the
+//! cases that need more than one statement for each shard.
+
+pub mod by_key;
+pub mod computed_values;
+pub mod duplicate_key;
+pub mod insert;
+pub mod insert_lookup;
+pub mod insert_rows;
+pub mod insert_select;
+pub mod lookup_writes;
+pub mod move_rows;
+pub mod reference_tables;
+pub mod sequence;
+pub mod update_delete;

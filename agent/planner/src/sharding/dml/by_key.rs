@@ -1,0 +1,534 @@
+//! UPDATE and DELETE that shards cannot run independently: a locking query over all shards finds
+//! the rows, which are then changed by key.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::sharding::context::{Settled, Statement};
+use crate::sharding::plan::query::{Item, Query};
+use crate::sharding::plan::{Route, Step, StepKind};
+use crate::sharding::refusal::{Refusal, construct};
+use crate::sharding::sql::literal::is_literal;
+use crate::sharding::table;
+use crate::sharding::table::identity::condition;
+use crate::sharding::table::{Used, identity, owners};
+use crate::splice::{qualified, quoted};
+use crate::syntax::names::Owner;
+use crate::syntax::{Literal, NodeId, NodeKind};
+use crate::value::is_null;
+use crate::vindex::{Destination, KeyspaceId};
+
+/// Keys in one statement: servers give up to look for many more by an index.
+const KEYS_PER_STATEMENT: usize = 1_000;
+
+/// What a statement does to the rows of one of its tables.
+pub struct Change<'s, 'a> {
+    pub statement: &'s Statement<'a>,
+    used: &'s Used<'a>,
+    /// The columns that tell a row apart, and its shard.
+    identity: Vec<String>,
+    /// The columns that get values.
+    assigned: Vec<(Vec<u8>, NodeId)>,
+    /// Those of them whose values are asked for.
+    asked: Vec<usize>,
+}
+
+/// A row that the statement changes, as literals.
+#[derive(Clone, Copy)]
+pub struct Found<'a> {
+    identity: &'a [Vec<u8>],
+    asked: &'a [Vec<u8>],
+    /// The columns that were asked for besides.
+    pub more: &'a [Vec<u8>],
+}
+
+/// The columns of a table that an UPDATE sets, with their values.
+pub fn assigned(statement: &Statement<'_>, used: &Used<'_>) -> Vec<(Vec<u8>, NodeId)> {
+    let tree = statement.tree;
+    let changes = tree.child(tree.root(), |it| it == NodeKind::Assignments);
+    let changes = changes.into_iter().flat_map(|it| tree.children(it));
+    let changes = changes.filter_map(|change| {
+        let mut sides = tree.children(change);
+        let (column, value) = (sides.next()?, sides.next()?);
+        let owner = statement.names.column(column)?.owner;
+        let name = tree
+            .span(tree.children(column).last()?)
+            .name_of(statement.sql);
+        (owner == Owner::Table(used.id)).then(|| (name.into_owned(), value))
+    });
+    changes.collect()
+}
+
+/// Whether the statement names other tables beside the one that it changes.
+pub fn is_joined(statement: &Statement<'_>, used: &Used<'_>) -> bool {
+    let names = statement.names;
+    names.block(names.table(used.id).block).tables.len() > 1
+}
+
+/// Several tables, or one in a way that needs all its rows at once.
+pub fn route(
+    statement: &Statement<'_>,
+    all: &[Used<'_>],
+    changed: &[&Used<'_>],
+) -> Result<Route, Refusal> {
+    let mut found = Vec::new();
+    for used in changed {
+        let change = Change::of(statement, all, used, &|_| false)?;
+        let rows = change.rows(&[])?;
+        found.push((change, rows));
+    }
+    let mut steps = Vec::new();
+    for (change, rows) in found {
+        steps.extend(change.by_key(&rows, Settled::default())?);
+    }
+    Ok(Route::Steps(steps))
+}
+
+impl<'s, 'a> Change<'s, 'a> {
+    /// The new values of columns that `is_needed` names will be known.
+    pub fn of(
+        statement: &'s Statement<'a>,
+        all: &[Used<'_>],
+        used: &'s Used<'a>,
+        is_needed: &dyn Fn(&str) -> bool,
+    ) -> Result<Self, Refusal> {
+        let identity = identity::columns(statement, used)?;
+        let assigned = assigned(statement, used);
+        let is_joined = is_joined(statement, used);
+        let reads_again = all
+            .iter()
+            .any(|it| it.id != used.id && it.name == used.name);
+        let asked = assigned.iter().enumerate().filter(|(_, (column, value))| {
+            let is_known =
+                is_literal(statement, *value) || statement.tree.kind(*value) == NodeKind::Default;
+            let column = String::from_utf8_lossy(column);
+            !is_known && (is_joined || reads_again || is_needed(&column))
+        });
+        let asked: Vec<usize> = asked.map(|(index, _)| index).collect();
+        let change = Change {
+            statement,
+            used,
+            identity,
+            assigned,
+            asked,
+        };
+        if !is_joined && !change.asked.is_empty() {
+            change.check_order()?;
+        }
+        Ok(change)
+    }
+
+    pub fn is_delete(&self) -> bool {
+        let tree = self.statement.tree;
+        matches!(tree.kind(tree.root()), NodeKind::Delete { .. })
+    }
+
+    /// Servers assign from left to right, and the next value sees the one before: those that are asked for do not.
+    fn check_order(&self) -> Result<(), Refusal> {
+        let Statement {
+            tree, sql, names, ..
+        } = self.statement;
+        for (index, (_, value)) in self.assigned.iter().enumerate() {
+            let before = &self.assigned[..index];
+            let reads = |node: &NodeId| {
+                let is_own = names
+                    .column(*node)
+                    .is_some_and(|it| it.owner == Owner::Table(self.used.id));
+                let name = tree.children(*node).last();
+                let name = name
+                    .map(|it| tree.span(it).name_of(sql))
+                    .unwrap_or_default();
+                is_own && before.iter().any(|(it, _)| it.eq_ignore_ascii_case(&name))
+            };
+            if let Some(column) = tree.descendants(*value).find(reads) {
+                return construct(format!(
+                    "a value that reads {}, which the same UPDATE sets before it, over shards; write what it gets",
+                    String::from_utf8_lossy(self.statement.text(column))
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    /// As columns name the table.
+    fn alias(&self) -> Vec<u8> {
+        match self.statement.names.table(self.used.id).alias {
+            Some(alias) => alias.of(self.statement.sql).to_vec(),
+            None => quoted(&self.used.name),
+        }
+    }
+
+    /// The rows that the statement changes, each once, with the values of these columns.
+    pub fn rows(&self, more: &[String]) -> Result<Vec<Found<'a>>, Refusal> {
+        let statement = self.statement;
+        let alias = self.alias();
+        let column = |name: &String| [&alias[..], b".", &quoted(name.as_bytes())].concat();
+        let identity = self.identity.iter().map(column);
+        let asked = self.asked.iter();
+        let asked = asked.map(|it| statement.text(self.assigned[*it].1).to_vec());
+        let list: Vec<_> = identity
+            .chain(asked)
+            .chain(more.iter().map(column))
+            .collect();
+        let columns = self.used.columns(statement);
+        let targets = self.asked.iter().map(|it| &self.assigned[*it].0);
+        let mut items = Item::all(columns, &self.identity);
+        items.extend(targets.map(|it| Item::Computed(self.used.column(statement, it).cloned())));
+        items.extend(Item::all(columns, more));
+        let query = self.query(&list.join(&b", "[..]))?;
+        self.found(
+            Query::of(statement.tree, statement.sql, query, items),
+            list.len(),
+        )
+    }
+
+    fn found(&self, query: Query, width: usize) -> Result<Vec<Found<'a>>, Refusal> {
+        let rows = self.statement.dialogue.rows(query)?;
+        let mut seen = BTreeSet::new();
+        let mut found = Vec::new();
+        for row in rows {
+            if row.len() != width {
+                return Err(Refusal::Confused);
+            }
+            let (identity, rest) = row.split_at(self.identity.len());
+            let (asked, more) = rest.split_at(self.asked.len());
+            if identity.iter().all(|it| is_null(it)) {
+                // An outer join found none.
+                continue;
+            }
+            if identity.iter().any(|it| is_null(it)) {
+                return construct("a change over several shards of a row without a sharding key");
+            }
+            if seen.insert(identity) {
+                found.push(Found {
+                    identity,
+                    asked,
+                    more,
+                });
+            }
+        }
+        Ok(found)
+    }
+
+    /// Other rows that have one of these values in a column.
+    pub fn others(
+        &self,
+        column: &str,
+        values: &BTreeSet<&[u8]>,
+        more: &[String],
+        rows: &[Found<'_>],
+    ) -> Result<Vec<Found<'a>>, Refusal> {
+        let column_name = quoted(column.as_bytes());
+        let names = self.identity.iter().chain(more);
+        let names: Vec<_> = names.map(|it| quoted(it.as_bytes())).collect();
+        let values: Vec<&[u8]> = values.iter().copied().collect();
+        let query = [
+            b"SELECT ",
+            &names.join(&b", "[..])[..],
+            b" FROM ",
+            &qualified(self.used.keyspace.name, &self.used.name),
+            b" WHERE ",
+            &column_name,
+            b" IN (",
+            &values.join(&b", "[..]),
+            b") FOR UPDATE",
+        ];
+        let changed: BTreeSet<_> = rows.iter().map(|it| it.identity).collect();
+        let columns = self.used.columns(self.statement);
+        let items = Item::all(columns, &[&self.identity, more].concat());
+        let all = self
+            .statement
+            .dialogue
+            .rows(Query::new(query.concat(), items))?;
+        let found = all.iter().filter_map(|row| {
+            let (identity, more) = row.split_at_checked(self.identity.len())?;
+            let asked = &[];
+            (!changed.contains(identity)).then_some(Found {
+                identity,
+                asked,
+                more,
+            })
+        });
+        Ok(found.collect())
+    }
+
+    /// Whether no two rows of a shard have the same values in these columns.
+    pub fn is_told_apart_by(&self, columns: &[String]) -> bool {
+        let primary = self.used.table.and_then(|it| it.primary());
+        let deciding = primary.map(|it| &it.columns[..]).unwrap_or_default();
+        let mut identity = self.identity.iter();
+        identity.all(|name| {
+            let mut known = columns.iter().chain(deciding);
+            known.any(|it| it.eq_ignore_ascii_case(name))
+        })
+    }
+
+    /// Asks for columns of the rows that the statement means, and locks them.
+    fn query(&self, list: &[u8]) -> Result<Vec<u8>, Refusal> {
+        let statement = self.statement;
+        let tree = statement.tree;
+        let root = tree.root();
+        let part = |is_wanted: fn(NodeKind) -> bool| {
+            let node = tree.child(root, is_wanted);
+            node.map(|it| [b" ", statement.text(it)].concat())
+                .unwrap_or_default()
+        };
+        let order = tree.child(root, |it| it == NodeKind::OrderBy);
+        let mut sorts = order.into_iter().flat_map(|it| tree.children(it));
+        let is_number = |it: NodeId| tree.kind(tree.bare(it)) == NodeKind::Literal(Literal::Number);
+        if sorts.any(|sort| tree.children(sort).any(is_number)) {
+            return construct("UPDATE or DELETE with ORDER BY a number, over shards");
+        }
+        let with = part(|it| matches!(it, NodeKind::With { .. }));
+        Ok([
+            with.trim_ascii(),
+            if with.is_empty() { b"" } else { b" " },
+            b"SELECT ",
+            list,
+            b" FROM",
+            &self.from(),
+            &part(|it| it == NodeKind::Where),
+            &part(|it| it == NodeKind::OrderBy),
+            &part(|it| matches!(it, NodeKind::Limit { .. })),
+            b" FOR UPDATE",
+        ]
+        .concat())
+    }
+
+    /// The tables. DELETE has partitions behind the alias, SELECT before it.
+    fn from(&self) -> Vec<u8> {
+        let statement = self.statement;
+        let tree = statement.tree;
+        let Some(from) = tree.child(tree.root(), |it| it == NodeKind::From) else {
+            return Vec::new();
+        };
+        let has_partitions = tree
+            .children(from)
+            .any(|it| tree.child(it, |it| it == NodeKind::Partitions).is_some());
+        let has_targets = tree
+            .child(tree.root(), |it| it == NodeKind::Targets)
+            .is_some();
+        if !self.is_delete() || has_targets || !has_partitions {
+            return [b" ", statement.text(from)].concat();
+        }
+        let parts = tree.children(from).flat_map(|it| tree.children(it));
+        let partitions = parts.filter(|it| tree.kind(*it) == NodeKind::Partitions);
+        let partitions = partitions.flat_map(|it| [b" ", statement.text(it)].concat());
+        let name = qualified(self.used.keyspace.name, &self.used.name);
+        [
+            b" ",
+            &name[..],
+            &partitions.collect::<Vec<_>>(),
+            b" AS ",
+            &self.alias(),
+        ]
+        .concat()
+    }
+
+    /// Where the row lies.
+    pub fn id(&self, row: &Found<'_>) -> Result<KeyspaceId, Refusal> {
+        self.id_with(|column| {
+            let mut identity = self.identity.iter();
+            let place = identity.position(|it| it.eq_ignore_ascii_case(column));
+            place.and_then(|it| row.identity.get(it)).map(Vec::as_slice)
+        })
+    }
+
+    /// Where the row belongs afterwards.
+    pub fn new_id(&self, row: &Found<'_>) -> Result<KeyspaceId, Refusal> {
+        self.id_with(|column| {
+            let mut identity = self.identity.iter();
+            let place = identity.position(|it| it.eq_ignore_ascii_case(column));
+            let old = || row.identity.get(place?).map(Vec::as_slice);
+            self.new_value(row, column).or_else(old)
+        })
+    }
+
+    /// Where a row with these values belongs.
+    fn id_with<'v>(&self, value: impl Fn(&str) -> Option<&'v [u8]>) -> Result<KeyspaceId, Refusal> {
+        identity::id(self.statement, self.used, value)
+    }
+
+    /// What the statement puts into a column of the row. None: it leaves it alone.
+    pub fn new_value<'v>(&'v self, row: &Found<'v>, column: &str) -> Option<&'v [u8]> {
+        let is_it = |(name, _): &(Vec<u8>, NodeId)| name.eq_ignore_ascii_case(column.as_bytes());
+        // The last one counts.
+        let index = self.assigned.iter().rposition(is_it)?;
+        if let Some(place) = self.asked.iter().position(|it| *it == index) {
+            return row.asked.get(place).map(Vec::as_slice);
+        }
+        let value = self.statement.tree.bare(self.assigned[index].1);
+        let mut columns = self.used.columns(self.statement).iter();
+        let column = columns.find(|it| it.name.eq_ignore_ascii_case(column));
+        match column.and_then(|it| it.default.as_deref()) {
+            Some(default) if self.statement.tree.kind(value) == NodeKind::Default => {
+                Some(default.as_bytes())
+            }
+            _ => Some(self.statement.text(value)),
+        }
+    }
+
+    /// Whether the statement sets the column to DEFAULT.
+    pub fn sets_default(&self, column: &str) -> bool {
+        let mut assigned = self.assigned.iter();
+        let last = assigned.rfind(|(name, _)| name.eq_ignore_ascii_case(column.as_bytes()));
+        last.is_some_and(|(_, value)| self.statement.tree.kind(*value) == NodeKind::Default)
+    }
+
+    /// The rows by their shards, as far as their keys tell.
+    fn groups<'r, 'f>(&self, rows: &'r [Found<'f>]) -> Vec<Vec<&'r Found<'f>>> {
+        let mut groups: BTreeMap<Vec<usize>, Vec<&Found<'f>>> = BTreeMap::new();
+        for row in rows {
+            let shards = match self.id(row) {
+                Ok(id) => owners(self.used, Destination::One(id)),
+                Err(_) => Vec::new(),
+            };
+            groups.entry(shards).or_default().push(row);
+        }
+        groups.into_values().collect()
+    }
+
+    /// Changes these rows alone.
+    pub fn by_key(&self, rows: &[Found<'_>], settled: Settled) -> Result<Vec<Step>, Refusal> {
+        let count = match !self.asked.is_empty() && self.sets_unique()? {
+            // In their order, for each may need the place that another one leaves.
+            true => 1,
+            false => KEYS_PER_STATEMENT,
+        };
+        let mut steps = Vec::new();
+        for rows in self.groups(rows) {
+            for rows in rows.chunks(count) {
+                let text = self.text(rows);
+                steps.extend(counted(self.statement.again(&text, settled)?));
+            }
+        }
+        Ok(steps)
+    }
+
+    /// Whether rows may be in the way of each other.
+    fn sets_unique(&self) -> Result<bool, Refusal> {
+        let keys = &table::keys(self.statement, self.used)?.unique;
+        let mut assigned = self.assigned.iter();
+        Ok(assigned.any(|(column, _)| {
+            let column = String::from_utf8_lossy(column);
+            keys.iter().any(|it| !it.is_plain || it.has(&column))
+        }))
+    }
+
+    /// Finds rows by what tells them apart.
+    pub fn condition(&self, rows: &[&Found<'_>]) -> Vec<u8> {
+        let primary = self.used.table.and_then(|it| it.primary());
+        let deciding = primary.map(|it| &it.columns[..]).unwrap_or_default();
+        let rows: Vec<&[Vec<u8>]> = rows.iter().map(|it| it.identity).collect();
+        condition(&self.identity, deciding, &rows)
+    }
+
+    fn text(&self, rows: &[&Found<'_>]) -> Vec<u8> {
+        let statement = self.statement;
+        let tree = statement.tree;
+        let root = tree.root();
+        let name = qualified(self.used.keyspace.name, &self.used.name);
+        let condition = self.condition(rows);
+        let verb: &[u8] = match tree.kind(root) {
+            NodeKind::Delete { ignore: true } => b"DELETE IGNORE FROM ",
+            NodeKind::Delete { .. } => b"DELETE FROM ",
+            NodeKind::Update { ignore: true } => b"UPDATE IGNORE ",
+            _ => b"UPDATE ",
+        };
+        if self.is_delete() {
+            return [verb, &name, b" WHERE ", &condition].concat();
+        }
+        let alias = self.alias();
+        let text = |is_wanted: fn(NodeKind) -> bool| {
+            let node = tree.child(root, is_wanted);
+            node.map(|it| statement.text(it)).unwrap_or_default()
+        };
+        let only = match rows {
+            [only] => Some(only.asked),
+            _ => None,
+        };
+        let values = match self.asked.is_empty() || only.is_some() {
+            true => Vec::new(),
+            false => self.values(rows, &alias),
+        };
+        let is_joined = is_joined(statement, self.used);
+        // The values that are left may read it, the keys do not.
+        let reads = self.assigned.iter().any(|(_, value)| {
+            let mut nodes = tree.descendants(*value);
+            nodes.any(|it| tree.kind(it) == NodeKind::Subquery)
+        });
+        let with = match is_joined || !reads {
+            true => b"",
+            false => text(|it| matches!(it, NodeKind::With { .. })),
+        };
+        let changes = self.assigned.iter().enumerate();
+        let changes = changes.map(|(index, (column, value))| {
+            let place = self.asked.iter().position(|it| *it == index);
+            let value = match (place, only) {
+                (Some(place), Some(values)) => values[place].clone(),
+                (Some(place), None) => format!("`vt`.`v{place}`").into_bytes(),
+                (None, _) => statement.text(*value).to_vec(),
+            };
+            [&alias[..], b".", &quoted(column), b" = ", &value].concat()
+        });
+        let changes: Vec<_> = changes.collect();
+        let order = match self.asked.is_empty() && !is_joined {
+            true => text(|it| it == NodeKind::OrderBy),
+            false => b"",
+        };
+        [
+            with,
+            if with.is_empty() { b"" } else { b" " },
+            verb,
+            &name,
+            b" AS ",
+            &alias,
+            &values,
+            b" SET ",
+            &changes.join(&b", "[..]),
+            b" WHERE ",
+            &condition,
+            if order.is_empty() { b"" } else { b" " },
+            order,
+        ]
+        .concat()
+    }
+
+    /// A table of the values that were asked for, joined by the rows' keys.
+    fn values(&self, rows: &[&Found<'_>], alias: &[u8]) -> Vec<u8> {
+        let rows = rows.iter().map(|row| {
+            let values = [row.identity, row.asked].concat();
+            [b"ROW(", &values.join(&b", "[..])[..], b")"].concat()
+        });
+        let rows: Vec<_> = rows.collect();
+        let keys = (0..self.identity.len()).map(|it| format!("`k{it}`"));
+        let values = (0..self.asked.len()).map(|it| format!("`v{it}`"));
+        let names: Vec<_> = keys.chain(values).collect();
+        let on = self.identity.iter().enumerate().map(|(index, column)| {
+            let key = format!(" = `vt`.`k{index}`");
+            [alias, b".", &quoted(column.as_bytes()), key.as_bytes()].concat()
+        });
+        let on: Vec<_> = on.collect();
+        [
+            b" JOIN (VALUES ",
+            &rows.join(&b", "[..])[..],
+            b") AS `vt`(",
+            names.join(", ").as_bytes(),
+            b") ON ",
+            &on.join(&b" AND "[..]),
+        ]
+        .concat()
+    }
+}
+
+/// The parts of a plan as steps.
+pub fn counted(route: Route) -> Vec<Step> {
+    let parts = match route {
+        Route::One(part) => vec![part],
+        Route::Each(parts) | Route::Appended(parts) => parts,
+        Route::Steps(steps) => return steps,
+        Route::Anywhere | Route::Ask(_) => Vec::new(),
+    };
+    let parts = parts.into_iter().map(StepKind::Part);
+    let parts = parts.map(|part| Step::new(part, true));
+    parts.collect()
+}

@@ -1,0 +1,81 @@
+//! Evaluates expressions of an INSERT once and replaces them by literals, so that the row, the
+//! choice of its shard and its lookup rows see the same UUID() or NOW().
+
+use std::collections::BTreeMap;
+
+use super::insert::Insert;
+use super::insert_rows::Given;
+use crate::sharding::context::{Settled, Statement};
+use crate::sharding::plan::Route;
+use crate::sharding::plan::query::{Item, Query};
+use crate::sharding::refusal::{Refusal, construct};
+use crate::splice::Splices;
+use crate::syntax::{NodeId, NodeKind};
+
+/// So many are asked for by one query. They pass through a temporary table, which as one of InnoDB has 1,017 columns at most.
+const VALUES_PER_QUERY: usize = 250;
+
+/// The statement with these values as literals, planned again.
+pub fn again(
+    insert: &Insert<'_, '_>,
+    given: &Given<'_>,
+    values: &[NodeId],
+) -> Result<Route, Refusal> {
+    let statement = insert.statement;
+    let rows = given.rows.iter();
+    let targets: BTreeMap<_, _> = rows
+        .flat_map(|it| it.values.iter().zip(&given.names))
+        .collect();
+    let item = |value: &NodeId| {
+        let target = targets
+            .get(value)
+            .and_then(|it| insert.table.column(statement, it));
+        Item::Computed(target.cloned())
+    };
+    let mut splices = Splices::default();
+    for values in values.chunks(VALUES_PER_QUERY) {
+        for value in values {
+            check(statement, *value)?;
+        }
+        let texts: Vec<_> = values.iter().map(|it| statement.text(*it)).collect();
+        let query = [b"SELECT ", &texts.join(&b", "[..])[..]].concat();
+        let query = Query::of(
+            statement.tree,
+            statement.sql,
+            query,
+            values.iter().map(item).collect(),
+        );
+        let rows = statement.dialogue.new_rows(query)?;
+        let Some(row) = rows.first().filter(|it| it.len() == values.len()) else {
+            return Err(Refusal::Confused);
+        };
+        for (value, literal) in values.iter().zip(row) {
+            splices.replace(statement.tree.span(*value), literal.clone());
+        }
+    }
+    let text = splices.apply(statement.sql).bytes;
+    let settled = Settled {
+        values: true,
+        ..Settled::default()
+    };
+    statement.again(&text, settled)
+}
+
+/// Whether it can be computed alone: not if it reads other columns of the row.
+fn check(statement: &Statement<'_>, value: NodeId) -> Result<(), Refusal> {
+    let Statement { tree, names, .. } = statement;
+    let mut nodes = tree.descendants(value);
+    let own = nodes.find(|node| {
+        tree.kind(*node) == NodeKind::Column
+            && names
+                .column(*node)
+                .is_none_or(|it| it.block.0 == 0 || names.is_correlated(it))
+    });
+    match own {
+        Some(column) => construct(format!(
+            "a value that is computed from column {} of its own row, over shards; write the value itself",
+            String::from_utf8_lossy(statement.text(column))
+        )),
+        None => Ok(()),
+    }
+}

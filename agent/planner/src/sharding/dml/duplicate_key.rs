@@ -1,0 +1,430 @@
+//! REPLACE, INSERT IGNORE and ON DUPLICATE KEY UPDATE when the conflicting row may be in another
+//! shard, or lookup vindexes depend on the outcome. Rows are handled one by one, each after a query
+//! for its conflicts.
+
+use std::collections::BTreeMap;
+
+use super::computed_values;
+use super::insert::Insert;
+use super::insert_rows::Given;
+use super::lookup_writes::owned;
+use crate::sharding::catalog::column::ColumnKind;
+use crate::sharding::context::Settled;
+use crate::sharding::plan::query::{Item, Query};
+use crate::sharding::plan::{Route, Step, StepKind};
+use crate::sharding::refusal::{Refusal, construct};
+use crate::sharding::select::target::Target;
+use crate::sharding::sql::literal::{Key, is_literal, stored_literal};
+use crate::sharding::table;
+use crate::sharding::table::{identity, owners};
+use crate::splice::{Splices, qualified, quoted};
+use crate::syntax::names::{Owner, Source};
+use crate::syntax::{Function, NodeId, NodeKind};
+use crate::token::{Span, unquote};
+use crate::value::string;
+use crate::vindex::Destination;
+use crate::vschema::CompiledTable;
+
+/// What becomes of a new row that another one is in the way of.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Kind {
+    Fails,
+    /// REPLACE
+    Takes,
+    /// INSERT IGNORE
+    Yields,
+    /// ON DUPLICATE KEY UPDATE
+    Updates(NodeId),
+}
+
+fn kind(insert: &Insert<'_, '_>) -> Kind {
+    let tree = insert.statement.tree;
+    let root = tree.root();
+    let updates = tree.child(root, |it| it == NodeKind::OnDuplicate);
+    match (tree.kind(root), updates) {
+        (_, Some(changes)) => Kind::Updates(changes),
+        (NodeKind::Insert { replace: true, .. }, _) => Kind::Takes,
+        (NodeKind::Insert { ignore: true, .. }, _) => Kind::Yields,
+        _ => Kind::Fails,
+    }
+}
+
+/// Whether the shard of a new row cannot see to it alone.
+pub fn may_be_elsewhere(insert: &Insert<'_, '_>, vschema: &CompiledTable) -> Result<bool, Refusal> {
+    let kind = kind(insert);
+    if kind == Kind::Fails || owned(vschema).next().is_some() {
+        return Ok(kind != Kind::Fails);
+    }
+    if kind != Kind::Takes || insert.table.keyspace.shards.len() < 2 {
+        return Ok(false);
+    }
+    let keys = table::keys(insert.statement, insert.table)?;
+    let deciding = vschema.primary().map(|it| &it.columns[..]);
+    let mut deciding = deciding.unwrap_or_default().iter();
+    Ok(deciding.any(|column| keys.unique.iter().any(|it| !it.has(column))))
+}
+
+pub fn route(
+    insert: &Insert<'_, '_>,
+    vschema: &CompiledTable,
+    given: &Given<'_>,
+) -> Result<Route, Refusal> {
+    let statement = insert.statement;
+    if given.rows.len() > 1 {
+        let rows = given.rows.iter().map(|row| {
+            let text = alone(insert, row.node);
+            Step::new(StepKind::Statement(text), true)
+        });
+        return Ok(Route::Steps(rows.collect()));
+    }
+    let keys = keys(insert, vschema)?;
+    let computed = given.names.iter().zip(&given.rows[0].values);
+    let computed = computed.filter(|(name, value)| {
+        let mut columns = keys.iter().flatten();
+        columns.any(|it| it.as_bytes().eq_ignore_ascii_case(name))
+            && !is_literal(statement, **value)
+            && statement.tree.kind(**value) != NodeKind::Default
+    });
+    let computed: Vec<NodeId> = computed.map(|(_, value)| *value).collect();
+    if !computed.is_empty() {
+        return computed_values::again(insert, given, &computed);
+    }
+    let conflicts = Conflicts::of(insert, given, &keys)?;
+    let settled = Settled {
+        conflicts: true,
+        ..Settled::default()
+    };
+    match kind(insert) {
+        _ if conflicts.rows.is_empty() => statement.again(statement.sql, settled),
+        Kind::Fails | Kind::Yields => Ok(Route::Steps(Vec::new())),
+        Kind::Takes => {
+            let table = qualified(insert.table.keyspace.name, &insert.table.name);
+            let condition = conflicts.condition(insert);
+            let sql = [b"DELETE FROM ", &table[..], b" WHERE ", &condition].concat();
+            let steps = [sql, statement.sql.to_vec()];
+            let steps = steps.map(|it| Step::new(StepKind::Statement(it), true));
+            Ok(Route::Steps(steps.into()))
+        }
+        Kind::Updates(changes) => {
+            let ids = match vschema.primary() {
+                Some(primary) => insert.ids(vschema, primary, given)?,
+                None => Vec::new(),
+            };
+            let place = |id| owners(insert.table, Destination::One(id));
+            let new = ids.into_iter().next().map(place);
+            let is_here = conflicts.shards.iter().all(|it| Some(it) == new.as_ref());
+            if is_here && !sets_lookups(insert, vschema, changes) {
+                // The server does the rest, and nothing new is to be led to.
+                let settled = Settled {
+                    lookups: true,
+                    ..settled
+                };
+                return statement.again(statement.sql, settled);
+            }
+            if conflicts.rows.len() > 1 {
+                return construct(format!(
+                    "ON DUPLICATE KEY UPDATE with several rows of {} in the way; UPDATE them by their keys",
+                    insert.name()
+                ));
+            }
+            let text = update(insert, given, changes, &conflicts.condition(insert))?;
+            let mut step = Step::new(StepKind::Statement(text), true);
+            step.twice = true;
+            let trial = trial(insert, &conflicts, changes)?;
+            Ok(Route::Steps(trial.into_iter().chain([step]).collect()))
+        }
+    }
+}
+
+/// The statement with one of its rows.
+fn alone(insert: &Insert<'_, '_>, row: NodeId) -> Vec<u8> {
+    let statement = insert.statement;
+    let tree = statement.tree;
+    let values = tree.child(tree.root(), |it| it == NodeKind::Values);
+    let rows = values.into_iter().flat_map(|it| tree.children(it));
+    let bounds = rows.map(|it| tree.span(it));
+    let bounds = bounds.reduce(|first, last| Span::new(first.start, last.end));
+    let mut splices = Splices::default();
+    if let Some(bounds) = bounds {
+        splices.replace(bounds, statement.text(row));
+    }
+    splices.apply(statement.sql).bytes
+}
+
+/// The columns of each unique key, those of lookup vindexes included.
+fn keys(insert: &Insert<'_, '_>, vschema: &CompiledTable) -> Result<Vec<Vec<String>>, Refusal> {
+    let known = table::keys(insert.statement, insert.table)?;
+    if let Some(key) = known.unique.iter().find(|it| !it.is_plain) {
+        return construct(format!(
+            "REPLACE, IGNORE or ON DUPLICATE KEY UPDATE with {}: its unique key {} is over an expression or the beginning of a column",
+            insert.name(),
+            key.name
+        ));
+    }
+    let mut keys: Vec<Vec<String>> = known.unique.iter().map(|it| it.columns.clone()).collect();
+    for (vindex, lookup) in owned(vschema) {
+        let is_known = known.unique.iter().any(|key| {
+            let mut columns = vindex.columns.iter();
+            key.columns.len() == vindex.columns.len() && columns.all(|it| key.has(it))
+        });
+        if lookup.is_unique && !is_known {
+            keys.push(vindex.columns.clone());
+        }
+    }
+    Ok(keys)
+}
+
+/// The rows that are in the way of a new one.
+struct Conflicts<'a> {
+    identity: Vec<String>,
+    rows: Vec<&'a [Vec<u8>]>,
+    /// Where they lie.
+    shards: Vec<Vec<usize>>,
+    /// A unique key of the table has found one, and not only a lookup vindex.
+    is_by_own_key: bool,
+}
+
+impl<'a> Conflicts<'a> {
+    fn of(
+        insert: &Insert<'_, 'a>,
+        given: &Given<'_>,
+        keys: &[Vec<String>],
+    ) -> Result<Self, Refusal> {
+        let statement = insert.statement;
+        let identity = identity::columns(statement, insert.table)?;
+        let names: Vec<_> = identity.iter().map(|it| quoted(it.as_bytes())).collect();
+        let mut found = BTreeMap::new();
+        let own = &table::keys(statement, insert.table)?.unique;
+        let mut is_by_own_key = false;
+        for key in keys {
+            let Some(values) = values(insert, given, key)? else {
+                continue;
+            };
+            let condition = identity::condition(key, &[], &[&values]);
+            let query = [
+                b"SELECT ",
+                &names.join(&b", "[..])[..],
+                b" FROM ",
+                &qualified(insert.table.keyspace.name, &insert.table.name),
+                b" WHERE ",
+                &condition,
+                b" FOR UPDATE",
+            ];
+            let items = Item::all(insert.table.columns(statement), &identity);
+            for row in statement.dialogue.rows(Query::new(query.concat(), items))? {
+                let value = |column: &str| {
+                    let place = identity
+                        .iter()
+                        .position(|it| it.eq_ignore_ascii_case(column));
+                    row.get(place?).map(Vec::as_slice)
+                };
+                is_by_own_key |= own.iter().any(|it| it.columns == *key);
+                let id = identity::id(statement, insert.table, value)?;
+                found.insert(row.as_slice(), owners(insert.table, Destination::One(id)));
+            }
+        }
+        let (rows, shards) = found.into_iter().unzip();
+        Ok(Conflicts {
+            identity,
+            rows,
+            shards,
+            is_by_own_key,
+        })
+    }
+
+    fn condition(&self, insert: &Insert<'_, '_>) -> Vec<u8> {
+        let primary = insert.table.table.and_then(|it| it.primary());
+        let deciding = primary.map(|it| &it.columns[..]).unwrap_or_default();
+        identity::condition(&self.identity, deciding, &self.rows)
+    }
+}
+
+/// What the new row has in a key. None: a NULL or a number that the server makes, with which no other row agrees.
+fn values(
+    insert: &Insert<'_, '_>,
+    given: &Given<'_>,
+    key: &[String],
+) -> Result<Option<Vec<Vec<u8>>>, Refusal> {
+    let mut values = Vec::new();
+    for column in key {
+        let value = given.literal(insert.statement, &given.rows[0], column);
+        let mut columns = insert.table.columns(insert.statement).iter();
+        let is_numbered = columns.any(|it| it.is_numbered && it.name.eq_ignore_ascii_case(column));
+        match value {
+            Some(value) if value.eq_ignore_ascii_case(b"NULL") => return Ok(None),
+            Some(value) => values.push(as_stored(insert, column, value)?),
+            None if is_numbered => return Ok(None),
+            None => return Err(Refusal::NoKey(column.clone())),
+        }
+    }
+    Ok(Some(values))
+}
+
+/// A literal that finds only the rows which have what the column makes of this one: 1 would find '01' too, and 1.6 not the 2.
+fn as_stored(insert: &Insert<'_, '_>, name: &str, value: &[u8]) -> Result<Vec<u8>, Refusal> {
+    let refuse = || {
+        construct(format!(
+            "REPLACE, IGNORE or ON DUPLICATE KEY UPDATE with a value that the unique column {name} would change; write it as it is stored"
+        ))
+    };
+    let Some(column) = insert.table.column(insert.statement, name.as_bytes()) else {
+        return refuse();
+    };
+    let is_quoted = value.ends_with(b"'");
+    Ok(
+        match (
+            stored_literal(value, insert.statement.options, column.kind),
+            column.kind,
+        ) {
+            (Key::Integer(number), _) => number.to_string().into_bytes(),
+            (Key::Text(text), _) if !column.holds(&text) => return refuse(),
+            (Key::Text(text), ColumnKind::Binary | ColumnKind::FixedBinary(_)) => {
+                string("binary", &text).into_bytes()
+            }
+            (Key::Text(text), _) if text.is_ascii() && *unquote(value) != *text || !is_quoted => {
+                string("utf8mb4", &text).into_bytes()
+            }
+            (_, ColumnKind::Text | ColumnKind::FixedText) if is_quoted => value.to_vec(),
+            (
+                _,
+                ColumnKind::Decimal
+                | ColumnKind::Date
+                | ColumnKind::Time
+                | ColumnKind::DateTime
+                | ColumnKind::Year,
+            ) => {
+                let kind = column
+                    .definition
+                    .split(' ')
+                    .next()
+                    .unwrap_or_default()
+                    .replace("timestamp", "datetime");
+                [b"CAST(", value, b" AS ", kind.as_bytes(), b")"].concat()
+            }
+            (_, ColumnKind::Named | ColumnKind::Bit | ColumnKind::Double) => value.to_vec(),
+            _ => return refuse(),
+        },
+    )
+}
+
+/// The statement in the shard of the row in the way, with an update that changes nothing: there the server checks the new row, as it
+/// does before it updates. None: no key of the table itself would stop the new row.
+fn trial(
+    insert: &Insert<'_, '_>,
+    conflicts: &Conflicts<'_>,
+    changes: NodeId,
+) -> Result<Option<Step>, Refusal> {
+    let (statement, tree) = (insert.statement, insert.statement.tree);
+    let ([shard], Some(first), true) = (
+        &conflicts.shards[0][..],
+        tree.children(changes).next(),
+        conflicts.is_by_own_key,
+    ) else {
+        return Ok(None);
+    };
+    let target = Target::at(&insert.table.keyspace, *shard);
+    let mut splices = target.splices(statement, insert.all, Some(*shard))?;
+    let column = quoted(conflicts.identity[0].as_bytes());
+    splices.replace(
+        Span::new(tree.span(first).start, tree.span(changes).end),
+        [
+            &column[..],
+            b" = ",
+            &quoted(&insert.table.name),
+            b".",
+            &column,
+        ]
+        .concat(),
+    );
+    Ok(Some(Step::new(
+        StepKind::Part(target.spliced(statement, splices)),
+        false,
+    )))
+}
+
+/// Whether the update changes what leads to the row.
+fn sets_lookups(insert: &Insert<'_, '_>, vschema: &CompiledTable, changes: NodeId) -> bool {
+    let statement = insert.statement;
+    let tree = statement.tree;
+    let mut assigned = tree.children(changes).filter_map(|change| {
+        let column = tree.children(change).next()?;
+        let name = tree.span(tree.children(column).last()?);
+        Some(name.name_of(statement.sql))
+    });
+    assigned.any(|name| {
+        let mut columns = owned(vschema).flat_map(|(vindex, _)| &vindex.columns);
+        columns.any(|it| it.as_bytes().eq_ignore_ascii_case(&name))
+    })
+}
+
+/// ON DUPLICATE KEY UPDATE as an UPDATE of the row in the way.
+fn update(
+    insert: &Insert<'_, '_>,
+    given: &Given<'_>,
+    changes: NodeId,
+    condition: &[u8],
+) -> Result<Vec<u8>, Refusal> {
+    let statement = insert.statement;
+    let tree = statement.tree;
+    let root = tree.root();
+    let row = tree.child(root, |it| it == NodeKind::RowAlias);
+    if row.is_some_and(|it| tree.children(it).count() > 1) {
+        return construct("a new row whose columns have names of their own, over shards");
+    }
+    let value = |name: NodeId| {
+        let name = tree.span(name).name_of(statement.sql);
+        let mut names = given.names.iter();
+        let place = names.position(|it| it.eq_ignore_ascii_case(&name))?;
+        let value = given.rows[0].values.get(place)?;
+        let is_default = tree.kind(*value) == NodeKind::Default;
+        (!is_default).then(|| [b"(", statement.text(*value), b")"].concat())
+    };
+    let mut splices = Splices::default();
+    for node in tree.descendants(changes) {
+        let name = match tree.kind(node) {
+            NodeKind::Call {
+                function: Function::Values,
+                ..
+            } => {
+                let column = tree.children(node).nth(1);
+                column.and_then(|it| tree.children(it).last())
+            }
+            NodeKind::Column => {
+                let owner = statement.names.column(node).map(|it| it.owner);
+                let is_new = matches!(owner, Some(Owner::Table(table))
+                    if statement.names.table(table).source == Source::NewRow);
+                if !is_new {
+                    continue;
+                }
+                tree.children(node).last()
+            }
+            _ => continue,
+        };
+        let Some(value) = name.and_then(value) else {
+            return construct(format!(
+                "{} of a row that does not name it, over shards",
+                String::from_utf8_lossy(statement.text(node))
+            ));
+        };
+        splices.replace(tree.span(node), value);
+    }
+    let spans = tree.children(changes).map(|it| tree.span(it));
+    let bounds = spans.reduce(|first, last| Span::new(first.start, last.end));
+    let bounds = bounds.unwrap_or(tree.span(changes));
+    splices.replace(Span::new(0, bounds.start), "");
+    splices.replace(Span::new(bounds.end, statement.sql.len()), "");
+    let table = qualified(insert.table.keyspace.name, &insert.table.name);
+    let alias = quoted(&insert.table.name);
+    let changes = splices.apply(statement.sql).bytes;
+    let text = [
+        b"UPDATE ",
+        &table[..],
+        b" AS ",
+        &alias,
+        b" SET ",
+        &changes,
+        b" WHERE ",
+        condition,
+    ];
+    Ok(text.concat())
+}

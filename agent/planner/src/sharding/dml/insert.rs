@@ -1,0 +1,325 @@
+//! INSERT and REPLACE: sends each row to the shard of its sharding key.
+
+use std::collections::BTreeMap;
+
+use super::insert_lookup::disagreement;
+use super::insert_rows::{Given, Row};
+use super::{
+    computed_values, duplicate_key, insert_lookup, insert_select, lookup_writes, reference_tables,
+    sequence,
+};
+use crate::sharding::context::{Settled, Statement};
+use crate::sharding::plan::{Part, Route, Step, StepKind};
+use crate::sharding::refusal::{Refusal, construct};
+use crate::sharding::route::used;
+use crate::sharding::select::target::Target;
+use crate::sharding::sql::literal::is_literal;
+use crate::sharding::table::{Used, owners};
+use crate::splice::quoted;
+use crate::syntax::{Function, NodeId, NodeKind};
+use crate::token::Span;
+use crate::vindex::{Destination, KeyspaceId};
+use crate::vschema::{CompiledTable, TableVindex};
+
+/// Rows go to servers in statements of about so many bytes at most: they take no longer ones.
+const BLOCK_BYTES: usize = 4 << 20;
+
+/// An INSERT into a table of a keyspace.
+pub struct Insert<'s, 'a> {
+    pub statement: &'s Statement<'a>,
+    pub all: &'s [Used<'a>],
+    pub table: &'s Used<'a>,
+}
+
+pub fn route(statement: &Statement<'_>) -> Result<Route, Refusal> {
+    if let Some(text) = with_empty_list(statement) {
+        return statement.again(&text, Settled::default());
+    }
+    if let Some(text) = sequence::numbered(statement)? {
+        return statement.again(&text, Settled::default());
+    }
+    let all = used(statement)?;
+    let changed = |it: &&Used<'_>| statement.names.table(it.id).changes;
+    let Some(table) = all.iter().find(changed) else {
+        return construct("INSERT into a table of the server itself");
+    };
+    let insert = Insert {
+        statement,
+        all: &all,
+        table,
+    };
+    let Some(vschema) = table.table else {
+        return insert.whole(0);
+    };
+    let given = Given::of(statement, table)?;
+    if table.is_copied {
+        return reference_tables::insert(&insert, vschema, given.as_ref());
+    }
+    match given {
+        Some(given) => match home(table, vschema) {
+            Some(shard) => insert.whole(shard),
+            None => insert.by_rows(vschema, &given),
+        },
+        // Each row needs a number first.
+        None if vschema.auto_increment.is_some() => insert_select::as_values(&insert),
+        None => match home(table, vschema) {
+            Some(shard) => insert.whole(shard),
+            None => insert_select::route(&insert, vschema),
+        },
+    }
+}
+
+/// `INSERT INTO t VALUES ()` as `INSERT INTO t () VALUES ()`: without the list it would seem to give all columns.
+fn with_empty_list(statement: &Statement<'_>) -> Option<Vec<u8>> {
+    let tree = statement.tree;
+    let child = |kind| tree.child(tree.root(), |it| it == kind);
+    let is_empty = tree
+        .children(child(NodeKind::Values)?)
+        .all(|it| tree.children(it).next().is_none());
+    let (before, after) = statement
+        .sql
+        .split_at(tree.span(child(NodeKind::Table)?).end);
+    (is_empty && child(NodeKind::Columns).is_none()).then(|| [before, b" ()", after].concat())
+}
+
+/// The shard of a table that lies in one.
+fn home(table: &Used<'_>, vschema: &CompiledTable) -> Option<usize> {
+    let first = table.shards.first().copied();
+    first.filter(|_| vschema.pinned.is_some())
+}
+
+impl Insert<'_, '_> {
+    /// The client's own text, for the server with that shard.
+    pub fn whole(&self, shard: usize) -> Result<Route, Refusal> {
+        let target = Target::at(&self.table.keyspace, shard);
+        let part = target.part(self.statement, self.all, Some(shard))?;
+        Ok(Route::One(part))
+    }
+
+    pub fn name(&self) -> String {
+        String::from_utf8_lossy(&self.table.name).into_owned()
+    }
+
+    fn by_rows(&self, vschema: &CompiledTable, given: &Given<'_>) -> Result<Route, Refusal> {
+        let statement = self.statement;
+        let tree = statement.tree;
+        let Some(primary) = vschema.primary() else {
+            return construct(format!(
+                "INSERT into {}, which has no primary vindex",
+                self.name()
+            ));
+        };
+        self.check_duplicates(vschema)?;
+        if !statement.settled.conflicts && duplicate_key::may_be_elsewhere(self, vschema)? {
+            return duplicate_key::route(self, vschema, given);
+        }
+        let computed = values(given, |column, value| {
+            let mut columns = vschema.vindexes.iter().flat_map(|it| &it.columns);
+            columns.any(|it| it.as_bytes().eq_ignore_ascii_case(column))
+                && !is_literal(statement, value)
+                && tree.kind(value) != NodeKind::Default
+        });
+        if !statement.settled.values && !computed.is_empty() {
+            return computed_values::again(self, given, &computed);
+        }
+        let ids = self.ids(vschema, primary, given)?;
+        let mut by_shard: BTreeMap<usize, Vec<&Row>> = BTreeMap::new();
+        for (row, id) in given.rows.iter().zip(&ids) {
+            let [shard] = owners(self.table, Destination::One(id.clone()))[..] else {
+                return Err(Refusal::NoKey(primary.columns.join(", ")));
+            };
+            by_shard.entry(shard).or_default().push(row);
+        }
+        let reading = values(given, |_, value| {
+            let mut nodes = tree.descendants(value);
+            nodes.any(|it| tree.kind(it) == NodeKind::Subquery)
+        });
+        if !reading.is_empty() && by_shard.len() > 1 {
+            return computed_values::again(self, given, &reading);
+        }
+        let mut parts = Vec::new();
+        for (shard, rows) in by_shard {
+            match reading.is_empty() {
+                true => self.blocks(given, shard, &rows, &mut parts)?,
+                false => parts.push(self.part(given, shard, None)?),
+            }
+        }
+        let steps = match statement.settled.lookups {
+            true => Vec::new(),
+            false => lookup_writes::inserted(self, vschema, given, &ids)?,
+        };
+        Ok(with_steps(steps, parts))
+    }
+
+    /// Where each row lies. All vindexes have to agree, for rows are looked for by any of them.
+    pub fn ids(
+        &self,
+        vschema: &CompiledTable,
+        primary: &TableVindex,
+        given: &Given<'_>,
+    ) -> Result<Vec<KeyspaceId>, Refusal> {
+        let ids: Vec<KeyspaceId> = match primary.vindex.lookup() {
+            Some(_) => insert_lookup::places(self, primary, given)?,
+            None => {
+                let rows = given.rows.iter();
+                let ids = rows.map(|row| given.id(self.statement, row, primary));
+                ids.collect::<Result<_, _>>()?
+            }
+        };
+        for vindex in vschema.vindexes.iter().skip(1).filter(|it| !it.is_owned) {
+            if vindex.vindex.lookup().is_some() {
+                insert_lookup::verify(self, vindex, given, &ids)?;
+                continue;
+            }
+            for (row, id) in given.rows.iter().zip(&ids) {
+                match given.id(self.statement, row, vindex) {
+                    Ok(other) if other == *id => {}
+                    // Nobody finds it by NULL.
+                    Err(Refusal::NullKey(_)) => {}
+                    Ok(_) => return construct(disagreement(vindex)),
+                    Err(refusal) => return Err(refusal),
+                }
+            }
+        }
+        Ok(ids)
+    }
+
+    /// The rows of a shard, in statements that are not too long.
+    fn blocks(
+        &self,
+        given: &Given<'_>,
+        shard: usize,
+        rows: &[&Row],
+        parts: &mut Vec<Part>,
+    ) -> Result<(), Refusal> {
+        let text = |row: &Row| self.statement.text(row.node);
+        let mut block: Vec<&[u8]> = Vec::new();
+        let mut length = 0;
+        for row in rows {
+            if !block.is_empty() && length + text(row).len() > BLOCK_BYTES {
+                parts.push(self.part(given, shard, Some(&block))?);
+                block.clear();
+                length = 0;
+            }
+            length += text(row).len();
+            block.push(text(row));
+        }
+        parts.push(self.part(given, shard, Some(&block))?);
+        Ok(())
+    }
+
+    /// The statement for a shard, with these rows of VALUES or with all.
+    fn part(
+        &self,
+        given: &Given<'_>,
+        shard: usize,
+        rows: Option<&[&[u8]]>,
+    ) -> Result<Part, Refusal> {
+        let statement = self.statement;
+        let tree = statement.tree;
+        let target = Target::at(&self.table.keyspace, shard);
+        let mut splices = target.splices(statement, self.all, Some(shard))?;
+        if let Some(values) = tree.child(tree.root(), |it| it == NodeKind::Values) {
+            if tree
+                .child(tree.root(), |it| it == NodeKind::Columns)
+                .is_none()
+            {
+                // Should somebody change the table meanwhile, the values still go where they were read from.
+                let list: Vec<_> = given.names.iter().map(|it| quoted(it)).collect();
+                let table = statement.names.table(self.table.id).node;
+                let list = [&b" ("[..], &list.join(&b", "[..]), b")"].concat();
+                splices.insert(tree.span(table).end, list);
+            }
+            let spans = tree.children(values).map(|it| tree.span(it));
+            let bounds = spans.reduce(|first, last| Span::new(first.start, last.end));
+            if let (Some(bounds), Some(rows)) = (bounds, rows) {
+                splices.replace(bounds, rows.join(&b", "[..]));
+            }
+        }
+        Ok(target.spliced(statement, splices))
+    }
+
+    /// `new.column`, where the rows are called so and their columns as those of the table.
+    fn is_of_new_row(&self, value: NodeId, column: &[u8]) -> bool {
+        let tree = self.statement.tree;
+        let Some(alias) = tree.child(tree.root(), |it| it == NodeKind::RowAlias) else {
+            return false;
+        };
+        let has_names = tree.child(alias, |it| it == NodeKind::Columns).is_some();
+        let name = |node: NodeId| {
+            let name = tree.span(node).name_of(self.statement.sql);
+            name.to_ascii_lowercase()
+        };
+        let parts: Vec<NodeId> = tree.children(value).collect();
+        match (tree.kind(value), &parts[..], tree.children(alias).next()) {
+            (NodeKind::Column, [row, own], Some(alias)) => {
+                !has_names && name(*row) == name(alias) && name(*own) == column
+            }
+            _ => false,
+        }
+    }
+
+    /// ON DUPLICATE KEY UPDATE may set a key to that of the new row, which is meant for the same shard.
+    fn check_duplicates(&self, vschema: &CompiledTable) -> Result<(), Refusal> {
+        let tree = self.statement.tree;
+        let Some(changes) = tree.child(tree.root(), |it| it == NodeKind::OnDuplicate) else {
+            return Ok(());
+        };
+        for change in tree.children(changes) {
+            let mut sides = tree.children(change);
+            let name = |node: NodeId| {
+                let name = tree.children(node).last().unwrap_or(node);
+                tree.span(name)
+                    .name_of(self.statement.sql)
+                    .to_ascii_lowercase()
+            };
+            let column = sides.next().map(name).unwrap_or_default();
+            // What leads to rows follows them; see `duplicate_key`.
+            let others = vschema.vindexes.iter().filter(|it| !it.is_owned);
+            let mut keys = others.clone().flat_map(|it| &it.columns);
+            let Some(key) = keys.find(|it| it.as_bytes().eq_ignore_ascii_case(&column)) else {
+                continue;
+            };
+            let is_new = |value: NodeId| {
+                let is_values = matches!(
+                    tree.kind(value),
+                    NodeKind::Call {
+                        function: Function::Values,
+                        ..
+                    }
+                );
+                let is_values =
+                    is_values && tree.children(value).nth(1).map(name) == Some(column.clone());
+                is_values || self.is_of_new_row(value, &column)
+            };
+            if !sides.next().is_some_and(is_new) || others.count() > 1 {
+                return Err(Refusal::KeyChange(key.clone()));
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The values, with their columns, that are wanted.
+fn values(given: &Given<'_>, is_wanted: impl Fn(&[u8], NodeId) -> bool) -> Vec<NodeId> {
+    let mut found = Vec::new();
+    for row in &given.rows {
+        let values = given.names.iter().zip(&row.values);
+        let wanted = values.filter(|(column, value)| is_wanted(column, **value));
+        found.extend(wanted.map(|(_, value)| *value));
+    }
+    found
+}
+
+/// These steps, and then the parts that make the client's count.
+pub fn with_steps(mut steps: Vec<Step>, mut parts: Vec<Part>) -> Route {
+    if steps.is_empty() {
+        return match parts.len() {
+            1 => Route::One(parts.remove(0)),
+            _ => Route::Each(parts),
+        };
+    }
+    let parts = parts.into_iter().map(StepKind::Part);
+    steps.extend(parts.map(|part| Step::new(part, true)));
+    Route::Steps(steps)
+}

@@ -1,0 +1,116 @@
+//! Reads lookup vindexes for an INSERT: to find the shards if the primary vindex is a lookup, and
+//! to verify lookups that the table does not own.
+
+use super::insert::Insert;
+use super::insert_rows::Given;
+use crate::sharding::catalog::column::ColumnKind;
+use crate::sharding::lookup::{ask, first_value, id, table};
+use crate::sharding::plan::query::Item;
+use crate::sharding::refusal::{Refusal, construct};
+use crate::sharding::sql::literal::stored_literal;
+use crate::splice::quoted;
+use crate::value::Form;
+use crate::vindex::KeyspaceId;
+use crate::vschema::TableVindex;
+
+/// The ids that the vindex has for the value of each row. Values that are NULL have none.
+fn found(
+    insert: &Insert<'_, '_>,
+    vindex: &TableVindex,
+    given: &Given<'_>,
+) -> Result<Vec<Vec<KeyspaceId>>, Refusal> {
+    let statement = insert.statement;
+    let mut ids = vec![Vec::new(); given.rows.len()];
+    let (Some(lookup), Some(column)) = (vindex.vindex.lookup(), vindex.columns.first()) else {
+        return Ok(ids);
+    };
+    let mut values = Vec::new();
+    for (index, row) in given.rows.iter().enumerate() {
+        let value = given.literal(statement, row, column);
+        let value = value.ok_or_else(|| Refusal::NoKey(column.clone()))?;
+        let value = match lookup.is_of_loose_text {
+            true => first_value(
+                lookup,
+                &stored_literal(value, statement.options, ColumnKind::Text),
+            ),
+            false => Some(value.to_vec()),
+        };
+        let value = value.unwrap_or_else(|| b"NULL".to_vec());
+        values.push([format!("ROW({index}, ").as_bytes(), &value, b")"].concat());
+    }
+    let sql = [
+        b"SELECT v.n, l.",
+        &quoted(lookup.to.as_bytes())[..],
+        b" FROM (VALUES ",
+        &values.join(&b", "[..]),
+        b") AS v(n, k) JOIN ",
+        &table(lookup, insert.table),
+        b" AS l ON l.",
+        &quoted(lookup.from[0].as_bytes()),
+        b" = v.k",
+    ];
+    let number = Item::Stored("n".to_owned(), Form::Number);
+    for row in ask(statement, insert.table, lookup, sql.concat(), vec![number])? {
+        let [index, to] = &row[..] else {
+            return Err(Refusal::Confused);
+        };
+        let index = std::str::from_utf8(index)
+            .ok()
+            .and_then(|it| it.parse().ok());
+        let of_row = index.and_then(|it: usize| ids.get_mut(it));
+        if let (Some(of_row), Some(id)) = (of_row, id(statement, lookup, to)) {
+            of_row.push(id);
+        }
+    }
+    Ok(ids)
+}
+
+/// Where the rows lie whose primary vindex is a table.
+pub fn places(
+    insert: &Insert<'_, '_>,
+    primary: &TableVindex,
+    given: &Given<'_>,
+) -> Result<Vec<KeyspaceId>, Refusal> {
+    let ids = found(insert, primary, given)?.into_iter().enumerate();
+    let ids = ids.map(|(index, ids)| match &ids[..] {
+        [id] => Ok(id.clone()),
+        _ => {
+            let column = primary.columns.join(", ");
+            let row = &given.rows[index];
+            let value = given.literal(insert.statement, row, &primary.columns[0]);
+            let value = String::from_utf8_lossy(value.unwrap_or_default()).into_owned();
+            Err(Refusal::NoPlace { column, value })
+        }
+    });
+    ids.collect()
+}
+
+/// Refuses rows that would not be found by a vindex that another table keeps up.
+pub fn verify(
+    insert: &Insert<'_, '_>,
+    vindex: &TableVindex,
+    given: &Given<'_>,
+    ids: &[KeyspaceId],
+) -> Result<(), Refusal> {
+    if vindex.vindex.lookup().is_none_or(|it| it.no_verify) {
+        return Ok(());
+    }
+    let is_null = |index: usize| {
+        let value = given.literal(insert.statement, &given.rows[index], &vindex.columns[0]);
+        value.is_some_and(|it| it.eq_ignore_ascii_case(b"NULL"))
+    };
+    let found = found(insert, vindex, given)?;
+    let mut rows = found.iter().zip(ids).enumerate();
+    match rows.any(|(index, (found, id))| !found.contains(id) && !is_null(index)) {
+        true => construct(disagreement(vindex)),
+        false => Ok(()),
+    }
+}
+
+pub fn disagreement(vindex: &TableVindex) -> String {
+    format!(
+        "a row whose {} belongs, by vindex {}, into another place than its primary vindex says",
+        vindex.columns.join(", "),
+        vindex.name
+    )
+}

@@ -1,0 +1,162 @@
+//! The rows of an INSERT's VALUES or SET clause, and each row's value for a column.
+
+use crate::sharding::catalog::column::Column;
+use crate::sharding::context::Statement;
+use crate::sharding::refusal::Refusal;
+use crate::sharding::sql::literal::{Key, is_literal, stored_literal};
+use crate::sharding::table::Used;
+use crate::sharding::table::identity::id_of;
+use crate::syntax::{NodeId, NodeKind};
+use crate::vindex::KeyspaceId;
+use crate::vschema::TableVindex;
+
+pub struct Given<'a> {
+    columns: &'a [Column],
+    /// Those that the rows have values for, in their order.
+    pub names: Vec<Vec<u8>>,
+    pub rows: Vec<Row>,
+}
+
+pub struct Row {
+    /// With its parentheses; of SET all assignments.
+    pub node: NodeId,
+    pub values: Vec<NodeId>,
+}
+
+/// What a row has in a column.
+#[derive(Clone, Copy)]
+pub enum Value<'a> {
+    Given(NodeId),
+    /// It does not say; the table does, if that is known.
+    Default(Option<&'a str>),
+}
+
+impl<'a> Given<'a> {
+    /// None: a query gives the rows.
+    pub fn of(statement: &Statement<'a>, table: &Used<'_>) -> Result<Option<Self>, Refusal> {
+        let tree = statement.tree;
+        let root = tree.root();
+        let columns = table.columns(statement);
+        let name = |column: NodeId| {
+            let name = tree.children(column).last().unwrap_or(column);
+            tree.span(name).name_of(statement.sql).into_owned()
+        };
+        if let Some(node) = tree.child(root, |it| it == NodeKind::Assignments) {
+            let sides = tree.children(node).map(|change| {
+                let mut sides = tree.children(change);
+                (sides.next(), sides.next())
+            });
+            let sides = sides.filter_map(|(column, value)| Some((name(column?), value?)));
+            let (names, values) = sides.unzip();
+            return Ok(Some(Given {
+                columns,
+                names,
+                rows: vec![Row { node, values }],
+            }));
+        }
+        let Some(values) = tree.child(root, |it| it == NodeKind::Values) else {
+            return Ok(None);
+        };
+        let names: Vec<Vec<u8>> = match tree.child(root, |it| it == NodeKind::Columns) {
+            Some(named) => tree.children(named).map(name).collect(),
+            None => visible(columns).collect(),
+        };
+        let row = |(index, node): (usize, NodeId)| {
+            let values: Vec<NodeId> = tree.children(node).collect();
+            // `()` is a row of defaults.
+            match values.len() == names.len() || values.is_empty() {
+                true => Ok(Row { node, values }),
+                false => Err(Refusal::ColumnCount(index + 1)),
+            }
+        };
+        let rows = tree.children(values).enumerate().map(row);
+        let rows = rows.collect::<Result<_, _>>()?;
+        Ok(Some(Given {
+            columns,
+            names,
+            rows,
+        }))
+    }
+
+    pub fn value(&self, row: &Row, column: &str) -> Value<'a> {
+        let mut names = self.names.iter();
+        let place = names.position(|it| it.eq_ignore_ascii_case(column.as_bytes()));
+        match place.and_then(|it| row.values.get(it)) {
+            Some(value) => Value::Given(*value),
+            None => Value::Default(self.default(column)),
+        }
+    }
+
+    fn column(&self, name: &str) -> Option<&'a Column> {
+        let mut columns = self.columns.iter();
+        columns.find(|it| it.name.eq_ignore_ascii_case(name))
+    }
+
+    fn default(&self, column: &str) -> Option<&'a str> {
+        self.column(column)?.default.as_deref()
+    }
+
+    /// What the row has in the column, as a literal. None: that is not known.
+    pub fn literal<'s>(
+        &self,
+        statement: &'s Statement<'_>,
+        row: &Row,
+        column: &str,
+    ) -> Option<&'s [u8]>
+    where
+        'a: 's,
+    {
+        match self.value(row, column) {
+            Value::Given(node) if statement.tree.kind(node) == NodeKind::Default => {
+                self.default(column).map(str::as_bytes)
+            }
+            Value::Given(node) => {
+                is_literal(statement, node).then(|| statement.text(statement.tree.bare(node)))
+            }
+            Value::Default(default) => default.map(str::as_bytes),
+        }
+    }
+
+    /// The same, as the column stores it.
+    pub fn key<'s>(&self, statement: &Statement<'s>, row: &Row, column: &str) -> Key<'s> {
+        let Some(kind) = self.column(column).map(|it| it.kind) else {
+            return Key::Anywhere;
+        };
+        let Statement { options, tree, .. } = statement;
+        let default = match self.value(row, column) {
+            Value::Given(node) if tree.kind(node) == NodeKind::Default => self.default(column),
+            Value::Given(node) => return statement.literals().stored(node, kind),
+            Value::Default(default) => default,
+        };
+        default.map_or(Key::Anywhere, |it| {
+            stored_literal(it.as_bytes(), options, kind)
+        })
+    }
+
+    /// Where a vindex puts the row.
+    pub fn id(
+        &self,
+        statement: &Statement<'_>,
+        row: &Row,
+        vindex: &TableVindex,
+    ) -> Result<KeyspaceId, Refusal> {
+        let mut found = Vec::new();
+        for name in &vindex.columns {
+            match self.key(statement, row, name) {
+                Key::Nowhere | Key::Anywhere => return Err(Refusal::NoKey(name.clone())),
+                // A server may cut it, and the rest would belong into another shard.
+                Key::Text(text) if self.column(name).is_some_and(|it| !it.holds(&text)) => {
+                    return Err(Refusal::KeyTooLong(name.clone()));
+                }
+                key => found.push(key),
+            }
+        }
+        id_of(vindex, &found)
+    }
+}
+
+/// The columns that are meant where none are named.
+pub fn visible(columns: &[Column]) -> impl Iterator<Item = Vec<u8>> {
+    let visible = columns.iter().filter(|it| it.is_visible);
+    visible.map(|it| it.name.clone().into_bytes())
+}

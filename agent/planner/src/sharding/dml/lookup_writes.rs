@@ -1,0 +1,262 @@
+//! Maintains lookup tables when their owner table changes, in the same transaction: old lookup rows
+//! are deleted, new ones inserted, and then the owner rows change. A value that is already taken
+//! fails with a duplicate key, error 1062. For consistent lookups over several replica sets see
+//! `lookup::consistent`.
+
+use std::collections::BTreeSet;
+
+use super::by_key::{Change, Found, assigned};
+use super::insert::Insert;
+use super::insert_rows::Given;
+use crate::sharding::context::{Settled, Statement};
+use crate::sharding::lookup::consistent::{Keeper, ahead};
+use crate::sharding::lookup::{ENTRIES_PER_STATEMENT, columns, deletion, entry, table};
+use crate::sharding::plan::entries::Entry;
+use crate::sharding::plan::{Route, Step, StepKind};
+use crate::sharding::refusal::{Refusal, construct};
+use crate::sharding::table::Used;
+use crate::splice::quoted;
+use crate::syntax::NodeKind;
+use crate::vindex::{KeyspaceId, Lookup};
+use crate::vschema::{CompiledTable, TableVindex};
+
+pub fn owned(vschema: &CompiledTable) -> impl Iterator<Item = (&TableVindex, &Lookup)> {
+    let owned = vschema.vindexes.iter().filter(|it| it.is_owned);
+    owned.filter_map(|it| Some((it, it.vindex.lookup()?)))
+}
+
+/// What leads to new rows.
+pub fn inserted(
+    insert: &Insert<'_, '_>,
+    vschema: &CompiledTable,
+    given: &Given<'_>,
+    ids: &[KeyspaceId],
+) -> Result<Vec<Step>, Refusal> {
+    let statement = insert.statement;
+    let mut steps = Vec::new();
+    for (vindex, lookup) in owned(vschema) {
+        let mut entries = Vec::new();
+        for (row, id) in given.rows.iter().zip(ids) {
+            let values = vindex.columns.iter().map(|column| {
+                let value = given.literal(statement, row, column);
+                value.ok_or_else(|| Refusal::NoKey(column.clone()))
+            });
+            let values: Vec<&[u8]> = values.collect::<Result<_, _>>()?;
+            entries.extend(entry(statement, vindex, &values, id)?);
+        }
+        match Keeper::of(statement, insert.table, vindex) {
+            Some(keeper) => {
+                steps.extend(keeper.make_room(&entries, b"")?);
+                steps.extend(insertion(lookup, insert.table, entries).map(ahead));
+            }
+            None => steps.extend(insertion(lookup, insert.table, entries).map(uncounted)),
+        }
+    }
+    Ok(steps)
+}
+
+fn insertion(
+    lookup: &Lookup,
+    used: &Used<'_>,
+    mut entries: Vec<Entry>,
+) -> impl Iterator<Item = Vec<u8>> {
+    let mut texts = Vec::new();
+    // Two that insert the same rows do not wait for each other in a circle.
+    entries.sort();
+    let columns: Vec<_> = columns(lookup).map(|it| quoted(it.as_bytes())).collect();
+    for entries in entries.chunks(ENTRIES_PER_STATEMENT) {
+        let rows = entries
+            .iter()
+            .map(|row| [b"(", &row.join(&b", "[..])[..], b")"].concat());
+        let rows: Vec<_> = rows.collect();
+        let mut sql = [
+            b"INSERT INTO ",
+            &table(lookup, used)[..],
+            b" (",
+            &columns.join(&b", "[..]),
+            b") VALUES ",
+            &rows.join(&b", "[..]),
+        ]
+        .concat();
+        if !lookup.is_unique {
+            // Rows with the same value at one id share what leads to them.
+            let to = quoted(lookup.to.as_bytes());
+            sql.extend([b" ON DUPLICATE KEY UPDATE ", &to[..], b" = ", &to].concat());
+        }
+        texts.push(sql);
+    }
+    texts.into_iter()
+}
+
+pub fn uncounted(sql: Vec<u8>) -> Step {
+    Step::new(StepKind::Statement(sql), false)
+}
+
+/// Whether a statement changes what leads to the rows of this table.
+pub fn is_affected(statement: &Statement<'_>, used: &Used<'_>) -> bool {
+    let assigned = assigned(statement, used);
+    let is_assigned = |column: &String| {
+        let mut assigned = assigned.iter();
+        assigned.any(|(name, _)| name.eq_ignore_ascii_case(column.as_bytes()))
+    };
+    let is_delete = matches!(
+        statement.tree.kind(statement.tree.root()),
+        NodeKind::Delete { .. }
+    );
+    let Some(vschema) = used.table else {
+        return false;
+    };
+    // The id may be another one, though the shard is the same.
+    let moves = vschema
+        .primary()
+        .is_some_and(|it| it.columns.iter().any(is_assigned));
+    let mut vindexes = owned(vschema);
+    vindexes.any(|(vindex, _)| is_delete || moves || vindex.columns.iter().any(is_assigned))
+}
+
+/// UPDATE or DELETE of a table that owns lookup vindexes.
+pub fn change(
+    statement: &Statement<'_>,
+    all: &[Used<'_>],
+    used: &Used<'_>,
+) -> Result<Route, Refusal> {
+    let Some(vschema) = used.table else {
+        return construct("a lookup vindex of an unsharded table");
+    };
+    if let NodeKind::Update { ignore: true } | NodeKind::Delete { ignore: true } =
+        statement.tree.kind(statement.tree.root())
+    {
+        // What leads to a row would change, and the row perhaps not.
+        return construct(format!(
+            "IGNORE with {}, which owns lookup vindexes",
+            String::from_utf8_lossy(&used.name)
+        ));
+    }
+    let mut columns: Vec<String> = Vec::new();
+    for column in owned(vschema).flat_map(|(vindex, _)| &vindex.columns) {
+        if !columns.contains(column) {
+            columns.push(column.clone());
+        }
+    }
+    let is_owned = |column: &str| {
+        let deciding = vschema.primary().into_iter().flat_map(|it| &it.columns);
+        let mut known = columns.iter().chain(deciding);
+        known.any(|it| it.eq_ignore_ascii_case(column))
+    };
+    let change = Change::of(statement, all, used, &is_owned)?;
+    let rows = change.rows(&columns)?;
+    let (mut steps, mut insertions) = (Vec::new(), Vec::new());
+    for (vindex, lookup) in owned(vschema) {
+        let follower = Follower {
+            change: &change,
+            vindex,
+            columns: &columns,
+            rows: &rows,
+        };
+        let mut turn = follower.turn()?;
+        if let Some(keeper) = Keeper::of(statement, used, vindex) {
+            let leaving = match &turn.leaving[..] {
+                [] => Vec::new(),
+                rows => change.condition(rows),
+            };
+            steps.extend(keeper.leave(&turn.gone));
+            insertions.extend(keeper.make_room(&turn.new, &leaving)?);
+            insertions.extend(insertion(lookup, used, turn.new).map(ahead));
+            continue;
+        }
+        if !lookup.is_unique && !turn.gone.is_empty() {
+            turn.kept.extend(follower.kept()?);
+            let is_free = |it: &Entry| it.last().is_none_or(|id| !turn.kept.contains(id));
+            turn.gone.retain(is_free);
+        }
+        steps.extend(deletion(lookup, used, &turn.gone).map(uncounted));
+        insertions.extend(insertion(lookup, used, turn.new).map(uncounted));
+    }
+    steps.extend(insertions);
+    let settled = Settled {
+        lookups: true,
+        ..Settled::default()
+    };
+    steps.extend(change.by_key(&rows, settled)?);
+    Ok(Route::Steps(steps))
+}
+
+/// One vindex, and the rows that change.
+struct Follower<'s, 'a> {
+    change: &'s Change<'s, 'a>,
+    vindex: &'s TableVindex,
+    /// Those that were asked for with the rows.
+    columns: &'s [String],
+    rows: &'s [Found<'a>],
+}
+
+/// What becomes of the rows of a vindex's table.
+#[derive(Default)]
+struct Turn<'s, 'a> {
+    /// They lead to rows no more.
+    gone: Vec<Entry>,
+    /// The rows that they led to.
+    leaving: Vec<&'s Found<'a>>,
+    new: Vec<Entry>,
+    /// The ids of rows whose entry stays.
+    kept: BTreeSet<Vec<u8>>,
+}
+
+impl<'s, 'a> Follower<'s, 'a> {
+    fn old_value<'v>(&self, row: &'v Found<'_>, column: &str) -> &'v [u8] {
+        let place = self.columns.iter().position(|it| it == column);
+        let value = place.and_then(|it| row.more.get(it));
+        value.map(Vec::as_slice).unwrap_or_default()
+    }
+
+    fn turn(&self) -> Result<Turn<'s, 'a>, Refusal> {
+        let Follower { change, vindex, .. } = self;
+        let statement = change.statement;
+        let mut turn = Turn::default();
+        for row in self.rows {
+            let id = change.id(row)?;
+            let names = vindex.columns.iter();
+            let before: Vec<_> = names.map(|it| self.old_value(row, it)).collect();
+            let before = entry(statement, vindex, &before, &id)?;
+            if change.is_delete() {
+                turn.gone.extend(before);
+                continue;
+            }
+            let id = change.new_id(row)?;
+            let names = vindex.columns.iter();
+            let after = names.map(|it| match change.new_value(row, it) {
+                Some(value) => value,
+                None => self.old_value(row, it),
+            });
+            let after = entry(statement, vindex, &after.collect::<Vec<_>>(), &id)?;
+            match before == after {
+                true => turn.kept.extend(before.and_then(|mut it| it.pop())),
+                false => {
+                    turn.gone.extend(before);
+                    turn.leaving.push(row);
+                    turn.new.extend(after);
+                }
+            }
+        }
+        Ok(turn)
+    }
+
+    /// The ids at which other rows with such a value stay: what leads there has to stay, too. It may lead to nothing; that does no harm.
+    fn kept(&self) -> Result<BTreeSet<Vec<u8>>, Refusal> {
+        let Follower { change, vindex, .. } = self;
+        let mut kept = BTreeSet::new();
+        if change.is_told_apart_by(&vindex.columns) {
+            return Ok(kept);
+        }
+        let first = &vindex.columns[0];
+        let values = self.rows.iter().map(|it| self.old_value(it, first));
+        let values: BTreeSet<&[u8]> = values.collect();
+        for row in change.others(first, &values, &vindex.columns, self.rows)? {
+            let id = change.id(&row)?;
+            let values: Vec<_> = row.more.iter().map(Vec::as_slice).collect();
+            let entry = entry(change.statement, vindex, &values, &id)?;
+            kept.extend(entry.and_then(|mut it| it.pop()));
+        }
+        Ok(kept)
+    }
+}

@@ -1,0 +1,151 @@
+//! UPDATE of a sharding column. Rows that stay in their shard are updated there; the others are
+//! deleted and inserted into their new shard.
+
+use super::by_key::{Change, Found};
+use super::insert_select::check_copy;
+use super::lookup_writes::uncounted;
+use crate::sharding::catalog::column::{Column, ColumnKind};
+use crate::sharding::context::{Settled, Statement};
+use crate::sharding::plan::{Route, Step, StepKind};
+use crate::sharding::refusal::{Refusal, construct};
+use crate::sharding::table;
+use crate::sharding::table::{Used, owners};
+use crate::splice::{qualified, quoted};
+use crate::syntax::NodeKind;
+use crate::vindex::Destination;
+
+/// Rows in one INSERT.
+const ROWS_PER_STATEMENT: usize = 1_000;
+
+pub fn change(
+    statement: &Statement<'_>,
+    all: &[Used<'_>],
+    used: &Used<'_>,
+) -> Result<Route, Refusal> {
+    let tree = statement.tree;
+    let name = String::from_utf8_lossy(&used.name);
+    let change = Change::of(statement, all, used, &|_| true)?;
+    let stored = used.columns(statement).iter().filter(|it| !it.is_generated);
+    let stored: Vec<&Column> = stored.collect();
+    let columns: Vec<String> = stored.iter().map(|it| it.name.clone()).collect();
+    let primary = used.table.and_then(|it| it.primary());
+    let primary = primary.map(|it| &it.columns[..]).unwrap_or_default();
+    let (mut staying, mut moving) = (Vec::new(), Vec::new());
+    for row in change.rows(&columns)? {
+        let before = change.id(&row)?;
+        let after = change.new_id(&row)?;
+        let place = |id| owners(used, Destination::One(id));
+        match place(before) == place(after) {
+            true => staying.push(row),
+            false => moving.push(row),
+        }
+    }
+    let settled = Settled {
+        places: true,
+        ..Settled::default()
+    };
+    if moving.is_empty() {
+        return Ok(Route::Steps(change.by_key(&staying, settled)?));
+    }
+    if table::keys(statement, used)?.is_referenced {
+        return construct(format!(
+            "UPDATE of {}, by which rows of {name} would move to other shards: foreign keys refer to them",
+            primary.join(", ")
+        ));
+    }
+    if matches!(
+        tree.kind(tree.root()),
+        NodeKind::Update { ignore: true, .. }
+    ) {
+        return construct(format!(
+            "UPDATE IGNORE of {}, by which rows of {name} would move to other shards",
+            primary.join(", ")
+        ));
+    }
+    check_values(&change, &stored, &moving)?;
+    let table = qualified(used.keyspace.name, &used.name);
+    let mut steps = Vec::new();
+    for rows in moving.chunks(ROWS_PER_STATEMENT) {
+        let rows: Vec<&Found<'_>> = rows.iter().collect();
+        let condition = change.condition(&rows);
+        let sql = [b"DELETE FROM ", &table[..], b" WHERE ", &condition].concat();
+        steps.push(Step::new(StepKind::Statement(sql), true));
+    }
+    steps.extend(change.by_key(&staying, settled)?);
+    for rows in moving.chunks(ROWS_PER_STATEMENT) {
+        steps.push(uncounted(insertion(&change, &stored, &table, rows)));
+    }
+    Ok(Route::Steps(steps))
+}
+
+/// Refuses values that an INSERT would not store as they are.
+fn check_values(
+    change: &Change<'_, '_>,
+    stored: &[&Column],
+    moving: &[Found<'_>],
+) -> Result<(), Refusal> {
+    for (place, column) in stored.iter().enumerate() {
+        let kept = moving
+            .iter()
+            .filter(|it| change.new_value(it, &column.name).is_none());
+        check_copy(column, kept.map(|it| &it.more[place][..]))?;
+        let is_zero = |row: &Found<'_>| {
+            let value = change
+                .new_value(row, &column.name)
+                .unwrap_or(&row.more[place]);
+            value.iter().all(|it| *it == b'0')
+        };
+        if column.is_numbered && moving.iter().any(is_zero) {
+            return construct(format!(
+                "a row that moves to another shard with 0 in its AUTO_INCREMENT column {}, which would get a new number there",
+                column.name
+            ));
+        }
+    }
+    Ok(())
+}
+
+/// The rows as they are after the UPDATE.
+fn insertion(
+    change: &Change<'_, '_>,
+    columns: &[&Column],
+    table: &[u8],
+    rows: &[Found<'_>],
+) -> Vec<u8> {
+    let names: Vec<_> = columns
+        .iter()
+        .map(|it| quoted(it.name.as_bytes()))
+        .collect();
+    let rows = rows.iter().map(|row| {
+        let values = columns.iter().zip(row.more).map(|(column, old)| {
+            match change.new_value(row, &column.name) {
+                Some(_) if change.sets_default(&column.name) => b"DEFAULT".to_vec(),
+                Some(value) => value.to_vec(),
+                None if column.is_updated => now(column),
+                None => old.clone(),
+            }
+        });
+        let values: Vec<_> = values.collect();
+        [b"(", &values.join(&b", "[..])[..], b")"].concat()
+    });
+    let rows: Vec<_> = rows.collect();
+    [
+        b"INSERT INTO ",
+        table,
+        b" (",
+        &names.join(&b", "[..]),
+        b") VALUES ",
+        &rows.join(&b", "[..]),
+    ]
+    .concat()
+}
+
+/// The time, in the precision of the column.
+fn now(column: &Column) -> Vec<u8> {
+    debug_assert_eq!(column.kind, ColumnKind::DateTime);
+    let precision = column
+        .definition
+        .find('(')
+        .map(|at| &column.definition[at..]);
+    format!("CURRENT_TIMESTAMP{}", precision.unwrap_or_default()).into_bytes()
+}

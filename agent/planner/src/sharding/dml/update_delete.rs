@@ -1,0 +1,253 @@
+//! UPDATE and DELETE: one statement if one server has all affected rows, one for each shard if the
+//! shards are independent, and otherwise by primary key.
+
+use super::by_key::assigned;
+use super::{by_key, lookup_writes, move_rows, reference_tables};
+use crate::sharding::context::Statement;
+use crate::sharding::plan::{Part, Route};
+use crate::sharding::refusal::Refusal;
+use crate::sharding::route::joins::follow_joins;
+use crate::sharding::route::used;
+use crate::sharding::select::target::Target;
+use crate::sharding::sql::literal::Key;
+use crate::sharding::table::{Used, facts};
+use crate::splice::qualified;
+use crate::syntax::names::{Source, TableUse, Value};
+use crate::syntax::{NodeId, NodeKind};
+use crate::token::Span;
+
+pub fn route(statement: &Statement<'_>) -> Result<Route, Refusal> {
+    let all = used(statement)?;
+    if all.is_empty() {
+        return Ok(Route::Anywhere);
+    }
+    let changed = |it: &&Used<'_>| statement.names.table(it.id).changes;
+    let changed: Vec<&Used<'_>> = all.iter().filter(changed).collect();
+    if let Some(copied) = changed.iter().find(|it| it.is_copied) {
+        return reference_tables::change(statement, &all, &changed, copied);
+    }
+    let mut is_followed = false;
+    for used in &changed {
+        let moves = !statement.settled.places && sets_key(statement, used)?;
+        let leads = !statement.settled.lookups && lookup_writes::is_affected(statement, used);
+        match (moves, leads, changed.len()) {
+            (false, false, _) => {}
+            (true, _, 1) => return move_rows::change(statement, &all, used),
+            (false, true, 1) => return lookup_writes::change(statement, &all, used),
+            // Each table by itself, in its turn.
+            _ => is_followed = true,
+        }
+    }
+    if !is_followed {
+        if let Some(target) = one_server(&all, &changed) {
+            return Ok(Route::One(part(statement, target, &all)?));
+        }
+        if let Some(route) = for_each_shard(statement, &all, &changed)? {
+            return Ok(route);
+        }
+    }
+    by_key::route(statement, &all, &changed)
+}
+
+/// MySQL lets no subquery read the table that a statement changes, except through a derived table. A union of shards is one, so no
+/// server would object.
+pub fn check_targets(statement: &Statement<'_>) -> Result<(), Refusal> {
+    let Statement {
+        tree,
+        sql,
+        names,
+        catalog,
+        ..
+    } = statement;
+    let stored = |table: &TableUse| {
+        let Source::Stored { schema, name } = table.source else {
+            return None;
+        };
+        let keyspace = catalog.keyspace(schema.map(|it| it.name_of(sql)).as_deref())?;
+        Some((
+            (keyspace.name, name.name_of(sql)),
+            table.alias.unwrap_or(name).name_of(sql),
+        ))
+    };
+    let is_insert = matches!(tree.kind(tree.root()), NodeKind::Insert { .. });
+    if is_insert
+        && tree
+            .child(tree.root(), |it| it == NodeKind::Query)
+            .is_some()
+    {
+        return Ok(());
+    }
+    let is_derived = |table: &TableUse| {
+        tree.descendants(tree.root()).any(|it| {
+            matches!(
+                tree.kind(it),
+                NodeKind::Derived { .. } | NodeKind::CommonTable
+            ) && tree.span(it).contains(tree.span(table.node))
+        })
+    };
+    for target in names.tables.iter().filter(|it| it.changes) {
+        let Some((name, alias)) = stored(target) else {
+            continue;
+        };
+        // An unsharded table stays as it is, and its server objects.
+        if catalog
+            .keyspace(Some(name.0.as_bytes()))
+            .is_some_and(|it| it.vschema.is_none())
+        {
+            continue;
+        }
+        let is_same = |it: &TableUse| {
+            stored(it).is_some_and(|it| it.0 == name && (!is_insert || it.1 == alias))
+        };
+        if names
+            .tables
+            .iter()
+            .any(|it| it.block != target.block && is_same(it) && !is_derived(it))
+        {
+            return Err(Refusal::ReadsTarget(
+                String::from_utf8_lossy(&alias).into_owned(),
+            ));
+        }
+    }
+    Ok(())
+}
+
+/// The server that has all rows that change, each table's in one shard.
+fn one_server(all: &[Used<'_>], changed: &[&Used<'_>]) -> Option<Target> {
+    let mut target: Option<Target> = None;
+    for used in changed {
+        let [shard] = used.shards[..] else {
+            used.shards.is_empty().then_some(())?;
+            continue;
+        };
+        let own = Target::at(&used.keyspace, shard);
+        if target.as_ref().is_some_and(|it| it.set != own.set) {
+            return None;
+        }
+        target.get_or_insert(own);
+    }
+    // No row changes, and a server that has the table says so.
+    let any = || {
+        changed
+            .first()
+            .map_or_else(|| Target::of(all), |it| Target::at(&it.keyspace, 0))
+    };
+    Some(target.unwrap_or_else(any))
+}
+
+/// One text for each shard, where what it does there is what all do together: no limit counts over them, none reads what another one changes,
+/// and rows that change together lie together.
+fn for_each_shard(
+    statement: &Statement<'_>,
+    all: &[Used<'_>],
+    changed: &[&Used<'_>],
+) -> Result<Option<Route>, Refusal> {
+    let tree = statement.tree;
+    let has_limit = tree.child(tree.root(), |it| matches!(it, NodeKind::Limit { .. }));
+    let reads_changed = all.iter().any(|read| {
+        let mut changed = changed.iter();
+        changed.any(|it| it.id != read.id && it.name == read.name)
+    });
+    if has_limit.is_some() || reads_changed {
+        return Ok(None);
+    }
+    let is_changed = |used: &Used<'_>| changed.iter().any(|it| it.id == used.id);
+    for base in changed {
+        let with_shard = |shard: usize| {
+            let mut here: Vec<Used<'_>> = all.to_vec();
+            for used in here.iter_mut().filter(|it| it.id == base.id) {
+                used.shards = vec![shard];
+            }
+            follow_joins(statement, &mut here);
+            let is_here = |it: &Used<'_>| it.shards.iter().all(|other| *other == shard);
+            let mut others = here.iter().filter(|it| is_changed(it));
+            others.all(is_here).then_some((shard, here))
+        };
+        let shards = base.shards.iter().map(|shard| with_shard(*shard));
+        let Some(shards) = shards.collect::<Option<Vec<_>>>() else {
+            continue;
+        };
+        let parts = shards.into_iter().map(|(shard, here)| {
+            let target = Target::at(&base.keyspace, shard);
+            part(statement, target, &here)
+        });
+        return Ok(Some(Route::Each(parts.collect::<Result<_, _>>()?)));
+    }
+    Ok(None)
+}
+
+/// The whole statement there. The tables that DELETE names in front of FROM follow those behind it.
+pub fn part(statement: &Statement<'_>, target: Target, all: &[Used<'_>]) -> Result<Part, Refusal> {
+    let Statement {
+        tree, sql, names, ..
+    } = statement;
+    let mut splices = target.splices(statement, all, None)?;
+    let targets = tree.child(tree.root(), |it| it == NodeKind::Targets);
+    for node in targets.into_iter().flat_map(|it| tree.children(it)) {
+        let parts = tree.children(node).map(|it| tree.span(it));
+        let Some(path) = parts.reduce(|first, last| Span::new(first.start, last.end)) else {
+            continue;
+        };
+        let name = tree.children(node).last().unwrap_or(node);
+        let name = tree.span(name).name_of(sql);
+        let mut plain = all.iter().filter(|it| {
+            let table = names.table(it.id);
+            table.changes && table.alias.is_none()
+        });
+        if let Some(used) = plain.find(|it| it.name == *name) {
+            let shards = &used.keyspace.shards;
+            let own = shards.iter().position(|it| it.schema == target.schema);
+            let any = || own.or(shards.iter().position(|it| it.set == target.set));
+            if let Some(shard) = used.shards.first().copied().or_else(any) {
+                splices.replace(path, qualified(&shards[shard].schema, &used.name));
+            }
+        }
+    }
+    Ok(target.spliced(statement, splices))
+}
+
+/// Whether a row may have to lie elsewhere afterwards. Refuses a change of columns that other vindexes find rows by.
+fn sets_key(statement: &Statement<'_>, used: &Used<'_>) -> Result<bool, Refusal> {
+    let Some(vschema) = used.table else {
+        return Ok(false);
+    };
+    let assigned = assigned(statement, used);
+    let find = |column: &String| {
+        let mut assigned = assigned.iter();
+        assigned.find(|(name, _)| name.eq_ignore_ascii_case(column.as_bytes()))
+    };
+    let others = vschema.vindexes.iter().skip(1).filter(|it| !it.is_owned);
+    for column in others.flat_map(|it| &it.columns) {
+        if find(column).is_some_and(|(_, value)| !is_same(statement, used, column, *value)) {
+            return Err(Refusal::KeyChange(column.clone()));
+        }
+    }
+    let Some(primary) = vschema.primary() else {
+        return Ok(false);
+    };
+    let mut keys = primary.columns.iter();
+    let changed = keys.find(|column| {
+        find(column).is_some_and(|(_, value)| !is_same(statement, used, column, *value))
+    });
+    match changed {
+        Some(column) if primary.vindex.function().is_none() => {
+            Err(Refusal::KeyChange(column.clone()))
+        }
+        changed => Ok(changed.is_some()),
+    }
+}
+
+/// Whether the rows have that value already, as in `SET id = 1 .. WHERE id = 1`.
+fn is_same(statement: &Statement<'_>, used: &Used<'_>, column: &str, value: NodeId) -> bool {
+    let mut columns = used.columns(statement).iter();
+    let Some(kind) = columns.find(|it| it.name.eq_ignore_ascii_case(column)) else {
+        return false;
+    };
+    let new = statement.literals().stored(value, kind.kind);
+    let mut facts = facts(statement, used.id, column);
+    matches!(new, Key::Integer(_) | Key::Text(_))
+        && facts.any(|fact| match fact.value {
+            Value::Constant(old) => statement.literals().read(old, kind.kind) == new,
+            _ => false,
+        })
+}

@@ -1,0 +1,232 @@
+//! A query that the planner needs answered. Its values become literals in later statements. They
+//! are read through [`crate::value`], so the client's character sets and `sql_select_limit` do not
+//! affect them.
+
+use crate::sharding::catalog::column::{Column, ColumnKind};
+use crate::sharding::limits::ROWS_ASKED_MAX;
+use crate::sharding::refusal::Refusal;
+use crate::syntax::names::has_volatile;
+use crate::syntax::{NodeKind, Tree};
+use crate::value::Form;
+
+/// The text as a client might send it, and what is known of each column of its result.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Query {
+    pub sql: Vec<u8>,
+    items: Vec<Item>,
+    /// It computes something like UUID(), which has another value each time.
+    is_volatile: bool,
+    /// A UNION or a query in parentheses, with an ORDER BY or LIMIT of the whole.
+    is_nested: bool,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Item {
+    /// A column of a table, by its name.
+    Stored(String, Form),
+    /// An expression, whose type a server has to tell. Its values go into this column, if that is known.
+    Computed(Option<Column>),
+}
+
+/// What the definition of a result says about a column.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct ResultColumn {
+    /// The protocol's number of its type.
+    pub kind: u8,
+    pub is_binary: bool,
+    /// ENUM or SET.
+    pub has_members: bool,
+}
+
+/// How the rows of a query are read.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Reading<'a> {
+    query: &'a Query,
+    forms: Vec<Form>,
+}
+
+impl Item {
+    /// The column with this name among those of a table.
+    pub(crate) fn of(columns: &[Column], name: &str) -> Self {
+        match columns.iter().find(|it| it.name.eq_ignore_ascii_case(name)) {
+            Some(column) => Item::Stored(column.name.clone(), column.form.clone()),
+            None => Item::Computed(None),
+        }
+    }
+
+    pub(crate) fn all(columns: &[Column], names: &[String]) -> Vec<Self> {
+        names.iter().map(|it| Item::of(columns, it)).collect()
+    }
+
+    fn name(&self) -> &str {
+        match self {
+            Item::Stored(name, _) | Item::Computed(Some(Column { name, .. })) => name,
+            Item::Computed(None) => "of the query",
+        }
+    }
+}
+
+impl Query {
+    pub(crate) fn new(sql: Vec<u8>, items: Vec<Item>) -> Self {
+        Query {
+            sql,
+            items,
+            is_volatile: false,
+            is_nested: false,
+        }
+    }
+
+    /// One with expressions of the client's statement, which is given as `tree` and `source`.
+    pub(crate) fn of(tree: &Tree, source: &[u8], sql: Vec<u8>, items: Vec<Item>) -> Self {
+        let is_nested = tree
+            .child(tree.root(), |it| it == NodeKind::Query)
+            .is_some_and(|query| {
+                let has = |wanted: fn(NodeKind) -> bool| tree.child(query, wanted).is_some();
+                has(|it| matches!(it, NodeKind::OrderBy | NodeKind::Limit { .. }))
+                    && !has(|it| matches!(it, NodeKind::Select { .. }))
+            });
+        Query {
+            is_volatile: has_volatile(tree, source),
+            is_nested,
+            ..Query::new(sql, items)
+        }
+    }
+
+    /// The text as a derived table, with a name for each column.
+    fn derived(&self, text: &[u8]) -> Vec<u8> {
+        let names: Vec<_> = (0..self.items.len()).map(|it| format!("c{it}")).collect();
+        let alias = format!("\n) AS vt_rows ({})", names.join(", "));
+        [b"(", text, alias.as_bytes()].concat()
+    }
+
+    /// None: a server has to describe the query first.
+    pub fn reading(&self) -> Option<Reading<'_>> {
+        let forms = self.items.iter().map(|item| match item {
+            Item::Stored(_, form) => Some(form.clone()),
+            Item::Computed(_) => None,
+        });
+        Some(Reading {
+            forms: forms.collect::<Option<_>>()?,
+            query: self,
+        })
+    }
+
+    /// Gives the columns of a text that the query was planned as, without rows.
+    pub fn description(&self, text: &[u8]) -> Vec<u8> {
+        match self.is_nested {
+            // MySQL 8.0.26 takes no second LIMIT around it.
+            true => [b"SELECT * FROM ", &self.derived(text)[..], b" LIMIT 0"].concat(),
+            // A derived table without FROM would be computed, and with it `@n := @n + 1`.
+            false => [b"(", text, b"\n) LIMIT 0"].concat(),
+        }
+    }
+
+    /// With the columns that [`Query::description`] gave.
+    pub fn described(&self, columns: &[ResultColumn]) -> Result<Reading<'_>, Refusal> {
+        if columns.len() != self.items.len() {
+            return Err(Refusal::ColumnCount(1));
+        }
+        let forms = self.items.iter().zip(columns).map(|pair| match pair {
+            (Item::Stored(_, form), _) => form.clone(),
+            (Item::Computed(target), source) => form_of(*source, target.as_ref()),
+        });
+        Ok(Reading {
+            forms: forms.collect(),
+            query: self,
+        })
+    }
+}
+
+/// The form in which a value becomes what one server would make of it in the target.
+fn form_of(source: ResultColumn, target: Option<&Column>) -> Form {
+    let kind = target.map(|it| it.kind);
+    let into_string = kind.is_some_and(ColumnKind::is_string);
+    let into_blob =
+        target.is_some_and(|it| it.definition.ends_with("text") || it.definition.ends_with("blob"));
+    let text = match target.map(|it| &it.form) {
+        Some(form @ (Form::TextFor(_) | Form::Bytes)) => form.clone(),
+        _ => Form::Text,
+    };
+    let into_number =
+        target.is_some_and(|it| matches!(it.form, Form::Number | Form::Unsigned | Form::Double));
+    match source.kind {
+        // A TEXT or BLOB gets a number as it is printed: a FLOAT with six digits, a ZEROFILL with its zeros.
+        0..=5 | 8 | 9 | 13 | 246 if into_blob => Form::Text,
+        4 | 5 => Form::Double,
+        0..=3 | 6 | 8 | 9 | 13 | 246 => Form::Number,
+        7 if target.is_none_or(|it| it.form == Form::Timestamp) => Form::Timestamp,
+        7 | 12 => Form::DateTime,
+        10 | 14 => Form::Date,
+        11 => Form::Time,
+        16 if into_blob => Form::Bytes,
+        16 => Form::Unsigned,
+        245 if into_string => text,
+        245 => Form::Json,
+        242 | 255 => Form::Bytes,
+        _ if source.has_members && into_number => Form::Unsigned,
+        _ if source.is_binary && text != Form::Bytes => Form::BytesOr(Box::new(text)),
+        _ => text,
+    }
+}
+
+impl Reading<'_> {
+    /// What a server gets for a text that the query was planned as.
+    pub fn select(&self, text: &[u8]) -> Vec<u8> {
+        let list = self.forms.iter().zip(&self.query.items).enumerate();
+        let list = list.map(|(at, (form, item))| match item {
+            Item::Stored(..) => form.select_copied(&format!("c{at}")),
+            // One server converts such a date, too, when it copies it into another column.
+            Item::Computed(_) => form.select(&format!("c{at}")),
+        });
+        // A form names its column several times, and UUID() must be computed once.
+        let hint = if self.query.is_volatile {
+            "/*+ NO_MERGE(vt_rows) */ "
+        } else {
+            ""
+        };
+        let head = format!("SELECT {hint}{} FROM ", list.collect::<Vec<_>>().join(", "));
+        let limit = format!(" LIMIT {}", ROWS_ASKED_MAX + 1);
+        [head.as_bytes(), &self.query.derived(text), limit.as_bytes()].concat()
+    }
+
+    /// A row of that as literals, for [`crate::sharding::Answer::Rows`].
+    pub fn literals(&self, row: &[Option<Vec<u8>>]) -> Result<Vec<Vec<u8>>, Refusal> {
+        let fields = self.query.items.iter().zip(&self.forms).zip(row);
+        let literals = fields.map(|((item, form), field)| match form.read(field.as_deref()) {
+            Ok(value) => Ok(value.literal().into_bytes()),
+            Err(reason) => Err(Refusal::Inexact(item.name().to_owned(), reason)),
+        });
+        literals.collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_value_is_read_as_its_target_takes_it() {
+        let source = |kind, is_binary, has_members| ResultColumn {
+            kind,
+            is_binary,
+            has_members,
+        };
+        let (float, text) = (source(4, true, false), source(253, false, false));
+        let (bytes, named) = (source(253, true, false), source(254, false, true));
+        for (source, target, collation, expected) in [
+            (float, "double", "", Form::Double),
+            (float, "varchar", "utf8mb4_bin", Form::Double),
+            (float, "text", "utf8mb4_bin", Form::Text),
+            (text, "blob", "", Form::Bytes),
+            (text, "text", "sjis_bin", Form::TextFor("sjis".to_owned())),
+            (bytes, "int", "", Form::BytesOr(Box::new(Form::Text))),
+            (named, "int", "", Form::Unsigned),
+            (named, "enum", "utf8mb4_bin", Form::Text),
+            (source(7, true, false), "timestamp", "", Form::Timestamp),
+            (source(7, true, false), "datetime", "", Form::DateTime),
+        ] {
+            let target = Column::described("a", target, target, collation, "");
+            assert_eq!(form_of(source, Some(&target)), expected, "{target:?}");
+        }
+    }
+}

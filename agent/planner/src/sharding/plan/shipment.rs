@@ -1,0 +1,123 @@
+//! Encodes fetched rows as one JSON array, to be sent to another server inside a statement.
+//! `select::transfer` writes the SQL for both ends.
+
+use crate::sharding::catalog::column::{Column, ColumnKind};
+use crate::sharding::refusal::Refusal;
+use crate::value::{Document, Form, Inexact, Value, hex};
+
+/// In the place of rows that nobody has.
+pub const NO_ROWS: &[u8] = b"'[]'";
+
+pub fn is_date(column: &Column) -> bool {
+    matches!(column.kind, ColumnKind::Date | ColumnKind::DateTime)
+}
+
+/// JSON has UTF-8 alone: a text that might not come back from that travels as its bytes.
+pub fn form(column: &Column) -> &Form {
+    match &column.form {
+        Form::TextFor(_) => &Form::Bytes,
+        form => form,
+    }
+}
+
+/// The rows of one fetch, as they arrive.
+#[derive(Debug)]
+pub struct Shipment<'a> {
+    columns: &'a [Column],
+    document: Document,
+    rows: usize,
+}
+
+impl<'a> Shipment<'a> {
+    pub(crate) fn new(columns: &'a [Column]) -> Self {
+        let mut document = Document::default();
+        document.push(b"[");
+        Shipment {
+            columns,
+            document,
+            rows: 0,
+        }
+    }
+
+    pub fn rows(&self) -> usize {
+        self.rows
+    }
+
+    /// Adds a row of `transfer::select_list`. Behind its values stands which of its dates are zero, if any is.
+    pub fn add(&mut self, row: &[Option<Vec<u8>>]) -> Result<(), Refusal> {
+        self.document
+            .push(if self.rows == 0 { b"[" } else { b",[" });
+        let mut zeros = Vec::new();
+        for (at, (column, field)) in self.columns.iter().zip(row).enumerate() {
+            let inexact = |reason| Refusal::Inexact(column.name.clone(), reason);
+            let mut value = form(column).read(field.as_deref()).map_err(inexact)?;
+            if is_date(column) {
+                let is_zero = matches!(value, Value::Temporal(_, it) if !it.contains(|it| matches!(it, '1'..='9')));
+                zeros.push(u8::from(is_zero));
+                if is_zero {
+                    value = Value::Null;
+                }
+            }
+            self.put(at, column, &value).map_err(inexact)?;
+            self.document.push(b",");
+        }
+        match zeros.contains(&1) {
+            true => self.document.push(format!("[{zeros:?}]]").as_bytes()),
+            false => self.document.push(b"null]"),
+        }
+        self.rows += 1;
+        Ok(())
+    }
+
+    fn put(&mut self, at: usize, column: &Column, value: &Value<'_>) -> Result<(), Inexact> {
+        let text = match (value, column.kind) {
+            (Value::Null, _) => "null".to_owned(),
+            (Value::Json(inner), _) => {
+                // In an array, so that JSON's null is not SQL's.
+                self.document.push(b"[");
+                let path = format!("[{}][{at}][0]", self.rows);
+                self.document.append(&path, inner);
+                "]".to_owned()
+            }
+            (Value::Number(digits), ColumnKind::Decimal) => format!("\"{digits}\""),
+            (Value::Number(digits), _) => {
+                let number: i128 = digits.parse().map_err(|_| Inexact::Unreadable)?;
+                number.to_string()
+            }
+            (Value::Double(text) | Value::Temporal(_, text), _) => format!("\"{text}\""),
+            (Value::Bytes(bytes), ColumnKind::Vector) => {
+                let numbers = bytes.as_chunks().0.iter();
+                let numbers = numbers.map(|it| format!("{:e}", f32::from_le_bytes(*it)));
+                format!("\"[{}]\"", numbers.collect::<Vec<_>>().join(","))
+            }
+            (Value::Bytes(bytes), _) => format!("\"{}\"", hex(bytes)),
+            (Value::Text { bytes, .. }, _) => {
+                self.put_text(bytes);
+                return Ok(());
+            }
+        };
+        self.document.push(text.as_bytes());
+        Ok(())
+    }
+
+    /// Byte by byte: MySQL's utf8mb4 has surrogates, which Rust's strings do not.
+    fn put_text(&mut self, bytes: &[u8]) {
+        let mut text = Vec::with_capacity(bytes.len() + 2);
+        text.push(b'"');
+        for byte in bytes {
+            match byte {
+                b'"' | b'\\' => text.extend([b'\\', *byte]),
+                ..b' ' => text.extend(format!("\\u{byte:04x}").bytes()),
+                _ => text.push(*byte),
+            }
+        }
+        text.push(b'"');
+        self.document.push(&text);
+    }
+
+    /// What fills the holes of its fetch.
+    pub fn into_sql(mut self) -> Vec<u8> {
+        self.document.push(b"]");
+        self.document.literal().into_bytes()
+    }
+}

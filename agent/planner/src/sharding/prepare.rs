@@ -1,0 +1,49 @@
+//! Plans a statement for PREPARE, when its values are unknown: the first shard reports its
+//! parameters and result columns.
+
+use crate::LexOptions;
+use crate::sharding::catalog::Catalog;
+use crate::sharding::context::{Statement, converse};
+use crate::sharding::dispatch::restated;
+use crate::sharding::dml::update_delete;
+use crate::sharding::plan::{Plan, Route};
+use crate::sharding::refusal::Refusal;
+use crate::sharding::select::target::Target;
+use crate::sharding::table;
+use crate::syntax::Modes;
+
+/// Plans a statement to be prepared and not to be run: every table is its part in one shard.
+pub fn shape(
+    sql: &[u8],
+    options: &LexOptions,
+    modes: Modes,
+    catalog: &dyn Catalog,
+) -> Result<Plan, Refusal> {
+    let mut plan = converse(options, modes, catalog, &[], |context| {
+        let mut text = sql.to_vec();
+        while let Some(next) = context.with(&text, restated)? {
+            text = next;
+        }
+        context.with(&text, in_first_shard)
+    })?;
+    // Rows of other servers would change nothing of it.
+    plan.fetches.clear();
+    Ok(plan)
+}
+
+fn in_first_shard(statement: &Statement<'_>) -> Result<Route, Refusal> {
+    if let Some(question) = table::unknown(statement) {
+        return Ok(Route::Ask(question));
+    }
+    let mut all = table::stored(statement)?;
+    for table in &mut all {
+        table.shards = vec![0];
+        table.is_copied = false;
+    }
+    let changed = all.iter().find(|it| statement.names.table(it.id).changes);
+    let target = changed.map_or_else(|| Target::of(&all), |it| Target::at(&it.keyspace, 0));
+    Ok(match all.is_empty() {
+        true => Route::Anywhere,
+        false => Route::One(update_delete::part(statement, target, &all)?),
+    })
+}

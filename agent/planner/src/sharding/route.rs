@@ -1,0 +1,77 @@
+//! Finds the shards that a statement needs of each table. The result may have too many shards, but
+//! never too few.
+
+pub mod conditions;
+pub mod joins;
+
+use self::joins::follow_joins;
+use crate::sharding::context::Statement;
+use crate::sharding::lookup;
+use crate::sharding::refusal::Refusal;
+use crate::sharding::table::{Used, stored};
+use crate::syntax::NodeKind;
+
+/// The tables of all keyspaces, with the shards that matter.
+pub fn used<'a>(statement: &Statement<'a>) -> Result<Vec<Used<'a>>, Refusal> {
+    let mut all = stored(statement)?;
+    for index in 0..all.len() {
+        let mut used = all[index].clone();
+        limit(statement, &all, &mut used);
+        all[index] = used;
+    }
+    follow_joins(statement, &mut all);
+    for used in all.iter_mut().filter(|it| it.shards.len() > 1) {
+        let shards = used.keyspace.shards;
+        let is_there = |it: &usize| !statement.catalog.is_left_out(shards[*it].set);
+        // With nothing left, the statement fails as any other.
+        if used.shards.iter().any(is_there) {
+            used.shards.retain(is_there);
+        }
+    }
+    let is_insert = matches!(
+        statement.tree.kind(statement.tree.root()),
+        NodeKind::Insert { .. }
+    );
+    let scatters = |it: &&Used<'_>| {
+        let gets_rows = is_insert && statement.names.table(it.id).changes;
+        it.shards.len() > 1 && !(it.is_narrowed || it.is_copied || gets_rows)
+    };
+    match all
+        .iter()
+        .filter(scatters)
+        .find(|it| !statement.catalog.may_scatter(it.keyspace.name))
+    {
+        Some(used) => Err(Refusal::Scatter(
+            String::from_utf8_lossy(&used.name).into_owned(),
+        )),
+        None => Ok(all),
+    }
+}
+
+/// Leaves the shards that constants of the statement lead to.
+fn limit(statement: &Statement<'_>, all: &[Used<'_>], used: &mut Used<'_>) {
+    let Some(table) = used.table else {
+        return;
+    };
+    if let Some(id) = &table.pinned {
+        let own = (used.keyspace.owners)(id, &id.next());
+        used.shards.retain(|it| own.contains(it));
+        return;
+    }
+    if !used.is_copied && conditions::is_impossible(statement, used) {
+        used.shards.clear();
+        return;
+    }
+    for candidate in &table.candidates {
+        let vindex = &table.vindexes[candidate.vindex];
+        let columns = &vindex.columns[..candidate.column_count];
+        let found = match vindex.vindex.function() {
+            Some(function) => conditions::shards(statement, all, used, columns, function),
+            None => lookup::shards(statement, used, vindex),
+        };
+        if let Some(found) = found {
+            used.is_narrowed = true;
+            used.shards.retain(|shard| found.contains(shard));
+        }
+    }
+}

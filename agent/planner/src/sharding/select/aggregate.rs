@@ -1,0 +1,554 @@
+//! Pushes aggregation down: each shard groups its own rows, and the answering server combines the
+//! partial results. Only groups are transferred, and no server holds all rows of a large table.
+//!
+//! This applies only where it cannot change the result. Otherwise the answering server reads the
+//! rows and groups them itself.
+
+mod average;
+mod source;
+
+use std::cell::RefCell;
+
+use super::columns::Named;
+use super::union_types::{Usage, usage};
+use crate::sharding::catalog::column::{Column, ColumnKind};
+use crate::sharding::context::Statement;
+use crate::sharding::route::joins::together;
+use crate::sharding::sql::select_item::value_of;
+use crate::sharding::table::{Used, unqualify};
+use crate::splice::{Splices, quoted};
+use crate::syntax::names::{Block, BlockId, Owner, TableId, is_repeatable};
+use crate::syntax::{Function, Literal, NodeId, NodeKind, Operator, Prefix};
+
+/// What each shard computes for every group.
+struct Partial {
+    text: Vec<u8>,
+    /// How it is written for another server. None: that is not known.
+    column: Option<Column>,
+    /// It means the same on every server.
+    is_repeatable: bool,
+    /// By this the shards group.
+    is_key: bool,
+}
+
+/// A query block whose groups are made in the shards.
+struct Groups<'s, 'a> {
+    statement: &'s Statement<'a>,
+    block: &'s Block,
+    tables: Vec<&'s Used<'a>>,
+    named: Named<'s, 'a>,
+    /// In these its rows lie.
+    shards: Vec<usize>,
+    /// Names without the keyspace, which is no schema on any server.
+    unqualified: Splices,
+    /// Expressions by which the client's text groups.
+    keys: Vec<(NodeId, usize)>,
+    /// `SELECT DISTINCT` without any groups.
+    is_distinct: bool,
+    partials: RefCell<Vec<Partial>>,
+    splices: RefCell<Splices>,
+}
+
+/// Puts groups in the place of the tables of each block that allows it, and returns those tables.
+pub fn put_groups(
+    statement: &Statement<'_>,
+    all: &[Used<'_>],
+    set: usize,
+    splices: &mut Splices,
+) -> Vec<TableId> {
+    let mut done = Vec::new();
+    let is_spread = |it: &Used<'_>| !it.is_copied && it.shards.len() > 1;
+    if statement.tree.kind(statement.tree.root()) != NodeKind::Query || !all.iter().any(is_spread) {
+        return done;
+    }
+    for (index, block) in statement.names.blocks.iter().enumerate() {
+        let Some(mut groups) = Groups::of(statement, all, BlockId(index)) else {
+            continue;
+        };
+        if groups.rewrite().is_none() {
+            continue;
+        }
+        if let Some(made) = groups.source(set) {
+            splices.extend(groups.splices.into_inner());
+            splices.extend(made);
+            done.extend(&block.tables);
+        }
+    }
+    done
+}
+
+impl<'s, 'a> Groups<'s, 'a> {
+    fn of(statement: &'s Statement<'a>, all: &'s [Used<'a>], id: BlockId) -> Option<Self> {
+        let Statement { tree, names, .. } = statement;
+        let block = names.block(id);
+        let NodeKind::Select {
+            distinct,
+            calculates_rows: false,
+        } = tree.kind(block.node)
+        else {
+            return None;
+        };
+        let order = order_of(statement, block);
+        let nodes = || {
+            let order = order.into_iter().flat_map(|it| tree.descendants(it));
+            tree.descendants(block.node).chain(order)
+        };
+        let is_grouped = tree.child(block.node, is_group_by).is_some();
+        let gathers = nodes().any(|it| match tree.kind(it) {
+            NodeKind::Call { function, .. } => function.is_aggregate(),
+            _ => false,
+        });
+        let is_distinct = distinct && !is_grouped && !gathers;
+        let is_locked = tree
+            .child(block.query, |it| matches!(it, NodeKind::Lock { .. }))
+            .is_some();
+        if !(is_grouped || gathers || is_distinct)
+            || is_locked
+            || is_distinct
+                && tree
+                    .child(block.node, |it| it == NodeKind::Having)
+                    .is_some()
+            || nodes().any(|it| !is_plain(tree.kind(it)))
+        {
+            return None;
+        }
+        // What stands inside may name only what stands inside.
+        let spans = [Some(block.node), order].map(|it| it.map(|it| tree.span(it)));
+        let is_inside = |node: NodeId| {
+            let span = tree.span(node);
+            let mut spans = spans.iter().flatten();
+            spans.any(|it| it.start <= span.start && span.end <= it.end)
+        };
+        let is_own = |owner: Owner| match owner {
+            Owner::Table(table) => block.tables.contains(&table),
+            Owner::Item(_) => true,
+            Owner::Unknown => false,
+        };
+        let mut columns = names.columns.iter().filter(|it| it.block == id);
+        if !columns.all(|it| is_inside(it.node) && is_own(it.owner)) {
+            return None;
+        }
+        let shards = together(statement, all, block)?;
+        let find = |id: &TableId| all.iter().find(|it| it.id == *id);
+        let tables: Vec<_> = block.tables.iter().filter_map(find).collect();
+        let mut unqualified = Splices::default();
+        unqualify(statement, all, &mut unqualified);
+        Some(Groups {
+            statement,
+            block,
+            tables,
+            named: Named { statement, all },
+            shards,
+            unqualified,
+            keys: Vec::new(),
+            is_distinct,
+            partials: RefCell::default(),
+            splices: RefCell::default(),
+        })
+    }
+
+    fn list(&self) -> Vec<NodeId> {
+        let tree = self.statement.tree;
+        let list = tree.child(self.block.node, is_list);
+        list.into_iter().flat_map(|it| tree.children(it)).collect()
+    }
+
+    fn value(&self, item: NodeId) -> NodeId {
+        value_of(self.statement.tree, item)
+    }
+
+    fn text(&self, node: NodeId) -> Vec<u8> {
+        let span = self.statement.tree.span(node);
+        self.unqualified.within(self.statement.sql, span).bytes
+    }
+
+    /// Replaces everything that reads the tables. None: the groups of a shard do not have it.
+    fn rewrite(&mut self) -> Option<()> {
+        let tree = self.statement.tree;
+        let list = self.list();
+        let group = tree.child(self.block.node, is_group_by);
+        for node in group.into_iter().flat_map(|it| tree.children(it)) {
+            let key = match (tree.kind(tree.bare(node)), self.owner(tree.bare(node))) {
+                (NodeKind::Literal(Literal::Number), _) => {
+                    if list.iter().any(|it| tree.kind(*it) == NodeKind::Star) {
+                        return None;
+                    }
+                    self.value(*list.get(self.place(node)?)?)
+                }
+                (_, Some(Owner::Item(item))) => self.value(item),
+                _ => tree.bare(node),
+            };
+            if matches!(tree.kind(key), NodeKind::Literal(_)) {
+                return None;
+            }
+            let number = self.key(key);
+            self.keys.push((key, number));
+            self.replace(node, name_of(number));
+        }
+        if self.is_distinct {
+            for item in &list {
+                if tree.kind(*item) == NodeKind::Star {
+                    return None;
+                }
+                let value = self.value(*item);
+                let number = self.key(value);
+                self.keys.push((value, number));
+            }
+        }
+        for item in &list {
+            match tree.kind(*item) {
+                NodeKind::Star => self.star(*item)?,
+                _ => self.put(self.value(*item))?,
+            }
+        }
+        if let Some(having) = tree.child(self.block.node, |it| it == NodeKind::Having) {
+            self.put_children(having)?;
+        }
+        let order = order_of(self.statement, self.block);
+        for sort in order.into_iter().flat_map(|it| tree.children(it)) {
+            self.put_children(sort)?;
+        }
+        Some(())
+    }
+
+    fn owner(&self, node: NodeId) -> Option<Owner> {
+        self.statement.names.column(node).map(|it| it.owner)
+    }
+
+    /// The item that a number in GROUP BY or ORDER BY means.
+    fn place(&self, node: NodeId) -> Option<usize> {
+        let text = self.statement.tree.span(node).of(self.statement.sql);
+        let number: usize = std::str::from_utf8(text).ok()?.parse().ok()?;
+        number.checked_sub(1)
+    }
+
+    fn replace(&self, node: NodeId, with: Vec<u8>) {
+        let span = self.statement.tree.span(node);
+        self.splices.borrow_mut().replace(span, with);
+    }
+
+    /// Adds a column to what shards send, unless they do. It reads this node.
+    fn partial(&self, node: NodeId, text: Vec<u8>, column: Option<Column>) -> usize {
+        let Statement { tree, sql, .. } = self.statement;
+        let mut partials = self.partials.borrow_mut();
+        if let Some(known) = partials.iter().position(|it| it.text == text) {
+            return known;
+        }
+        let column = column.map(|it| Column {
+            name: format!("p{}", partials.len()),
+            ..it
+        });
+        partials.push(Partial {
+            text,
+            column,
+            is_repeatable: is_repeatable(tree, sql, node),
+            is_key: false,
+        });
+        partials.len() - 1
+    }
+
+    fn key(&self, node: NodeId) -> usize {
+        let number = self.partial(node, self.text(node), self.column(node));
+        self.partials.borrow_mut()[number].is_key = true;
+        number
+    }
+
+    fn put_children(&self, parent: NodeId) -> Option<()> {
+        self.statement
+            .tree
+            .children(parent)
+            .try_for_each(|node| self.put(node))
+    }
+
+    /// Replaces what an expression reads, where it stands in another one or in a clause.
+    fn put(&self, node: NodeId) -> Option<()> {
+        let tree = self.statement.tree;
+        let bare = tree.bare(node);
+        // The names and places of items stay.
+        if matches!(self.owner(bare), Some(Owner::Item(_)))
+            || matches!(tree.kind(bare), NodeKind::Literal(_))
+        {
+            return Some(());
+        }
+        if let Some(with) = self.value_of(bare) {
+            self.replace(node, with);
+            return Some(());
+        }
+        match tree.kind(bare) {
+            NodeKind::Column => None,
+            NodeKind::Call { function, distinct } if function != Function::Other => {
+                self.aggregate(bare, function, distinct)
+            }
+            _ => self.put_children(bare),
+        }
+    }
+
+    /// What stands for an expression that is grouped by, or for a column. None: it is neither.
+    fn value_of(&self, node: NodeId) -> Option<Vec<u8>> {
+        let known = self
+            .keys
+            .iter()
+            .find(|(key, _)| is_same(self.statement, *key, node));
+        match known {
+            Some((_, number)) => Some(name_of(*number)),
+            None => match self.owner(node)? {
+                Owner::Table(table) => {
+                    self.single(node, self.text(node), (table, self.named.stored(node)?.1))
+                }
+                _ => None,
+            },
+        }
+    }
+
+    /// A column that is the same in all rows of a group. Whether it is, the shards' servers say.
+    fn single(
+        &self,
+        node: NodeId,
+        text: Vec<u8>,
+        (table, column): (TableId, &Column),
+    ) -> Option<Vec<u8>> {
+        let tree = self.statement.tree;
+        let group = tree.child(self.block.node, is_group_by)?;
+        if tree.kind(group) == (NodeKind::GroupBy { rollup: true }) {
+            return None;
+        }
+        let number = self.partial(node, text, Some(column.clone()));
+        let keys: Vec<NodeId> = self.keys.iter().map(|it| it.0).collect();
+        if self.named.joins_group((table, column), &keys) {
+            self.splices
+                .borrow_mut()
+                .insert(tree.span(group).end, [b", ", &name_of(number)[..]].concat());
+            return Some(name_of(number));
+        }
+        // ANY_VALUE makes a text of an ENUM.
+        if column.kind == ColumnKind::Named && usage(self.statement, &column.name) != Usage::Listed
+        {
+            return None;
+        }
+        Some([b"ANY_VALUE(", &name_of(number)[..], b")"].concat())
+    }
+
+    /// All columns that a star stands for.
+    fn star(&self, star: NodeId) -> Option<()> {
+        let columns = self.named.columns_of(star, &self.block.tables)?;
+        let mut items = Vec::new();
+        for (table, column) in columns {
+            let text = self.named.text_of(table, column);
+            let name = quoted(column.name.as_bytes());
+            let known = self.keys.iter().find(|(key, _)| {
+                self.column(*key).is_some_and(|it| it.name == column.name)
+                    && self.owner(*key) == Some(Owner::Table(table))
+            });
+            let value = match known {
+                Some((_, number)) => name_of(*number),
+                None => self.single(star, text, (table, column))?,
+            };
+            items.push([&value[..], b" AS ", &name].concat());
+        }
+        self.replace(star, items.join(&b", "[..]));
+        Some(())
+    }
+
+    fn aggregate(&self, call: NodeId, function: Function, distinct: bool) -> Option<()> {
+        let tree = self.statement.tree;
+        let arguments = tree.children(call);
+        let arguments: Vec<_> = arguments
+            .filter(|it| tree.kind(*it) != NodeKind::Name)
+            .collect();
+        let is_order_free = matches!(function, Function::Min | Function::Max);
+        if distinct && !is_order_free {
+            // Each value makes a group of its own in the shards: here they are told apart.
+            for argument in arguments {
+                let with = name_of(self.key(argument));
+                self.replace(argument, with);
+            }
+            return Some(());
+        }
+        let [argument] = arguments[..] else {
+            return None;
+        };
+        let whole = self.text(call);
+        let of = |function: &[u8]| [function, b"(", &self.text(argument), b")"].concat();
+        let part = |text: Vec<u8>, column| name_of(self.partial(argument, text, column));
+        let gather = |function: &[u8], part: &[u8]| [function, b"(", part, b")"].concat();
+        let with = match function {
+            Function::Count => {
+                let sum = gather(b"SUM", &part(whole, Some(count())));
+                [b"CAST(COALESCE(", &sum[..], b", 0) AS SIGNED)"].concat()
+            }
+            Function::Sum => gather(b"SUM", &part(whole, self.sum(argument))),
+            Function::Avg => {
+                let sum = gather(b"SUM", &part(of(b"SUM"), self.sum(argument)));
+                let count = gather(b"SUM", &part(of(b"COUNT"), Some(count())));
+                let is_double = self
+                    .sum(argument)
+                    .is_some_and(|it| it.kind == ColumnKind::Double);
+                let digits = if is_double {
+                    b""
+                } else {
+                    average::digits(self.statement, call)?
+                };
+                [b"(", &sum[..], digits, b" / NULLIF(", &count, b", 0))"].concat()
+            }
+            Function::Min => gather(b"MIN", &part(whole, self.column(argument))),
+            Function::Max => gather(b"MAX", &part(whole, self.column(argument))),
+            Function::AnyValue => gather(b"ANY_VALUE", &part(whole, self.column(argument))),
+            Function::BitAnd => gather(b"BIT_AND", &part(whole, None)),
+            Function::BitOr => gather(b"BIT_OR", &part(whole, None)),
+            Function::BitXor => gather(b"BIT_XOR", &part(whole, None)),
+            _ => return None,
+        };
+        self.replace(call, with);
+        Some(())
+    }
+
+    /// The type of a stored column, or of a number that is exact.
+    fn column(&self, node: NodeId) -> Option<Column> {
+        if let Some((_, column)) = self.named.stored(node) {
+            return Some(column.clone());
+        }
+        let mut inner = self
+            .statement
+            .tree
+            .descendants(node)
+            .filter_map(|it| self.named.stored(it));
+        match self.scale(node)? {
+            0 => inner
+                .all(|(_, it)| matches!(it.kind, ColumnKind::Integer { min: ..0, .. }))
+                .then(count),
+            _ => self.sum(node),
+        }
+    }
+
+    fn sum(&self, argument: NodeId) -> Option<Column> {
+        if let Some(scale) = self.scale(argument) {
+            return Some(Column::of_type(
+                "",
+                "decimal",
+                &format!("decimal(65,{})", scale.min(30)),
+            ));
+        }
+        let column = self.column(argument)?;
+        matches!(&column.definition[..], "double" | "float")
+            .then(|| Column::of_type("", "double", "double"))
+    }
+
+    /// The digits behind the point of an exact number. None: it is something else.
+    fn scale(&self, node: NodeId) -> Option<usize> {
+        let tree = self.statement.tree;
+        let mut parts = tree.children(node).map(|it| self.scale(it));
+        match tree.kind(node) {
+            NodeKind::Column => {
+                let (_, column) = self.named.stored(node)?;
+                match column.kind {
+                    ColumnKind::Integer { .. } => Some(0),
+                    ColumnKind::Decimal => column.size(1),
+                    _ => None,
+                }
+            }
+            NodeKind::Literal(Literal::Number) => {
+                let text = self.statement.text(node);
+                let is_exact = text.iter().all(|it| it.is_ascii_digit() || *it == b'.');
+                is_exact.then(|| text.iter().rev().position(|it| *it == b'.').unwrap_or(0))
+            }
+            NodeKind::Operator(Operator::Multiply) => parts.sum(),
+            NodeKind::Operator(Operator::Add | Operator::Subtract)
+            | NodeKind::Parentheses
+            | NodeKind::Prefix(Prefix::Minus) => parts.try_fold(0, |most, it| Some(it?.max(most))),
+            _ => None,
+        }
+    }
+}
+
+/// The expression that an entry of GROUP BY stands for: that of the item whose name or number it is, or itself.
+pub fn key_of(statement: &Statement<'_>, block: &Block, node: NodeId) -> NodeId {
+    let Statement { tree, names, .. } = statement;
+    let node = tree.bare(node);
+    let numbered = || {
+        let place: usize = std::str::from_utf8(statement.text(node))
+            .ok()?
+            .parse()
+            .ok()?;
+        tree.children(tree.child(block.node, is_list)?)
+            .nth(place.checked_sub(1)?)
+    };
+    let item = match names.column(node).map(|it| it.owner) {
+        Some(Owner::Item(item)) => Some(item),
+        _ => numbered(),
+    };
+    item.map_or(node, |it| value_of(tree, it))
+}
+
+/// Whether two expressions are one: the same column, or the same text with the same columns.
+pub fn is_same(statement: &Statement<'_>, one: NodeId, other: NodeId) -> bool {
+    let Statement {
+        tree, names, sql, ..
+    } = statement;
+    let owner = |node: NodeId| names.column(node).map(|it| it.owner);
+    let name = |node: NodeId| {
+        let name = tree.children(node).last()?;
+        Some(tree.span(name).name_of(sql).to_ascii_lowercase())
+    };
+    match (tree.kind(one), tree.kind(other)) {
+        (NodeKind::Column, NodeKind::Column) => {
+            owner(one) == owner(other) && name(one) == name(other)
+        }
+        (NodeKind::Column, _) | (_, NodeKind::Column) => false,
+        _ if tree.span(one).of(sql) != tree.span(other).of(sql) => false,
+        _ => {
+            let owners = |node| {
+                let columns = tree.descendants(node);
+                let columns = columns.filter(|it| tree.kind(*it) == NodeKind::Column);
+                columns.map(owner).collect::<Vec<_>>()
+            };
+            owners(one) == owners(other)
+        }
+    }
+}
+
+/// The ORDER BY that sorts the rows of this block alone.
+fn order_of(statement: &Statement<'_>, block: &Block) -> Option<NodeId> {
+    let tree = statement.tree;
+    let is_whole = tree.children(block.query).any(|it| it == block.node);
+    let order = tree.child(block.query, |it| it == NodeKind::OrderBy);
+    order.filter(|_| is_whole)
+}
+
+fn is_list(kind: NodeKind) -> bool {
+    kind == NodeKind::SelectList
+}
+
+fn is_group_by(kind: NodeKind) -> bool {
+    matches!(kind, NodeKind::GroupBy { .. })
+}
+
+/// What means the same in a shard as over all, or can be put together.
+fn is_plain(kind: NodeKind) -> bool {
+    !matches!(
+        kind,
+        NodeKind::Subquery
+            | NodeKind::Over
+            | NodeKind::Windows
+            | NodeKind::Into
+            | NodeKind::UserVariable
+            | NodeKind::Parameter
+            | NodeKind::NextValues
+            | NodeKind::Opaque
+            | NodeKind::Default
+            | NodeKind::Call {
+                function: Function::GroupConcat
+                    | Function::OtherAggregate
+                    | Function::Window
+                    | Function::Values,
+                ..
+            }
+    )
+}
+
+fn name_of(partial: usize) -> Vec<u8> {
+    format!("`p{partial}`").into_bytes()
+}
+
+fn count() -> Column {
+    Column::of_type("", "bigint", "bigint")
+}

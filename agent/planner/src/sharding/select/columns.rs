@@ -1,0 +1,128 @@
+//! Resolves `*`, aliases and ORDER BY positions to table columns.
+
+use crate::sharding::catalog::column::{Column, ColumnKind};
+use crate::sharding::context::Statement;
+use crate::sharding::sql::select_item::value_of;
+use crate::sharding::table::{Used, identity};
+use crate::splice::quoted;
+use crate::syntax::names::{Block, Owner, Source, TableId};
+use crate::syntax::{JoinKind, Literal, NodeId, NodeKind};
+
+/// A statement with its stored tables.
+pub struct Named<'s, 'a> {
+    pub statement: &'s Statement<'a>,
+    pub all: &'s [Used<'a>],
+}
+
+impl<'a> Named<'_, 'a> {
+    /// A column with the name of its table before it.
+    pub fn text_of(&self, table: TableId, column: &Column) -> Vec<u8> {
+        let alias = self.statement.names.table(table).alias;
+        let alias = alias.map(|it| it.name_of(self.statement.sql).into_owned());
+        let own = self.all.iter().find(|it| it.id == table);
+        let name = alias.or(own.map(|it| it.name.clone())).unwrap_or_default();
+        [&quoted(&name)[..], b".", &quoted(column.name.as_bytes())].concat()
+    }
+
+    /// The columns of a star. None: they are not known one by one.
+    pub fn columns_of(
+        &self,
+        star: NodeId,
+        tables: &[TableId],
+    ) -> Option<Vec<(TableId, &'a Column)>> {
+        let Statement {
+            tree, names, sql, ..
+        } = self.statement;
+        let table = tree
+            .children(star)
+            .last()
+            .map(|it| tree.span(it).name_of(sql));
+        let is_meant = |it: &&TableId| {
+            let alias = names.table(**it).alias.map(|it| it.name_of(sql));
+            let own = self.all.iter().find(|used| used.id == **it);
+            let name = alias.as_deref().or(own.map(|it| &it.name[..]));
+            table.as_deref().is_none_or(|table| name == Some(table))
+        };
+        let merges = |it: NodeId| {
+            use JoinKind::{Natural, NaturalLeft, NaturalRight};
+            let kind = tree.kind(it);
+            kind == NodeKind::Using
+                || matches!(kind, NodeKind::Join(Natural | NaturalLeft | NaturalRight))
+        };
+        if table.is_none() && tables.len() > 1 && tree.descendants(tree.root()).any(merges) {
+            return None;
+        }
+        let mut columns = Vec::new();
+        for table in tables.iter().filter(is_meant) {
+            let Source::Stored { .. } = names.table(*table).source else {
+                return None;
+            };
+            let used = self.all.iter().find(|it| it.id == *table)?;
+            let visible = used.columns(self.statement).iter();
+            columns.extend(visible.filter(|it| it.is_visible).map(|it| (*table, it)));
+        }
+        Some(columns)
+    }
+
+    /// The stored column that a node is, by its own name or by an alias of the list.
+    pub fn stored(&self, node: NodeId) -> Option<(TableId, &'a Column)> {
+        let Statement { tree, names, .. } = self.statement;
+        let mut node = tree.bare(node);
+        if let Owner::Item(item) = names.column(node)?.owner {
+            node = value_of(tree, item);
+        }
+        let Owner::Table(table) = names.column(node)?.owner else {
+            return None;
+        };
+        let used = self.all.iter().find(|it| it.id == table)?;
+        Some((
+            table,
+            used.column(self.statement, &self.statement.column_name(node)?)?,
+        ))
+    }
+
+    /// Whether a column is added to GROUP BY, because ANY_VALUE would change its type and the keys there allow only one row of its table.
+    pub fn joins_group(&self, (table, column): (TableId, &Column), keys: &[NodeId]) -> bool {
+        let changes = matches!(
+            column.kind,
+            ColumnKind::Integer { .. }
+                | ColumnKind::Year
+                | ColumnKind::Named
+                | ColumnKind::FixedText
+                | ColumnKind::FixedBinary(_)
+                | ColumnKind::Bit
+        );
+        let is_key = |name: &String| {
+            keys.iter()
+                .filter_map(|it| self.stored(*it))
+                .any(|it| it.0 == table && it.1.name.eq_ignore_ascii_case(name))
+        };
+        let used = self.all.iter().find(|it| changes && it.id == table);
+        used.is_some_and(|it| {
+            identity::columns(self.statement, it).is_ok_and(|it| it.iter().all(is_key))
+        })
+    }
+
+    /// The stored column of an expression of ORDER BY, which may be a place in the list.
+    pub fn sorted(&self, node: NodeId, block: &Block) -> Option<(TableId, &'a Column)> {
+        let tree = self.statement.tree;
+        let node = tree.bare(node);
+        if tree.kind(node) != NodeKind::Literal(Literal::Number) {
+            return self.stored(node);
+        }
+        let place: usize = std::str::from_utf8(self.statement.text(node))
+            .ok()?
+            .parse()
+            .ok()?;
+        let mut items = Vec::new();
+        for item in tree.children(tree.child(block.node, |it| it == NodeKind::SelectList)?) {
+            match tree.kind(item) {
+                NodeKind::Star => {
+                    items.extend(self.columns_of(item, &block.tables)?.into_iter().map(Some))
+                }
+                _ => items.push(self.stored(value_of(tree, item))),
+            }
+        }
+        *items.get(place.checked_sub(1)?)?
+    }
+}

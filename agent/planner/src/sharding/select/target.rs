@@ -1,0 +1,185 @@
+//! Chooses the server that runs a statement, and rewrites the statement's tables for that server.
+
+use std::collections::BTreeMap;
+
+use super::aggregate::put_groups;
+use super::dependent_columns::put_dependents;
+use super::union_branches::{Arms, locks_table};
+use super::workarounds::put_remedies;
+use crate::sharding::catalog::Keyspace;
+use crate::sharding::context::Statement;
+use crate::sharding::plan::Part;
+use crate::sharding::refusal::Refusal;
+use crate::sharding::sql::select_item::keep_names;
+use crate::sharding::table::{Used, path, unqualify};
+use crate::splice::{Splices, qualified};
+use crate::syntax::NodeKind;
+use crate::syntax::names::TableId;
+use crate::token::Span;
+
+/// The server that answers, and where names without a schema are meant there.
+pub struct Target {
+    pub set: usize,
+    pub schema: String,
+}
+
+impl Target {
+    /// The one on which most of the rows lie that matter.
+    pub fn of(all: &[Used<'_>]) -> Self {
+        let mut by_set: BTreeMap<usize, (usize, &str)> = BTreeMap::new();
+        for table in all.iter().filter(|it| !it.is_copied) {
+            for shard in &table.shards {
+                let shard = &table.keyspace.shards[*shard];
+                by_set.entry(shard.set).or_insert((0, &shard.schema)).0 += 1;
+            }
+        }
+        let most = by_set.iter().rev().max_by_key(|(_, (shards, _))| shards);
+        // Nothing matters, or there are only copies: any shard answers.
+        let any = || {
+            let shard = all.first()?.keyspace.shards.first()?;
+            Some((shard.set, shard.schema.as_str()))
+        };
+        let (set, schema) = match most {
+            Some((set, (_, schema))) => (*set, *schema),
+            None => any().unwrap_or_default(),
+        };
+        Target {
+            set,
+            schema: schema.to_owned(),
+        }
+    }
+
+    /// The one with that shard.
+    pub fn at(keyspace: &Keyspace<'_>, shard: usize) -> Self {
+        let home = &keyspace.shards[shard];
+        Target {
+            set: home.set,
+            schema: home.schema.clone(),
+        }
+    }
+
+    /// The whole statement there. What it changes lies in that shard, if one is named.
+    pub fn part(
+        self,
+        statement: &Statement<'_>,
+        all: &[Used<'_>],
+        shard: Option<usize>,
+    ) -> Result<Part, Refusal> {
+        let splices = self.splices(statement, all, shard)?;
+        Ok(self.spliced(statement, splices))
+    }
+
+    /// What puts every table at its place.
+    pub fn splices(
+        &self,
+        statement: &Statement<'_>,
+        all: &[Used<'_>],
+        shard: Option<usize>,
+    ) -> Result<Splices, Refusal> {
+        let mut splices = Splices::default();
+        let mut united = put_groups(statement, all, self.set, &mut splices);
+        let grouped = united.clone();
+        for table in all.iter().filter(|it| !grouped.contains(&it.id)) {
+            let is_changed = statement.names.table(table.id).changes;
+            let own = shard.filter(|_| is_changed).map(|shard| Used {
+                shards: vec![shard],
+                name: table.name.clone(),
+                ..*table
+            });
+            let table = own.as_ref().unwrap_or(table);
+            if put(statement, table, self, &mut splices)? {
+                united.push(table.id);
+            }
+        }
+        if !united.is_empty() {
+            let rows: Vec<TableId> = united
+                .iter()
+                .copied()
+                .filter(|it| !grouped.contains(it))
+                .collect();
+            put_dependents(statement, all, &rows, self.set, &mut splices)?;
+            put_remedies(statement, all, &mut splices)?;
+            put_locks(statement, all, &united, &mut splices);
+        }
+        unqualify(statement, all, &mut splices);
+        keep_names(statement.tree, statement.sql, &mut splices);
+        Ok(splices)
+    }
+
+    pub fn spliced(self, statement: &Statement<'_>, splices: Splices) -> Part {
+        Part {
+            text: splices.apply(statement.sql),
+            set: self.set,
+            schema: self.schema,
+        }
+    }
+}
+
+/// Puts the table's place into the text. Returns whether that is a union.
+fn put(
+    statement: &Statement<'_>,
+    table: &Used<'_>,
+    target: &Target,
+    splices: &mut Splices,
+) -> Result<bool, Refusal> {
+    let shards = &table.keyspace.shards;
+    let is_here = |shard: &usize| shards[*shard].set == target.set;
+    let own = shards.iter().position(|it| it.schema == target.schema);
+    let one = match &table.shards[..] {
+        copies if table.is_copied => own.or(copies.iter().copied().find(is_here)),
+        [] => own.or((0..shards.len()).find(is_here)),
+        [only] => Some(*only).filter(is_here),
+        _ => None,
+    };
+    let node = statement.names.table(table.id).node;
+    if let Some(shard) = one {
+        let name = qualified(&shards[shard].schema, &table.name);
+        splices.replace(path(statement, node), name);
+        return Ok(false);
+    }
+    let copy = table.is_copied.then(|| Used {
+        shards: table.shards.first().copied().into_iter().collect(),
+        name: table.name.clone(),
+        ..*table
+    });
+    let arms = Arms::of(statement, copy.as_ref().unwrap_or(table))?;
+    splices.replace(statement.tree.span(node), arms.derived(target.set));
+    Ok(true)
+}
+
+/// FOR UPDATE OF cannot name a union: there the rows are locked where they are read.
+fn put_locks(
+    statement: &Statement<'_>,
+    all: &[Used<'_>],
+    united: &[TableId],
+    splices: &mut Splices,
+) {
+    let Statement { tree, sql, .. } = statement;
+    for lock in tree.descendants(tree.root()) {
+        let is_lock = matches!(tree.kind(lock), NodeKind::Lock { .. });
+        let named: Vec<Span> = tree.children(lock).map(|it| tree.span(it)).collect();
+        let (true, [first, .., last] | [first @ last]) = (is_lock, &named[..]) else {
+            continue;
+        };
+        let is_kept = |it: &&Used<'_>| !united.contains(&it.id) && locks_table(statement, lock, it);
+        let kept: Vec<_> = all.iter().filter(is_kept).map(|it| it.id).collect();
+        if kept.len() == named.len() {
+            continue;
+        }
+        let names = kept.iter().map(|it| {
+            let table = statement.names.table(*it);
+            let name = tree
+                .children(table.node)
+                .take_while(|it| tree.kind(*it) == NodeKind::Name);
+            let own = name.last().map(|it| tree.span(it)).unwrap_or_default();
+            table.alias.unwrap_or(own).of(sql)
+        });
+        match kept.is_empty() {
+            true => splices.replace(tree.span(lock), Vec::new()),
+            false => {
+                let names = names.collect::<Vec<_>>().join(&b", "[..]);
+                splices.replace(Span::new(first.start, last.end), names);
+            }
+        }
+    }
+}

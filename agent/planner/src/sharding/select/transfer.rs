@@ -1,0 +1,124 @@
+//! The SQL that moves rows between servers. The source selects each value in the form that
+//! [`crate::value`] reads. The destination reads the resulting JSON array with JSON_TABLE, using
+//! the types and collations of the original columns.
+
+use super::union_types::collated;
+use crate::sharding::catalog::column::{Column, ColumnKind};
+use crate::sharding::context::Statement;
+use crate::sharding::plan::shipment::{NO_ROWS, form, is_date};
+use crate::splice::{Text, quoted_name};
+use crate::syntax::NodeKind;
+use crate::value::Form;
+
+/// Longer values travel as LONGTEXT.
+const VARCHAR_MAX: usize = 16_000;
+
+/// The longest character has so many bytes.
+const CHARACTER_LENGTH_MAX: usize = 4;
+
+/// The select list that reads a row.
+pub fn select_list(statement: &Statement<'_>, columns: &[&Column]) -> Vec<u8> {
+    let is_query = statement.tree.kind(statement.tree.root()) == NodeKind::Query;
+    let list = columns.iter().map(|column| {
+        let form = match form(column) {
+            // A query shows the local time, which is the same in both hours that have it.
+            Form::Timestamp if is_query => &Form::DateTime,
+            form => form,
+        };
+        form.select(&quoted_name(&column.name))
+    });
+    list.collect::<Vec<_>>().join(", ").into_bytes()
+}
+
+/// A SELECT of the rows of a fetch, or of none.
+pub fn arrived(columns: &[&Column], fetch: Option<usize>) -> Text {
+    let (mut list, mut types, mut zeros) = (Vec::new(), Vec::new(), Vec::new());
+    let mut fixed = Vec::new();
+    for (at, column) in columns.iter().enumerate() {
+        let kind = type_of(column);
+        types.push(format!("c{at} {kind} PATH '$[{at}]' ERROR ON ERROR"));
+        let value = match (column.kind, &column.form) {
+            (ColumnKind::Json, _) => format!("JSON_EXTRACT(c{at}, '$[0]')"),
+            (ColumnKind::Vector, _) => format!("STRING_TO_VECTOR(c{at})"),
+            // It sets the SRID that the value has, and so gives the bytes the type of a geometry.
+            (ColumnKind::Geometry, _) => format!("ST_SRID(UNHEX(c{at}), ST_SRID(UNHEX(c{at})))"),
+            // No function gives a BINARY. A second table does, but it would make base64 of a BLOB.
+            (ColumnKind::FixedBinary(_), _) => {
+                fixed.push(format!(
+                    ", JSON_TABLE(JSON_ARRAY(UNHEX(sent.c{at})), '$' COLUMNS (b{at} {} PATH '$[0]' ERROR ON ERROR)) AS bytes{at}",
+                    column.definition
+                ));
+                format!("b{at}")
+            }
+            // The value takes the place of a column's one character, and so has a column's rank when collations meet.
+            (_, Form::Bytes) => {
+                types.push(format!("k{at} varbinary(1) EXISTS PATH '$'"));
+                format!("INSERT(k{at}, 1, 1, UNHEX(c{at}))")
+            }
+            (_, Form::TextFor(charset)) => {
+                types.push(format!(
+                    "k{at} {} EXISTS PATH '$'",
+                    collated("varchar(1)", column)
+                ));
+                format!("INSERT(k{at}, 1, 1, CONVERT(UNHEX(c{at}) USING {charset}))")
+            }
+            // A strict session takes 0000-00-00 from no text, but from an EXISTS that is false. That warns, so only rows that need it get one.
+            _ if is_date(column) => {
+                let place = zeros.len();
+                zeros.push(format!(
+                    "f{at} INT PATH '$[{place}]', z{at} {kind} EXISTS PATH '$.z'"
+                ));
+                format!("IF(f{at}, z{at}, c{at})")
+            }
+            _ => format!("c{at}"),
+        };
+        list.push(format!("{value} AS {}", quoted_name(&column.name)));
+    }
+    if !zeros.is_empty() {
+        types.push(format!(
+            "NESTED PATH '$[{}][*]' COLUMNS ({})",
+            columns.len(),
+            zeros.join(", ")
+        ));
+    }
+    let mut text = Text::from(format!("(SELECT {} FROM JSON_TABLE(", list.join(", ")));
+    match fetch {
+        Some(fetch) => text.push_hole(fetch),
+        None => text.push(NO_ROWS),
+    }
+    text.push(
+        format!(
+            ", '$[*]' COLUMNS ({})) AS sent{})",
+            types.join(", "),
+            fixed.concat()
+        )
+        .as_bytes(),
+    );
+    text
+}
+
+/// The type in which a value arrives, without what servers warn of: widths of integers, UNSIGNED with other numbers.
+fn type_of(column: &Column) -> String {
+    let before = |ends: &[char]| column.definition.split(ends).next().unwrap_or_default();
+    let text = |length: Option<usize>| match length {
+        Some(length @ ..VARCHAR_MAX) => format!("varchar({length})"),
+        _ => "longtext".to_owned(),
+    };
+    let characters = match column.kind {
+        // Members that the information schema shows as `?` have one character, too.
+        ColumnKind::Named => Some(column.definition.len()),
+        ColumnKind::Vector => None,
+        _ => column.size(0),
+    };
+    let digits = |per_character| text(characters.map(|it| it * per_character)) + " CHARSET ascii";
+    match (column.kind, &column.form) {
+        (ColumnKind::Integer { min: 0, .. }, _) => format!("{} unsigned", before(&['(', ' '])),
+        (ColumnKind::Integer { .. }, _) => before(&['(', ' ']).to_owned(),
+        // JSON_TABLE spoils the bits that fill no whole byte.
+        (ColumnKind::Bit, _) => format!("bit({})", characters.unwrap_or(1).next_multiple_of(8)),
+        (_, Form::Bytes) => digits(2),
+        (_, Form::TextFor(_)) => digits(2 * CHARACTER_LENGTH_MAX),
+        (ColumnKind::Named, _) => collated(&text(characters), column),
+        _ => collated(before(&[' ']), column),
+    }
+}

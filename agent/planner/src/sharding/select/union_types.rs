@@ -1,0 +1,111 @@
+//! Restores the column types that a UNION loses. There an ENUM or SET becomes a string, which sorts
+//! and computes differently; TINYINT(1) is no longer a boolean to drivers; ZEROFILL is dropped. A
+//! JSON_TABLE column can have any of these types, so each row passes through one.
+
+use crate::sharding::catalog::column::{Column, ColumnKind};
+use crate::sharding::context::Statement;
+use crate::sharding::sql::select_item::value_of;
+use crate::splice::{Text, quoted_name};
+use crate::syntax::names::Owner;
+use crate::syntax::{Literal, NodeId, NodeKind};
+
+/// Ends a derived table. Without the limit MySQL would ask the statement's conditions inside once more, in words of its own: there a 0
+/// is no date, and a number that was cast to a text has another collation.
+const END: &[u8] = b" LIMIT 18446744073709551615)";
+
+/// A derived table of a union, with the types of these columns. It lacks its alias.
+pub fn derived(statement: &Statement<'_>, union: &Text, columns: &[&Column]) -> Text {
+    let mut inner = Text::from("(");
+    inner.append(union);
+    inner.push(END);
+    let (mut list, mut values, mut types, mut checks) = (vec![], vec![], vec![], vec![]);
+    for column in columns {
+        let name = quoted_name(&column.name);
+        let Some(kind) = lost_type(statement, column) else {
+            list.push(format!("u.{name}"));
+            continue;
+        };
+        list.push(format!("t.{name}"));
+        types.push(format!("{name} {kind} PATH '$[{}]'", values.len()));
+        values.push(format!("CONVERT(u.{name} USING utf8mb4)"));
+        checks.push(format!("t.{name} <=> u.{name}"));
+    }
+    let Some(first) = values.first() else {
+        return inner;
+    };
+    let mut text = Text::from(format!("(SELECT {} FROM ", list.join(", ")));
+    text.append(&inner);
+    // A member that was added a moment ago would silently become ''. UUID_TO_BIN fails and shows its text; it gets a column, so that it is
+    // not computed in advance.
+    let message =
+        "a value does not fit the type that the router knows; after ALTER TABLE, try again in 5 s";
+    let (all, types, checks) = (values.join(", "), types.join(", "), checks.join(" AND "));
+    let rest = format!(
+        " AS u, JSON_TABLE(JSON_ARRAY({all}), '$' COLUMNS ({types})) AS t \
+         WHERE IF({checks}, 1, LENGTH(UUID_TO_BIN(CONCAT_WS('', '{message}', LEFT({first}, 0)))))"
+    );
+    text.push(rest.as_bytes());
+    text.push(END);
+    text
+}
+
+/// The type of a column, if a union has another one and that matters.
+fn lost_type(statement: &Statement<'_>, column: &Column) -> Option<String> {
+    let definition = &column.definition;
+    if column.kind == ColumnKind::Named {
+        // The information schema shows a `?` for characters of four bytes.
+        let may_be_damaged = definition.contains(['?', char::REPLACEMENT_CHARACTER]);
+        let stays_text = may_be_damaged && usage(statement, &column.name) == Usage::Listed;
+        return (!stays_text).then(|| collated(definition, column));
+    }
+    match &definition[..] {
+        "tinyint(1)" => Some("BOOL".to_owned()),
+        _ => definition.ends_with("zerofill").then(|| definition.clone()),
+    }
+}
+
+/// A type with the column's collation.
+pub fn collated(kind: &str, column: &Column) -> String {
+    match &column.collation[..] {
+        "" => kind.to_owned(),
+        collation => format!("{kind} COLLATE {}", quoted_name(collation)),
+    }
+}
+
+/// What a statement may do with a column, at most.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Usage {
+    /// The client gets it as it is.
+    Listed,
+    Sorted,
+    Computed,
+}
+
+/// Of all columns with this name.
+pub fn usage(statement: &Statement<'_>, name: &str) -> Usage {
+    let Statement { tree, names, .. } = statement;
+    let is_it = |node: NodeId| {
+        let node = match names.column(node).map(|it| it.owner) {
+            Some(Owner::Item(item)) => value_of(tree, item),
+            _ => node,
+        };
+        statement
+            .column_name(node)
+            .is_some_and(|it| it.eq_ignore_ascii_case(name.as_bytes()))
+    };
+    let mut most = Usage::Listed;
+    for parent in tree.descendants(tree.root()) {
+        for node in tree.children(parent) {
+            let is_place = tree.kind(node) == NodeKind::Literal(Literal::Number);
+            most = most.max(match tree.kind(parent) {
+                NodeKind::Sort { .. } if is_place || is_it(node) => Usage::Sorted,
+                NodeKind::SelectList | NodeKind::Aliased if names.blocks.len() == 1 => {
+                    Usage::Listed
+                }
+                _ if is_it(node) => Usage::Computed,
+                _ => Usage::Listed,
+            });
+        }
+    }
+    most
+}

@@ -1,0 +1,229 @@
+//! Parses and evaluates `SELECT id, keyspace_id, shard FROM vindex WHERE id = 5`, Vitess's way to
+//! ask which shard has a row.
+
+use crate::options::LexOptions;
+use crate::rows::Rows;
+use crate::sharding::refusal::Refusal;
+use crate::syntax::{Literal, Modes, NodeId, NodeKind, Operator, Prefix, Tree, parse};
+use crate::token::string_value;
+use crate::vindex::{Destination, KeyspaceId, Value, Vindex};
+
+/// In the words of Vitess.
+const FORM: &str =
+    "WHERE clause for vindex function must be of the form id = <val> or id in(<val>,...)";
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Field {
+    Id,
+    KeyspaceId,
+    RangeStart,
+    RangeEnd,
+    HexKeyspaceId,
+    Shard,
+}
+
+const FIELDS: [(&str, Field); 6] = [
+    ("id", Field::Id),
+    ("keyspace_id", Field::KeyspaceId),
+    ("range_start", Field::RangeStart),
+    ("range_end", Field::RangeEnd),
+    ("hex_keyspace_id", Field::HexKeyspaceId),
+    ("shard", Field::Shard),
+];
+
+/// The ids of a shard; an empty end is no bound.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct ShardRange<'a> {
+    pub start: &'a [u8],
+    pub end: &'a [u8],
+}
+
+impl ShardRange<'_> {
+    fn has(&self, id: &[u8]) -> bool {
+        self.start <= id && (self.end.is_empty() || id < self.end)
+    }
+}
+
+/// A query of a vindex. Whoever calls this knows that no table has that name.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct VindexQuery {
+    /// With the names that the answer gives them.
+    fields: Vec<(String, Field)>,
+    values: Vec<Given>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+enum Given {
+    Null,
+    Signed(i64),
+    Unsigned(u64),
+    Text(Vec<u8>),
+}
+
+impl VindexQuery {
+    pub fn read(sql: &[u8], options: &LexOptions, modes: Modes) -> Result<Self, Refusal> {
+        let tree = parse(sql, options, modes).map_err(|error| Refusal::Syntax(error.span.start))?;
+        let reader = Reader {
+            sql,
+            options,
+            tree: &tree,
+        };
+        reader
+            .query()
+            .ok_or_else(|| Refusal::Construct(FORM.to_owned()))
+    }
+
+    /// Answers with the ranges of all shards. A vindex that is a table has no answer here.
+    pub fn rows(&self, vindex: &Vindex, shards: &[ShardRange<'_>]) -> Result<Rows, Refusal> {
+        let Some(function) = vindex.function() else {
+            let what = "a lookup vindex in FROM; read its own table";
+            return Err(Refusal::Construct(what.to_owned()));
+        };
+        let names: Vec<_> = self.fields.iter().map(|(name, _)| name.as_str()).collect();
+        let mut rows = Rows::new(&names);
+        for given in &self.values {
+            let value = match given {
+                Given::Null => Value::Null,
+                Given::Signed(number) => Value::Signed(*number),
+                Given::Unsigned(number) => Value::Unsigned(*number),
+                Given::Text(text) => Value::Bytes(text),
+            };
+            let (id, start, end) = match function.map(&[value]) {
+                Destination::One(id) => {
+                    let shard = shards.iter().find(|shard| shard.has(&id));
+                    let start = shard.map(|it| it.start.to_vec());
+                    (Some(id), start, shard.map(|it| it.end.to_vec()))
+                }
+                Destination::Range { from, to } => {
+                    let to = to.map_or(Vec::new(), |to| to.to_vec());
+                    (None, Some(from.to_vec()), Some(to))
+                }
+                Destination::None => continue,
+            };
+            let shard = start.as_ref().zip(end.as_ref());
+            let shard = shard.map(|(start, end)| format!("{}-{}", hex(start), hex(end)));
+            let row = self.fields.iter().map(|(_, field)| match field {
+                Field::Id => given.text(),
+                Field::KeyspaceId => id.as_ref().map(|id| id.to_vec()),
+                Field::RangeStart => start.clone(),
+                Field::RangeEnd => end.clone(),
+                Field::HexKeyspaceId => id.as_ref().map(|id| id.to_string().into_bytes()),
+                Field::Shard => shard.clone().map(String::into_bytes),
+            });
+            rows.rows.push(row.collect());
+        }
+        Ok(rows)
+    }
+}
+
+impl Given {
+    fn text(&self) -> Option<Vec<u8>> {
+        match self {
+            Given::Null => None,
+            Given::Signed(number) => Some(number.to_string().into_bytes()),
+            Given::Unsigned(number) => Some(number.to_string().into_bytes()),
+            Given::Text(text) => Some(text.clone()),
+        }
+    }
+}
+
+fn hex(bytes: &[u8]) -> String {
+    KeyspaceId::from(bytes).to_string()
+}
+
+struct Reader<'a> {
+    sql: &'a [u8],
+    options: &'a LexOptions,
+    tree: &'a Tree,
+}
+
+impl Reader<'_> {
+    fn query(&self) -> Option<VindexQuery> {
+        let tree = self.tree;
+        let parts: Vec<_> = tree.children(tree.root()).collect();
+        let [select] = parts[..] else {
+            return None;
+        };
+        if !matches!(tree.kind(select), NodeKind::Select { .. }) {
+            return None;
+        }
+        let parts: Vec<_> = tree.children(select).collect();
+        let [list, _, condition] = parts[..] else {
+            return None;
+        };
+        let condition = match tree.kind(condition) {
+            NodeKind::Where => tree.bare(tree.children(condition).next()?),
+            _ => return None,
+        };
+        let mut sides = tree.children(condition).map(|it| tree.bare(it));
+        let (column, value) = (sides.next()?, sides.next()?);
+        if self.field(column)? != Field::Id {
+            return None;
+        }
+        let values: Vec<_> = match (tree.kind(condition), tree.kind(value)) {
+            (NodeKind::Operator(Operator::Equal), _) => vec![value],
+            (NodeKind::In { negated: false }, NodeKind::List) => tree.children(value).collect(),
+            _ => return None,
+        };
+        let values = values.into_iter().map(|it| self.value(tree.bare(it)));
+        Some(VindexQuery {
+            fields: self.fields(list)?,
+            values: values.collect::<Option<_>>()?,
+        })
+    }
+
+    fn fields(&self, list: NodeId) -> Option<Vec<(String, Field)>> {
+        let mut fields = Vec::new();
+        for item in self.tree.children(list) {
+            let (value, name) = match self.tree.kind(item) {
+                NodeKind::Star => {
+                    fields.extend(FIELDS.map(|(name, field)| (name.to_owned(), field)));
+                    continue;
+                }
+                NodeKind::Aliased => {
+                    let mut parts = self.tree.children(item);
+                    (parts.next()?, parts.next()?)
+                }
+                _ => (item, self.tree.children(item).last()?),
+            };
+            let name = self.tree.span(name).name_of(self.sql);
+            let name = String::from_utf8_lossy(&name).into_owned();
+            fields.push((name, self.field(value)?));
+        }
+        Some(fields)
+    }
+
+    fn field(&self, column: NodeId) -> Option<Field> {
+        if self.tree.kind(column) != NodeKind::Column {
+            return None;
+        }
+        let name = self.tree.span(self.tree.children(column).last()?);
+        let name = name.name_of(self.sql);
+        let mut fields = FIELDS.iter();
+        let found = fields.find(|(it, _)| it.as_bytes().eq_ignore_ascii_case(&name));
+        found.map(|(_, field)| *field)
+    }
+
+    fn value(&self, value: NodeId) -> Option<Given> {
+        let text = self.tree.span(value).of(self.sql);
+        match self.tree.kind(value) {
+            NodeKind::Literal(Literal::Null) => Some(Given::Null),
+            NodeKind::Literal(Literal::Text) => {
+                Some(Given::Text(string_value(text, self.options).into_owned()))
+            }
+            NodeKind::Literal(Literal::Number) => {
+                let text = std::str::from_utf8(text).ok()?;
+                let signed = text.parse().map(Given::Signed);
+                signed.or_else(|_| text.parse().map(Given::Unsigned)).ok()
+            }
+            NodeKind::Prefix(Prefix::Minus) => {
+                let inner = self.tree.bare(self.tree.children(value).next()?);
+                match self.value(inner)? {
+                    Given::Signed(number) => Some(Given::Signed(-number)),
+                    _ => None,
+                }
+            }
+            _ => None,
+        }
+    }
+}

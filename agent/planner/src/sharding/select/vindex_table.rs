@@ -1,0 +1,79 @@
+//! Plans a query that names a vindex as its table. The planner computes the rows, and a server
+//! returns them as constants.
+
+use super::vindex_query::{ShardRange, VindexQuery};
+use crate::sharding::catalog::Keyspace;
+use crate::sharding::context::Statement;
+use crate::sharding::plan::{Part, Route};
+use crate::sharding::refusal::{Refusal, construct};
+use crate::splice::quoted;
+use crate::syntax::names::Source;
+use crate::value::Value;
+use crate::vindex::Vindex;
+
+/// None: the statement names no vindex.
+pub fn route(statement: &Statement<'_>) -> Option<Result<Route, Refusal>> {
+    let Statement {
+        sql,
+        names,
+        catalog,
+        ..
+    } = statement;
+    names.tables.iter().find_map(|table| {
+        let Source::Stored { schema, name } = table.source else {
+            return None;
+        };
+        let keyspace = catalog.keyspace(schema.map(|it| it.name_of(sql)).as_deref())?;
+        let name = name.name_of(sql);
+        let vindex = keyspace
+            .vschema
+            .filter(|it| it.table(&name).is_none())?
+            .vindex(&name)?;
+        Some(answer(statement, &keyspace, vindex))
+    })
+}
+
+fn answer(
+    statement: &Statement<'_>,
+    keyspace: &Keyspace<'_>,
+    vindex: &Vindex,
+) -> Result<Route, Refusal> {
+    if statement.names.tables.len() > 1 {
+        return construct("a vindex in FROM beside other tables; ask it by a query of its own");
+    }
+    let query = VindexQuery::read(statement.sql, statement.options, statement.modes)?;
+    let ranges = (0..keyspace.shards.len()).map(|it| statement.catalog.range(keyspace.name, it));
+    let (Some(ranges), Some(home)) = (ranges.collect::<Option<Vec<_>>>(), keyspace.shards.first())
+    else {
+        return construct("a vindex in FROM");
+    };
+    let ranges: Vec<_> = ranges
+        .iter()
+        .map(|(start, end)| ShardRange { start, end })
+        .collect();
+    let found = query.rows(vindex, &ranges)?;
+    let select = |row: &Vec<Option<Vec<u8>>>| {
+        let items = row.iter().zip(&found.columns).map(|(value, name)| {
+            [
+                value
+                    .as_deref()
+                    .map_or(Value::Null, Value::Bytes)
+                    .literal()
+                    .into_bytes(),
+                quoted(name.as_bytes()),
+            ]
+            .join(&b" AS "[..])
+        });
+        [b"SELECT ", &items.collect::<Vec<_>>().join(&b", "[..])[..]].concat()
+    };
+    let sql = match found.rows.is_empty() {
+        true => [&select(&vec![None; found.columns.len()])[..], b" LIMIT 0"].concat(),
+        false => found
+            .rows
+            .iter()
+            .map(select)
+            .collect::<Vec<_>>()
+            .join(&b" UNION ALL "[..]),
+    };
+    Ok(Route::One(Part::new(home.set, home.schema.clone(), sql)))
+}

@@ -1,0 +1,5 @@
+//! Reads and rewrites pieces of SQL without regard to shards.
+
+pub mod literal;
+pub mod rename;
+pub mod select_item;

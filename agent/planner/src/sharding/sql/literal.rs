@@ -1,0 +1,330 @@
+//! Converts a literal to the value that its column stores, because only that value determines the
+//! shard. `'01'`, `1.0` and `1` are one value in an integer column and three in a text column, and
+//! a number compares equal to many strings.
+
+use std::borrow::Cow;
+
+use crate::LexOptions;
+use crate::lexer::Lexer;
+use crate::options::ClientCharset;
+use crate::sharding::catalog::column::ColumnKind;
+use crate::sharding::context::Statement;
+use crate::syntax::{Literal, Modes, NodeId, NodeKind, Operator, Prefix, Tree, parse};
+use crate::token::{TokenKind, string_value};
+use crate::vindex::Value;
+
+/// What a literal is in a column.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Key<'a> {
+    Null,
+    Integer(i128),
+    Text(Cow<'a, [u8]>),
+    /// No row has it.
+    Nowhere,
+    /// Rows with several values may be meant, or it is not known which.
+    Anywhere,
+}
+
+impl Key<'_> {
+    /// As vindexes take it. None: they cannot say where.
+    pub fn value(&self) -> Option<Value<'_>> {
+        match self {
+            Key::Null => Some(Value::Null),
+            Key::Integer(number) => match i64::try_from(*number) {
+                Ok(number) => Some(Value::Signed(number)),
+                Err(_) => u64::try_from(*number).ok().map(Value::Unsigned),
+            },
+            Key::Text(text) => Some(Value::Bytes(text)),
+            Key::Nowhere | Key::Anywhere => None,
+        }
+    }
+}
+
+/// The literals of a parsed text.
+#[derive(Clone, Copy)]
+pub struct Literals<'a> {
+    sql: &'a [u8],
+    options: &'a LexOptions,
+    tree: &'a Tree,
+}
+
+impl<'a> Statement<'a> {
+    pub fn literals(&self) -> Literals<'a> {
+        Literals {
+            sql: self.sql,
+            options: self.options,
+            tree: self.tree,
+        }
+    }
+}
+
+impl<'a> Literals<'a> {
+    /// Reads a literal, perhaps with a sign, as the column would find it.
+    pub fn read(self, node: NodeId, kind: ColumnKind) -> Key<'a> {
+        let Literals { sql, options, tree } = self;
+        let node = tree.bare(node);
+        let text = tree.span(node).of(sql);
+        match (tree.kind(node), kind) {
+            (NodeKind::Literal(Literal::Null), _) => Key::Null,
+            (
+                NodeKind::Prefix(sign @ (Prefix::Minus | Prefix::Plus)),
+                ColumnKind::Integer { min, max },
+            ) => {
+                let inner = tree.children(node).next().map(|it| tree.bare(it));
+                let number =
+                    inner.filter(|it| tree.kind(*it) == NodeKind::Literal(Literal::Number));
+                match number.map(|it| exact(tree.span(it).of(sql))) {
+                    Some(Number::Whole(number)) if sign == Prefix::Minus => {
+                        within(-number, min, max)
+                    }
+                    Some(Number::Whole(number)) => within(number, min, max),
+                    Some(Number::Broken) => Key::Nowhere,
+                    _ => Key::Anywhere,
+                }
+            }
+            (NodeKind::Operator(_), ColumnKind::Integer { min, max }) => self
+                .computed(node)
+                .map_or(Key::Anywhere, |it| within(it.into(), min, max)),
+            (NodeKind::Literal(literal), ColumnKind::Integer { min, max }) => {
+                number(literal, text, options, min, max)
+            }
+            (NodeKind::Literal(literal), _) if kind.is_string() => {
+                characters(literal, text, options, kind)
+            }
+            _ => Key::Anywhere,
+        }
+    }
+
+    /// Sums, differences and products of integers, as far as a server computes them without an error.
+    fn computed(self, node: NodeId) -> Option<i64> {
+        let node = self.tree.bare(node);
+        let apply = match self.tree.kind(node) {
+            NodeKind::Literal(Literal::Number) => {
+                let text = self.tree.span(node).of(self.sql);
+                return std::str::from_utf8(text).ok()?.parse().ok();
+            }
+            NodeKind::Operator(Operator::Add) => i64::checked_add,
+            NodeKind::Operator(Operator::Subtract) => i64::checked_sub,
+            NodeKind::Operator(Operator::Multiply) => i64::checked_mul,
+            _ => return None,
+        };
+        let mut parts = self.tree.children(node).map(|it| self.computed(it));
+        let first = parts.next()??;
+        parts.try_fold(first, |so_far, it| apply(so_far, it?))
+    }
+
+    /// Reads it as the column would store it. A number finds many texts, and becomes one.
+    pub fn stored(self, node: NodeId, kind: ColumnKind) -> Key<'a> {
+        let text = self.tree.span(self.tree.bare(node)).of(self.sql);
+        let is_plain = matches!(text, [b'0'] | [b'1'..=b'9', ..])
+            && text.len() < DIGITS_MAX
+            && text.iter().all(u8::is_ascii_digit);
+        let mut key = match is_plain && kind.is_string() {
+            true => Key::Text(text.into()),
+            false => self.read(node, kind),
+        };
+        if let (Key::Text(text), ColumnKind::FixedBinary(length)) = (&mut key, kind)
+            && text.len() < length
+        {
+            text.to_mut().resize(length, 0);
+        }
+        key
+    }
+}
+
+/// A number with so many digits or more might be written in another way.
+const DIGITS_MAX: usize = 19;
+
+/// The same of a text that is nothing but a literal.
+pub fn stored_literal(literal: &[u8], options: &LexOptions, kind: ColumnKind) -> Key<'static> {
+    let sql = [b"SELECT ", literal].concat();
+    let Ok(tree) = parse(&sql, options, Modes::default()) else {
+        return Key::Anywhere;
+    };
+    let mut nodes = tree.descendants(tree.root());
+    let list = nodes.find(|it| tree.kind(*it) == NodeKind::SelectList);
+    let Some(item) = list.and_then(|it| tree.children(it).next()) else {
+        return Key::Anywhere;
+    };
+    let literals = Literals {
+        sql: &sql,
+        options,
+        tree: &tree,
+    };
+    match literals.stored(item, kind) {
+        Key::Null => Key::Null,
+        Key::Integer(number) => Key::Integer(number),
+        Key::Text(text) => Key::Text(text.into_owned().into()),
+        Key::Nowhere => Key::Nowhere,
+        Key::Anywhere => Key::Anywhere,
+    }
+}
+
+fn number<'a>(
+    literal: Literal,
+    text: &[u8],
+    options: &LexOptions,
+    min: i128,
+    max: i128,
+) -> Key<'a> {
+    let number = match literal {
+        Literal::Number => exact(text),
+        Literal::Hex | Literal::Bit => match digits(text).filter(|it| it.len() < 8) {
+            Some(bytes) => {
+                Number::Whole(bytes.iter().fold(0, |all, it| all << 8 | i128::from(*it)))
+            }
+            None => Number::None,
+        },
+        Literal::True => Number::Whole(1),
+        Literal::False => Number::Whole(0),
+        // Blanks around it do not matter, anything else behind it would be cut off.
+        Literal::Text | Literal::JoinedText => match bytes(literal, text, options) {
+            // A server reads no digit of it.
+            Some((value, _))
+                if literal == Literal::Text
+                    && value.first().is_some_and(u8::is_ascii_alphabetic) =>
+            {
+                Number::Whole(0)
+            }
+            Some((value, _)) => match exact(value.trim_ascii()) {
+                Number::Broken => Number::None,
+                number => number,
+            },
+            None => Number::None,
+        },
+        _ => Number::None,
+    };
+    match number {
+        Number::Whole(number) => within(number, min, max),
+        Number::Broken => Key::Nowhere,
+        Number::None => Key::Anywhere,
+    }
+}
+
+fn characters<'a>(
+    literal: Literal,
+    text: &'a [u8],
+    options: &LexOptions,
+    kind: ColumnKind,
+) -> Key<'a> {
+    let Some((value, is_utf8)) = bytes(literal, text, options) else {
+        return Key::Anywhere;
+    };
+    if let ColumnKind::Binary | ColumnKind::FixedBinary(_) = kind {
+        return Key::Text(value);
+    }
+    // Columns have characters of their own; only these are the same bytes in every set of them that is sharded by.
+    let is_plain = value.is_ascii() || (is_utf8 && std::str::from_utf8(&value).is_ok());
+    match (is_plain, kind) {
+        (false, _) => Key::Anywhere,
+        (true, ColumnKind::FixedText) => {
+            let length = value.iter().rposition(|byte| *byte != b' ');
+            Key::Text(value[..length.map_or(0, |last| last + 1)].to_vec().into())
+        }
+        (true, _) => Key::Text(value),
+    }
+}
+
+/// What a text is made of, and whether that is UTF-8.
+fn bytes<'a>(
+    literal: Literal,
+    text: &'a [u8],
+    options: &LexOptions,
+) -> Option<(Cow<'a, [u8]>, bool)> {
+    match literal {
+        Literal::Text => {
+            let is_utf8 = options.charset == ClientCharset::AsciiSafe;
+            Some((string_value(text, options), is_utf8))
+        }
+        Literal::Hex | Literal::Bit => Some((digits(text)?.into(), false)),
+        Literal::JoinedText => {
+            joined(text, options).map(|(value, is_utf8)| (value.into(), is_utf8))
+        }
+        _ => None,
+    }
+}
+
+/// `'a' 'b'`, and what drivers write: `_binary'a'`, `_utf8mb4 x'61'`.
+fn joined(text: &[u8], options: &LexOptions) -> Option<(Vec<u8>, bool)> {
+    let mut value = Vec::new();
+    let mut is_utf8 = options.charset == ClientCharset::AsciiSafe;
+    for token in Lexer::new(text, options).filter(|it| !it.kind.is_trivia()) {
+        let part = token.span.of(text);
+        match token.kind {
+            TokenKind::Text => value.extend(&*string_value(part, options)),
+            TokenKind::Hex | TokenKind::Bit => value.extend(digits(part)?),
+            _ => match &part.to_ascii_lowercase()[..] {
+                b"_utf8mb4" | b"_utf8mb3" | b"_utf8" => is_utf8 = true,
+                b"_binary" | b"_latin1" | b"_ascii" => is_utf8 = false,
+                _ => return None,
+            },
+        }
+    }
+    Some((value, is_utf8))
+}
+
+/// The bytes of `x'4142'`, `0x4142`, `b'101'` and `0b101`.
+fn digits(text: &[u8]) -> Option<Vec<u8>> {
+    let (radix, per_byte, digits) = match text {
+        [b'0', b'x', digits @ ..] | [b'x' | b'X', b'\'', digits @ .., b'\''] => (16, 2, digits),
+        [b'0', b'b', digits @ ..] | [b'b' | b'B', b'\'', digits @ .., b'\''] => (2, 8, digits),
+        _ => return None,
+    };
+    let byte = |digits| u8::from_str_radix(std::str::from_utf8(digits).ok()?, radix).ok();
+    digits.rchunks(per_byte).rev().map(byte).collect()
+}
+
+fn within(number: i128, min: i128, max: i128) -> Key<'static> {
+    match (min..=max).contains(&number) {
+        true => Key::Integer(number),
+        false => Key::Nowhere,
+    }
+}
+
+enum Number {
+    Whole(i128),
+    /// A number with a fraction.
+    Broken,
+    None,
+}
+
+/// The exact value of a decimal with an exponent that matters to nobody who shards by it.
+fn exact(text: &[u8]) -> Number {
+    let (negative, text) = match text {
+        [b'-', rest @ ..] => (true, rest),
+        [b'+', rest @ ..] => (false, rest),
+        _ => (false, text),
+    };
+    let mut parts = text.splitn(2, |byte| *byte == b'.');
+    let (whole, fraction) = (parts.next().unwrap_or_default(), parts.next());
+    let is_digits = |part: &[u8]| part.iter().all(u8::is_ascii_digit);
+    let fraction = fraction.unwrap_or_default();
+    if whole.len() + fraction.len() == 0 || !is_digits(whole) || !is_digits(fraction) {
+        return Number::None;
+    }
+    if fraction.iter().any(|digit| *digit != b'0') {
+        return Number::Broken;
+    }
+    let number = whole.iter().try_fold(0_i128, |number, digit| {
+        number
+            .checked_mul(10)?
+            .checked_add(i128::from(digit - b'0'))
+    });
+    match number {
+        Some(number) => Number::Whole(if negative { -number } else { number }),
+        None => Number::None,
+    }
+}
+
+/// Whether a value is the same however often it is read. A sign may stand before a number.
+pub fn is_literal(statement: &Statement<'_>, node: NodeId) -> bool {
+    let tree = statement.tree;
+    let node = tree.bare(node);
+    match tree.kind(node) {
+        NodeKind::Literal(_) => true,
+        NodeKind::Prefix(crate::syntax::Prefix::Minus | crate::syntax::Prefix::Plus) => tree
+            .children(node)
+            .all(|it| matches!(tree.kind(tree.bare(it)), NodeKind::Literal(_))),
+        _ => false,
+    }
+}

@@ -1,0 +1,40 @@
+//! Items of a select list: their expressions, and the column names that a rewrite must preserve.
+
+use crate::splice::{Splices, quoted};
+use crate::syntax::{NodeId, NodeKind, Tree};
+
+/// A column without a name of its own is called as its text. Where that has changed, it gets the old one.
+pub fn keep_names(tree: &Tree, sql: &[u8], splices: &mut Splices) {
+    /// Characters of it that the server keeps.
+    const LENGTH_MAX: usize = 255;
+    let lists = tree.descendants(tree.root());
+    let lists = lists.filter(|it| tree.kind(*it) == NodeKind::SelectList);
+    for item in lists.flat_map(|it| tree.children(it)) {
+        let span = tree.span(item);
+        if matches!(tree.kind(item), NodeKind::Aliased | NodeKind::Star) || !splices.touch(span) {
+            continue;
+        }
+        let name = match tree.kind(item) {
+            NodeKind::Column => tree.children(item).last(),
+            _ => None,
+        };
+        let name = match name {
+            Some(name) => tree.span(name).name_of(sql).into_owned(),
+            None => tree.span(tree.bare(item)).of(sql).to_vec(),
+        };
+        let name: String = String::from_utf8_lossy(&name)
+            .chars()
+            .take(LENGTH_MAX)
+            .collect();
+        splices.insert(span.end, [b" AS ", &quoted(name.as_bytes())[..]].concat());
+    }
+}
+
+/// The expression of an item of a list.
+pub fn value_of(tree: &Tree, item: NodeId) -> NodeId {
+    let value = match tree.kind(item) {
+        NodeKind::Aliased => tree.children(item).next().unwrap_or(item),
+        _ => item,
+    };
+    tree.bare(value)
+}

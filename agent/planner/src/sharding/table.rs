@@ -1,0 +1,207 @@
+//! The tables that a statement names, each resolved to its keyspace and its vschema entry. `route`
+//! then narrows their shards.
+
+pub mod identity;
+
+use crate::sharding::catalog::column::Column;
+use crate::sharding::catalog::keys::Keys;
+use crate::sharding::catalog::{Keyspace, home};
+use crate::sharding::context::Statement;
+use crate::sharding::plan::Question;
+use crate::sharding::refusal::{Refusal, construct};
+use crate::splice::Splices;
+use crate::syntax::names::{ColumnName, Fact, Source, TableId};
+use crate::syntax::{NodeId, NodeKind};
+use crate::target::Target;
+use crate::token::Span;
+use crate::vindex::Destination;
+use crate::vschema::{CompiledTable, TableKind};
+
+/// A table of a keyspace where the statement uses it.
+#[derive(Clone)]
+pub struct Used<'a> {
+    pub id: TableId,
+    pub keyspace: Keyspace<'a>,
+    /// Without quotes.
+    pub name: Vec<u8>,
+    /// None: its keyspace is not sharded.
+    pub table: Option<&'a CompiledTable>,
+    /// In ascending order. Empty: no row of it matters.
+    pub shards: Vec<usize>,
+    /// Each shard has all its rows: one of these is as good as another.
+    pub is_copied: bool,
+    /// A condition names its shards, be they all.
+    pub is_narrowed: bool,
+}
+
+impl Used<'_> {
+    pub fn columns<'a>(&self, statement: &Statement<'a>) -> &'a [Column] {
+        let columns = statement.catalog.columns(self.keyspace.name, &self.name);
+        columns.unwrap_or_default()
+    }
+
+    pub fn column<'a>(&self, statement: &Statement<'a>, name: &[u8]) -> Option<&'a Column> {
+        self.columns(statement)
+            .iter()
+            .find(|it| it.name.as_bytes().eq_ignore_ascii_case(name))
+    }
+}
+
+/// The first table whose columns are needed and not known yet. Those of unsharded keyspaces are needed beside other keyspaces.
+pub fn unknown(statement: &Statement<'_>) -> Option<Question> {
+    let all = stored(statement).ok()?;
+    let is_mixed = all
+        .iter()
+        .any(|it| it.keyspace.name != all[0].keyspace.name);
+    let mut needed = all.iter().filter(|it| is_mixed || it.table.is_some());
+    let found = needed.find(|it| {
+        statement
+            .catalog
+            .columns(it.keyspace.name, &it.name)
+            .is_none()
+    })?;
+    Some(Question::Columns {
+        keyspace: found.keyspace.name.to_owned(),
+        table: found.name.clone(),
+    })
+}
+
+/// The same with all their shards. The server's own schemas are left out.
+pub fn stored<'a>(statement: &Statement<'a>) -> Result<Vec<Used<'a>>, Refusal> {
+    let mut all = Vec::new();
+    for (index, table) in statement.names.tables.iter().enumerate() {
+        let Source::Stored { schema, name } = table.source else {
+            continue;
+        };
+        let schema = schema.map(|it| it.name_of(statement.sql));
+        let Some((keyspace, chosen)) = home(statement.catalog, schema.as_deref()) else {
+            continue;
+        };
+        let name = name.name_of(statement.sql).into_owned();
+        let table = match keyspace.vschema {
+            None => None,
+            Some(vschema) => Some(vschema.table(&name).ok_or_else(|| Refusal::UnknownTable {
+                keyspace: keyspace.name.to_owned(),
+                table: String::from_utf8_lossy(&name).into_owned(),
+            })?),
+        };
+        let mut used = Used {
+            is_narrowed: false,
+            id: TableId(index),
+            keyspace,
+            name,
+            table,
+            shards: (0..keyspace.shards.len()).collect(),
+            is_copied: table.is_some_and(|it| matches!(it.kind, TableKind::Reference { .. })),
+        };
+        if let Some(target) = chosen {
+            choose(statement, &mut used, &target)?;
+        }
+        all.push(used);
+    }
+    Ok(all)
+}
+
+/// Leaves the shards that a qualifier names. They have to be whole.
+fn choose(statement: &Statement<'_>, used: &mut Used<'_>, target: &Target) -> Result<(), Refusal> {
+    let Statement { tree, names, .. } = statement;
+    let is_insert = matches!(tree.kind(tree.root()), NodeKind::Insert { .. });
+    if is_insert || names.tables.len() > 1 || used.is_copied {
+        return construct(
+            "shards in the name of a table, unless a SELECT, UPDATE or DELETE names this table alone and it is no reference",
+        );
+    }
+    let keyspace = used.keyspace;
+    let whole = target.place.bounds().and_then(|(from, to)| {
+        let shards = (keyspace.owners)(&from, &to);
+        let range = |shard: &usize| statement.catalog.range(keyspace.name, *shard);
+        let (first, last) = (range(shards.first()?)?, range(shards.last()?)?);
+        (first.0 == *from && last.1 == *to).then_some(shards)
+    });
+    used.shards = whole.ok_or_else(|| {
+        Refusal::Unrouted(format!(
+            "no shards of {} make up the range in the table's name; see SHOW VITESS_SHARDS",
+            keyspace.name
+        ))
+    })?;
+    used.is_narrowed = true;
+    Ok(())
+}
+
+/// The facts about a column of this table.
+pub fn facts<'a>(
+    statement: &Statement<'a>,
+    table: TableId,
+    column: &'a str,
+) -> impl Iterator<Item = &'a Fact> {
+    let Statement {
+        sql, tree, names, ..
+    } = *statement;
+    let is_it = move |name: ColumnName| {
+        name.table == table
+            && name
+                .name
+                .name_of(sql)
+                .eq_ignore_ascii_case(column.as_bytes())
+    };
+    let facts = statement.names.facts.iter();
+    facts.filter(move |fact| is_it(names.limited(tree, sql, fact.column)))
+}
+
+/// The shards that a vindex leads to.
+pub fn owners(used: &Used<'_>, destination: Destination) -> Vec<usize> {
+    match destination {
+        Destination::One(id) => (used.keyspace.owners)(&id, &id.next()),
+        Destination::Range { from, to } => {
+            let to = to.as_ref().map(|it| it.as_bytes()).unwrap_or_default();
+            (used.keyspace.owners)(&from, to)
+        }
+        Destination::None => Vec::new(),
+    }
+}
+
+/// The keys of a table, once they are known.
+pub fn keys<'a>(statement: &Statement<'a>, table: &Used<'_>) -> Result<&'a Keys, Refusal> {
+    let known = statement.catalog.keys(table.keyspace.name, &table.name);
+    known.ok_or_else(|| {
+        statement.dialogue.learn(Question::Keys {
+            keyspace: table.keyspace.name.to_owned(),
+            table: table.name.clone(),
+        })
+    })
+}
+
+/// The schema and name of a table, as they stand there.
+pub fn path(statement: &Statement<'_>, node: NodeId) -> Span {
+    let is_name = |it: &NodeId| statement.tree.kind(*it) == NodeKind::Name;
+    let names = statement.tree.children(node).take_while(is_name);
+    let spans: Vec<Span> = names.map(|it| statement.tree.span(it)).collect();
+    match (spans.first(), spans.last()) {
+        (Some(first), Some(last)) => Span::new(first.start, last.end),
+        _ => statement.tree.span(node),
+    }
+}
+
+/// `shop.customer.id` names a schema that is another one on the server: the table alone is enough.
+pub fn unqualify(statement: &Statement<'_>, all: &[Used<'_>], splices: &mut Splices) {
+    let tree = statement.tree;
+    for node in tree.descendants(tree.root()) {
+        let names: Vec<Span> = match tree.kind(node) {
+            NodeKind::Column => tree.children(node).map(|it| tree.span(it)).collect(),
+            // `s.t.*`
+            NodeKind::Star => tree.children(node).map(|it| tree.span(it)).collect(),
+            _ => continue,
+        };
+        let is_long = match tree.kind(node) {
+            NodeKind::Column => names.len() == 3,
+            _ => names.len() == 2,
+        };
+        let (true, [schema, table, ..]) = (is_long, &names[..]) else {
+            continue;
+        };
+        let name = schema.name_of(statement.sql);
+        if all.iter().any(|it| it.keyspace.name.as_bytes() == &*name) {
+            splices.replace(Span::new(schema.start, table.start), Vec::new());
+        }
+    }
+}

@@ -1,0 +1,111 @@
+//! Identifies a row across shards, by its primary key and its sharding columns, and computes its
+//! keyspace id.
+
+use std::collections::BTreeSet;
+
+use super::Used;
+use crate::sharding::context::Statement;
+use crate::sharding::refusal::{Refusal, construct};
+use crate::sharding::sql::literal::{Key, stored_literal};
+use crate::sharding::table;
+use crate::splice::quoted;
+use crate::vindex::{Destination, KeyspaceId};
+use crate::vschema::TableVindex;
+
+/// The columns of the primary key, and those that decide where the row lies.
+pub fn columns(statement: &Statement<'_>, used: &Used<'_>) -> Result<Vec<String>, Refusal> {
+    let Some(primary) = table::keys(statement, used)?.primary() else {
+        return construct(format!(
+            "a change over several shards of {}, which has no primary key to find its rows by; add one",
+            String::from_utf8_lossy(&used.name)
+        ));
+    };
+    let mut columns = primary.columns.clone();
+    let deciding = used.table.and_then(|it| it.primary());
+    let deciding = deciding.into_iter().flat_map(|it| &it.columns);
+    columns.extend(deciding.filter(|it| !primary.has(it)).cloned());
+    Ok(columns)
+}
+
+/// Where a row with these values belongs.
+pub fn id<'v>(
+    statement: &Statement<'_>,
+    used: &Used<'_>,
+    value: impl Fn(&str) -> Option<&'v [u8]>,
+) -> Result<KeyspaceId, Refusal> {
+    let Some(primary) = used.table.and_then(|it| it.primary()) else {
+        return construct("a change by key of a table without a primary vindex");
+    };
+    let mut found = Vec::new();
+    for name in &primary.columns {
+        let no_key = || Refusal::NoKey(name.clone());
+        let mut columns = used.columns(statement).iter();
+        let column = columns.find(|it| it.name.eq_ignore_ascii_case(name));
+        let column = column.ok_or_else(no_key)?;
+        let value = value(name).ok_or_else(no_key)?;
+        match stored_literal(value, statement.options, column.kind) {
+            Key::Text(text) if !column.holds(&text) => {
+                return Err(Refusal::KeyTooLong(name.clone()));
+            }
+            key => found.push(key),
+        }
+    }
+    id_of(primary, &found)
+}
+
+/// A condition that holds for rows with these values alone. `deciding` are the columns that say where a row lies.
+pub fn condition(columns: &[String], deciding: &[String], rows: &[&[Vec<u8>]]) -> Vec<u8> {
+    let names: Vec<_> = columns.iter().map(|it| quoted(it.as_bytes())).collect();
+    if let [row] = rows {
+        let equal = names.iter().zip(*row);
+        let equal: Vec<_> = equal
+            .map(|(name, value)| [&name[..], b" = ", value].concat())
+            .collect();
+        return equal.join(&b" AND "[..]);
+    }
+    let list =
+        |name: &[u8], values: Vec<&[u8]>| [name, b" IN (", &values.join(&b", "[..]), b")"].concat();
+    let mut parts = Vec::new();
+    if let [only] = deciding
+        && let Some(place) = columns.iter().position(|it| it.eq_ignore_ascii_case(only))
+    {
+        let values: BTreeSet<&[u8]> = rows.iter().map(|row| row[place].as_slice()).collect();
+        parts.push(list(&names[place], values.into_iter().collect()));
+    }
+    if parts.is_empty() && names.len() == 1 {
+        let values = rows.iter().map(|row| row[0].as_slice()).collect();
+        parts.push(list(&names[0], values));
+    } else if names.len() > 1 {
+        let open = |inner: Vec<u8>| [b"(", &inner[..], b")"].concat();
+        let rows: Vec<_> = rows.iter().map(|row| open(row.join(&b", "[..]))).collect();
+        let rows = rows.iter().map(Vec::as_slice).collect();
+        parts.push(list(&open(names.join(&b", "[..])), rows));
+    }
+    parts.join(&b" AND "[..])
+}
+
+/// The id of a row with these keys.
+pub fn id_of(vindex: &TableVindex, keys: &[Key<'_>]) -> Result<KeyspaceId, Refusal> {
+    let names = || vindex.columns.join(", ");
+    let values: Option<Vec<_>> = keys.iter().map(Key::value).collect();
+    let function = vindex.vindex.function();
+    let (Some(values), Some(function)) = (values, function) else {
+        return Err(Refusal::NoKey(names()));
+    };
+    match function.map(&values) {
+        Destination::One(id) => Ok(id),
+        Destination::None if keys.contains(&Key::Null) => Err(Refusal::NullKey(names())),
+        Destination::None => {
+            let shown = keys.iter().map(|key| match key {
+                Key::Integer(number) => number.to_string(),
+                Key::Text(text) => String::from_utf8_lossy(text).into_owned(),
+                _ => "NULL".to_owned(),
+            });
+            Err(Refusal::NoPlace {
+                column: names(),
+                value: shown.collect::<Vec<_>>().join(" "),
+            })
+        }
+        Destination::Range { .. } => Err(Refusal::NoKey(names())),
+    }
+}

@@ -1,0 +1,179 @@
+//! Plans of writes that ask questions first. A case is a line of SQL, answers after `=`, `----`,
+//! the expected questions and steps, and an empty line. In an answer, `|` separates values and `;`
+//! rows.
+
+use super::shop::{Shop, check_cases};
+use crate::sharding::*;
+
+const VSCHEMA: &str = r#"{
+    "sharded": true,
+    "vindexes": {
+        "hash": {"type": "hash"},
+        "xxhash": {"type": "xxhash"},
+        "by_email": {"type": "lookup_unique", "owner": "user",
+            "params": {"table": "office.by_email", "from": "email", "to": "keyspace_id", "ignore_nulls": "true"}},
+        "by_town": {"type": "lookup", "owner": "user",
+            "params": {"table": "office.by_town", "from": "town", "to": "keyspace_id"}},
+        "by_login": {"type": "consistent_lookup_unique", "owner": "member",
+            "params": {"table": "office.by_login", "from": "login", "to": "keyspace_id"}},
+        "by_number": {"type": "lookup_hash_unique", "owner": "orders",
+            "params": {"table": "by_number", "from": "number", "to": "customer_id"}},
+        "by_label": {"type": "lookup_unicodeloosemd5_hash", "owner": "tag",
+            "params": {"table": "by_label", "from": "label", "to": "id", "read_lock": "none"}},
+        "by_secret": {"type": "lookup_unique", "owner": "tag",
+            "params": {"table": "by_secret", "from": "secret", "to": "id", "write_only": "true", "autocommit": "true"}}
+    },
+    "tables": {
+        "customer": {"column_vindexes": [{"column": "id", "name": "hash"}]},
+        "invoice": {"column_vindexes": [{"column": "customer_id", "name": "hash"}]},
+        "archive": {"column_vindexes": [{"column": "customer_id", "name": "hash"}]},
+        "session": {"column_vindexes": [{"column": "token", "name": "xxhash"}]},
+        "lamp": {"column_vindexes": [{"column": "id", "name": "hash"}]},
+        "log": {"column_vindexes": [{"column": "id", "name": "hash"}]},
+        "user": {"column_vindexes": [
+            {"column": "id", "name": "hash"},
+            {"column": "email", "name": "by_email"},
+            {"column": "town", "name": "by_town"}]},
+        "member": {"column_vindexes": [
+            {"column": "id", "name": "hash"},
+            {"column": "login", "name": "by_login"}]},
+        "orders": {"column_vindexes": [
+            {"column": "customer_id", "name": "hash"},
+            {"column": "number", "name": "by_number"}]},
+        "parcel": {"column_vindexes": [{"column": "number", "name": "by_number"}]},
+        "note": {"column_vindexes": [
+            {"column": "customer_id", "name": "hash"},
+            {"column": "number", "name": "by_number"}]},
+        "tag": {"column_vindexes": [
+            {"column": "id", "name": "hash"},
+            {"column": "label", "name": "by_label"},
+            {"column": "secret", "name": "by_secret"}]},
+        "by_number": {"column_vindexes": [{"column": "number", "name": "hash"}]},
+        "by_label": {"column_vindexes": [{"column": "label", "name": "hash"}]},
+        "by_secret": {"column_vindexes": [{"column": "secret", "name": "xxhash"}]},
+        "country": {"type": "reference"},
+        "currency": {"type": "reference", "source": "office.money"},
+        "setting": {"pinned": "00"},
+        "ticket": {"type": "sequence", "pinned": "00"},
+        "visit": {
+            "column_vindexes": [{"column": "id", "name": "hash"}],
+            "auto_increment": {"column": "id", "sequence": "office.visit_ids"}}
+    }
+}"#;
+
+const TABLES: [&str; 22] = [
+    "member id;login:varchar",
+    "paper id;customer_id total",
+    "desk owner;place:varchar",
+    "money code:varchar;name:varchar",
+    "customer id;name:varchar",
+    "invoice id;customer_id total",
+    "archive id customer_id;total",
+    "session token:varchar;customer_id seen:timestamp(3)",
+    "log ;id line:varchar",
+    "user id;email:varchar town:varchar",
+    "orders id;customer_id number",
+    "parcel id number;weight:float",
+    "note id customer_id;number",
+    "tag id;label:varchar secret:varchar",
+    "by_number number;customer_id",
+    "by_label label id;",
+    "by_secret secret:varchar;id:varbinary",
+    "country code:varchar;name:varchar",
+    "currency code:varchar;name:varchar",
+    "setting name:varchar;value:varchar",
+    "visit id;place",
+    "lamp id;state:enum('on','off')",
+];
+
+fn answer(question: &Question, text: &str) -> Answer {
+    let text = text.trim_start_matches('=').trim();
+    if let Question::Numbers { .. } = question {
+        return Answer::Numbers(text.parse().unwrap());
+    }
+    let values = |row: &str| row.split('|').map(|it| it.trim().into()).collect();
+    let rows = text.split(';').filter(|it| !it.is_empty());
+    Answer::Rows(rows.map(values).collect())
+}
+
+fn describe(sql: &str, given: &[&str]) -> String {
+    let shop = Shop::new(VSCHEMA, ["s0", "s1", "s2", "s3"], &TABLES);
+    let (options, modes) = (LexOptions::default(), Modes::default());
+    let mut answers = Vec::new();
+    let mut shown = String::new();
+    loop {
+        let plan = match route(sql.as_bytes(), &options, modes, &shop, &answers) {
+            Ok(plan) => plan,
+            Err(refusal) => return format!("{shown}{}: {refusal}\n", refusal.code()),
+        };
+        let Route::Ask(question) = &plan.route else {
+            return shown + &show(&plan);
+        };
+        shown += &match question {
+            Question::Rows(it) => format!("? {}\n", String::from_utf8_lossy(&it.sql)),
+            Question::Lookup(it) => format!("? ahead: {}\n", String::from_utf8_lossy(&it.sql)),
+            Question::Numbers {
+                keyspace,
+                sequence,
+                count,
+            } => {
+                let sequence = String::from_utf8_lossy(sequence);
+                format!("? {count} of {keyspace}.{sequence}\n")
+            }
+            other => return format!("{shown}? {other:?}\n"),
+        };
+        match given.get(answers.len()) {
+            Some(text) => answers.push(answer(question, text)),
+            None => return shown,
+        }
+    }
+}
+
+fn show(plan: &Plan) -> String {
+    let part = |part: &Part| {
+        let text = String::from_utf8_lossy(&part.text.bytes).into_owned();
+        format!("{}: {text}\n", part.schema)
+    };
+    let mut shown: String = plan.fetches.iter().map(|it| part(&it.part)).collect();
+    if let Some(id) = plan.insert_id {
+        shown += &format!("insert id {id}\n");
+    }
+    shown
+        + &match &plan.route {
+            Route::Anywhere => "anywhere\n".to_owned(),
+            Route::One(one) => part(one),
+            Route::Each(parts) | Route::Appended(parts) => parts.iter().map(part).collect(),
+            Route::Steps(steps) if steps.is_empty() => "nothing\n".to_owned(),
+            Route::Steps(steps) => steps
+                .iter()
+                .map(|step| {
+                    let counts = match (step.counts, step.twice) {
+                        (false, _) => "  ",
+                        (true, false) => "+ ",
+                        (true, true) => "2 ",
+                    };
+                    let what = match &step.what {
+                        StepKind::Part(it) => part(it),
+                        StepKind::Statement(sql) => {
+                            format!("{}\n", String::from_utf8_lossy(sql))
+                        }
+                        StepKind::Lookup(sql) => {
+                            format!("ahead: {}\n", String::from_utf8_lossy(sql))
+                        }
+                        StepKind::Leave(it) => format!("after the commit: {}\n", it.vindex),
+                        StepKind::TakeOver(it) => format!("takes over: {}\n", it.vindex),
+                    };
+                    format!("{counts}{what}")
+                })
+                .collect(),
+            Route::Ask(question) => format!("{question:?}\n"),
+        }
+}
+
+#[test]
+fn writes_ask_for_what_they_need() {
+    check_cases("sharding-writes.case", |input| {
+        let (answers, sql): (Vec<_>, Vec<_>) = input.lines().partition(|it| it.starts_with('='));
+        describe(&sql.join("\n"), &answers)
+    });
+}
