@@ -35,7 +35,7 @@ mod template;
 #[cfg(test)]
 mod tests;
 
-use self::context::converse;
+use self::context::with_context;
 use crate::LexOptions;
 use crate::syntax::Modes;
 
@@ -63,7 +63,7 @@ pub fn route(
     catalog: &dyn Catalog,
     answers: &[Answer],
 ) -> Result<Plan, Refusal> {
-    converse(options, modes, catalog, answers, |context| {
+    with_context(options, modes, catalog, answers, |context| {
         context.plan(sql, dispatch::dispatch)
     })
 }

@@ -30,12 +30,12 @@ impl Text {
         self.holes.push(Hole { at, fetch });
     }
 
-    /// Adds an arm to a union.
-    pub(crate) fn unite(&mut self, arm: &Text) {
+    /// Adds a branch to a union.
+    pub(crate) fn unite(&mut self, branch: &Text) {
         if !self.bytes.is_empty() {
             self.push(b" UNION ALL ");
         }
-        self.append(arm);
+        self.append(branch);
     }
 
     pub(crate) fn append(&mut self, other: &Text) {

@@ -6,7 +6,7 @@ pub mod questions;
 use std::borrow::Cow;
 use std::cell::RefCell;
 
-use self::questions::Dialogue;
+use self::questions::QuestionLog;
 use crate::LexOptions;
 use crate::sharding::catalog::column::Column;
 use crate::sharding::catalog::{Catalog, home};
@@ -16,27 +16,27 @@ use crate::syntax::names::{Columns, Names};
 use crate::syntax::{Modes, NodeId, NodeKind, Tree, parse};
 
 /// Plans with the answers so far; a question that stays open is the plan.
-pub fn converse(
+pub fn with_context(
     options: &LexOptions,
     modes: Modes,
     catalog: &dyn Catalog,
     answers: &[Answer],
     plan: impl FnOnce(Context<'_>) -> Result<Route, Refusal>,
 ) -> Result<Plan, Refusal> {
-    let dialogue = Dialogue::new(answers);
+    let questions = QuestionLog::new(answers);
     let fetches = RefCell::default();
     let context = Context {
         options,
         modes,
         catalog,
-        dialogue: &dialogue,
+        questions: &questions,
         fetches: &fetches,
-        settled: Settled::default(),
+        handled: Handled::default(),
         // Only `Context::plan` leads to rewrites, and it sets its own.
         dispatch: |_| construct("a rewrite of a statement that is only inspected"),
     };
     let found = plan(context);
-    if let Some(question) = dialogue.open() {
+    if let Some(question) = questions.open() {
         return Ok(Plan {
             fetches: Vec::new(),
             route: Route::Ask(question),
@@ -46,7 +46,7 @@ pub fn converse(
     Ok(Plan {
         route: found?,
         fetches: fetches.into_inner(),
-        insert_id: dialogue.insert_id.get(),
+        insert_id: questions.insert_id.get(),
     })
 }
 
@@ -58,7 +58,7 @@ pub fn inspect<T>(
     look: impl FnOnce(&Statement<'_>) -> Option<T>,
 ) -> Option<T> {
     let mut found = None;
-    let plan = converse(options, modes, catalog, &[], |context| {
+    let plan = with_context(options, modes, catalog, &[], |context| {
         found = context.with(sql, |statement| Ok(look(statement)))?;
         Ok(Route::Anywhere)
     });
@@ -69,15 +69,15 @@ pub fn inspect<T>(
 /// importing the layers above them.
 pub type Dispatch = fn(&Statement<'_>) -> Result<Route, Refusal>;
 
-/// What a text has in common with those that the planner makes of it.
+/// The state that a statement shares with its rewrites.
 #[derive(Clone, Copy)]
 pub struct Context<'a> {
     options: &'a LexOptions,
     modes: Modes,
     catalog: &'a dyn Catalog,
-    dialogue: &'a Dialogue<'a>,
+    questions: &'a QuestionLog<'a>,
     fetches: &'a RefCell<Vec<Fetch>>,
-    settled: Settled,
+    handled: Handled,
     dispatch: Dispatch,
 }
 
@@ -94,11 +94,11 @@ impl Context<'_> {
             options: self.options,
             modes: self.modes,
             tree: &tree,
-            names: &Names::of(&tree, sql, &Known(self.catalog)),
+            names: &Names::of(&tree, sql, &CatalogColumns(self.catalog)),
             catalog: self.catalog,
-            dialogue: self.dialogue,
+            questions: self.questions,
             fetches: self.fetches,
-            settled: self.settled,
+            handled: self.handled,
             dispatch: self.dispatch,
         })
     }
@@ -117,23 +117,23 @@ pub struct Statement<'a> {
     pub tree: &'a Tree,
     pub names: &'a Names,
     pub catalog: &'a dyn Catalog,
-    pub dialogue: &'a Dialogue<'a>,
+    pub questions: &'a QuestionLog<'a>,
     /// What its texts need from other servers.
     fetches: &'a RefCell<Vec<Fetch>>,
-    pub settled: Settled,
+    pub handled: Handled,
     dispatch: Dispatch,
 }
 
 impl Statement<'_> {
-    /// Plans what this text was made into, `settled` being seen to besides what was before.
-    pub fn again(&self, sql: &[u8], settled: Settled) -> Result<Route, Refusal> {
+    /// Plans a rewrite of this statement. `handled` is added to what was handled before.
+    pub fn again(&self, sql: &[u8], handled: Handled) -> Result<Route, Refusal> {
         let context = Context {
             options: self.options,
             modes: self.modes,
             catalog: self.catalog,
-            dialogue: self.dialogue,
+            questions: self.questions,
             fetches: self.fetches,
-            settled: self.settled.with(settled),
+            handled: self.handled.with(handled),
             dispatch: self.dispatch,
         };
         context.with(sql, self.dispatch)
@@ -166,10 +166,10 @@ impl Statement<'_> {
     }
 }
 
-/// The catalog as the parser's names ask for it.
-struct Known<'a>(&'a dyn Catalog);
+/// Adapts the catalog for name resolution.
+struct CatalogColumns<'a>(&'a dyn Catalog);
 
-impl Columns for Known<'_> {
+impl Columns for CatalogColumns<'_> {
     fn has(&self, schema: Option<&[u8]>, table: &[u8], column: &[u8]) -> Option<bool> {
         let (keyspace, _) = home(self.0, schema)?;
         let columns = self.0.columns(keyspace.name, table)?;
@@ -178,9 +178,9 @@ impl Columns for Known<'_> {
     }
 }
 
-/// What other steps see to, so that a text of the planner's own need not.
+/// What other steps have handled already, so that planning a rewritten statement skips it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Settled {
+pub struct Handled {
     /// The rows lie in the right shards when their keys have changed.
     pub places: bool,
     /// The tables of lookup vindexes.
@@ -191,9 +191,9 @@ pub struct Settled {
     pub conflicts: bool,
 }
 
-impl Settled {
-    pub fn with(self, other: Settled) -> Self {
-        Settled {
+impl Handled {
+    pub fn with(self, other: Handled) -> Self {
+        Handled {
             places: self.places || other.places,
             lookups: self.lookups || other.lookups,
             values: self.values || other.values,

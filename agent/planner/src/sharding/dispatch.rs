@@ -1,7 +1,7 @@
 //! Applies the rewrites that all statements get, and passes each statement to the planner for its
 //! kind.
 
-use crate::sharding::context::{Settled, Statement};
+use crate::sharding::context::{Handled, Statement};
 use crate::sharding::dml::{insert, reference_tables, sequence, update_delete};
 use crate::sharding::plan::Route;
 use crate::sharding::refusal::Refusal;
@@ -15,14 +15,14 @@ pub fn dispatch(statement: &Statement<'_>) -> Result<Route, Refusal> {
     if let Some(next) = sequence::next(statement) {
         return next;
     }
-    if let Some(text) = restated(statement)? {
-        return statement.again(&text, Settled::default());
+    if let Some(text) = rewritten(statement)? {
+        return statement.again(&text, Handled::default());
     }
     if let Some(answer) = vindex_table::route(statement) {
         return answer;
     }
     if let Some(question) = table::unknown(statement) {
-        return Err(statement.dialogue.learn(question));
+        return Err(statement.questions.learn(question));
     }
     update_delete::check_targets(statement)?;
     match statement.tree.kind(statement.tree.root()) {
@@ -33,7 +33,7 @@ pub fn dispatch(statement: &Statement<'_>) -> Result<Route, Refusal> {
 }
 
 /// The text that is planned in the place of this one, if there is another.
-pub fn restated(statement: &Statement<'_>) -> Result<Option<Vec<u8>>, Refusal> {
+pub fn rewritten(statement: &Statement<'_>) -> Result<Option<Vec<u8>>, Refusal> {
     // No server knows `USE VINDEX (a)`, and every vindex that can narrow the shards does.
     let tree = statement.tree;
     let mut splices = Splices::default();

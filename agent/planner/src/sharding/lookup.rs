@@ -12,7 +12,7 @@ use crate::sharding::plan::query::{Item, Query};
 use crate::sharding::refusal::Refusal;
 use crate::sharding::sql::literal::{Key, stored_literal};
 use crate::sharding::table::identity::condition;
-use crate::sharding::table::{Used, facts, owners};
+use crate::sharding::table::{RoutedTable, facts, owners};
 use crate::splice::{qualified, quoted};
 use crate::syntax::names::Value;
 use crate::syntax::{NodeId, NodeKind};
@@ -26,7 +26,7 @@ pub const ENTRIES_PER_STATEMENT: usize = 1_000;
 /// The shards of the rows that constants of the statement lead to. None: the vindex says nothing of them.
 pub fn shards(
     statement: &Statement<'_>,
-    used: &Used<'_>,
+    used: &RoutedTable<'_>,
     vindex: &TableVindex,
 ) -> Option<Vec<usize>> {
     let lookup = vindex.vindex.lookup()?;
@@ -98,7 +98,7 @@ fn written(value: crate::vindex::Value<'_>) -> Option<Vec<u8>> {
 /// The rows of a query of the vindex's table, with these columns and then `to`. A statement that writes or locks holds them.
 pub fn ask<'a>(
     statement: &Statement<'a>,
-    used: &Used<'_>,
+    used: &RoutedTable<'_>,
     lookup: &Lookup,
     mut sql: Vec<u8>,
     mut items: Vec<Item>,
@@ -117,8 +117,8 @@ pub fn ask<'a>(
     items.push(id_item(lookup));
     let query = Query::new(sql, items);
     match is_apart {
-        true => statement.dialogue.lookup_rows(query),
-        false => statement.dialogue.rows(query),
+        true => statement.questions.lookup_rows(query),
+        false => statement.questions.rows(query),
     }
 }
 
@@ -128,7 +128,7 @@ pub fn id_item(lookup: &Lookup) -> Item {
 }
 
 /// The vindex's table. Without a keyspace it is in that of the table that it is for.
-pub fn table(lookup: &Lookup, used: &Used<'_>) -> Vec<u8> {
+pub fn table(lookup: &Lookup, used: &RoutedTable<'_>) -> Vec<u8> {
     let name = lookup.table.parse().unwrap_or_else(|_| TableName {
         keyspace: None,
         table: lookup.table.clone(),
@@ -184,7 +184,7 @@ pub fn entry(
 }
 
 /// Whether a vindex is kept in this way.
-pub fn is_apart(statement: &Statement<'_>, used: &Used<'_>, lookup: &Lookup) -> bool {
+pub fn is_apart(statement: &Statement<'_>, used: &RoutedTable<'_>, lookup: &Lookup) -> bool {
     if !lookup.is_consistent {
         return false;
     }
@@ -198,7 +198,7 @@ pub fn is_apart(statement: &Statement<'_>, used: &Used<'_>, lookup: &Lookup) -> 
 
 pub fn deletion(
     lookup: &Lookup,
-    used: &Used<'_>,
+    used: &RoutedTable<'_>,
     entries: &[Entry],
 ) -> impl Iterator<Item = Vec<u8>> {
     let columns: Vec<String> = columns(lookup).map(str::to_owned).collect();

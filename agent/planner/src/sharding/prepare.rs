@@ -3,8 +3,8 @@
 
 use crate::LexOptions;
 use crate::sharding::catalog::Catalog;
-use crate::sharding::context::{Statement, converse};
-use crate::sharding::dispatch::restated;
+use crate::sharding::context::{Statement, with_context};
+use crate::sharding::dispatch::rewritten;
 use crate::sharding::dml::update_delete;
 use crate::sharding::plan::{Plan, Route};
 use crate::sharding::refusal::Refusal;
@@ -19,9 +19,9 @@ pub fn shape(
     modes: Modes,
     catalog: &dyn Catalog,
 ) -> Result<Plan, Refusal> {
-    let mut plan = converse(options, modes, catalog, &[], |context| {
+    let mut plan = with_context(options, modes, catalog, &[], |context| {
         let mut text = sql.to_vec();
-        while let Some(next) = context.with(&text, restated)? {
+        while let Some(next) = context.with(&text, rewritten)? {
             text = next;
         }
         context.with(&text, in_first_shard)

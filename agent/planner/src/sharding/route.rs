@@ -8,11 +8,11 @@ use self::joins::follow_joins;
 use crate::sharding::context::Statement;
 use crate::sharding::lookup;
 use crate::sharding::refusal::Refusal;
-use crate::sharding::table::{Used, stored};
+use crate::sharding::table::{RoutedTable, stored};
 use crate::syntax::NodeKind;
 
 /// The tables of all keyspaces, with the shards that matter.
-pub fn used<'a>(statement: &Statement<'a>) -> Result<Vec<Used<'a>>, Refusal> {
+pub fn used<'a>(statement: &Statement<'a>) -> Result<Vec<RoutedTable<'a>>, Refusal> {
     let mut all = stored(statement)?;
     for index in 0..all.len() {
         let mut used = all[index].clone();
@@ -32,7 +32,7 @@ pub fn used<'a>(statement: &Statement<'a>) -> Result<Vec<Used<'a>>, Refusal> {
         statement.tree.kind(statement.tree.root()),
         NodeKind::Insert { .. }
     );
-    let scatters = |it: &&Used<'_>| {
+    let scatters = |it: &&RoutedTable<'_>| {
         let gets_rows = is_insert && statement.names.table(it.id).changes;
         it.shards.len() > 1 && !(it.is_narrowed || it.is_copied || gets_rows)
     };
@@ -49,7 +49,7 @@ pub fn used<'a>(statement: &Statement<'a>) -> Result<Vec<Used<'a>>, Refusal> {
 }
 
 /// Leaves the shards that constants of the statement lead to.
-fn limit(statement: &Statement<'_>, all: &[Used<'_>], used: &mut Used<'_>) {
+fn limit(statement: &Statement<'_>, all: &[RoutedTable<'_>], used: &mut RoutedTable<'_>) {
     let Some(table) = used.table else {
         return;
     };

@@ -19,7 +19,7 @@ use crate::sharding::context::Statement;
 use crate::sharding::plan::Route;
 use crate::sharding::refusal::{Refusal, construct};
 use crate::sharding::route::used;
-use crate::sharding::table::Used;
+use crate::sharding::table::RoutedTable;
 use crate::syntax::NodeKind;
 
 pub fn route(statement: &Statement<'_>) -> Result<Route, Refusal> {
@@ -35,7 +35,7 @@ pub fn route(statement: &Statement<'_>) -> Result<Route, Refusal> {
 }
 
 /// A named lock excludes nobody who asks another server for it.
-fn check_named_locks(statement: &Statement<'_>, all: &[Used<'_>]) -> Result<(), Refusal> {
+fn check_named_locks(statement: &Statement<'_>, all: &[RoutedTable<'_>]) -> Result<(), Refusal> {
     const FUNCTIONS: [&str; 5] = [
         "GET_LOCK",
         "RELEASE_LOCK",

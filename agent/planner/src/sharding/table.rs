@@ -19,7 +19,7 @@ use crate::vschema::{CompiledTable, TableKind};
 
 /// A table of a keyspace where the statement uses it.
 #[derive(Clone)]
-pub struct Used<'a> {
+pub struct RoutedTable<'a> {
     pub id: TableId,
     pub keyspace: Keyspace<'a>,
     /// Without quotes.
@@ -34,7 +34,7 @@ pub struct Used<'a> {
     pub is_narrowed: bool,
 }
 
-impl Used<'_> {
+impl RoutedTable<'_> {
     pub fn columns<'a>(&self, statement: &Statement<'a>) -> &'a [Column] {
         let columns = statement.catalog.columns(self.keyspace.name, &self.name);
         columns.unwrap_or_default()
@@ -67,7 +67,7 @@ pub fn unknown(statement: &Statement<'_>) -> Option<Question> {
 }
 
 /// The same with all their shards. The server's own schemas are left out.
-pub fn stored<'a>(statement: &Statement<'a>) -> Result<Vec<Used<'a>>, Refusal> {
+pub fn stored<'a>(statement: &Statement<'a>) -> Result<Vec<RoutedTable<'a>>, Refusal> {
     let mut all = Vec::new();
     for (index, table) in statement.names.tables.iter().enumerate() {
         let Source::Stored { schema, name } = table.source else {
@@ -85,7 +85,7 @@ pub fn stored<'a>(statement: &Statement<'a>) -> Result<Vec<Used<'a>>, Refusal> {
                 table: String::from_utf8_lossy(&name).into_owned(),
             })?),
         };
-        let mut used = Used {
+        let mut used = RoutedTable {
             is_narrowed: false,
             id: TableId(index),
             keyspace,
@@ -103,7 +103,11 @@ pub fn stored<'a>(statement: &Statement<'a>) -> Result<Vec<Used<'a>>, Refusal> {
 }
 
 /// Leaves the shards that a qualifier names. They have to be whole.
-fn choose(statement: &Statement<'_>, used: &mut Used<'_>, target: &Target) -> Result<(), Refusal> {
+fn choose(
+    statement: &Statement<'_>,
+    used: &mut RoutedTable<'_>,
+    target: &Target,
+) -> Result<(), Refusal> {
     let Statement { tree, names, .. } = statement;
     let is_insert = matches!(tree.kind(tree.root()), NodeKind::Insert { .. });
     if is_insert || names.tables.len() > 1 || used.is_copied {
@@ -149,7 +153,7 @@ pub fn facts<'a>(
 }
 
 /// The shards that a vindex leads to.
-pub fn owners(used: &Used<'_>, destination: Destination) -> Vec<usize> {
+pub fn owners(used: &RoutedTable<'_>, destination: Destination) -> Vec<usize> {
     match destination {
         Destination::One(id) => (used.keyspace.owners)(&id, &id.next()),
         Destination::Range { from, to } => {
@@ -161,10 +165,10 @@ pub fn owners(used: &Used<'_>, destination: Destination) -> Vec<usize> {
 }
 
 /// The keys of a table, once they are known.
-pub fn keys<'a>(statement: &Statement<'a>, table: &Used<'_>) -> Result<&'a Keys, Refusal> {
+pub fn keys<'a>(statement: &Statement<'a>, table: &RoutedTable<'_>) -> Result<&'a Keys, Refusal> {
     let known = statement.catalog.keys(table.keyspace.name, &table.name);
     known.ok_or_else(|| {
-        statement.dialogue.learn(Question::Keys {
+        statement.questions.learn(Question::Keys {
             keyspace: table.keyspace.name.to_owned(),
             table: table.name.clone(),
         })
@@ -183,7 +187,7 @@ pub fn path(statement: &Statement<'_>, node: NodeId) -> Span {
 }
 
 /// `shop.customer.id` names a schema that is another one on the server: the table alone is enough.
-pub fn unqualify(statement: &Statement<'_>, all: &[Used<'_>], splices: &mut Splices) {
+pub fn unqualify(statement: &Statement<'_>, all: &[RoutedTable<'_>], splices: &mut Splices) {
     let tree = statement.tree;
     for node in tree.descendants(tree.root()) {
         let names: Vec<Span> = match tree.kind(node) {

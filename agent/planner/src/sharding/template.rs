@@ -8,9 +8,9 @@ use crate::lexer::Lexer;
 use crate::sharding::catalog::column::{Column, ColumnKind};
 use crate::sharding::catalog::{Catalog, Keyspace};
 use crate::sharding::context::{Statement, inspect};
-use crate::sharding::dml::insert_rows::{self, Given};
+use crate::sharding::dml::insert_rows::{self, InsertRows};
 use crate::sharding::plan::Part;
-use crate::sharding::table::{Used, facts, path, stored};
+use crate::sharding::table::{RoutedTable, facts, path, stored};
 use crate::splice::push_quoted;
 use crate::syntax::names::Value as Told;
 use crate::syntax::{Literal, Modes, NodeId, NodeKind, Tree};
@@ -198,9 +198,9 @@ impl Template {
 }
 
 /// The only value that the statement has for the column.
-fn deciding(statement: &Statement<'_>, table: &Used<'_>, column: &str) -> Option<NodeId> {
+fn deciding(statement: &Statement<'_>, table: &RoutedTable<'_>, column: &str) -> Option<NodeId> {
     if let NodeKind::Insert { .. } = statement.tree.kind(statement.tree.root()) {
-        let given = Given::of(statement, table).ok()??;
+        let given = InsertRows::of(statement, table).ok()??;
         let [row] = &given.rows[..] else {
             return None;
         };

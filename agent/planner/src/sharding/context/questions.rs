@@ -8,7 +8,7 @@ use crate::sharding::plan::query::Query;
 use crate::sharding::plan::{Answer, Question};
 use crate::sharding::refusal::Refusal;
 
-pub struct Dialogue<'a> {
+pub struct QuestionLog<'a> {
     answers: &'a [Answer],
     /// In their order.
     asked: RefCell<Vec<Question>>,
@@ -18,9 +18,9 @@ pub struct Dialogue<'a> {
     pub insert_id: Cell<Option<u64>>,
 }
 
-impl<'a> Dialogue<'a> {
+impl<'a> QuestionLog<'a> {
     pub fn new(answers: &'a [Answer]) -> Self {
-        Dialogue {
+        QuestionLog {
             answers,
             asked: RefCell::default(),
             open: RefCell::default(),

@@ -3,14 +3,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::sharding::context::{Settled, Statement};
+use crate::sharding::context::{Handled, Statement};
 use crate::sharding::plan::query::{Item, Query};
 use crate::sharding::plan::{Route, Step, StepKind};
 use crate::sharding::refusal::{Refusal, construct};
 use crate::sharding::sql::literal::is_literal;
 use crate::sharding::table;
 use crate::sharding::table::identity::condition;
-use crate::sharding::table::{Used, identity, owners};
+use crate::sharding::table::{RoutedTable, identity, owners};
 use crate::splice::{qualified, quoted};
 use crate::syntax::names::Owner;
 use crate::syntax::{Literal, NodeId, NodeKind};
@@ -23,7 +23,7 @@ const KEYS_PER_STATEMENT: usize = 1_000;
 /// What a statement does to the rows of one of its tables.
 pub struct Change<'s, 'a> {
     pub statement: &'s Statement<'a>,
-    used: &'s Used<'a>,
+    used: &'s RoutedTable<'a>,
     /// The columns that tell a row apart, and its shard.
     identity: Vec<String>,
     /// The columns that get values.
@@ -34,7 +34,7 @@ pub struct Change<'s, 'a> {
 
 /// A row that the statement changes, as literals.
 #[derive(Clone, Copy)]
-pub struct Found<'a> {
+pub struct MatchedRow<'a> {
     identity: &'a [Vec<u8>],
     asked: &'a [Vec<u8>],
     /// The columns that were asked for besides.
@@ -42,7 +42,7 @@ pub struct Found<'a> {
 }
 
 /// The columns of a table that an UPDATE sets, with their values.
-pub fn assigned(statement: &Statement<'_>, used: &Used<'_>) -> Vec<(Vec<u8>, NodeId)> {
+pub fn assigned(statement: &Statement<'_>, used: &RoutedTable<'_>) -> Vec<(Vec<u8>, NodeId)> {
     let tree = statement.tree;
     let changes = tree.child(tree.root(), |it| it == NodeKind::Assignments);
     let changes = changes.into_iter().flat_map(|it| tree.children(it));
@@ -59,7 +59,7 @@ pub fn assigned(statement: &Statement<'_>, used: &Used<'_>) -> Vec<(Vec<u8>, Nod
 }
 
 /// Whether the statement names other tables beside the one that it changes.
-pub fn is_joined(statement: &Statement<'_>, used: &Used<'_>) -> bool {
+pub fn is_joined(statement: &Statement<'_>, used: &RoutedTable<'_>) -> bool {
     let names = statement.names;
     names.block(names.table(used.id).block).tables.len() > 1
 }
@@ -67,8 +67,8 @@ pub fn is_joined(statement: &Statement<'_>, used: &Used<'_>) -> bool {
 /// Several tables, or one in a way that needs all its rows at once.
 pub fn route(
     statement: &Statement<'_>,
-    all: &[Used<'_>],
-    changed: &[&Used<'_>],
+    all: &[RoutedTable<'_>],
+    changed: &[&RoutedTable<'_>],
 ) -> Result<Route, Refusal> {
     let mut found = Vec::new();
     for used in changed {
@@ -78,7 +78,7 @@ pub fn route(
     }
     let mut steps = Vec::new();
     for (change, rows) in found {
-        steps.extend(change.by_key(&rows, Settled::default())?);
+        steps.extend(change.by_key(&rows, Handled::default())?);
     }
     Ok(Route::Steps(steps))
 }
@@ -87,8 +87,8 @@ impl<'s, 'a> Change<'s, 'a> {
     /// The new values of columns that `is_needed` names will be known.
     pub fn of(
         statement: &'s Statement<'a>,
-        all: &[Used<'_>],
-        used: &'s Used<'a>,
+        all: &[RoutedTable<'_>],
+        used: &'s RoutedTable<'a>,
         is_needed: &dyn Fn(&str) -> bool,
     ) -> Result<Self, Refusal> {
         let identity = identity::columns(statement, used)?;
@@ -158,7 +158,7 @@ impl<'s, 'a> Change<'s, 'a> {
     }
 
     /// The rows that the statement changes, each once, with the values of these columns.
-    pub fn rows(&self, more: &[String]) -> Result<Vec<Found<'a>>, Refusal> {
+    pub fn rows(&self, more: &[String]) -> Result<Vec<MatchedRow<'a>>, Refusal> {
         let statement = self.statement;
         let alias = self.alias();
         let column = |name: &String| [&alias[..], b".", &quoted(name.as_bytes())].concat();
@@ -181,8 +181,8 @@ impl<'s, 'a> Change<'s, 'a> {
         )
     }
 
-    fn found(&self, query: Query, width: usize) -> Result<Vec<Found<'a>>, Refusal> {
-        let rows = self.statement.dialogue.rows(query)?;
+    fn found(&self, query: Query, width: usize) -> Result<Vec<MatchedRow<'a>>, Refusal> {
+        let rows = self.statement.questions.rows(query)?;
         let mut seen = BTreeSet::new();
         let mut found = Vec::new();
         for row in rows {
@@ -199,7 +199,7 @@ impl<'s, 'a> Change<'s, 'a> {
                 return construct("a change over several shards of a row without a sharding key");
             }
             if seen.insert(identity) {
-                found.push(Found {
+                found.push(MatchedRow {
                     identity,
                     asked,
                     more,
@@ -215,8 +215,8 @@ impl<'s, 'a> Change<'s, 'a> {
         column: &str,
         values: &BTreeSet<&[u8]>,
         more: &[String],
-        rows: &[Found<'_>],
-    ) -> Result<Vec<Found<'a>>, Refusal> {
+        rows: &[MatchedRow<'_>],
+    ) -> Result<Vec<MatchedRow<'a>>, Refusal> {
         let column_name = quoted(column.as_bytes());
         let names = self.identity.iter().chain(more);
         let names: Vec<_> = names.map(|it| quoted(it.as_bytes())).collect();
@@ -237,12 +237,12 @@ impl<'s, 'a> Change<'s, 'a> {
         let items = Item::all(columns, &[&self.identity, more].concat());
         let all = self
             .statement
-            .dialogue
+            .questions
             .rows(Query::new(query.concat(), items))?;
         let found = all.iter().filter_map(|row| {
             let (identity, more) = row.split_at_checked(self.identity.len())?;
             let asked = &[];
-            (!changed.contains(identity)).then_some(Found {
+            (!changed.contains(identity)).then_some(MatchedRow {
                 identity,
                 asked,
                 more,
@@ -325,7 +325,7 @@ impl<'s, 'a> Change<'s, 'a> {
     }
 
     /// Where the row lies.
-    pub fn id(&self, row: &Found<'_>) -> Result<KeyspaceId, Refusal> {
+    pub fn id(&self, row: &MatchedRow<'_>) -> Result<KeyspaceId, Refusal> {
         self.id_with(|column| {
             let mut identity = self.identity.iter();
             let place = identity.position(|it| it.eq_ignore_ascii_case(column));
@@ -334,7 +334,7 @@ impl<'s, 'a> Change<'s, 'a> {
     }
 
     /// Where the row belongs afterwards.
-    pub fn new_id(&self, row: &Found<'_>) -> Result<KeyspaceId, Refusal> {
+    pub fn new_id(&self, row: &MatchedRow<'_>) -> Result<KeyspaceId, Refusal> {
         self.id_with(|column| {
             let mut identity = self.identity.iter();
             let place = identity.position(|it| it.eq_ignore_ascii_case(column));
@@ -349,7 +349,7 @@ impl<'s, 'a> Change<'s, 'a> {
     }
 
     /// What the statement puts into a column of the row. None: it leaves it alone.
-    pub fn new_value<'v>(&'v self, row: &Found<'v>, column: &str) -> Option<&'v [u8]> {
+    pub fn new_value<'v>(&'v self, row: &MatchedRow<'v>, column: &str) -> Option<&'v [u8]> {
         let is_it = |(name, _): &(Vec<u8>, NodeId)| name.eq_ignore_ascii_case(column.as_bytes());
         // The last one counts.
         let index = self.assigned.iter().rposition(is_it)?;
@@ -375,8 +375,8 @@ impl<'s, 'a> Change<'s, 'a> {
     }
 
     /// The rows by their shards, as far as their keys tell.
-    fn groups<'r, 'f>(&self, rows: &'r [Found<'f>]) -> Vec<Vec<&'r Found<'f>>> {
-        let mut groups: BTreeMap<Vec<usize>, Vec<&Found<'f>>> = BTreeMap::new();
+    fn groups<'r, 'f>(&self, rows: &'r [MatchedRow<'f>]) -> Vec<Vec<&'r MatchedRow<'f>>> {
+        let mut groups: BTreeMap<Vec<usize>, Vec<&MatchedRow<'f>>> = BTreeMap::new();
         for row in rows {
             let shards = match self.id(row) {
                 Ok(id) => owners(self.used, Destination::One(id)),
@@ -388,7 +388,7 @@ impl<'s, 'a> Change<'s, 'a> {
     }
 
     /// Changes these rows alone.
-    pub fn by_key(&self, rows: &[Found<'_>], settled: Settled) -> Result<Vec<Step>, Refusal> {
+    pub fn by_key(&self, rows: &[MatchedRow<'_>], handled: Handled) -> Result<Vec<Step>, Refusal> {
         let count = match !self.asked.is_empty() && self.sets_unique()? {
             // In their order, for each may need the place that another one leaves.
             true => 1,
@@ -398,7 +398,7 @@ impl<'s, 'a> Change<'s, 'a> {
         for rows in self.groups(rows) {
             for rows in rows.chunks(count) {
                 let text = self.text(rows);
-                steps.extend(counted(self.statement.again(&text, settled)?));
+                steps.extend(counted(self.statement.again(&text, handled)?));
             }
         }
         Ok(steps)
@@ -415,14 +415,14 @@ impl<'s, 'a> Change<'s, 'a> {
     }
 
     /// Finds rows by what tells them apart.
-    pub fn condition(&self, rows: &[&Found<'_>]) -> Vec<u8> {
+    pub fn condition(&self, rows: &[&MatchedRow<'_>]) -> Vec<u8> {
         let primary = self.used.table.and_then(|it| it.primary());
         let deciding = primary.map(|it| &it.columns[..]).unwrap_or_default();
         let rows: Vec<&[Vec<u8>]> = rows.iter().map(|it| it.identity).collect();
         condition(&self.identity, deciding, &rows)
     }
 
-    fn text(&self, rows: &[&Found<'_>]) -> Vec<u8> {
+    fn text(&self, rows: &[&MatchedRow<'_>]) -> Vec<u8> {
         let statement = self.statement;
         let tree = statement.tree;
         let root = tree.root();
@@ -494,7 +494,7 @@ impl<'s, 'a> Change<'s, 'a> {
     }
 
     /// A table of the values that were asked for, joined by the rows' keys.
-    fn values(&self, rows: &[&Found<'_>], alias: &[u8]) -> Vec<u8> {
+    fn values(&self, rows: &[&MatchedRow<'_>], alias: &[u8]) -> Vec<u8> {
         let rows = rows.iter().map(|row| {
             let values = [row.identity, row.asked].concat();
             [b"ROW(", &values.join(&b", "[..])[..], b")"].concat()

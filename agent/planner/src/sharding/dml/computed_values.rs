@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 
 use super::insert::Insert;
-use super::insert_rows::Given;
-use crate::sharding::context::{Settled, Statement};
+use super::insert_rows::InsertRows;
+use crate::sharding::context::{Handled, Statement};
 use crate::sharding::plan::Route;
 use crate::sharding::plan::query::{Item, Query};
 use crate::sharding::refusal::{Refusal, construct};
@@ -18,7 +18,7 @@ const VALUES_PER_QUERY: usize = 250;
 /// The statement with these values as literals, planned again.
 pub fn again(
     insert: &Insert<'_, '_>,
-    given: &Given<'_>,
+    given: &InsertRows<'_>,
     values: &[NodeId],
 ) -> Result<Route, Refusal> {
     let statement = insert.statement;
@@ -45,7 +45,7 @@ pub fn again(
             query,
             values.iter().map(item).collect(),
         );
-        let rows = statement.dialogue.new_rows(query)?;
+        let rows = statement.questions.new_rows(query)?;
         let Some(row) = rows.first().filter(|it| it.len() == values.len()) else {
             return Err(Refusal::Confused);
         };
@@ -54,11 +54,11 @@ pub fn again(
         }
     }
     let text = splices.apply(statement.sql).bytes;
-    let settled = Settled {
+    let handled = Handled {
         values: true,
-        ..Settled::default()
+        ..Handled::default()
     };
-    statement.again(&text, settled)
+    statement.again(&text, handled)
 }
 
 /// Whether it can be computed alone: not if it reads other columns of the row.

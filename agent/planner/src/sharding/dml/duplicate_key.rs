@@ -6,10 +6,10 @@ use std::collections::BTreeMap;
 
 use super::computed_values;
 use super::insert::Insert;
-use super::insert_rows::Given;
+use super::insert_rows::InsertRows;
 use super::lookup_writes::owned;
 use crate::sharding::catalog::column::ColumnKind;
-use crate::sharding::context::Settled;
+use crate::sharding::context::Handled;
 use crate::sharding::plan::query::{Item, Query};
 use crate::sharding::plan::{Route, Step, StepKind};
 use crate::sharding::refusal::{Refusal, construct};
@@ -67,7 +67,7 @@ pub fn may_be_elsewhere(insert: &Insert<'_, '_>, vschema: &CompiledTable) -> Res
 pub fn route(
     insert: &Insert<'_, '_>,
     vschema: &CompiledTable,
-    given: &Given<'_>,
+    given: &InsertRows<'_>,
 ) -> Result<Route, Refusal> {
     let statement = insert.statement;
     if given.rows.len() > 1 {
@@ -90,12 +90,12 @@ pub fn route(
         return computed_values::again(insert, given, &computed);
     }
     let conflicts = Conflicts::of(insert, given, &keys)?;
-    let settled = Settled {
+    let handled = Handled {
         conflicts: true,
-        ..Settled::default()
+        ..Handled::default()
     };
     match kind(insert) {
-        _ if conflicts.rows.is_empty() => statement.again(statement.sql, settled),
+        _ if conflicts.rows.is_empty() => statement.again(statement.sql, handled),
         Kind::Fails | Kind::Yields => Ok(Route::Steps(Vec::new())),
         Kind::Takes => {
             let table = qualified(insert.table.keyspace.name, &insert.table.name);
@@ -115,11 +115,11 @@ pub fn route(
             let is_here = conflicts.shards.iter().all(|it| Some(it) == new.as_ref());
             if is_here && !sets_lookups(insert, vschema, changes) {
                 // The server does the rest, and nothing new is to be led to.
-                let settled = Settled {
+                let handled = Handled {
                     lookups: true,
-                    ..settled
+                    ..handled
                 };
-                return statement.again(statement.sql, settled);
+                return statement.again(statement.sql, handled);
             }
             if conflicts.rows.len() > 1 {
                 return construct(format!(
@@ -187,7 +187,7 @@ struct Conflicts<'a> {
 impl<'a> Conflicts<'a> {
     fn of(
         insert: &Insert<'_, 'a>,
-        given: &Given<'_>,
+        given: &InsertRows<'_>,
         keys: &[Vec<String>],
     ) -> Result<Self, Refusal> {
         let statement = insert.statement;
@@ -211,7 +211,10 @@ impl<'a> Conflicts<'a> {
                 b" FOR UPDATE",
             ];
             let items = Item::all(insert.table.columns(statement), &identity);
-            for row in statement.dialogue.rows(Query::new(query.concat(), items))? {
+            for row in statement
+                .questions
+                .rows(Query::new(query.concat(), items))?
+            {
                 let value = |column: &str| {
                     let place = identity
                         .iter()
@@ -242,7 +245,7 @@ impl<'a> Conflicts<'a> {
 /// What the new row has in a key. None: a NULL or a number that the server makes, with which no other row agrees.
 fn values(
     insert: &Insert<'_, '_>,
-    given: &Given<'_>,
+    given: &InsertRows<'_>,
     key: &[String],
 ) -> Result<Option<Vec<Vec<u8>>>, Refusal> {
     let mut values = Vec::new();
@@ -360,7 +363,7 @@ fn sets_lookups(insert: &Insert<'_, '_>, vschema: &CompiledTable, changes: NodeI
 /// ON DUPLICATE KEY UPDATE as an UPDATE of the row in the way.
 fn update(
     insert: &Insert<'_, '_>,
-    given: &Given<'_>,
+    given: &InsertRows<'_>,
     changes: NodeId,
     condition: &[u8],
 ) -> Result<Vec<u8>, Refusal> {

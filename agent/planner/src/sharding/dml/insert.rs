@@ -3,18 +3,18 @@
 use std::collections::BTreeMap;
 
 use super::insert_lookup::disagreement;
-use super::insert_rows::{Given, Row};
+use super::insert_rows::{InsertRows, Row};
 use super::{
     computed_values, duplicate_key, insert_lookup, insert_select, lookup_writes, reference_tables,
     sequence,
 };
-use crate::sharding::context::{Settled, Statement};
+use crate::sharding::context::{Handled, Statement};
 use crate::sharding::plan::{Part, Route, Step, StepKind};
 use crate::sharding::refusal::{Refusal, construct};
 use crate::sharding::route::used;
 use crate::sharding::select::target::Target;
 use crate::sharding::sql::literal::is_literal;
-use crate::sharding::table::{Used, owners};
+use crate::sharding::table::{RoutedTable, owners};
 use crate::splice::quoted;
 use crate::syntax::{Function, NodeId, NodeKind};
 use crate::token::Span;
@@ -27,19 +27,19 @@ const BLOCK_BYTES: usize = 4 << 20;
 /// An INSERT into a table of a keyspace.
 pub struct Insert<'s, 'a> {
     pub statement: &'s Statement<'a>,
-    pub all: &'s [Used<'a>],
-    pub table: &'s Used<'a>,
+    pub all: &'s [RoutedTable<'a>],
+    pub table: &'s RoutedTable<'a>,
 }
 
 pub fn route(statement: &Statement<'_>) -> Result<Route, Refusal> {
     if let Some(text) = with_empty_list(statement) {
-        return statement.again(&text, Settled::default());
+        return statement.again(&text, Handled::default());
     }
     if let Some(text) = sequence::numbered(statement)? {
-        return statement.again(&text, Settled::default());
+        return statement.again(&text, Handled::default());
     }
     let all = used(statement)?;
-    let changed = |it: &&Used<'_>| statement.names.table(it.id).changes;
+    let changed = |it: &&RoutedTable<'_>| statement.names.table(it.id).changes;
     let Some(table) = all.iter().find(changed) else {
         return construct("INSERT into a table of the server itself");
     };
@@ -51,7 +51,7 @@ pub fn route(statement: &Statement<'_>) -> Result<Route, Refusal> {
     let Some(vschema) = table.table else {
         return insert.whole(0);
     };
-    let given = Given::of(statement, table)?;
+    let given = InsertRows::of(statement, table)?;
     if table.is_copied {
         return reference_tables::insert(&insert, vschema, given.as_ref());
     }
@@ -83,7 +83,7 @@ fn with_empty_list(statement: &Statement<'_>) -> Option<Vec<u8>> {
 }
 
 /// The shard of a table that lies in one.
-fn home(table: &Used<'_>, vschema: &CompiledTable) -> Option<usize> {
+fn home(table: &RoutedTable<'_>, vschema: &CompiledTable) -> Option<usize> {
     let first = table.shards.first().copied();
     first.filter(|_| vschema.pinned.is_some())
 }
@@ -100,7 +100,7 @@ impl Insert<'_, '_> {
         String::from_utf8_lossy(&self.table.name).into_owned()
     }
 
-    fn by_rows(&self, vschema: &CompiledTable, given: &Given<'_>) -> Result<Route, Refusal> {
+    fn by_rows(&self, vschema: &CompiledTable, given: &InsertRows<'_>) -> Result<Route, Refusal> {
         let statement = self.statement;
         let tree = statement.tree;
         let Some(primary) = vschema.primary() else {
@@ -110,7 +110,7 @@ impl Insert<'_, '_> {
             ));
         };
         self.check_duplicates(vschema)?;
-        if !statement.settled.conflicts && duplicate_key::may_be_elsewhere(self, vschema)? {
+        if !statement.handled.conflicts && duplicate_key::may_be_elsewhere(self, vschema)? {
             return duplicate_key::route(self, vschema, given);
         }
         let computed = values(given, |column, value| {
@@ -119,7 +119,7 @@ impl Insert<'_, '_> {
                 && !is_literal(statement, value)
                 && tree.kind(value) != NodeKind::Default
         });
-        if !statement.settled.values && !computed.is_empty() {
+        if !statement.handled.values && !computed.is_empty() {
             return computed_values::again(self, given, &computed);
         }
         let ids = self.ids(vschema, primary, given)?;
@@ -144,7 +144,7 @@ impl Insert<'_, '_> {
                 false => parts.push(self.part(given, shard, None)?),
             }
         }
-        let steps = match statement.settled.lookups {
+        let steps = match statement.handled.lookups {
             true => Vec::new(),
             false => lookup_writes::inserted(self, vschema, given, &ids)?,
         };
@@ -156,7 +156,7 @@ impl Insert<'_, '_> {
         &self,
         vschema: &CompiledTable,
         primary: &TableVindex,
-        given: &Given<'_>,
+        given: &InsertRows<'_>,
     ) -> Result<Vec<KeyspaceId>, Refusal> {
         let ids: Vec<KeyspaceId> = match primary.vindex.lookup() {
             Some(_) => insert_lookup::places(self, primary, given)?,
@@ -187,7 +187,7 @@ impl Insert<'_, '_> {
     /// The rows of a shard, in statements that are not too long.
     fn blocks(
         &self,
-        given: &Given<'_>,
+        given: &InsertRows<'_>,
         shard: usize,
         rows: &[&Row],
         parts: &mut Vec<Part>,
@@ -211,7 +211,7 @@ impl Insert<'_, '_> {
     /// The statement for a shard, with these rows of VALUES or with all.
     fn part(
         &self,
-        given: &Given<'_>,
+        given: &InsertRows<'_>,
         shard: usize,
         rows: Option<&[&[u8]]>,
     ) -> Result<Part, Refusal> {
@@ -301,7 +301,7 @@ impl Insert<'_, '_> {
 }
 
 /// The values, with their columns, that are wanted.
-fn values(given: &Given<'_>, is_wanted: impl Fn(&[u8], NodeId) -> bool) -> Vec<NodeId> {
+fn values(given: &InsertRows<'_>, is_wanted: impl Fn(&[u8], NodeId) -> bool) -> Vec<NodeId> {
     let mut found = Vec::new();
     for row in &given.rows {
         let values = given.names.iter().zip(&row.values);

@@ -2,7 +2,7 @@
 //! to verify lookups that the table does not own.
 
 use super::insert::Insert;
-use super::insert_rows::Given;
+use super::insert_rows::InsertRows;
 use crate::sharding::catalog::column::ColumnKind;
 use crate::sharding::lookup::{ask, first_value, id, table};
 use crate::sharding::plan::query::Item;
@@ -17,7 +17,7 @@ use crate::vschema::TableVindex;
 fn found(
     insert: &Insert<'_, '_>,
     vindex: &TableVindex,
-    given: &Given<'_>,
+    given: &InsertRows<'_>,
 ) -> Result<Vec<Vec<KeyspaceId>>, Refusal> {
     let statement = insert.statement;
     let mut ids = vec![Vec::new(); given.rows.len()];
@@ -69,7 +69,7 @@ fn found(
 pub fn places(
     insert: &Insert<'_, '_>,
     primary: &TableVindex,
-    given: &Given<'_>,
+    given: &InsertRows<'_>,
 ) -> Result<Vec<KeyspaceId>, Refusal> {
     let ids = found(insert, primary, given)?.into_iter().enumerate();
     let ids = ids.map(|(index, ids)| match &ids[..] {
@@ -89,7 +89,7 @@ pub fn places(
 pub fn verify(
     insert: &Insert<'_, '_>,
     vindex: &TableVindex,
-    given: &Given<'_>,
+    given: &InsertRows<'_>,
     ids: &[KeyspaceId],
 ) -> Result<(), Refusal> {
     if vindex.vindex.lookup().is_none_or(|it| it.no_verify) {

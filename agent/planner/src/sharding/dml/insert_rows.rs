@@ -4,13 +4,13 @@ use crate::sharding::catalog::column::Column;
 use crate::sharding::context::Statement;
 use crate::sharding::refusal::Refusal;
 use crate::sharding::sql::literal::{Key, is_literal, stored_literal};
-use crate::sharding::table::Used;
+use crate::sharding::table::RoutedTable;
 use crate::sharding::table::identity::id_of;
 use crate::syntax::{NodeId, NodeKind};
 use crate::vindex::KeyspaceId;
 use crate::vschema::TableVindex;
 
-pub struct Given<'a> {
+pub struct InsertRows<'a> {
     columns: &'a [Column],
     /// Those that the rows have values for, in their order.
     pub names: Vec<Vec<u8>>,
@@ -31,9 +31,9 @@ pub enum Value<'a> {
     Default(Option<&'a str>),
 }
 
-impl<'a> Given<'a> {
+impl<'a> InsertRows<'a> {
     /// None: a query gives the rows.
-    pub fn of(statement: &Statement<'a>, table: &Used<'_>) -> Result<Option<Self>, Refusal> {
+    pub fn of(statement: &Statement<'a>, table: &RoutedTable<'_>) -> Result<Option<Self>, Refusal> {
         let tree = statement.tree;
         let root = tree.root();
         let columns = table.columns(statement);
@@ -48,7 +48,7 @@ impl<'a> Given<'a> {
             });
             let sides = sides.filter_map(|(column, value)| Some((name(column?), value?)));
             let (names, values) = sides.unzip();
-            return Ok(Some(Given {
+            return Ok(Some(InsertRows {
                 columns,
                 names,
                 rows: vec![Row { node, values }],
@@ -71,7 +71,7 @@ impl<'a> Given<'a> {
         };
         let rows = tree.children(values).enumerate().map(row);
         let rows = rows.collect::<Result<_, _>>()?;
-        Ok(Some(Given {
+        Ok(Some(InsertRows {
             columns,
             names,
             rows,

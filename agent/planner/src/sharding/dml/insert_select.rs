@@ -4,11 +4,11 @@
 use super::insert::Insert;
 use super::insert_rows::visible;
 use crate::sharding::catalog::column::{Column, ColumnKind};
-use crate::sharding::context::Settled;
+use crate::sharding::context::Handled;
 use crate::sharding::plan::Route;
 use crate::sharding::plan::query::{Item, Query};
 use crate::sharding::refusal::{Refusal, construct};
-use crate::sharding::table::Used;
+use crate::sharding::table::RoutedTable;
 use crate::splice::Splices;
 use crate::syntax::names::{Owner, Source, TableId};
 use crate::syntax::{NodeId, NodeKind};
@@ -49,7 +49,7 @@ pub fn as_values(insert: &Insert<'_, '_>) -> Result<Route, Refusal> {
     let targets = names.iter().map(|it| insert.table.column(statement, it));
     let items = targets.map(|it| Item::Computed(it.cloned())).collect();
     let rows = statement
-        .dialogue
+        .questions
         .rows(Query::of(statement.tree, statement.sql, text, items))?;
     if rows.is_empty() {
         return Ok(Route::Steps(Vec::new()));
@@ -69,7 +69,7 @@ pub fn as_values(insert: &Insert<'_, '_>) -> Result<Route, Refusal> {
     let mut splices = Splices::default();
     let values = [b"VALUES ", &rows.join(&b", "[..])[..]].concat();
     splices.replace(tree.span(query), values);
-    statement.again(&splices.apply(statement.sql).bytes, Settled::default())
+    statement.again(&splices.apply(statement.sql).bytes, Handled::default())
 }
 
 /// The query without the options that a server takes only from an outermost SELECT. None of them changes its rows.
@@ -191,7 +191,7 @@ impl<'s, 'a> Rows<'s, 'a> {
             None => visible(table.columns(statement)).position(|it| is_key(&it)),
         };
         let (source, column) = self.column(place?)?;
-        let is_number = |table: &Used<'_>, name: &str| {
+        let is_number = |table: &RoutedTable<'_>, name: &str| {
             let mut columns = table.columns(statement).iter();
             let column = columns.find(|it| it.name.eq_ignore_ascii_case(name));
             column.is_some_and(|it| matches!(it.kind, ColumnKind::Integer { .. }))
@@ -212,7 +212,7 @@ impl<'s, 'a> Rows<'s, 'a> {
     }
 
     /// The table and column that the n-th value of each row is copied from.
-    fn column(&self, place: usize) -> Option<(&'s Used<'a>, Vec<u8>)> {
+    fn column(&self, place: usize) -> Option<(&'s RoutedTable<'a>, Vec<u8>)> {
         let Insert { statement, all, .. } = self.insert;
         let tree = statement.tree;
         let used = |id: TableId| all.iter().find(|it| it.id == id);

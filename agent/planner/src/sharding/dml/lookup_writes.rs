@@ -5,16 +5,16 @@
 
 use std::collections::BTreeSet;
 
-use super::by_key::{Change, Found, assigned};
+use super::by_key::{Change, MatchedRow, assigned};
 use super::insert::Insert;
-use super::insert_rows::Given;
-use crate::sharding::context::{Settled, Statement};
-use crate::sharding::lookup::consistent::{Keeper, ahead};
+use super::insert_rows::InsertRows;
+use crate::sharding::context::{Handled, Statement};
+use crate::sharding::lookup::consistent::{ConsistentLookup, ahead};
 use crate::sharding::lookup::{ENTRIES_PER_STATEMENT, columns, deletion, entry, table};
 use crate::sharding::plan::entries::Entry;
 use crate::sharding::plan::{Route, Step, StepKind};
 use crate::sharding::refusal::{Refusal, construct};
-use crate::sharding::table::Used;
+use crate::sharding::table::RoutedTable;
 use crate::splice::quoted;
 use crate::syntax::NodeKind;
 use crate::vindex::{KeyspaceId, Lookup};
@@ -29,7 +29,7 @@ pub fn owned(vschema: &CompiledTable) -> impl Iterator<Item = (&TableVindex, &Lo
 pub fn inserted(
     insert: &Insert<'_, '_>,
     vschema: &CompiledTable,
-    given: &Given<'_>,
+    given: &InsertRows<'_>,
     ids: &[KeyspaceId],
 ) -> Result<Vec<Step>, Refusal> {
     let statement = insert.statement;
@@ -44,9 +44,9 @@ pub fn inserted(
             let values: Vec<&[u8]> = values.collect::<Result<_, _>>()?;
             entries.extend(entry(statement, vindex, &values, id)?);
         }
-        match Keeper::of(statement, insert.table, vindex) {
-            Some(keeper) => {
-                steps.extend(keeper.make_room(&entries, b"")?);
+        match ConsistentLookup::of(statement, insert.table, vindex) {
+            Some(consistent) => {
+                steps.extend(consistent.make_room(&entries, b"")?);
                 steps.extend(insertion(lookup, insert.table, entries).map(ahead));
             }
             None => steps.extend(insertion(lookup, insert.table, entries).map(uncounted)),
@@ -57,7 +57,7 @@ pub fn inserted(
 
 fn insertion(
     lookup: &Lookup,
-    used: &Used<'_>,
+    used: &RoutedTable<'_>,
     mut entries: Vec<Entry>,
 ) -> impl Iterator<Item = Vec<u8>> {
     let mut texts = Vec::new();
@@ -93,7 +93,7 @@ pub fn uncounted(sql: Vec<u8>) -> Step {
 }
 
 /// Whether a statement changes what leads to the rows of this table.
-pub fn is_affected(statement: &Statement<'_>, used: &Used<'_>) -> bool {
+pub fn is_affected(statement: &Statement<'_>, used: &RoutedTable<'_>) -> bool {
     let assigned = assigned(statement, used);
     let is_assigned = |column: &String| {
         let mut assigned = assigned.iter();
@@ -117,8 +117,8 @@ pub fn is_affected(statement: &Statement<'_>, used: &Used<'_>) -> bool {
 /// UPDATE or DELETE of a table that owns lookup vindexes.
 pub fn change(
     statement: &Statement<'_>,
-    all: &[Used<'_>],
-    used: &Used<'_>,
+    all: &[RoutedTable<'_>],
+    used: &RoutedTable<'_>,
 ) -> Result<Route, Refusal> {
     let Some(vschema) = used.table else {
         return construct("a lookup vindex of an unsharded table");
@@ -147,79 +147,79 @@ pub fn change(
     let rows = change.rows(&columns)?;
     let (mut steps, mut insertions) = (Vec::new(), Vec::new());
     for (vindex, lookup) in owned(vschema) {
-        let follower = Follower {
+        let update = LookupUpdate {
             change: &change,
             vindex,
             columns: &columns,
             rows: &rows,
         };
-        let mut turn = follower.turn()?;
-        if let Some(keeper) = Keeper::of(statement, used, vindex) {
-            let leaving = match &turn.leaving[..] {
+        let mut changes = update.changes()?;
+        if let Some(consistent) = ConsistentLookup::of(statement, used, vindex) {
+            let leaving = match &changes.leaving[..] {
                 [] => Vec::new(),
                 rows => change.condition(rows),
             };
-            steps.extend(keeper.leave(&turn.gone));
-            insertions.extend(keeper.make_room(&turn.new, &leaving)?);
-            insertions.extend(insertion(lookup, used, turn.new).map(ahead));
+            steps.extend(consistent.leave(&changes.gone));
+            insertions.extend(consistent.make_room(&changes.new, &leaving)?);
+            insertions.extend(insertion(lookup, used, changes.new).map(ahead));
             continue;
         }
-        if !lookup.is_unique && !turn.gone.is_empty() {
-            turn.kept.extend(follower.kept()?);
-            let is_free = |it: &Entry| it.last().is_none_or(|id| !turn.kept.contains(id));
-            turn.gone.retain(is_free);
+        if !lookup.is_unique && !changes.gone.is_empty() {
+            changes.kept.extend(update.kept()?);
+            let is_free = |it: &Entry| it.last().is_none_or(|id| !changes.kept.contains(id));
+            changes.gone.retain(is_free);
         }
-        steps.extend(deletion(lookup, used, &turn.gone).map(uncounted));
-        insertions.extend(insertion(lookup, used, turn.new).map(uncounted));
+        steps.extend(deletion(lookup, used, &changes.gone).map(uncounted));
+        insertions.extend(insertion(lookup, used, changes.new).map(uncounted));
     }
     steps.extend(insertions);
-    let settled = Settled {
+    let handled = Handled {
         lookups: true,
-        ..Settled::default()
+        ..Handled::default()
     };
-    steps.extend(change.by_key(&rows, settled)?);
+    steps.extend(change.by_key(&rows, handled)?);
     Ok(Route::Steps(steps))
 }
 
 /// One vindex, and the rows that change.
-struct Follower<'s, 'a> {
+struct LookupUpdate<'s, 'a> {
     change: &'s Change<'s, 'a>,
     vindex: &'s TableVindex,
     /// Those that were asked for with the rows.
     columns: &'s [String],
-    rows: &'s [Found<'a>],
+    rows: &'s [MatchedRow<'a>],
 }
 
-/// What becomes of the rows of a vindex's table.
+/// The changes to the rows of a lookup table.
 #[derive(Default)]
-struct Turn<'s, 'a> {
+struct EntryChanges<'s, 'a> {
     /// They lead to rows no more.
     gone: Vec<Entry>,
     /// The rows that they led to.
-    leaving: Vec<&'s Found<'a>>,
+    leaving: Vec<&'s MatchedRow<'a>>,
     new: Vec<Entry>,
     /// The ids of rows whose entry stays.
     kept: BTreeSet<Vec<u8>>,
 }
 
-impl<'s, 'a> Follower<'s, 'a> {
-    fn old_value<'v>(&self, row: &'v Found<'_>, column: &str) -> &'v [u8] {
+impl<'s, 'a> LookupUpdate<'s, 'a> {
+    fn old_value<'v>(&self, row: &'v MatchedRow<'_>, column: &str) -> &'v [u8] {
         let place = self.columns.iter().position(|it| it == column);
         let value = place.and_then(|it| row.more.get(it));
         value.map(Vec::as_slice).unwrap_or_default()
     }
 
-    fn turn(&self) -> Result<Turn<'s, 'a>, Refusal> {
-        let Follower { change, vindex, .. } = self;
+    fn changes(&self) -> Result<EntryChanges<'s, 'a>, Refusal> {
+        let LookupUpdate { change, vindex, .. } = self;
         let statement = change.statement;
-        let mut turn = Turn::default();
+        let mut changes = EntryChanges::default();
         for row in self.rows {
             let id = change.id(row)?;
             let names = vindex.columns.iter();
             let before: Vec<_> = names.map(|it| self.old_value(row, it)).collect();
             let before = entry(statement, vindex, &before, &id)?;
             if change.is_delete() {
-                turn.gone.extend(before);
+                changes.gone.extend(before);
                 continue;
             }
             let id = change.new_id(row)?;
@@ -230,20 +230,20 @@ impl<'s, 'a> Follower<'s, 'a> {
             });
             let after = entry(statement, vindex, &after.collect::<Vec<_>>(), &id)?;
             match before == after {
-                true => turn.kept.extend(before.and_then(|mut it| it.pop())),
+                true => changes.kept.extend(before.and_then(|mut it| it.pop())),
                 false => {
-                    turn.gone.extend(before);
-                    turn.leaving.push(row);
-                    turn.new.extend(after);
+                    changes.gone.extend(before);
+                    changes.leaving.push(row);
+                    changes.new.extend(after);
                 }
             }
         }
-        Ok(turn)
+        Ok(changes)
     }
 
     /// The ids at which other rows with such a value stay: what leads there has to stay, too. It may lead to nothing; that does no harm.
     fn kept(&self) -> Result<BTreeSet<Vec<u8>>, Refusal> {
-        let Follower { change, vindex, .. } = self;
+        let LookupUpdate { change, vindex, .. } = self;
         let mut kept = BTreeSet::new();
         if change.is_told_apart_by(&vindex.columns) {
             return Ok(kept);

@@ -1,15 +1,15 @@
 //! UPDATE of a sharding column. Rows that stay in their shard are updated there; the others are
 //! deleted and inserted into their new shard.
 
-use super::by_key::{Change, Found};
+use super::by_key::{Change, MatchedRow};
 use super::insert_select::check_copy;
 use super::lookup_writes::uncounted;
 use crate::sharding::catalog::column::{Column, ColumnKind};
-use crate::sharding::context::{Settled, Statement};
+use crate::sharding::context::{Handled, Statement};
 use crate::sharding::plan::{Route, Step, StepKind};
 use crate::sharding::refusal::{Refusal, construct};
 use crate::sharding::table;
-use crate::sharding::table::{Used, owners};
+use crate::sharding::table::{RoutedTable, owners};
 use crate::splice::{qualified, quoted};
 use crate::syntax::NodeKind;
 use crate::vindex::Destination;
@@ -19,8 +19,8 @@ const ROWS_PER_STATEMENT: usize = 1_000;
 
 pub fn change(
     statement: &Statement<'_>,
-    all: &[Used<'_>],
-    used: &Used<'_>,
+    all: &[RoutedTable<'_>],
+    used: &RoutedTable<'_>,
 ) -> Result<Route, Refusal> {
     let tree = statement.tree;
     let name = String::from_utf8_lossy(&used.name);
@@ -40,12 +40,12 @@ pub fn change(
             false => moving.push(row),
         }
     }
-    let settled = Settled {
+    let handled = Handled {
         places: true,
-        ..Settled::default()
+        ..Handled::default()
     };
     if moving.is_empty() {
-        return Ok(Route::Steps(change.by_key(&staying, settled)?));
+        return Ok(Route::Steps(change.by_key(&staying, handled)?));
     }
     if table::keys(statement, used)?.is_referenced {
         return construct(format!(
@@ -66,12 +66,12 @@ pub fn change(
     let table = qualified(used.keyspace.name, &used.name);
     let mut steps = Vec::new();
     for rows in moving.chunks(ROWS_PER_STATEMENT) {
-        let rows: Vec<&Found<'_>> = rows.iter().collect();
+        let rows: Vec<&MatchedRow<'_>> = rows.iter().collect();
         let condition = change.condition(&rows);
         let sql = [b"DELETE FROM ", &table[..], b" WHERE ", &condition].concat();
         steps.push(Step::new(StepKind::Statement(sql), true));
     }
-    steps.extend(change.by_key(&staying, settled)?);
+    steps.extend(change.by_key(&staying, handled)?);
     for rows in moving.chunks(ROWS_PER_STATEMENT) {
         steps.push(uncounted(insertion(&change, &stored, &table, rows)));
     }
@@ -82,14 +82,14 @@ pub fn change(
 fn check_values(
     change: &Change<'_, '_>,
     stored: &[&Column],
-    moving: &[Found<'_>],
+    moving: &[MatchedRow<'_>],
 ) -> Result<(), Refusal> {
     for (place, column) in stored.iter().enumerate() {
         let kept = moving
             .iter()
             .filter(|it| change.new_value(it, &column.name).is_none());
         check_copy(column, kept.map(|it| &it.more[place][..]))?;
-        let is_zero = |row: &Found<'_>| {
+        let is_zero = |row: &MatchedRow<'_>| {
             let value = change
                 .new_value(row, &column.name)
                 .unwrap_or(&row.more[place]);
@@ -110,7 +110,7 @@ fn insertion(
     change: &Change<'_, '_>,
     columns: &[&Column],
     table: &[u8],
-    rows: &[Found<'_>],
+    rows: &[MatchedRow<'_>],
 ) -> Vec<u8> {
     let names: Vec<_> = columns
         .iter()

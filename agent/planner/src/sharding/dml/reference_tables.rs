@@ -4,22 +4,22 @@
 
 use super::by_key::{Change, is_joined};
 use super::insert::Insert;
-use super::insert_rows::Given;
+use super::insert_rows::InsertRows;
 use super::{computed_values, insert_select};
-use crate::sharding::context::{Settled, Statement};
+use crate::sharding::context::{Handled, Statement};
 use crate::sharding::plan::{Route, Step, StepKind};
 use crate::sharding::refusal::{Refusal, construct};
 use crate::sharding::select::target::Target;
 use crate::sharding::sql::literal::is_literal;
 use crate::sharding::sql::rename::{Rename, renamed};
-use crate::sharding::table::{Used, stored};
+use crate::sharding::table::{RoutedTable, stored};
 use crate::syntax::{NodeId, NodeKind};
 use crate::vschema::{CompiledTable, TableKind, TableName};
 
 pub fn insert(
     insert: &Insert<'_, '_>,
     vschema: &CompiledTable,
-    given: Option<&Given<'_>>,
+    given: Option<&InsertRows<'_>>,
 ) -> Result<Route, Refusal> {
     let statement = insert.statement;
     if let Some(source) = source(vschema, insert.table) {
@@ -33,7 +33,7 @@ pub fn insert(
     let is_computed =
         |it: &NodeId| !is_literal(statement, *it) && tree.kind(*it) != NodeKind::Default;
     let values: Vec<NodeId> = values.filter(is_computed).collect();
-    if !statement.settled.values && !values.is_empty() {
+    if !statement.handled.values && !values.is_empty() {
         return computed_values::again(insert, given, &values);
     }
     let columns = insert.table.columns(statement).iter();
@@ -55,9 +55,9 @@ pub fn insert(
 
 pub fn change(
     statement: &Statement<'_>,
-    all: &[Used<'_>],
-    changed: &[&Used<'_>],
-    copied: &Used<'_>,
+    all: &[RoutedTable<'_>],
+    changed: &[&RoutedTable<'_>],
+    copied: &RoutedTable<'_>,
 ) -> Result<Route, Refusal> {
     if changed.len() > 1 {
         return construct(format!(
@@ -81,20 +81,24 @@ pub fn change(
         )
     };
     let is_joined = is_joined(statement, copied);
-    if statement.settled.values || !is_joined && !tree.descendants(tree.root()).any(is_open) {
+    if statement.handled.values || !is_joined && !tree.descendants(tree.root()).any(is_open) {
         return each(statement, all, copied);
     }
     let change = Change::of(statement, all, copied, &|_| true)?;
-    let settled = Settled {
+    let handled = Handled {
         values: true,
-        ..Settled::default()
+        ..Handled::default()
     };
-    let steps = change.by_key(&change.rows(&[])?, settled)?;
+    let steps = change.by_key(&change.rows(&[])?, handled)?;
     Ok(Route::Steps(steps))
 }
 
 /// The same for each copy; the first one counts.
-fn each(statement: &Statement<'_>, all: &[Used<'_>], copied: &Used<'_>) -> Result<Route, Refusal> {
+fn each(
+    statement: &Statement<'_>,
+    all: &[RoutedTable<'_>],
+    copied: &RoutedTable<'_>,
+) -> Result<Route, Refusal> {
     let shards = 0..copied.keyspace.shards.len();
     let steps = shards.map(|shard| {
         let target = Target::at(&copied.keyspace, shard);
@@ -105,7 +109,7 @@ fn each(statement: &Statement<'_>, all: &[Used<'_>], copied: &Used<'_>) -> Resul
 }
 
 /// Where the copies come from, if that is another table.
-fn source<'a>(vschema: &'a CompiledTable, copied: &Used<'_>) -> Option<&'a TableName> {
+fn source<'a>(vschema: &'a CompiledTable, copied: &RoutedTable<'_>) -> Option<&'a TableName> {
     let TableKind::Reference {
         source: Some(source),
     } = &vschema.kind
@@ -117,7 +121,7 @@ fn source<'a>(vschema: &'a CompiledTable, copied: &Used<'_>) -> Option<&'a Table
     (!is_itself).then_some(source)
 }
 
-fn rename(copied: &Used<'_>, source: &TableName) -> Rename {
+fn rename(copied: &RoutedTable<'_>, source: &TableName) -> Rename {
     Rename {
         id: copied.id,
         keyspace: source.keyspace.clone().unwrap_or_default(),
@@ -126,7 +130,7 @@ fn rename(copied: &Used<'_>, source: &TableName) -> Rename {
 }
 
 /// The client's statement with the source in place of the copies.
-fn at_source(statement: &Statement<'_>, copied: &Used<'_>, source: &TableName) -> Route {
+fn at_source(statement: &Statement<'_>, copied: &RoutedTable<'_>, source: &TableName) -> Route {
     let text = renamed(
         statement.sql,
         statement.tree,

@@ -20,9 +20,9 @@ pub fn numbered(statement: &Statement<'_>) -> Result<Option<Vec<u8>>, Refusal> {
     if count == 0 {
         return Ok(None);
     }
-    let dialogue = statement.dialogue;
-    let first = dialogue.numbers(&wanted.keyspace, &wanted.sequence, count)?;
-    dialogue.insert_id.set(Some(first));
+    let questions = statement.questions;
+    let first = questions.numbers(&wanted.keyspace, &wanted.sequence, count)?;
+    questions.insert_id.set(Some(first));
     Ok(Some(wanted.fill(statement, first)))
 }
 
@@ -78,7 +78,7 @@ pub fn next(statement: &Statement<'_>) -> Option<Result<Route, Refusal>> {
             "NEXT .. VALUES with another count than a number above 0",
         ));
     }
-    let first = match statement.dialogue.numbers(keyspace.name, &name, count) {
+    let first = match statement.questions.numbers(keyspace.name, &name, count) {
         Ok(first) => first,
         Err(refusal) => return Some(Err(refusal)),
     };

@@ -10,7 +10,7 @@ use crate::sharding::route::joins::follow_joins;
 use crate::sharding::route::used;
 use crate::sharding::select::target::Target;
 use crate::sharding::sql::literal::Key;
-use crate::sharding::table::{Used, facts};
+use crate::sharding::table::{RoutedTable, facts};
 use crate::splice::qualified;
 use crate::syntax::names::{Source, TableUse, Value};
 use crate::syntax::{NodeId, NodeKind};
@@ -21,15 +21,15 @@ pub fn route(statement: &Statement<'_>) -> Result<Route, Refusal> {
     if all.is_empty() {
         return Ok(Route::Anywhere);
     }
-    let changed = |it: &&Used<'_>| statement.names.table(it.id).changes;
-    let changed: Vec<&Used<'_>> = all.iter().filter(changed).collect();
+    let changed = |it: &&RoutedTable<'_>| statement.names.table(it.id).changes;
+    let changed: Vec<&RoutedTable<'_>> = all.iter().filter(changed).collect();
     if let Some(copied) = changed.iter().find(|it| it.is_copied) {
         return reference_tables::change(statement, &all, &changed, copied);
     }
     let mut is_followed = false;
     for used in &changed {
-        let moves = !statement.settled.places && sets_key(statement, used)?;
-        let leads = !statement.settled.lookups && lookup_writes::is_affected(statement, used);
+        let moves = !statement.handled.places && sets_key(statement, used)?;
+        let leads = !statement.handled.lookups && lookup_writes::is_affected(statement, used);
         match (moves, leads, changed.len()) {
             (false, false, _) => {}
             (true, _, 1) => return move_rows::change(statement, &all, used),
@@ -113,7 +113,7 @@ pub fn check_targets(statement: &Statement<'_>) -> Result<(), Refusal> {
 }
 
 /// The server that has all rows that change, each table's in one shard.
-fn one_server(all: &[Used<'_>], changed: &[&Used<'_>]) -> Option<Target> {
+fn one_server(all: &[RoutedTable<'_>], changed: &[&RoutedTable<'_>]) -> Option<Target> {
     let mut target: Option<Target> = None;
     for used in changed {
         let [shard] = used.shards[..] else {
@@ -139,8 +139,8 @@ fn one_server(all: &[Used<'_>], changed: &[&Used<'_>]) -> Option<Target> {
 /// and rows that change together lie together.
 fn for_each_shard(
     statement: &Statement<'_>,
-    all: &[Used<'_>],
-    changed: &[&Used<'_>],
+    all: &[RoutedTable<'_>],
+    changed: &[&RoutedTable<'_>],
 ) -> Result<Option<Route>, Refusal> {
     let tree = statement.tree;
     let has_limit = tree.child(tree.root(), |it| matches!(it, NodeKind::Limit { .. }));
@@ -151,15 +151,15 @@ fn for_each_shard(
     if has_limit.is_some() || reads_changed {
         return Ok(None);
     }
-    let is_changed = |used: &Used<'_>| changed.iter().any(|it| it.id == used.id);
+    let is_changed = |used: &RoutedTable<'_>| changed.iter().any(|it| it.id == used.id);
     for base in changed {
         let with_shard = |shard: usize| {
-            let mut here: Vec<Used<'_>> = all.to_vec();
+            let mut here: Vec<RoutedTable<'_>> = all.to_vec();
             for used in here.iter_mut().filter(|it| it.id == base.id) {
                 used.shards = vec![shard];
             }
             follow_joins(statement, &mut here);
-            let is_here = |it: &Used<'_>| it.shards.iter().all(|other| *other == shard);
+            let is_here = |it: &RoutedTable<'_>| it.shards.iter().all(|other| *other == shard);
             let mut others = here.iter().filter(|it| is_changed(it));
             others.all(is_here).then_some((shard, here))
         };
@@ -177,7 +177,11 @@ fn for_each_shard(
 }
 
 /// The whole statement there. The tables that DELETE names in front of FROM follow those behind it.
-pub fn part(statement: &Statement<'_>, target: Target, all: &[Used<'_>]) -> Result<Part, Refusal> {
+pub fn part(
+    statement: &Statement<'_>,
+    target: Target,
+    all: &[RoutedTable<'_>],
+) -> Result<Part, Refusal> {
     let Statement {
         tree, sql, names, ..
     } = statement;
@@ -207,7 +211,7 @@ pub fn part(statement: &Statement<'_>, target: Target, all: &[Used<'_>]) -> Resu
 }
 
 /// Whether a row may have to lie elsewhere afterwards. Refuses a change of columns that other vindexes find rows by.
-fn sets_key(statement: &Statement<'_>, used: &Used<'_>) -> Result<bool, Refusal> {
+fn sets_key(statement: &Statement<'_>, used: &RoutedTable<'_>) -> Result<bool, Refusal> {
     let Some(vschema) = used.table else {
         return Ok(false);
     };
@@ -238,7 +242,7 @@ fn sets_key(statement: &Statement<'_>, used: &Used<'_>) -> Result<bool, Refusal>
 }
 
 /// Whether the rows have that value already, as in `SET id = 1 .. WHERE id = 1`.
-fn is_same(statement: &Statement<'_>, used: &Used<'_>, column: &str, value: NodeId) -> bool {
+fn is_same(statement: &Statement<'_>, used: &RoutedTable<'_>, column: &str, value: NodeId) -> bool {
     let mut columns = used.columns(statement).iter();
     let Some(kind) = columns.find(|it| it.name.eq_ignore_ascii_case(column)) else {
         return false;

@@ -12,14 +12,14 @@ use std::collections::BTreeSet;
 use super::{ENTRIES_PER_STATEMENT, columns, deletion, is_apart, table};
 use crate::LexOptions;
 use crate::sharding::catalog::Catalog;
-use crate::sharding::context::{Statement, converse};
+use crate::sharding::context::{Statement, with_context};
 use crate::sharding::lookup;
 use crate::sharding::plan::entries::{Entries, Entry};
 use crate::sharding::plan::query::{Item, Query};
 use crate::sharding::plan::{Answer, Plan, Route, Step, StepKind};
 use crate::sharding::refusal::Refusal;
 use crate::sharding::table::identity::condition;
-use crate::sharding::table::{Used, identity, stored, unknown};
+use crate::sharding::table::{RoutedTable, identity, stored, unknown};
 use crate::splice::{qualified, quoted};
 use crate::syntax::Modes;
 use crate::vindex::Lookup;
@@ -34,21 +34,25 @@ impl Entries {
         catalog: &dyn Catalog,
         answers: &[Answer],
     ) -> Result<Plan, Refusal> {
-        converse(options, modes, catalog, answers, |context| {
+        with_context(options, modes, catalog, answers, |context| {
             context.with(&self.owner_query(), |statement| {
                 if let Some(question) = unknown(statement) {
-                    return Err(statement.dialogue.learn(question));
+                    return Err(statement.questions.learn(question));
                 }
                 let all = stored(statement)?;
-                let keeper = all.first().and_then(|used| {
+                let consistent = all.first().and_then(|used| {
                     let mut vindexes = used.table?.vindexes.iter();
-                    Keeper::of(statement, used, vindexes.find(|it| it.name == self.vindex)?)
+                    ConsistentLookup::of(
+                        statement,
+                        used,
+                        vindexes.find(|it| it.name == self.vindex)?,
+                    )
                 });
                 let mut steps = Vec::new();
-                if let Some(keeper) = keeper {
-                    let found = keeper.read(&self.rows, keeper.width() + 1, b" NOWAIT")?;
-                    let orphans = keeper.orphans(found, b"", b" NOWAIT")?;
-                    steps.extend(deletion(keeper.lookup, keeper.used, &orphans).map(ahead));
+                if let Some(consistent) = consistent {
+                    let found = consistent.read(&self.rows, consistent.width() + 1, b" NOWAIT")?;
+                    let orphans = consistent.orphans(found, b"", b" NOWAIT")?;
+                    steps.extend(deletion(consistent.lookup, consistent.used, &orphans).map(ahead));
                 }
                 Ok(Route::Steps(steps))
             })
@@ -60,23 +64,23 @@ pub fn ahead(sql: Vec<u8>) -> Step {
     Step::new(StepKind::Lookup(sql), false)
 }
 
-/// One such vindex, and the table that owns it.
-pub struct Keeper<'s, 'a> {
+/// A consistent lookup vindex, and the table that owns it.
+pub struct ConsistentLookup<'s, 'a> {
     statement: &'s Statement<'a>,
-    used: &'s Used<'a>,
+    used: &'s RoutedTable<'a>,
     vindex: &'s TableVindex,
     lookup: &'s Lookup,
 }
 
-impl<'s, 'a> Keeper<'s, 'a> {
+impl<'s, 'a> ConsistentLookup<'s, 'a> {
     /// None: the vindex is kept in the client's own transaction.
     pub fn of(
         statement: &'s Statement<'a>,
-        used: &'s Used<'a>,
+        used: &'s RoutedTable<'a>,
         vindex: &'s TableVindex,
     ) -> Option<Self> {
         let lookup = vindex.vindex.lookup()?;
-        is_apart(statement, used, lookup).then_some(Keeper {
+        is_apart(statement, used, lookup).then_some(ConsistentLookup {
             statement,
             used,
             vindex,
@@ -138,7 +142,7 @@ impl<'s, 'a> Keeper<'s, 'a> {
         items.resize(self.width(), Item::Computed(None));
         items.push(lookup::id_item(self.lookup));
         self.statement
-            .dialogue
+            .questions
             .lookup_rows(Query::new(query.concat(), items))
     }
 
@@ -170,7 +174,7 @@ impl<'s, 'a> Keeper<'s, 'a> {
         let items = Item::all(self.used.columns(self.statement), &primary.columns);
         for row in self
             .statement
-            .dialogue
+            .questions
             .rows(Query::new(query.concat(), items))?
         {
             let value = |column: &str| {

@@ -4,7 +4,7 @@
 use crate::sharding::catalog::column::{Column, ColumnKind};
 use crate::sharding::context::Statement;
 use crate::sharding::sql::literal::Key;
-use crate::sharding::table::{Used, facts, owners};
+use crate::sharding::table::{RoutedTable, facts, owners};
 use crate::syntax::names::{Place, Value};
 use crate::syntax::{Literal, NodeId, NodeKind, Operator};
 use crate::vindex::{Function, Reads};
@@ -18,8 +18,8 @@ type Choices<'a> = Vec<Vec<Key<'a>>>;
 /// None: the conditions leave all shards.
 pub fn shards(
     statement: &Statement<'_>,
-    all: &[Used<'_>],
-    used: &Used<'_>,
+    all: &[RoutedTable<'_>],
+    used: &RoutedTable<'_>,
     columns: &[String],
     function: &Function,
 ) -> Option<Vec<usize>> {
@@ -83,7 +83,7 @@ pub fn shards(
 }
 
 /// Whether WHERE holds for no row at all, as ORMs write it for an empty list: `1 = 0`, `a = NULL`, `a IN (NULL)`.
-pub fn is_impossible(statement: &Statement<'_>, used: &Used<'_>) -> bool {
+pub fn is_impossible(statement: &Statement<'_>, used: &RoutedTable<'_>) -> bool {
     let Statement { tree, names, .. } = statement;
     let is_null = |it: NodeId| tree.kind(it) == NodeKind::Literal(Literal::Null);
     // Beyond these a server may compare doubles.
@@ -209,7 +209,12 @@ impl<'a> Reader<'_, 'a> {
     }
 
     /// BETWEEN, where the column and the ids have the same order.
-    fn range(&self, node: NodeId, used: &Used<'_>, function: &Function) -> Option<Vec<usize>> {
+    fn range(
+        &self,
+        node: NodeId,
+        used: &RoutedTable<'_>,
+        function: &Function,
+    ) -> Option<Vec<usize>> {
         let tree = self.statement.tree;
         let parts: Vec<NodeId> = tree.children(node).collect();
         let (NodeKind::Between { negated: false }, [left, low, high], [column]) =

@@ -3,13 +3,13 @@
 
 use crate::sharding::catalog::column::ColumnKind;
 use crate::sharding::context::Statement;
-use crate::sharding::table::Used;
+use crate::sharding::table::RoutedTable;
 use crate::syntax::names::{Block, ColumnName, Owner, Place, TableId, Value, gathers};
 use crate::syntax::{JoinKind, NodeId, NodeKind};
 use crate::vindex::{Function, Lookup};
 
 /// Rows that are joined by their keys lie in the same shard, where both tables are sharded by them in the same way.
-pub fn follow_joins(statement: &Statement<'_>, all: &mut [Used<'_>]) {
+pub fn follow_joins(statement: &Statement<'_>, all: &mut [RoutedTable<'_>]) {
     let links = links(statement);
     loop {
         let mut has_changed = false;
@@ -95,7 +95,7 @@ fn links(statement: &Statement<'_>) -> Vec<(ColumnName, ColumnName)> {
 /// The lookup vindex that has one place for each number of the column.
 fn unique_lookup<'a>(
     statement: &Statement<'_>,
-    used: &Used<'a>,
+    used: &RoutedTable<'a>,
     column: ColumnName,
 ) -> Option<&'a Lookup> {
     let column = used
@@ -111,7 +111,11 @@ fn unique_lookup<'a>(
 }
 
 /// What makes a key of the column, if it alone decides where a row lies. Equal numbers have equal ids; equal texts need not.
-fn key<'a>(statement: &Statement<'_>, used: &Used<'a>, column: ColumnName) -> Option<&'a Function> {
+fn key<'a>(
+    statement: &Statement<'_>,
+    used: &RoutedTable<'a>,
+    column: ColumnName,
+) -> Option<&'a Function> {
     let primary = used.table?.primary()?;
     let name = column.name.name_of(statement.sql);
     let [only] = &primary.columns[..] else {
@@ -127,10 +131,14 @@ fn key<'a>(statement: &Statement<'_>, used: &Used<'a>, column: ColumnName) -> Op
 
 /// The shards of a block whose joined rows lie together: each shard has its part of the answer, and all parts are the whole. None: rows of
 /// several shards may be joined, or it is one shard only.
-pub fn together(statement: &Statement<'_>, all: &[Used<'_>], block: &Block) -> Option<Vec<usize>> {
+pub fn together(
+    statement: &Statement<'_>,
+    all: &[RoutedTable<'_>],
+    block: &Block,
+) -> Option<Vec<usize>> {
     let find = |id: &TableId| all.iter().find(|it| it.id == *id);
-    let tables: Vec<&Used<'_>> = block.tables.iter().map(find).collect::<Option<_>>()?;
-    let spread: Vec<&&Used<'_>> = tables.iter().filter(|it| !it.is_copied).collect();
+    let tables: Vec<&RoutedTable<'_>> = block.tables.iter().map(find).collect::<Option<_>>()?;
+    let spread: Vec<&&RoutedTable<'_>> = tables.iter().filter(|it| !it.is_copied).collect();
     let keyspace = tables.first()?.keyspace.name;
     if tables
         .iter()
@@ -139,7 +147,7 @@ pub fn together(statement: &Statement<'_>, all: &[Used<'_>], block: &Block) -> O
     {
         return None;
     }
-    let is_root = |root: &&&&Used<'_>| {
+    let is_root = |root: &&&&RoutedTable<'_>| {
         let mut linked = vec![root.id];
         loop {
             let before = linked.len();
@@ -166,7 +174,7 @@ pub fn together(statement: &Statement<'_>, all: &[Used<'_>], block: &Block) -> O
 }
 
 /// Whether an outer join keeps rows of which each shard has a copy, so that they would come once from each.
-fn repeats_copies(statement: &Statement<'_>, tables: &[&Used<'_>], block: &Block) -> bool {
+fn repeats_copies(statement: &Statement<'_>, tables: &[&RoutedTable<'_>], block: &Block) -> bool {
     let tree = statement.tree;
     let has_spread = |node: NodeId| {
         let span = tree.span(node);

@@ -9,13 +9,13 @@ mod source;
 
 use std::cell::RefCell;
 
-use super::columns::Named;
+use super::columns::ColumnResolver;
 use super::union_types::{Usage, usage};
 use crate::sharding::catalog::column::{Column, ColumnKind};
 use crate::sharding::context::Statement;
 use crate::sharding::route::joins::together;
 use crate::sharding::sql::select_item::value_of;
-use crate::sharding::table::{Used, unqualify};
+use crate::sharding::table::{RoutedTable, unqualify};
 use crate::splice::{Splices, quoted};
 use crate::syntax::names::{Block, BlockId, Owner, TableId, is_repeatable};
 use crate::syntax::{Function, Literal, NodeId, NodeKind, Operator, Prefix};
@@ -35,8 +35,8 @@ struct Partial {
 struct Groups<'s, 'a> {
     statement: &'s Statement<'a>,
     block: &'s Block,
-    tables: Vec<&'s Used<'a>>,
-    named: Named<'s, 'a>,
+    tables: Vec<&'s RoutedTable<'a>>,
+    named: ColumnResolver<'s, 'a>,
     /// In these its rows lie.
     shards: Vec<usize>,
     /// Names without the keyspace, which is no schema on any server.
@@ -52,12 +52,12 @@ struct Groups<'s, 'a> {
 /// Puts groups in the place of the tables of each block that allows it, and returns those tables.
 pub fn put_groups(
     statement: &Statement<'_>,
-    all: &[Used<'_>],
+    all: &[RoutedTable<'_>],
     set: usize,
     splices: &mut Splices,
 ) -> Vec<TableId> {
     let mut done = Vec::new();
-    let is_spread = |it: &Used<'_>| !it.is_copied && it.shards.len() > 1;
+    let is_spread = |it: &RoutedTable<'_>| !it.is_copied && it.shards.len() > 1;
     if statement.tree.kind(statement.tree.root()) != NodeKind::Query || !all.iter().any(is_spread) {
         return done;
     }
@@ -78,7 +78,7 @@ pub fn put_groups(
 }
 
 impl<'s, 'a> Groups<'s, 'a> {
-    fn of(statement: &'s Statement<'a>, all: &'s [Used<'a>], id: BlockId) -> Option<Self> {
+    fn of(statement: &'s Statement<'a>, all: &'s [RoutedTable<'a>], id: BlockId) -> Option<Self> {
         let Statement { tree, names, .. } = statement;
         let block = names.block(id);
         let NodeKind::Select {
@@ -137,7 +137,7 @@ impl<'s, 'a> Groups<'s, 'a> {
             statement,
             block,
             tables,
-            named: Named { statement, all },
+            named: ColumnResolver { statement, all },
             shards,
             unqualified,
             keys: Vec::new(),

@@ -3,18 +3,18 @@
 use crate::sharding::catalog::column::{Column, ColumnKind};
 use crate::sharding::context::Statement;
 use crate::sharding::sql::select_item::value_of;
-use crate::sharding::table::{Used, identity};
+use crate::sharding::table::{RoutedTable, identity};
 use crate::splice::quoted;
 use crate::syntax::names::{Block, Owner, Source, TableId};
 use crate::syntax::{JoinKind, Literal, NodeId, NodeKind};
 
 /// A statement with its stored tables.
-pub struct Named<'s, 'a> {
+pub struct ColumnResolver<'s, 'a> {
     pub statement: &'s Statement<'a>,
-    pub all: &'s [Used<'a>],
+    pub all: &'s [RoutedTable<'a>],
 }
 
-impl<'a> Named<'_, 'a> {
+impl<'a> ColumnResolver<'_, 'a> {
     /// A column with the name of its table before it.
     pub fn text_of(&self, table: TableId, column: &Column) -> Vec<u8> {
         let alias = self.statement.names.table(table).alias;

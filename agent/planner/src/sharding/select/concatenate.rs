@@ -5,13 +5,13 @@ use super::target::Target;
 use crate::sharding::context::Statement;
 use crate::sharding::plan::Part;
 use crate::sharding::refusal::Refusal;
-use crate::sharding::table::Used;
+use crate::sharding::table::RoutedTable;
 use crate::syntax::NodeKind;
 
 /// The texts, if the statement is of that kind. It may have an order only if the rows are merged.
 pub fn parts(
     statement: &Statement<'_>,
-    all: &[Used<'_>],
+    all: &[RoutedTable<'_>],
     is_merged: bool,
 ) -> Result<Option<Vec<Part>>, Refusal> {
     let [table] = all else {
@@ -26,7 +26,7 @@ pub fn parts(
     }
     let parts = sets.into_iter().map(|set| {
         let here = table.shards.iter().filter(|it| shards[**it].set == set);
-        let own = [Used {
+        let own = [RoutedTable {
             shards: here.copied().collect(),
             name: table.name.clone(),
             ..*table

@@ -3,13 +3,13 @@
 //! rewritten, after a check against one shard's real tables that the dependence holds.
 
 use super::aggregate::{is_same, key_of};
-use super::columns::Named;
+use super::columns::ColumnResolver;
 use super::union_types::{Usage, usage};
 use crate::sharding::catalog::column::{Column, ColumnKind};
 use crate::sharding::context::Statement;
 use crate::sharding::plan::{Fetch, Part};
 use crate::sharding::refusal::{Refusal, construct};
-use crate::sharding::table::{Used, path, unqualify};
+use crate::sharding::table::{RoutedTable, path, unqualify};
 use crate::splice::{Splices, qualified, quoted};
 use crate::syntax::names::{Block, Owner, Source, TableId};
 use crate::syntax::{Function, NodeId, NodeKind};
@@ -18,7 +18,7 @@ use crate::token::Span;
 /// Marks them in all blocks that read unions.
 pub fn put_dependents(
     statement: &Statement<'_>,
-    all: &[Used<'_>],
+    all: &[RoutedTable<'_>],
     united: &[TableId],
     set: usize,
     splices: &mut Splices,
@@ -46,13 +46,13 @@ pub fn put_dependents(
 
 struct Dependents<'s, 'a> {
     statement: &'s Statement<'a>,
-    all: &'s [Used<'a>],
+    all: &'s [RoutedTable<'a>],
     block: &'s Block,
 }
 
 impl<'s, 'a> Dependents<'s, 'a> {
-    fn named(&self) -> Named<'s, 'a> {
-        Named {
+    fn named(&self) -> ColumnResolver<'s, 'a> {
+        ColumnResolver {
             statement: self.statement,
             all: self.all,
         }

@@ -4,7 +4,7 @@
 
 use std::cmp::Ordering;
 
-use super::columns::Named;
+use super::columns::ColumnResolver;
 use super::concatenate;
 use crate::LexOptions;
 use crate::sharding::catalog::Catalog;
@@ -59,7 +59,7 @@ fn with_keys(statement: &Statement<'_>, keys: &mut Vec<(Form, bool)>) -> Option<
         .first()
         .filter(|it| it.query == tree.root())?;
     let list = tree.child(block.node, |it| it == NodeKind::SelectList)?;
-    let named = Named {
+    let named = ColumnResolver {
         statement,
         all: &stored(statement).ok()?,
     };

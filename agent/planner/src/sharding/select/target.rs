@@ -4,14 +4,14 @@ use std::collections::BTreeMap;
 
 use super::aggregate::put_groups;
 use super::dependent_columns::put_dependents;
-use super::union_branches::{Arms, locks_table};
-use super::workarounds::put_remedies;
+use super::union_branches::{UnionBranches, locks_table};
+use super::workarounds::put_workarounds;
 use crate::sharding::catalog::Keyspace;
 use crate::sharding::context::Statement;
 use crate::sharding::plan::Part;
 use crate::sharding::refusal::Refusal;
 use crate::sharding::sql::select_item::keep_names;
-use crate::sharding::table::{Used, path, unqualify};
+use crate::sharding::table::{RoutedTable, path, unqualify};
 use crate::splice::{Splices, qualified};
 use crate::syntax::NodeKind;
 use crate::syntax::names::TableId;
@@ -25,7 +25,7 @@ pub struct Target {
 
 impl Target {
     /// The one on which most of the rows lie that matter.
-    pub fn of(all: &[Used<'_>]) -> Self {
+    pub fn of(all: &[RoutedTable<'_>]) -> Self {
         let mut by_set: BTreeMap<usize, (usize, &str)> = BTreeMap::new();
         for table in all.iter().filter(|it| !it.is_copied) {
             for shard in &table.shards {
@@ -62,7 +62,7 @@ impl Target {
     pub fn part(
         self,
         statement: &Statement<'_>,
-        all: &[Used<'_>],
+        all: &[RoutedTable<'_>],
         shard: Option<usize>,
     ) -> Result<Part, Refusal> {
         let splices = self.splices(statement, all, shard)?;
@@ -73,7 +73,7 @@ impl Target {
     pub fn splices(
         &self,
         statement: &Statement<'_>,
-        all: &[Used<'_>],
+        all: &[RoutedTable<'_>],
         shard: Option<usize>,
     ) -> Result<Splices, Refusal> {
         let mut splices = Splices::default();
@@ -81,7 +81,7 @@ impl Target {
         let grouped = united.clone();
         for table in all.iter().filter(|it| !grouped.contains(&it.id)) {
             let is_changed = statement.names.table(table.id).changes;
-            let own = shard.filter(|_| is_changed).map(|shard| Used {
+            let own = shard.filter(|_| is_changed).map(|shard| RoutedTable {
                 shards: vec![shard],
                 name: table.name.clone(),
                 ..*table
@@ -98,7 +98,7 @@ impl Target {
                 .filter(|it| !grouped.contains(it))
                 .collect();
             put_dependents(statement, all, &rows, self.set, &mut splices)?;
-            put_remedies(statement, all, &mut splices)?;
+            put_workarounds(statement, all, &mut splices)?;
             put_locks(statement, all, &united, &mut splices);
         }
         unqualify(statement, all, &mut splices);
@@ -118,7 +118,7 @@ impl Target {
 /// Puts the table's place into the text. Returns whether that is a union.
 fn put(
     statement: &Statement<'_>,
-    table: &Used<'_>,
+    table: &RoutedTable<'_>,
     target: &Target,
     splices: &mut Splices,
 ) -> Result<bool, Refusal> {
@@ -137,20 +137,20 @@ fn put(
         splices.replace(path(statement, node), name);
         return Ok(false);
     }
-    let copy = table.is_copied.then(|| Used {
+    let copy = table.is_copied.then(|| RoutedTable {
         shards: table.shards.first().copied().into_iter().collect(),
         name: table.name.clone(),
         ..*table
     });
-    let arms = Arms::of(statement, copy.as_ref().unwrap_or(table))?;
-    splices.replace(statement.tree.span(node), arms.derived(target.set));
+    let branches = UnionBranches::of(statement, copy.as_ref().unwrap_or(table))?;
+    splices.replace(statement.tree.span(node), branches.derived(target.set));
     Ok(true)
 }
 
 /// FOR UPDATE OF cannot name a union: there the rows are locked where they are read.
 fn put_locks(
     statement: &Statement<'_>,
-    all: &[Used<'_>],
+    all: &[RoutedTable<'_>],
     united: &[TableId],
     splices: &mut Splices,
 ) {
@@ -161,7 +161,8 @@ fn put_locks(
         let (true, [first, .., last] | [first @ last]) = (is_lock, &named[..]) else {
             continue;
         };
-        let is_kept = |it: &&Used<'_>| !united.contains(&it.id) && locks_table(statement, lock, it);
+        let is_kept =
+            |it: &&RoutedTable<'_>| !united.contains(&it.id) && locks_table(statement, lock, it);
         let kept: Vec<_> = all.iter().filter(is_kept).map(|it| it.id).collect();
         if kept.len() == named.len() {
             continue;

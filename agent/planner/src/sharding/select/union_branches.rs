@@ -8,15 +8,15 @@ use crate::sharding::catalog::column::Column;
 use crate::sharding::context::Statement;
 use crate::sharding::plan::{Fetch, Part};
 use crate::sharding::refusal::{Refusal, construct};
-use crate::sharding::table::Used;
+use crate::sharding::table::RoutedTable;
 use crate::splice::{Text, qualified, quoted};
 use crate::syntax::names::Owner;
 use crate::syntax::{JoinKind, Literal, NodeId, NodeKind};
 
 /// The rows of one table, as they are read in each shard.
-pub struct Arms<'s, 'a> {
+pub struct UnionBranches<'s, 'a> {
     statement: &'s Statement<'a>,
-    table: &'s Used<'a>,
+    table: &'s RoutedTable<'a>,
     columns: Vec<&'a Column>,
     alias: Vec<u8>,
     partitions: Vec<u8>,
@@ -26,8 +26,8 @@ pub struct Arms<'s, 'a> {
     far_tail: Vec<u8>,
 }
 
-impl<'s, 'a> Arms<'s, 'a> {
-    pub fn of(statement: &'s Statement<'a>, table: &'s Used<'a>) -> Result<Self, Refusal> {
+impl<'s, 'a> UnionBranches<'s, 'a> {
+    pub fn of(statement: &'s Statement<'a>, table: &'s RoutedTable<'a>) -> Result<Self, Refusal> {
         let columns = needed(statement, table)?;
         let node = statement.names.table(table.id).node;
         let text = |wanted: NodeKind| {
@@ -41,7 +41,7 @@ impl<'s, 'a> Arms<'s, 'a> {
             Some(alias) => alias.of(statement.sql).to_vec(),
             None => quoted(&table.name),
         };
-        Ok(Arms {
+        Ok(UnionBranches {
             statement,
             table,
             columns,
@@ -109,7 +109,7 @@ impl<'s, 'a> Arms<'s, 'a> {
     /// Asks another server for its rows; returns the number of the fetch.
     fn fetch(&self, set: usize, there: Vec<usize>) -> usize {
         let row = select_list(self.statement, &self.columns);
-        let arms: Vec<_> = there
+        let branches: Vec<_> = there
             .iter()
             .map(|shard| self.select(&row, *shard, &self.far_tail))
             .collect();
@@ -117,7 +117,7 @@ impl<'s, 'a> Arms<'s, 'a> {
             " LIMIT {}",
             self.statement.catalog.rows_shipped_max().saturating_add(1)
         );
-        let sql = [&arms.join(&b" UNION ALL "[..])[..], limit.as_bytes()].concat();
+        let sql = [&branches.join(&b" UNION ALL "[..])[..], limit.as_bytes()].concat();
         let schema = self.table.keyspace.shards[there[0]].schema.clone();
         let part = Part::new(set, schema, sql);
         self.statement
@@ -126,7 +126,10 @@ impl<'s, 'a> Arms<'s, 'a> {
 }
 
 /// The columns that a statement may read of a table: all, unless it names each that it reads.
-fn needed<'a>(statement: &Statement<'a>, table: &Used<'_>) -> Result<Vec<&'a Column>, Refusal> {
+fn needed<'a>(
+    statement: &Statement<'a>,
+    table: &RoutedTable<'_>,
+) -> Result<Vec<&'a Column>, Refusal> {
     let Statement {
         tree, sql, names, ..
     } = statement;
@@ -193,7 +196,7 @@ fn needed<'a>(statement: &Statement<'a>, table: &Used<'_>) -> Result<Vec<&'a Col
 }
 
 /// What follows the table in each shard: the conditions that it alone decides, and the first rows in the order that is asked for.
-fn tail(statement: &Statement<'_>, table: &Used<'_>, is_far: bool) -> Vec<u8> {
+fn tail(statement: &Statement<'_>, table: &RoutedTable<'_>, is_far: bool) -> Vec<u8> {
     let filters = statement.names.filters.iter();
     let filters = filters.filter(|it| it.table == table.id && (it.is_repeatable || !is_far));
     let conditions: Vec<Vec<u8>> = filters
@@ -215,7 +218,11 @@ fn tail(statement: &Statement<'_>, table: &Used<'_>, is_far: bool) -> Vec<u8> {
 }
 
 /// ORDER BY and LIMIT for each shard, where the first rows of the statement are among the first of its table.
-fn first_rows(statement: &Statement<'_>, table: &Used<'_>, conditions: usize) -> Option<Vec<u8>> {
+fn first_rows(
+    statement: &Statement<'_>,
+    table: &RoutedTable<'_>,
+    conditions: usize,
+) -> Option<Vec<u8>> {
     let Statement {
         tree, sql, names, ..
     } = statement;
@@ -288,7 +295,7 @@ fn first_rows(statement: &Statement<'_>, table: &Used<'_>, conditions: usize) ->
 }
 
 /// FOR UPDATE and its kin: outside of a derived table it would lock nothing.
-fn lock(statement: &Statement<'_>, table: &Used<'_>) -> Vec<u8> {
+fn lock(statement: &Statement<'_>, table: &RoutedTable<'_>) -> Vec<u8> {
     let Statement {
         tree, sql, names, ..
     } = statement;
@@ -319,7 +326,7 @@ fn lock(statement: &Statement<'_>, table: &Used<'_>) -> Vec<u8> {
 }
 
 /// Whether FOR UPDATE OF and its kin name the table.
-pub fn locks_table(statement: &Statement<'_>, lock: NodeId, table: &Used<'_>) -> bool {
+pub fn locks_table(statement: &Statement<'_>, lock: NodeId, table: &RoutedTable<'_>) -> bool {
     let Statement {
         tree, sql, names, ..
     } = statement;

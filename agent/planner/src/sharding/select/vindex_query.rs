@@ -49,11 +49,11 @@ impl ShardRange<'_> {
 pub struct VindexQuery {
     /// With the names that the answer gives them.
     fields: Vec<(String, Field)>,
-    values: Vec<Given>,
+    values: Vec<Argument>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-enum Given {
+enum Argument {
     Null,
     Signed(i64),
     Unsigned(u64),
@@ -83,10 +83,10 @@ impl VindexQuery {
         let mut rows = Rows::new(&names);
         for given in &self.values {
             let value = match given {
-                Given::Null => Value::Null,
-                Given::Signed(number) => Value::Signed(*number),
-                Given::Unsigned(number) => Value::Unsigned(*number),
-                Given::Text(text) => Value::Bytes(text),
+                Argument::Null => Value::Null,
+                Argument::Signed(number) => Value::Signed(*number),
+                Argument::Unsigned(number) => Value::Unsigned(*number),
+                Argument::Text(text) => Value::Bytes(text),
             };
             let (id, start, end) = match function.map(&[value]) {
                 Destination::One(id) => {
@@ -116,13 +116,13 @@ impl VindexQuery {
     }
 }
 
-impl Given {
+impl Argument {
     fn text(&self) -> Option<Vec<u8>> {
         match self {
-            Given::Null => None,
-            Given::Signed(number) => Some(number.to_string().into_bytes()),
-            Given::Unsigned(number) => Some(number.to_string().into_bytes()),
-            Given::Text(text) => Some(text.clone()),
+            Argument::Null => None,
+            Argument::Signed(number) => Some(number.to_string().into_bytes()),
+            Argument::Unsigned(number) => Some(number.to_string().into_bytes()),
+            Argument::Text(text) => Some(text.clone()),
         }
     }
 }
@@ -204,22 +204,24 @@ impl Reader<'_> {
         found.map(|(_, field)| *field)
     }
 
-    fn value(&self, value: NodeId) -> Option<Given> {
+    fn value(&self, value: NodeId) -> Option<Argument> {
         let text = self.tree.span(value).of(self.sql);
         match self.tree.kind(value) {
-            NodeKind::Literal(Literal::Null) => Some(Given::Null),
-            NodeKind::Literal(Literal::Text) => {
-                Some(Given::Text(string_value(text, self.options).into_owned()))
-            }
+            NodeKind::Literal(Literal::Null) => Some(Argument::Null),
+            NodeKind::Literal(Literal::Text) => Some(Argument::Text(
+                string_value(text, self.options).into_owned(),
+            )),
             NodeKind::Literal(Literal::Number) => {
                 let text = std::str::from_utf8(text).ok()?;
-                let signed = text.parse().map(Given::Signed);
-                signed.or_else(|_| text.parse().map(Given::Unsigned)).ok()
+                let signed = text.parse().map(Argument::Signed);
+                signed
+                    .or_else(|_| text.parse().map(Argument::Unsigned))
+                    .ok()
             }
             NodeKind::Prefix(Prefix::Minus) => {
                 let inner = self.tree.bare(self.tree.children(value).next()?);
                 match self.value(inner)? {
-                    Given::Signed(number) => Some(Given::Signed(-number)),
+                    Argument::Signed(number) => Some(Argument::Signed(-number)),
                     _ => None,
                 }
             }

@@ -2,21 +2,21 @@
 //! rewritten to give the same result, or refused.
 
 use super::aggregate::key_of;
-use super::columns::Named as Columns;
+use super::columns::ColumnResolver;
 use crate::sharding::catalog::column::ColumnKind;
 use crate::sharding::context::Statement;
 use crate::sharding::refusal::{Refusal, construct};
 use crate::sharding::sql::select_item::value_of;
-use crate::sharding::table::Used;
+use crate::sharding::table::RoutedTable;
 use crate::splice::Splices;
 use crate::syntax::names::{ColumnName, Value};
 use crate::syntax::{NodeId, NodeKind, Operator, Test};
 use crate::value::Form;
 
 /// For a statement that reads a union of shards.
-pub fn put_remedies(
+pub fn put_workarounds(
     statement: &Statement<'_>,
-    all: &[Used<'_>],
+    all: &[RoutedTable<'_>],
     splices: &mut Splices,
 ) -> Result<(), Refusal> {
     put_sums(statement, all, splices);
@@ -27,7 +27,7 @@ pub fn put_remedies(
 
 /// MySQL gives a derived table keys of its own, and in one of numbers it fails to look up a text that is no clean number, though both
 /// may be equal. A sum has no key.
-fn put_sums(statement: &Statement<'_>, all: &[Used<'_>], splices: &mut Splices) {
+fn put_sums(statement: &Statement<'_>, all: &[RoutedTable<'_>], splices: &mut Splices) {
     use ColumnKind::{Bit, Decimal, Double, Float, Named};
     let Statement {
         tree, sql, names, ..
@@ -65,7 +65,7 @@ fn put_sums(statement: &Statement<'_>, all: &[Used<'_>], splices: &mut Splices) 
 }
 
 /// Where the column of `> ALL (..)` may be NULL, as those of a union may, MySQL takes the upper half of BIGINT UNSIGNED for negative.
-fn put_decimals(statement: &Statement<'_>, all: &[Used<'_>], splices: &mut Splices) {
+fn put_decimals(statement: &Statement<'_>, all: &[RoutedTable<'_>], splices: &mut Splices) {
     let tree = statement.tree;
     let nodes = tree.descendants(tree.root());
     for node in nodes.filter(|it| matches!(tree.kind(*it), NodeKind::Quantified { .. })) {
@@ -75,7 +75,7 @@ fn put_decimals(statement: &Statement<'_>, all: &[Used<'_>], splices: &mut Splic
             continue;
         };
         let value = value_of(tree, item);
-        let Some((table, column)) = (Columns { statement, all }).stored(value) else {
+        let Some((table, column)) = (ColumnResolver { statement, all }).stored(value) else {
             continue;
         };
         // One server does the same with a column that may be NULL anyway.
@@ -91,7 +91,7 @@ fn put_decimals(statement: &Statement<'_>, all: &[Used<'_>], splices: &mut Splic
 }
 
 /// In WHERE, `day IS NULL` finds 0000-00-00 if the column is NOT NULL. That of a union never is.
-fn put_zero_dates(statement: &Statement<'_>, all: &[Used<'_>], splices: &mut Splices) {
+fn put_zero_dates(statement: &Statement<'_>, all: &[RoutedTable<'_>], splices: &mut Splices) {
     let tree = statement.tree;
     let nodes = tree.descendants(tree.root());
     let mut conditions: Vec<_> = nodes
@@ -109,7 +109,7 @@ fn put_zero_dates(statement: &Statement<'_>, all: &[Used<'_>], splices: &mut Spl
                 negated: false,
             } => {
                 let has_zeros = |value: &NodeId| {
-                    let stored = (Columns { statement, all }).stored(*value);
+                    let stored = (ColumnResolver { statement, all }).stored(*value);
                     stored.is_some_and(|(_, it)| {
                         !it.is_nullable && matches!(it.form, Form::Date | Form::DateTime)
                     })

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use super::Used;
+use super::RoutedTable;
 use crate::sharding::context::Statement;
 use crate::sharding::refusal::{Refusal, construct};
 use crate::sharding::sql::literal::{Key, stored_literal};
@@ -13,7 +13,7 @@ use crate::vindex::{Destination, KeyspaceId};
 use crate::vschema::TableVindex;
 
 /// The columns of the primary key, and those that decide where the row lies.
-pub fn columns(statement: &Statement<'_>, used: &Used<'_>) -> Result<Vec<String>, Refusal> {
+pub fn columns(statement: &Statement<'_>, used: &RoutedTable<'_>) -> Result<Vec<String>, Refusal> {
     let Some(primary) = table::keys(statement, used)?.primary() else {
         return construct(format!(
             "a change over several shards of {}, which has no primary key to find its rows by; add one",
@@ -30,7 +30,7 @@ pub fn columns(statement: &Statement<'_>, used: &Used<'_>) -> Result<Vec<String>
 /// Where a row with these values belongs.
 pub fn id<'v>(
     statement: &Statement<'_>,
-    used: &Used<'_>,
+    used: &RoutedTable<'_>,
     value: impl Fn(&str) -> Option<&'v [u8]>,
 ) -> Result<KeyspaceId, Refusal> {
     let Some(primary) = used.table.and_then(|it| it.primary()) else {

@@ -6,7 +6,7 @@ use crate::sharding::context::Statement;
 use crate::sharding::plan::{Fetch, Part};
 use crate::sharding::select::transfer::{arrived, select_list};
 use crate::sharding::select::union_types;
-use crate::sharding::table::{Used, path};
+use crate::sharding::table::{RoutedTable, path};
 use crate::splice::{Splices, Text, qualified};
 use crate::syntax::names::is_repeatable;
 use crate::syntax::{NodeId, NodeKind};
@@ -31,7 +31,7 @@ impl<'a> Groups<'_, 'a> {
             .map(|(index, it)| it.column.clone().unwrap_or_else(|| untyped(index)));
         let columns: Vec<Column> = columns.collect();
         let columns: Vec<&Column> = columns.iter().collect();
-        let mut union = Text::from(self.arms(&here, from));
+        let mut union = Text::from(self.branches(&here, from));
         let mut sets: Vec<usize> = elsewhere.iter().map(|it| home[*it].set).collect();
         sets.sort_unstable();
         sets.dedup();
@@ -51,7 +51,7 @@ impl<'a> Groups<'_, 'a> {
     }
 
     /// A table whose rows are in several shards.
-    fn home(&self) -> &Used<'a> {
+    fn home(&self) -> &RoutedTable<'a> {
         let mut tables = self.tables.iter();
         let spread = tables.find(|it| !it.is_copied);
         spread.unwrap_or(&self.tables[0])
@@ -69,7 +69,7 @@ impl<'a> Groups<'_, 'a> {
     }
 
     /// The groups of some shards.
-    fn arms(&self, shards: &[usize], from: NodeId) -> Vec<u8> {
+    fn branches(&self, shards: &[usize], from: NodeId) -> Vec<u8> {
         let Statement {
             tree, sql, names, ..
         } = self.statement;
@@ -85,7 +85,7 @@ impl<'a> Groups<'_, 'a> {
             false => format!(" GROUP BY {}", keys.join(", ")),
         };
         let filter = tree.child(self.block.node, |it| it == NodeKind::Where);
-        let arms = shards.iter().map(|shard| {
+        let branches = shards.iter().map(|shard| {
             let mut splices = self.unqualified.clone();
             for table in &self.tables {
                 let schema = &table.keyspace.shards[*shard].schema;
@@ -105,7 +105,7 @@ impl<'a> Groups<'_, 'a> {
             ]
             .concat()
         });
-        arms.collect::<Vec<_>>().join(&b" UNION ALL "[..])
+        branches.collect::<Vec<_>>().join(&b" UNION ALL "[..])
     }
 
     fn fetch(&self, set: usize, there: &[usize], from: NodeId) -> usize {
@@ -122,7 +122,7 @@ impl<'a> Groups<'_, 'a> {
             b"SELECT ",
             &select_list(self.statement, &columns)[..],
             b" FROM (",
-            &self.arms(there, from),
+            &self.branches(there, from),
             limit.as_bytes(),
         ]
         .concat();
