@@ -1,10 +1,22 @@
-//! SQL text in, decisions out: what a statement is, what it needs, what the router shall do with it.
+//! Everything that the router decides from SQL text: what kind a statement is, where it runs, and
+//! with which text.
 //!
-//! Pure: no I/O, no clock, no randomness, no caches. Text is bytes and is never decoded; only [`LexOptions`] says how
-//! to read it. The server stays the judge of what is valid: a text this crate cannot make sense of is
-//! [`Kind::Other`] and is forwarded.
+//! The crate is pure: no I/O, clock, randomness or caches. Text is bytes and is never decoded;
+//! [`LexOptions`] says how to read it.
 //!
-//! # The way through
+//! # Sharded keyspaces
+//!
+//! - [`syntax`] parses queries and writes, and resolves their names.
+//! - [`vschema`] and [`vindex`] map rows to keyspace ids.
+//! - [`sharding`] plans a statement over shards, or refuses it.
+//! - [`catalogue`] handles statements that show or define schemas and tables.
+//! - [`vitess`] parses Vitess's own statements, targets and directives.
+//!
+//! # All statements
+//!
+//! Every statement is classified, which needs no parse tree. For an unsharded keyspace that is
+//! enough: the server decides what is valid, and an unknown statement is [`Kind::Other`] and is
+//! forwarded.
 //!
 //! ```
 //! use vt_planner::{Access, LexOptions, Plan, Traits, classify};
@@ -22,8 +34,9 @@
 //! - [`Statement`]: [`Statement::kind`] with its operands ([`Kind::Set`] has the assignments, [`Kind::Use`] the name),
 //!   [`Statement::traits`] (what pins, what looks back, what commits), [`Statement::schemas`] (where a schema is named,
 //!   as ranges that can be cut out and replaced).
-//! - [`Plan::unsharded`] says what to do with it; [`Plan`] is `Copy` and its `Display` is the EXPLAIN text. Refusals
-//!   are [`Unsupported`], with MySQL's error code, SQLSTATE and message.
+//! - [`Plan::unsharded`] says what to do with it in an unsharded keyspace; [`Plan`] is `Copy`
+//!   and its `Display` is the EXPLAIN text. Refusals are [`Unsupported`], with
+//!   MySQL's error code, SQLSTATE and message.
 //! - [`check_change`] says whether the texts of a schema change may run.
 //! - [`append_key`] writes the literal-free key of a text for plan caches and digests.
 //! - [`find_traceparent`] finds the trace that a client names in a comment, [`summarize`] says a text in a few words.

@@ -1,5 +1,9 @@
-//! What the router shall do with a statement of an unsharded keyspace. A plan is a small value: copied, compared,
-//! printed. It never holds text of the statement; names and values stay ranges in [`Statement`].
+//! What the router does with a statement, decided from its classification alone: forward it, change
+//! the session, answer it itself, or refuse it. Statements on tables of a sharded keyspace also get
+//! a [`crate::sharding::Plan`].
+//!
+//! A plan is small and `Copy`. It holds no text of the statement; names and values stay ranges in
+//! [`Statement`].
 
 use std::fmt;
 
@@ -30,7 +34,7 @@ pub enum Plan {
     ShowSessions,
     /// SHOW GRANTS: what the client's user may do; servers know one account for all of them.
     ShowGrants,
-    /// VEXPLAIN: what the router would do with the statement behind the word; no server is asked.
+    /// VEXPLAIN: explain the plan of the statement that starts at byte `from`.
     Vexplain { from: usize },
     /// KILL: the router's own connection numbers are meant.
     Kill(Kill),
