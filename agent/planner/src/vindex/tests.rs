@@ -82,13 +82,11 @@ fn ids_are_those_of_vitess() {
 
 /// `VT_VINDEX_VECTORS` names a larger file of the same form.
 #[test]
+#[ignore = "needs VT_VINDEX_VECTORS: a file of ids"]
 fn ids_are_those_of_a_larger_file() {
-    if let Some(path) = std::env::var_os("VT_VINDEX_VECTORS") {
-        println!(
-            "{} ids agree",
-            check(&std::fs::read_to_string(path).unwrap())
-        );
-    }
+    let path =
+        std::env::var_os("VT_VINDEX_VECTORS").expect("set VT_VINDEX_VECTORS to a file of ids");
+    assert!(check(&std::fs::read_to_string(path).unwrap()) > 0);
 }
 
 #[test]

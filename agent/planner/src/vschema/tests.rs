@@ -105,10 +105,9 @@ const KNOWN: [(&str, &str); 5] = [
 
 /// `VT_VSCHEMAS` names a folder of vschemas, each of one keyspace or of all.
 #[test]
+#[ignore = "needs VT_VSCHEMAS: a folder of vschemas"]
 fn a_folder_of_vschemas_is_read() {
-    let Some(folder) = std::env::var_os("VT_VSCHEMAS") else {
-        return;
-    };
+    let folder = std::env::var_os("VT_VSCHEMAS").expect("set VT_VSCHEMAS to a folder of vschemas");
     for entry in std::fs::read_dir(folder).unwrap() {
         let path = entry.unwrap().path();
         let name = path.file_name().unwrap().to_string_lossy().into_owned();

@@ -1,15 +1,20 @@
-//! Statements that the parser takes and ones that it refuses, each line of the test data one. VT_SYNTAX_CORPUS may name more
-//! such files, with `:` between them: how much is taken of them is printed. VT_SYNTAX_JUDGE, if it is set, names the client
-//! of a server that is asked the same.
+//! Statements that the parser accepts and statements that it refuses, one on each line of the test
+//! data. `VT_SYNTAX_CORPUS` names more such files for an ignored test, separated by `:`.
 use super::parse_in;
-use super::server::{ask_for_syntax, command};
+use super::server::{Server, ask_for_syntax};
 use crate::syntax::{Problem, SyntaxError};
 
 #[test]
 fn common_statements_are_taken() {
     let text = include_str!("../../../testdata/syntax/accepted.sql");
-    let refused = differences(text);
+    let refused = differences(None, text);
     assert!(refused.is_empty(), "{}", refused.join("\n"));
+}
+
+pub fn check_common_statements(server: &Server) {
+    let text = include_str!("../../../testdata/syntax/accepted.sql");
+    let found = differences(Some(server), text);
+    assert!(found.is_empty(), "{}", found.join("\n"));
 }
 
 /// The statement, and what is said of it.
@@ -25,19 +30,21 @@ fn refusals_name_what_was_met() {
 }
 
 #[test]
+#[ignore = "needs VT_SYNTAX_CORPUS: files of statements"]
 fn corpora_are_read_as_by_a_server() {
-    let paths = std::env::var("VT_SYNTAX_CORPUS").unwrap_or_default();
-    for path in paths.split(':').filter(|path| !path.is_empty()) {
-        println!("{path}");
+    let paths = std::env::var("VT_SYNTAX_CORPUS")
+        .expect("set VT_SYNTAX_CORPUS to files of statements, separated by `:`");
+    let server = Server::start("corpus");
+    let mut found = Vec::new();
+    for path in paths.split(':') {
         let text = std::fs::read_to_string(path).unwrap();
-        for difference in differences(&text) {
-            println!("{difference}");
-        }
+        found.extend(differences(Some(&server), &text));
     }
+    assert!(found.is_empty(), "{}", found.join("\n"));
 }
 
 /// Where the server says otherwise. Without a server: what the parser refuses.
-fn differences(text: &str) -> Vec<String> {
+fn differences(server: Option<&Server>, text: &str) -> Vec<String> {
     let is_query =
         |error: &Option<SyntaxError>| error.is_none_or(|error| error.problem != Problem::NoQuery);
     let found: Vec<_> = text
@@ -45,8 +52,8 @@ fn differences(text: &str) -> Vec<String> {
         .map(|sql| (sql, parse_in(sql, "").err()))
         .filter(|(_, error)| is_query(error))
         .collect();
-    let judged = match command() {
-        Some(command) => ask_for_syntax(&command, found.iter().map(|(sql, _)| *sql)),
+    let judged = match server {
+        Some(server) => ask_for_syntax(server, found.iter().map(|(sql, _)| *sql)),
         None => vec![true; found.len()],
     };
     let taken = found.iter().filter(|(_, error)| error.is_none()).count();
@@ -64,11 +71,7 @@ fn differences(text: &str) -> Vec<String> {
 }
 
 /// Every statement without one of its words, or with one twice: most are wrong, and some are another statement.
-#[test]
-fn damaged_statements_are_read_as_by_a_server() {
-    if command().is_none() {
-        return;
-    }
+pub fn check_damaged_statements(server: &Server) {
     let mut texts = Vec::new();
     for sql in include_str!("../../../testdata/syntax/accepted.sql").lines() {
         let tokens = crate::Lexer::new(sql.as_bytes(), &crate::LexOptions::default());
@@ -78,7 +81,7 @@ fn damaged_statements_are_read_as_by_a_server() {
             texts.push(format!("{} {}", &sql[..end], &sql[start..]));
         }
     }
-    let found = differences(&texts.join("\n"));
+    let found = differences(Some(server), &texts.join("\n"));
     println!("{}", found.join("\n"));
     // Types and formats of files are read loosely. The number may only fall.
     assert!(found.len() <= 150, "{} differ", found.len());

@@ -6,7 +6,7 @@ use std::fmt::Write as _;
 
 use super::names::known;
 use super::parse_in;
-use super::server::{answers, command};
+use super::server::{Server, answers};
 use crate::syntax::names::{ColumnName, Names, Source, Value};
 
 /// Every combination of a few values and NULL.
@@ -137,11 +137,7 @@ fn without_other_rows(sql: &str) -> Vec<String> {
     texts
 }
 
-#[test]
-fn rows_beside_the_facts_do_not_matter() {
-    let Some(command) = command() else {
-        return;
-    };
+pub fn check_facts(server: &Server) {
     let mut choices = Choices(7);
     let mut questions = vec![rows()];
     let mut original = BTreeMap::new();
@@ -155,7 +151,7 @@ fn rows_beside_the_facts_do_not_matter() {
         }
     }
     let ended = questions.iter().map(|question| format!("{question};"));
-    let answers: Vec<Vec<String>> = answers(&command, ended)
+    let answers: Vec<Vec<String>> = answers(server, ended)
         .iter()
         .map(|answer| {
             let mut lines: Vec<_> = answer.lines().map(str::to_owned).collect();

@@ -6,7 +6,7 @@ use std::fmt::Write as _;
 use super::grouping::grouped;
 use super::names::known;
 use super::parse_in;
-use super::server::{ask_for_groups, command};
+use super::server::{Server, ask_for_groups};
 use crate::syntax::names::{Names, Owner, Source};
 
 const MODES: [&str; 4] = [
@@ -94,6 +94,9 @@ fn expressions() -> Vec<(String, String)> {
     let in_mode = |mode: &&str| {
         texts
             .iter()
+            // A mode matters only to the operator that it changes.
+            .filter(|text| !mode.contains("PIPES") || text.contains("||"))
+            .filter(|text| !mode.contains("HIGH_NOT") || text.contains("not"))
             .map(|text| ((*mode).to_owned(), text.clone()))
             .collect::<Vec<_>>()
     };
@@ -142,22 +145,20 @@ fn unions() -> Vec<String> {
     texts
 }
 
-#[test]
-fn a_server_groups_operators_alike() {
-    compare_expressions("pairs of operators", &expressions());
+pub fn check_operator_pairs(server: &Server) {
+    compare_expressions(server, "pairs of operators", &expressions());
     if let Ok(path) = std::env::var("VT_PRECEDENCE") {
         let text = std::fs::read_to_string(path).unwrap();
         let more = text.lines().skip(1).filter_map(|line| {
             let mut fields = line.split('\t');
             Some((fields.next()?.to_owned(), fields.next()?.to_owned()))
         });
-        compare_expressions("listed groupings", &more.collect::<Vec<_>>());
+        compare_expressions(server, "listed groupings", &more.collect::<Vec<_>>());
     }
 }
 
 /// Chains of three to six operands, always the same ones. VT_EXPRESSIONS says how many.
-#[test]
-fn a_server_groups_generated_expressions_alike() {
+pub fn check_generated_expressions(server: &Server) {
     let count = std::env::var("VT_EXPRESSIONS").map_or(1_000, |it| it.parse().unwrap());
     let mut draws = 0_u64;
     let mut below = |limit: usize| {
@@ -176,28 +177,30 @@ fn a_server_groups_generated_expressions_alike() {
         (MODES[below(MODES.len())].to_owned(), words.join(" "))
     };
     compare_expressions(
+        server,
         "generated expressions",
         &(0..count).map(expression).collect::<Vec<_>>(),
     );
 }
 
-fn compare_expressions(what: &str, expressions: &[(String, String)]) {
+fn compare_expressions(server: &Server, what: &str, expressions: &[(String, String)]) {
     print!("{what}: ");
     let in_query = |text: &str| format!("select {text} as it from t");
     let queries = expressions.iter();
     compare(
+        server,
         queries
             .map(|(sql_mode, text)| (sql_mode.clone(), in_query(text)))
             .collect(),
     );
 }
 
-#[test]
-fn a_server_groups_joins_and_unions_alike() {
+pub fn check_joins_and_unions(server: &Server) {
     let joins = joins()
         .into_iter()
         .map(|text| format!("select 1 from {text}"));
     compare(
+        server,
         joins
             .chain(unions())
             .map(|sql| (String::new(), sql))
@@ -268,25 +271,21 @@ fn qualified(sql: &str, unknown: &mut usize) -> String {
 }
 
 /// A server prints the table of each column: it must be the same where we write it.
-#[test]
-fn a_server_finds_the_same_tables() {
-    let Some(command) = command() else {
-        return;
-    };
+pub fn check_tables_of_columns(server: &Server) {
     for alias in ["e", "b"] {
-        compare_tables(&command, unqualified(alias), alias == "e");
+        compare_tables(server, unqualified(alias), alias == "e");
     }
 }
 
-fn compare_tables(command: &str, texts: Vec<String>, all_known: bool) {
+fn compare_tables(server: &Server, texts: Vec<String>, all_known: bool) {
     let mut unknown = vec![0; texts.len()];
     let ours = texts.iter().zip(&mut unknown);
     let ours: Vec<_> = ours
         .map(|(sql, unknown)| (String::new(), qualified(sql, unknown)))
         .collect();
     let texts: Vec<_> = texts.into_iter().map(|sql| (String::new(), sql)).collect();
-    let plain = ask_for_groups(command, &texts);
-    let qualified = ask_for_groups(command, &ours);
+    let plain = ask_for_groups(server, &texts);
+    let qualified = ask_for_groups(server, &ours);
     let mut wrong = Vec::new();
     for (index, (_, sql)) in texts.iter().enumerate() {
         let is_understood = plain[index].starts_with("Note");
@@ -309,10 +308,7 @@ fn compare_tables(command: &str, texts: Vec<String>, all_known: bool) {
 }
 
 /// Asks for each query as it is and with parentheses around whatever our tree has as a group.
-fn compare(queries: Vec<(String, String)>) {
-    let Some(command) = command() else {
-        return;
-    };
+fn compare(server: &Server, queries: Vec<(String, String)>) {
     let group = |(sql_mode, sql): &(String, String)| {
         let tree = parse_in(sql, sql_mode);
         tree.map(|tree| grouped(&tree, sql, tree.root()))
@@ -323,8 +319,8 @@ fn compare(queries: Vec<(String, String)>) {
         .zip(&ours)
         .map(|((sql_mode, text), ours)| (sql_mode.clone(), ours.clone().unwrap_or(text.clone())))
         .collect();
-    let plain = ask_for_groups(&command, &queries);
-    let grouped = ask_for_groups(&command, &with_parentheses);
+    let plain = ask_for_groups(server, &queries);
+    let grouped = ask_for_groups(server, &with_parentheses);
     assert_eq!(plain.len(), queries.len());
     let mut wrong = Vec::new();
     for (index, (sql_mode, text)) in queries.iter().enumerate() {

@@ -78,10 +78,10 @@ fn contractions(text: &str, lists: &mut Lists) -> Vec<u8> {
 }
 
 #[test]
+#[ignore = "needs VT_UNICODE_WEIGHTS: the folder of the weight tables"]
 fn the_files_say_what_the_tables_say() {
-    let Some(folder) = std::env::var_os("VT_UNICODE_WEIGHTS") else {
-        return;
-    };
+    let folder = std::env::var_os("VT_UNICODE_WEIGHTS")
+        .expect("set VT_UNICODE_WEIGHTS to the folder of the weight tables");
     let read = |name| std::fs::read_to_string(Path::new(&folder).join(name)).unwrap();
     let mut lists = Lists::default();
     let ranges = ranges(&read("unicode-primaries.tsv"), &mut lists);
@@ -125,10 +125,10 @@ fn folded(text: &str) -> Vec<u8> {
 }
 
 #[test]
+#[ignore = "needs VT_UNICODE_WEIGHTS: the folder of the weight tables"]
 fn every_character_and_sequence_has_its_weights() {
-    let Some(folder) = std::env::var_os("VT_UNICODE_WEIGHTS") else {
-        return;
-    };
+    let folder = std::env::var_os("VT_UNICODE_WEIGHTS")
+        .expect("set VT_UNICODE_WEIGHTS to the folder of the weight tables");
     let read = |name| std::fs::read_to_string(Path::new(&folder).join(name)).unwrap();
     for line in read("unicode-primaries.tsv").lines() {
         let columns: Vec<&str> = line.split('\t').collect();
