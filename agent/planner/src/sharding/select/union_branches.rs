@@ -256,14 +256,7 @@ fn first_rows(
         return None;
     }
     let limit = tree.child(block.query, |it| matches!(it, NodeKind::Limit { .. }))?;
-    let mut count = 0_u64;
-    for number in tree.children(limit) {
-        if tree.kind(number) != NodeKind::Literal(Literal::Number) {
-            return None;
-        }
-        let text = std::str::from_utf8(tree.span(number).of(sql)).ok()?;
-        count = count.checked_add(text.parse().ok()?)?;
-    }
+    let count = rows_needed(statement, limit)?;
     let mut text = Vec::new();
     let order = tree.child(block.query, |it| it == NodeKind::OrderBy);
     for sort in order.into_iter().flat_map(|it| tree.children(it)) {
@@ -292,6 +285,20 @@ fn first_rows(
     }
     text.extend(format!(" LIMIT {count}").into_bytes());
     Some(text)
+}
+
+/// The offset of a LIMIT plus its count. None: they are not literal numbers, or the sum overflows.
+fn rows_needed(statement: &Statement<'_>, limit: NodeId) -> Option<u64> {
+    let Statement { tree, sql, .. } = statement;
+    let mut count = 0_u64;
+    for number in tree.children(limit) {
+        if tree.kind(number) != NodeKind::Literal(Literal::Number) {
+            return None;
+        }
+        let text = std::str::from_utf8(tree.span(number).of(sql)).ok()?;
+        count = count.checked_add(text.parse().ok()?)?;
+    }
+    Some(count)
 }
 
 /// FOR UPDATE and its kin: outside of a derived table it would lock nothing.
