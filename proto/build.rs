@@ -13,7 +13,6 @@ const FILES: &[&str] = &[
     "records.proto",
     "agent.proto",
     "routing.proto",
-    "session.proto",
     "inspection.proto",
     "router.proto",
     "admin.proto",

@@ -11,9 +11,6 @@ mod diagnostics;
 pub mod dynamic;
 pub mod explain;
 pub mod gather;
-// Nobody hands sessions over yet: its test sees to it that they stay what can be handed over.
-#[cfg(test)]
-pub mod handover;
 pub mod handshake;
 mod information_schema;
 pub mod keyspaces;

@@ -1,4 +1,4 @@
-//! The state of one session as plain data: what a hand-over or a replay on another connection needs.
+//! The state of one session as plain data: what is needed to continue it on another connection.
 //!
 //! It holds the connection that the session is bound to, and never talks over it.
 

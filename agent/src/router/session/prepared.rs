@@ -382,7 +382,7 @@ fn execution_of(statement: &Prepared, id: u32, flags: u8) -> Request {
 }
 
 /// A statement of which is known what its text says.
-pub(super) fn analysed(prepare_wire: &[u8], lex: LexOptions, analysis: Analysis) -> Prepared {
+fn analysed(prepare_wire: &[u8], lex: LexOptions, analysis: Analysis) -> Prepared {
     Prepared {
         is_read_only: analysis.is_read_only,
         needs: analysis.needs,
