@@ -45,13 +45,14 @@ pub use catalog::keys::{Keys, UniqueKey};
 pub use catalog::{Catalog, Keyspace, Owners, Shard};
 pub use limits::{ROWS_ASKED_MAX, ROWS_SHIPPED_MAX};
 pub use plan::entries::{Entries, Leftovers};
+pub use plan::merged::Merged;
 pub use plan::query::{Query, Reading, ResultColumn};
 pub use plan::shipment::Shipment;
 pub use plan::{Answer, Fetch, Part, Plan, Question, Route, Step, StepKind};
 pub use prepare::shape;
 pub use refusal::Refusal;
 pub use rules::Rules;
-pub use select::merge_sort::{Merged, merged};
+pub use select::merge_sort::merged;
 pub use select::vindex_query::{ShardRange, VindexQuery};
 pub use template::{Skeleton, Template};
 

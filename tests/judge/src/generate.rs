@@ -29,7 +29,7 @@ pub struct Wish {
     pub block: usize,
     pub shards: Vec<usize>,
     pub sets: Vec<usize>,
-    /// It answers in place of the judge's own carrier; shards and sets are then those of its cluster.
+    /// It answers in place of the interpreter on one server; shards and sets are then those of its cluster.
     pub router: Option<Opts>,
     /// No statement begins after so long.
     pub time_max: Duration,

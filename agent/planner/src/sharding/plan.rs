@@ -2,14 +2,15 @@
 //! be answered first.
 
 pub mod entries;
+pub mod merged;
 pub mod query;
 pub mod shipment;
 
 use self::entries::Entries;
+use self::merged::Merged;
 use self::query::Query;
 use self::shipment::{NO_ROWS, Shipment};
 use crate::sharding::catalog::column::Column;
-use crate::sharding::limits::ROWS_SHIPPED_MAX;
 use crate::sharding::refusal::Refusal;
 use crate::splice::Text;
 
@@ -70,13 +71,8 @@ impl Fetch {
         Shipment::new(&self.columns)
     }
 
-    /// Whether so many rows may go to another server.
-    pub fn check(&self, rows: usize) -> Result<(), Refusal> {
-        self.check_against(rows, ROWS_SHIPPED_MAX)
-    }
-
-    /// The same where [`super::Catalog::rows_shipped_max`] is another number.
-    pub fn check_against(&self, rows: usize, max: usize) -> Result<(), Refusal> {
+    /// Whether so many rows may go to another server; `max` is [`super::Catalog::rows_shipped_max`].
+    pub fn check(&self, rows: usize, max: usize) -> Result<(), Refusal> {
         match rows > max {
             true => Err(Refusal::TooManyRows(self.table.clone())),
             false => Ok(()),
@@ -93,6 +89,8 @@ pub enum Route {
     One(Part),
     /// Their rows are the client's, in whatever order.
     Appended(Vec<Part>),
+    /// Their rows are the client's, merged by a sort key. It replaces a route whose fetches have turned out too large.
+    Merged(Merged),
     /// One after the other in one transaction. Their counts add up.
     Each(Vec<Part>),
     /// One after the other in one transaction; none at all where no row is met. An error of one ends them all.

@@ -62,6 +62,10 @@ fn route(sql: &[u8], plan: &Plan, sets: &dyn Fn(usize) -> String) -> Operator {
             inputs: parts.iter().map(own).collect(),
             ..Operator::new("Appended")
         },
+        Route::Merged(order) => Operator {
+            inputs: order.parts.iter().map(own).collect(),
+            ..Operator::new("Merged")
+        },
         Route::Steps(steps) => {
             let step = |kind: &StepKind| match kind {
                 StepKind::Part(part) => own(part),

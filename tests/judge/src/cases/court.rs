@@ -17,7 +17,7 @@ use super::others::{self, Reach};
 use super::rows::{LOOKUPS, Maker};
 use super::tables::{Known, Table, needed};
 use super::{File, Verdict, plans, read, sql_of};
-use crate::carry::{Carrier, FIRST_NUMBER};
+use crate::one_server::{OneServer, FIRST_NUMBER};
 use crate::doubt::is_sorted_alike;
 use crate::outcome::{Difference, Outcome, run};
 use crate::server::Server;
@@ -31,7 +31,7 @@ type Name = (String, String);
 
 pub struct Court {
     whole: Conn,
-    carrier: Carrier,
+    sharded: OneServer,
     rules: Rules,
     /// From references to their sources: one server has only those.
     sources: Rules,
@@ -91,7 +91,7 @@ impl Court {
         }
         Ok(Court {
             whole,
-            carrier: Carrier::new(world, parts),
+            sharded: OneServer::new(world, parts),
             rules,
             sources: Rules::of(sources),
             widest: BTreeMap::new(),
@@ -102,7 +102,7 @@ impl Court {
 
     /// The statement as the planner gets it, and as one server does.
     fn prepared(&mut self, sql: &str, file: &File<'_>) -> Result<(String, String), Refusal> {
-        self.carrier.world.default = file.default.map(str::to_owned);
+        self.sharded.world.default = file.default.map(str::to_owned);
         let apply = |rules: &Rules, sql: String| {
             let found = rules.apply(
                 sql.as_bytes(),
@@ -127,7 +127,7 @@ impl Court {
         let tables = self
             .prepared(sql, file)
             .ok()
-            .and_then(|(_, sql)| needed(&sql, &self.carrier.world, known, true));
+            .and_then(|(_, sql)| needed(&sql, &self.sharded.world, known, true));
         for table in tables.into_iter().flatten() {
             let name = (table.keyspace.clone(), table.name.clone());
             self.widest
@@ -158,12 +158,12 @@ impl Court {
         }
         if statement.kind == Kind::Ddl && file.default.is_none() && statement.schemas.is_empty() {
             let table = defined_table(sql.as_bytes(), &LexOptions::default());
-            self.carrier.world.default = self.rules.home(table.as_deref()).map(str::to_owned);
+            self.sharded.world.default = self.rules.home(table.as_deref()).map(str::to_owned);
         }
         if file.target != "-" || !others::is_query(&sql) {
             return self.judge_other(&sql, plan).await;
         }
-        let exact = needed(&plain, &self.carrier.world, known, false).unwrap_or_default();
+        let exact = needed(&plain, &self.sharded.world, known, false).unwrap_or_default();
         let widest = exact.iter().map(|it| {
             self.widest
                 .get(&(it.keyspace.clone(), it.name.clone()))
@@ -200,7 +200,7 @@ impl Court {
     }
 
     async fn judge_other(&mut self, sql: &str, plan: &Json) -> Result<(Verdict, String)> {
-        let reach = match others::reach(sql, &self.carrier.world) {
+        let reach = match others::reach(sql, &self.sharded.world) {
             Ok(reach) => reach,
             Err(reason) => return Ok((Verdict::Refused, reason)),
         };
@@ -230,7 +230,7 @@ impl Court {
 
     async fn control(&mut self, sql: &str) -> Result<()> {
         self.whole.query_drop(sql).await?;
-        Ok(self.carrier.conn.query_drop(sql).await?)
+        Ok(self.sharded.conn.query_drop(sql).await?)
     }
 
     async fn compare(
@@ -240,14 +240,14 @@ impl Court {
         plan: &Json,
         tables: &[Table],
     ) -> Result<(Verdict, String)> {
-        let found = self.carrier.carry(sql.as_bytes()).await?;
-        if self.carrier.has_refused {
+        let found = self.sharded.run(sql.as_bytes()).await?;
+        if self.sharded.has_refused {
             return Ok((Verdict::Refused, found.to_string()));
         }
-        let said = expected.beside(&found) + &self.carrier.sent();
-        self.carrier.reached.retain(|it| !it.starts_with(LOOKUPS));
+        let said = expected.beside(&found) + &self.sharded.sent();
+        self.sharded.reached.retain(|it| !it.starts_with(LOOKUPS));
         let is_same =
-            plans::is_same(plan, &self.carrier.reached, &self.carrier.world, tables) == Some(true);
+            plans::is_same(plan, &self.sharded.reached, &self.sharded.world, tables) == Some(true);
         let verdict = |other| if is_same { Verdict::Same } else { other };
         // The text itself is at fault, whatever tables there are, and the client hears what one server says.
         if matches!(expected.code(), Some(1064 | 1241)) && expected.code() == found.code() {
@@ -257,7 +257,7 @@ impl Court {
             return Ok((verdict(Verdict::Invalid), said));
         }
         // It asks about the server, the session, a sequence or a vindex.
-        if self.carrier.reached.is_empty()
+        if self.sharded.reached.is_empty()
             && !expected.is_like(&found)
             && !matches!(expected, Outcome::Changed(_))
         {
@@ -287,7 +287,7 @@ impl Court {
 
     /// Makes the tables that are not there as they are to be, and enters the session's keyspace.
     async fn make(&mut self, tables: &[Table], has_rows: bool) -> Result<()> {
-        let world = &mut self.carrier.world;
+        let world = &mut self.sharded.world;
         for table in tables {
             let key = (table.keyspace.clone(), table.name.clone());
             let maker = Maker::new(table, world.place(&table.keyspace).context("keyspace")?);
@@ -321,7 +321,7 @@ impl Court {
             let sql = format!("SELECT * FROM `{}`.{}", table.keyspace, table.quoted());
             if !run(&mut self.whole, sql.as_bytes())
                 .await?
-                .is_like(&self.carrier.carry(sql.as_bytes()).await?)
+                .is_like(&self.sharded.run(sql.as_bytes()).await?)
             {
                 return Ok(false);
             }
@@ -348,7 +348,7 @@ impl Court {
                 .await?;
             for table in tables {
                 let place = self
-                    .carrier
+                    .sharded
                     .world
                     .place(&table.keyspace)
                     .context("keyspace")?;

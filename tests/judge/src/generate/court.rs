@@ -9,7 +9,7 @@ use super::dice::Dice;
 use super::expression::Writer;
 use super::tables::{self, Table};
 use super::{prepared, reason};
-use crate::carry::Carrier;
+use crate::one_server::OneServer;
 use crate::doubt::{Doubt, Judgement, by_chance, by_index, has_order};
 use crate::outcome::{Difference, Outcome, run_with};
 use crate::report::Report;
@@ -42,28 +42,28 @@ const RESULTS_AS_USUAL: &str = "SET character_set_results = utf8mb4, sql_select_
 
 /// Who answers over shards.
 enum Side {
-    Carrier(Box<Carrier>),
+    OneServer(Box<OneServer>),
     Router(Conn),
 }
 
 impl Side {
     async fn run(&mut self, sql: &str, values: &[Value]) -> Result<Outcome> {
         match self {
-            Side::Carrier(it) => it.carry(sql.as_bytes()).await,
+            Side::OneServer(it) => it.run(sql.as_bytes()).await,
             Side::Router(it) => run_with(it, sql.as_bytes(), values).await,
         }
     }
 
     fn conn(&mut self) -> &mut Conn {
         match self {
-            Side::Carrier(it) => &mut it.conn,
+            Side::OneServer(it) => &mut it.conn,
             Side::Router(it) => it,
         }
     }
 
     fn sent(&self) -> String {
         match self {
-            Side::Carrier(it) => it.sent(),
+            Side::OneServer(it) => it.sent(),
             Side::Router(_) => String::new(),
         }
     }
@@ -105,7 +105,7 @@ impl Court {
             }
         }
         let side = match router {
-            None => Side::Carrier(Box::new(Carrier::new(world, server.connect("").await?))),
+            None => Side::OneServer(Box::new(OneServer::new(world, server.connect("").await?))),
             Some(router) => {
                 // The client would go on to the socket of the server behind the router.
                 let router = OptsBuilder::from_opts(router).prefer_socket(false);
@@ -153,8 +153,8 @@ impl Court {
 
     /// Says on how many replica sets the shards lie now, and how the next statement is played again.
     pub fn spread(&mut self, sets: usize, origin: String) {
-        if let Side::Carrier(carrier) = &mut self.side {
-            carrier.world.spread(sets);
+        if let Side::OneServer(sharded) = &mut self.side {
+            sharded.world.spread(sets);
         }
         self.origin = origin;
     }
@@ -165,8 +165,8 @@ impl Court {
             self.control(setting).await?;
             self.doubt.set(setting).await?;
             self.session = setting;
-            if let Side::Carrier(carrier) = &mut self.side {
-                carrier.world.has_own_precision = !setting.ends_with("increment = DEFAULT");
+            if let Side::OneServer(sharded) = &mut self.side {
+                sharded.world.has_own_precision = !setting.ends_with("increment = DEFAULT");
             }
         }
         // Only a router takes parameters.

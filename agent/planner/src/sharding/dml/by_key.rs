@@ -526,7 +526,7 @@ pub fn counted(route: Route) -> Vec<Step> {
         Route::One(part) => vec![part],
         Route::Each(parts) | Route::Appended(parts) => parts,
         Route::Steps(steps) => return steps,
-        Route::Anywhere | Route::Ask(_) => Vec::new(),
+        Route::Anywhere | Route::Merged(_) | Route::Ask(_) => Vec::new(),
     };
     let parts = parts.into_iter().map(StepKind::Part);
     let parts = parts.map(|part| Step::new(part, true));

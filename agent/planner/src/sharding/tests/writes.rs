@@ -143,6 +143,7 @@ fn show(plan: &Plan) -> String {
             Route::Anywhere => "anywhere\n".to_owned(),
             Route::One(one) => part(one),
             Route::Each(parts) | Route::Appended(parts) => parts.iter().map(part).collect(),
+            Route::Merged(order) => order.parts.iter().map(part).collect(),
             Route::Steps(steps) if steps.is_empty() => "nothing\n".to_owned(),
             Route::Steps(steps) => steps
                 .iter()

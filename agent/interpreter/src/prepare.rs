@@ -1,0 +1,72 @@
+//! Makes a plan ready to run: fetches the rows that one server needs from others, and writes them into the plan's SQL.
+
+use vt_planner::sharding::{Fetch, Part, Plan, Route, StepKind, merged};
+
+use crate::questions::plan;
+use crate::servers::Servers;
+
+/// MySQL's ER_TOO_BIG_SELECT.
+const TOO_BIG_SELECT: u16 = 1104;
+
+/// Plans a statement until each of its parts is complete SQL. The route is never [`Route::Ask`].
+///
+/// `may_merge`: the statement only reads. If it is sorted and has too many rows to fetch, its route is then [`Route::Merged`].
+pub async fn prepare<S: Servers>(
+    servers: &mut S,
+    scope: &mut S::Scope,
+    sql: &[u8],
+    writes: bool,
+    may_merge: bool,
+) -> Result<Plan, S::Error> {
+    let mut plan = plan(servers, scope, sql, writes).await?;
+    if plan.fetches.is_empty() {
+        return Ok(plan);
+    }
+    let rows_max = servers.catalog(scope).rows_shipped_max();
+    match fetch(servers, &plan.fetches, rows_max).await {
+        Ok(rows) => {
+            for part in parts(&mut plan.route) {
+                part.text = part.sql(&rows).into();
+            }
+        }
+        Err(error) if may_merge && S::error_code(&error) == Some(TOO_BIG_SELECT) => {
+            let (options, modes) = servers.dialect();
+            let order = merged(sql, &options, modes, servers.catalog(scope));
+            plan.route = Route::Merged(order.ok_or(error)?);
+        }
+        Err(error) => return Err(error),
+    }
+    Ok(plan)
+}
+
+/// The rows of each fetch, as SQL.
+async fn fetch<S: Servers>(
+    servers: &mut S,
+    fetches: &[Fetch],
+    rows_max: usize,
+) -> Result<Vec<Vec<u8>>, S::Error> {
+    let mut shipments: Vec<_> = fetches.iter().map(Fetch::shipment).collect();
+    servers
+        .fetch(fetches, |index, row| {
+            shipments[index].add(row)?;
+            fetches[index].check(shipments[index].rows(), rows_max)
+        })
+        .await?;
+    Ok(shipments.into_iter().map(|it| it.into_sql()).collect())
+}
+
+fn parts(route: &mut Route) -> Vec<&mut Part> {
+    match route {
+        Route::Anywhere | Route::Ask(_) => Vec::new(),
+        Route::One(part) => vec![part],
+        Route::Appended(parts) | Route::Each(parts) => parts.iter_mut().collect(),
+        Route::Merged(order) => order.parts.iter_mut().collect(),
+        Route::Steps(steps) => steps
+            .iter_mut()
+            .filter_map(|step| match &mut step.what {
+                StepKind::Part(part) => Some(part),
+                _ => None,
+            })
+            .collect(),
+    }
+}

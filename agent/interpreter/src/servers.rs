@@ -1,0 +1,112 @@
+//! What the interpreter needs from the MySQL servers of a cluster, within one client's session.
+
+use vt_planner::LexOptions;
+use vt_planner::sharding::{
+    Catalog, Column, Fetch, Keys, Leftovers, Part, Plan, Refusal, ResultColumn,
+};
+use vt_planner::syntax::Modes;
+
+/// The values of a row in the text protocol.
+pub type Row = Vec<Option<Vec<u8>>>;
+
+/// The result of a query.
+#[derive(Debug, Default)]
+pub struct Rows {
+    pub columns: Vec<ResultColumn>,
+    pub rows: Vec<Row>,
+}
+
+/// The result of a write, or the sum of several.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct Changes {
+    pub affected_rows: u64,
+    pub last_insert_id: u64,
+    /// The rows that an UPDATE matched and changed. Drivers read them from the text of the OK packet.
+    pub updated: Option<(u64, u64)>,
+    pub warnings: u16,
+    /// The rows of SHOW WARNINGS.
+    pub conditions: Vec<Row>,
+}
+
+/// Whether statements go to the transaction of consistent lookups, which commits before the client's.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum Lookups {
+    #[default]
+    Outside,
+    Inside,
+}
+
+/// In all methods, a server's error is an `Err`, and a `part` of `None` means any server that can run the statement as it is.
+#[expect(async_fn_in_trait, reason = "a session never leaves its thread")]
+pub trait Servers {
+    /// The keyspaces of one statement. A router fixes them when planning begins, because routing may change at any time.
+    type Scope;
+    type Error: From<Refusal>;
+
+    /// MySQL's number for an error, if it has one.
+    fn error_code(error: &Self::Error) -> Option<u16>;
+
+    /// How the session's SQL is read.
+    fn dialect(&self) -> (LexOptions, Modes);
+
+    fn catalog<'a>(&'a self, scope: &'a Self::Scope) -> &'a dyn Catalog;
+
+    /// Runs the query that `sql` makes for a shard's schema, in any shard of the keyspace: all have the same tables.
+    async fn query_any_shard(
+        &mut self,
+        scope: &Self::Scope,
+        keyspace: &str,
+        sql: impl FnOnce(&str) -> String,
+    ) -> Result<Vec<Row>, Self::Error>;
+
+    fn add_columns(&mut self, scope: &mut Self::Scope, table: (&str, &[u8]), columns: Vec<Column>);
+
+    fn add_keys(&mut self, scope: &mut Self::Scope, table: (&str, &[u8]), keys: Keys);
+
+    /// Takes `count` consecutive numbers from a sequence, and returns the first.
+    async fn next_numbers(
+        &mut self,
+        scope: &Self::Scope,
+        sequence: (&str, &[u8]),
+        count: u64,
+    ) -> Result<u64, Self::Error>;
+
+    /// Finds the scope of a statement that the planner has written, and calls [`crate::prepare`] with it.
+    async fn prepare_inner(&mut self, sql: &[u8]) -> Result<Plan, Self::Error>;
+
+    /// Runs `sql` on the server and in the schema of `part`.
+    async fn query(&mut self, part: Option<&Part>, sql: Vec<u8>) -> Result<Rows, Self::Error>;
+
+    /// The same for a query that is only sent for the types of its columns.
+    async fn describe(
+        &mut self,
+        part: Option<&Part>,
+        sql: Vec<u8>,
+    ) -> Result<Vec<ResultColumn>, Self::Error> {
+        Ok(self.query(part, sql).await?.columns)
+    }
+
+    /// The same for a write.
+    async fn write(&mut self, part: Option<&Part>, sql: Vec<u8>) -> Result<Changes, Self::Error>;
+
+    /// Runs the queries of all fetches, at the same time if it can. `take` gets each row with the index of its fetch.
+    async fn fetch(
+        &mut self,
+        fetches: &[Fetch],
+        take: impl FnMut(usize, &Row) -> Result<(), Refusal>,
+    ) -> Result<(), Self::Error>;
+
+    /// Begins a transaction for the statement, unless one is open.
+    async fn begin(&mut self) -> Result<(), Self::Error>;
+
+    fn is_autocommit(&self) -> bool;
+
+    /// Returns the previous value.
+    fn set_lookups(&mut self, lookups: Lookups) -> Lookups;
+
+    /// The lookup rows that are to be deleted after the commit.
+    fn leftovers(&mut self) -> &mut Leftovers;
+
+    /// Fails if the statement was killed or has run out of time.
+    fn check_interrupt(&self) -> Result<(), Self::Error>;
+}

@@ -1,0 +1,73 @@
+//! A query whose sorted parts the router merges, and the order of their rows.
+
+use std::cmp::Ordering;
+
+use super::Part;
+
+/// Texts whose rows are the client's when they are merged. Their last column is not the client's: it is ASCII, never NULL, and begins
+/// with its only `|`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Merged {
+    pub parts: Vec<Part>,
+    /// With whether it descends.
+    pub(crate) keys: Vec<(Form, bool)>,
+}
+
+/// How a key is written. Commas stand between keys, and NULL is empty.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Form {
+    Exact,
+    Double,
+    /// In hexadecimal, then a colon and the weight with which shorter texts are filled.
+    Weights,
+}
+
+impl Merged {
+    /// The order of two rows, by their last columns.
+    pub fn compare(&self, one: &[u8], other: &[u8]) -> Ordering {
+        let [ones, others] = [one, other].map(|it| {
+            std::str::from_utf8(it)
+                .unwrap_or_default()
+                .trim_start_matches('|')
+                .split(',')
+        });
+        let mut orders =
+            ones.zip(others)
+                .zip(&self.keys)
+                .map(|((one, other), (form, descends))| {
+                    let order = match form {
+                        _ if one.is_empty() || other.is_empty() => one.len().cmp(&other.len()),
+                        Form::Exact => exact(one, other),
+                        Form::Double => one
+                            .parse::<f64>()
+                            .ok()
+                            .partial_cmp(&other.parse().ok())
+                            .unwrap_or(Ordering::Equal),
+                        Form::Weights => weights(one, other),
+                    };
+                    if *descends { order.reverse() } else { order }
+                });
+        orders.find(|it| it.is_ne()).unwrap_or(Ordering::Equal)
+    }
+}
+
+fn exact(one: &str, other: &str) -> Ordering {
+    fn size(number: &str) -> (usize, &str, &str) {
+        let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
+        (whole.len(), whole, fraction.trim_end_matches('0'))
+    }
+    match (one.starts_with('-'), other.starts_with('-')) {
+        (false, false) => size(one).cmp(&size(other)),
+        (true, true) => size(other).cmp(&size(one)),
+        (one, other) => other.cmp(&one),
+    }
+}
+
+fn weights(one: &str, other: &str) -> Ordering {
+    let length = one.len().max(other.len());
+    let [one, other] = [one, other].map(|it| {
+        let (weights, blank) = it.split_once(':').unwrap_or((it, ""));
+        weights.bytes().chain(blank.bytes().cycle()).take(length)
+    });
+    one.cmp(other)
+}

@@ -1,0 +1,297 @@
+//! The router's interpreter on a single mysqld, which has the shards of all replica sets. Writes need a transaction around them.
+
+use std::collections::BTreeSet;
+
+use anyhow::{Context, Result, anyhow};
+use mysql_async::Conn;
+use mysql_async::prelude::Queryable;
+use vt_interpreter::{
+    Changes, Lookups, Row, Rows, Servers, into_steps, plan_orphan_deletion, prepare, run_steps,
+};
+use vt_planner::LexOptions;
+use vt_planner::sharding::{
+    Catalog, Column, Fetch, Keys, Leftovers, Merged, Part, Plan, Refusal, Route, merged,
+};
+use vt_planner::syntax::Modes;
+
+use crate::outcome::{Outcome, run};
+use crate::world::World;
+
+/// With this number sequences begin, for each statement anew.
+pub const FIRST_NUMBER: u64 = 1000;
+
+pub struct OneServer {
+    pub world: World,
+    pub conn: Conn,
+    schema: String,
+    numbers: u64,
+    /// What servers got for the last statement.
+    sent: Vec<(usize, Vec<u8>)>,
+    /// The schemas that those statements name.
+    pub reached: BTreeSet<String>,
+    /// The planner ended the last statement itself.
+    pub has_refused: bool,
+    leftovers: Leftovers,
+    /// The client's statement, if its fetches are to seem too large.
+    too_large: Option<Vec<u8>>,
+}
+
+/// Why a statement ends early.
+pub enum End {
+    Failed(Outcome),
+    Refused(Refusal),
+    Broken(anyhow::Error),
+}
+
+impl From<anyhow::Error> for End {
+    fn from(error: anyhow::Error) -> Self {
+        End::Broken(error)
+    }
+}
+
+impl From<Refusal> for End {
+    fn from(refusal: Refusal) -> Self {
+        End::Refused(refusal)
+    }
+}
+
+impl OneServer {
+    pub fn new(world: World, conn: Conn) -> Self {
+        OneServer {
+            world,
+            conn,
+            schema: String::new(),
+            numbers: FIRST_NUMBER,
+            sent: Vec::new(),
+            reached: BTreeSet::new(),
+            has_refused: false,
+            leftovers: Leftovers::default(),
+            too_large: None,
+        }
+    }
+
+    /// What the client sees. An error rolls the transaction back.
+    pub async fn run(&mut self, sql: &[u8]) -> Result<Outcome> {
+        self.sent.clear();
+        self.reached.clear();
+        self.numbers = FIRST_NUMBER;
+        self.leftovers = Leftovers::default();
+        let mut done = self.statement(sql).await;
+        if done.is_ok() {
+            done = self.delete_orphans().await.and(done);
+        }
+        self.has_refused = matches!(done, Err(End::Refused(_)));
+        let mut syntax_error = None;
+        if let Err(End::Refused(Refusal::Syntax(_))) = done {
+            let said = run(&mut self.conn, &[b"EXPLAIN ", sql].concat()).await?;
+            syntax_error = Some(said).filter(|it| it.code() == Some(1064));
+        }
+        let failed = match done {
+            Ok(outcome) => return Ok(outcome),
+            Err(End::Broken(error)) => return Err(error),
+            Err(End::Failed(outcome)) => outcome,
+            Err(End::Refused(Refusal::Syntax(_))) if let Some(error) = &syntax_error => {
+                self.has_refused = false;
+                error.clone()
+            }
+            Err(End::Refused(refusal)) => Outcome::Failed {
+                code: refusal.code(),
+                message: refusal.to_string(),
+            },
+        };
+        self.conn.query_drop("ROLLBACK").await?;
+        Ok(failed)
+    }
+
+    /// What was sent for the last statement, a line each.
+    pub fn sent(&self) -> String {
+        self.sent
+            .iter()
+            .map(|(set, sql)| format!("set {set}: {}\n", String::from_utf8_lossy(sql)))
+            .collect()
+    }
+
+    async fn delete_orphans(&mut self) -> Result<(), End> {
+        let reached = self.reached.clone();
+        for entries in std::mem::take(&mut self.leftovers).into_entries() {
+            let route = plan_orphan_deletion(self, &mut (), &entries).await?;
+            run_steps(self, &into_steps(route)?).await?;
+        }
+        self.reached = reached;
+        Ok(())
+    }
+
+    async fn statement(&mut self, sql: &[u8]) -> Result<Outcome, End> {
+        // Rows are merged where they are too many to fetch. Here they never are, so every other statement pretends.
+        self.too_large = sql.len().is_multiple_of(2).then(|| sql.to_vec());
+        let plan = prepare(self, &mut (), sql, false, true).await;
+        self.too_large = None;
+        match plan?.route {
+            Route::Anywhere => self.send(None, sql).await,
+            Route::One(part) => self.send(Some(&part), &part.text.bytes).await,
+            Route::Appended(parts) => self.append(&parts).await,
+            Route::Merged(order) => self.merge(&order).await,
+            route => {
+                let changes = run_steps(self, &into_steps(route)?).await?;
+                Ok(Outcome::Changed(changes.affected_rows))
+            }
+        }
+    }
+
+    async fn append(&mut self, parts: &[Part]) -> Result<Outcome, End> {
+        let mut all = Outcome::Changed(0);
+        for part in parts {
+            match (&mut all, self.send(Some(part), &part.text.bytes).await?) {
+                (Outcome::Rows { rows, .. }, next) => rows.extend(next.into_rows()),
+                (_, next) => all = next,
+            }
+        }
+        Ok(all)
+    }
+
+    /// A router merges packets as they arrive, by the same comparison.
+    async fn merge(&mut self, order: &Merged) -> Result<Outcome, End> {
+        let Outcome::Rows { mut columns, rows } = self.append(&order.parts).await? else {
+            return Err(anyhow!("a merged query has no columns").into());
+        };
+        columns.pop();
+        let keyed = |mut row: Row| (row.pop().flatten().unwrap_or_default(), row);
+        let mut rows: Vec<_> = rows.into_iter().map(keyed).collect();
+        rows.sort_by(|one, other| order.compare(&one.0, &other.0));
+        let rows = rows.into_iter().map(|it| it.1).collect();
+        Ok(Outcome::Rows { columns, rows })
+    }
+
+    /// Fails if the statement names a shard of another replica set than that of its part.
+    async fn send(&mut self, part: Option<&Part>, sql: &[u8]) -> Result<Outcome, End> {
+        let first = &self.world.places[0].shards[0];
+        let (set, schema) = part.map_or((first.set, &first.schema), |it| (it.set, &it.schema));
+        self.sent.push((set, sql.to_vec()));
+        for shard in self.world.named(sql) {
+            if shard.set != set {
+                let message = format!("set {set} is asked for {}", shard.schema);
+                return Err(End::Failed(Outcome::Failed { code: 0, message }));
+            }
+            self.reached.insert(shard.schema.clone());
+        }
+        if self.schema != *schema {
+            run(&mut self.conn, format!("USE `{schema}`").as_bytes()).await?;
+            self.schema.clone_from(schema);
+        }
+        match run(&mut self.conn, sql).await? {
+            failed @ Outcome::Failed { .. } => Err(End::Failed(failed)),
+            outcome => Ok(outcome),
+        }
+    }
+}
+
+impl Servers for OneServer {
+    type Scope = ();
+    type Error = End;
+
+    fn error_code(error: &End) -> Option<u16> {
+        match error {
+            End::Failed(outcome) => outcome.code(),
+            End::Refused(refusal) => Some(refusal.code()),
+            End::Broken(_) => None,
+        }
+    }
+
+    fn dialect(&self) -> (LexOptions, Modes) {
+        Default::default()
+    }
+
+    fn catalog<'a>(&'a self, (): &'a ()) -> &'a dyn Catalog {
+        &self.world
+    }
+
+    async fn query_any_shard(
+        &mut self,
+        (): &(),
+        keyspace: &str,
+        sql: impl FnOnce(&str) -> String,
+    ) -> Result<Vec<Row>, End> {
+        let place = self.world.place(keyspace);
+        let place = place.context("the planner asks about an unknown keyspace")?;
+        let sql = sql(&place.shards[0].schema);
+        Ok(run(&mut self.conn, sql.as_bytes()).await?.into_rows())
+    }
+
+    fn add_columns(&mut self, (): &mut (), (keyspace, table): (&str, &[u8]), all: Vec<Column>) {
+        self.world.learn(keyspace, table.to_vec(), all);
+    }
+
+    fn add_keys(&mut self, (): &mut (), (keyspace, table): (&str, &[u8]), keys: Keys) {
+        self.world.learn_keys(keyspace, table.to_vec(), keys);
+    }
+
+    async fn next_numbers(&mut self, (): &(), _: (&str, &[u8]), count: u64) -> Result<u64, End> {
+        self.numbers += count;
+        Ok(self.numbers - count)
+    }
+
+    async fn prepare_inner(&mut self, sql: &[u8]) -> Result<Plan, End> {
+        let outer = self.too_large.take();
+        let plan = prepare(self, &mut (), sql, false, false).await;
+        self.too_large = outer;
+        plan
+    }
+
+    async fn query(&mut self, part: Option<&Part>, sql: Vec<u8>) -> Result<Rows, End> {
+        let Outcome::Rows { columns, rows } = self.send(part, &sql).await? else {
+            return Err(anyhow!("a query has no columns").into());
+        };
+        let columns = columns.iter().map(|it| it.result).collect();
+        Ok(Rows { columns, rows })
+    }
+
+    async fn write(&mut self, part: Option<&Part>, sql: Vec<u8>) -> Result<Changes, End> {
+        let mut changes = Changes::default();
+        if let Outcome::Changed(rows) = self.send(part, &sql).await? {
+            changes.affected_rows = rows;
+        }
+        Ok(changes)
+    }
+
+    async fn fetch(
+        &mut self,
+        fetches: &[Fetch],
+        mut take: impl FnMut(usize, &Row) -> Result<(), Refusal>,
+    ) -> Result<(), End> {
+        let (options, modes) = self.dialect();
+        if let Some(sql) = &self.too_large
+            && merged(sql, &options, modes, &self.world).is_some()
+        {
+            return Err(Refusal::TooManyRows(String::new()).into());
+        }
+        for (index, fetch) in fetches.iter().enumerate() {
+            let outcome = self.send(Some(&fetch.part), &fetch.part.sql(&[])).await?;
+            for row in outcome.into_rows() {
+                take(index, &row)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// The test has begun one.
+    async fn begin(&mut self) -> Result<(), End> {
+        Ok(())
+    }
+
+    fn is_autocommit(&self) -> bool {
+        false
+    }
+
+    /// One connection has one transaction, so lookups share the client's.
+    fn set_lookups(&mut self, _: Lookups) -> Lookups {
+        Lookups::Outside
+    }
+
+    fn leftovers(&mut self) -> &mut Leftovers {
+        &mut self.leftovers
+    }
+
+    fn check_interrupt(&self) -> Result<(), End> {
+        Ok(())
+    }
+}
