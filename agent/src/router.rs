@@ -3,10 +3,13 @@
 //! query: listener -> session -> executor -> pool -> mysqld. It never asks the coordinator anything:
 //! what it knows of the cluster is the snapshot in [`topology::Topology`]. It never decodes rows.
 
+mod account;
 pub mod activity;
+mod analysis;
 mod buffer;
 mod digests;
 pub mod error;
+mod execute;
 mod executor;
 mod listener;
 mod literal;
@@ -28,6 +31,7 @@ mod statement_log;
 mod stream;
 pub mod tls;
 pub mod topology;
+mod transaction;
 pub mod users;
 mod variables;
 
@@ -60,7 +64,6 @@ use self::metrics::Metrics;
 use self::pool::connection::Access;
 use self::processlist::Processlist;
 use self::server_tls::ServerTls;
-use self::session::Phase;
 use self::statement_log::Wanted;
 use self::tls::Tls;
 use self::topology::Topology;
@@ -162,6 +165,16 @@ impl Config {
             archives: None,
         }
     }
+}
+
+/// A router on its way out.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Phase {
+    Serving,
+    /// Sessions end as soon as nothing of theirs is open.
+    Draining,
+    /// Sessions end now.
+    Stopped,
 }
 
 /// What all threads of a router share.

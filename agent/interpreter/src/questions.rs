@@ -31,8 +31,11 @@ pub async fn describe<S: Servers>(
     let (options, modes) = servers.dialect();
     let planner = |catalog: &dyn Catalog, _: &[Answer]| {
         let mut plan = shape(sql, &options, modes, catalog)?;
-        if !matches!(plan.route, Route::One(_) | Route::Ask(Question::Columns { .. })) {
-            plan.route = Route::Anywhere;
+        match &mut plan.route {
+            // A table of another replica set stands there without rows.
+            Route::One(part) => part.text = part.sql(&[]).into(),
+            Route::Ask(Question::Columns { .. }) => {}
+            other => *other = Route::Anywhere,
         }
         Ok(plan)
     };
@@ -66,7 +69,8 @@ async fn answer_all<S: Servers>(
         // Boxed, because an answer may need a plan of its own.
         answers.extend(Box::pin(answer(servers, scope, writes, question)).await?);
     }
-    let what = format!("a statement whose planning needs more than {QUESTIONS_MAX} queries; split it");
+    let what =
+        format!("a statement whose planning needs more than {QUESTIONS_MAX} queries; split it");
     Err(Refusal::Construct(what).into())
 }
 
@@ -121,7 +125,8 @@ async fn answer<S: Servers>(
 }
 
 fn two_texts(row: Row) -> Option<(String, String)> {
-    let text = |value: Option<Vec<u8>>| String::from_utf8_lossy(&value.unwrap_or_default()).into_owned();
+    let text =
+        |value: Option<Vec<u8>>| String::from_utf8_lossy(&value.unwrap_or_default()).into_owned();
     let mut texts = row.into_iter().map(text);
     Some((texts.next()?, texts.next()?))
 }

@@ -6,7 +6,10 @@
 mod acquire;
 pub mod attempt;
 mod choice;
+pub mod diagnostics;
 pub mod head;
+pub mod internal;
+mod keyspaces;
 mod not_run;
 pub mod patience;
 mod preparation;
@@ -27,9 +30,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::Instant;
-use vt_planner::Traits;
+use vt_planner::sharding::Refusal;
+use vt_planner::{Kind, Traits};
 use vt_proto::ids::CellName;
 use vt_proto::topology::Endpoint;
+use vt_wire::Capabilities;
+use vt_wire::command::Command;
+use vt_wire::packet::HEADER_LENGTH;
 use vt_wire::scanner::Answer;
 
 use super::buffer::Hold;
@@ -47,6 +54,8 @@ use super::topology::Topology;
 use super::variables::Defaults;
 use crate::spans::Span;
 
+/// Longer statements are not read a second time.
+const SHORT_LENGTH_MAX: usize = 4096;
 /// How long a replica that could not be reached is passed over.
 const SHUN_TIME: Duration = Duration::from_secs(1);
 /// How long a server is not asked again whether it knows a user of this router alone.
@@ -148,6 +157,8 @@ pub struct Request {
     pub lock: Option<Box<LockChange>>,
     /// It asks the server to ask for a file of the client.
     pub uploads: bool,
+    /// It is a query of `information_schema` that runs in the keyspace it asks about.
+    pub is_detour: bool,
     /// Under what it is counted.
     pub digest: Option<DigestId>,
     /// What it has to do with a prepared statement.
@@ -178,6 +189,7 @@ impl Request {
             savepoint: None,
             lock: None,
             uploads: false,
+            is_detour: false,
             digest: None,
             prepared: None,
             span: None,
@@ -185,6 +197,22 @@ impl Request {
             names: None,
             origins: None,
         }
+    }
+
+    /// The statement, if this is a COM_QUERY.
+    #[must_use]
+    pub fn sql(&self, capabilities: Capabilities) -> Option<&[u8]> {
+        match Command::parse(self.wire.get(HEADER_LENGTH..)?, capabilities) {
+            Ok(Command::Query(sql)) => Some(sql),
+            _ => None,
+        }
+    }
+
+    /// The same, unless it is too long to be read again.
+    #[must_use]
+    pub fn short_sql(&self, capabilities: Capabilities) -> Option<&[u8]> {
+        let is_short = self.wire.len() <= HEADER_LENGTH + SHORT_LENGTH_MAX;
+        self.sql(capabilities).filter(|_| is_short)
     }
 
     /// The prepared statement that it executes or goes on with.
@@ -223,6 +251,17 @@ pub enum Savepoint {
     RollBack,
 }
 
+impl Savepoint {
+    #[must_use]
+    pub fn of(kind: &Kind) -> Option<Self> {
+        match kind {
+            Kind::Savepoint { .. } | Kind::ReleaseSavepoint { .. } => Some(Self::Mark),
+            Kind::RollbackToSavepoint { .. } => Some(Self::RollBack),
+            _ => None,
+        }
+    }
+}
+
 /// How carrying out ended when it did not end in an answer.
 #[derive(Debug)]
 pub enum Failure {
@@ -237,5 +276,11 @@ pub enum Failure {
 impl From<RouterError> for Failure {
     fn from(error: RouterError) -> Self {
         Self::Answer(error)
+    }
+}
+
+impl From<Refusal> for Failure {
+    fn from(refusal: Refusal) -> Self {
+        RouterError::OverShards(refusal).into()
     }
 }

@@ -14,12 +14,13 @@ use socket2::{Domain, Protocol, SockRef, Socket as RawSocket, TcpKeepalive, Type
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::LocalSet;
 
+use super::Phase;
 use super::Shared;
 use super::error::RouterError;
 use super::executor::Worker;
 use super::pool::Pool;
 use super::processlist::Kill;
-use super::session::{End, Phase, Session};
+use super::session::{End, Session};
 use super::socket::{Channel, Socket};
 use super::spans::Sampler;
 use super::statement_log::StatementLog;

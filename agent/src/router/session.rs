@@ -1,45 +1,29 @@
-//! One client from its first byte to its last: handshake, then command after command.
+//! One client from its first byte to its last: the handshake, then command after command.
 //!
-//! It never talks to a server itself; the executor does. State of the session is data in `state`.
+//! A session holds the client's state, dispatches its commands and writes the router's own answers. Planning and running statements is
+//! left to `execute`, transactions to `transaction`, and the binary log to `stream`.
 
-pub mod analysis;
-pub mod bound;
-pub mod catalogue;
-mod chosen;
-pub mod commit;
+mod bound;
 mod diagnostics;
-pub mod dynamic;
-pub mod explain;
-pub mod gather;
-pub mod handshake;
+mod dynamic;
+mod explain;
+mod handshake;
 mod information_schema;
-pub mod keyspaces;
-pub mod legs;
-pub mod limits;
-pub mod local;
-mod locks;
-mod lookups;
-pub mod memory;
-pub mod merge;
-pub mod origins;
-pub mod prepared;
-pub mod processes;
-pub mod query;
-mod questions;
-pub mod replies;
-pub mod reports;
-pub mod restate;
-pub mod rights;
-pub mod sequences;
-pub mod sharded;
-pub mod spans;
-mod start;
-pub mod status;
-pub mod stream;
-pub mod sums;
-pub mod together;
-pub mod vitess;
-pub mod vschema;
+mod keyspaces;
+mod local;
+mod memory;
+mod prepared;
+mod processes;
+mod query;
+mod replies;
+mod restate;
+mod rights;
+mod sharded;
+mod spans;
+mod status;
+mod stream;
+mod vitess;
+mod vschema;
 
 use std::io;
 use std::net::SocketAddr;
@@ -51,34 +35,23 @@ use tokio::sync::watch;
 use vt_planner::Traits;
 use vt_wire::command::Command;
 use vt_wire::packet::{self, HEADER_LENGTH, join_payload, put_packet};
-use vt_wire::scanner::{Answer, Summary};
+use vt_wire::scanner::Answer;
 
-use super::Shared;
-use super::digests::{DigestId, Outcome};
+use super::account::renew_account;
+use super::digests::DigestId;
 use super::error::RouterError;
+use super::execute::{Context, Executor};
 use super::executor::route::shards;
 use super::executor::sink::Goal;
-use super::executor::{Failure, Request, Target, Worker, settle, single};
+use super::executor::{Failure, Request, Worker, settle};
 use super::memory::Share;
-use super::metrics::{ErrorClass, QueryKind};
+use super::metrics::QueryKind;
 use super::processlist::{Kill, Listed};
 use super::socket::{Channel, give_back, lend_buffer};
-use super::state::{Broken, Database, Sight, State, TransactionEnd, parse_database};
-use super::statement_log::Line;
+use super::state::{Broken, Database, State, TransactionEnd, parse_database};
+use super::transaction::{self, Transaction};
 use super::users::Needs;
-
-use self::legs::Legs;
-use self::rights::renew_account;
-
-/// A router on its way out.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Phase {
-    Serving,
-    /// Sessions end as soon as nothing of theirs is open.
-    Draining,
-    /// Sessions end now.
-    Stopped,
-}
+use super::{Phase, Shared};
 
 /// Why a session ended. Nobody chooses by it; it is for the log.
 #[derive(Debug, thiserror::Error)]
@@ -98,16 +71,8 @@ pub struct Session {
     pub(super) client: Channel,
     pub(super) state: State,
     pub(super) phase: watch::Receiver<Phase>,
-    legs: Legs,
-    start: start::Start,
-    /// Has the locks of GET_LOCK() that the session took while its own connection was at another replica set.
-    lock_holder: Option<Box<State>>,
-    /// While a query of `information_schema` about another keyspace runs: where it goes, or why it is refused.
-    detour: Option<Box<Result<Target, RouterError>>>,
-    /// Of the command that runs, if it has any.
-    limits: Option<Box<limits::Limits>>,
-    /// Of the last statement, if no single server knows them.
-    diagnostics: Option<Box<diagnostics::Diagnostics>>,
+    transaction: Transaction,
+    context: Context,
     listed: Listed,
     memory: Share,
     /// What it holds of the memory is to be counted when this command is over.
@@ -167,12 +132,8 @@ impl Session {
             client,
             state: State::new(id, Arc::clone(listed.process())),
             phase,
-            legs: Legs::default(),
-            start: start::Start::default(),
-            lock_holder: None,
-            detour: None,
-            limits: None,
-            diagnostics: None,
+            transaction: Transaction::default(),
+            context: Context::default(),
             listed,
             memory,
             recounts: false,
@@ -189,8 +150,7 @@ impl Session {
         if let End::Refused(error) = &end {
             self.count_error(error);
         }
-        self.release_all();
-        self.release_lock_holder();
+        self.transaction.close(&self.worker, &mut self.state);
         let own = self.state.own_statements();
         self.worker.pool.forget_session(self.state.id, &own);
         self.close().await;
@@ -273,8 +233,9 @@ impl Session {
 
     /// Others see what the session holds now that a command is over.
     fn end_command(&mut self) {
-        self.limits = None;
-        self.tidy_legs();
+        self.state.timer = None;
+        self.context.end_command();
+        self.transaction.end_command(&self.worker, &self.state);
         self.transaction_since = match self.state.is_in_transaction() {
             true => self.transaction_since.or_else(|| Some(Instant::now())),
             false => None,
@@ -308,8 +269,8 @@ impl Session {
                 limit_ms: u64::try_from(limit.as_millis()).unwrap_or(u64::MAX),
             },
         };
-        self.release_all();
-        self.state.end_transaction(broken);
+        self.transaction
+            .abort(&self.worker, &mut self.state, broken);
         self.listed.process().hold(self.state.kept_for(), None);
     }
 
@@ -394,18 +355,12 @@ impl Session {
             // Another may begin by the same text.
             self.transaction_since = None;
         }
-        if !self.legs.is_empty() || self.legs.leftovers.is_some() {
-            if let Some(what) = request.savepoint {
-                return Box::pin(self.savepoint_on_legs(request, what, sequence)).await;
-            }
-            let sets_autocommit =
-                request.sight == Sight::Nothing && request.traits.intersects(Traits::MAY_COMMIT);
-            let commits = sets_autocommit || request.traits.intersects(Traits::IMPLICIT_COMMIT);
-            if commits || request.ends_transaction.is_some() {
-                return Box::pin(self.end_on_legs(request, sequence)).await;
-            }
+        if self.transaction.is_distributed()
+            && (request.savepoint.is_some() || transaction::may_end(&request))
+        {
+            return Box::pin(self.run_at_all_participants(request, sequence)).await;
         }
-        let result = self.run(&mut request, kind, Goal::Client).await;
+        let result = self.executor().run(&mut request, kind, Goal::Client).await;
         give_back(request.wire);
         match result {
             Ok(_) => Ok(()),
@@ -417,100 +372,45 @@ impl Session {
         }
     }
 
+    /// A savepoint, or the end of a transaction that spans replica sets. The client hears of it when all are done.
+    async fn run_at_all_participants(
+        &mut self,
+        mut request: Request,
+        sequence: u8,
+    ) -> Result<(), End> {
+        let rolls_back = matches!(
+            request.ends_transaction,
+            Some(TransactionEnd::Rollback | TransactionEnd::RollbackAndChain)
+        );
+        let result = match request.savepoint {
+            Some(what) => self.executor().savepoint(&mut request, what).await,
+            None => self.executor().end_transaction(&mut request).await,
+        };
+        match result {
+            Ok(answer) => Ok(self.write(&answer).await?),
+            Err(Failure::Answer(RouterError::TransactionLost { .. })) if rolls_back => {
+                self.reply_ok(sequence).await
+            }
+            Err(failure) => self.answer_failure(failure, sequence).await,
+        }
+    }
+
+    fn executor(&mut self) -> Executor<'_> {
+        Executor {
+            worker: &self.worker,
+            shared: &self.shared,
+            client: &mut self.client,
+            state: &mut self.state,
+            transaction: &mut self.transaction,
+            context: &mut self.context,
+        }
+    }
+
     /// Under what a text of this session is counted.
     pub(super) fn digest(&self, sql: &[u8]) -> DigestId {
         let state = &self.state;
         let digests = &self.worker.digests;
         digests.find(&state.user, state.database_name(), sql, &state.lex)
-    }
-
-    /// Carries a command out and counts it.
-    pub(super) async fn run(
-        &mut self,
-        request: &mut Request,
-        kind: QueryKind,
-        goal: Goal<'_>,
-    ) -> Result<Summary, Failure> {
-        let started = Instant::now();
-        self.worker.metrics.count_query(kind);
-        self.aim_detour(request)?;
-        let is_at_lock_holder = self.place_lock(request)?;
-        // What is committed ahead changes no answer without the rows.
-        let is_single = self.state.variables.is_single && !self.legs.is_ahead;
-        if is_single {
-            self.check_writer(request)?;
-        }
-        let is_unused = self.has_unused_transaction();
-        let was_unused = is_unused || !self.state.is_in_transaction();
-        if is_unused && !is_at_lock_holder {
-            Box::pin(self.move_transaction(request)).await?;
-        }
-        self.diagnostics = None;
-        self.legs.aimed.clone_from(&request.target);
-        let result = match self.leg_for(request) {
-            _ if is_at_lock_holder => Box::pin(self.run_at_lock_holder(request, goal)).await,
-            None => {
-                let mut sink = goal.sink(&mut self.client);
-                single::run(&self.worker, &mut self.state, &mut sink, request).await
-            }
-            // In a box: sessions at one replica set have no room for it.
-            Some(leg) => Box::pin(self.run_on_leg(leg, request, goal)).await,
-        };
-        if !self.legs.is_empty() {
-            Box::pin(self.after_one(&result)).await;
-        }
-        if is_single {
-            self.note_writer(request);
-        }
-        let is_done = result.as_ref().is_ok_and(|it| it.error.is_none());
-        self.note_start(request, was_unused, is_done);
-        let elapsed = started.elapsed();
-        self.worker.metrics.latency.observe(elapsed.as_secs_f64());
-        if let Some(digest) = request.digest {
-            let summary = result.as_ref().ok();
-            let outcome = Outcome {
-                elapsed,
-                is_error: summary.is_none_or(|summary| summary.error.is_some()),
-                rows: summary.map_or(0, |summary| summary.rows),
-                affected_rows: summary.map_or(0, |summary| summary.affected_rows),
-            };
-            self.worker.digests.record(digest, outcome);
-            self.log_if_wanted(digest, outcome);
-        }
-        if let Some(span) = request.span.take() {
-            self.end_span(span, request, &result, elapsed);
-        }
-        if let Ok(Summary { error: Some(_), .. }) = &result {
-            self.worker.metrics.count_error(ErrorClass::server);
-        }
-        result
-    }
-
-    /// With the text as the digests know it: literals are nobody's business in a log.
-    fn log_if_wanted(&self, digest: DigestId, outcome: Outcome) {
-        let log = &self.worker.statement_log;
-        let Some(line) = log.admit(outcome.elapsed, Instant::now()) else {
-            return;
-        };
-        let Some(name) = self.worker.digests.name(digest) else {
-            return;
-        };
-        let (left_out, what) = match line {
-            Line::Slow { left_out } => (left_out, "slow statement"),
-            Line::Sample { left_out } => (left_out, "sampled statement"),
-        };
-        tracing::info!(
-            took_us = outcome.elapsed.as_micros(),
-            user = %self.state.user,
-            database = %self.state.database_name(),
-            connection = self.connection_id(),
-            rows = outcome.rows,
-            affected_rows = outcome.affected_rows,
-            is_error = outcome.is_error,
-            left_out,
-            statement = %String::from_utf8_lossy(&name.text),
-            "{what}"
-        );
     }
 
     pub(super) async fn answer_failure(
@@ -554,21 +454,13 @@ impl Session {
         Ok(())
     }
 
-    /// Takes the session's connections away from it, and with them what is open there.
-    fn release_all(&mut self) {
-        self.release_legs();
-        self.start = start::Start::default();
-        settle::release(&self.worker, &mut self.state);
-    }
-
     /// As after a fresh handshake.
     pub(super) fn reset(&mut self) {
-        self.release_all();
-        self.release_lock_holder();
+        self.transaction.close(&self.worker, &mut self.state);
         let own = self.state.own_statements();
         self.worker.pool.forget_session(self.state.id, &own);
         self.state.reset();
-        self.diagnostics = None;
+        self.context.diagnostics = None;
         self.recounts = true;
     }
 }

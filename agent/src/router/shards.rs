@@ -2,6 +2,7 @@
 //! server told them. It asks no server itself.
 
 pub mod rules;
+pub mod sequences;
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, HashMap};
@@ -21,9 +22,9 @@ use vt_proto::epoch::Revision;
 use vt_proto::ids::ReplicaSetName;
 use vt_proto::routing::{KeyspaceRoute, RoutingSnapshot, ServingState};
 
+use self::sequences::Block;
 use super::error::RouterError;
 use super::pool::place::Target;
-use super::session::sequences::Block;
 
 /// The keyspaces that statements named.
 #[derive(Default)]

@@ -5,6 +5,8 @@
 mod changes;
 mod database;
 mod locks;
+mod prepared;
+mod timer;
 mod written;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,29 +14,29 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use vt_planner::syntax::Modes;
-use vt_planner::{ClientCharset, LexOptions, TraceParent, Traits};
+use vt_planner::{ClientCharset, LexOptions};
 use vt_proto::routing::RoutingSnapshot;
 use vt_proto::topology::Endpoint;
 use vt_wire::{Capabilities, ServerStatus, collation};
 
-use super::digests::DigestId;
 use super::error::RouterError;
 use super::pool::connection::Connection;
 use super::pool::inner::Bucket;
 use super::pool::insert_id::LastInsertId;
 use super::pool::place::Place;
 use super::pool::place::Target;
-use super::pool::prepared::Named;
-use super::pool::settings::{Settings, Untracked};
+use super::pool::settings::Settings;
 use super::processlist::{KeptFor, Process};
-use super::users::{Known, Needs, Seat};
+use super::users::{Known, Seat};
 use super::variables::Variables;
 
 pub use database::{Database, Role, SYSTEM_SCHEMAS, parse_database};
 pub use locks::{LockChange, Locks};
+pub use prepared::Prepared;
+pub use timer::Timer;
 pub use written::{Writes, Written};
 
-/// Capabilities that both legs of a session must share: they change what packets mean.
+/// Capabilities that the client and the server of a session must share: they change what packets mean.
 pub const SHARED_CAPABILITIES: Capabilities = Capabilities::FOUND_ROWS
     .with(Capabilities::IGNORE_SPACE)
     .with(Capabilities::MULTI_STATEMENTS)
@@ -44,65 +46,6 @@ pub const SHARED_CAPABILITIES: Capabilities = Capabilities::FOUND_ROWS
     .with(Capabilities::OPTIONAL_RESULTSET_METADATA)
     .with(Capabilities::LOCAL_FILES)
     .with(Capabilities::QUERY_ATTRIBUTES);
-
-/// A prepared statement of the session, to be prepared anew wherever it runs.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Prepared {
-    /// The packets of its COM_STMT_PREPARE.
-    pub prepare_wire: Rc<[u8]>,
-    /// The session's database then: it runs there wherever the session is now.
-    pub database: Option<Database>,
-    /// The text as the client sent it, where `prepare_wire` has its form in one shard.
-    pub over_shards: Option<Rc<[u8]>>,
-    /// By which connections know it, once it was prepared on one.
-    pub content: Option<Named>,
-    /// How its text was read.
-    pub lex: LexOptions,
-    pub parameters: u16,
-    /// Types of the parameters, as the last execution that carried them said, and for how many values.
-    pub types: Vec<u8>,
-    pub typed: u16,
-    /// Packets of COM_STMT_SEND_LONG_DATA that wait for the execution.
-    pub long_data: Vec<u8>,
-    pub is_read_only: bool,
-    pub needs: Needs,
-    pub traits: Traits,
-    pub untracked: Untracked,
-    pub sight: Sight,
-    pub schemas: Vec<String>,
-    pub ends_transaction: Option<TransactionEnd>,
-    /// Under what its executions are counted.
-    pub digest: Option<DigestId>,
-    /// The trace that its text names, until it was executed: it is hardly that of all executions.
-    pub parent: Option<TraceParent>,
-}
-
-impl Prepared {
-    /// A statement of which nothing is known but the packets that prepare it.
-    #[must_use]
-    pub fn new(prepare_wire: &[u8], lex: LexOptions) -> Self {
-        Self {
-            prepare_wire: Rc::from(prepare_wire),
-            over_shards: None,
-            database: None,
-            content: None,
-            lex,
-            parameters: 0,
-            types: Vec::new(),
-            typed: 0,
-            long_data: Vec::new(),
-            is_read_only: false,
-            needs: Needs::default(),
-            traits: Traits::NONE,
-            untracked: Untracked::Nothing,
-            sight: Sight::All,
-            schemas: Vec::new(),
-            ends_transaction: None,
-            digest: None,
-            parent: None,
-        }
-    }
-}
 
 /// What a statement sees of what its session wrote before, where a replica runs it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -229,6 +172,8 @@ pub struct State {
     pub replica: Option<Endpoint>,
     /// Where it was logged in before that server was a primary.
     pub successor: Option<Rc<Bucket>>,
+    /// Of the running statement, if it has a time limit.
+    pub timer: Option<Box<Timer>>,
 }
 
 impl State {
@@ -262,16 +207,17 @@ impl State {
             aimed: Vec::new(),
             replica: None,
             successor: None,
+            timer: None,
         }
     }
 
     /// The session at another replica set: with a connection and a transaction of its own, and everything else as here.
     #[must_use]
-    pub fn leg(&self) -> Self {
-        let mut leg = Self::new(self.id, Arc::clone(&self.process));
-        leg.user.clone_from(&self.user);
-        leg.follow(self);
-        leg
+    pub fn fork(&self) -> Self {
+        let mut fork = Self::new(self.id, Arc::clone(&self.process));
+        fork.user.clone_from(&self.user);
+        fork.follow(self);
+        fork
     }
 
     /// Takes over what holds for the whole session, from where its client is served.

@@ -1,9 +1,11 @@
-//! The binary log for clients: who may read which, and from which server. Pure; `feed` decides what a client gets, `source` fetches it.
+//! The binary log for clients: who may read which, and from which server. `feed` decides what a client gets, `source` fetches it, `serve` sends it.
 //!
 //! Nothing that a client sends reaches the connection that dumps, so no client can acknowledge a write or end a tablet's dump.
 
 pub mod feed;
-pub mod source;
+pub mod serve;
+mod source;
+mod status;
 
 use vt_proto::epoch::Epoch;
 use vt_proto::ids::ReplicaSetName;

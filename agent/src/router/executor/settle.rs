@@ -212,7 +212,7 @@ pub fn keep_if_whole(worker: &Worker, state: &mut State, connection: Connection,
 }
 
 /// Takes the session's connection away from it: reset in the background, then anybody's.
-pub fn release(worker: &Rc<Worker>, state: &mut State) {
+pub fn release(worker: &Worker, state: &mut State) {
     let Some(Lease {
         mut connection,
         place,
@@ -223,11 +223,11 @@ pub fn release(worker: &Rc<Worker>, state: &mut State) {
     if !connection.is_at_boundary() {
         return;
     }
-    let worker = Rc::clone(worker);
+    let pool = Rc::clone(&worker.pool);
     let collation = state.collation;
     tokio::task::spawn_local(async move {
         if align::reset(&mut connection, collation).await.is_ok() {
-            worker.pool.put_back(&place.bucket, connection);
+            pool.put_back(&place.bucket, connection);
         }
     });
 }

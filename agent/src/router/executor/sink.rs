@@ -1,8 +1,10 @@
 //! Where a server's answer goes: to the client as it comes, or into memory, for statements that are put together out of several.
 
 use std::io;
+use std::time::Duration;
 
 use super::streams::Feed;
+use crate::router::processlist::Process;
 use crate::router::socket::Channel;
 
 /// What is kept of an answer: counts, errors, descriptions of tables, and rows on their way to another server.
@@ -16,7 +18,7 @@ pub enum Sink<'a> {
     Stream(&'a mut Feed),
 }
 
-/// The same as whoever asks says it, who has the client in another place.
+/// A [`Sink`] without the borrow of the client's socket.
 #[derive(Debug)]
 pub enum Goal<'a> {
     Client,
@@ -84,5 +86,21 @@ impl Sink<'_> {
                 Ok(Ok(()))
             }
         }
+    }
+}
+
+/// Writes to a client. One that reads nothing would otherwise keep its session, and its transaction's locks, for ever.
+pub async fn write_within(
+    client: &mut Channel,
+    process: &Process,
+    limit: Duration,
+    wire: &[u8],
+) -> io::Result<()> {
+    tokio::select! {
+        biased;
+        written = client.write(wire) => written,
+        () = process.ended() => Err(io::ErrorKind::ConnectionAborted.into()),
+        // The timer is made only if the write has to wait.
+        () = async { tokio::time::sleep(limit).await } => Err(io::ErrorKind::TimedOut.into()),
     }
 }

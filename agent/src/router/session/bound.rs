@@ -5,7 +5,6 @@
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use vt_planner::sharding::{Plan, Question, Refusal, Route, shape};
 use vt_planner::{Kind, Lexer, TokenKind, Traits};
 use vt_wire::Malformed;
 use vt_wire::command::Command;
@@ -13,21 +12,15 @@ use vt_wire::packet::{HEADER_LENGTH, Header, put_packet};
 use vt_wire::prepared::{PARAMETER_COUNT_AVAILABLE, Parameters};
 use vt_wire::values::Value;
 
-use super::analysis::{Analysis, analyse};
-use super::gather::Text;
-use super::query::savepoint;
-use super::sharded::{Asked, Sharded, is_query};
+use super::sharded::Asked;
 use super::{End, Incoming, Session};
+use crate::router::analysis::{Analysis, analyse};
 use crate::router::error::RouterError;
-use crate::router::executor::{Failure, PreparedUse, Request, Target};
+use crate::router::execute::{COM_STMT_PREPARE, ServerStatement};
+use crate::router::executor::{Failure, Savepoint, Target};
 use crate::router::literal::Writer;
 use crate::router::metrics::QueryKind;
-use crate::router::shards::Seen;
 use crate::router::socket::{give_back, lend_buffer};
-use crate::router::state::Prepared;
-
-const COM_STMT_PREPARE: u8 = 0x16;
-const COM_STMT_EXECUTE: u8 = 0x17;
 
 /// Where a statement is prepared, and its text as the client has it.
 #[derive(Debug, Default)]
@@ -57,18 +50,22 @@ impl Session {
             incoming.replace_text(sql.len(), &text);
         }
         let sql = &incoming.payload()[1..];
-        if self.seen_shards(analysis).is_none() && self.suspect(sql, &analysis.schemas).is_none() {
+        if self.catalog_for(analysis).is_none() && self.suspect(sql, &analysis.schemas).is_none() {
             return Ok(Shaped::default());
         }
         // The statement keeps the client's names: the rules may be others when it runs.
         let mut analysis = analyse(sql, &self.state.lex)?;
         let routed = self.redirect(sql, &mut analysis)?;
-        let Some(mut seen) = self.seen_shards(&analysis) else {
+        let Some(mut seen) = self.catalog_for(&analysis) else {
             return Ok(Shaped::default());
         };
-        self.legs.names = seen.names();
-        let Some(text) =
-            Box::pin(self.shape(&mut seen, &analysis, routed.as_deref().unwrap_or(sql))).await?
+        self.context.names = seen.names();
+        let Some(text) = Box::pin(self.executor().shape(
+            &mut seen,
+            &analysis,
+            routed.as_deref().unwrap_or(sql),
+        ))
+        .await?
         else {
             return Ok(Shaped {
                 target: self.state.lease_target(),
@@ -81,62 +78,6 @@ impl Session {
             target: text.target,
             whole: Some(whole),
         })
-    }
-
-    /// None: the text means no table of a shard.
-    pub(super) async fn shape(
-        &mut self,
-        seen: &mut Seen,
-        analysis: &Analysis,
-        sql: &[u8],
-    ) -> Result<Option<Text>, Failure> {
-        if analysis.first.rest.is_some() {
-            return Err(RouterError::NotPreparable.into());
-        }
-        if seen.chosen.is_some() && is_query(&analysis.first.kind) {
-            return Ok(self.chosen_texts(seen, analysis, sql)?.into_iter().next());
-        }
-        let here = |sql: &[u8]| Text {
-            target: self.state.lease_target(),
-            sql: sql.to_vec(),
-        };
-        if analysis.traits.contains(Traits::NEXT_VALUES) {
-            return Ok(Some(here(b"SELECT 0 AS nextval")));
-        }
-        let needs_router = analysis.traits.intersects(Traits::ASKS_BACK)
-            || savepoint(&analysis.first.kind).is_some();
-        let plain = needs_router.then(|| here(sql));
-        if !is_query(&analysis.first.kind) || analysis.traits.contains(Traits::STORED_FUNCTION) {
-            return match self.plan_shards(seen, analysis, sql).await? {
-                Sharded::Anywhere => Ok(plain),
-                Sharded::One(text) => Ok(Some(text)),
-                Sharded::Named(named) => Ok(Some(named.text)),
-                Sharded::Defined(defined) if !defined.has_rows => {
-                    Ok(defined.texts.into_iter().next())
-                }
-                _ => Err(RouterError::NotPreparable.into()),
-            };
-        }
-        let plain = self
-            .ask_about(seen, analysis, sql)?
-            .map(|it| it.text)
-            .or(plain);
-        self.worker
-            .shards
-            .add_sources(seen, &self.worker.topology.load());
-        for _ in 0..super::questions::QUESTIONS_MAX {
-            let plan = shape(sql, &self.state.lex, self.state.modes(), seen);
-            let Plan { route, .. } = plan.map_err(RouterError::OverShards)?;
-            match route {
-                Route::One(part) => return Ok(Some(self.text(&part, &[])?)),
-                Route::Ask(Question::Columns { keyspace, table }) => {
-                    self.learn_columns(seen, &keyspace, &table).await?;
-                }
-                _ => return Ok(plain),
-            }
-        }
-        let refusal = Refusal::Construct("a statement with so many tables".to_owned());
-        Err(RouterError::OverShards(refusal).into())
     }
 
     /// Executes a statement by its text, with the values that came. Returns a shard instead if the statement, as it is now prepared, is to
@@ -185,7 +126,8 @@ impl Session {
             && !statement.traits.intersects(Traits::ASKS_BACK)
             && self.suspect(whole, &statement.schemas).is_none();
         let seen = self
-            .seen_named(&statement.schemas, false)
+            .worker
+            .catalog_for(&self.state, &statement.schemas, false)
             .filter(|_| is_plain)?;
         let (target, mut text) = self.cached_text(&seen, &bound.sql)?;
         // Such a plan changes only the table's name, which nearly always stands before the first value.
@@ -200,7 +142,7 @@ impl Session {
             give_back(wire);
         }
         give_back(text);
-        self.legs.names = seen.names();
+        self.context.names = seen.names();
         Some(target)
     }
 
@@ -210,14 +152,14 @@ impl Session {
         analysis: &Analysis,
         asked: Asked,
     ) -> Result<(), End> {
-        if self.diagnostics.is_some() && analysis.traits.intersects(Traits::ASKS_BACK) {
+        if self.context.diagnostics.is_some() && analysis.traits.intersects(Traits::ASKS_BACK) {
             return self
                 .reply_error(&RouterError::DiagnosticsLost, asked.sequence)
                 .await;
         }
-        let text = match self.seen_shards(analysis) {
-            Some(seen) => self.place_over_shards(seen, &sql, analysis, asked).await?,
-            None => Some(Text { target: None, sql }),
+        let text = match self.catalog_for(analysis) {
+            Some(seen) => self.run_sharded(seen, &sql, analysis, asked).await?,
+            None => Some(ServerStatement { target: None, sql }),
         };
         let Some(text) = text else {
             return Ok(());
@@ -226,8 +168,8 @@ impl Session {
         let has_no_rows = matches!(
             analysis.first.kind,
             Kind::Insert | Kind::Replace | Kind::Update | Kind::Delete
-        ) || savepoint(&analysis.first.kind).is_some();
-        let mut request = match self.request_in(&text, !has_no_rows) {
+        ) || Savepoint::of(&analysis.first.kind).is_some();
+        let mut request = match self.executor().request_in(&text, !has_no_rows) {
             Ok(request) => request,
             Err(error) => return self.reply_error(&error, asked.sequence).await,
         };
@@ -297,29 +239,6 @@ impl Session {
         }
         out.extend_from_slice(&sql[at..]);
         (out, first)
-    }
-
-    /// The request for a text. For binary rows it is prepared and executed at once, and the caller closes its statement.
-    pub(super) fn request_in(
-        &mut self,
-        text: &Text,
-        is_binary: bool,
-    ) -> Result<Request, RouterError> {
-        let mut request = self.request_for(text)?;
-        if !is_binary {
-            return Ok(request);
-        }
-        let id = self.next_statement_id();
-        let mut wire = Vec::with_capacity(text.sql.len() + HEADER_LENGTH + 1);
-        put_packet(&mut wire, 0, &[&[COM_STMT_PREPARE], &text.sql[..]].concat());
-        let statement = Prepared::new(&wire, self.state.lex);
-        self.state.statements.insert(id, statement);
-        // No cursor, once, no values.
-        let execute = [&[COM_STMT_EXECUTE][..], &id.to_le_bytes(), &[0, 1, 0, 0, 0]].concat();
-        request.wire.clear();
-        put_packet(&mut request.wire, 0, &execute);
-        request.prepared = Some(PreparedUse::Execute(id));
-        Ok(request)
     }
 }
 

@@ -1,17 +1,17 @@
 //! PREPARE as SQL text: what a string or a variable holds is read as every other text is, before a server prepares it.
 
-use std::borrow::Cow;
 use std::time::Duration;
 
 use tokio::time::timeout;
-use vt_planner::{Kind, LexOptions, Lexer, Statement, TokenKind, classify, string_value};
+use vt_planner::classify;
 use vt_wire::command::encode_query;
 use vt_wire::packet::put_packet;
 use vt_wire::result_set::TextResult;
 use vt_wire::scanner::Answer;
 
 use super::Session;
-use super::analysis::{Analysis, plan_of};
+use crate::router::analysis::prepare::{Source, source};
+use crate::router::analysis::{Analysis, plan_of};
 use crate::router::error::RouterError;
 use crate::router::executor::Request;
 use crate::router::executor::settle::survive_loss;
@@ -20,35 +20,6 @@ use crate::router::rights;
 
 /// A variable is read from memory.
 const ANSWER_TIME: Duration = Duration::from_secs(1);
-
-/// Where the text stands that is prepared.
-#[derive(Debug, PartialEq, Eq)]
-pub enum Source<'a> {
-    Text(Cow<'a, [u8]>),
-    /// With its `@`.
-    Variable(&'a [u8]),
-}
-
-/// What a statement prepares, if it is PREPARE.
-pub fn source<'a>(
-    statement: &Statement,
-    sql: &'a [u8],
-    options: &LexOptions,
-) -> Option<Source<'a>> {
-    if !matches!(statement.kind, Kind::Prepare { .. }) {
-        return None;
-    }
-    let text = statement.span.of(sql);
-    let mut tokens = Lexer::new(text, options).filter(|token| !token.kind.is_trivia());
-    tokens.find(|token| token.span.of(text).eq_ignore_ascii_case(b"FROM"))?;
-    let token = tokens.next()?;
-    let written = token.span.of(text);
-    match token.kind {
-        TokenKind::Text => Some(Source::Text(string_value(written, options))),
-        TokenKind::UserVariable => Some(Source::Variable(written)),
-        _ => None,
-    }
-}
 
 impl Session {
     /// Whether the router serves what a variable holds that is prepared, and the user may run it. Among several statements the variable
@@ -114,24 +85,4 @@ async fn ask(connection: &mut Connection, name: &[u8]) -> Option<Vec<u8>> {
     let result = TextResult::parse(&answer.wire, connection.capabilities).ok()?;
     let value = result.rows.into_iter().next()?.into_iter().next()?;
     Some(value.unwrap_or_default())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn what_is_prepared_is_found() {
-        let options = LexOptions::default();
-        let found = |sql: &'static [u8]| source(&classify(sql, &options), sql, &options);
-        let text = |text: &'static [u8]| Some(Source::Text(Cow::Borrowed(text)));
-        assert_eq!(found(b"PREPARE s FROM 'DO 1'"), text(b"DO 1"));
-        assert_eq!(
-            found(b"/* a */ prepare `from` from /* b */ 'it\\'s ''one'''"),
-            text(b"it's 'one'")
-        );
-        let variable = Some(Source::Variable(&b"@`a b`"[..]));
-        assert_eq!(found(b"PREPARE s FROM @`a b`"), variable);
-        assert_eq!(found(b"EXECUTE s USING @a"), None);
-    }
 }

@@ -2,8 +2,8 @@
 
 use vt_wire::result_set::{Column, TextResult};
 
-use super::analysis::{Analysis, analyse};
 use super::{End, Session};
+use crate::router::analysis::{Analysis, analyse};
 use crate::router::executor::Request;
 use crate::router::executor::reads::{awaited, may_go_to_primary, role_for};
 use crate::router::executor::route::{Resolution, resolve};

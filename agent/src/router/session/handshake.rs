@@ -19,8 +19,8 @@ use vt_wire::handshake::{
 use vt_wire::packet::{self, HEADER_LENGTH};
 use vt_wire::{Capabilities, ServerStatus, collation};
 
-use super::rights::shows_certificate;
 use super::{End, Session};
+use crate::router::account::shows_certificate;
 use crate::router::error::RouterError;
 use crate::router::socket::{Channel, Socket};
 use crate::router::state::Account;

@@ -13,11 +13,11 @@ use vt_wire::packet::HEADER_LENGTH;
 use vt_wire::prepared::Parameters;
 use vt_wire::values::Value;
 
-use super::analysis::Analysis;
 use super::{End, Incoming, Session};
+use crate::router::analysis::Analysis;
 use crate::router::error::RouterError;
+use crate::router::executor::Target;
 use crate::router::executor::route::find_replica_set;
-use crate::router::executor::{Request, Target};
 use crate::router::shards::is_sharded;
 use crate::router::state::{Database, Prepared};
 use crate::router::users::Needs;
@@ -192,7 +192,7 @@ impl Session {
     ) -> Option<Result<Detour, RouterError>> {
         let database = self.state.database.as_ref();
         if !reads_information_schema(database, &analysis.schemas)
-            || self.detour.is_some()
+            || self.context.detour.is_some()
             || analysis.first.rest.is_some()
         {
             return None;
@@ -239,30 +239,22 @@ impl Session {
 
     /// Returns the session's own database, for [`Self::end_detour`].
     fn begin_detour(&mut self, database: Database, target: Target) -> Option<Database> {
-        self.detour = Some(Box::new(Ok(target)));
+        self.context.detour = Some(Box::new(Ok(target)));
         self.state.forget_places();
         self.state.database.replace(database)
     }
 
     fn end_detour(&mut self, own: Option<Database>) {
-        self.detour = None;
+        self.context.detour = None;
         self.state.database = own;
         self.state.forget_places();
         // Prepared statements stay in the schema of a connection that is marked as sharded. That is right only in a sharded keyspace.
-        let is_sharded = self.seen_named(&[], false).is_some();
+        let is_sharded = self.worker.catalog_for(&self.state, &[], false).is_some();
         if let Some(lease) = &mut self.state.lease
             && lease.place.is_sharded != is_sharded
         {
             Rc::make_mut(&mut lease.place).is_sharded = is_sharded;
         }
-    }
-
-    /// With a target, the query also runs beside a transaction that is open at another replica set.
-    pub(super) fn aim_detour(&self, request: &mut Request) -> Result<(), RouterError> {
-        if let Some(target) = self.detour.as_deref() {
-            request.target.get_or_insert(target.clone()?);
-        }
-        Ok(())
     }
 
     /// The query is the last `length` bytes of the payload.
@@ -314,9 +306,9 @@ impl Session {
             Ok(detour) => detour,
             // It is refused only when it would be sent: the types of its parameters, which a client sends once, are kept before.
             Err(error) => {
-                self.detour = Some(Box::new(Err(error)));
+                self.context.detour = Some(Box::new(Err(error)));
                 let done = self.execute(incoming, id, flags).await;
-                self.detour = None;
+                self.context.detour = None;
                 return done;
             }
         };

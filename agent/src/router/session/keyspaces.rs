@@ -12,10 +12,10 @@ use vt_wire::ServerStatus;
 use vt_wire::packet::{HEADER_LENGTH, put_packet};
 use vt_wire::response::{OK_BYTE, OkPacket};
 
-use super::diagnostics::Diagnostics;
-use super::legs::{refused, request};
 use super::{End, Session};
 use crate::router::error::RouterError;
+use crate::router::executor::diagnostics::Diagnostics;
+use crate::router::executor::internal::{request, server_error};
 use crate::router::executor::sink::Sink;
 use crate::router::executor::{Failure, settle, single};
 use crate::router::rights;
@@ -67,7 +67,8 @@ impl Session {
             Ok(Some(note)) if is_lenient => note,
             Ok(Some(error)) | Err(error) => return self.reply_error(&error, sequence).await,
         };
-        self.keep_diagnostics(Diagnostics::of_warning("Note", &note));
+        self.context
+            .keep_diagnostics(Diagnostics::of_warning("Note", &note));
         let ok = OkPacket {
             status: self.state.status,
             warnings: 1,
@@ -200,7 +201,7 @@ impl Session {
     /// Runs a statement that the planner would refuse at the keyspace's primary, on a connection without a schema.
     async fn at_home(&mut self, keyspace: &str, sql: &[u8]) -> Result<(), RouterError> {
         const STAND_IN: &[u8] = b"DO 0";
-        let mut state = self.state.leg();
+        let mut state = self.state.fork();
         state.database = None;
         state.status = state.status.with(ServerStatus::AUTOCOMMIT);
         let mut request = request(STAND_IN, &state)?;
@@ -223,7 +224,7 @@ impl Session {
         match result {
             Ok(summary) => summary
                 .error
-                .map_or(Ok(()), |code| Err(refused(&answer, code))),
+                .map_or(Ok(()), |code| Err(server_error(&answer, code))),
             Err(Failure::Answer(error) | Failure::AnswerAfterPart(error, _)) => Err(error),
             Err(Failure::Client(error)) => Err(RouterError::Keyspace {
                 keyspace: keyspace.to_owned(),

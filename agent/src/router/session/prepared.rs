@@ -12,12 +12,12 @@ use vt_wire::packet::{HEADER_LENGTH, join_payload};
 use vt_wire::prepared::{PARAMETER_COUNT_AVAILABLE, Parameters};
 use vt_wire::scanner::Answer;
 
-use super::analysis::{Analysis, analyse};
 use super::bound::Shaped;
 use super::memory::kept_of_text;
-use super::reports::keep_reports;
-use super::sharded::is_query;
 use super::{End, Incoming, Session};
+use crate::router::analysis::is_query;
+use crate::router::analysis::reports::keep_reports;
+use crate::router::analysis::{Analysis, analyse};
 use crate::router::error::RouterError;
 use crate::router::executor::sink::Goal;
 use crate::router::executor::{PreparedUse, Request};
@@ -81,11 +81,11 @@ impl Session {
             Ok(shaped) => shaped,
             Err(failure) => return self.answer_failure(failure, sequence).await,
         };
-        let id = self.next_statement_id();
+        let id = self.state.take_statement_id();
         let mut request = Request::new(std::mem::take(&mut incoming.wire), Answer::Prepare);
         request.is_read_only = true;
         request.target = target;
-        request.names.clone_from(&self.legs.names);
+        request.names.clone_from(&self.context.names);
         request.schemas.clone_from(&analysis.schemas);
         request.prepared = Some(PreparedUse::Prepare(id));
         let statement = Prepared {
@@ -97,27 +97,21 @@ impl Session {
         };
         self.state.statements.insert(id, statement);
         // It may be about to ask for them.
-        let before = (self.diagnostics.take(), self.legs.aimed.take());
+        let before = (
+            self.context.diagnostics.take(),
+            self.context.last_target.take(),
+        );
         let result = self
+            .executor()
             .run(&mut request, QueryKind::prepare, Goal::Client)
             .await;
-        (self.diagnostics, self.legs.aimed) = before;
+        (self.context.diagnostics, self.context.last_target) = before;
         if !matches!(&result, Ok(summary) if summary.error.is_none()) {
             self.state.statements.remove(&id);
         }
         match result {
             Ok(_) => Ok(()),
             Err(failure) => self.answer_failure(failure, sequence).await,
-        }
-    }
-
-    pub(super) fn next_statement_id(&mut self) -> u32 {
-        loop {
-            let id = self.state.next_statement_id;
-            self.state.next_statement_id = id.checked_add(1).unwrap_or(1);
-            if !self.state.statements.contains_key(&id) {
-                return id;
-            }
         }
     }
 
@@ -182,7 +176,7 @@ impl Session {
             && checked.is_ok()
             && is_query(&classify(sql, &self.state.lex).kind)
         {
-            checked = self.begin_limits(sql);
+            checked = self.executor().begin_limits(sql);
         }
         if let Err(error) = checked {
             return self.reply_error(&error, sequence).await;
@@ -193,7 +187,7 @@ impl Session {
             Err(error) => return self.reply_error(&error, sequence).await,
         }
         let asks_router =
-            self.diagnostics.is_some() && request.traits.intersects(Traits::ASKS_BACK);
+            self.context.diagnostics.is_some() && request.traits.intersects(Traits::ASKS_BACK);
         if over_shards.is_some() || asks_router || self.suspect(sql, &request.schemas).is_some() {
             let whole =
                 over_shards.unwrap_or_else(|| Rc::from(&join_payload(&text)[COMMAND_LENGTH..]));
@@ -201,7 +195,7 @@ impl Session {
             if request.target.is_none() {
                 return Ok(());
             }
-            request.names.clone_from(&self.legs.names);
+            request.names.clone_from(&self.context.names);
         } else if let Some(lease) = &self.state.lease
             && lease.place.is_sharded
         {
@@ -251,23 +245,8 @@ impl Session {
     }
 
     pub(super) fn close_statement(&mut self, id: u32) {
-        let Some(statement) = self.state.statements.remove(&id) else {
-            return;
-        };
         self.recounts = true;
-        let had_cursor = self.state.pins.cursors.remove(&id);
-        let Some(content) = statement.content else {
-            return;
-        };
-        if content.is_shared && !had_cursor {
-            return;
-        }
-        if let Some(lease) = &mut self.state.lease {
-            lease.connection.close_statement(content.number);
-        } else if let Some(place) = &self.state.place {
-            let session = self.state.id;
-            place.bucket.close_statement(session, content.number);
-        }
+        self.state.close_statement(id);
     }
 
     /// Goes to the database where a statement was prepared, as a server does; returns what to come back to.

@@ -5,11 +5,11 @@ mod engine;
 use vt_planner::{Kind, Plan, Statement, Traits, Unsupported, WAS_MYISAM, with_innodb};
 use vt_wire::scanner::Answer;
 
-use super::analysis::{Analysis, analyse, end_of};
-use super::reports::keep_reports;
 use super::rights::{Asked, asked};
-use super::sharded::{self, is_query};
+use super::sharded;
 use super::{End, Incoming, Session, keyspaces};
+use crate::router::analysis::reports::keep_reports;
+use crate::router::analysis::{Analysis, analyse, end_of, is_query};
 use crate::router::digests::DigestId;
 use crate::router::error::RouterError;
 use crate::router::executor::{Request, Savepoint};
@@ -83,7 +83,9 @@ impl Session {
                 Err(error) => {
                     let payload = incoming.payload();
                     let sql = &payload[payload.len() - length..];
-                    return Box::pin(self.refuse_text(error, &analysis, sql, sequence)).await;
+                    let error =
+                        Box::pin(self.executor().explain_refusal(error, &analysis, sql)).await;
+                    return self.reply_error(&error, sequence).await;
                 }
             }
         }
@@ -140,7 +142,7 @@ impl Session {
         let payload = incoming.payload();
         let sql = &payload[payload.len() - length..];
         if self.has_limits(analysis.traits) && is_query(&analysis.first.kind) {
-            self.begin_limits(sql)?;
+            self.executor().begin_limits(sql)?;
         }
         let Some(text) = self.restate(sql, analysis)? else {
             return Ok(length);
@@ -163,7 +165,10 @@ impl Session {
         if let Some(detour) = self.detour_of(&analysis, sql) {
             return Box::pin(self.query_by_detour(detour, incoming, length)).await;
         }
-        if self.diagnostics.is_some() && analysis.traits.intersects(Traits::ASKS_BACK) && is_alone {
+        if self.context.diagnostics.is_some()
+            && analysis.traits.intersects(Traits::ASKS_BACK)
+            && is_alone
+        {
             return Box::pin(self.show_diagnostics(&analysis.first.kind, sql, sequence)).await;
         }
         let is_ddl = matches!(analysis.first.kind, Kind::Ddl);
@@ -172,7 +177,7 @@ impl Session {
             self.forget_columns(&analysis);
         }
         let (mut target, mut names) = (None, None);
-        if let Some(seen) = self.seen_shards(&analysis) {
+        if let Some(seen) = self.catalog_for(&analysis) {
             names = seen.names();
             let text;
             (target, text) = match self.cached_text(&seen, sql) {
@@ -184,7 +189,7 @@ impl Session {
                         is_binary: false,
                     };
                     // In a box: else each session would have room for all of this.
-                    match Box::pin(self.place_over_shards(seen, sql, &analysis, asked)).await? {
+                    match Box::pin(self.run_sharded(seen, sql, &analysis, asked)).await? {
                         Some(text) => (text.target, text.sql),
                         None if was_myisam => {
                             Box::pin(self.warn_of_engine()).await;
@@ -209,7 +214,7 @@ impl Session {
         request.digest = Some(digest);
         request.target = target;
         request.names = names;
-        request.origins = self.legs.origins.take();
+        request.origins = self.context.origins.take();
         self.trace_query(&mut request, length);
         if was_myisam && is_alone {
             return Box::pin(self.run_as_innodb(request, sequence, kind)).await;
@@ -234,7 +239,7 @@ impl Session {
         request.sight = analysis.sight;
         request.ends_transaction = self.state.end_here(analysis.ends_transaction);
         request.only_ends = analysis.ends_transaction.is_some() && is_alone;
-        request.savepoint = savepoint(&analysis.first.kind);
+        request.savepoint = Savepoint::of(&analysis.first.kind);
         request.uploads = analysis.uploads;
         request.schemas = analysis.schemas;
         request
@@ -276,14 +281,6 @@ fn is_rare(kind: &Kind) -> bool {
         kind,
         Kind::Ddl | Kind::Other | Kind::Show(_) | Kind::Vexplain { .. }
     )
-}
-
-pub(super) fn savepoint(kind: &Kind) -> Option<Savepoint> {
-    match kind {
-        Kind::Savepoint { .. } | Kind::ReleaseSavepoint { .. } => Some(Savepoint::Mark),
-        Kind::RollbackToSavepoint { .. } => Some(Savepoint::RollBack),
-        _ => None,
-    }
 }
 
 fn is_at_replicas(state: &State) -> bool {

@@ -3,13 +3,14 @@
 use std::io;
 use std::time::Duration;
 
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 use vt_wire::error_code;
 use vt_wire::packet::{FrameError, HEADER_LENGTH, Header, PAYLOAD_LENGTH_MAX, put_packet};
 
-use super::diagnostics::Diagnostics;
 use super::{End, Session};
 use crate::router::error::{self, RouterError};
+use crate::router::executor::diagnostics::Diagnostics;
+use crate::router::executor::sink::write_within;
 use crate::router::metrics::ErrorClass;
 
 /// A client that sends too much for longer gets its error without being heard to the end.
@@ -18,16 +19,9 @@ const SKIP_TIME_MAX: Duration = Duration::from_secs(10);
 const CLOSE_TIME_MAX: Duration = Duration::from_secs(1);
 
 impl Session {
-    /// A client that takes nothing would keep its session, and its transaction's locks, for ever.
     pub(super) async fn write(&mut self, wire: &[u8]) -> io::Result<()> {
         let limit = self.shared.client_write_time_max;
-        tokio::select! {
-            biased;
-            written = self.client.write(wire) => written,
-            () = self.state.process.ended() => Err(io::ErrorKind::ConnectionAborted.into()),
-            // Made only where it is waited for.
-            () = async { sleep(limit).await } => Err(io::ErrorKind::TimedOut.into()),
-        }
+        write_within(&mut self.client, &self.state.process, limit, wire).await
     }
 
     /// The client is told by the end of the stream; that it may be gone already is no news.
@@ -59,8 +53,9 @@ impl Session {
         };
         let error = restated.as_ref().unwrap_or(error);
         error.put(&mut wire, sequence);
-        if self.legs.names.is_some() {
-            self.keep_diagnostics(Diagnostics::of_warning("Error", error));
+        if self.context.names.is_some() {
+            self.context
+                .keep_diagnostics(Diagnostics::of_warning("Error", error));
         }
         Ok(self.write(&wire).await?)
     }
@@ -76,7 +71,7 @@ impl Session {
             return None;
         };
         let renamed = self
-            .legs
+            .context
             .names
             .as_ref()?
             .renames

@@ -4,14 +4,18 @@ use vt_planner::catalogue::{Fact, defined_table, with_facts};
 use vt_planner::{Kind, Traits};
 
 use super::Session;
-use super::analysis::{Analysis, analyse};
-use super::dynamic::{self, Source};
-use super::sharded::is_query;
+use crate::router::analysis::is_query;
+use crate::router::analysis::prepare::{self, Source};
+use crate::router::analysis::{Analysis, analyse};
 use crate::router::error::RouterError;
 use crate::router::state::{Database, Role, SYSTEM_SCHEMAS, Sight};
 use crate::router::users::Needs;
 
 impl Session {
+    pub(super) fn has_limits(&self, traits: Traits) -> bool {
+        traits.intersects(Traits::DIRECTIVES) || self.state.variables.query_timeout_ms.is_some()
+    }
+
     /// False for nearly every statement.
     pub(super) fn may_restate(&self, traits: Traits) -> bool {
         traits.intersects(Traits::IDENTITY | Traits::ASKS_BACK) || self.may_redirect()
@@ -42,6 +46,7 @@ impl Session {
     ) -> Result<Option<Vec<u8>>, RouterError> {
         let state = &self.state;
         let diagnostics = self
+            .context
             .diagnostics
             .as_ref()
             .filter(|_| counts && analysis.traits.intersects(Traits::ASKS_BACK));
@@ -107,7 +112,7 @@ impl Session {
         sql: &[u8],
         analysis: &mut Analysis,
     ) -> Result<Option<Vec<u8>>, RouterError> {
-        if let Some(Source::Text(text)) = dynamic::source(&analysis.first, sql, &self.state.lex) {
+        if let Some(Source::Text(text)) = prepare::source(&analysis.first, sql, &self.state.lex) {
             self.check_unrouted(&text, &analysis.schemas)?;
         }
         if self.suspect(sql, &analysis.schemas).is_none() {

@@ -1,79 +1,19 @@
 //! What the session's user may do, asked before anything is sent, and SHOW GRANTS. The rules stand in `router::rights`.
 
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Instant;
 
-use rustls::pki_types::UnixTime;
-use vt_planner::classify;
+use vt_planner::sharding::Refusal;
+use vt_planner::{Kind, classify};
 use vt_wire::result_set::{Column, TextResult};
 
-use super::sharded::is_query;
 use super::{End, Session};
-use crate::router::Shared;
+use crate::router::analysis::is_query;
 use crate::router::error::RouterError;
-use crate::router::executor::Worker;
 use crate::router::executor::route::find_replica_set;
 use crate::router::rights;
-use crate::router::socket::Channel;
-use crate::router::state::{Database, State};
-use crate::router::tls;
+use crate::router::state::Database;
 use crate::router::users::{Known, Needs};
-
-/// Takes over what has changed about the user since its last command. Fails if there is no such user any more, or if it must show a
-/// certificate now and the client showed none.
-pub(super) fn renew_account(
-    worker: &Worker,
-    shared: &Shared,
-    client: &Channel,
-    state: &mut State,
-) -> Result<(), RouterError> {
-    let Some(account) = &mut state.account else {
-        return Ok(());
-    };
-    if worker.topology.is_current(&account.snapshot) {
-        return Ok(());
-    }
-    let snapshot = worker.topology.load();
-    let renewed = shared
-        .directory
-        .renew(&state.user, &account.snapshot, &snapshot);
-    let Some(user) = renewed else {
-        return Err(RouterError::UserDropped(state.user.clone()));
-    };
-    let peer = state.process.peer;
-    if user.certificate != account.user.certificate
-        && !shows_certificate(shared, client, peer, &user)
-    {
-        return Err(RouterError::AccessDenied {
-            user: state.user.clone(),
-            host: peer.ip().to_string(),
-            using_password: true,
-        });
-    }
-    account.user = user;
-    account.snapshot = snapshot;
-    Ok(())
-}
-
-/// Whether the client shows what the user must show. Where it does not, the log says why, and the client is to hear
-/// what a wrong password hears.
-pub(super) fn shows_certificate(
-    shared: &Shared,
-    client: &Channel,
-    peer: SocketAddr,
-    user: &Known,
-) -> bool {
-    let Some(needed) = &user.certificate else {
-        return true;
-    };
-    let (tls, shown) = (shared.tls.as_ref(), client.certificates());
-    let Err(reason) = tls::check(needed, tls, shown, UnixTime::now()) else {
-        return true;
-    };
-    tracing::info!(user = %user.name, %peer, %reason, "a user must show a client certificate and does not");
-    false
-}
 
 impl Session {
     pub(super) fn known_user(&self) -> Option<&Arc<Known>> {
@@ -132,6 +72,21 @@ impl Session {
         let snapshot = self.worker.topology.load();
         let found = find_replica_set(&snapshot, self.state.database.as_ref(), named);
         matches!(found, Ok((_, None)))
+    }
+
+    /// A row that is put into one shard by name may lie where its keyspace never looks for it.
+    pub(super) fn check_shard(&self, kind: &Kind) -> Result<(), RouterError> {
+        let is_there =
+            matches!(&self.state.database, Some(Database::Shard { range, .. }) if !range.is_full());
+        let inserts = matches!(kind, Kind::Insert | Kind::Replace | Kind::LoadData { .. });
+        match is_there && inserts && self.state.variables.targeted_writes != Some(1) {
+            true => Err(RouterError::OverShards(Refusal::Construct(
+                "INSERT into one shard by its name, where the keyspace might not find the row; \
+                 select the keyspace without the shard, or SET vitrail_targeted_writes = 1"
+                    .to_owned(),
+            ))),
+            false => Ok(()),
+        }
     }
 
     /// Whether the user may send one more statement now.

@@ -1,17 +1,13 @@
-//! The spans of a session's statements: from the arrival of a command to the end of its answer.
+//! Begins the spans of a session's statements, in the trace that the client names.
 //!
 //! Without spans in the configuration it never looks at a command.
 
-use std::time::Duration;
-
 use vt_planner::TraceParent;
 use vt_wire::packet::{HEADER_LENGTH, Header};
-use vt_wire::scanner::Summary;
 
 use super::Session;
-use crate::router::executor::{Failure, PreparedUse, Request};
+use crate::router::executor::Request;
 use crate::router::spans::Named;
-use crate::spans::{Problem, Span};
 
 /// Where the text begins in a COM_STMT_PREPARE.
 const PREPARE_TEXT_OFFSET: usize = HEADER_LENGTH + 1;
@@ -82,44 +78,5 @@ impl Session {
         {
             named.replace(wire, &span.own);
         }
-    }
-
-    pub(super) fn end_span(
-        &self,
-        mut span: Box<Span>,
-        request: &Request,
-        result: &Result<Summary, Failure>,
-        elapsed: Duration,
-    ) {
-        let Some(sampler) = &self.worker.sampler else {
-            return;
-        };
-        span.elapsed = elapsed;
-        if span.server.is_none() {
-            span.waited = elapsed;
-        }
-        span.problem = match result {
-            Ok(summary) => summary.error.map(Problem::Server),
-            Err(Failure::Answer(error) | Failure::AnswerAfterPart(error, _)) => {
-                Some(Problem::Router(error.code()))
-            }
-            Err(Failure::Client(_)) => Some(Problem::ClientGone),
-        };
-        let (operation, digest) = match request.prepared {
-            Some(PreparedUse::Prepare(id)) => {
-                let statement = self.state.statements.get(&id);
-                let digest = statement.and_then(|statement| statement.digest);
-                (Some("PREPARE"), digest)
-            }
-            Some(_) => (Some("EXECUTE"), request.digest),
-            None => (None, request.digest),
-        };
-        span.operation = operation;
-        if let Some(name) = digest.and_then(|digest| self.worker.digests.name(digest)) {
-            span.text = name.text;
-        }
-        span.lex = self.state.lex;
-        span.database = self.state.database_name().to_owned();
-        sampler.tracing.outlet.put(*span);
     }
 }

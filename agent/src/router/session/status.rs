@@ -19,7 +19,11 @@ impl Session {
         kind: QueryKind,
     ) -> Result<(), End> {
         let mut answer = Vec::new();
-        if let Err(failure) = self.run(&mut request, kind, Goal::Kept(&mut answer)).await {
+        if let Err(failure) = self
+            .executor()
+            .run(&mut request, kind, Goal::Kept(&mut answer))
+            .await
+        {
             return self.answer_failure(failure, sequence).await;
         }
         let lead = request.prepared.map_or(0, |_| binary_lead(2));

@@ -6,11 +6,10 @@ use vt_proto::routing::{RoutingSnapshot, ServingState};
 use vt_proto::topology::TabletKind;
 use vt_wire::result_set::{Column, TextResult};
 
-use super::analysis::analyse;
-use super::gather::Text;
-use super::sharded::Sharded;
 use super::{End, Session};
+use crate::router::analysis::analyse;
 use crate::router::error::RouterError;
+use crate::router::execute::ServerStatement;
 use crate::router::executor::{Failure, Target};
 use crate::router::state::Database;
 
@@ -51,7 +50,7 @@ impl Session {
                 self.reply_result(&result, sequence).await?;
             }
             Err(failure) => {
-                self.end_own(true).await;
+                self.executor().end_implicit(true).await;
                 self.answer_failure(failure, sequence).await?;
             }
         }
@@ -125,14 +124,21 @@ impl Session {
         let unknown = || RouterError::UnknownDatabase(name.clone());
         let mut all = Vec::new();
         for shard in &snapshot.keyspace(&name).ok_or_else(unknown)?.shards {
-            let text = Text {
+            let text = ServerStatement {
                 target: Some(Target {
                     replica_set: shard.replica_set.clone().into(),
                     schema: shard.schema.as_str().into(),
                 }),
                 sql: b"SELECT @@global.gtid_executed".to_vec(),
             };
-            let executed = self.result_of(&text).await?.rows.concat().pop().flatten();
+            let executed = self
+                .executor()
+                .result_of(&text)
+                .await?
+                .rows
+                .concat()
+                .pop()
+                .flatten();
             let range = shard.range.to_string().into_bytes();
             all.push(vec![Some(name.clone().into_bytes()), executed, Some(range)]);
         }
@@ -150,12 +156,12 @@ impl Session {
         self.check_rights(analysis.needs, &analysis.schemas, text)?;
         let routed = self.redirect(text, &mut analysis)?;
         let text = routed.as_deref().unwrap_or(text);
-        let Some(mut seen) = self.seen_shards(&analysis) else {
+        let Some(mut seen) = self.catalog_for(&analysis) else {
             return Err(RouterError::VexplainElsewhere.into());
         };
         match what {
             Vexplain::Plan => {
-                let plan = self.plan_query(&mut seen, text, false).await?;
+                let plan = self.executor().plan_only(&mut seen, text).await?;
                 let sets = |set: usize| {
                     let name = self.worker.shards.set(set);
                     name.map_or_else(String::new, |it| it.to_string())
@@ -163,16 +169,12 @@ impl Session {
                 Ok(vitess::plan(text, &plan, &sets))
             }
             Vexplain::Queries if analysis.is_read_only => {
-                let planned = self.plan_shards(&mut seen, &analysis, text).await?;
-                let texts = match planned {
-                    Sharded::One(text) => vec![text],
-                    Sharded::Rows(texts, _) => texts,
-                    Sharded::Named(named) => vec![named.text],
-                    Sharded::Anywhere | Sharded::Each(_) | Sharded::Defined(_) => Vec::new(),
-                };
+                let mut executor = self.executor();
+                let planned = executor.plan(&mut seen, &analysis, text).await?;
                 let mut all = Vec::new();
-                for (index, text) in texts.iter().enumerate() {
-                    self.result_of(text).await?;
+                for (index, part) in planned.parts().iter().enumerate() {
+                    let text = executor.statement_of(part.clone())?;
+                    executor.result_of(&text).await?;
                     let target = text.target.as_ref();
                     let set = target.map(|it| it.replica_set.to_string());
                     let schema = target.map(|it| it.schema.to_string());

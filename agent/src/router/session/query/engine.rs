@@ -4,9 +4,9 @@ use vt_wire::response::{OK_BYTE, OkPacket};
 
 use crate::router::error::RouterError;
 use crate::router::executor::Request;
+use crate::router::executor::diagnostics::{Diagnostics, conditions};
 use crate::router::executor::sink::Goal;
 use crate::router::metrics::QueryKind;
-use crate::router::session::diagnostics::{Diagnostics, conditions};
 use crate::router::session::{End, Session};
 
 /// MySQL's ER_WARN_USING_OTHER_HANDLER.
@@ -20,14 +20,17 @@ impl Session {
         sequence: u8,
         kind: QueryKind,
     ) -> Result<(), End> {
-        if !self.legs.is_empty() || self.legs.leftovers.is_some() {
+        if self.transaction.is_distributed() {
             // Its implicit commit concerns several replica sets.
             self.carry_out(request, sequence, kind).await?;
             self.warn_of_engine().await;
             return Ok(());
         }
         let mut answer = Vec::new();
-        let result = self.run(&mut request, kind, Goal::Kept(&mut answer)).await;
+        let result = self
+            .executor()
+            .run(&mut request, kind, Goal::Kept(&mut answer))
+            .await;
         let summary = match result {
             Ok(summary) if summary.error.is_some() => return Ok(self.write(&answer).await?),
             Ok(summary) => summary,
@@ -47,12 +50,17 @@ impl Session {
 
     /// Keeps the warning for SHOW WARNINGS, after those of the server. A statement that failed gets none.
     pub(in crate::router::session) async fn warn_of_engine(&mut self) {
-        if self.diagnostics.as_ref().is_some_and(|it| it.is_error) {
+        if self
+            .context
+            .diagnostics
+            .as_ref()
+            .is_some_and(|it| it.is_error)
+        {
             return;
         }
         let mut diagnostics = Diagnostics::default();
         if self.state.pins.diagnostics {
-            let target = self.legs.aimed.clone();
+            let target = self.context.last_target.clone();
             // The statement has run: a connection that breaks now only loses the server's warnings.
             let rows = conditions(&self.worker, &mut self.state, target).await;
             let rows = rows.unwrap_or_default();
@@ -69,6 +77,6 @@ impl Session {
             message: message.to_owned(),
         };
         diagnostics.add("Warning", &warning);
-        self.keep_diagnostics(diagnostics);
+        self.context.keep_diagnostics(diagnostics);
     }
 }

@@ -25,7 +25,7 @@ pub(super) fn hides_collation(assignments: &[Assignment]) -> bool {
 }
 
 /// The text with what is told in any case added to each choice in it, and the collation to each SET that hides it.
-pub(super) fn keep_reports(sql: &[u8], options: &LexOptions) -> Result<Vec<u8>, RouterError> {
+pub fn keep_reports(sql: &[u8], options: &LexOptions) -> Result<Vec<u8>, RouterError> {
     let mut out = Vec::with_capacity(sql.len() + 512);
     let mut from = 0;
     for statement in statements(sql, options) {

@@ -5,33 +5,38 @@ use vt_planner::Traits;
 use vt_planner::sharding::Refusal;
 use vt_wire::scanner::Summary;
 
-use super::legs::{control, join};
-use super::{Session, start};
+use super::Transaction;
+use super::participants::{join, lend};
 use crate::router::error::RouterError;
 use crate::router::executor::route::find_replica_set;
-use crate::router::executor::sink::Goal;
-use crate::router::executor::{Failure, PreparedUse, Request, settle, single};
-use crate::router::state::{LockChange, Sight};
+use crate::router::executor::sink::Sink;
+use crate::router::executor::{Failure, PreparedUse, Request, Worker, internal, settle, single};
+use crate::router::state::{LockChange, Sight, State};
 
 /// Whether a statement takes a lock, releases one or asks about one.
-pub(super) fn concerns_lock(traits: Traits) -> bool {
+#[must_use]
+pub fn concerns_lock(traits: Traits) -> bool {
     traits.intersects(Traits::ADVISORY_LOCK | Traits::ASKS_FOR_LOCK)
 }
 
-impl Session {
+impl Transaction {
     /// Notes in a request what it does to a lock. Returns whether it has to run on the second connection.
-    pub(super) fn place_lock(&self, request: &mut Request) -> Result<bool, RouterError> {
-        let state = &self.state;
+    pub(super) fn place_lock(
+        &self,
+        worker: &Worker,
+        state: &State,
+        request: &mut Request,
+    ) -> Result<bool, RouterError> {
         let has_trait = concerns_lock(request.traits);
         if !has_trait && state.pins.locks.is_empty() && self.lock_holder.is_none() {
             return Ok(false);
         }
-        let sql = start::short_query(request, state.capabilities);
+        let sql = request.short_sql(state.capabilities);
         request.lock = sql
             .and_then(|it| LockChange::of(it, &state.lex))
             .map(Box::new);
         // In a sharded keyspace, a statement with tables has the target of its plan.
-        let is_sharded = has_trait && self.seen_named(&[], false).is_some();
+        let is_sharded = has_trait && worker.catalog_for(state, &[], false).is_some();
         let statement = request.prepared.map(PreparedUse::id);
         let statement = statement.and_then(|id| state.statements.get(&id));
         let is_unplanned = is_sharded && statement.is_some_and(|it| it.over_shards.is_none());
@@ -41,7 +46,8 @@ impl Session {
         }
         let has_no_tables = request.lock.is_some()
             || is_sharded && request.target.is_none() && request.schemas.is_empty();
-        if !has_no_tables || self.lock_holder.is_none() && !self.is_bound_away_from_locks() {
+        if !has_no_tables || self.lock_holder.is_none() && !is_bound_away_from_locks(worker, state)
+        {
             return Ok(false);
         }
         let own =
@@ -54,73 +60,62 @@ impl Session {
         Ok(true)
     }
 
-    /// Whether the session's connection must stay at another replica set than the one that has its keyspace's locks.
-    fn is_bound_away_from_locks(&self) -> bool {
-        let (state, snapshot) = (&self.state, self.worker.topology.load());
-        // Locks that it has there already are released there.
-        let may_hold = !state.pins.locks.is_empty() || state.pins.state && state.database.is_none();
-        let lease = state
-            .lease
-            .as_ref()
-            .filter(|_| state.is_bound() && !may_hold);
-        match (
-            lease,
-            find_replica_set(&snapshot, state.database.as_ref(), &[]),
-        ) {
-            (Some(lease), Ok((set, _))) => set.name != lease.place.replica_set,
-            _ => false,
-        }
-    }
-
     /// Runs a request on the second connection, which the session keeps while it may hold a lock there.
     pub(super) async fn run_at_lock_holder(
         &mut self,
+        worker: &Worker,
+        own: &mut State,
+        sink: &mut Sink<'_>,
         request: &mut Request,
-        goal: Goal<'_>,
     ) -> Result<Summary, Failure> {
         let known = self.lock_holder.take();
-        let mut holder = known.unwrap_or_else(|| Box::new(self.state.leg()));
-        holder.follow(&self.state);
+        let mut holder = known.unwrap_or_else(|| Box::new(own.fork()));
+        lend(own, &mut holder, request);
         holder.forget_places();
-        let prepared = request.prepared.map(PreparedUse::id);
-        let statement = prepared.and_then(|id| self.state.statements.remove_entry(&id));
-        holder.statements.extend(statement);
         // Drivers read from each answer whether their transaction is open, so one is open here too.
         let mut beginning = Vec::new();
-        if self.state.is_in_transaction() {
+        if own.is_in_transaction() {
             beginning.push(b"START TRANSACTION".to_vec());
         }
-        let result = match join(&self.worker, &mut holder, request, &beginning).await {
-            Ok(()) => {
-                let mut sink = goal.sink(&mut self.client);
-                single::run(&self.worker, &mut holder, &mut sink, request).await
-            }
+        let result = match join(worker, &mut holder, request, &beginning).await {
+            Ok(()) => single::run(worker, &mut holder, sink, request).await,
             Err(failure) => Err(failure),
         };
-        self.state.statements.append(&mut holder.statements);
+        own.statements.append(&mut holder.statements);
         if let Some(broken) = holder.broken.take() {
             // The client is told that its transaction is gone.
-            self.release_all();
-            self.state.end_transaction(broken);
+            self.abort(worker, own, broken);
         } else if holder.is_in_transaction() {
-            self.stop_interrupts();
+            own.stop_interrupts();
             // If the connection is lost here, the next statement about a lock is told.
             let end = b"ROLLBACK AND NO CHAIN";
-            let _ = control(&self.worker, &mut holder, end, &mut Vec::new()).await;
+            let _ = internal::run_here(worker, &mut holder, end).await;
         }
-        self.legs.last = None;
-        self.state.answered += 1;
+        self.last = None;
+        own.answered += 1;
         if holder.pins.has_state() {
             self.lock_holder = Some(holder);
         } else {
-            settle::release(&self.worker, &mut holder);
+            settle::release(worker, &mut holder);
         }
         result
     }
+}
 
-    pub(super) fn release_lock_holder(&mut self) {
-        if let Some(mut holder) = self.lock_holder.take() {
-            settle::release(&self.worker, &mut holder);
-        }
+/// Whether the session's connection must stay at another replica set than the one that has its keyspace's locks.
+fn is_bound_away_from_locks(worker: &Worker, state: &State) -> bool {
+    let snapshot = worker.topology.load();
+    // Locks that it has there already are released there.
+    let may_hold = !state.pins.locks.is_empty() || state.pins.state && state.database.is_none();
+    let lease = state
+        .lease
+        .as_ref()
+        .filter(|_| state.is_bound() && !may_hold);
+    match (
+        lease,
+        find_replica_set(&snapshot, state.database.as_ref(), &[]),
+    ) {
+        (Some(lease), Ok((set, _))) => set.name != lease.place.replica_set,
+        _ => false,
     }
 }

@@ -4,78 +4,26 @@
 mod restored;
 
 use std::rc::Rc;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
-use self::restored::History;
-use super::Session;
-use super::legs::{refused, request};
-use super::sharded::Sharded;
-use crate::router::error::RouterError;
-use crate::router::executor::sink::Sink;
-use crate::router::executor::{Failure, settle, single};
-use crate::router::pool::insert_id::LastInsertId;
-use crate::router::pool::settings::Settings;
-use crate::router::shards::{Seen, is_sharded};
-use vt_planner::sharding::{Catalog, Refusal, quoted};
+use vt_planner::sharding::{Catalog, Refusal, Route, quoted};
 use vt_wire::ServerStatus;
 use vt_wire::result_set::TextResult;
 use vt_wire::scanner::Summary;
 
-/// While fewer are made in a second than this, a router takes no more numbers than it needs: so they rise in time over all routers.
-const CALM_RATE: u64 = 200;
+use super::Executor;
+use crate::router::error::RouterError;
+use crate::router::executor::internal::{request, server_error};
+use crate::router::executor::sink::Sink;
+use crate::router::executor::{Failure, settle, single};
+use crate::router::pool::insert_id::LastInsertId;
+use crate::router::pool::settings::Settings;
+use crate::router::shards::sequences::{Block, History};
+use crate::router::shards::{Seen, is_sharded};
+
 const NO_SUCH_TABLE: u16 = 1146;
-const RATE_TIME: Duration = Duration::from_secs(1);
 
-/// What a router has taken of a sequence and not given yet.
-#[derive(Debug, Clone, Copy)]
-pub struct Block {
-    next: u64,
-    end: u64,
-    /// The most that its table lets a router take at once.
-    cache: u64,
-    since: Instant,
-    /// Numbers given since then.
-    given: u64,
-    /// As it was before the numbers were taken.
-    history: History,
-}
-
-impl Block {
-    fn new(cache: u64) -> Self {
-        Self {
-            next: 0,
-            end: 0,
-            cache,
-            since: Instant::now(),
-            given: 0,
-            history: History::default(),
-        }
-    }
-
-    /// Gives so many, if they are there.
-    fn give(&mut self, count: u64) -> Option<u64> {
-        let first = self.next;
-        if self.end - first < count {
-            return None;
-        }
-        self.next += count;
-        Some(first)
-    }
-
-    /// How many to take for the next that asks for `count`.
-    fn wanted(&mut self, count: u64, now: Instant) -> u64 {
-        if now - self.since >= RATE_TIME {
-            (self.since, self.given) = (now, 0);
-        }
-        self.given += count;
-        match self.given > CALM_RATE {
-            true => count.max(self.cache),
-            false => count,
-        }
-    }
-}
-
-impl Session {
+impl Executor<'_> {
     /// The keyspace of a sequence that a vschema names without one: the only unsharded keyspace that has such a table.
     pub(super) async fn sequence_home(
         &mut self,
@@ -215,13 +163,15 @@ impl Session {
     /// Carries a statement out on a connection that has nothing to do with the session's transaction.
     async fn apart(&mut self, sql: &[u8]) -> Result<(Summary, Vec<u8>), Failure> {
         // The statement's own transaction must not draw this one in.
-        let has_own = std::mem::take(&mut self.legs.has_own);
-        let planned = self.plan_own(sql).await;
-        self.legs.has_own = has_own;
-        let Sharded::One(text) = planned? else {
-            return Err(RouterError::OverShards(Refusal::Confused).into());
+        let is_implicit = self.transaction.set_implicit(false);
+        let plan = self.plan_inner(sql).await;
+        self.transaction.set_implicit(is_implicit);
+        let text = match plan?.route {
+            Route::Anywhere => self.statement_at(None, sql.to_vec())?,
+            Route::One(part) => self.statement_of(part)?,
+            _ => return Err(Refusal::Confused.into()),
         };
-        let mut state = self.state.leg();
+        let mut state = self.state.fork();
         state.insert_id = LastInsertId::new(0);
         // Whatever the session does with its own transactions, this one ends with the statement.
         let mut settings = Settings::clone(&state.settings);
@@ -232,11 +182,11 @@ impl Session {
         request.target = text.target;
         let mut answer = Vec::new();
         let mut sink = Sink::Kept(&mut answer);
-        let result = single::run(&self.worker, &mut state, &mut sink, &mut request).await;
-        settle::release(&self.worker, &mut state);
+        let result = single::run(self.worker, &mut state, &mut sink, &mut request).await;
+        settle::release(self.worker, &mut state);
         let summary = result?;
         match summary.error {
-            Some(code) => Err(refused(&answer, code).into()),
+            Some(code) => Err(server_error(&answer, code).into()),
             None => Ok((summary, answer)),
         }
     }

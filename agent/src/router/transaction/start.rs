@@ -4,21 +4,14 @@
 //! transaction has used a keyspace nothing is in it, and it moves to the replica set of the first statement that needs one.
 
 use vt_planner::{Kind, Traits, classify};
-use vt_wire::Capabilities;
-use vt_wire::command::Command;
-use vt_wire::packet::HEADER_LENGTH;
 
-use super::Session;
-use super::legs::{self, refused};
+use super::Transaction;
 use crate::router::executor::route::{find_set, needs_keyspace};
-use crate::router::executor::sink::Sink;
-use crate::router::executor::{Failure, Request, settle, single};
+use crate::router::executor::{Failure, Request, Worker, internal, settle};
 use crate::router::state::State;
 
 /// A transaction with more is not moved, and other replica sets join it without its savepoints.
 const SAVEPOINTS_MAX: usize = 32;
-/// Longer statements are not read a second time.
-const STATEMENT_LENGTH_MAX: usize = 4096;
 
 #[derive(Debug, Default)]
 pub(super) struct Start {
@@ -80,26 +73,24 @@ impl Start {
     }
 }
 
-/// The text of a request, if it is a short COM_QUERY.
-pub(super) fn short_query(request: &Request, capabilities: Capabilities) -> Option<&[u8]> {
-    let payload = request.wire.get(HEADER_LENGTH..)?;
-    match Command::parse(payload, capabilities) {
-        Ok(Command::Query(sql)) if payload.len() <= STATEMENT_LENGTH_MAX => Some(sql),
-        _ => None,
-    }
-}
-
-impl Session {
+impl Transaction {
     /// Whether a transaction is open that has used no keyspace yet.
-    pub(super) fn has_unused_transaction(&self) -> bool {
-        self.start.unused_at == Some(self.state.answered)
-            && self.state.is_in_transaction()
-            && self.legs.is_empty()
+    pub(super) fn is_unused(&self, own: &State) -> bool {
+        self.start.unused_at == Some(own.answered)
+            && own.is_in_transaction()
+            && self.others.is_empty()
     }
 
     /// After each request. `was_unused`: before it there was no transaction, or an unused one.
-    pub(super) fn note_start(&mut self, request: &Request, was_unused: bool, is_done: bool) {
-        if !self.state.is_in_transaction() {
+    pub(super) fn note_start(
+        &mut self,
+        worker: &Worker,
+        own: &State,
+        request: &Request,
+        was_unused: bool,
+        is_done: bool,
+    ) {
+        if !own.is_in_transaction() {
             if self.start.has_snapshot
                 || self.start.unused_at.is_some()
                 || !self.start.savepoints.is_empty()
@@ -113,9 +104,9 @@ impl Session {
         let (mut is_unused, mut is_harmless) = (was_unused, request.is_read_only);
         if is_done
             && (may_begin || keeps_savepoint || was_unused && !is_harmless)
-            && let Some(sql) = short_query(request, self.state.capabilities)
+            && let Some(sql) = request.short_sql(own.capabilities)
         {
-            let statement = classify(sql, &self.state.lex);
+            let statement = classify(sql, &own.lex);
             if statement.rest.is_none() {
                 is_unused |= matches!(statement.kind, Kind::Begin(_));
                 is_harmless |= self.start.follow(&statement.kind, sql);
@@ -123,75 +114,71 @@ impl Session {
         }
         is_unused = is_unused
             && is_harmless
-            && (self.detour.is_some()
-                || !needs_keyspace(&self.worker.topology.load(), &self.state, request));
-        self.start.unused_at = is_unused.then_some(self.state.answered);
+            && (request.is_detour || !needs_keyspace(&worker.topology.load(), own, request));
+        self.start.unused_at = is_unused.then_some(own.answered);
         if !is_unused && !self.start.has_snapshot {
             self.start.savepoints.clear();
         }
     }
 
     /// Moves an unused transaction to the replica set that the request needs.
-    pub(super) async fn move_transaction(&mut self, request: &Request) -> Result<(), Failure> {
-        if !self.has_unused_transaction() || !self.must_move(request) {
+    pub(super) async fn move_unused(
+        &mut self,
+        worker: &Worker,
+        own: &mut State,
+        request: &Request,
+    ) -> Result<(), Failure> {
+        if !must_move(worker, own, request) {
             return Ok(());
         }
         // It is the client's transaction that moves, also where a lookup's statement is the first.
-        let is_ahead = std::mem::take(&mut self.legs.is_ahead);
-        let beginning = self.beginning();
-        self.legs.is_ahead = is_ahead;
-        let mut moved = self.state.leg();
+        let beginning = self.beginning(own);
+        let mut moved = own.fork();
         for sql in &beginning {
-            if let Err(failure) = self.run_beside(&mut moved, sql, request).await {
-                settle::release(&self.worker, &mut moved);
+            if let Err(failure) = run_beside(worker, &mut moved, sql, request).await {
+                settle::release(worker, &mut moved);
                 return Err(failure);
             }
         }
-        settle::release(&self.worker, &mut self.state);
-        self.state.lease = moved.lease.take();
-        if let Some(lease) = &mut self.state.lease {
+        settle::release(worker, own);
+        own.lease = moved.lease.take();
+        if let Some(lease) = &mut own.lease {
             lease.connection.answered = 0;
         }
         if moved.replica.is_some() {
-            self.state.replica = moved.replica.take();
+            own.replica = moved.replica.take();
         }
-        self.state.pins.diagnostics = false;
-        self.state.may_have_ended = false;
+        own.pins.diagnostics = false;
+        own.may_have_ended = false;
         Ok(())
     }
+}
 
-    /// Variables, locks and cursors cannot leave their connection, so they keep the transaction where it is.
-    fn must_move(&self, request: &Request) -> bool {
-        let (state, snapshot) = (&self.state, self.worker.topology.load());
-        let kept_for = state.kept_for();
-        let ends_here = request.only_ends && request.target.is_none();
-        if kept_for.state || kept_for.cursor || ends_here {
-            return false;
-        }
-        match (&state.lease, find_set(&snapshot, state, request)) {
-            (Some(lease), Ok((set, _))) => set.name != lease.place.replica_set,
-            _ => false,
-        }
+/// Variables, locks and cursors cannot leave their connection, so they keep the transaction where it is.
+fn must_move(worker: &Worker, state: &State, request: &Request) -> bool {
+    let snapshot = worker.topology.load();
+    let kept_for = state.kept_for();
+    let ends_here = request.only_ends && request.target.is_none();
+    if kept_for.state || kept_for.cursor || ends_here {
+        return false;
     }
+    match (&state.lease, find_set(&snapshot, state, request)) {
+        (Some(lease), Ok((set, _))) => set.name != lease.place.replica_set,
+        _ => false,
+    }
+}
 
-    /// Runs a statement of the router's own where `request` will run.
-    async fn run_beside(
-        &self,
-        state: &mut State,
-        sql: &[u8],
-        request: &Request,
-    ) -> Result<(), Failure> {
-        let mut own = legs::request(sql, state)?;
-        own.target.clone_from(&request.target);
-        own.schemas.clone_from(&request.schemas);
-        let mut answer = Vec::new();
-        let mut sink = Sink::Kept(&mut answer);
-        let summary = single::run(&self.worker, state, &mut sink, &mut own).await?;
-        match summary.error {
-            None => Ok(()),
-            Some(code) => Err(refused(&answer, code).into()),
-        }
-    }
+/// Runs a statement of the router's own where `request` will run.
+async fn run_beside(
+    worker: &Worker,
+    state: &mut State,
+    sql: &[u8],
+    request: &Request,
+) -> Result<(), Failure> {
+    let mut beside = internal::request(sql, state)?;
+    beside.target.clone_from(&request.target);
+    beside.schemas.clone_from(&request.schemas);
+    internal::run(worker, state, &mut beside).await.map(drop)
 }
 
 #[cfg(test)]

@@ -1,9 +1,8 @@
-//! What a sharded keyspace is, and not what is in it: SHOW, `information_schema` and their kin are answered by one shard under the keyspace's
-//! name; definitions of tables are carried out in each shard.
+//! DDL, SHOW TABLE STATUS and table maintenance in a sharded keyspace: each shard runs the statement for its own tables.
 
 use std::rc::Rc;
 
-use vt_planner::catalogue::{Definition, Place, rewrite};
+use vt_planner::catalogue::Definition;
 use vt_planner::sharding::Refusal;
 use vt_planner::vschema::TableKind;
 use vt_planner::{Kind, Lexer, Show, Traits};
@@ -12,58 +11,36 @@ use vt_wire::packet::HEADER_LENGTH;
 use vt_wire::response::ErrPacket;
 use vt_wire::result_set::TextResult;
 
-use super::analysis::Analysis;
-use super::gather::Text;
-use super::{End, Session, sums};
+use super::{Executor, ServerStatement, sums};
+use crate::router::analysis::Analysis;
 use crate::router::error::RouterError;
-use crate::router::executor::sink::Goal;
-use crate::router::executor::{Failure, Request};
-use crate::router::metrics::QueryKind;
+use crate::router::executor::Failure;
 use crate::router::renamed::renamed;
 use crate::router::shards::{Home, Names, Seen};
 
-const INFORMATION_SCHEMA: &str = "information_schema";
-
-/// A question about a keyspace, for one shard.
-#[derive(Debug)]
-pub(super) struct Named {
-    pub text: Text,
-    pub names: Rc<Names>,
-}
-
 /// A definition, as each shard takes it.
 #[derive(Debug)]
-pub(super) struct Defined {
+pub struct Ddl {
     keyspace: String,
-    pub texts: Vec<Text>,
+    pub(super) statements: Vec<ServerStatement>,
     /// Errors that say that a shard has it already.
     done: Vec<ErrorCode>,
     /// The answer is the sum of the shards' rows.
-    pub has_rows: bool,
+    pub(super) has_rows: bool,
     commits: bool,
     /// The reference tables.
     copied: Vec<Vec<u8>>,
     names: Rc<Names>,
 }
 
-impl Session {
-    /// Puts a question about the keyspace as the first shard takes it. None: the text asks for nothing of the kind.
-    pub(super) fn ask_about(
-        &self,
-        seen: &Seen,
-        analysis: &Analysis,
-        sql: &[u8],
-    ) -> Result<Option<Named>, RouterError> {
-        self.ask_shard_about(seen, analysis, sql, 0)
-    }
-
+impl Executor<'_> {
     /// SHOW TABLE STATUS, as each shard takes it. None: it is another statement.
     pub(super) fn table_status(
         &self,
         seen: &Seen,
         analysis: &Analysis,
         sql: &[u8],
-    ) -> Result<Option<Defined>, RouterError> {
+    ) -> Result<Option<Ddl>, RouterError> {
         let (Kind::Show(Show::TableLike), Some(home)) = (&analysis.first.kind, seen.home()) else {
             return Ok(None);
         };
@@ -89,16 +66,17 @@ impl Session {
             let what = "SHOW TABLE STATUS with a condition on sizes or times; filter its rows in the client";
             return Err(RouterError::OverShards(Refusal::Construct(what.to_owned())));
         }
-        let mut texts = Vec::new();
-        for shard in 0..home.shards.len() {
-            texts.extend(
-                self.ask_shard_about(seen, analysis, sql, shard)?
-                    .map(|it| it.text),
-            );
+        let mut statements = Vec::new();
+        for (index, shard) in home.shards.iter().enumerate() {
+            let target = Some(self.worker.shards.target(shard)?);
+            if let Some(query) = self.ask_shard_about(seen, analysis, sql, index)? {
+                let sql = query.part.text.bytes;
+                statements.push(ServerStatement { target, sql });
+            }
         }
-        Ok(Some(Defined {
+        Ok(Some(Ddl {
             keyspace: home.keyspace.to_owned(),
-            texts,
+            statements,
             done: Vec::new(),
             has_rows: true,
             commits: false,
@@ -107,77 +85,13 @@ impl Session {
         }))
     }
 
-    fn ask_shard_about(
-        &self,
-        seen: &Seen,
-        analysis: &Analysis,
-        sql: &[u8],
-        shard: usize,
-    ) -> Result<Option<Named>, RouterError> {
-        let Some(Home {
-            keyspace,
-            shards,
-            names,
-            ..
-        }) = seen.home()
-        else {
-            return Ok(None);
-        };
-        let shard = shards.get(shard).ok_or(RouterError::NoKeyspace)?;
-        let all: Vec<&str> = names.all.iter().map(String::as_str).collect();
-        let place = Place {
-            keyspace,
-            schema: &shard.schema,
-            shards: &all,
-        };
-        let text = rewrite(sql, &self.state.lex, self.state.modes(), &place);
-        let text = text.map_err(RouterError::OverShards)?;
-        let kind = &analysis.first.kind;
-        let is_it = |name: &String| name.eq_ignore_ascii_case(INFORMATION_SCHEMA);
-        let is_about = matches!(kind, Kind::Show(_) | Kind::Explain { .. })
-            && !analysis.traits.contains(Traits::STATUS)
-            || analysis.schemas.iter().any(is_it);
-        if *text == *sql && !is_about {
-            return Ok(None);
-        }
-        Ok(Some(Named {
-            text: Text {
-                target: match analysis.traits.intersects(Traits::ASKS_BACK) {
-                    true => self.legs.aimed.clone(),
-                    false => Some(self.worker.shards.target(shard)?),
-                },
-                sql: text.into_owned(),
-            },
-            names: Rc::clone(names),
-        }))
-    }
-
-    pub(super) async fn answer_named(
-        &mut self,
-        mut request: Request,
-        names: &Names,
-        sequence: u8,
-    ) -> Result<(), End> {
-        let mut answer = Vec::new();
-        if let Err(failure) = self
-            .run(&mut request, QueryKind::read, Goal::Kept(&mut answer))
-            .await
-        {
-            return self.answer_failure(failure, sequence).await;
-        }
-        match renamed(&answer, &names.renames, request.prepared.is_some()) {
-            Ok(answer) => Ok(self.write(&answer).await?),
-            Err(error) => self.reply_error(&error.into(), sequence).await,
-        }
-    }
-
     /// Reads a definition that was sent to a sharded keyspace.
     pub(super) fn define(
         &self,
         seen: &Seen,
         traits: Traits,
         sql: &[u8],
-    ) -> Result<Defined, RouterError> {
+    ) -> Result<Ddl, RouterError> {
         let several = || {
             let what = "a definition that names tables of several keyspaces; to move a table, create it in its new keyspace and copy \
                         its rows with INSERT ... SELECT";
@@ -193,15 +107,15 @@ impl Session {
                 None => RouterError::NoDatabase,
             });
         }
-        let texts = home.shards.iter().map(|shard| {
-            Ok(Text {
+        let statements = home.shards.iter().map(|shard| {
+            Ok(ServerStatement {
                 target: Some(self.worker.shards.target(shard)?),
                 sql: definition.text(&shard.schema),
             })
         });
-        Ok(Defined {
+        Ok(Ddl {
             keyspace: home.keyspace.to_owned(),
-            texts: texts.collect::<Result<_, RouterError>>()?,
+            statements: statements.collect::<Result<_, RouterError>>()?,
             done: definition.done().to_vec(),
             has_rows: definition.has_rows,
             copied: copied(&home),
@@ -210,51 +124,32 @@ impl Session {
         })
     }
 
-    /// Plans over shards know the columns of unsharded keyspaces, too. The session that changes a table must find it changed.
-    pub(super) fn forget_columns(&self, analysis: &Analysis) {
-        let named = analysis.schemas.iter().map(String::as_str);
-        for keyspace in named.chain([self.state.database_name()]) {
-            self.worker.shards.forget(keyspace);
+    /// Returns the answer for the client. What some shards have already is no error, so that sending it again finishes a broken run.
+    pub(super) async fn run_ddl(&mut self, ddl: &Ddl) -> Result<Vec<u8>, Failure> {
+        let result = self.define_in_turn(ddl).await;
+        if !ddl.has_rows {
+            self.worker.shards.forget(&ddl.keyspace);
         }
-    }
-
-    /// Carries a definition out in each shard. What some have already is no error, so that sending it again finishes what was cut.
-    pub(super) async fn carry_out_definition(
-        &mut self,
-        defined: &Defined,
-        sequence: u8,
-    ) -> Result<(), End> {
-        let result = self.define_in_turn(defined).await;
-        if !defined.has_rows {
-            self.worker.shards.forget(&defined.keyspace);
-        }
-        let answer = match result {
-            Ok(answer) => answer,
-            Err(failure) => return self.answer_failure(failure, sequence).await,
-        };
-        match renamed(&answer, &defined.names.renames, false) {
-            Ok(answer) => Ok(self.write(&answer).await?),
-            Err(error) => self.reply_error(&error.into(), sequence).await,
-        }
+        Ok(renamed(&result?, &ddl.names.renames, false).map_err(RouterError::from)?)
     }
 
     /// The answer for the client: that of the first shard that had something to do.
-    async fn define_in_turn(&mut self, defined: &Defined) -> Result<Vec<u8>, Failure> {
-        if defined.commits && self.state.is_in_transaction() {
+    async fn define_in_turn(&mut self, ddl: &Ddl) -> Result<Vec<u8>, Failure> {
+        if ddl.commits && self.state.is_in_transaction() {
             // As on a server, a definition commits what is open.
-            self.commit_all().await?;
+            self.commit_silently().await?;
         }
-        if defined.has_rows {
-            return self.sum_in_turn(defined).await;
+        if ddl.has_rows {
+            return self.sum_in_turn(ddl).await;
         }
         let (mut answered, mut known) = (None, None);
         let mut count = 0;
-        for text in &defined.texts {
+        for text in &ddl.statements {
             let (summary, answer) = self.ask(text).await?;
             match summary.error {
-                Some(code) if defined.done.contains(&code) => known = known.or(Some(answer)),
+                Some(code) if ddl.done.contains(&code) => known = known.or(Some(answer)),
                 Some(_) if count == 0 => return Ok(answer),
-                Some(code) => return Err(partly(&answer, code, count, defined).into()),
+                Some(code) => return Err(partly(&answer, code, count, ddl).into()),
                 None => {
                     count += 1;
                     answered = answered.or(Some(answer));
@@ -264,12 +159,12 @@ impl Session {
         Ok(answered.or(known).unwrap_or_default())
     }
 
-    async fn sum_in_turn(&mut self, defined: &Defined) -> Result<Vec<u8>, Failure> {
+    async fn sum_in_turn(&mut self, ddl: &Ddl) -> Result<Vec<u8>, Failure> {
         let mut sum = TextResult::default();
-        for text in &defined.texts {
+        for text in &ddl.statements {
             let mut result = self.result_of(text).await?;
             for field in result.rows.iter_mut().flatten().flatten() {
-                if let Some(renamed) = defined.names.renames.apply(field) {
+                if let Some(renamed) = ddl.names.renames.apply(field) {
                     *field = renamed;
                 }
             }
@@ -277,7 +172,7 @@ impl Session {
             let is_copy = |row: &Vec<Option<Vec<u8>>>| {
                 let name = row.first().and_then(|it| it.as_deref()).unwrap_or_default();
                 let table = name.rsplit(|it| *it == b'.').next().unwrap_or_default();
-                defined.copied.iter().any(|it| it == table)
+                ddl.copied.iter().any(|it| it == table)
             };
             sums::add(&mut sum, result, is_copy);
         }
@@ -296,16 +191,16 @@ fn copied(home: &Home<'_>) -> Vec<Vec<u8>> {
 }
 
 /// Says where it stands, with the server's own error.
-fn partly(answer: &[u8], code: ErrorCode, count: usize, defined: &Defined) -> RouterError {
+fn partly(answer: &[u8], code: ErrorCode, count: usize, ddl: &Ddl) -> RouterError {
     let payload = answer.get(HEADER_LENGTH..).unwrap_or_default();
     let error = ErrPacket::parse(payload);
     let message = error.as_ref().map_or_else(
         |_| format!("error {code}"),
         |error| String::from_utf8_lossy(error.message).into_owned(),
     );
-    let renamed = defined.names.renames.apply(message.as_bytes());
+    let renamed = ddl.names.renames.apply(message.as_bytes());
     let message = renamed.map_or(message, |it| String::from_utf8_lossy(&it).into_owned());
-    let all = defined.texts.len();
+    let all = ddl.statements.len();
     RouterError::OfServer {
         code,
         sql_state: error.map_or(*b"HY000", |error| error.sql_state),

@@ -1,6 +1,7 @@
-//! What a session needs to know of a text before it is sent: plan, traits, keyspaces, by the planner.
-//!
-//! It never looks into the text itself.
+//! What the router needs to know about a statement before it sends it: its kind, its keyspaces, and the rights that it needs.
+
+pub mod prepare;
+pub mod reports;
 
 use vt_planner::{
     Access, Assignment, ClientCharset, Completion, Kind, LexOptions, Plan, Scope, Show, Statement,
@@ -9,8 +10,7 @@ use vt_planner::{
 
 use vt_planner::vitess::Target;
 
-use super::dynamic::{self, Source};
-use super::reports;
+use self::prepare::Source;
 use crate::router::error::RouterError;
 use crate::router::metrics::QueryKind;
 use crate::router::pool::settings::Untracked;
@@ -124,6 +124,15 @@ impl Analysis {
     }
 }
 
+/// Whether it is planned by its tables; what else there is, any shard answers or none.
+#[must_use]
+pub fn is_query(kind: &Kind) -> bool {
+    matches!(
+        kind,
+        Kind::Select | Kind::Insert | Kind::Replace | Kind::Update | Kind::Delete
+    )
+}
+
 /// What the text needs that a statement prepares: as if it stood here itself.
 #[derive(Default)]
 struct Prepares {
@@ -139,7 +148,7 @@ fn prepares(
     options: &LexOptions,
 ) -> Result<Prepares, RouterError> {
     let mut prepares = Prepares::default();
-    match dynamic::source(statement, sql, options) {
+    match prepare::source(statement, sql, options) {
         None => {}
         Some(Source::Variable(_)) => prepares.variable = true,
         Some(Source::Text(text)) => {
@@ -152,7 +161,7 @@ fn prepares(
     Ok(prepares)
 }
 
-pub(super) fn plan_of(statement: &Statement) -> Result<Plan, RouterError> {
+pub fn plan_of(statement: &Statement) -> Result<Plan, RouterError> {
     match Plan::unsharded(statement) {
         Plan::Refuse(reason) => Err(RouterError::Unsupported(reason)),
         plan => Ok(plan),

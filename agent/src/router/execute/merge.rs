@@ -1,20 +1,22 @@
 //! The rows of several servers as one answer: as they come, or merged by the sort key that the plan has put behind each row.
 
-use std::io;
 use std::sync::Arc;
 
-use vt_planner::sharding::{Merged, Refusal};
+use vt_planner::sharding::{Merged, Part, Refusal};
 use vt_wire::packet::put_packet;
 use vt_wire::reader::put_lenenc;
-use vt_wire::response::{put_rows_end, read_column_count};
+use vt_wire::response::read_column_count;
 use vt_wire::{Capabilities, Malformed, Reader};
 
-use super::together::fill;
-use super::{End, Session};
+use super::{Executor, Reply};
 use crate::router::error::RouterError;
-use crate::router::executor::streams::Rows;
+use crate::router::executor::diagnostics::Diagnostics;
+use crate::router::executor::sink::write_within;
+use crate::router::executor::streams::{Rows, Streams};
 use crate::router::executor::{Failure, Request};
 use crate::router::renamed::{binary_lead, width};
+use crate::router::socket::Channel;
+use crate::router::transaction::parallel::fill;
 
 /// A sort key begins with it, and has no other.
 const KEY_MARK: u8 = b'|';
@@ -36,15 +38,55 @@ struct Merge<'a> {
     out: Vec<u8>,
 }
 
-impl Session {
-    /// Sends the client the rows of all requests, `rows_max` at most.
-    pub(super) async fn answer_rows(
+impl Executor<'_> {
+    /// Runs queries at their replica sets at the same time, while `read` takes their rows.
+    pub(super) async fn read_in_parallel<T>(
+        &mut self,
+        requests: Vec<Request>,
+        read: impl AsyncFnOnce(Streams, &mut Channel) -> Result<T, Failure>,
+    ) -> Result<(T, Diagnostics), Failure> {
+        self.state.check_interrupt()?;
+        if !self.state.is_autocommit() && !self.state.is_in_transaction() {
+            self.begin_at(requests.first().and_then(|it| it.target.as_ref()))
+                .await?;
+        }
+        let read = async |streams| read(streams, self.client).await;
+        self.transaction
+            .read_in_parallel(self.worker, self.state, requests, read)
+            .await
+    }
+
+    /// Sends the client the rows of all parts, `rows_max` at most.
+    pub(super) async fn send_rows(
+        &mut self,
+        (parts, order): (&[Part], Option<&Merged>),
+        rows_max: u64,
+        is_binary: bool,
+        sequence: u8,
+    ) -> Result<Reply, Failure> {
+        let mut prepared = Vec::new();
+        let requests = parts.iter().map(|part| {
+            let request = self.request_in(&self.statement_of(part.clone())?, is_binary)?;
+            prepared.extend(request.execution());
+            Ok::<_, RouterError>(request)
+        });
+        let reply = match requests.collect() {
+            Ok(requests) => self.merge_rows(requests, order, rows_max, sequence).await,
+            Err(error) => Err(error.into()),
+        };
+        for id in prepared {
+            self.state.close_statement(id);
+        }
+        reply
+    }
+
+    async fn merge_rows(
         &mut self,
         requests: Vec<Request>,
         order: Option<&Merged>,
         rows_max: u64,
         sequence: u8,
-    ) -> Result<(), End> {
+    ) -> Result<Reply, Failure> {
         let mut merge = Merge {
             order,
             capabilities: self.state.shared_capabilities(),
@@ -61,16 +103,11 @@ impl Session {
             Arc::clone(&self.state.process),
             self.worker.client_write_time_max,
         );
-        let read = self.read_together(requests, async |mut streams, client| {
+        let read = self.read_in_parallel(requests, async |mut streams, client| {
             while !streams.is_over() {
                 fill(&mut streams, client).await?;
                 let taken = merge.take(&mut streams.all);
-                let written = tokio::select! {
-                    biased;
-                    written = client.write(&merge.out) => written,
-                    () = process.ended() => Err(io::ErrorKind::ConnectionAborted.into()),
-                    () = tokio::time::sleep(limit) => Err(io::ErrorKind::TimedOut.into()),
-                };
+                let written = write_within(client, &process, limit, &merge.out).await;
                 merge.out.clear();
                 written.map_err(Failure::Client)?;
                 taken?;
@@ -79,19 +116,14 @@ impl Session {
         });
         let mut diagnostics = match Box::pin(read).await {
             Ok(((), diagnostics)) => diagnostics,
-            Err(failure) => return self.answer_failure(failure, merge.sequence).await,
+            Err(Failure::Answer(error)) => {
+                return Err(Failure::AnswerAfterPart(error, merge.sequence));
+            }
+            Err(failure) => return Err(failure),
         };
         self.warn_of_left_out(&mut diagnostics);
-        let mut end = Vec::new();
-        put_rows_end(
-            &mut end,
-            self.state.status,
-            diagnostics.warnings,
-            self.state.capabilities,
-        );
         diagnostics.found_rows = Some(merge.rows);
-        self.keep_diagnostics(diagnostics);
-        self.send(&end, merge.sequence).await
+        Ok(Reply::EndOfRows(diagnostics, merge.sequence))
     }
 }
 

@@ -3,17 +3,17 @@
 
 use std::cell::{Cell, RefCell};
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::Poll;
 use std::time::Instant;
 
 use vt_planner::Traits;
 use vt_wire::error_code;
-use vt_wire::scanner::Summary;
 
-use super::Session;
-use super::diagnostics::{Diagnostics, conditions};
-use super::legs::join;
+use super::Transaction;
+use super::participants::{join, lend};
 use crate::router::error::{RouterError, TRANSACTION_LOST};
+use crate::router::executor::diagnostics::{Diagnostics, conditions};
 use crate::router::executor::sink::Sink;
 use crate::router::executor::streams::{Feed, Streams};
 use crate::router::executor::{Failure, Request, Worker, single};
@@ -24,8 +24,8 @@ use crate::router::state::State;
 
 /// The requests for one replica set: they share its connection, one after the other.
 struct Lane {
-    /// None: the session's own state.
-    leg: Option<usize>,
+    /// `None`: the session's own connection.
+    participant: Option<usize>,
     requests: Vec<(Request, Feed)>,
 }
 
@@ -33,71 +33,57 @@ struct Lane {
 struct Run<'a> {
     worker: &'a Worker,
     process: &'a Process,
-    beginning: Vec<Vec<u8>>,
+    joining: Vec<Vec<u8>>,
     failure: RefCell<Option<Failure>>,
     /// The interrupt is the router's own, and no client's KILL.
     has_interrupted: Cell<bool>,
     diagnostics: RefCell<Diagnostics>,
 }
 
-impl Session {
+impl Transaction {
     /// Runs queries while `read` takes their rows, which come in streams by the order of the requests.
-    pub(super) async fn read_together<T>(
+    pub async fn read_in_parallel<T>(
         &mut self,
+        worker: &Worker,
+        own: &mut State,
         requests: Vec<Request>,
-        read: impl AsyncFnOnce(Streams, &mut Channel) -> Result<T, Failure>,
+        read: impl AsyncFnOnce(Streams) -> Result<T, Failure>,
     ) -> Result<(T, Diagnostics), Failure> {
-        self.check_interrupt()?;
-        if !self.state.is_autocommit() && !self.state.is_in_transaction() {
-            self.begin_at(requests.first().and_then(|it| it.target.as_ref()))
-                .await?;
-        }
-        if let Some(first) = requests.first().filter(|_| self.has_unused_transaction()) {
-            Box::pin(self.move_transaction(first)).await?;
+        if let Some(first) = requests.first().filter(|_| self.is_unused(own)) {
+            Box::pin(self.move_unused(worker, own, first)).await?;
         }
         // Locks are taken in one order: no server would see a deadlock that spans two of them.
         let locks = requests
             .iter()
             .any(|it| it.traits.intersects(Traits::LOCKING_READ));
         let mut streams = Streams::default();
-        let lanes = self.lanes(requests, &mut streams)?;
+        let lanes = self.lanes(own, requests, &mut streams)?;
+        let process = Arc::clone(&own.process);
         let run = Run {
-            worker: &self.worker,
-            process: self.listed.process(),
-            beginning: self.beginning(),
+            worker,
+            process: &process,
+            joining: self.joining(own),
             failure: RefCell::default(),
             has_interrupted: Cell::default(),
             diagnostics: RefCell::default(),
         };
-        let legs = self.legs.others.iter_mut().map(|it| &mut it.state);
-        let mut states: Vec<_> = [&mut self.state]
-            .into_iter()
-            .chain(legs)
-            .map(Some)
-            .collect();
+        let others = self.others.iter_mut().map(|it| &mut it.state);
+        let mut states: Vec<_> = [&mut *own].into_iter().chain(others).map(Some).collect();
         let lanes = lanes.into_iter().filter_map(|lane| {
-            let state = states[lane.leg.map_or(0, |it| it + 1)].take()?;
+            let state = states[lane.participant.map_or(0, |it| it + 1)].take()?;
             Some(Box::pin(run.lane(state, lane.requests)))
         });
-        let reading = async {
-            read(streams, &mut self.client)
-                .await
-                .map_err(|it| run.fail(it))
-        };
+        let reading = async { read(streams).await.map_err(|it| run.fail(it)) };
         let ((), read) = tokio::join!(finish(lanes.collect(), locks), reading);
         if run.has_interrupted.get() && run.process.expired().is_none() {
             run.process.go_on();
         }
         let (failure, diagnostics) = (run.failure.into_inner(), run.diagnostics.into_inner());
-        for leg in &mut self.legs.others {
-            self.state.statements.append(&mut leg.state.statements);
+        for participant in &mut self.others {
+            own.statements.append(&mut participant.state.statements);
         }
         let error = failure.as_ref().and_then(code);
-        self.after_one(&Ok(Summary {
-            error,
-            ..Summary::default()
-        }))
-        .await;
+        self.spread_loss(worker, own, error).await;
         match (failure, read) {
             (None, Ok(read)) => Ok((read, diagnostics)),
             (failure, _) => Err(failure.unwrap_or(RouterError::Interrupted.into())),
@@ -106,32 +92,34 @@ impl Session {
 
     fn lanes(
         &mut self,
+        own: &mut State,
         requests: Vec<Request>,
         streams: &mut Streams,
     ) -> Result<Vec<Lane>, RouterError> {
         let mut lanes: Vec<Lane> = Vec::new();
-        let mut own = None;
+        // The replica set that the session's own connection takes.
+        let mut first = None;
         for request in requests {
             let target = request.target.clone().ok_or(RouterError::NoKeyspace)?;
-            let leg = match self.leg_for(&request) {
-                Some(leg) => Some(leg),
-                None => match own.get_or_insert_with(|| target.replica_set.clone()) {
-                    own if *own == target.replica_set => None,
-                    own if self.state.is_bound() => {
-                        let (first, second) = (own.to_string(), target.replica_set.to_string());
+            let participant = match self.participant_for(own, &request) {
+                Some(index) => Some(index),
+                None => match first.get_or_insert_with(|| target.replica_set.clone()) {
+                    first if *first == target.replica_set => None,
+                    first if own.is_bound() => {
+                        let (first, second) = (first.to_string(), target.replica_set.to_string());
                         return Err(RouterError::SeveralReplicaSets { first, second });
                     }
-                    _ => Some(self.leg_at(&target)),
+                    _ => Some(self.participant_at(own, &target)),
                 },
             };
-            if let Some(leg) = leg {
-                self.equip(leg, &request);
+            if let Some(index) = participant {
+                lend(own, &mut self.others[index].state, &request);
             }
-            let part = (request, streams.add(self.state.shared_capabilities()));
-            match lanes.iter_mut().find(|it| it.leg == leg) {
+            let part = (request, streams.add(own.shared_capabilities()));
+            match lanes.iter_mut().find(|it| it.participant == participant) {
                 Some(lane) => lane.requests.push(part),
                 None => lanes.push(Lane {
-                    leg,
+                    participant,
                     requests: vec![part],
                 }),
             }
@@ -159,7 +147,7 @@ impl Run<'_> {
         feed: &mut Feed,
     ) -> Result<(), Failure> {
         self.worker.metrics.count_query(QueryKind::read);
-        join(self.worker, state, request, &self.beginning).await?;
+        join(self.worker, state, request, &self.joining).await?;
         let started = Instant::now();
         let summary = single::run(self.worker, state, &mut Sink::Stream(feed), request).await?;
         self.worker
@@ -226,7 +214,7 @@ async fn finish<F: Future<Output = ()>>(mut all: Vec<Pin<Box<F>>>, in_turn: bool
 }
 
 /// Waits for more rows, while the client is there.
-pub(super) async fn fill(streams: &mut Streams, client: &mut Channel) -> Result<(), Failure> {
+pub async fn fill(streams: &mut Streams, client: &mut Channel) -> Result<(), Failure> {
     tokio::select! {
         biased;
         filled = streams.fill() => Ok(filled?),

@@ -14,9 +14,9 @@ use vt_wire::result_set::TextResult;
 
 use super::NO_SUCH_TABLE;
 use crate::router::error::RouterError;
+use crate::router::execute::Executor;
+use crate::router::executor::internal::run_at;
 use crate::router::executor::{Failure, Target, settle};
-use crate::router::session::Session;
-use crate::router::session::legs::control_at;
 use crate::router::state::State;
 
 const UNKNOWN_COLUMN: u16 = 1054;
@@ -25,32 +25,6 @@ const BEGINNING: [&[u8]; 2] = [
     b"SET TRANSACTION ISOLATION LEVEL READ UNCOMMITTED",
     b"START TRANSACTION READ ONLY",
 ];
-
-/// Tells whether the table of a sequence may have gone back in time between two snapshots.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(super) struct History {
-    /// Changes with each new primary of the sequence's replica set.
-    pub epochs: u64,
-    /// Zero while that replica set was never restored. Then it changes with each restore of any set, which may bring rows back.
-    pub restores: u64,
-}
-
-impl History {
-    pub(super) fn of(snapshot: &RoutingSnapshot, keyspace: &str) -> Self {
-        let shards = snapshot.keyspace(keyspace).map(|it| &it.shards);
-        let mut history = Self::default();
-        for shard in shards.into_iter().flatten() {
-            if let Some(set) = snapshot.replica_set(&shard.replica_set) {
-                history.epochs += set.epoch.0;
-                history.restores += set.lineage;
-            }
-        }
-        if history.restores > 0 {
-            history.restores = snapshot.replica_sets.iter().map(|it| it.lineage).sum();
-        }
-        history
-    }
-}
 
 /// The queries for one replica set.
 struct Queries {
@@ -110,7 +84,7 @@ fn largest_in(schema: &str, table: &str, column: &str) -> Vec<u8> {
     sql
 }
 
-impl Session {
+impl Executor<'_> {
     /// The largest number that a row has in a column that the sequence fills; zero if there is none.
     pub(super) async fn largest_in_use(
         &self,
@@ -125,7 +99,7 @@ impl Session {
             state.capabilities = self.state.capabilities;
             state.set_collation(collation::OF_SERVER);
             let found = self.largest_at(&mut state, &of_set).await;
-            settle::release(&self.worker, &mut state);
+            settle::release(self.worker, &mut state);
             largest = largest.max(found?);
         }
         Ok(largest)
@@ -134,12 +108,11 @@ impl Session {
     async fn largest_at(&self, state: &mut State, queries: &Queries) -> Result<u64, Failure> {
         let target = || Some(queries.target.clone());
         for text in BEGINNING {
-            control_at(&self.worker, state, text, target(), &mut Vec::new()).await?;
+            run_at(self.worker, state, text, target()).await?;
         }
         let mut largest = 0;
         for text in &queries.texts {
-            let mut answer = Vec::new();
-            match control_at(&self.worker, state, text, target(), &mut answer).await {
+            let answer = match run_at(self.worker, state, text, target()).await {
                 // A vschema may name what is not created yet.
                 Err(Failure::Answer(error))
                     if matches!(error.code(), NO_SUCH_TABLE | UNKNOWN_COLUMN) =>
@@ -147,7 +120,7 @@ impl Session {
                     continue;
                 }
                 done => done?,
-            }
+            };
             let result = TextResult::parse(&answer, state.shared_capabilities());
             let rows = result.map_err(RouterError::from)?.rows;
             for value in rows.iter().flatten().flatten() {

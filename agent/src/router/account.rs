@@ -1,0 +1,67 @@
+//! Keeps a session's account up to date: users and their certificates may change while a client is connected.
+
+use std::net::SocketAddr;
+
+use rustls::pki_types::UnixTime;
+
+use super::error::RouterError;
+use super::executor::Worker;
+use super::socket::Channel;
+use super::state::State;
+use super::users::Known;
+use super::{Shared, tls};
+
+/// Takes over what has changed about the user since its last command. Fails if there is no such user any more, or if it must show a
+/// certificate now and the client showed none.
+pub fn renew_account(
+    worker: &Worker,
+    shared: &Shared,
+    client: &Channel,
+    state: &mut State,
+) -> Result<(), RouterError> {
+    let Some(account) = &mut state.account else {
+        return Ok(());
+    };
+    if worker.topology.is_current(&account.snapshot) {
+        return Ok(());
+    }
+    let snapshot = worker.topology.load();
+    let renewed = shared
+        .directory
+        .renew(&state.user, &account.snapshot, &snapshot);
+    let Some(user) = renewed else {
+        return Err(RouterError::UserDropped(state.user.clone()));
+    };
+    let peer = state.process.peer;
+    if user.certificate != account.user.certificate
+        && !shows_certificate(shared, client, peer, &user)
+    {
+        return Err(RouterError::AccessDenied {
+            user: state.user.clone(),
+            host: peer.ip().to_string(),
+            using_password: true,
+        });
+    }
+    account.user = user;
+    account.snapshot = snapshot;
+    Ok(())
+}
+
+/// Whether the client shows what the user must show. Where it does not, the log says why, and the client is to hear
+/// what a wrong password hears.
+pub fn shows_certificate(
+    shared: &Shared,
+    client: &Channel,
+    peer: SocketAddr,
+    user: &Known,
+) -> bool {
+    let Some(needed) = &user.certificate else {
+        return true;
+    };
+    let (tls, shown) = (shared.tls.as_ref(), client.certificates());
+    let Err(reason) = tls::check(needed, tls, shown, UnixTime::now()) else {
+        return true;
+    };
+    tracing::info!(user = %user.name, %peer, %reason, "a user must show a client certificate and does not");
+    false
+}

@@ -1,0 +1,186 @@
+//! Runs a session's statements: one that a single server answers, or a plan over shards, through `vt_interpreter`.
+//!
+//! It writes to the client only the rows that servers send. Every other answer is returned to the session as a [`Reply`].
+
+mod commit;
+mod ddl;
+mod describe;
+mod limits;
+mod merge;
+mod metadata;
+mod plan;
+mod record;
+mod requests;
+mod sequences;
+mod servers;
+mod sums;
+mod targeted;
+mod writes;
+
+use std::rc::Rc;
+use std::time::Instant;
+
+use vt_interpreter::Changes;
+use vt_planner::Traits;
+use vt_planner::sharding::{Merged, Part, Refusal, Route};
+use vt_wire::scanner::Summary;
+
+use self::limits::Limits;
+pub use self::plan::Planned;
+pub use self::record::record_digest;
+pub use self::requests::{COM_STMT_PREPARE, ServerStatement};
+use super::Shared;
+use super::analysis::Analysis;
+use super::error::RouterError;
+use super::executor::diagnostics::Diagnostics;
+use super::executor::sink::Goal;
+use super::executor::{Failure, Request, Target, Worker};
+use super::metrics::QueryKind;
+use super::shards::{Names, Origins, Seen};
+use super::socket::Channel;
+use super::state::State;
+use super::transaction::Transaction;
+
+const UNKNOWN_COLUMN: u16 = 1054;
+
+/// The parts of a session that running a statement needs.
+pub struct Executor<'a> {
+    pub worker: &'a Worker,
+    pub shared: &'a Shared,
+    pub client: &'a mut Channel,
+    pub state: &'a mut State,
+    pub transaction: &'a mut Transaction,
+    pub context: &'a mut Context,
+}
+
+/// What is known about the running statement, and about the one before it.
+#[derive(Default)]
+pub struct Context {
+    /// The names of shards' schemas, which the client must not see in answers.
+    pub names: Option<Rc<Names>>,
+    /// The definitions of the columns that the statement answers with.
+    pub origins: Option<Origins>,
+    /// While a query of `information_schema` about another keyspace runs: where it goes, or why it is refused.
+    pub detour: Option<Box<Result<Target, RouterError>>>,
+    limits: Option<Box<Limits>>,
+    /// Where the last statement was sent by its plan.
+    pub last_target: Option<Target>,
+    /// Of the last statement, if no single server knows them.
+    pub diagnostics: Option<Box<Diagnostics>>,
+}
+
+/// What is left for the session to do after [`Executor::run_sharded`].
+pub enum Reply {
+    /// Nothing has run: one server answers this statement, as in an unsharded keyspace.
+    Forward(ServerStatement),
+    /// The whole answer.
+    Packets(Vec<u8>),
+    Changed(Changes),
+    /// The rows are sent. The packet that ends them has this sequence id.
+    EndOfRows(Diagnostics, u8),
+}
+
+impl Context {
+    pub fn end_command(&mut self) {
+        self.names = None;
+        self.origins = None;
+        self.limits = None;
+    }
+
+    /// Keeps them for the next statement, with the keyspace's name in place of a shard's.
+    pub fn keep_diagnostics(&mut self, mut diagnostics: Diagnostics) {
+        if let Some(names) = &self.names {
+            for field in diagnostics.conditions.iter_mut().flatten().flatten() {
+                if let Some(renamed) = names.renames.apply(field) {
+                    *field = renamed;
+                }
+            }
+        }
+        self.diagnostics = Some(Box::new(diagnostics));
+    }
+}
+
+impl Executor<'_> {
+    /// Runs a request on one server, and counts it.
+    pub async fn run(
+        &mut self,
+        request: &mut Request,
+        kind: QueryKind,
+        goal: Goal<'_>,
+    ) -> Result<Summary, Failure> {
+        let started = self.admit(request, kind)?;
+        let mut sink = goal.sink(self.client);
+        let result = self
+            .transaction
+            .run(self.worker, self.state, &mut sink, request)
+            .await;
+        self.record(request, result.as_ref(), started);
+        result
+    }
+
+    /// Before each request. Returns when it began.
+    fn admit(&mut self, request: &mut Request, kind: QueryKind) -> Result<Instant, RouterError> {
+        self.worker.metrics.count_query(kind);
+        if let Some(target) = self.context.detour.as_deref() {
+            // With a target, the query also runs beside a transaction that is open at another replica set.
+            request.target.get_or_insert(target.clone()?);
+            request.is_detour = true;
+        }
+        self.context.diagnostics = None;
+        Ok(Instant::now())
+    }
+
+    /// Plans and runs a statement that concerns a sharded keyspace. `is_binary`: it is a prepared one. Its answer begins with `sequence`.
+    pub async fn run_sharded(
+        &mut self,
+        mut seen: Seen,
+        (sql, analysis): (&[u8], &Analysis),
+        is_binary: bool,
+        sequence: u8,
+    ) -> Result<Reply, Failure> {
+        self.context.names = seen.names();
+        let planned = match self.plan_with_origins(&mut seen, analysis, sql).await {
+            Ok(planned) => planned,
+            // `SELECT next value FROM t` is plain SQL, too, for a table that is no sequence.
+            Err(Failure::Answer(error))
+                if error.code() == UNKNOWN_COLUMN
+                    && analysis.traits.contains(Traits::NEXT_VALUES) =>
+            {
+                let (target, sql) = (self.unsharded_target(&analysis.schemas), sql.to_vec());
+                return Ok(Reply::Forward(ServerStatement { target, sql }));
+            }
+            Err(Failure::Answer(error @ RouterError::OverShards(Refusal::Syntax(_)))) => {
+                return Err(self.explain_refusal(error, analysis, sql).await.into());
+            }
+            Err(failure) => {
+                self.end_implicit(true).await;
+                return Err(failure);
+            }
+        };
+        let plan = match planned {
+            Planned::Rows(plan) => plan,
+            Planned::Metadata(query) => {
+                return Ok(Reply::Packets(self.run_metadata(&query, is_binary).await?));
+            }
+            Planned::Ddl(ddl) => return Ok(Reply::Packets(self.run_ddl(&ddl).await?)),
+        };
+        // A query that is split has no LIMIT, and each server applies `sql_select_limit` to its own rows alone.
+        let rows_max = |parts: &[Part]| match parts.len() > 1 && seen.chosen.is_none() {
+            true => self.state.select_limit(),
+            false => u64::MAX,
+        };
+        let (parts, order): (&[Part], Option<&Merged>) = match plan.route {
+            Route::Anywhere => {
+                let (target, sql) = (self.any_target(&seen, analysis), sql.to_vec());
+                return Ok(Reply::Forward(ServerStatement { target, sql }));
+            }
+            Route::One(part) => return Ok(Reply::Forward(self.statement_of(part)?)),
+            Route::Appended(ref parts) => (parts, None),
+            Route::Merged(ref order) => (&order.parts, Some(order)),
+            route => return Ok(Reply::Changed(self.run_write(route, plan.insert_id).await?)),
+        };
+        let rows_max = rows_max(parts);
+        self.send_rows((parts, order), rows_max, is_binary, sequence)
+            .await
+    }
+}

@@ -1,0 +1,146 @@
+//! Has one shard describe a statement without running it. Prepared statements need that for their parameters and columns. So do queries
+//! over a union of shards, whose columns would have no database, table or keys, and might seem nullable: frameworks read all of these.
+
+use vt_planner::sharding::Route;
+use vt_planner::{Kind, Traits};
+use vt_wire::error_code::{LOCK_DEADLOCK, QUERY_INTERRUPTED};
+use vt_wire::scanner::Answer;
+
+use super::{Executor, Planned, ServerStatement};
+use crate::router::analysis::{Analysis, is_query};
+use crate::router::error::RouterError;
+use crate::router::executor::head::CATALOG;
+use crate::router::executor::internal::server_error;
+use crate::router::executor::sink::Goal;
+use crate::router::executor::{Failure, PreparedUse, Savepoint};
+use crate::router::metrics::QueryKind;
+use crate::router::renamed::packets;
+use crate::router::shards::{Origins, Seen, is_open};
+
+const UNION: &[u8] = b" UNION ALL ";
+
+impl Executor<'_> {
+    /// The statement as one shard can prepare it. `None`: it names no table of a shard.
+    pub async fn shape(
+        &mut self,
+        seen: &mut Seen,
+        analysis: &Analysis,
+        sql: &[u8],
+    ) -> Result<Option<ServerStatement>, Failure> {
+        if analysis.first.rest.is_some() {
+            return Err(RouterError::NotPreparable.into());
+        }
+        if seen.chosen.is_some() && is_query(&analysis.first.kind) {
+            let first = self.targeted_parts(seen, analysis, sql)?.into_iter().next();
+            return Ok(first.map(|it| self.statement_of(it)).transpose()?);
+        }
+        if analysis.traits.contains(Traits::NEXT_VALUES) {
+            return Ok(Some(self.here("SELECT 0 AS nextval")));
+        }
+        let needs_router = analysis.traits.intersects(Traits::ASKS_BACK)
+            || Savepoint::of(&analysis.first.kind).is_some();
+        let plain = needs_router.then(|| self.here(sql));
+        if !is_query(&analysis.first.kind) || analysis.traits.contains(Traits::STORED_FUNCTION) {
+            return match self.plan(seen, analysis, sql).await? {
+                Planned::Rows(plan) => match plan.route {
+                    Route::Anywhere => Ok(plain),
+                    Route::One(part) => Ok(Some(self.statement_of(part)?)),
+                    _ => Err(RouterError::NotPreparable.into()),
+                },
+                Planned::Metadata(query) => Ok(Some(self.metadata_statement(&query)?)),
+                Planned::Ddl(ddl) if !ddl.has_rows => Ok(ddl.statements.into_iter().next()),
+                Planned::Ddl(_) => Err(RouterError::NotPreparable.into()),
+            };
+        }
+        let plain = match self.ask_about(seen, analysis, sql)? {
+            Some(query) => Some(self.metadata_statement(&query)?),
+            None => plain,
+        };
+        self.complete(seen);
+        match vt_interpreter::describe(self, seen, sql).await? {
+            Route::One(part) => Ok(Some(self.statement_of(part)?)),
+            _ => Ok(plain),
+        }
+    }
+
+    /// Plans a client's text, and notes the origins of its columns for the answer.
+    pub(super) async fn plan_with_origins(
+        &mut self,
+        seen: &mut Seen,
+        analysis: &Analysis,
+        sql: &[u8],
+    ) -> Result<Planned, Failure> {
+        let planned = self.plan(seen, analysis, sql).await?;
+        self.context.origins = self.origins(seen, analysis, sql, &planned).await?;
+        Ok(planned)
+    }
+
+    /// None: the servers' own definitions are the best there are.
+    async fn origins(
+        &mut self,
+        seen: &mut Seen,
+        analysis: &Analysis,
+        sql: &[u8],
+        planned: &Planned,
+    ) -> Result<Option<Origins>, Failure> {
+        let parts = match planned {
+            Planned::Rows(_) => planned.parts(),
+            Planned::Metadata(_) | Planned::Ddl(_) => &[],
+        };
+        if analysis.first.kind != Kind::Select
+            || analysis
+                .traits
+                .intersects(Traits::ASKS_BACK | Traits::READS_USER_VARIABLE | Traits::PLACEHOLDER)
+            || !parts
+                .iter()
+                .any(|part| part.text.bytes.windows(UNION.len()).any(|it| it == UNION))
+        {
+            return Ok(None);
+        }
+        if let Some(known) = self.worker.shards.origins(seen, sql, &self.state.lex, None) {
+            return Ok(Some(known));
+        }
+        let Ok(Some(text)) = self.shape(seen, analysis, sql).await else {
+            return self
+                .state
+                .broken_error()
+                .map_or(Ok(None), |it| Err(it.into()));
+        };
+        if text
+            .target
+            .as_ref()
+            .is_some_and(|it| !is_open(&self.worker.topology.load(), it))
+        {
+            return Ok(None);
+        }
+        let mut request = self.request_in(&text, true)?;
+        let Some((&id, statement)) = request
+            .execution()
+            .and_then(|id| self.state.statements.get_key_value(&id))
+        else {
+            return Ok(None);
+        };
+        request.wire = statement.prepare_wire.to_vec();
+        (request.answer, request.prepared) = (Answer::Prepare, Some(PreparedUse::Prepare(id)));
+        (request.traits, request.is_read_only) = (Traits::NONE, true);
+        let mut answer = Vec::new();
+        let result = self
+            .run(&mut request, QueryKind::prepare, Goal::Kept(&mut answer))
+            .await;
+        self.state.close_statement(id);
+        match result?.error {
+            None => {}
+            Some(code @ (LOCK_DEADLOCK | QUERY_INTERRUPTED)) => {
+                return Err(server_error(&answer, code).into());
+            }
+            // The query itself tells what is wrong with it.
+            Some(_) => return Ok(None),
+        }
+        let definitions = packets(&answer).filter(|(_, it)| it.starts_with(CATALOG));
+        let origins: Origins = definitions.map(|(_, it)| it.to_vec()).collect();
+        self.worker
+            .shards
+            .origins(seen, sql, &self.state.lex, Some(&origins));
+        Ok(Some(origins))
+    }
+}

@@ -1,0 +1,95 @@
+//! What a statement may not exceed: its time, and the shards and rows that it reads.
+
+use std::rc::Rc;
+
+use vt_planner::vitess::Directives;
+use vt_proto::ids::ReplicaSetName;
+
+use super::Executor;
+use crate::router::error::RouterError;
+use crate::router::executor::diagnostics::Diagnostics;
+use crate::router::shards::{Seen, is_open};
+use crate::router::state::{Role, Timer};
+
+/// With IGNORE_MAX_MEMORY_ROWS. The bound on their bytes stays.
+const ROWS_SHIPPED_LIFTED: usize = 1_000_000;
+
+/// They end with the command.
+pub(super) struct Limits {
+    directives: Directives,
+    /// The replica sets that a query does without.
+    left_out: Vec<Rc<ReplicaSetName>>,
+}
+
+impl Executor<'_> {
+    /// Reads the directives of a query and starts its clock, once for all its parts. No client can raise the router's own limit.
+    pub fn begin_limits(&mut self, sql: &[u8]) -> Result<(), RouterError> {
+        if self.context.limits.is_some() {
+            return Ok(());
+        }
+        let mut directives = Directives::find(sql, &self.state.lex);
+        if let Some(wrong) = directives.wrong.pop() {
+            return Err(RouterError::WrongDirective(wrong));
+        }
+        let of_text = directives
+            .query_timeout_ms
+            .map(|it| (it, "QUERY_TIMEOUT_MS"));
+        let of_session = self
+            .state
+            .variables
+            .query_timeout_ms
+            .map(|it| (it, "query_timeout"));
+        let of_router = self
+            .worker
+            .statement_time_max
+            .map(|it| (it.as_millis() as u64, "statement_time_max_s"));
+        let own = of_text.or(of_session).filter(|it| it.0 > 0);
+        let limit = own.into_iter().chain(of_router).min();
+        self.state.timer = limit.map(|it| Box::new(Timer::start(&self.state.process, it)));
+        self.context.limits = Some(Box::new(Limits {
+            directives,
+            left_out: Vec::new(),
+        }));
+        Ok(())
+    }
+
+    /// Tells the planner how far the statement may go.
+    pub(super) fn limit_plan(&self, seen: &mut Seen) {
+        let directives = self.context.limits.as_ref().map(|it| &it.directives);
+        seen.may_scatter = !self.state.variables.no_scatter(&self.worker.reads)
+            || directives.is_some_and(|it| it.allow_scatter);
+        if directives.is_some_and(|it| it.ignore_max_memory_rows) {
+            seen.rows_shipped_max = ROWS_SHIPPED_LIFTED;
+        }
+    }
+
+    /// With SCATTER_ERRORS_AS_WARNINGS: tells the planner which replica sets have no server to answer.
+    pub(super) fn leave_out(&mut self, seen: &mut Seen) {
+        let Some(limits) = self
+            .context
+            .limits
+            .as_mut()
+            .filter(|it| it.directives.scatter_errors_as_warnings)
+        else {
+            return;
+        };
+        let snapshot = self.worker.topology.load();
+        let takes_replicas = self.state.role() != Role::Primary;
+        for (number, target) in seen.targets() {
+            let set = snapshot.replica_set(&target.replica_set);
+            let has_replica = set.is_some_and(|set| set.replicas.iter().any(|it| it.healthy));
+            let answers = is_open(&snapshot, &target) || takes_replicas && has_replica;
+            if !answers && !seen.left_out.contains(&number) {
+                seen.left_out.push(number);
+                limits.left_out.push(target.replica_set);
+            }
+        }
+    }
+
+    /// A warning for each replica set that the answer lacks.
+    pub(super) fn warn_of_left_out(&self, diagnostics: &mut Diagnostics) {
+        for set in self.context.limits.iter().flat_map(|it| &it.left_out) {
+            diagnostics.add("Warning", &RouterError::LeftOut(set.to_string()));
+        }
+    }
+}

@@ -1,0 +1,250 @@
+//! Decides what kind of statement a sharded keyspace has got, and has the interpreter plan those that read or change rows.
+
+use vt_interpreter::prepare;
+use vt_planner::sharding::{Part, Plan, Refusal, Route};
+use vt_planner::{Kind, Statement, Traits};
+
+use super::Executor;
+use super::ddl::Ddl;
+use super::metadata::MetadataQuery;
+use crate::router::analysis::{Analysis, analyse, is_query};
+use crate::router::error::RouterError;
+use crate::router::executor::{Failure, Target};
+use crate::router::shards::Seen;
+use crate::router::state::Sight;
+use crate::router::transaction::concerns_lock;
+use crate::router::users::Needs;
+
+const SYNTAX_ERROR: u16 = 1064;
+
+pub enum Planned {
+    /// It reads or changes rows, or names no table.
+    Rows(Plan),
+    /// It asks about the keyspace, not for what is in it.
+    Metadata(MetadataQuery),
+    /// Each shard runs it for its own tables.
+    Ddl(Ddl),
+}
+
+impl Planned {
+    pub(super) fn of(route: Route) -> Self {
+        Self::Rows(plan_of(route))
+    }
+
+    /// The parts whose answers are the client's. A write of several steps has none.
+    #[must_use]
+    pub fn parts(&self) -> &[Part] {
+        match self {
+            Self::Rows(plan) => match &plan.route {
+                Route::One(part) => std::slice::from_ref(part),
+                Route::Appended(parts) => parts,
+                Route::Merged(order) => &order.parts,
+                _ => &[],
+            },
+            Self::Metadata(query) => std::slice::from_ref(&query.part),
+            Self::Ddl(_) => &[],
+        }
+    }
+}
+
+fn plan_of(route: Route) -> Plan {
+    Plan {
+        fetches: Vec::new(),
+        route,
+        insert_id: None,
+    }
+}
+
+/// What means the same at each server, and changes no table.
+pub(super) fn is_of_session(kind: &Kind) -> bool {
+    matches!(
+        kind,
+        Kind::Empty
+            | Kind::Begin(_)
+            | Kind::Commit(_)
+            | Kind::Rollback(_)
+            | Kind::Savepoint { .. }
+            | Kind::RollbackToSavepoint { .. }
+            | Kind::ReleaseSavepoint { .. }
+            | Kind::Set(_)
+            | Kind::SetTransaction { .. }
+            | Kind::Show(_)
+            | Kind::Do
+            | Kind::GetDiagnostics
+    )
+}
+
+impl Executor<'_> {
+    /// Plans a statement of any kind. That may ask servers for columns, keys and rows.
+    pub async fn plan(
+        &mut self,
+        seen: &mut Seen,
+        analysis: &Analysis,
+        sql: &[u8],
+    ) -> Result<Planned, Failure> {
+        if seen.chosen.is_some() {
+            return Ok(self.plan_targeted(seen, analysis, sql)?);
+        }
+        let statement = &analysis.first;
+        let refuse = |what: &str| Err(Refusal::Construct(what.to_owned()).into());
+        if analysis.traits.contains(Traits::STORED_FUNCTION) {
+            return refuse("stored functions, which would read one shard alone");
+        }
+        if matches!(statement.kind, Kind::Ddl | Kind::Maintenance) && statement.rest.is_none() {
+            return Ok(Planned::Ddl(self.define(seen, analysis.traits, sql)?));
+        }
+        if statement.rest.is_none()
+            && let Some(status) = self.table_status(seen, analysis, sql)?
+        {
+            return Ok(Planned::Ddl(status));
+        }
+        if statement.rest.is_none()
+            && let Some(named) = self.ask_about(seen, analysis, sql)?
+        {
+            return self.plan_metadata(seen, statement, named).await;
+        }
+        // SET and DO may read tables, too.
+        let is_plain = match statement.kind {
+            Kind::Set(_) => analysis.sight == Sight::Nothing,
+            Kind::Do => analysis.needs == Needs::NONE,
+            _ => true,
+        };
+        if is_of_session(&statement.kind) && is_plain && statement.rest.is_none() {
+            return Ok(Planned::of(Route::Anywhere));
+        }
+        if statement.kind == Kind::LockTables {
+            return refuse(
+                "LOCK TABLES; use a transaction, or load a dump with: vtctl keyspace import NAME FILE",
+            );
+        }
+        if !is_query(&statement.kind) {
+            return refuse("this statement; it would concern one shard alone");
+        }
+        if statement.rest.is_some() {
+            return refuse("several statements in one text");
+        }
+        Ok(Planned::Rows(self.plan_rows(seen, statement, sql).await?))
+    }
+
+    async fn plan_rows(
+        &mut self,
+        seen: &mut Seen,
+        statement: &Statement,
+        sql: &[u8],
+    ) -> Result<Plan, Failure> {
+        let (writes, is_read_only) = (statement.kind != Kind::Select, statement.is_read_only());
+        self.begin_limits(sql)?;
+        self.worker.metrics.plans_made.inc();
+        self.limit_plan(seen);
+        if is_read_only {
+            self.leave_out(seen);
+        }
+        self.complete(seen);
+        let mut plan = prepare(self, seen, sql, writes, is_read_only).await?;
+        // The router has a transaction to end, or a sequence's number to report.
+        let needs_router = writes && self.transaction.is_implicit() || plan.insert_id.is_some();
+        plan.route = match plan.route {
+            // The answer needs a warning of the router's.
+            Route::One(part) if !seen.left_out.is_empty() => Route::Appended(vec![part]),
+            Route::One(part) if needs_router => Route::Each(vec![part]),
+            Route::One(part) if plan.fetches.is_empty() => {
+                let dialect = (&self.state.lex, self.state.modes());
+                self.worker.shards.keep(seen, sql, dialect, &part);
+                Route::One(part)
+            }
+            route => route,
+        };
+        Ok(plan)
+    }
+
+    /// A query of `information_schema` may read tables of the keyspace besides.
+    async fn plan_metadata(
+        &mut self,
+        seen: &mut Seen,
+        statement: &Statement,
+        mut query: MetadataQuery,
+    ) -> Result<Planned, Failure> {
+        if is_query(&statement.kind) {
+            let writes = statement.kind != Kind::Select;
+            self.limit_plan(seen);
+            self.complete(seen);
+            match prepare(self, seen, &query.part.text.bytes, writes, false)
+                .await?
+                .route
+            {
+                Route::Anywhere => {}
+                Route::One(part) => (query.part, query.follows_last) = (part, false),
+                _ => {
+                    let what = "a write that reads information_schema and concerns several shards";
+                    return Err(Refusal::Construct(what.to_owned()).into());
+                }
+            }
+        }
+        Ok(Planned::Metadata(query))
+    }
+
+    /// Plans a statement that the router has written as a client would.
+    pub(super) async fn plan_inner(&mut self, sql: &[u8]) -> Result<Plan, Failure> {
+        let analysis = analyse(sql, &self.state.lex)?;
+        let seen = self
+            .worker
+            .catalog_for(self.state, &analysis.schemas, analysis.is_planned);
+        let Some(mut seen) = seen else {
+            return Ok(plan_of(Route::Anywhere));
+        };
+        match self.plan(&mut seen, &analysis, sql).await? {
+            Planned::Rows(plan) => Ok(plan),
+            Planned::Metadata(query) => Ok(plan_of(Route::One(query.part))),
+            Planned::Ddl(_) => Err(Refusal::Confused.into()),
+        }
+    }
+
+    /// The plan of a query for VEXPLAIN. It fetches no rows.
+    pub async fn plan_only(&mut self, seen: &mut Seen, sql: &[u8]) -> Result<Plan, Failure> {
+        self.complete(seen);
+        vt_interpreter::plan(self, seen, sql, false).await
+    }
+
+    /// Adds what the planner needs besides the keyspaces that the statement names.
+    pub(super) fn complete(&self, seen: &mut Seen) {
+        self.worker
+            .shards
+            .add_sources(seen, &self.worker.topology.load());
+        let increment = self.state.settings.get(&b"div_precision_increment"[..]);
+        seen.has_usual_precision = increment.is_none_or(|it| it == b"4");
+    }
+
+    /// Where a statement without tables goes.
+    pub(super) fn any_target(&self, seen: &Seen, analysis: &Analysis) -> Option<Target> {
+        match analysis.traits.intersects(Traits::ASKS_BACK) {
+            true => self.context.last_target.clone(),
+            // Without a target it goes to the first shard, where all sessions have their locks.
+            false if seen.chosen.is_some() || concerns_lock(analysis.traits) => None,
+            false => self.state.lease_target().or_else(|| {
+                let shard =
+                    seen.any_shard(self.state.database_name(), &self.worker.topology.load())?;
+                self.worker.shards.target(shard).ok()
+            }),
+        }
+    }
+
+    /// If neither the router nor a server can parse a query, the mistake is the client's, who then gets the server's error.
+    pub async fn explain_refusal(
+        &mut self,
+        error: RouterError,
+        analysis: &Analysis,
+        sql: &[u8],
+    ) -> RouterError {
+        let is_unread = matches!(error, RouterError::OverShards(Refusal::Syntax(_)));
+        if !is_unread || !is_query(&analysis.first.kind) || analysis.first.rest.is_some() {
+            return error;
+        }
+        match self
+            .result_of(&self.here([b"EXPLAIN ", sql].concat()))
+            .await
+        {
+            Err(Failure::Answer(said)) if said.code() == SYNTAX_ERROR => said,
+            _ => error,
+        }
+    }
+}

@@ -1,0 +1,194 @@
+//! The cluster's servers as the interpreter sees them: through a session's connections, rights and transaction.
+
+use vt_interpreter::{Changes, Lookups, Row, Rows, Servers};
+use vt_planner::LexOptions;
+use vt_planner::sharding::{
+    Catalog, Column, Fetch, Keys, Leftovers, Part, Plan, Refusal, ResultColumn,
+};
+use vt_planner::syntax::Modes;
+use vt_wire::result_set::parse_row;
+
+use super::{Executor, ServerStatement};
+use crate::router::analysis::analyse;
+use crate::router::error::RouterError;
+use crate::router::executor::Failure;
+use crate::router::executor::sink::KEPT_LENGTH_MAX;
+use crate::router::shards::Seen;
+use crate::router::transaction::parallel::fill;
+
+impl Servers for Executor<'_> {
+    type Scope = Seen;
+    type Error = Failure;
+
+    fn error_code(failure: &Failure) -> Option<u16> {
+        match failure {
+            Failure::Answer(error) => Some(error.code()),
+            Failure::AnswerAfterPart(..) | Failure::Client(_) => None,
+        }
+    }
+
+    fn dialect(&self) -> (LexOptions, Modes) {
+        (self.state.lex, self.state.modes())
+    }
+
+    fn catalog<'a>(&'a self, seen: &'a Seen) -> &'a dyn Catalog {
+        seen
+    }
+
+    async fn query_any_shard(
+        &mut self,
+        seen: &Seen,
+        keyspace: &str,
+        sql: impl FnOnce(&str) -> String,
+    ) -> Result<Vec<Row>, Failure> {
+        let shard = seen.any_shard(keyspace, &self.worker.topology.load());
+        let shard = shard.ok_or_else(|| RouterError::UnknownDatabase(keyspace.to_owned()))?;
+        let statement = ServerStatement {
+            target: Some(self.worker.shards.target(shard)?),
+            sql: sql(&shard.schema).into_bytes(),
+        };
+        Ok(self.result_of(&statement).await?.rows)
+    }
+
+    fn add_columns(&mut self, seen: &mut Seen, (keyspace, table): (&str, &[u8]), all: Vec<Column>) {
+        // A user without rights in the keyspace sees no columns.
+        seen.is_private |= all.is_empty() || self.hides_columns();
+        self.worker.shards.learn_columns(seen, keyspace, table, all);
+    }
+
+    fn add_keys(&mut self, seen: &mut Seen, (keyspace, table): (&str, &[u8]), keys: Keys) {
+        seen.is_private |= keys.unique.is_empty() || self.hides_columns();
+        self.worker.shards.learn_keys(seen, keyspace, table, keys);
+    }
+
+    async fn next_numbers(
+        &mut self,
+        seen: &Seen,
+        (keyspace, sequence): (&str, &[u8]),
+        count: u64,
+    ) -> Result<u64, Failure> {
+        let home = Box::pin(self.sequence_home(seen, keyspace, sequence)).await?;
+        Box::pin(self.numbers(&home, sequence, count)).await
+    }
+
+    async fn prepare_inner(&mut self, sql: &[u8]) -> Result<Plan, Failure> {
+        Box::pin(self.plan_inner(sql)).await
+    }
+
+    async fn query(&mut self, part: Option<&Part>, sql: Vec<u8>) -> Result<Rows, Failure> {
+        let result = self.result_of(&self.statement_at(part, sql)?).await?;
+        let columns = result.columns.iter().map(|it| ResultColumn {
+            kind: it.kind,
+            is_binary: it.is_binary,
+            has_members: it.has_members,
+        });
+        Ok(Rows {
+            columns: columns.collect(),
+            rows: result.rows,
+        })
+    }
+
+    async fn describe(
+        &mut self,
+        part: Option<&Part>,
+        sql: Vec<u8>,
+    ) -> Result<Vec<ResultColumn>, Failure> {
+        if self.state.has_setting(b"resultset_metadata", b"NONE") {
+            let what = "a statement that copies computed values between shards, with resultset_metadata = NONE; set it to FULL";
+            return Err(Refusal::Construct(what.to_owned()).into());
+        }
+        Ok(self.query(part, sql).await?.columns)
+    }
+
+    async fn write(&mut self, part: Option<&Part>, sql: Vec<u8>) -> Result<Changes, Failure> {
+        let mut statement = self.statement_at(part, sql)?;
+        let (summary, answer) = self.require(&statement).await?;
+        let mut changes = Changes {
+            affected_rows: summary.affected_rows,
+            last_insert_id: summary.last_insert_id,
+            updated: matched_and_changed(&answer),
+            warnings: summary.warnings,
+            conditions: Vec::new(),
+        };
+        if summary.warnings > 0 {
+            statement.sql = b"SHOW WARNINGS".to_vec();
+            changes.conditions = self.result_of(&statement).await?.rows;
+        }
+        Ok(changes)
+    }
+
+    async fn fetch(
+        &mut self,
+        fetches: &[Fetch],
+        mut take: impl FnMut(usize, &Row) -> Result<(), Refusal>,
+    ) -> Result<(), Failure> {
+        let request =
+            |it: &Fetch| self.request_for(&self.statement_at(Some(&it.part), it.part.sql(&[]))?);
+        let requests = fetches.iter().map(request).collect::<Result<_, _>>()?;
+        let read = self.read_in_parallel(requests, async |mut streams, client| {
+            let mut lengths = vec![0; fetches.len()];
+            while !streams.is_over() {
+                fill(&mut streams, client).await?;
+                for (index, stream) in streams.all.iter_mut().enumerate() {
+                    for row in stream.rows.drain(..) {
+                        lengths[index] += row.len();
+                        if lengths[index] > KEPT_LENGTH_MAX {
+                            return Err(RouterError::AnswerTooLong(KEPT_LENGTH_MAX).into());
+                        }
+                        let row = parse_row(&row, fetches[index].width());
+                        take(index, &row.map_err(RouterError::from)?)?;
+                    }
+                }
+            }
+            Ok(())
+        });
+        Box::pin(read).await.map(drop)
+    }
+
+    async fn begin(&mut self) -> Result<(), Failure> {
+        self.begin_implicit(None).await.map(drop)
+    }
+
+    fn is_autocommit(&self) -> bool {
+        self.state.is_autocommit()
+    }
+
+    fn set_lookups(&mut self, lookups: Lookups) -> Lookups {
+        self.transaction.set_lookups(lookups)
+    }
+
+    fn leftovers(&mut self) -> &mut Leftovers {
+        self.transaction.leftovers()
+    }
+
+    fn check_interrupt(&self) -> Result<(), Failure> {
+        Ok(self.state.check_interrupt()?)
+    }
+}
+
+impl Executor<'_> {
+    pub(super) fn statement_at(
+        &self,
+        part: Option<&Part>,
+        sql: Vec<u8>,
+    ) -> Result<ServerStatement, RouterError> {
+        let target = match part {
+            Some(part) => Some(self.target_of(part)?),
+            None => self.unsharded_target(&analyse(&sql, &self.state.lex)?.schemas),
+        };
+        Ok(ServerStatement { target, sql })
+    }
+
+    /// No query can overrule this setting.
+    fn hides_columns(&self) -> bool {
+        let name = b"show_gipk_in_create_table_and_information_schema";
+        self.state.has_setting(name, b"OFF")
+    }
+}
+
+/// The numbers in `Rows matched: 2  Changed: 1`.
+fn matched_and_changed(answer: &[u8]) -> Option<(u64, u64)> {
+    let text = String::from_utf8_lossy(answer);
+    let mut words = text.split_once("Rows matched: ")?.1.split_whitespace();
+    Some((words.next()?.parse().ok()?, words.nth(1)?.parse().ok()?))
+}

@@ -1,0 +1,71 @@
+//! A session whose database names shards, as `shop:-80` and `shop[40-c0]` do. Each of them gets the statement as it is: no vindex is read or
+//! written, and their rows are appended.
+
+use vt_planner::Kind;
+use vt_planner::sharding::{Part, Refusal, Route};
+use vt_planner::vitess::in_shard;
+
+use super::plan::is_of_session;
+use super::{Executor, Planned};
+use crate::router::analysis::Analysis;
+use crate::router::error::RouterError;
+use crate::router::shards::Seen;
+use crate::router::users::Needs;
+
+fn refuse<T>(what: &str) -> Result<T, RouterError> {
+    Err(RouterError::OverShards(Refusal::Construct(what.to_owned())))
+}
+
+impl Executor<'_> {
+    /// The statement for each targeted shard.
+    pub(super) fn targeted_parts(
+        &self,
+        seen: &Seen,
+        analysis: &Analysis,
+        sql: &[u8],
+    ) -> Result<Vec<Part>, RouterError> {
+        let home = seen.home().ok_or(RouterError::NoKeyspace)?;
+        if analysis.first.rest.is_some() {
+            return refuse("several statements in one text");
+        }
+        let is_other = |name: &String| name != home.keyspace && seen.has(name);
+        if analysis.schemas.iter().any(is_other) {
+            return refuse("another keyspace in a session that has chosen shards");
+        }
+        let parts = home.shards.iter().map(|shard| {
+            let sql = in_shard(sql, &analysis.first, home.keyspace, &shard.schema);
+            Part::new(shard.set, shard.schema.clone(), sql)
+        });
+        Ok(parts.collect())
+    }
+
+    pub(super) fn plan_targeted(
+        &self,
+        seen: &Seen,
+        analysis: &Analysis,
+        sql: &[u8],
+    ) -> Result<Planned, RouterError> {
+        let kind = &analysis.first.kind;
+        let mut parts = self.targeted_parts(seen, analysis, sql)?;
+        if analysis.needs == Needs::NONE
+            && analysis.schemas.is_empty()
+            && (is_of_session(kind) || *kind == Kind::Select)
+        {
+            return Ok(Planned::of(Route::Anywhere));
+        }
+        Ok(match kind {
+            _ if parts.len() == 1 => Planned::of(Route::One(parts.remove(0))),
+            Kind::Show(_) | Kind::Explain { .. } => Planned::of(Route::One(parts.remove(0))),
+            Kind::Select => Planned::of(Route::Appended(parts)),
+            Kind::Update | Kind::Delete => Planned::of(Route::Each(parts)),
+            Kind::Ddl | Kind::Maintenance => {
+                Planned::Ddl(self.define(seen, analysis.traits, sql)?)
+            }
+            _ => {
+                return refuse(
+                    "this statement in a session that has chosen several shards; choose one",
+                );
+            }
+        })
+    }
+}

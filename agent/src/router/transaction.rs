@@ -1,0 +1,182 @@
+//! A session's transaction, which may span replica sets. Every statement of a session passes through here to find its connection.
+//!
+//! The first participant is the session's own connection: methods get its [`State`] as `own`. Each further replica set has a
+//! participant here, with a connection and a server transaction of its own. Nothing outside this folder can reach those, and
+//! [`Transaction::commit`] is the only way to commit them.
+
+mod commit;
+mod named_locks;
+pub mod parallel;
+mod participants;
+mod savepoints;
+mod single_writer;
+mod start;
+
+use vt_interpreter::Lookups;
+use vt_planner::Traits;
+use vt_planner::sharding::Leftovers;
+use vt_proto::ids::ReplicaSetName;
+use vt_wire::scanner::Summary;
+
+pub use self::commit::Committer;
+pub use self::named_locks::concerns_lock;
+use self::participants::Participant;
+use self::start::Start;
+use super::executor::sink::Sink;
+use super::executor::{Failure, Request, Worker, settle, single};
+use super::state::{Broken, Sight, State};
+
+#[derive(Default)]
+pub struct Transaction {
+    /// In the order in which they joined, which is the order in which they commit.
+    others: Vec<Participant>,
+    /// The participant that answered last, unless the session's own connection did. SHOW WARNINGS and the like go there.
+    last: Option<usize>,
+    /// The client's SET TRANSACTION, which further participants repeat.
+    characteristics: Option<Vec<u8>>,
+    start: Start,
+    /// The router has begun it for one statement, and the client knows nothing of it.
+    is_implicit: bool,
+    /// Where it has written, with `transaction_mode = 'single'`.
+    writer: Option<ReplicaSetName>,
+    lookups: Lookups,
+    /// Lookup rows that are to be deleted after the commit.
+    leftovers: Option<Box<Leftovers>>,
+    /// Holds the locks of GET_LOCK() that the session took while its own connection was at another replica set.
+    lock_holder: Option<Box<State>>,
+}
+
+impl Transaction {
+    /// Runs a request at the participant for its replica set, which joins the transaction first if it is new.
+    pub async fn run(
+        &mut self,
+        worker: &Worker,
+        own: &mut State,
+        sink: &mut Sink<'_>,
+        request: &mut Request,
+    ) -> Result<Summary, Failure> {
+        let is_at_lock_holder = self.place_lock(worker, own, request)?;
+        // A lookup row without its owner changes no answer, so lookups do not count as a second writer.
+        let is_single = own.variables.is_single && self.lookups == Lookups::Outside;
+        if is_single {
+            self.check_writer(own, request)?;
+        }
+        let is_unused = self.is_unused(own);
+        let was_unused = is_unused || !own.is_in_transaction();
+        if is_unused && !is_at_lock_holder {
+            Box::pin(self.move_unused(worker, own, request)).await?;
+        }
+        // The rare paths are boxed, so that sessions at one replica set need no memory for them.
+        let result = match self.participant_for(own, request) {
+            _ if is_at_lock_holder => {
+                Box::pin(self.run_at_lock_holder(worker, own, sink, request)).await
+            }
+            None => single::run(worker, own, sink, request).await,
+            Some(index) => Box::pin(self.run_at(index, worker, own, sink, request)).await,
+        };
+        if !self.others.is_empty() {
+            let error = result.as_ref().ok().and_then(|it| it.error);
+            Box::pin(self.spread_loss(worker, own, error)).await;
+        }
+        if is_single {
+            self.note_writer(own, request);
+        }
+        let is_done = result.as_ref().is_ok_and(|it| it.error.is_none());
+        self.note_start(worker, own, request, was_unused, is_done);
+        result
+    }
+
+    /// False if the session's own connection can end the transaction, or set a savepoint, by itself.
+    #[must_use]
+    pub fn is_distributed(&self) -> bool {
+        !self.others.is_empty() || self.leftovers.is_some()
+    }
+
+    #[must_use]
+    pub fn is_implicit(&self) -> bool {
+        self.is_implicit
+    }
+
+    /// Returns the previous value.
+    pub fn set_implicit(&mut self, is_implicit: bool) -> bool {
+        std::mem::replace(&mut self.is_implicit, is_implicit)
+    }
+
+    /// Returns the previous value.
+    pub fn set_lookups(&mut self, lookups: Lookups) -> Lookups {
+        std::mem::replace(&mut self.lookups, lookups)
+    }
+
+    pub fn leftovers(&mut self) -> &mut Leftovers {
+        self.leftovers.get_or_insert_default()
+    }
+
+    /// After a commit: the lookup rows that can be deleted now.
+    pub fn take_leftovers(&mut self, own: &State) -> Option<Box<Leftovers>> {
+        if own.is_in_transaction() {
+            // The statement that committed has begun the next transaction, so the deletion waits for that one's commit.
+            self.leftovers.as_mut()?.commit();
+            return None;
+        }
+        self.leftovers.take()
+    }
+
+    /// Between two commands: releases each participant that has no transaction and no warnings that the client may ask for.
+    pub fn end_command(&mut self, worker: &Worker, own: &State) {
+        if !own.is_in_transaction() && !own.pins.next_transaction {
+            self.characteristics = None;
+            self.leftovers = None;
+        }
+        if !self.others.is_empty() {
+            self.release_idle(worker);
+        }
+    }
+
+    /// Rolls back at the further replica sets, by releasing their connections.
+    pub fn release_others(&mut self, worker: &Worker) {
+        for mut participant in self.others.drain(..) {
+            settle::release(worker, &mut participant.state);
+        }
+        self.last = None;
+        self.leftovers = None;
+    }
+
+    /// Rolls back everywhere. The client gets the error for `reason` until it ends the transaction itself.
+    pub fn abort(&mut self, worker: &Worker, own: &mut State, reason: Broken) {
+        self.release_all(worker, own);
+        own.end_transaction(reason);
+    }
+
+    /// Releases all connections of a session that ends or is reset, and with them its locks.
+    pub fn close(&mut self, worker: &Worker, own: &mut State) {
+        self.release_all(worker, own);
+        if let Some(mut holder) = self.lock_holder.take() {
+            settle::release(worker, &mut holder);
+        }
+    }
+
+    fn release_all(&mut self, worker: &Worker, own: &mut State) {
+        self.release_others(worker);
+        self.start = Start::default();
+        settle::release(worker, own);
+    }
+}
+
+/// Whether a request commits or rolls back, or may do so: SET autocommit commits only when it switches autocommit on.
+#[must_use]
+pub fn may_end(request: &Request) -> bool {
+    let sets_autocommit =
+        request.sight == Sight::Nothing && request.traits.intersects(Traits::MAY_COMMIT);
+    sets_autocommit
+        || request.traits.intersects(Traits::IMPLICIT_COMMIT)
+        || request.ends_transaction.is_some()
+}
+
+/// The replica set of the session's own connection, for an error.
+fn first_name(own: &State) -> String {
+    let lease = own.lease.as_ref();
+    lease.map_or_else(
+        || "the first".to_owned(),
+        |it| it.place.replica_set.to_string(),
+    )
+}

@@ -1,0 +1,178 @@
+//! The participants at further replica sets: which one gets a statement, how it joins, and what the loss of one means for the others.
+
+use std::rc::Rc;
+
+use vt_interpreter::Lookups;
+use vt_planner::Traits;
+use vt_proto::ids::ReplicaSetName;
+use vt_wire::ServerStatus;
+use vt_wire::error_code::{self, ErrorCode};
+use vt_wire::scanner::Summary;
+
+use super::Transaction;
+use crate::router::executor::sink::Sink;
+use crate::router::executor::{
+    Failure, PreparedUse, Request, Target, Worker, internal, settle, single,
+};
+use crate::router::state::{State, Xa};
+
+/// Lookups take no gap locks: two sessions that look for new values would deadlock when they insert them.
+const BEGIN_LOOKUPS: [&[u8]; 2] = [
+    b"SET TRANSACTION ISOLATION LEVEL READ COMMITTED",
+    b"START TRANSACTION",
+];
+
+pub(super) struct Participant {
+    pub replica_set: Rc<ReplicaSetName>,
+    /// It is for consistent lookups, beside whatever else is open at its replica set.
+    pub is_for_lookups: bool,
+    pub state: State,
+}
+
+impl Transaction {
+    /// The participant that runs a request. `None`: the session's own connection.
+    pub(super) fn participant_for(&mut self, own: &State, request: &Request) -> Option<usize> {
+        let last = self.last.take();
+        if request.traits.contains(Traits::NEXT_TRANSACTION) {
+            self.characteristics = request.sql(own.capabilities).map(<[u8]>::to_vec);
+        }
+        let Some(target) = &request.target else {
+            return last.filter(|_| request.traits.intersects(Traits::ASKS_BACK));
+        };
+        if self.is_in_lookups(own) {
+            return Some(self.participant_at(own, target));
+        }
+        let is_it = |it: &Participant| it.replica_set == target.replica_set && !it.is_for_lookups;
+        let known = self.others.iter().position(is_it);
+        if known.is_some_and(|index| self.others[index].state.is_in_transaction()) {
+            return known;
+        }
+        let lease = own.lease.as_ref().filter(|_| own.is_bound())?;
+        // An XA transaction belongs to one server, and so do user variables.
+        let is_elsewhere = lease.place.replica_set != *target.replica_set
+            && own.pins.xa == Xa::None
+            && !(own.pins.state && request.traits.intersects(Traits::READS_USER_VARIABLE));
+        is_elsewhere.then(|| self.participant_at(own, target))
+    }
+
+    /// An XA transaction belongs to one server, lookups included.
+    fn is_in_lookups(&self, own: &State) -> bool {
+        self.lookups == Lookups::Inside && own.is_in_transaction() && own.pins.xa == Xa::None
+    }
+
+    /// Adds one if that replica set has none.
+    pub(super) fn participant_at(&mut self, own: &State, target: &Target) -> usize {
+        let is_for_lookups = self.is_in_lookups(own);
+        let is_it = |it: &Participant| {
+            it.replica_set == target.replica_set && it.is_for_lookups == is_for_lookups
+        };
+        self.others.iter().position(is_it).unwrap_or_else(|| {
+            self.others.push(Participant {
+                replica_set: Rc::clone(&target.replica_set),
+                is_for_lookups,
+                state: own.fork(),
+            });
+            self.others.len() - 1
+        })
+    }
+
+    /// The statements by which a participant joins the open transaction.
+    pub(super) fn joining(&self, own: &State) -> Vec<Vec<u8>> {
+        match own.is_in_transaction() {
+            false => Vec::new(),
+            true if self.is_in_lookups(own) => BEGIN_LOOKUPS.map(<[u8]>::to_vec).into(),
+            true => self.beginning(own),
+        }
+    }
+
+    /// The statements that begin a transaction as the client has begun its own.
+    pub(super) fn beginning(&self, own: &State) -> Vec<Vec<u8>> {
+        let begin: &[u8] = match own.status.contains(ServerStatus::IN_TRANSACTION_READONLY) {
+            true => b"START TRANSACTION READ ONLY",
+            false => b"START TRANSACTION",
+        };
+        let characteristics = self.characteristics.iter().cloned();
+        characteristics
+            .chain(self.start.statements(begin))
+            .collect()
+    }
+
+    pub(super) async fn run_at(
+        &mut self,
+        index: usize,
+        worker: &Worker,
+        own: &mut State,
+        sink: &mut Sink<'_>,
+        request: &mut Request,
+    ) -> Result<Summary, Failure> {
+        let joining = self.joining(own);
+        let state = &mut self.others[index].state;
+        lend(own, state, request);
+        let result = match join(worker, state, request, &joining).await {
+            Ok(()) => single::run(worker, state, sink, request).await,
+            Err(failure) => Err(failure),
+        };
+        own.statements.append(&mut state.statements);
+        self.last = Some(index);
+        // ROW_COUNT() of the session's own connection is no longer that of the last statement.
+        own.answered += 1;
+        result
+    }
+
+    /// After a statement, which may have ended with a server's `error`: if one participant has lost its part, all roll back.
+    pub(super) async fn spread_loss(
+        &mut self,
+        worker: &Worker,
+        own: &mut State,
+        error: Option<ErrorCode>,
+    ) {
+        if let Some(broken) = self.others.iter_mut().find_map(|it| it.state.broken.take()) {
+            settle::release(worker, own);
+            own.end_transaction(broken);
+        }
+        if own.broken.is_some() {
+            self.release_others(worker);
+        } else if error == Some(error_code::LOCK_DEADLOCK) {
+            // If this fails too, the connection is gone, and the transaction with it.
+            let _ = internal::run_here(worker, own, b"ROLLBACK").await;
+            self.release_others(worker);
+        }
+    }
+
+    pub(super) fn release_idle(&mut self, worker: &Worker) {
+        let last = self.last.take();
+        for (index, mut participant) in std::mem::take(&mut self.others).into_iter().enumerate() {
+            if last == Some(index) {
+                self.last = Some(self.others.len());
+            } else if !participant.state.is_in_transaction() {
+                settle::release(worker, &mut participant.state);
+                continue;
+            }
+            self.others.push(participant);
+        }
+    }
+}
+
+/// Gives another connection the session's settings, and the request's prepared statement. The caller takes that back.
+pub(super) fn lend(own: &mut State, other: &mut State, request: &Request) {
+    other.follow(own);
+    let id = request.prepared.map(PreparedUse::id);
+    let statement = id.and_then(|id| own.statements.remove_entry(&id));
+    other.statements.extend(statement);
+}
+
+/// Runs the `joining` statements where the request will run, unless a transaction is open there.
+pub(super) async fn join(
+    worker: &Worker,
+    state: &mut State,
+    request: &Request,
+    joining: &[Vec<u8>],
+) -> Result<(), Failure> {
+    if state.is_in_transaction() {
+        return Ok(());
+    }
+    for sql in joining {
+        internal::run_at(worker, state, sql, request.target.clone()).await?;
+    }
+    Ok(())
+}
