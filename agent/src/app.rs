@@ -42,7 +42,7 @@ use crate::{
     metrics::SupervisorMetrics,
     mysqld::{APP_USER, Layout, certificates::renew, error_log, lost::shelf::serve_lost, prepared},
     router::{
-        self, Router, RouterHandle, Tracing, server_tls::ServerTls, topology::Topology, users,
+        self, Router, RouterHandle, Tracing, net::server_tls::ServerTls, topology::Topology, users,
     },
     spans,
     state_file::StateFile,

@@ -1,39 +1,25 @@
-//! The router: applications speak MySQL to it, it speaks MySQL to the tablet that shall answer.
+//! The router: applications speak MySQL to it, and it speaks MySQL to the servers that have their rows.
 //!
-//! query: listener -> session -> executor -> pool -> mysqld. It never asks the coordinator anything:
-//! what it knows of the cluster is the snapshot in [`topology::Topology`]. It never decodes rows.
+//! A statement goes `listener` -> `session` -> `execute` -> `transaction` -> `backend` -> `pool` -> mysqld, and each of these imports
+//! only those after it. What the router knows of the cluster is the snapshot in [`topology::Topology`]: no query waits for a coordinator.
 
 mod account;
-pub mod activity;
 mod analysis;
-mod buffer;
-mod digests;
+mod backend;
+mod catalog;
 pub mod error;
 mod execute;
-mod executor;
 mod listener;
-mod literal;
-mod memory;
-pub mod metrics;
-mod neighbours;
-mod pace;
+pub mod net;
+pub mod observe;
 mod pool;
-mod processlist;
-mod renamed;
 mod rights;
-pub mod server_tls;
 mod session;
-mod shards;
-mod socket;
-mod spans;
 mod state;
-mod statement_log;
 mod stream;
-pub mod tls;
 pub mod topology;
 mod transaction;
 pub mod users;
-mod variables;
 
 use std::io;
 use std::net::SocketAddr;
@@ -51,24 +37,24 @@ use vt_proto::wire::{SessionAnswer, SessionQuestion};
 use crate::tasks::replay::Archives;
 use crate::uplink::sessions::Elsewhere;
 
-pub use self::buffer::HoldLimits;
+pub use self::backend::hold::HoldLimits;
+pub use self::observe::spans::Tracing;
 pub use self::pool::PoolLimits;
 pub use self::pool::connection::Credentials;
-pub use self::spans::Tracing;
 
-use self::buffer::Hold;
-use self::digests::Digests;
-use self::executor::reads::READ_WAIT_DEFAULT;
-use self::memory::Budget;
-use self::metrics::Metrics;
+use self::backend::hold::Hold;
+use self::backend::reads::READ_WAIT_DEFAULT;
+use self::net::memory::Budget;
+use self::net::server_tls::ServerTls;
+use self::net::tls::Tls;
+use self::observe::digests::Digests;
+use self::observe::metrics::Metrics;
+use self::observe::processlist::Processlist;
+use self::observe::statement_log::Wanted;
 use self::pool::connection::Access;
-use self::processlist::Processlist;
-use self::server_tls::ServerTls;
-use self::statement_log::Wanted;
-use self::tls::Tls;
+use self::state::variables::Defaults;
 use self::topology::Topology;
 use self::users::{Directory, User};
-use self::variables::Defaults;
 
 /// Clients of one router, unless configured. Each costs a few kilobytes while idle.
 pub const CONNECTIONS_MAX_DEFAULT: usize = 10_000;
@@ -312,13 +298,13 @@ impl RouterHandle {
     /// What it says to questions of other routers.
     pub fn answering(&self) -> impl Fn(&SessionQuestion) -> SessionAnswer + Send + use<> {
         let processlist = Arc::clone(&self.shared.processlist);
-        move |question| neighbours::answer(&processlist, question)
+        move |question| observe::other_routers::answer(&processlist, question)
     }
 
     /// What tells the leading coordinator about its work.
     #[must_use]
-    pub fn watcher(&self) -> activity::Watcher {
-        activity::Watcher::new(Arc::clone(&self.shared))
+    pub fn watcher(&self) -> observe::activity::Watcher {
+        observe::activity::Watcher::new(Arc::clone(&self.shared))
     }
 
     /// Puts other users in force, for connections that come from now on.

@@ -10,7 +10,7 @@ use crate::{
     config::{Config, ConfigErrors, RouterConfig, TlsFiles},
     mysqld::my_cnf::check_include,
     router::{
-        tls::{ClientCa, Tls},
+        net::tls::{ClientCa, Tls},
         users,
     },
 };

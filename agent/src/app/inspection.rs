@@ -24,7 +24,7 @@ use crate::{
     config::{Config, Secret},
     guard, logging, metrics,
     mysqld::{Layout, lock_waits},
-    router::{RouterHandle, activity::Watcher, users},
+    router::{RouterHandle, observe::activity::Watcher, users},
     uplink::sessions::{Questions, SessionLink},
 };
 

@@ -4,12 +4,13 @@ use std::net::SocketAddr;
 
 use rustls::pki_types::UnixTime;
 
+use super::Shared;
+use super::backend::Worker;
 use super::error::RouterError;
-use super::executor::Worker;
-use super::socket::Channel;
+use super::net::socket::Channel;
+use super::net::tls;
 use super::state::State;
 use super::users::Known;
-use super::{Shared, tls};
 
 /// Takes over what has changed about the user since its last command. Fails if there is no such user any more, or if it must show a
 /// certificate now and the client showed none.

@@ -12,7 +12,7 @@ use vt_planner::vitess::Target;
 
 use self::prepare::Source;
 use crate::router::error::RouterError;
-use crate::router::metrics::QueryKind;
+use crate::router::observe::metrics::QueryKind;
 use crate::router::pool::settings::Untracked;
 use crate::router::rights;
 use crate::router::state::{Sight, TransactionEnd};

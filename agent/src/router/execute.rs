@@ -31,13 +31,13 @@ pub use self::record::record_digest;
 pub use self::requests::{COM_STMT_PREPARE, ServerStatement};
 use super::Shared;
 use super::analysis::Analysis;
+use super::backend::diagnostics::Diagnostics;
+use super::backend::sink::Goal;
+use super::backend::{Failure, Request, Target, Worker};
+use super::catalog::{Names, Origins, StatementCatalog};
 use super::error::RouterError;
-use super::executor::diagnostics::Diagnostics;
-use super::executor::sink::Goal;
-use super::executor::{Failure, Request, Target, Worker};
-use super::metrics::QueryKind;
-use super::shards::{Names, Origins, Seen};
-use super::socket::Channel;
+use super::net::socket::Channel;
+use super::observe::metrics::QueryKind;
 use super::state::State;
 use super::transaction::Transaction;
 
@@ -63,8 +63,6 @@ pub struct Context {
     /// While a query of `information_schema` about another keyspace runs: where it goes, or why it is refused.
     pub detour: Option<Box<Result<Target, RouterError>>>,
     limits: Option<Box<Limits>>,
-    /// Where the last statement was sent by its plan.
-    pub last_target: Option<Target>,
     /// Of the last statement, if no single server knows them.
     pub diagnostics: Option<Box<Diagnostics>>,
 }
@@ -133,13 +131,13 @@ impl Executor<'_> {
     /// Plans and runs a statement that concerns a sharded keyspace. `is_binary`: it is a prepared one. Its answer begins with `sequence`.
     pub async fn run_sharded(
         &mut self,
-        mut seen: Seen,
+        mut catalog: StatementCatalog,
         (sql, analysis): (&[u8], &Analysis),
         is_binary: bool,
         sequence: u8,
     ) -> Result<Reply, Failure> {
-        self.context.names = seen.names();
-        let planned = match self.plan_with_origins(&mut seen, analysis, sql).await {
+        self.context.names = catalog.names();
+        let planned = match self.plan_with_origins(&mut catalog, analysis, sql).await {
             Ok(planned) => planned,
             // `SELECT next value FROM t` is plain SQL, too, for a table that is no sequence.
             Err(Failure::Answer(error))
@@ -165,13 +163,13 @@ impl Executor<'_> {
             Planned::Ddl(ddl) => return Ok(Reply::Packets(self.run_ddl(&ddl).await?)),
         };
         // A query that is split has no LIMIT, and each server applies `sql_select_limit` to its own rows alone.
-        let rows_max = |parts: &[Part]| match parts.len() > 1 && seen.chosen.is_none() {
+        let rows_max = |parts: &[Part]| match parts.len() > 1 && catalog.chosen.is_none() {
             true => self.state.select_limit(),
             false => u64::MAX,
         };
         let (parts, order): (&[Part], Option<&Merged>) = match plan.route {
             Route::Anywhere => {
-                let (target, sql) = (self.any_target(&seen, analysis), sql.to_vec());
+                let (target, sql) = (self.any_target(&catalog, analysis), sql.to_vec());
                 return Ok(Reply::Forward(ServerStatement { target, sql }));
             }
             Route::One(part) => return Ok(Reply::Forward(self.statement_of(part)?)),

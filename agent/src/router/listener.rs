@@ -16,14 +16,14 @@ use tokio::task::LocalSet;
 
 use super::Phase;
 use super::Shared;
+use super::backend::Worker;
 use super::error::RouterError;
-use super::executor::Worker;
+use super::net::socket::{Channel, Socket};
+use super::observe::processlist::Kill;
+use super::observe::spans::Sampler;
+use super::observe::statement_log::StatementLog;
 use super::pool::Pool;
-use super::processlist::Kill;
 use super::session::{End, Session};
-use super::socket::{Channel, Socket};
-use super::spans::Sampler;
-use super::statement_log::StatementLog;
 
 /// Connections that wait to be accepted: a burst of an application that starts.
 const BACKLOG: i32 = 1024;
@@ -110,7 +110,7 @@ async fn serve(listener: std::net::TcpListener, shared: Arc<Shared>) -> io::Resu
         sampler: shared.tracing.clone().map(Sampler::new),
         shunned: Default::default(),
         strangers: Default::default(),
-        shards: Default::default(),
+        catalog: Default::default(),
     });
     let sweeper = tokio::task::spawn_local(Rc::clone(&worker.pool).sweep());
     let mut phase = shared.phase.subscribe();

@@ -29,7 +29,7 @@ use self::inner::{Bucket, Limit, PoolKey, Slot};
 use self::place::Place;
 use self::prepared::Contents;
 use self::shares::Shares;
-use super::metrics::{Metrics, PoolState};
+use super::observe::metrics::{Metrics, PoolState};
 
 /// Connections of one router thread to one server, unless configured.
 pub const CONNECTIONS_MAX_DEFAULT: usize = 64;

@@ -3,27 +3,21 @@
 //! A session holds the client's state, dispatches its commands and writes the router's own answers. Planning and running statements is
 //! left to `execute`, transactions to `transaction`, and the binary log to `stream`.
 
-mod bound;
-mod diagnostics;
-mod dynamic;
-mod explain;
 mod handshake;
 mod information_schema;
-mod keyspaces;
+mod literal;
 mod local;
 mod memory;
 mod prepared;
-mod processes;
 mod query;
 mod replies;
-mod restate;
+mod rewrite;
 mod rights;
 mod sharded;
 mod spans;
 mod status;
 mod stream;
-mod vitess;
-mod vschema;
+mod text_prepare;
 
 use std::io;
 use std::net::SocketAddr;
@@ -38,16 +32,16 @@ use vt_wire::packet::{self, HEADER_LENGTH, join_payload, put_packet};
 use vt_wire::scanner::Answer;
 
 use super::account::renew_account;
-use super::digests::DigestId;
+use super::backend::route::shards;
+use super::backend::sink::Goal;
+use super::backend::{Failure, Request, Worker, settle};
 use super::error::RouterError;
 use super::execute::{Context, Executor};
-use super::executor::route::shards;
-use super::executor::sink::Goal;
-use super::executor::{Failure, Request, Worker, settle};
-use super::memory::Share;
-use super::metrics::QueryKind;
-use super::processlist::{Kill, Listed};
-use super::socket::{Channel, give_back, lend_buffer};
+use super::net::memory::Share;
+use super::net::socket::{Channel, give_back, lend_buffer};
+use super::observe::digests::DigestId;
+use super::observe::metrics::QueryKind;
+use super::observe::processlist::{Kill, Listed};
 use super::state::{Broken, Database, State, TransactionEnd, parse_database};
 use super::transaction::{self, Transaction};
 use super::users::Needs;

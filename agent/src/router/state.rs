@@ -7,6 +7,7 @@ mod database;
 mod locks;
 mod prepared;
 mod timer;
+pub mod variables;
 mod written;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,16 +20,16 @@ use vt_proto::routing::RoutingSnapshot;
 use vt_proto::topology::Endpoint;
 use vt_wire::{Capabilities, ServerStatus, collation};
 
+use self::variables::Variables;
 use super::error::RouterError;
+use super::observe::processlist::{KeptFor, Process};
 use super::pool::connection::Connection;
 use super::pool::inner::Bucket;
 use super::pool::insert_id::LastInsertId;
 use super::pool::place::Place;
 use super::pool::place::Target;
 use super::pool::settings::Settings;
-use super::processlist::{KeptFor, Process};
 use super::users::{Known, Seat};
-use super::variables::Variables;
 
 pub use database::{Database, Role, SYSTEM_SCHEMAS, parse_database};
 pub use locks::{LockChange, Locks};

@@ -13,8 +13,8 @@ use vt_proto::routing::{RoutingSnapshot, ServingState};
 use vt_proto::topology::{Endpoint, TabletKind};
 use vt_proto::user::{Rights, User};
 
+use super::backend::route::find_replica_set;
 use super::error::RouterError;
-use super::executor::route::find_replica_set;
 use super::state::{Database, Role};
 
 const STREAM: Rights = Rights {

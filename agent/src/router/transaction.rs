@@ -22,8 +22,8 @@ pub use self::commit::Committer;
 pub use self::named_locks::concerns_lock;
 use self::participants::Participant;
 use self::start::Start;
-use super::executor::sink::Sink;
-use super::executor::{Failure, Request, Worker, settle, single};
+use super::backend::sink::Sink;
+use super::backend::{Failure, Request, Target, Worker, settle, single};
 use super::state::{Broken, Sight, State};
 
 #[derive(Default)]
@@ -32,6 +32,8 @@ pub struct Transaction {
     others: Vec<Participant>,
     /// The participant that answered last, unless the session's own connection did. SHOW WARNINGS and the like go there.
     last: Option<usize>,
+    /// Where the last statement was sent by its plan.
+    last_target: Option<Target>,
     /// The client's SET TRANSACTION, which further participants repeat.
     characteristics: Option<Vec<u8>>,
     start: Start,
@@ -66,6 +68,7 @@ impl Transaction {
         if is_unused && !is_at_lock_holder {
             Box::pin(self.move_unused(worker, own, request)).await?;
         }
+        self.last_target.clone_from(&request.target);
         // The rare paths are boxed, so that sessions at one replica set need no memory for them.
         let result = match self.participant_for(own, request) {
             _ if is_at_lock_holder => {
@@ -90,6 +93,15 @@ impl Transaction {
     #[must_use]
     pub fn is_distributed(&self) -> bool {
         !self.others.is_empty() || self.leftovers.is_some()
+    }
+
+    #[must_use]
+    pub fn last_target(&self) -> Option<Target> {
+        self.last_target.clone()
+    }
+
+    pub fn set_last_target(&mut self, target: Option<Target>) {
+        self.last_target = target;
     }
 
     #[must_use]

@@ -2,6 +2,8 @@
 //!
 //! It never sees a password except in [`hash_password`], and never prints a hash.
 
+mod rate_limit;
+
 use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
@@ -15,7 +17,7 @@ use vt_proto::routing::RoutingSnapshot;
 use vt_proto::user::{PasswordHashes, Place, Rights};
 use vt_wire::auth::DoubleHashes;
 
-use super::pace::Pace;
+use self::rate_limit::Pace;
 
 /// Permission bits of group and others: none may be set on a users file.
 const FORBIDDEN_MODE_BITS: u32 = 0o077;

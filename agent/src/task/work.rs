@@ -24,7 +24,7 @@ use crate::{
         ADMIN_USER, APP_USER, Layout, after_restore, binaries::Binaries, my_cnf::default_user,
         staged::Staged,
     },
-    router::server_tls::ServerTls,
+    router::net::server_tls::ServerTls,
 };
 
 /// As much of an error as goes into a record.

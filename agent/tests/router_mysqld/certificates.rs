@@ -5,7 +5,7 @@ use mysql_async::{ChangeUserOpts, ClientIdentity, Conn, Error, SslOpts};
 use rcgen::{
     BasicConstraints, CertificateParams, CertifiedIssuer, DistinguishedName, DnType, IsCa, KeyPair,
 };
-use vt_agent::router::tls::ClientCa;
+use vt_agent::router::net::tls::ClientCa;
 
 use crate::server::{KeptUser, Mysqld, TestRouter, code};
 

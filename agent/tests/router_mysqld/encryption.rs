@@ -13,7 +13,7 @@ use rcgen::{
 use tokio::time::sleep;
 use vt_agent::config::Secret;
 use vt_agent::mysqld::certificates::renew;
-use vt_agent::router::server_tls::ServerTls;
+use vt_agent::router::net::server_tls::ServerTls;
 use vt_tls::files::TlsFiles;
 use vt_tls::live::Live;
 use vt_tls::metrics::TlsMetrics;

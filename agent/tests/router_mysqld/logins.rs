@@ -7,7 +7,7 @@ use mysql_async::prelude::Queryable;
 use rustls::pki_types::ServerName;
 use rustls::{ClientConnection, StreamOwned};
 use vt_agent::router::Credentials;
-use vt_agent::router::server_tls::ServerTls;
+use vt_agent::router::net::server_tls::ServerTls;
 use vt_wire::Capabilities;
 use vt_wire::auth::{
     CACHING_SHA2_PLUGIN, CLEAR_PLUGIN, FAST_AUTH_OK, FULL_AUTH_NEEDED, scramble_sha2,

@@ -12,7 +12,7 @@ use prometheus_client::registry::Registry;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use tempfile::TempDir;
-use vt_agent::router::tls::{ClientCa, Tls};
+use vt_agent::router::net::tls::{ClientCa, Tls};
 use vt_agent::router::topology::Topology;
 use vt_agent::router::users::hash_password;
 use vt_agent::router::{Config, Credentials, Router, RouterHandle};

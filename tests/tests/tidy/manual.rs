@@ -11,7 +11,7 @@ const PAGE_LINES_MAX: usize = 150;
 const METRICS: [(&str, &[&str]); 3] = [
     (
         "vt_router_",
-        &["agent/src/router/metrics.rs", "agent/src/spans.rs"],
+        &["agent/src/router/observe/metrics.rs", "agent/src/spans.rs"],
     ),
     (
         "vt_agent_",

@@ -4,10 +4,10 @@ use vt_interpreter::{into_steps, plan_orphan_deletion};
 use vt_planner::sharding::{Entries, Refusal};
 
 use super::Executor;
-use crate::router::executor::internal::server_error;
-use crate::router::executor::sink::Goal;
-use crate::router::executor::{Failure, Request, Savepoint};
-use crate::router::metrics::QueryKind;
+use crate::router::backend::internal::server_error;
+use crate::router::backend::sink::Goal;
+use crate::router::backend::{Failure, Request, Savepoint};
+use crate::router::observe::metrics::QueryKind;
 use crate::router::state::TransactionEnd;
 use crate::router::transaction::Committer;
 
@@ -101,12 +101,12 @@ impl Executor<'_> {
 
     async fn delete_orphans(&mut self, entries: &Entries) -> Result<(), Failure> {
         let named = [entries.keyspace().to_owned()];
-        let seen = self.worker.catalog_for(self.state, &named, true);
-        let mut seen = seen.ok_or(Refusal::Confused)?;
-        self.begin_at(self.context.last_target.clone().as_ref())
+        let catalog = self.worker.catalog_for(self.state, &named, true);
+        let mut catalog = catalog.ok_or(Refusal::Confused)?;
+        self.begin_at(self.transaction.last_target().as_ref())
             .await?;
-        self.complete(&mut seen);
-        let route = plan_orphan_deletion(self, &mut seen, entries).await?;
+        self.complete(&mut catalog);
+        let route = plan_orphan_deletion(self, &mut catalog, entries).await?;
         self.run_and_commit(&into_steps(route)?).await.map(drop)
     }
 }

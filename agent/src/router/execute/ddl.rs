@@ -13,10 +13,10 @@ use vt_wire::result_set::TextResult;
 
 use super::{Executor, ServerStatement, sums};
 use crate::router::analysis::Analysis;
+use crate::router::backend::Failure;
+use crate::router::backend::renamed::renamed;
+use crate::router::catalog::{Home, Names, StatementCatalog};
 use crate::router::error::RouterError;
-use crate::router::executor::Failure;
-use crate::router::renamed::renamed;
-use crate::router::shards::{Home, Names, Seen};
 
 /// A definition, as each shard takes it.
 #[derive(Debug)]
@@ -37,11 +37,12 @@ impl Executor<'_> {
     /// SHOW TABLE STATUS, as each shard takes it. None: it is another statement.
     pub(super) fn table_status(
         &self,
-        seen: &Seen,
+        catalog: &StatementCatalog,
         analysis: &Analysis,
         sql: &[u8],
     ) -> Result<Option<Ddl>, RouterError> {
-        let (Kind::Show(Show::TableLike), Some(home)) = (&analysis.first.kind, seen.home()) else {
+        let (Kind::Show(Show::TableLike), Some(home)) = (&analysis.first.kind, catalog.home())
+        else {
             return Ok(None);
         };
         let names = Lexer::new(sql, &self.state.lex).filter(|it| it.kind.is_name());
@@ -68,8 +69,8 @@ impl Executor<'_> {
         }
         let mut statements = Vec::new();
         for (index, shard) in home.shards.iter().enumerate() {
-            let target = Some(self.worker.shards.target(shard)?);
-            if let Some(query) = self.ask_shard_about(seen, analysis, sql, index)? {
+            let target = Some(self.worker.catalog.target(shard)?);
+            if let Some(query) = self.ask_shard_about(catalog, analysis, sql, index)? {
                 let sql = query.part.text.bytes;
                 statements.push(ServerStatement { target, sql });
             }
@@ -88,7 +89,7 @@ impl Executor<'_> {
     /// Reads a definition that was sent to a sharded keyspace.
     pub(super) fn define(
         &self,
-        seen: &Seen,
+        catalog: &StatementCatalog,
         traits: Traits,
         sql: &[u8],
     ) -> Result<Ddl, RouterError> {
@@ -97,7 +98,7 @@ impl Executor<'_> {
                         its rows with INSERT ... SELECT";
             RouterError::OverShards(Refusal::Construct(what.to_owned()))
         };
-        let home = seen.home().ok_or_else(several)?;
+        let home = catalog.home().ok_or_else(several)?;
         let read = Definition::read(sql, &self.state.lex, home.keyspace, home.vschema);
         let definition = read.map_err(RouterError::OverShards)?;
         // Each shard would look such a table up in its own schema.
@@ -109,7 +110,7 @@ impl Executor<'_> {
         }
         let statements = home.shards.iter().map(|shard| {
             Ok(ServerStatement {
-                target: Some(self.worker.shards.target(shard)?),
+                target: Some(self.worker.catalog.target(shard)?),
                 sql: definition.text(&shard.schema),
             })
         });
@@ -128,7 +129,7 @@ impl Executor<'_> {
     pub(super) async fn run_ddl(&mut self, ddl: &Ddl) -> Result<Vec<u8>, Failure> {
         let result = self.define_in_turn(ddl).await;
         if !ddl.has_rows {
-            self.worker.shards.forget(&ddl.keyspace);
+            self.worker.catalog.forget(&ddl.keyspace);
         }
         Ok(renamed(&result?, &ddl.names.renames, false).map_err(RouterError::from)?)
     }

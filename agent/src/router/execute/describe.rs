@@ -8,14 +8,14 @@ use vt_wire::scanner::Answer;
 
 use super::{Executor, Planned, ServerStatement};
 use crate::router::analysis::{Analysis, is_query};
+use crate::router::backend::head::CATALOG;
+use crate::router::backend::internal::server_error;
+use crate::router::backend::renamed::packets;
+use crate::router::backend::sink::Goal;
+use crate::router::backend::{Failure, PreparedUse, Savepoint};
+use crate::router::catalog::{Origins, StatementCatalog, is_open};
 use crate::router::error::RouterError;
-use crate::router::executor::head::CATALOG;
-use crate::router::executor::internal::server_error;
-use crate::router::executor::sink::Goal;
-use crate::router::executor::{Failure, PreparedUse, Savepoint};
-use crate::router::metrics::QueryKind;
-use crate::router::renamed::packets;
-use crate::router::shards::{Origins, Seen, is_open};
+use crate::router::observe::metrics::QueryKind;
 
 const UNION: &[u8] = b" UNION ALL ";
 
@@ -23,15 +23,18 @@ impl Executor<'_> {
     /// The statement as one shard can prepare it. `None`: it names no table of a shard.
     pub async fn shape(
         &mut self,
-        seen: &mut Seen,
+        catalog: &mut StatementCatalog,
         analysis: &Analysis,
         sql: &[u8],
     ) -> Result<Option<ServerStatement>, Failure> {
         if analysis.first.rest.is_some() {
             return Err(RouterError::NotPreparable.into());
         }
-        if seen.chosen.is_some() && is_query(&analysis.first.kind) {
-            let first = self.targeted_parts(seen, analysis, sql)?.into_iter().next();
+        if catalog.chosen.is_some() && is_query(&analysis.first.kind) {
+            let first = self
+                .targeted_parts(catalog, analysis, sql)?
+                .into_iter()
+                .next();
             return Ok(first.map(|it| self.statement_of(it)).transpose()?);
         }
         if analysis.traits.contains(Traits::NEXT_VALUES) {
@@ -41,7 +44,7 @@ impl Executor<'_> {
             || Savepoint::of(&analysis.first.kind).is_some();
         let plain = needs_router.then(|| self.here(sql));
         if !is_query(&analysis.first.kind) || analysis.traits.contains(Traits::STORED_FUNCTION) {
-            return match self.plan(seen, analysis, sql).await? {
+            return match self.plan(catalog, analysis, sql).await? {
                 Planned::Rows(plan) => match plan.route {
                     Route::Anywhere => Ok(plain),
                     Route::One(part) => Ok(Some(self.statement_of(part)?)),
@@ -52,12 +55,12 @@ impl Executor<'_> {
                 Planned::Ddl(_) => Err(RouterError::NotPreparable.into()),
             };
         }
-        let plain = match self.ask_about(seen, analysis, sql)? {
+        let plain = match self.ask_about(catalog, analysis, sql)? {
             Some(query) => Some(self.metadata_statement(&query)?),
             None => plain,
         };
-        self.complete(seen);
-        match vt_interpreter::describe(self, seen, sql).await? {
+        self.complete(catalog);
+        match vt_interpreter::describe(self, catalog, sql).await? {
             Route::One(part) => Ok(Some(self.statement_of(part)?)),
             _ => Ok(plain),
         }
@@ -66,19 +69,19 @@ impl Executor<'_> {
     /// Plans a client's text, and notes the origins of its columns for the answer.
     pub(super) async fn plan_with_origins(
         &mut self,
-        seen: &mut Seen,
+        catalog: &mut StatementCatalog,
         analysis: &Analysis,
         sql: &[u8],
     ) -> Result<Planned, Failure> {
-        let planned = self.plan(seen, analysis, sql).await?;
-        self.context.origins = self.origins(seen, analysis, sql, &planned).await?;
+        let planned = self.plan(catalog, analysis, sql).await?;
+        self.context.origins = self.origins(catalog, analysis, sql, &planned).await?;
         Ok(planned)
     }
 
     /// None: the servers' own definitions are the best there are.
     async fn origins(
         &mut self,
-        seen: &mut Seen,
+        catalog: &mut StatementCatalog,
         analysis: &Analysis,
         sql: &[u8],
         planned: &Planned,
@@ -97,10 +100,14 @@ impl Executor<'_> {
         {
             return Ok(None);
         }
-        if let Some(known) = self.worker.shards.origins(seen, sql, &self.state.lex, None) {
+        if let Some(known) = self
+            .worker
+            .catalog
+            .origins(catalog, sql, &self.state.lex, None)
+        {
             return Ok(Some(known));
         }
-        let Ok(Some(text)) = self.shape(seen, analysis, sql).await else {
+        let Ok(Some(text)) = self.shape(catalog, analysis, sql).await else {
             return self
                 .state
                 .broken_error()
@@ -139,8 +146,8 @@ impl Executor<'_> {
         let definitions = packets(&answer).filter(|(_, it)| it.starts_with(CATALOG));
         let origins: Origins = definitions.map(|(_, it)| it.to_vec()).collect();
         self.worker
-            .shards
-            .origins(seen, sql, &self.state.lex, Some(&origins));
+            .catalog
+            .origins(catalog, sql, &self.state.lex, Some(&origins));
         Ok(Some(origins))
     }
 }

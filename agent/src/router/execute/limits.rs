@@ -6,9 +6,9 @@ use vt_planner::vitess::Directives;
 use vt_proto::ids::ReplicaSetName;
 
 use super::Executor;
+use crate::router::backend::diagnostics::Diagnostics;
+use crate::router::catalog::{StatementCatalog, is_open};
 use crate::router::error::RouterError;
-use crate::router::executor::diagnostics::Diagnostics;
-use crate::router::shards::{Seen, is_open};
 use crate::router::state::{Role, Timer};
 
 /// With IGNORE_MAX_MEMORY_ROWS. The bound on their bytes stays.
@@ -54,17 +54,17 @@ impl Executor<'_> {
     }
 
     /// Tells the planner how far the statement may go.
-    pub(super) fn limit_plan(&self, seen: &mut Seen) {
+    pub(super) fn limit_plan(&self, catalog: &mut StatementCatalog) {
         let directives = self.context.limits.as_ref().map(|it| &it.directives);
-        seen.may_scatter = !self.state.variables.no_scatter(&self.worker.reads)
+        catalog.may_scatter = !self.state.variables.no_scatter(&self.worker.reads)
             || directives.is_some_and(|it| it.allow_scatter);
         if directives.is_some_and(|it| it.ignore_max_memory_rows) {
-            seen.rows_shipped_max = ROWS_SHIPPED_LIFTED;
+            catalog.rows_shipped_max = ROWS_SHIPPED_LIFTED;
         }
     }
 
     /// With SCATTER_ERRORS_AS_WARNINGS: tells the planner which replica sets have no server to answer.
-    pub(super) fn leave_out(&mut self, seen: &mut Seen) {
+    pub(super) fn leave_out(&mut self, catalog: &mut StatementCatalog) {
         let Some(limits) = self
             .context
             .limits
@@ -75,12 +75,12 @@ impl Executor<'_> {
         };
         let snapshot = self.worker.topology.load();
         let takes_replicas = self.state.role() != Role::Primary;
-        for (number, target) in seen.targets() {
+        for (number, target) in catalog.targets() {
             let set = snapshot.replica_set(&target.replica_set);
             let has_replica = set.is_some_and(|set| set.replicas.iter().any(|it| it.healthy));
             let answers = is_open(&snapshot, &target) || takes_replicas && has_replica;
-            if !answers && !seen.left_out.contains(&number) {
-                seen.left_out.push(number);
+            if !answers && !catalog.left_out.contains(&number) {
+                catalog.left_out.push(number);
                 limits.left_out.push(target.replica_set);
             }
         }

@@ -9,13 +9,13 @@ use vt_wire::response::read_column_count;
 use vt_wire::{Capabilities, Malformed, Reader};
 
 use super::{Executor, Reply};
+use crate::router::backend::diagnostics::Diagnostics;
+use crate::router::backend::renamed::{binary_lead, width};
+use crate::router::backend::sink::write_within;
+use crate::router::backend::streams::{Rows, Streams};
+use crate::router::backend::{Failure, Request};
 use crate::router::error::RouterError;
-use crate::router::executor::diagnostics::Diagnostics;
-use crate::router::executor::sink::write_within;
-use crate::router::executor::streams::{Rows, Streams};
-use crate::router::executor::{Failure, Request};
-use crate::router::renamed::{binary_lead, width};
-use crate::router::socket::Channel;
+use crate::router::net::socket::Channel;
 use crate::router::transaction::parallel::fill;
 
 /// A sort key begins with it, and has no other.

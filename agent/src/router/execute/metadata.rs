@@ -8,12 +8,12 @@ use vt_planner::{Kind, Traits};
 
 use super::{Executor, ServerStatement};
 use crate::router::analysis::Analysis;
+use crate::router::backend::Failure;
+use crate::router::backend::renamed::renamed;
+use crate::router::backend::sink::Goal;
+use crate::router::catalog::{Home, Names, StatementCatalog};
 use crate::router::error::RouterError;
-use crate::router::executor::Failure;
-use crate::router::executor::sink::Goal;
-use crate::router::metrics::QueryKind;
-use crate::router::renamed::renamed;
-use crate::router::shards::{Home, Names, Seen};
+use crate::router::observe::metrics::QueryKind;
 
 const INFORMATION_SCHEMA: &str = "information_schema";
 
@@ -29,16 +29,16 @@ impl Executor<'_> {
     /// Puts a question about the keyspace as the first shard takes it. None: the text asks for nothing of the kind.
     pub(super) fn ask_about(
         &self,
-        seen: &Seen,
+        catalog: &StatementCatalog,
         analysis: &Analysis,
         sql: &[u8],
     ) -> Result<Option<MetadataQuery>, RouterError> {
-        self.ask_shard_about(seen, analysis, sql, 0)
+        self.ask_shard_about(catalog, analysis, sql, 0)
     }
 
     pub(super) fn ask_shard_about(
         &self,
-        seen: &Seen,
+        catalog: &StatementCatalog,
         analysis: &Analysis,
         sql: &[u8],
         shard: usize,
@@ -48,7 +48,7 @@ impl Executor<'_> {
             shards,
             names,
             ..
-        }) = seen.home()
+        }) = catalog.home()
         else {
             return Ok(None);
         };
@@ -82,7 +82,7 @@ impl Executor<'_> {
     ) -> Result<ServerStatement, RouterError> {
         let mut statement = self.statement_of(query.part.clone())?;
         if query.follows_last {
-            statement.target.clone_from(&self.context.last_target);
+            statement.target = self.transaction.last_target();
         }
         Ok(statement)
     }

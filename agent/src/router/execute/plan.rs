@@ -8,9 +8,9 @@ use super::Executor;
 use super::ddl::Ddl;
 use super::metadata::MetadataQuery;
 use crate::router::analysis::{Analysis, analyse, is_query};
+use crate::router::backend::{Failure, Target};
+use crate::router::catalog::StatementCatalog;
 use crate::router::error::RouterError;
-use crate::router::executor::{Failure, Target};
-use crate::router::shards::Seen;
 use crate::router::state::Sight;
 use crate::router::transaction::concerns_lock;
 use crate::router::users::Needs;
@@ -78,12 +78,12 @@ impl Executor<'_> {
     /// Plans a statement of any kind. That may ask servers for columns, keys and rows.
     pub async fn plan(
         &mut self,
-        seen: &mut Seen,
+        catalog: &mut StatementCatalog,
         analysis: &Analysis,
         sql: &[u8],
     ) -> Result<Planned, Failure> {
-        if seen.chosen.is_some() {
-            return Ok(self.plan_targeted(seen, analysis, sql)?);
+        if catalog.chosen.is_some() {
+            return Ok(self.plan_targeted(catalog, analysis, sql)?);
         }
         let statement = &analysis.first;
         let refuse = |what: &str| Err(Refusal::Construct(what.to_owned()).into());
@@ -91,17 +91,17 @@ impl Executor<'_> {
             return refuse("stored functions, which would read one shard alone");
         }
         if matches!(statement.kind, Kind::Ddl | Kind::Maintenance) && statement.rest.is_none() {
-            return Ok(Planned::Ddl(self.define(seen, analysis.traits, sql)?));
+            return Ok(Planned::Ddl(self.define(catalog, analysis.traits, sql)?));
         }
         if statement.rest.is_none()
-            && let Some(status) = self.table_status(seen, analysis, sql)?
+            && let Some(status) = self.table_status(catalog, analysis, sql)?
         {
             return Ok(Planned::Ddl(status));
         }
         if statement.rest.is_none()
-            && let Some(named) = self.ask_about(seen, analysis, sql)?
+            && let Some(named) = self.ask_about(catalog, analysis, sql)?
         {
-            return self.plan_metadata(seen, statement, named).await;
+            return self.plan_metadata(catalog, statement, named).await;
         }
         // SET and DO may read tables, too.
         let is_plain = match statement.kind {
@@ -123,33 +123,35 @@ impl Executor<'_> {
         if statement.rest.is_some() {
             return refuse("several statements in one text");
         }
-        Ok(Planned::Rows(self.plan_rows(seen, statement, sql).await?))
+        Ok(Planned::Rows(
+            self.plan_rows(catalog, statement, sql).await?,
+        ))
     }
 
     async fn plan_rows(
         &mut self,
-        seen: &mut Seen,
+        catalog: &mut StatementCatalog,
         statement: &Statement,
         sql: &[u8],
     ) -> Result<Plan, Failure> {
         let (writes, is_read_only) = (statement.kind != Kind::Select, statement.is_read_only());
         self.begin_limits(sql)?;
         self.worker.metrics.plans_made.inc();
-        self.limit_plan(seen);
+        self.limit_plan(catalog);
         if is_read_only {
-            self.leave_out(seen);
+            self.leave_out(catalog);
         }
-        self.complete(seen);
-        let mut plan = prepare(self, seen, sql, writes, is_read_only).await?;
+        self.complete(catalog);
+        let mut plan = prepare(self, catalog, sql, writes, is_read_only).await?;
         // The router has a transaction to end, or a sequence's number to report.
         let needs_router = writes && self.transaction.is_implicit() || plan.insert_id.is_some();
         plan.route = match plan.route {
             // The answer needs a warning of the router's.
-            Route::One(part) if !seen.left_out.is_empty() => Route::Appended(vec![part]),
+            Route::One(part) if !catalog.left_out.is_empty() => Route::Appended(vec![part]),
             Route::One(part) if needs_router => Route::Each(vec![part]),
             Route::One(part) if plan.fetches.is_empty() => {
                 let dialect = (&self.state.lex, self.state.modes());
-                self.worker.shards.keep(seen, sql, dialect, &part);
+                self.worker.catalog.keep(catalog, sql, dialect, &part);
                 Route::One(part)
             }
             route => route,
@@ -160,15 +162,15 @@ impl Executor<'_> {
     /// A query of `information_schema` may read tables of the keyspace besides.
     async fn plan_metadata(
         &mut self,
-        seen: &mut Seen,
+        catalog: &mut StatementCatalog,
         statement: &Statement,
         mut query: MetadataQuery,
     ) -> Result<Planned, Failure> {
         if is_query(&statement.kind) {
             let writes = statement.kind != Kind::Select;
-            self.limit_plan(seen);
-            self.complete(seen);
-            match prepare(self, seen, &query.part.text.bytes, writes, false)
+            self.limit_plan(catalog);
+            self.complete(catalog);
+            match prepare(self, catalog, &query.part.text.bytes, writes, false)
                 .await?
                 .route
             {
@@ -186,13 +188,13 @@ impl Executor<'_> {
     /// Plans a statement that the router has written as a client would.
     pub(super) async fn plan_inner(&mut self, sql: &[u8]) -> Result<Plan, Failure> {
         let analysis = analyse(sql, &self.state.lex)?;
-        let seen = self
+        let catalog = self
             .worker
             .catalog_for(self.state, &analysis.schemas, analysis.is_planned);
-        let Some(mut seen) = seen else {
+        let Some(mut catalog) = catalog else {
             return Ok(plan_of(Route::Anywhere));
         };
-        match self.plan(&mut seen, &analysis, sql).await? {
+        match self.plan(&mut catalog, &analysis, sql).await? {
             Planned::Rows(plan) => Ok(plan),
             Planned::Metadata(query) => Ok(plan_of(Route::One(query.part))),
             Planned::Ddl(_) => Err(Refusal::Confused.into()),
@@ -200,30 +202,38 @@ impl Executor<'_> {
     }
 
     /// The plan of a query for VEXPLAIN. It fetches no rows.
-    pub async fn plan_only(&mut self, seen: &mut Seen, sql: &[u8]) -> Result<Plan, Failure> {
-        self.complete(seen);
-        vt_interpreter::plan(self, seen, sql, false).await
+    pub async fn plan_only(
+        &mut self,
+        catalog: &mut StatementCatalog,
+        sql: &[u8],
+    ) -> Result<Plan, Failure> {
+        self.complete(catalog);
+        vt_interpreter::plan(self, catalog, sql, false).await
     }
 
     /// Adds what the planner needs besides the keyspaces that the statement names.
-    pub(super) fn complete(&self, seen: &mut Seen) {
+    pub(super) fn complete(&self, catalog: &mut StatementCatalog) {
         self.worker
-            .shards
-            .add_sources(seen, &self.worker.topology.load());
+            .catalog
+            .add_sources(catalog, &self.worker.topology.load());
         let increment = self.state.settings.get(&b"div_precision_increment"[..]);
-        seen.has_usual_precision = increment.is_none_or(|it| it == b"4");
+        catalog.has_usual_precision = increment.is_none_or(|it| it == b"4");
     }
 
     /// Where a statement without tables goes.
-    pub(super) fn any_target(&self, seen: &Seen, analysis: &Analysis) -> Option<Target> {
+    pub(super) fn any_target(
+        &self,
+        catalog: &StatementCatalog,
+        analysis: &Analysis,
+    ) -> Option<Target> {
         match analysis.traits.intersects(Traits::ASKS_BACK) {
-            true => self.context.last_target.clone(),
+            true => self.transaction.last_target(),
             // Without a target it goes to the first shard, where all sessions have their locks.
-            false if seen.chosen.is_some() || concerns_lock(analysis.traits) => None,
+            false if catalog.chosen.is_some() || concerns_lock(analysis.traits) => None,
             false => self.state.lease_target().or_else(|| {
                 let shard =
-                    seen.any_shard(self.state.database_name(), &self.worker.topology.load())?;
-                self.worker.shards.target(shard).ok()
+                    catalog.any_shard(self.state.database_name(), &self.worker.topology.load())?;
+                self.worker.catalog.target(shard).ok()
             }),
         }
     }

@@ -5,21 +5,20 @@ use std::time::{Duration, Instant};
 use vt_wire::scanner::Summary;
 
 use super::Executor;
-use crate::router::digests::{DigestId, Outcome};
-use crate::router::executor::{Failure, PreparedUse, Request, Worker};
-use crate::router::metrics::ErrorClass;
+use crate::router::backend::{Failure, PreparedUse, Request, Worker};
+use crate::router::observe::digests::{DigestId, Outcome};
+use crate::router::observe::metrics::ErrorClass;
+use crate::router::observe::statement_log::Line;
 use crate::router::state::State;
-use crate::router::statement_log::Line;
 use crate::spans::{Problem, Span};
 
 impl Executor<'_> {
     pub(super) fn record(
-        &mut self,
+        &self,
         request: &mut Request,
         result: Result<&Summary, &Failure>,
         started: Instant,
     ) {
-        self.context.last_target.clone_from(&request.target);
         let (elapsed, summary) = (started.elapsed(), result.ok());
         self.worker.metrics.latency.observe(elapsed.as_secs_f64());
         if let Some(digest) = request.digest {

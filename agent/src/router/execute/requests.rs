@@ -6,11 +6,12 @@ use vt_wire::result_set::TextResult;
 use vt_wire::scanner::Summary;
 
 use super::Executor;
+use crate::router::backend::internal;
+use crate::router::backend::internal::server_error;
+use crate::router::backend::sink::Goal;
+use crate::router::backend::{Failure, PreparedUse, Request, Target};
 use crate::router::error::RouterError;
-use crate::router::executor::internal::{self, server_error};
-use crate::router::executor::sink::Goal;
-use crate::router::executor::{Failure, PreparedUse, Request, Target};
-use crate::router::metrics::QueryKind;
+use crate::router::observe::metrics::QueryKind;
 use crate::router::state::{Database, Prepared};
 
 pub const COM_STMT_PREPARE: u8 = 0x16;
@@ -26,7 +27,7 @@ pub struct ServerStatement {
 
 impl Executor<'_> {
     pub(super) fn target_of(&self, part: &Part) -> Result<Target, RouterError> {
-        let mut target = self.worker.shards.home(part.set, &part.schema)?;
+        let mut target = self.worker.catalog.home(part.set, &part.schema)?;
         // Plans name tables with their schemas. The statements of a session that targets shards do not.
         if matches!(self.state.database, Some(Database::Shard { .. })) {
             target.schema = part.schema.as_str().into();

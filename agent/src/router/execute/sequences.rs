@@ -12,14 +12,14 @@ use vt_wire::result_set::TextResult;
 use vt_wire::scanner::Summary;
 
 use super::Executor;
+use crate::router::backend::internal::{request, server_error};
+use crate::router::backend::sink::Sink;
+use crate::router::backend::{Failure, settle, single};
+use crate::router::catalog::sequences::{Block, History};
+use crate::router::catalog::{StatementCatalog, is_sharded};
 use crate::router::error::RouterError;
-use crate::router::executor::internal::{request, server_error};
-use crate::router::executor::sink::Sink;
-use crate::router::executor::{Failure, settle, single};
 use crate::router::pool::insert_id::LastInsertId;
 use crate::router::pool::settings::Settings;
-use crate::router::shards::sequences::{Block, History};
-use crate::router::shards::{Seen, is_sharded};
 
 const NO_SUCH_TABLE: u16 = 1146;
 
@@ -27,17 +27,17 @@ impl Executor<'_> {
     /// The keyspace of a sequence that a vschema names without one: the only unsharded keyspace that has such a table.
     pub(super) async fn sequence_home(
         &mut self,
-        seen: &Seen,
+        catalog: &StatementCatalog,
         keyspace: &str,
         sequence: &[u8],
     ) -> Result<String, Failure> {
-        let vschema = seen
+        let vschema = catalog
             .keyspace(Some(keyspace.as_bytes()))
             .and_then(|it| it.vschema);
         if vschema.is_none_or(|it| it.table(sequence).is_some()) {
             return Ok(keyspace.to_owned());
         }
-        if let Some(home) = self.worker.shards.sequence_homes.borrow().get(sequence) {
+        if let Some(home) = self.worker.catalog.sequence_homes.borrow().get(sequence) {
             return Ok(home.clone());
         }
         let unclear = || {
@@ -64,7 +64,7 @@ impl Executor<'_> {
         }
         let home = home.ok_or_else(unclear)?;
         self.worker
-            .shards
+            .catalog
             .sequence_homes
             .borrow_mut()
             .insert(sequence.to_vec(), home.clone());
@@ -81,7 +81,7 @@ impl Executor<'_> {
         let name = (keyspace.to_owned(), sequence.to_vec());
         loop {
             let history = History::of(&self.worker.topology.load(), keyspace);
-            let known = self.worker.shards.sequences.borrow().get(&name).copied();
+            let known = self.worker.catalog.sequences.borrow().get(&name).copied();
             let mut block = match known {
                 Some(block) => block,
                 None => Block::new(self.cache_of(keyspace, sequence).await?),
@@ -108,7 +108,7 @@ impl Executor<'_> {
                     first
                 }
             };
-            let sequences = &self.worker.shards.sequences;
+            let sequences = &self.worker.catalog.sequences;
             sequences.borrow_mut().insert(name, block);
             return Ok(first);
         }

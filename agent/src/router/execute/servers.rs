@@ -10,14 +10,14 @@ use vt_wire::result_set::parse_row;
 
 use super::{Executor, ServerStatement};
 use crate::router::analysis::analyse;
+use crate::router::backend::Failure;
+use crate::router::backend::sink::KEPT_LENGTH_MAX;
+use crate::router::catalog::StatementCatalog;
 use crate::router::error::RouterError;
-use crate::router::executor::Failure;
-use crate::router::executor::sink::KEPT_LENGTH_MAX;
-use crate::router::shards::Seen;
 use crate::router::transaction::parallel::fill;
 
 impl Servers for Executor<'_> {
-    type Scope = Seen;
+    type Scope = StatementCatalog;
     type Error = Failure;
 
     fn error_code(failure: &Failure) -> Option<u16> {
@@ -31,43 +31,57 @@ impl Servers for Executor<'_> {
         (self.state.lex, self.state.modes())
     }
 
-    fn catalog<'a>(&'a self, seen: &'a Seen) -> &'a dyn Catalog {
-        seen
+    fn catalog<'a>(&'a self, catalog: &'a StatementCatalog) -> &'a dyn Catalog {
+        catalog
     }
 
     async fn query_any_shard(
         &mut self,
-        seen: &Seen,
+        catalog: &StatementCatalog,
         keyspace: &str,
         sql: impl FnOnce(&str) -> String,
     ) -> Result<Vec<Row>, Failure> {
-        let shard = seen.any_shard(keyspace, &self.worker.topology.load());
+        let shard = catalog.any_shard(keyspace, &self.worker.topology.load());
         let shard = shard.ok_or_else(|| RouterError::UnknownDatabase(keyspace.to_owned()))?;
         let statement = ServerStatement {
-            target: Some(self.worker.shards.target(shard)?),
+            target: Some(self.worker.catalog.target(shard)?),
             sql: sql(&shard.schema).into_bytes(),
         };
         Ok(self.result_of(&statement).await?.rows)
     }
 
-    fn add_columns(&mut self, seen: &mut Seen, (keyspace, table): (&str, &[u8]), all: Vec<Column>) {
+    fn add_columns(
+        &mut self,
+        catalog: &mut StatementCatalog,
+        (keyspace, table): (&str, &[u8]),
+        all: Vec<Column>,
+    ) {
         // A user without rights in the keyspace sees no columns.
-        seen.is_private |= all.is_empty() || self.hides_columns();
-        self.worker.shards.learn_columns(seen, keyspace, table, all);
+        catalog.is_private |= all.is_empty() || self.hides_columns();
+        self.worker
+            .catalog
+            .learn_columns(catalog, keyspace, table, all);
     }
 
-    fn add_keys(&mut self, seen: &mut Seen, (keyspace, table): (&str, &[u8]), keys: Keys) {
-        seen.is_private |= keys.unique.is_empty() || self.hides_columns();
-        self.worker.shards.learn_keys(seen, keyspace, table, keys);
+    fn add_keys(
+        &mut self,
+        catalog: &mut StatementCatalog,
+        (keyspace, table): (&str, &[u8]),
+        keys: Keys,
+    ) {
+        catalog.is_private |= keys.unique.is_empty() || self.hides_columns();
+        self.worker
+            .catalog
+            .learn_keys(catalog, keyspace, table, keys);
     }
 
     async fn next_numbers(
         &mut self,
-        seen: &Seen,
+        catalog: &StatementCatalog,
         (keyspace, sequence): (&str, &[u8]),
         count: u64,
     ) -> Result<u64, Failure> {
-        let home = Box::pin(self.sequence_home(seen, keyspace, sequence)).await?;
+        let home = Box::pin(self.sequence_home(catalog, keyspace, sequence)).await?;
         Box::pin(self.numbers(&home, sequence, count)).await
     }
 

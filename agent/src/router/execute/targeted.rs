@@ -8,8 +8,8 @@ use vt_planner::vitess::in_shard;
 use super::plan::is_of_session;
 use super::{Executor, Planned};
 use crate::router::analysis::Analysis;
+use crate::router::catalog::StatementCatalog;
 use crate::router::error::RouterError;
-use crate::router::shards::Seen;
 use crate::router::users::Needs;
 
 fn refuse<T>(what: &str) -> Result<T, RouterError> {
@@ -20,15 +20,15 @@ impl Executor<'_> {
     /// The statement for each targeted shard.
     pub(super) fn targeted_parts(
         &self,
-        seen: &Seen,
+        catalog: &StatementCatalog,
         analysis: &Analysis,
         sql: &[u8],
     ) -> Result<Vec<Part>, RouterError> {
-        let home = seen.home().ok_or(RouterError::NoKeyspace)?;
+        let home = catalog.home().ok_or(RouterError::NoKeyspace)?;
         if analysis.first.rest.is_some() {
             return refuse("several statements in one text");
         }
-        let is_other = |name: &String| name != home.keyspace && seen.has(name);
+        let is_other = |name: &String| name != home.keyspace && catalog.has(name);
         if analysis.schemas.iter().any(is_other) {
             return refuse("another keyspace in a session that has chosen shards");
         }
@@ -41,12 +41,12 @@ impl Executor<'_> {
 
     pub(super) fn plan_targeted(
         &self,
-        seen: &Seen,
+        catalog: &StatementCatalog,
         analysis: &Analysis,
         sql: &[u8],
     ) -> Result<Planned, RouterError> {
         let kind = &analysis.first.kind;
-        let mut parts = self.targeted_parts(seen, analysis, sql)?;
+        let mut parts = self.targeted_parts(catalog, analysis, sql)?;
         if analysis.needs == Needs::NONE
             && analysis.schemas.is_empty()
             && (is_of_session(kind) || *kind == Kind::Select)
@@ -59,7 +59,7 @@ impl Executor<'_> {
             Kind::Select => Planned::of(Route::Appended(parts)),
             Kind::Update | Kind::Delete => Planned::of(Route::Each(parts)),
             Kind::Ddl | Kind::Maintenance => {
-                Planned::Ddl(self.define(seen, analysis.traits, sql)?)
+                Planned::Ddl(self.define(catalog, analysis.traits, sql)?)
             }
             _ => {
                 return refuse(

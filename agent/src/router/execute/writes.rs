@@ -5,8 +5,8 @@ use vt_planner::sharding::{Route, Step, StepKind};
 use vt_wire::error_code::LOCK_DEADLOCK;
 
 use super::Executor;
+use crate::router::backend::{Failure, Savepoint, Target};
 use crate::router::error::RouterError;
-use crate::router::executor::{Failure, Savepoint, Target};
 
 /// A statement that fails in one of its shards is rolled back to this.
 const SAVEPOINT: &str = "`vitrail statement`";

@@ -31,8 +31,8 @@ use super::inner::{Login, Slot};
 use super::insert_id::InsertId;
 use super::prepared::Statements;
 use super::settings::Settings;
-use crate::router::server_tls::{ServerTls, stays_on_host};
-use crate::router::socket::{Channel, Socket};
+use crate::router::net::server_tls::{ServerTls, stays_on_host};
+use crate::router::net::socket::{Channel, Socket};
 
 /// Time to reach a server and log in. A server that needs longer is treated as not there.
 pub const CONNECT_TIME_MAX: Duration = Duration::from_secs(3);

@@ -22,9 +22,9 @@ use vt_wire::{Capabilities, ServerStatus, collation};
 use super::{End, Session};
 use crate::router::account::shows_certificate;
 use crate::router::error::RouterError;
-use crate::router::socket::{Channel, Socket};
+use crate::router::net::socket::{Channel, Socket};
+use crate::router::net::tls::Tls;
 use crate::router::state::Account;
-use crate::router::tls::Tls;
 use crate::router::users::{NOBODY, double_hashes};
 
 /// Time from the first byte of a connection to the end of its handshake.

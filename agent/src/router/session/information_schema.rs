@@ -15,10 +15,10 @@ use vt_wire::values::Value;
 
 use super::{End, Incoming, Session};
 use crate::router::analysis::Analysis;
+use crate::router::backend::Target;
+use crate::router::backend::route::find_replica_set;
+use crate::router::catalog::is_sharded;
 use crate::router::error::RouterError;
-use crate::router::executor::Target;
-use crate::router::executor::route::find_replica_set;
-use crate::router::shards::is_sharded;
 use crate::router::state::{Database, Prepared};
 use crate::router::users::Needs;
 

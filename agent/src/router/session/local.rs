@@ -1,4 +1,11 @@
-//! Answers that need no server: OK, SHOW DATABASES, statistics, the client's own number.
+//! Statements that the router answers itself: SHOW DATABASES, SHOW PROCESSLIST, KILL, VEXPLAIN, Vitess' commands and their kin.
+
+mod diagnostics;
+mod explain;
+pub(super) mod keyspaces;
+mod processes;
+mod vitess;
+mod vschema;
 
 use vt_wire::reader::put_lenenc_bytes;
 use vt_wire::response::{OK_BYTE, OkPacket, put_rows_end};
@@ -8,7 +15,7 @@ use vt_wire::{Capabilities, ServerStatus};
 use super::{End, Session};
 use crate::router::error::RouterError;
 use crate::router::rights;
-use crate::router::variables::{Variable, Variables};
+use crate::router::state::variables::{Variable, Variables};
 
 /// Session tracker: the schema changed.
 const TRACK_SCHEMA: u8 = 1;

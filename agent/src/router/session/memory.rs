@@ -4,7 +4,7 @@ use std::io;
 
 use super::Session;
 use crate::router::error::RouterError;
-use crate::router::memory::FREE;
+use crate::router::net::memory::FREE;
 use crate::router::state::{Prepared, State};
 
 /// Shorter commands are not counted while they come; what is kept of them is.

@@ -3,6 +3,8 @@
 //!
 //! Parameter values are never read; long data wait here until the execution they belong to.
 
+mod sharded;
+
 use std::rc::Rc;
 
 use vt_planner::{LexOptions, Traits, Unsupported, WAS_MYISAM, classify, with_innodb};
@@ -12,16 +14,16 @@ use vt_wire::packet::{HEADER_LENGTH, join_payload};
 use vt_wire::prepared::{PARAMETER_COUNT_AVAILABLE, Parameters};
 use vt_wire::scanner::Answer;
 
-use super::bound::Shaped;
+use self::sharded::Shaped;
 use super::memory::kept_of_text;
 use super::{End, Incoming, Session};
 use crate::router::analysis::is_query;
 use crate::router::analysis::reports::keep_reports;
 use crate::router::analysis::{Analysis, analyse};
+use crate::router::backend::sink::Goal;
+use crate::router::backend::{PreparedUse, Request};
 use crate::router::error::RouterError;
-use crate::router::executor::sink::Goal;
-use crate::router::executor::{PreparedUse, Request};
-use crate::router::metrics::QueryKind;
+use crate::router::observe::metrics::QueryKind;
 use crate::router::pool::place::Place;
 use crate::router::state::{Database, Prepared};
 
@@ -47,25 +49,7 @@ impl Session {
             Ok(analysis) => analysis,
             Err(error) => return self.reply_error(&error, sequence).await,
         };
-        if let Some(error) = self.state.broken_error() {
-            return self.reply_error(&error, sequence).await;
-        }
-        if analysis.is_local() {
-            return self
-                .reply_error(&RouterError::NotPreparable, sequence)
-                .await;
-        }
-        let text = &incoming.payload()[COMMAND_LENGTH..];
-        if let Err(error) = self.check_rights(analysis.needs, &analysis.schemas, text) {
-            return self.reply_error(&error, sequence).await;
-        }
-        if self.state.statements.len() >= STATEMENTS_MAX {
-            return self
-                .reply_error(&RouterError::TooManyStatements(STATEMENTS_MAX), sequence)
-                .await;
-        }
-        let kept = kept_of_text(incoming.wire.len(), &analysis.schemas);
-        if let Err(error) = self.hold_besides(kept) {
+        if let Err(error) = self.admit_preparation(incoming, &analysis) {
             return self.reply_error(&error, sequence).await;
         }
         let text = &incoming.payload()[COMMAND_LENGTH..];
@@ -97,15 +81,16 @@ impl Session {
         };
         self.state.statements.insert(id, statement);
         // It may be about to ask for them.
-        let before = (
+        let (diagnostics, target) = (
             self.context.diagnostics.take(),
-            self.context.last_target.take(),
+            self.transaction.last_target(),
         );
         let result = self
             .executor()
             .run(&mut request, QueryKind::prepare, Goal::Client)
             .await;
-        (self.context.diagnostics, self.context.last_target) = before;
+        self.context.diagnostics = diagnostics;
+        self.transaction.set_last_target(target);
         if !matches!(&result, Ok(summary) if summary.error.is_none()) {
             self.state.statements.remove(&id);
         }
@@ -113,6 +98,26 @@ impl Session {
             Ok(_) => Ok(()),
             Err(failure) => self.answer_failure(failure, sequence).await,
         }
+    }
+
+    /// Whether the session may prepare this statement, and has room for it.
+    fn admit_preparation(
+        &mut self,
+        incoming: &Incoming,
+        analysis: &Analysis,
+    ) -> Result<(), RouterError> {
+        if let Some(error) = self.state.broken_error() {
+            return Err(error);
+        }
+        if analysis.is_local() {
+            return Err(RouterError::NotPreparable);
+        }
+        let sql = &incoming.payload()[COMMAND_LENGTH..];
+        self.check_rights(analysis.needs, &analysis.schemas, sql)?;
+        if self.state.statements.len() >= STATEMENTS_MAX {
+            return Err(RouterError::TooManyStatements(STATEMENTS_MAX));
+        }
+        self.hold_besides(kept_of_text(incoming.wire.len(), &analysis.schemas))
     }
 
     pub(super) async fn execute(

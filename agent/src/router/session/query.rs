@@ -5,18 +5,20 @@ mod engine;
 use vt_planner::{Kind, Plan, Statement, Traits, Unsupported, WAS_MYISAM, with_innodb};
 use vt_wire::scanner::Answer;
 
+use super::local::keyspaces;
 use super::rights::{Asked, asked};
 use super::sharded;
-use super::{End, Incoming, Session, keyspaces};
+use super::{End, Incoming, Session};
 use crate::router::analysis::reports::keep_reports;
 use crate::router::analysis::{Analysis, analyse, end_of, is_query};
-use crate::router::digests::DigestId;
+use crate::router::backend::{Request, Savepoint};
 use crate::router::error::RouterError;
-use crate::router::executor::{Request, Savepoint};
-use crate::router::metrics::QueryKind;
-use crate::router::socket::give_back;
+use crate::router::net::socket::give_back;
+use crate::router::observe::digests::DigestId;
+use crate::router::observe::metrics::QueryKind;
+use crate::router::state::variables;
+use crate::router::state::variables::{Variable, Variables};
 use crate::router::state::{Database, Role, State};
-use crate::router::variables::{self, Variable, Variables};
 
 impl Session {
     /// The text is the last `length` bytes of the payload.
@@ -177,10 +179,10 @@ impl Session {
             self.forget_columns(&analysis);
         }
         let (mut target, mut names) = (None, None);
-        if let Some(seen) = self.catalog_for(&analysis) {
-            names = seen.names();
+        if let Some(catalog) = self.catalog_for(&analysis) {
+            names = catalog.names();
             let text;
-            (target, text) = match self.cached_text(&seen, sql) {
+            (target, text) = match self.cached_text(&catalog, sql) {
                 Some((target, text)) => (Some(target), text),
                 None => {
                     let asked = sharded::Asked {
@@ -189,7 +191,7 @@ impl Session {
                         is_binary: false,
                     };
                     // In a box: else each session would have room for all of this.
-                    match Box::pin(self.run_sharded(seen, sql, &analysis, asked)).await? {
+                    match Box::pin(self.run_sharded(catalog, sql, &analysis, asked)).await? {
                         Some(text) => (text.target, text.sql),
                         None if was_myisam => {
                             Box::pin(self.warn_of_engine()).await;

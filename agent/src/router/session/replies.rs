@@ -8,10 +8,10 @@ use vt_wire::error_code;
 use vt_wire::packet::{FrameError, HEADER_LENGTH, Header, PAYLOAD_LENGTH_MAX, put_packet};
 
 use super::{End, Session};
+use crate::router::backend::diagnostics::Diagnostics;
+use crate::router::backend::sink::write_within;
 use crate::router::error::{self, RouterError};
-use crate::router::executor::diagnostics::Diagnostics;
-use crate::router::executor::sink::write_within;
-use crate::router::metrics::ErrorClass;
+use crate::router::observe::metrics::ErrorClass;
 
 /// A client that sends too much for longer gets its error without being heard to the end.
 const SKIP_TIME_MAX: Duration = Duration::from_secs(10);

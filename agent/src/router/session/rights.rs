@@ -9,8 +9,8 @@ use vt_wire::result_set::{Column, TextResult};
 
 use super::{End, Session};
 use crate::router::analysis::is_query;
+use crate::router::backend::route::find_replica_set;
 use crate::router::error::RouterError;
-use crate::router::executor::route::find_replica_set;
 use crate::router::rights;
 use crate::router::state::Database;
 use crate::router::users::{Known, Needs};

@@ -7,12 +7,12 @@ use vt_wire::response::{OK_BYTE, OkPacket, put_rows_end};
 
 use super::{End, Session};
 use crate::router::analysis::Analysis;
-use crate::router::digests::{DigestId, Outcome};
+use crate::router::backend::Target;
+use crate::router::backend::diagnostics::Diagnostics;
+use crate::router::catalog::StatementCatalog;
 use crate::router::execute::{Reply, ServerStatement, record_digest};
-use crate::router::executor::Target;
-use crate::router::executor::diagnostics::Diagnostics;
-use crate::router::shards::Seen;
-use crate::router::socket::{give_back, lend_buffer};
+use crate::router::net::socket::{give_back, lend_buffer};
+use crate::router::observe::digests::{DigestId, Outcome};
 
 /// How the client asked.
 #[derive(Debug, Clone, Copy)]
@@ -25,16 +25,24 @@ pub(super) struct Asked {
 
 impl Session {
     /// The keyspaces of a statement, if one of them is sharded.
-    pub(super) fn catalog_for(&self, analysis: &Analysis) -> Option<Seen> {
+    pub(super) fn catalog_for(&self, analysis: &Analysis) -> Option<StatementCatalog> {
         self.worker
             .catalog_for(&self.state, &analysis.schemas, analysis.is_planned)
     }
 
     /// The text for one shard by a cached plan, in a buffer that is to be given back.
-    pub(super) fn cached_text(&self, seen: &Seen, sql: &[u8]) -> Option<(Target, Vec<u8>)> {
+    pub(super) fn cached_text(
+        &self,
+        catalog: &StatementCatalog,
+        sql: &[u8],
+    ) -> Option<(Target, Vec<u8>)> {
         let mut text = lend_buffer();
         let read_so = (&self.state.lex, self.state.modes());
-        let Some(target) = self.worker.shards.known_text(seen, sql, read_so, &mut text) else {
+        let Some(target) = self
+            .worker
+            .catalog
+            .known_text(catalog, sql, read_so, &mut text)
+        else {
             give_back(text);
             return None;
         };
@@ -45,7 +53,7 @@ impl Session {
     /// Runs and answers a statement that needs several servers. One that a single server answers is returned instead.
     pub(super) async fn run_sharded(
         &mut self,
-        seen: Seen,
+        catalog: StatementCatalog,
         sql: &[u8],
         analysis: &Analysis,
         asked: Asked,
@@ -53,7 +61,7 @@ impl Session {
         let (started, sequence) = (Instant::now(), asked.sequence);
         let reply = self
             .executor()
-            .run_sharded(seen, (sql, analysis), asked.is_binary, sequence)
+            .run_sharded(catalog, (sql, analysis), asked.is_binary, sequence)
             .await;
         let answered = match reply {
             Ok(Reply::Forward(statement)) => return Ok(Some(statement)),
@@ -122,7 +130,7 @@ impl Session {
     pub(super) fn forget_columns(&self, analysis: &Analysis) {
         let named = analysis.schemas.iter().map(String::as_str);
         for keyspace in named.chain([self.state.database_name()]) {
-            self.worker.shards.forget(keyspace);
+            self.worker.catalog.forget(keyspace);
         }
     }
 }

@@ -6,8 +6,8 @@ use vt_planner::TraceParent;
 use vt_wire::packet::{HEADER_LENGTH, Header};
 
 use super::Session;
-use crate::router::executor::Request;
-use crate::router::spans::Named;
+use crate::router::backend::Request;
+use crate::router::observe::spans::Named;
 
 /// Where the text begins in a COM_STMT_PREPARE.
 const PREPARE_TEXT_OFFSET: usize = HEADER_LENGTH + 1;

@@ -6,10 +6,10 @@ use vt_wire::packet::put_packet;
 use vt_wire::reader::put_lenenc_bytes;
 
 use super::{End, Session};
-use crate::router::executor::Request;
-use crate::router::executor::sink::Goal;
-use crate::router::metrics::QueryKind;
-use crate::router::renamed::{binary_lead, packets};
+use crate::router::backend::Request;
+use crate::router::backend::renamed::{binary_lead, packets};
+use crate::router::backend::sink::Goal;
+use crate::router::observe::metrics::QueryKind;
 
 impl Session {
     pub(super) async fn show_status(

@@ -102,7 +102,7 @@ mod tests {
     use std::sync::Arc;
 
     use super::*;
-    use crate::router::processlist::Processlist;
+    use crate::router::observe::processlist::Processlist;
 
     fn item(name: &str, value: &str) -> Vec<u8> {
         let text = |text: &str| [&[text.len() as u8], text.as_bytes()].concat();

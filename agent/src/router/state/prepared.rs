@@ -5,7 +5,7 @@ use std::rc::Rc;
 use vt_planner::{LexOptions, TraceParent, Traits};
 
 use super::{Database, Sight, State, TransactionEnd};
-use crate::router::digests::DigestId;
+use crate::router::observe::digests::DigestId;
 use crate::router::pool::prepared::Named;
 use crate::router::pool::settings::Untracked;
 use crate::router::users::Needs;

@@ -7,7 +7,7 @@ use tokio::task::JoinHandle;
 
 use super::State;
 use crate::router::error::RouterError;
-use crate::router::processlist::{Kill, Process};
+use crate::router::observe::processlist::{Kill, Process};
 
 /// Interrupts the session wherever it waits, unless it is dropped before.
 #[derive(Debug)]

@@ -19,10 +19,10 @@ use super::source::{ANSWER_TIME_MAX, Witness, ask_set, connect};
 use super::{Servers, Stop};
 use crate::router::Shared;
 use crate::router::account::renew_account;
+use crate::router::backend::Worker;
+use crate::router::backend::sink::write_within;
 use crate::router::error::RouterError;
-use crate::router::executor::Worker;
-use crate::router::executor::sink::write_within;
-use crate::router::socket::Channel;
+use crate::router::net::socket::Channel;
 use crate::router::state::State;
 use crate::router::users::Known;
 

@@ -11,8 +11,8 @@ use vt_wire::error_code::USER_LIMIT_REACHED;
 use super::Stop;
 use super::feed::Gtid;
 use crate::router::error::RouterError;
+use crate::router::net::server_tls::ServerTls;
 use crate::router::pool::connection::Access;
-use crate::router::server_tls::ServerTls;
 
 /// For a question that a server answers from memory.
 pub const ANSWER_TIME_MAX: Duration = Duration::from_secs(5);

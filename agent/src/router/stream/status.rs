@@ -10,9 +10,9 @@ use vt_wire::scanner::Answer;
 use super::Stop;
 use super::serve::{RETRY_PAUSE, Streamer, no_server};
 use super::source::{ANSWER_TIME_MAX, connect};
+use crate::router::backend::Request;
+use crate::router::backend::route::{Resolution, resolve};
 use crate::router::error::RouterError;
-use crate::router::executor::Request;
-use crate::router::executor::route::{Resolution, resolve};
 use crate::router::state::Written;
 
 impl Streamer<'_> {

@@ -7,10 +7,10 @@ use vt_wire::result_set::TextResult;
 use vt_wire::scanner::Summary;
 
 use super::{Transaction, first_name};
+use crate::router::backend::sink::Sink;
+use crate::router::backend::xa::IS_CLOSED;
+use crate::router::backend::{Failure, Request, Worker, internal, settle};
 use crate::router::error::RouterError;
-use crate::router::executor::sink::Sink;
-use crate::router::executor::xa::IS_CLOSED;
-use crate::router::executor::{Failure, Request, Worker, internal, settle};
 use crate::router::state::{Broken, State};
 
 /// Who has sent the statement that commits.

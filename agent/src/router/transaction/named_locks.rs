@@ -7,10 +7,10 @@ use vt_wire::scanner::Summary;
 
 use super::Transaction;
 use super::participants::{join, lend};
+use crate::router::backend::route::find_replica_set;
+use crate::router::backend::sink::Sink;
+use crate::router::backend::{Failure, PreparedUse, Request, Worker, internal, settle, single};
 use crate::router::error::RouterError;
-use crate::router::executor::route::find_replica_set;
-use crate::router::executor::sink::Sink;
-use crate::router::executor::{Failure, PreparedUse, Request, Worker, internal, settle, single};
 use crate::router::state::{LockChange, Sight, State};
 
 /// Whether a statement takes a lock, releases one or asks about one.

@@ -12,14 +12,14 @@ use vt_wire::error_code;
 
 use super::Transaction;
 use super::participants::{join, lend};
+use crate::router::backend::diagnostics::{Diagnostics, conditions};
+use crate::router::backend::sink::Sink;
+use crate::router::backend::streams::{Feed, Streams};
+use crate::router::backend::{Failure, Request, Worker, single};
 use crate::router::error::{RouterError, TRANSACTION_LOST};
-use crate::router::executor::diagnostics::{Diagnostics, conditions};
-use crate::router::executor::sink::Sink;
-use crate::router::executor::streams::{Feed, Streams};
-use crate::router::executor::{Failure, Request, Worker, single};
-use crate::router::metrics::QueryKind;
-use crate::router::processlist::{Kill, Process};
-use crate::router::socket::Channel;
+use crate::router::net::socket::Channel;
+use crate::router::observe::metrics::QueryKind;
+use crate::router::observe::processlist::{Kill, Process};
 use crate::router::state::State;
 
 /// The requests for one replica set: they share its connection, one after the other.

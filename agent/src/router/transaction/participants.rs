@@ -10,8 +10,8 @@ use vt_wire::error_code::{self, ErrorCode};
 use vt_wire::scanner::Summary;
 
 use super::Transaction;
-use crate::router::executor::sink::Sink;
-use crate::router::executor::{
+use crate::router::backend::sink::Sink;
+use crate::router::backend::{
     Failure, PreparedUse, Request, Target, Worker, internal, settle, single,
 };
 use crate::router::state::{State, Xa};

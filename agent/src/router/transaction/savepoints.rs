@@ -4,8 +4,8 @@ use vt_proto::ids::ReplicaSetName;
 use vt_wire::error_code::ErrorCode;
 
 use super::{Transaction, first_name};
+use crate::router::backend::{Savepoint, Worker, internal, settle};
 use crate::router::error::RouterError;
-use crate::router::executor::{Savepoint, Worker, internal, settle};
 use crate::router::state::{Broken, State};
 
 const NO_SUCH_SAVEPOINT: ErrorCode = 1305;

@@ -4,8 +4,8 @@ use vt_planner::Traits;
 use vt_proto::ids::ReplicaSetName;
 
 use super::Transaction;
+use crate::router::backend::Request;
 use crate::router::error::RouterError;
-use crate::router::executor::Request;
 use crate::router::state::{Sight, State};
 
 impl Transaction {

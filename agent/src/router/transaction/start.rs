@@ -6,8 +6,8 @@
 use vt_planner::{Kind, Traits, classify};
 
 use super::Transaction;
-use crate::router::executor::route::{find_set, needs_keyspace};
-use crate::router::executor::{Failure, Request, Worker, internal, settle};
+use crate::router::backend::route::{find_set, needs_keyspace};
+use crate::router::backend::{Failure, Request, Worker, internal, settle};
 use crate::router::state::State;
 
 /// A transaction with more is not moved, and other replica sets join it without its savepoints.

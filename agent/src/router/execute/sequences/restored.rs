@@ -13,10 +13,10 @@ use vt_wire::collation;
 use vt_wire::result_set::TextResult;
 
 use super::NO_SUCH_TABLE;
+use crate::router::backend::internal::run_at;
+use crate::router::backend::{Failure, Target, settle};
 use crate::router::error::RouterError;
 use crate::router::execute::Executor;
-use crate::router::executor::internal::run_at;
-use crate::router::executor::{Failure, Target, settle};
 use crate::router::state::State;
 
 const UNKNOWN_COLUMN: u16 = 1054;

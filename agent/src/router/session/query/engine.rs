@@ -2,11 +2,11 @@
 
 use vt_wire::response::{OK_BYTE, OkPacket};
 
+use crate::router::backend::Request;
+use crate::router::backend::diagnostics::{Diagnostics, conditions};
+use crate::router::backend::sink::Goal;
 use crate::router::error::RouterError;
-use crate::router::executor::Request;
-use crate::router::executor::diagnostics::{Diagnostics, conditions};
-use crate::router::executor::sink::Goal;
-use crate::router::metrics::QueryKind;
+use crate::router::observe::metrics::QueryKind;
 use crate::router::session::{End, Session};
 
 /// MySQL's ER_WARN_USING_OTHER_HANDLER.
@@ -60,7 +60,7 @@ impl Session {
         }
         let mut diagnostics = Diagnostics::default();
         if self.state.pins.diagnostics {
-            let target = self.context.last_target.clone();
+            let target = self.transaction.last_target();
             // The statement has run: a connection that breaks now only loses the server's warnings.
             let rows = conditions(&self.worker, &mut self.state, target).await;
             let rows = rows.unwrap_or_default();

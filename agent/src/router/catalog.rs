@@ -1,0 +1,563 @@
+//! What a router's thread has cached about keyspaces: compiled vschemas, the columns and keys of tables, and plans. It asks no server.
+
+pub mod rules;
+pub mod sequences;
+
+use std::cell::RefCell;
+use std::collections::{BTreeMap, HashMap};
+use std::ops::Range;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use vt_planner::LexOptions;
+use vt_planner::catalogue::Renames;
+use vt_planner::sharding::{
+    Catalog, Column, Keys, Keyspace, Owners, Part, ROWS_SHIPPED_MAX, Shard, Skeleton, Template,
+};
+use vt_planner::syntax::Modes;
+use vt_planner::vschema::{self, CompiledKeyspace};
+use vt_proto::epoch::Revision;
+use vt_proto::ids::ReplicaSetName;
+use vt_proto::routing::{KeyspaceRoute, RoutingSnapshot, ServingState};
+
+use self::sequences::Block;
+use super::error::RouterError;
+use super::pool::place::Target;
+
+/// The keyspaces that statements named.
+#[derive(Default)]
+pub struct CatalogCache {
+    known: RefCell<BTreeMap<String, Rc<Known>>>,
+    /// Replica sets by the numbers that plans know them by.
+    sets: RefCell<Vec<Rc<ReplicaSetName>>>,
+    /// For the schema of each shard, that in which connections are for all shards of its replica set: names of tables are whole, and to change
+    /// the schema takes as long as a small statement.
+    homes: RefCell<BTreeMap<String, Rc<str>>>,
+    skeleton: RefCell<Skeleton>,
+    pub rules: rules::Cache,
+    /// Numbers that were taken of sequences and not given yet, by keyspace and table.
+    pub(super) sequences: RefCell<BTreeMap<(String, Vec<u8>), Block>>,
+    /// The keyspaces of sequences that were named without one.
+    pub(super) sequence_homes: RefCell<BTreeMap<Vec<u8>, String>>,
+}
+
+impl std::fmt::Debug for CatalogCache {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("CatalogCache").finish_non_exhaustive()
+    }
+}
+
+/// One keyspace as of one revision: a schema change makes another.
+#[derive(Clone)]
+struct Known {
+    route: Arc<KeyspaceRoute>,
+    revision: Revision,
+    vschema: Option<Rc<CompiledKeyspace>>,
+    shards: Rc<[Shard]>,
+    owners: Rc<Owners>,
+    /// Where the statements for each shard go.
+    targets: Rc<[Target]>,
+    tables: BTreeMap<Vec<u8>, Table>,
+    /// Nothing in `tables` is older.
+    since: Instant,
+    /// What no client is to see: all schemas of shards, as clients know them.
+    names: Rc<Names>,
+    templates: Rc<Templates>,
+}
+
+/// Plans that hold for texts with other values, by how texts are read and by what they are without their values.
+#[derive(Default)]
+struct Templates {
+    all: RefCell<Vec<ReadSo>>,
+    origins: RefCell<HashMap<Box<[u8]>, Origins>>,
+}
+
+/// The definitions of a query's columns, as one shard alone gives them.
+pub type Origins = Rc<[Vec<u8>]>;
+
+struct ReadSo {
+    options: LexOptions,
+    modes: Modes,
+    /// None: each such text has to be planned.
+    known: HashMap<Box<[u8]>, Option<Template>>,
+}
+
+/// Different texts of one keyspace whose plans are kept.
+const TEMPLATES_MAX: usize = 2_000;
+
+/// What a server told of a table. Whoever changes it may be at another router, so it is asked again after a while.
+#[derive(Clone, Default)]
+struct Table {
+    columns: Option<Rc<[Column]>>,
+    keys: Option<Rc<Keys>>,
+}
+
+/// The names of the shards' schemas.
+#[derive(Debug, Default)]
+pub struct Names {
+    pub all: Vec<String>,
+    /// The keyspace of each.
+    pub keyspaces: BTreeMap<Vec<u8>, String>,
+    pub renames: Renames,
+}
+
+/// How long a table counts as it was told.
+const TABLE_TIME_MAX: Duration = Duration::from_secs(5);
+
+/// Whether rows of the keyspace lie where a vschema says.
+#[must_use]
+pub fn is_sharded(route: &KeyspaceRoute) -> bool {
+    route.vschema.is_some() || route.shards.len() > 1
+}
+
+impl CatalogCache {
+    /// The keyspaces of one statement: the session's own first, if it has one.
+    #[must_use]
+    pub fn for_statement(
+        &self,
+        snapshot: &RoutingSnapshot,
+        own: Option<&str>,
+        named: &[String],
+    ) -> StatementCatalog {
+        let find = |name: &str| self.find(snapshot, name);
+        StatementCatalog {
+            own: own.and_then(find),
+            named: named.iter().filter_map(|name| find(name)).collect(),
+            sources: Vec::new(),
+            is_private: false,
+            has_usual_precision: true,
+            may_scatter: true,
+            left_out: Vec::new(),
+            chosen: None,
+            rows_shipped_max: ROWS_SHIPPED_MAX,
+        }
+    }
+
+    /// Adds the keyspaces that a plan may read although the text does not name them.
+    pub fn add_sources(&self, catalog: &mut StatementCatalog, snapshot: &RoutingSnapshot) {
+        let vschemas = catalog
+            .own
+            .iter()
+            .chain(&catalog.named)
+            .filter_map(|it| it.vschema.as_deref());
+        let names = vschemas.flat_map(CompiledKeyspace::source_keyspaces);
+        catalog.sources = names.filter_map(|name| self.find(snapshot, name)).collect();
+    }
+
+    fn find(&self, snapshot: &RoutingSnapshot, name: &str) -> Option<Rc<Known>> {
+        let keyspaces = &snapshot.keyspaces;
+        let index = keyspaces
+            .binary_search_by(|it| it.name.as_str().cmp(name))
+            .ok()?;
+        let (route, revision) = (&keyspaces[index], snapshot.version.revision);
+        let mut known = self.known.borrow_mut();
+        let made = match known.get(name).filter(|found| found.route == *route) {
+            Some(found)
+                if found.revision == revision && found.since.elapsed() <= TABLE_TIME_MAX =>
+            {
+                return Some(Rc::clone(found));
+            }
+            Some(found) => Known {
+                revision,
+                tables: BTreeMap::new(),
+                templates: Rc::default(),
+                since: Instant::now(),
+                names: Rc::new(Names::of(snapshot, route)),
+                ..(**found).clone()
+            },
+            None => self.learn(snapshot, route, revision),
+        };
+        let made = Rc::new(made);
+        known.insert(name.to_owned(), Rc::clone(&made));
+        Some(made)
+    }
+
+    fn learn(
+        &self,
+        snapshot: &RoutingSnapshot,
+        route: &Arc<KeyspaceRoute>,
+        revision: Revision,
+    ) -> Known {
+        let text = route.vschema.as_deref();
+        let compiled = text.and_then(|text| {
+            let mut document = vschema::Keyspace::parse(text).ok()?.document;
+            if document.tables.values().any(|it| !it.source.is_empty()) {
+                let all = rules::Ready::of(snapshot);
+                all.rules.qualify_sources(&mut document);
+            }
+            document.compile().ok()
+        });
+        let shards = route.shards.iter().map(|shard| Shard {
+            schema: shard.schema.clone(),
+            set: self.number(&shard.replica_set),
+        });
+        let mut homes = self.homes.borrow_mut();
+        let mut targets = Vec::new();
+        for shard in &route.shards {
+            let mut all = route.shards.iter();
+            let first = all.find(|it| it.replica_set == shard.replica_set);
+            let schema: Rc<str> = first.unwrap_or(shard).schema.as_str().into();
+            homes.insert(shard.schema.clone(), Rc::clone(&schema));
+            targets.push(Target {
+                replica_set: Rc::new(shard.replica_set.clone()),
+                schema,
+            });
+        }
+        let ranges: Vec<_> = route.shards.iter().map(|it| it.range.clone()).collect();
+        Known {
+            revision,
+            vschema: match is_sharded(route) {
+                // One that says nothing has no tables.
+                true => Some(Rc::new(compiled.unwrap_or_default())),
+                false => None,
+            },
+            shards: shards.collect(),
+            owners: Rc::new(move |from, to| {
+                let ranges = ranges.iter().enumerate();
+                let met = ranges.filter(|(_, range)| range.meets(from, to));
+                met.map(|(index, _)| index).collect()
+            }),
+            tables: BTreeMap::new(),
+            templates: Rc::default(),
+            names: Rc::new(Names::of(snapshot, route)),
+            targets: targets.into(),
+            since: Instant::now(),
+            route: Arc::clone(route),
+        }
+    }
+
+    fn number(&self, set: &ReplicaSetName) -> usize {
+        let mut sets = self.sets.borrow_mut();
+        if let Some(number) = sets.iter().position(|it| **it == *set) {
+            return number;
+        }
+        sets.push(Rc::new(set.clone()));
+        sets.len() - 1
+    }
+
+    /// The replica set with that number.
+    #[must_use]
+    pub fn set(&self, number: usize) -> Option<Rc<ReplicaSetName>> {
+        self.sets.borrow().get(number).cloned()
+    }
+
+    /// Where the text goes that a plan made for a schema.
+    pub fn home(&self, set: usize, schema: &str) -> Result<Target, RouterError> {
+        let homes = self.homes.borrow();
+        Ok(Target {
+            replica_set: self.set(set).ok_or(RouterError::NoKeyspace)?,
+            schema: homes.get(schema).map_or_else(|| schema.into(), Rc::clone),
+        })
+    }
+
+    /// Appends the text for one shard, if such a text was planned before. It allocates nothing.
+    pub fn known_text(
+        &self,
+        catalog: &StatementCatalog,
+        sql: &[u8],
+        (options, modes): (&LexOptions, Modes),
+        out: &mut Vec<u8>,
+    ) -> Option<Target> {
+        let known = catalog.only()?;
+        let mut skeleton = self.skeleton.borrow_mut();
+        if !skeleton.read(sql, options) {
+            return None;
+        }
+        let all = known.templates.all.borrow();
+        let read_so = all.iter().find(|it| it.is(options, modes))?;
+        let template = read_so.known.get(&skeleton.key[..])?.as_ref()?;
+        let id = template.id(sql, &skeleton, options)?;
+        let shards = &known.route.shards;
+        let index = shards.iter().position(|it| it.range.contains(&id))?;
+        template.write(sql, &skeleton, &shards[index].schema, out);
+        Some(known.targets[index].clone())
+    }
+
+    /// Keeps a plan for texts with other values, if it holds for them.
+    pub fn keep(
+        &self,
+        catalog: &StatementCatalog,
+        sql: &[u8],
+        (options, modes): (&LexOptions, Modes),
+        part: &Part,
+    ) {
+        let Some(known) = catalog.only() else {
+            return;
+        };
+        let mut skeleton = self.skeleton.borrow_mut();
+        if !skeleton.read(sql, options) {
+            return;
+        }
+        let mut all = known.templates.all.borrow_mut();
+        let index = all.iter().position(|it| it.is(options, modes));
+        let index = index.unwrap_or_else(|| {
+            all.push(ReadSo {
+                options: *options,
+                modes,
+                known: HashMap::new(),
+            });
+            all.len() - 1
+        });
+        let known = &mut all[index].known;
+        if known.contains_key(&skeleton.key[..]) {
+            return;
+        }
+        if known.len() >= TEMPLATES_MAX {
+            known.clear();
+        }
+        let template = Template::of(sql, &skeleton, (options, modes), catalog, part);
+        known.insert(skeleton.key.clone().into(), template);
+    }
+
+    /// Those that are kept for such a text; `learnt` are kept first.
+    pub fn origins(
+        &self,
+        catalog: &StatementCatalog,
+        sql: &[u8],
+        options: &LexOptions,
+        learnt: Option<&Origins>,
+    ) -> Option<Origins> {
+        let mut all = catalog.only()?.templates.origins.borrow_mut();
+        let mut skeleton = self.skeleton.borrow_mut();
+        if !skeleton.read(sql, options) {
+            return None;
+        }
+        if let Some(learnt) = learnt.filter(|_| all.len() < TEMPLATES_MAX) {
+            all.insert(skeleton.key.clone().into(), Rc::clone(learnt));
+        }
+        all.get(&skeleton.key[..]).cloned()
+    }
+
+    /// Where a shard is.
+    pub fn target(&self, shard: &Shard) -> Result<Target, RouterError> {
+        Ok(Target {
+            replica_set: self.set(shard.set).ok_or(RouterError::NoKeyspace)?,
+            schema: shard.schema.as_str().into(),
+        })
+    }
+
+    /// Keeps what a server said of a table, for as long as the keyspace is as it was when that was asked.
+    pub fn learn_columns(
+        &self,
+        catalog: &mut StatementCatalog,
+        keyspace: &str,
+        table: &[u8],
+        columns: Vec<Column>,
+    ) {
+        let columns = Some(columns.into());
+        self.learn_table(catalog, keyspace, table, |known| known.columns = columns);
+    }
+
+    pub fn learn_keys(
+        &self,
+        catalog: &mut StatementCatalog,
+        keyspace: &str,
+        table: &[u8],
+        keys: Keys,
+    ) {
+        let keys = Some(Rc::new(keys));
+        self.learn_table(catalog, keyspace, table, |known| known.keys = keys);
+    }
+
+    /// Somebody has changed it.
+    pub fn forget(&self, keyspace: &str) {
+        self.known.borrow_mut().remove(keyspace);
+    }
+
+    fn learn_table(
+        &self,
+        catalog: &mut StatementCatalog,
+        keyspace: &str,
+        table: &[u8],
+        learn: impl FnOnce(&mut Table) + Clone,
+    ) {
+        let mut known = self.known.borrow_mut();
+        for place in catalog
+            .own
+            .iter_mut()
+            .chain(&mut catalog.named)
+            .chain(&mut catalog.sources)
+        {
+            if place.route.name.as_str() != keyspace {
+                continue;
+            }
+            let made = Rc::make_mut(place);
+            learn.clone()(made.tables.entry(table.to_vec()).or_default());
+            match catalog.is_private {
+                true => made.templates = Rc::default(),
+                false => drop(known.insert(keyspace.to_owned(), Rc::clone(place))),
+            }
+        }
+    }
+}
+
+/// The keyspaces of one statement.
+pub struct StatementCatalog {
+    own: Option<Rc<Known>>,
+    named: Vec<Rc<Known>>,
+    /// Those in which reference tables have their sources, and lookups their tables.
+    sources: Vec<Rc<Known>>,
+    /// What it learns of tables may depend on its session, and is kept for no other statement.
+    pub is_private: bool,
+    pub has_usual_precision: bool,
+    pub may_scatter: bool,
+    /// Replica sets that a query of several shards does without.
+    pub left_out: Vec<usize>,
+    /// The shards of its own keyspace that the session's database names.
+    pub chosen: Option<Range<usize>>,
+    pub rows_shipped_max: usize,
+}
+
+impl ReadSo {
+    fn is(&self, options: &LexOptions, modes: Modes) -> bool {
+        self.options == *options && self.modes == modes
+    }
+}
+
+impl Names {
+    fn of(snapshot: &RoutingSnapshot, route: &KeyspaceRoute) -> Self {
+        let sharded = snapshot.keyspaces.iter().filter(|it| is_sharded(it));
+        let schemas = sharded
+            .clone()
+            .flat_map(|it| it.shards.iter().map(|shard| shard.schema.clone()));
+        let keyspaces = sharded.flat_map(|it| {
+            it.shards
+                .iter()
+                .map(|shard| (shard.schema.clone().into_bytes(), it.name.to_string()))
+        });
+        let own = route.shards.iter().map(|shard| shard.schema.as_str());
+        Self {
+            all: schemas.collect(),
+            keyspaces: keyspaces.collect(),
+            renames: Renames::new(route.name.as_str(), own),
+        }
+    }
+}
+
+/// A sharded keyspace as its clients name it, and the shard that answers for it.
+pub struct Home<'a> {
+    pub keyspace: &'a str,
+    pub vschema: &'a CompiledKeyspace,
+    pub shards: &'a [Shard],
+    pub names: &'a Rc<Names>,
+}
+
+impl StatementCatalog {
+    /// The keyspace that keeps the statement's plan, if it concerns no other.
+    fn only(&self) -> Option<&Known> {
+        let first = self.own.as_ref().or(self.named.first())?;
+        self.named
+            .iter()
+            .all(|it| it.route.name == first.route.name)
+            .then_some(&**first)
+            .filter(|_| self.chosen.is_none())
+    }
+
+    fn find(&self, keyspace: &str) -> Option<&Rc<Known>> {
+        let mut all = self.own.iter().chain(&self.named).chain(&self.sources);
+        all.find(|it| it.route.name.as_str() == keyspace)
+    }
+
+    #[must_use]
+    pub fn has(&self, keyspace: &str) -> bool {
+        self.find(keyspace).is_some()
+    }
+
+    /// Where the shards of sharded keyspaces are, with the numbers of their replica sets.
+    #[must_use]
+    pub fn targets(&self) -> Vec<(usize, Target)> {
+        let all = self.own.iter().chain(&self.named);
+        let sharded = all.filter(|it| it.vschema.is_some());
+        let shards = sharded.flat_map(|it| it.shards.iter().zip(&*it.targets));
+        shards.map(|(shard, it)| (shard.set, it.clone())).collect()
+    }
+
+    /// What to rename in answers, if a keyspace is sharded.
+    #[must_use]
+    pub fn names(&self) -> Option<Rc<Names>> {
+        let mut all = self.named.iter().chain(&self.own);
+        all.find(|it| it.vschema.is_some())
+            .map(|it| Rc::clone(&it.names))
+    }
+
+    /// The session's own keyspace, or the only one that is named, if it is sharded.
+    #[must_use]
+    pub fn home(&self) -> Option<Home<'_>> {
+        let own = self.own.as_ref().filter(|it| it.vschema.is_some());
+        let known = match &self.named[..] {
+            [only] if self.chosen.is_none() => Some(only),
+            _ => own,
+        };
+        let known = known.filter(|it| it.vschema.is_some()).or(own)?;
+        Some(Home {
+            keyspace: known.route.name.as_str(),
+            vschema: known.vschema.as_deref()?,
+            shards: match &self.chosen {
+                Some(chosen) => known.shards.get(chosen.clone())?,
+                None => &known.shards,
+            },
+            names: &known.names,
+        })
+    }
+
+    /// A shard for what all of them know, such as the columns of a table. One replica set without a primary must not hold up the others.
+    #[must_use]
+    pub fn any_shard(&self, keyspace: &str, snapshot: &RoutingSnapshot) -> Option<&Shard> {
+        let known = self.find(keyspace)?;
+        let open = known.targets.iter().position(|it| is_open(snapshot, it));
+        known.shards.get(open.unwrap_or(0))
+    }
+}
+
+/// Whether its primary takes statements.
+#[must_use]
+pub fn is_open(snapshot: &RoutingSnapshot, target: &Target) -> bool {
+    let set = snapshot.replica_set(&target.replica_set);
+    set.is_some_and(|it| it.primary.is_some() && it.state != ServingState::Moving)
+}
+
+impl Catalog for StatementCatalog {
+    fn keyspace(&self, name: Option<&[u8]>) -> Option<Keyspace<'_>> {
+        let known = match name {
+            None => self.own.as_ref(),
+            Some(name) => self.find(std::str::from_utf8(name).ok()?),
+        }?;
+        Some(Keyspace {
+            name: known.route.name.as_str(),
+            vschema: known.vschema.as_deref(),
+            shards: &known.shards,
+            owners: &*known.owners,
+        })
+    }
+
+    fn columns(&self, keyspace: &str, table: &[u8]) -> Option<&[Column]> {
+        self.find(keyspace)?.tables.get(table)?.columns.as_deref()
+    }
+
+    fn keys(&self, keyspace: &str, table: &[u8]) -> Option<&Keys> {
+        self.find(keyspace)?.tables.get(table)?.keys.as_deref()
+    }
+
+    fn range(&self, keyspace: &str, shard: usize) -> Option<(Vec<u8>, Vec<u8>)> {
+        let range = &self.find(keyspace)?.route.shards.get(shard)?.range;
+        let (from, to) = range.bounds();
+        Some((from.to_vec(), to.to_vec()))
+    }
+
+    fn may_scatter(&self, _keyspace: &str) -> bool {
+        self.may_scatter
+    }
+
+    fn has_usual_precision(&self) -> bool {
+        self.has_usual_precision
+    }
+
+    fn is_left_out(&self, set: usize) -> bool {
+        self.left_out.contains(&set)
+    }
+
+    fn rows_shipped_max(&self) -> usize {
+        self.rows_shipped_max
+    }
+}

@@ -1,0 +1,6 @@
+//! Sockets to clients and servers: buffers and their memory budget, compression, TLS. It knows no SQL.
+
+pub mod memory;
+pub mod server_tls;
+pub mod socket;
+pub mod tls;

@@ -1,0 +1,9 @@
+//! What operators can see of a router: metrics, digests, spans, the statement log, and its sessions.
+
+pub mod activity;
+pub mod digests;
+pub mod metrics;
+pub mod other_routers;
+pub mod processlist;
+pub mod spans;
+pub mod statement_log;

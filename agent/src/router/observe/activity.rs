@@ -1,0 +1,211 @@
+//! What a router tells the leading coordinator about its work: its load, its most costly statements, its busiest sessions.
+//!
+//! It runs on none of the router's threads.
+
+use std::{
+    cmp::Reverse,
+    collections::BTreeMap,
+    mem,
+    sync::{Arc, Mutex, PoisonError},
+    time::{Duration, Instant},
+};
+
+use vt_proto::topology::Endpoint;
+use vt_proto::wire::{
+    BusySession, Inspect, Inspection, RouterLoad, ServerConnection, StatementKind,
+};
+
+use super::{
+    digests::{Figures, Name},
+    processlist::Process,
+};
+use crate::router::Shared;
+
+const LOAD_PERIOD: Duration = Duration::from_secs(10);
+const STATEMENTS_PERIOD: Duration = Duration::from_secs(60);
+const ROWS_MAX: usize = 200;
+
+/// Two earlier looks at counters. What came after the older one is recent, however often somebody asks.
+struct Window<T> {
+    older: (Instant, T),
+    newer: (Instant, T),
+}
+
+impl<T: Default> Window<T> {
+    fn new(now: Instant) -> Self {
+        Self {
+            older: (now, T::default()),
+            newer: (now, T::default()),
+        }
+    }
+
+    fn move_on(&mut self, now: Instant, period: Duration, look: impl FnOnce() -> T) {
+        if now.duration_since(self.newer.0) >= period {
+            self.older = mem::replace(&mut self.newer, (now, look()));
+        }
+    }
+}
+
+struct Windows {
+    load: Window<Figures>,
+    statements: Window<BTreeMap<Name, Figures>>,
+}
+
+/// Looks at one router.
+pub struct Watcher {
+    shared: Arc<Shared>,
+    started: Instant,
+    windows: Mutex<Windows>,
+}
+
+fn number(value: u128) -> u64 {
+    u64::try_from(value).unwrap_or(u64::MAX)
+}
+
+fn per_s(count: u64, since: Instant) -> f64 {
+    count as f64 / since.elapsed().as_secs_f64().max(1.0)
+}
+
+impl Watcher {
+    pub(in crate::router) fn new(shared: Arc<Shared>) -> Self {
+        let started = Instant::now();
+        let windows = Mutex::new(Windows {
+            load: Window::new(started),
+            statements: Window::new(started),
+        });
+        Self {
+            shared,
+            started,
+            windows,
+        }
+    }
+
+    pub fn inspect(&self, wanted: &Inspect) -> Inspection {
+        let (digests, metrics) = (&self.shared.digests, &self.shared.metrics);
+        let mut windows = self.windows.lock().unwrap_or_else(PoisonError::into_inner);
+        let (now, total) = (Instant::now(), digests.total());
+        windows.load.move_on(now, LOAD_PERIOD, || total.clone());
+        let all = || digests.of_user(None).into_iter().collect();
+        windows.statements.move_on(now, STATEMENTS_PERIOD, all);
+        let (since, before) = &windows.load.older;
+        let recent = total.since(before);
+        let mut inspection = Inspection {
+            load: Some(RouterLoad {
+                statements_per_s: per_s(recent.count, *since),
+                errors_per_s: per_s(recent.errors, *since),
+                p99_us: number(recent.percentile(99).as_micros()) * recent.count.min(1),
+                clients: metrics.client_connections.get().unsigned_abs(),
+                held: metrics.held.get().unsigned_abs(),
+            }),
+            ..Inspection::default()
+        };
+        let rows_max = ROWS_MAX.min(wanted.rows_max as usize);
+        if rows_max > 0 {
+            let start = (self.started, BTreeMap::new());
+            let (since, before) = match wanted.since_start {
+                true => &start,
+                false => &windows.statements.older,
+            };
+            inspection.statements = statements(all(), before, *since);
+            inspection.statements.truncate(rows_max);
+            let processes = self.shared.processlist.all();
+            let mut sessions = Vec::from_iter(processes.iter().map(|it| session(it)));
+            sessions.sort_by_key(|it| Reverse(it.weight()));
+            sessions.truncate(rows_max);
+            inspection.sessions = sessions;
+        }
+        inspection
+    }
+}
+
+/// The most costly first.
+fn statements(
+    now: BTreeMap<Name, Figures>,
+    before: &BTreeMap<Name, Figures>,
+    since: Instant,
+) -> Vec<StatementKind> {
+    let none = Figures::default();
+    let kind = |(name, figures): (Name, Figures)| {
+        let figures = figures.since(before.get(&name).unwrap_or(&none));
+        (figures.count > 0).then(|| StatementKind {
+            text: String::from_utf8_lossy(&name.text).into_owned(),
+            database: name.database,
+            user: name.user,
+            count: figures.count,
+            errors: figures.errors,
+            rows: figures.rows.saturating_add(figures.affected_rows),
+            total_us: number(figures.total.as_micros()),
+            p99_us: number(figures.percentile(99).as_micros()),
+            per_s: per_s(figures.count, since),
+        })
+    };
+    let mut kinds = Vec::from_iter(now.into_iter().filter_map(kind));
+    kinds.sort_by_key(|it| Reverse(it.total_us));
+    kinds
+}
+
+fn session(process: &Process) -> BusySession {
+    let activity = process.activity();
+    let ms = |since: Instant| number(since.elapsed().as_millis());
+    let connection = |(server, number): &(Arc<Endpoint>, u32)| ServerConnection {
+        server: format!("{}:{}", server.host, server.port),
+        number: u64::from(*number),
+    };
+    BusySession {
+        connections: activity.connections.iter().map(connection).collect(),
+        id: process.id,
+        user: activity.user,
+        client: process.peer.to_string(),
+        database: activity.database.unwrap_or_default(),
+        command: activity.command.to_owned(),
+        time_ms: ms(activity.since),
+        transaction_ms: activity.transaction_since.map(ms),
+        kept_for: Vec::from_iter(activity.kept_for.reasons()).join(", "),
+        state: activity.state.to_owned(),
+        text: String::from_utf8_lossy(&activity.text).into_owned(),
+        ..BusySession::default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_window_spans_one_to_two_periods_however_often_it_is_asked() {
+        let start = Instant::now();
+        let mut window = Window::<u64>::new(start);
+        for second in 1..=35 {
+            window.move_on(start + Duration::from_secs(second), LOAD_PERIOD, || second);
+        }
+        assert_eq!((window.older.1, window.newer.1), (20, 30));
+    }
+
+    #[test]
+    fn statements_that_did_not_run_lately_are_left_out() {
+        let kind = |text: &str, count, ms| {
+            let name = Name {
+                user: "shop".to_owned(),
+                database: "commerce".to_owned(),
+                text: text.into(),
+            };
+            let mut figures = Figures::default();
+            (figures.count, figures.total) = (count, Duration::from_millis(ms));
+            (name, figures)
+        };
+        let before = [kind("old", 9, 900), kind("both", 5, 500)].into();
+        let now = [
+            kind("old", 9, 900),
+            kind("both", 7, 510),
+            kind("new", 1, 20),
+        ];
+        let recent = statements(now.into(), &before, Instant::now());
+        let seen = recent
+            .iter()
+            .map(|it| (&it.text[..], it.count, it.total_us));
+        assert_eq!(
+            Vec::from_iter(seen),
+            [("new", 1, 20_000), ("both", 2, 10_000)]
+        );
+    }
+}

@@ -1,0 +1,152 @@
+//! ALTER VSCHEMA: the leading coordinator changes the vschema, and the session goes on when this router knows of it.
+
+use std::time::Duration;
+
+use tokio::time::timeout;
+use vt_planner::LexOptions;
+use vt_planner::vschema::{AlterVschema, TableName, VschemaChange};
+use vt_proto::routing::RoutingSnapshot;
+use vt_proto::wire::AlterVschema as Change;
+use vt_proto::wire::session_question::What;
+
+use crate::router::catalog::is_sharded;
+use crate::router::error::RouterError;
+use crate::router::rights;
+use crate::router::session::Session;
+use crate::router::state::Database;
+use crate::router::users::Needs;
+
+/// Until this router has heard of what it has had changed. Later statements may find it unchanged for a moment longer.
+const NEWS_TIME_MAX: Duration = Duration::from_secs(2);
+
+impl Session {
+    pub(in crate::router::session) async fn alter_vschema(
+        &self,
+        change: &AlterVschema,
+        sql: &[u8],
+    ) -> Result<(), RouterError> {
+        let own = match &self.state.database {
+            Some(Database::Keyspace { name, .. }) => Some(name.clone()),
+            _ => None,
+        };
+        let keyspace = change.keyspace.clone().or(own);
+        let keyspace = keyspace.ok_or(RouterError::NoDatabase)?;
+        self.check_rights(Needs::DDL, std::slice::from_ref(&keyspace), sql)?;
+        let statement = String::from_utf8_lossy(sql).into_owned();
+        self.check_targets(&statement, &keyspace)?;
+        let mut news = self.worker.topology.subscribe();
+        let vschema = |session: &Self| {
+            let snapshot = session.worker.topology.load();
+            snapshot.keyspace(&keyspace).map(|it| it.vschema.clone())
+        };
+        let before = vschema(self);
+        let refused = |reason: String| RouterError::VschemaUnchanged {
+            keyspace: keyspace.clone(),
+            reason,
+        };
+        let what = What::AlterVschema(Change {
+            keyspace: keyspace.clone(),
+            statement,
+        });
+        let told = self.ask_others(what).await;
+        if !told.map_err(|why| refused(why.to_string()))?.is_done {
+            let reason = "the leading coordinator is of an older version: upgrade it";
+            return Err(refused(reason.to_owned()));
+        }
+        let heard = async { while vschema(self) == before && news.changed().await.is_ok() {} };
+        // It is changed, whether this router has heard of it or not.
+        let _ = timeout(NEWS_TIME_MAX, heard).await;
+        Ok(())
+    }
+
+    /// A lookup vindex or a sequence opens its table to all users of the keyspace. Only who may read and write there can pass that on.
+    fn check_targets(&self, statement: &str, keyspace: &str) -> Result<(), RouterError> {
+        // Parsed as the coordinator will, without the session's sql_mode and character set. What cannot be parsed so, it refuses.
+        let parsed = AlterVschema::parse(statement.as_bytes(), &LexOptions::default());
+        let Ok(Some(AlterVschema { change, .. })) = parsed else {
+            return Ok(());
+        };
+        let dropped = || RouterError::UserDropped(self.state.user.clone());
+        let user = self.known_user().ok_or_else(dropped)?;
+        let mut named = targets(&change, &self.worker.topology.load());
+        named.retain(|it| it != keyspace);
+        if named.is_empty() {
+            return Ok(());
+        }
+        rights::check(user, Needs::READ_AND_WRITE, None, &named, b"")
+    }
+}
+
+/// The keyspaces in which the lookup table or sequence that a statement defines may lie. A lookup table without a keyspace is in the vschema's
+/// own; a sequence without one may be in any that is not sharded.
+fn targets(change: &VschemaChange, snapshot: &RoutingSnapshot) -> Vec<String> {
+    let keyspace_of = |name: &str| name.parse::<TableName>().ok()?.keyspace;
+    match change {
+        VschemaChange::CreateVindex { definition, .. }
+        | VschemaChange::AddColumnVindex {
+            definition: Some(definition),
+            ..
+        } => {
+            let table = definition.params.get("table");
+            Vec::from_iter(table.and_then(|it| keyspace_of(it)))
+        }
+        VschemaChange::AddAutoIncrement { auto_increment, .. } => {
+            match keyspace_of(&auto_increment.sequence) {
+                Some(keyspace) => vec![keyspace],
+                None => {
+                    let unsharded = snapshot.keyspaces.iter().filter(|it| !is_sharded(it));
+                    unsharded.map(|it| it.name.to_string()).collect()
+                }
+            }
+        }
+        _ => Vec::new(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use vt_proto::routing::KeyspaceRoute;
+
+    use super::*;
+
+    #[test]
+    fn definitions_name_the_keyspaces_that_they_open() {
+        let unsharded = |name: &str| {
+            Arc::new(KeyspaceRoute {
+                name: name.parse().unwrap(),
+                shards: Vec::new(),
+                vschema: None,
+                routing_rules: None,
+            })
+        };
+        let snapshot = RoutingSnapshot {
+            keyspaces: vec![unsharded("ids"), unsharded("payroll")],
+            ..RoutingSnapshot::default()
+        };
+        for (text, expected) in [
+            ("ON t ADD VINDEX hash(id) USING hash", ""),
+            ("ON t ADD VINDEX l(name)", ""),
+            (
+                "ON t ADD VINDEX l(name) USING lookup WITH table=staff, from=name, to=pin",
+                "",
+            ),
+            (
+                "ON t ADD VINDEX l(name) USING lookup WITH table=`payroll.staff`, from=name, to=pin",
+                "payroll",
+            ),
+            (
+                "CREATE VINDEX l USING lookup WITH table=`payroll.staff`, from=name, to=pin",
+                "payroll",
+            ),
+            ("ON t ADD AUTO_INCREMENT id USING ids.numbers", "ids"),
+            ("ON t ADD AUTO_INCREMENT id USING numbers", "ids payroll"),
+        ] {
+            let sql = format!("ALTER VSCHEMA {text}");
+            let parsed = AlterVschema::parse(sql.as_bytes(), &LexOptions::default());
+            let change = parsed.unwrap().unwrap().change;
+            assert_eq!(targets(&change, &snapshot).join(" "), expected, "{text}");
+        }
+    }
+}
