@@ -6,6 +6,9 @@ pub use crate::records::{RecordKey, RecordValue};
 
 use crate::refusal::Refusal;
 
+/// The size limit of an encoded command: several fit in one Raft append message, and storage keeps each in one piece.
+pub const PROPOSAL_BYTES_MAX: usize = 128 << 10;
+
 /// One compare-and-set. `expected` is the record's revision, zero if it must not exist; no value deletes it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Change {

@@ -32,11 +32,10 @@ use vt_proto::{
 use crate::{
     audit::EVENT_BYTES_MAX,
     codec,
-    command::{Change, Command, RecordValue},
+    command::{Change, Command, PROPOSAL_BYTES_MAX, RecordValue},
     event::Now,
     health::Health,
     members::Members,
-    peer::PROPOSAL_BYTES_MAX,
     state::{State, Versioned},
 };
 

@@ -10,8 +10,8 @@ use vt_proto::{
     topology::Tablet,
 };
 
-use super::Core;
 use crate::{
+    Core,
     backup::Stocktaking,
     command::RecordKey,
     member::{MemberStatus, NodeStatus, Part},

@@ -3,18 +3,29 @@
 use std::collections::BTreeMap;
 
 use vt_proto::{
-    desired::{Candidacy, Goal},
-    epoch::{Epoch, Generation, Incarnation},
+    desired::{Candidacy, Desired, Goal},
+    epoch::{Epoch, Generation, Incarnation, Revision},
     gtid::GtidSet,
-    report::{GtidPosition, MysqldState, Replication, SchemaResult, ThreadState},
+    ids::{ReplicaSetName, TabletAlias},
+    report::{GtidPosition, MysqldState, Replication, Report, SchemaResult, ThreadState},
     routing::{RoutingSnapshot, ServingState},
     topology::{
         Endpoint, Phase, ReplicaSet, SchemaChangeStatus, Tablet, TabletKind, replication_user,
     },
 };
 
-use super::*;
-use crate::refusal::Refusal;
+use crate::{
+    Core, PROPOSAL_PATIENCE_MS, TICK_MS, backup, codec,
+    command::{self, Change, Command},
+    effect::Effect,
+    event::{Event, Now},
+    format,
+    health::{self, SILENCE_MS},
+    intent,
+    refusal::Refusal,
+    routing::{self, Sources},
+    state::State,
+};
 
 mod backups;
 mod decisions;
@@ -195,7 +206,7 @@ impl Stage {
             match effect {
                 Effect::Propose(command) => {
                     let bytes = codec::encode_command(&command).len();
-                    assert!(bytes <= peer::PROPOSAL_BYTES_MAX, "{bytes} bytes");
+                    assert!(bytes <= command::PROPOSAL_BYTES_MAX, "{bytes} bytes");
                     self.index += 1;
                     let index = self.index;
                     queue.extend(

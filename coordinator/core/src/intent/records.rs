@@ -14,9 +14,8 @@ use vt_proto::{
 use crate::{
     apply::{CHANGES_MAX, COMMAND_EVENTS_MAX},
     codec,
-    command::{Change, Command, RecordKey, RecordValue},
+    command::{Change, Command, PROPOSAL_BYTES_MAX, RecordKey, RecordValue},
     event::Now,
-    peer::PROPOSAL_BYTES_MAX,
     refusal::Refusal,
     state::State,
 };

@@ -1,0 +1,452 @@
+//! [`Core`]: applies committed commands to the replicated state and, on the leader, turns reports and ticks into proposals,
+//! desired states and routing updates. It performs no I/O: it returns effects for its caller to carry out.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::Bound,
+    sync::Arc,
+};
+
+use vt_proto::{
+    audit::EventKind,
+    desired::Desired,
+    epoch::{Generation, Revision},
+    ids::{ReplicaSetName, TabletAlias},
+    report::Report,
+    topology::AuditEvent,
+};
+
+mod duties;
+
+use crate::{
+    apply, audit,
+    command::{Change, Command, RecordKey},
+    deliveries::Deliveries,
+    desired,
+    effect::Effect,
+    event::{Event, Now},
+    failover::{
+        self,
+        invariants::{self, Growth},
+        table::PhaseName,
+        timeline::Seen,
+    },
+    health::{Health, Heard, SILENCE_MS},
+    mass_failure::MassFailure,
+    members::Members,
+    requests::Outcome,
+    rounds::Rounds,
+    routing::{Publisher, Sources},
+    state::State,
+    timing::PROPOSAL_PATIENCE_MS,
+    untold::Untold,
+    window::{Entry, Window},
+};
+use duties::Occasion;
+
+/// A proposal that is under way.
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct Proposal {
+    request_id: String,
+    since_ms: u64,
+}
+
+/// One member's replicated state and, while it leads, what it has heard and decides from it.
+#[derive(Clone, Debug)]
+pub struct Core {
+    pub(crate) state: State,
+    pub(crate) members: Members,
+    window: Window,
+    growth: BTreeMap<ReplicaSetName, Growth>,
+    leading: bool,
+    pub(crate) health: Health,
+    pub(crate) publisher: Publisher,
+    rounds: Rounds,
+    /// Proposals under way by the record they are about.
+    proposals: BTreeMap<RecordKey, Proposal>,
+    proposal_count: u64,
+    deliveries: Deliveries,
+    /// Since when each replica set's record is seen as it is.
+    seen: BTreeMap<ReplicaSetName, Seen>,
+    blocked: BTreeMap<ReplicaSetName, String>,
+    /// Why a tablet's reports are not listened to; kept so that the audit says it once.
+    refused: BTreeMap<TabletAlias, String>,
+    mass_failure: MassFailure,
+    untold: Untold,
+    /// When this leader proposed its first entry last.
+    announced_ms: u64,
+}
+
+impl Core {
+    /// A member with this state, not leading.
+    pub fn new(state: State) -> Self {
+        let mut core = Self {
+            state: State::default(),
+            members: Members::default(),
+            window: Window::default(),
+            growth: BTreeMap::new(),
+            leading: false,
+            health: Health::default(),
+            publisher: Publisher::default(),
+            rounds: Rounds::default(),
+            proposals: BTreeMap::new(),
+            proposal_count: 0,
+            deliveries: Deliveries::default(),
+            seen: BTreeMap::new(),
+            blocked: BTreeMap::new(),
+            refused: BTreeMap::new(),
+            mass_failure: MassFailure::default(),
+            untold: Untold::default(),
+            announced_ms: 0,
+        };
+        core.install(state);
+        core
+    }
+
+    /// Takes over a snapshot's state in place of its own.
+    ///
+    /// # Panics
+    /// If the snapshot breaks an invariant, or is older than what this member has applied.
+    pub fn install(&mut self, state: State) {
+        assert!(
+            state.applied >= self.state.applied,
+            "a snapshot at {} cannot replace the state at {}",
+            state.applied,
+            self.state.applied
+        );
+        self.members = Members::of(&state);
+        self.window = Window::starting_at(Revision(state.applied));
+        self.state = state;
+        self.growth.clear();
+        let sets: Vec<ReplicaSetName> = self.state.replica_sets.keys().cloned().collect();
+        for set in sets {
+            self.check(&set);
+        }
+    }
+
+    /// The replicated state.
+    pub fn state(&self) -> &State {
+        &self.state
+    }
+
+    /// What was heard since this member leads; empty otherwise.
+    pub fn health(&self) -> &Health {
+        &self.health
+    }
+
+    /// Which tablets belong to which replica set.
+    pub fn members(&self) -> &Members {
+        &self.members
+    }
+
+    /// What changed lately.
+    pub fn window(&self) -> &Window {
+        &self.window
+    }
+
+    /// Whether this member leads.
+    pub fn leading(&self) -> bool {
+        self.leading
+    }
+
+    /// Why a replica set does not get where it should, and who would unblock it.
+    pub fn blocked(&self, set: &ReplicaSetName) -> Option<String> {
+        self.blocked.get(set).cloned()
+    }
+
+    /// Why the reports of this alias are not listened to.
+    pub fn refused(&self, alias: &TabletAlias) -> Option<&str> {
+        self.refused.get(alias).map(String::as_str)
+    }
+
+    /// What this tablet should become.
+    pub fn desired(&self, alias: &TabletAlias) -> Option<Desired> {
+        desired::desired(&self.state, &self.members, alias)
+    }
+
+    /// Takes one event; returns what is to be done, in this order.
+    pub fn step(&mut self, now: Now, event: Event) -> Vec<Effect> {
+        let mut effects = Vec::new();
+        if self.leading {
+            self.health.wake(now);
+        }
+        match event {
+            Event::Tick => self.tick(now, &mut effects),
+            Event::LeadershipGained => self.lead(now, &mut effects),
+            Event::LeadershipLost => self.follow(now),
+            Event::Committed { index, command } => {
+                self.committed(now, index, &command, &mut effects);
+            }
+            Event::Reported { report } if self.leading => {
+                self.reported(now, *report, &mut effects);
+            }
+            Event::Reported { .. } => {}
+            Event::StreamEnded { alias } => {
+                self.health.stream_ended(&alias);
+                // The next stream starts empty: its first report is answered with the desired state again.
+                self.deliveries.forget(&alias);
+            }
+            Event::Relayed { snapshot } => self.publisher.relayed(snapshot),
+        }
+        let sources = Sources {
+            state: &self.state,
+            members: &self.members,
+            health: &self.health,
+            now,
+        };
+        effects.extend(self.publisher.next(sources).map(Effect::PublishRouting));
+        effects
+    }
+
+    fn tick(&mut self, now: Now, effects: &mut Vec<Effect>) {
+        if !self.leading {
+            return;
+        }
+        for alias in self.health.tick(now) {
+            let tablet = self.state.tablets.get(&alias);
+            if let Some(set) = tablet.map(|tablet| &tablet.value.replica_set) {
+                self.publisher.set_changed(set);
+                self.rounds.watch(set, true);
+            }
+        }
+        self.proposals.retain(|_, proposal| {
+            now.monotonic_ms.saturating_sub(proposal.since_ms) < PROPOSAL_PATIENCE_MS
+        });
+        if !self.publisher.is_started()
+            && now.monotonic_ms.saturating_sub(self.announced_ms) >= PROPOSAL_PATIENCE_MS
+        {
+            self.announce(now, effects);
+        }
+        self.look_for_mass_failure(now);
+        let sets = &self.state.replica_sets;
+        let turn = self.rounds.turn(sets.len(), |from| {
+            let rest = sets.range::<ReplicaSetName, _>((from, Bound::Unbounded));
+            rest.map(|(name, _)| name)
+        });
+        for set in turn {
+            self.do_duties(now, &set, Occasion::Turn, effects);
+        }
+    }
+
+    fn lead(&mut self, now: Now, effects: &mut Vec<Effect>) {
+        self.follow(now);
+        self.leading = true;
+        // Nobody was heard yet.
+        for set in self.state.replica_sets.keys() {
+            self.rounds.watch(set, true);
+        }
+        self.announce(now, effects);
+    }
+
+    /// The first entry of this leader lifts the revision above everything that leaders before have published: routers hear of
+    /// it when that is committed.
+    fn announce(&mut self, now: Now, effects: &mut Vec<Effect>) {
+        self.announced_ms = now.monotonic_ms;
+        let event = AuditEvent {
+            time_unix_ms: now.unix_ms,
+            kind: EventKind::CoordinatorLeads.to_string(),
+            subject: format!("cluster/{}", self.state.cluster_id),
+            message: "another coordinator leads; silences are counted from now on".to_owned(),
+            evidence: Vec::new(),
+        };
+        let request_id = self.request_id(now, "leads");
+        let command = Command::new(request_id, Vec::new(), vec![event]);
+        effects.push(Effect::Propose(command));
+    }
+
+    /// Forgets everything that only a leader knows.
+    fn follow(&mut self, now: Now) {
+        self.leading = false;
+        self.health.restart(now);
+        self.publisher.stop();
+        self.rounds = Rounds::default();
+        self.proposals.clear();
+        self.deliveries = Deliveries::default();
+        self.seen.clear();
+        self.blocked.clear();
+        self.refused.clear();
+        self.mass_failure = MassFailure::default();
+    }
+
+    fn committed(&mut self, now: Now, index: u64, command: &Command, effects: &mut Vec<Effect>) {
+        let mut sets = self.sets_of(command);
+        let outcome = apply::apply(&mut self.state, index, command);
+        for change in &command.changes {
+            self.members.refresh(&self.state, &change.key);
+        }
+        sets.append(&mut self.sets_of(command));
+        self.remember_changes(index, command, &outcome, &sets);
+        effects.push(Effect::Finished {
+            request_id: command.request_id.clone(),
+            outcome,
+        });
+        for set in &sets {
+            self.check(set);
+        }
+        if !self.leading {
+            return;
+        }
+        self.proposals
+            .retain(|_, proposal| proposal.request_id != command.request_id);
+        if !self.publisher.is_started() {
+            self.publisher.start(now);
+        }
+        for change in &command.changes {
+            self.publisher.record_changed(&change.key);
+        }
+        for set in &sets {
+            self.publisher.set_changed(set);
+            self.send_to_set(now, set, effects);
+            self.do_duties(now, set, Occasion::Commit, effects);
+        }
+    }
+
+    /// For those who watch. A repeated request changes nothing.
+    fn remember_changes(
+        &mut self,
+        index: u64,
+        command: &Command,
+        outcome: &Outcome,
+        sets: &BTreeSet<ReplicaSetName>,
+    ) {
+        let revision = Revision(index);
+        if *outcome != Ok(revision) {
+            return;
+        }
+        // A replica set changes too when a shard or tablet is taken from it.
+        let sets = sets.iter().cloned().map(RecordKey::ReplicaSet);
+        let touched = sets.filter(|key| self.state.revision_of(key) == revision);
+        let changed = command.changes.iter().map(|change| change.key.clone());
+        let keys: BTreeSet<RecordKey> = changed.chain(touched).collect();
+        if !keys.is_empty() {
+            let entry = Entry::of(&self.state, revision, &keys);
+            self.window.push(Arc::new(entry));
+        }
+    }
+
+    /// The replica sets whose desired states may depend on what a command changes.
+    fn sets_of(&self, command: &Command) -> BTreeSet<ReplicaSetName> {
+        let changes = command.changes.iter();
+        changes
+            .filter_map(|change| self.state.set_concerned(&change.key))
+            .cloned()
+            .collect()
+    }
+
+    /// Asserts what must hold of a replica set. Cheap: it looks at one record and its tablets.
+    fn check(&mut self, set: &ReplicaSetName) {
+        let Some(record) = self.state.replica_sets.get(set) else {
+            self.growth.remove(set);
+            return;
+        };
+        if let Some(broken) = invariants::broken(&self.state, &record.value) {
+            panic!("replica set {set} breaks an invariant: {broken}");
+        }
+        let after = Growth {
+            epoch: record.value.epoch,
+            generation: failover::generation(&self.state, &self.members, set),
+            phase: PhaseName::of(&record.value.phase),
+        };
+        if let Some(before) = self.growth.insert(set.clone(), after)
+            && let Some(broken) = invariants::broken_growth(before, after)
+        {
+            panic!("replica set {set} breaks an invariant: {broken}");
+        }
+    }
+
+    fn reported(&mut self, now: Now, report: Report, effects: &mut Vec<Effect>) {
+        let alias = report.tablet.alias.clone();
+        if !self.admit(now, &report, effects) {
+            return;
+        }
+        let set = report.tablet.replica_set.clone();
+        let has_schema_results = !report.schema_results.is_empty();
+        match self.health.report(now, report) {
+            Heard::Late => return,
+            Heard::AsBefore => {}
+            Heard::Changed => self.publisher.set_changed(&set),
+        }
+        self.send(now, &alias, effects);
+        self.do_duties(now, &set, Occasion::Report { has_schema_results }, effects);
+    }
+
+    /// Proposes, unless a proposal about the same record is under way.
+    fn propose(
+        &mut self,
+        now: Now,
+        key: RecordKey,
+        changes: Vec<Change>,
+        mut events: Vec<AuditEvent>,
+        effects: &mut Vec<Effect>,
+    ) {
+        if self.proposals.contains_key(&key) {
+            return;
+        }
+        events.iter_mut().for_each(audit::shorten);
+        let request_id = self.request_id(now, "core");
+        self.proposals.insert(
+            key,
+            Proposal {
+                request_id: request_id.clone(),
+                since_ms: now.monotonic_ms,
+            },
+        );
+        let command = Command::new(request_id, changes, events);
+        effects.push(Effect::Propose(command));
+    }
+
+    /// Different for every proposal of every leader: two leaders cannot be at one applied index with one count at one time.
+    fn request_id(&mut self, now: Now, word: &str) -> String {
+        self.proposal_count += 1;
+        format!(
+            "{word}-{}-{}-{}",
+            self.state.applied, now.unix_ms, self.proposal_count
+        )
+    }
+
+    fn send_to_set(&mut self, now: Now, set: &ReplicaSetName, effects: &mut Vec<Effect>) {
+        let aliases: Vec<TabletAlias> = self.members.of_set(set).cloned().collect();
+        for alias in aliases {
+            // An agent that this leader never heard has no stream here; its first report is answered with its desired state.
+            if self.health.get(&alias).is_some() {
+                self.send(now, &alias, effects);
+            }
+        }
+    }
+
+    /// Sends an agent its desired state if it is newer than what was sent, or was sent and not taken for a while, or long ago.
+    fn send(&mut self, now: Now, alias: &TabletAlias, effects: &mut Vec<Effect>) {
+        let Some(tablet) = self.state.tablets.get(alias) else {
+            return;
+        };
+        // Almost always there is nothing to send: the number is found without making the state.
+        let set = &tablet.value.replica_set;
+        let generation = failover::generation(&self.state, &self.members, set);
+        let taken = self
+            .health
+            .get(alias)
+            .is_some_and(|tablet| tablet.report.generation >= generation);
+        // Tasks change without a new generation.
+        let policy = self.state.backup_policies.get(set);
+        let generation = generation.max(Generation(policy.map_or(0, |it| it.revision.0)));
+        if !self.deliveries.is_due(now, alias, generation, taken) {
+            return;
+        }
+        let Some(desired) = self.desired(alias) else {
+            return;
+        };
+        self.deliveries.note(now, alias, generation);
+        effects.push(Effect::SendDesired(Box::new(desired)));
+    }
+
+    fn look_for_mass_failure(&mut self, now: Now) {
+        // A set whose primary is silent is watched since it fell silent.
+        let watched = self.rounds.watched();
+        let silent = watched
+            .filter_map(|set| self.state.replica_sets.get(set)?.value.primary.as_ref())
+            .filter(|primary| self.health.silent_ms(primary, now) > SILENCE_MS)
+            .count();
+        self.mass_failure
+            .look(self.state.replica_sets.len(), silent, now);
+    }
+}
