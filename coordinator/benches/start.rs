@@ -16,10 +16,14 @@ use vt_coordinator::{
     storage::{DiskStorage, Storage},
 };
 use vt_coordinator_core::{
-    codec,
-    member::{Limits, Member, MemberConfig},
-    peer::{Batch, Stored},
-    state::{State, Versioned},
+    consensus::{
+        member::{Limits, Member, MemberConfig},
+        peer::{Batch, Stored},
+    },
+    log::{
+        codec,
+        state::{State, Versioned},
+    },
 };
 use vt_proto::{
     epoch::{Epoch, Revision},

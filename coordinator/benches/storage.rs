@@ -12,7 +12,7 @@ use anyhow::{Context, Result};
 use nix::sys::resource::{UsageWho, getrusage};
 use prost::Message;
 use vt_coordinator::storage::{DiskStorage, Storage};
-use vt_coordinator_core::peer::{Batch, LogStart};
+use vt_coordinator_core::consensus::peer::{Batch, LogStart};
 use vt_proto::wire::{RaftEntry, RaftHardState, RaftSnapshot};
 
 const ENTRY_BYTES: usize = 300;

@@ -12,7 +12,10 @@ use tokio::{
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 use tonic::service::Routes;
 use tracing::info;
-use vt_coordinator_core::{codec, joining::Introduction, peer::Stored};
+use vt_coordinator_core::{
+    consensus::{joining::Introduction, peer::Stored},
+    log::codec,
+};
 use vt_proto::{topology::Coordinator, wire::MemberMessage};
 use vt_tls::{
     listen::{Incoming, Limits, Mode},

@@ -7,8 +7,8 @@ use std::{
 };
 
 use vt_coordinator_core::{
-    command::RecordKey,
     findings::{Finding, Hosts, Sight, findings},
+    log::command::RecordKey,
 };
 use vt_proto::audit::FindingId;
 use vt_tls::live::Live;

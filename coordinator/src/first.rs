@@ -11,9 +11,8 @@ use tokio::time::{sleep, timeout};
 use tonic::Status;
 use tracing::info;
 use vt_coordinator_core::{
-    format,
-    joining::{Answer, Decision, Group, Introduction, decide},
-    state::State,
+    consensus::joining::{Answer, Decision, Group, Introduction, decide},
+    log::{format, state::State},
 };
 use vt_proto::{
     topology::Coordinator,
@@ -25,7 +24,7 @@ use vt_proto::{
 
 use crate::{config::Config, dial::Dialer};
 
-pub use vt_coordinator_core::joining::is_of;
+pub use vt_coordinator_core::consensus::joining::is_of;
 
 /// The log index of the state that a group begins with.
 pub const FIRST_INDEX: u64 = 1;

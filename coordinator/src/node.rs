@@ -18,9 +18,9 @@ use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 use vt_coordinator_core::{
     TICK_MS,
+    consensus::member::{Input, Limits, Member, MemberConfig, Output, StopReason, Token},
     event::Now,
     health::OWN_STALL_MS,
-    member::{Input, Limits, Member, MemberConfig, Output, StopReason, Token},
 };
 use vt_proto::{topology::AuditEvent, wire::MemberMessage};
 

@@ -9,10 +9,11 @@ use std::{
 use anyhow::{Context, anyhow, bail};
 use tokio::sync::{mpsc, oneshot};
 use vt_coordinator_core::{
-    codec, format,
-    peer::Stored,
-    restore::{replayed, restored},
-    state::State,
+    consensus::{
+        peer::Stored,
+        recovery::{replayed, restored},
+    },
+    log::{codec, format, state::State},
 };
 use vt_proto::{
     backup::Backup,

@@ -4,7 +4,7 @@
 
 use std::path::PathBuf;
 
-use vt_coordinator_core::peer::{Batch, Stored};
+use vt_coordinator_core::consensus::peer::{Batch, Stored};
 
 mod directory;
 mod files;

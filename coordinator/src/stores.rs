@@ -18,8 +18,7 @@ use tokio_util::task::AbortOnDropHandle;
 use vt_coordinator_core::{
     Core,
     backup::{self, Finding, Scene, Stocktaking, retention},
-    codec,
-    state::State,
+    log::{codec, state::State},
 };
 use vt_proto::{
     backups::{self, Backup, BackupPolicy},

@@ -1,5 +1,6 @@
-//! [`Core`]: applies committed commands to the replicated state and, on the leader, turns reports and ticks into proposals,
-//! desired states and routing updates. It performs no I/O: it returns effects for its caller to carry out.
+//! [`Core`] applies committed commands to the replicated state. On the leader it also turns reports
+//! and ticks into proposals, desired states and routing updates. It returns these as effects, for
+//! its caller to carry out.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -17,32 +18,37 @@ use vt_proto::{
 };
 
 mod duties;
+mod rounds;
 
 use crate::{
-    apply, audit,
-    command::{Change, Command, RecordKey},
-    deliveries::Deliveries,
-    desired,
     effect::Effect,
     event::{Event, Now},
     failover::{
         self,
         invariants::{self, Growth},
+        mass_failure::MassFailure,
         table::PhaseName,
         timeline::Seen,
     },
     health::{Health, Heard, SILENCE_MS},
-    mass_failure::MassFailure,
-    members::Members,
-    requests::Outcome,
-    rounds::Rounds,
-    routing::{Publisher, Sources},
-    state::State,
+    log::{
+        apply, audit,
+        command::{Change, Command, RecordKey},
+        requests::Outcome,
+        set_members::SetMembers,
+        state::State,
+    },
+    notices::Notices,
+    publish::{
+        deliveries::Deliveries,
+        desired,
+        routing::{Publisher, Sources},
+        window::{Entry, Window},
+    },
     timing::PROPOSAL_PATIENCE_MS,
-    untold::Untold,
-    window::{Entry, Window},
 };
 use duties::Occasion;
+use rounds::Rounds;
 
 /// A proposal that is under way.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -55,7 +61,7 @@ struct Proposal {
 #[derive(Clone, Debug)]
 pub struct Core {
     pub(crate) state: State,
-    pub(crate) members: Members,
+    pub(crate) members: SetMembers,
     window: Window,
     growth: BTreeMap<ReplicaSetName, Growth>,
     leading: bool,
@@ -72,7 +78,7 @@ pub struct Core {
     /// Why a tablet's reports are not listened to; kept so that the audit says it once.
     refused: BTreeMap<TabletAlias, String>,
     mass_failure: MassFailure,
-    untold: Untold,
+    notices: Notices,
     /// When this leader proposed its first entry last.
     announced_ms: u64,
 }
@@ -82,7 +88,7 @@ impl Core {
     pub fn new(state: State) -> Self {
         let mut core = Self {
             state: State::default(),
-            members: Members::default(),
+            members: SetMembers::default(),
             window: Window::default(),
             growth: BTreeMap::new(),
             leading: false,
@@ -96,7 +102,7 @@ impl Core {
             blocked: BTreeMap::new(),
             refused: BTreeMap::new(),
             mass_failure: MassFailure::default(),
-            untold: Untold::default(),
+            notices: Notices::default(),
             announced_ms: 0,
         };
         core.install(state);
@@ -114,7 +120,7 @@ impl Core {
             state.applied,
             self.state.applied
         );
-        self.members = Members::of(&state);
+        self.members = SetMembers::of(&state);
         self.window = Window::starting_at(Revision(state.applied));
         self.state = state;
         self.growth.clear();
@@ -135,7 +141,7 @@ impl Core {
     }
 
     /// Which tablets belong to which replica set.
-    pub fn members(&self) -> &Members {
+    pub fn members(&self) -> &SetMembers {
         &self.members
     }
 

@@ -2,7 +2,7 @@
 
 use vt_proto::{desired::Desired, epoch::Revision, routing::RoutingUpdate};
 
-use crate::{command::Command, refusal::Refusal};
+use crate::log::{command::Command, refusal::Refusal};
 
 /// Something to be done.
 #[derive(Clone, Debug, PartialEq, Eq)]

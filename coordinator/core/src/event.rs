@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use vt_proto::{ids::TabletAlias, report::Report, routing::RoutingSnapshot};
 
-use crate::command::Command;
+use crate::log::command::Command;
 
 /// Milliseconds of the host's monotonic clock (CLOCK_BOOTTIME): only differences mean anything.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]

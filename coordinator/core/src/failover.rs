@@ -7,11 +7,13 @@ pub mod candidate;
 pub mod classes;
 pub mod copying;
 pub mod drain;
+pub mod durability;
 pub mod engines;
 pub mod evidence;
 pub mod history;
 pub mod invariants;
 pub mod leaving;
+pub mod mass_failure;
 pub mod membership;
 pub mod phase;
 pub mod raising;
@@ -30,13 +32,15 @@ use vt_proto::{
 };
 
 use crate::{
-    audit::EVENT_BYTES_MAX,
-    codec,
-    command::{Change, Command, PROPOSAL_BYTES_MAX, RecordValue},
     event::Now,
     health::Health,
-    members::Members,
-    state::{State, Versioned},
+    log::{
+        audit::EVENT_BYTES_MAX,
+        codec,
+        command::{Change, Command, PROPOSAL_BYTES_MAX, RecordValue},
+        set_members::SetMembers,
+        state::{State, Versioned},
+    },
 };
 
 use phase::{establishing, forming, revoking, stable, switching};
@@ -52,7 +56,7 @@ pub const OWN_FAULT: &str = "this is a fault of Vitrail, please report it";
 #[derive(Clone, Copy)]
 pub struct Situation<'a> {
     pub state: &'a State,
-    pub members: &'a Members,
+    pub members: &'a SetMembers,
     pub health: &'a Health,
     pub now: Now,
     pub set: &'a Versioned<ReplicaSet>,
@@ -236,7 +240,7 @@ fn in_phase(situation: &Situation<'_>) -> Verdict {
 ///
 /// It only grows: `apply` touches the replica set when it loses a shard or a tablet, and whoever changes a schema change puts
 /// the shards of its keyspace again (see `schema`). Being made of records, it is the same on all coordinators.
-pub fn generation(state: &State, members: &Members, set: &ReplicaSetName) -> Generation {
+pub fn generation(state: &State, members: &SetMembers, set: &ReplicaSetName) -> Generation {
     let record = state.replica_sets.get(set).map(|record| record.revision);
     let tablets = members
         .of_set(set)

@@ -13,8 +13,8 @@ use vt_proto::{
 use crate::{
     Core,
     backup::Stocktaking,
-    command::RecordKey,
-    member::{MemberStatus, NodeStatus, Part},
+    consensus::member::{MemberStatus, NodeStatus, Part},
+    log::command::RecordKey,
 };
 
 mod host;

@@ -12,9 +12,6 @@ use vt_proto::{
 };
 
 use crate::{
-    apply::CHANGES_MAX,
-    codec,
-    command::{Change, Command, PROPOSAL_BYTES_MAX, RecordKey, RecordValue},
     event::Now,
     failover::{
         Situation,
@@ -22,14 +19,19 @@ use crate::{
         table::{PhaseName, Trigger},
         timeline,
     },
-    format,
     health::Health,
-    members::Members,
-    pending::is_under_way,
-    refusal::Refusal,
+    log::{
+        apply::CHANGES_MAX,
+        codec,
+        command::{Change, Command, PROPOSAL_BYTES_MAX, RecordKey, RecordValue},
+        format,
+        pending_schema::is_under_way,
+        refusal::Refusal,
+        set_members::SetMembers,
+        state::{State, Versioned},
+        vschema::BESIDES,
+    },
     schema::{touch_shards, unproven},
-    state::{State, Versioned},
-    vschema::BESIDES,
 };
 
 mod attempt;
@@ -337,7 +339,7 @@ pub fn switchover(
             "a schema change is under way on {primary}: hand over when `vtctl schema apply` has ended"
         ));
     }
-    let members = Members::of(state);
+    let members = SetMembers::of(state);
     let situation = Situation {
         state,
         members: &members,
@@ -441,7 +443,7 @@ pub fn set_durability(
 
 /// Refuses a policy under which some tablet could not be primary: a failover might need just that one.
 fn enough_tablets(state: &State, set: &ReplicaSetName, policy: Durability) -> Result<(), Refusal> {
-    let members = Members::of(state);
+    let members = SetMembers::of(state);
     let promotable = || {
         members
             .of_set(set)

@@ -1,47 +1,33 @@
-//! The deciding core of vt-coordinator: `step(now, event) -> effects`.
+//! The coordinator's logic as a pure state machine: [`Core::step`] takes an event and returns
+//! effects.
 //!
-//! Absent by design: no I/O, no clock, no randomness, no threads, no tokio, no sled; time and seeds are arguments.
-//! Layers, each importing only what stands to its right:
-//! `lib (Core) -> duties -> intent -> desired, routing -> failover, schema -> health, durability, members, rounds, deliveries, window, untold, mass_failure -> lost, pending, uncopied, unprotected, vschema -> apply -> state -> requests, refusal, command -> records -> format, audit -> vt-proto`;
-//! `event` and `effect` are the vocabulary of `step`; `peer` wraps raft and is driven by the shell; `codec` is the stored form.
+//! This crate has no I/O, clock, randomness or threads; the time and seeds are arguments. Its
+//! layers, from the top; each imports only layers below it:
+//!
+//! - `findings`: the problems of a cluster, for `vtctl status`, the console and alerts.
+//! - `consensus`: one member of the Raft group, which drives a [`Core`].
+//! - `controller`: [`Core`] itself, and the work that a leader repeats.
+//! - `intent`: operators' requests, checked and turned into commands.
+//! - `publish`: what the leader sends to agents, routers and watchers.
+//! - `failover`, `schema`, `backup`, `notices`: the decisions. They do not import each other.
+//! - `health`: the latest report of each tablet.
+//! - `event`, `effect`: the input and the output of a step.
+//! - `log`: commands, the replicated state that they change, and the stored form of both.
 
-pub mod apply;
-pub mod audit;
 pub mod backup;
-pub mod codec;
-pub mod command;
+pub mod consensus;
 mod controller;
-pub mod deliveries;
-pub mod desired;
-pub mod durability;
 pub mod effect;
 pub mod event;
 pub mod failover;
 pub mod findings;
-pub mod format;
 pub mod health;
 pub mod intent;
-pub mod joining;
-pub mod lost;
-pub mod mass_failure;
-pub mod member;
-pub mod members;
-pub mod peer;
-pub mod pending;
-pub mod records;
-pub mod refusal;
-pub mod requests;
-pub mod restore;
-pub mod rounds;
-pub mod routing;
+pub mod log;
+pub mod notices;
+pub mod publish;
 pub mod schema;
-pub mod state;
 mod timing;
-pub mod uncopied;
-pub mod unprotected;
-pub mod untold;
-pub mod vschema;
-pub mod window;
 
 pub use controller::Core;
 pub use timing::{DISK_STALL_MS, PROPOSAL_PATIENCE_MS, TICK_MS};

@@ -8,10 +8,12 @@ use vt_proto::{
 };
 
 use crate::{
-    command::{Change, RecordKey, RecordValue},
     event::Now,
     health::Health,
-    state::{State, Versioned},
+    log::{
+        command::{Change, RecordKey, RecordValue},
+        state::{State, Versioned},
+    },
 };
 
 /// Finished schema changes that are kept for people to read.

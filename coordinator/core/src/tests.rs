@@ -15,16 +15,19 @@ use vt_proto::{
 };
 
 use crate::{
-    Core, PROPOSAL_PATIENCE_MS, TICK_MS, backup, codec,
-    command::{self, Change, Command},
+    Core, PROPOSAL_PATIENCE_MS, TICK_MS, backup,
     effect::Effect,
     event::{Event, Now},
-    format,
     health::{self, SILENCE_MS},
     intent,
-    refusal::Refusal,
-    routing::{self, Sources},
-    state::State,
+    log::{
+        codec,
+        command::{self, Change, Command},
+        format,
+        refusal::Refusal,
+        state::State,
+    },
+    publish::routing::{self, Sources},
 };
 
 mod backups;

@@ -5,11 +5,13 @@ use std::sync::Arc;
 use tonic::{Request, Response, Status};
 use vt_coordinator_core::{
     Core,
-    command::{Command, RecordKey},
     event::Now,
     intent,
-    refusal::Refusal,
-    state::State,
+    log::{
+        command::{Command, RecordKey},
+        refusal::Refusal,
+        state::State,
+    },
 };
 use vt_proto::{
     convert::{parse, parse_unless_empty},

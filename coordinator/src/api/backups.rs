@@ -6,9 +6,8 @@ use tonic::{Request, Response, Status};
 use vt_coordinator_core::{
     Core,
     backup::Commit,
-    command::RecordKey,
     intent::backups::{BackupChange, Desk},
-    refusal::Refusal,
+    log::{command::RecordKey, refusal::Refusal},
 };
 use vt_proto::{
     backups::{BackupRules, DAY_MS},

@@ -6,7 +6,7 @@ use std::{
 };
 
 use tonic::Request;
-use vt_coordinator_core::command::{Command, RecordKey};
+use vt_coordinator_core::log::command::{Command, RecordKey};
 use vt_proto::wire;
 use vt_tls::{listen::Peer, role::Role};
 

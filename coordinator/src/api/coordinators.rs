@@ -4,11 +4,13 @@
 use tonic::{Response, Status};
 use vt_coordinator_core::{
     Core,
-    command::{Command, RecordKey, RecordValue},
+    consensus::member::Part,
     event::Now,
     intent::coordinators,
-    member::Part,
-    state::State,
+    log::{
+        command::{Command, RecordKey, RecordValue},
+        state::State,
+    },
 };
 use vt_proto::wire;
 

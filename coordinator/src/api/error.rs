@@ -4,7 +4,7 @@ use tonic::{
     Code, Status,
     metadata::{Ascii, MetadataKey, MetadataMap, MetadataValue},
 };
-use vt_coordinator_core::refusal::Refusal;
+use vt_coordinator_core::log::refusal::Refusal;
 use vt_proto::convert::ConvertError;
 
 use crate::node::{ReadError, WriteError};
@@ -83,7 +83,7 @@ fn with(code: Code, message: String, key: &'static str, value: &str) -> Status {
 
 #[cfg(test)]
 mod tests {
-    use vt_coordinator_core::command::RecordKey;
+    use vt_coordinator_core::log::command::RecordKey;
     use vt_proto::epoch::Revision;
 
     use super::*;

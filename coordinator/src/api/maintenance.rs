@@ -7,7 +7,8 @@ use prost::bytes::Bytes;
 use tokio::{sync::oneshot, task::spawn_blocking};
 use tokio_stream::{Stream, StreamExt as _};
 use tonic::{Request, Response, Status, Streaming};
-use vt_coordinator_core::{Core, codec};
+use vt_coordinator_core::Core;
+use vt_coordinator_core::log::codec;
 use vt_proto::{
     backup::{BACKUP_BYTES_MAX, Backup},
     wire::{self, maintenance_server},

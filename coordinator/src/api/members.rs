@@ -7,8 +7,8 @@ use tokio_stream::StreamExt;
 use tonic::{Request, Response, Status, Streaming};
 use tracing::{debug, warn};
 use vt_coordinator_core::{
+    consensus::joining::{Group, Introduction},
     intent::join::join,
-    joining::{Group, Introduction},
 };
 use vt_proto::{
     cluster::{Kinship, kinship},

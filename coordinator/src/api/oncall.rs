@@ -6,9 +6,9 @@ use tokio::task::JoinSet;
 use tonic::{Request, Response, Status};
 use vt_coordinator_core::{
     Core,
-    command::RecordKey,
     findings::{self, Finding, Sight},
     intent,
+    log::command::RecordKey,
 };
 use vt_proto::{convert::parse, wire};
 

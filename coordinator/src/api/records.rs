@@ -5,12 +5,13 @@ use std::collections::BTreeSet;
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status};
 use vt_coordinator_core::{
-    Core,
-    apply::CHANGES_MAX,
-    command::{Change, RecordKey},
-    intent,
-    records::RecordKind,
-    state::{State, Versioned},
+    Core, intent,
+    log::{
+        apply::CHANGES_MAX,
+        command::{Change, RecordKey},
+        records::RecordKind,
+        state::{State, Versioned},
+    },
 };
 use vt_proto::{
     convert::ConvertError,
@@ -135,7 +136,7 @@ fn find(
     state: &State,
     keys: &BTreeSet<RecordKey>,
     kinds: &BTreeSet<RecordKind>,
-) -> Vec<Versioned<vt_coordinator_core::command::RecordValue>> {
+) -> Vec<Versioned<vt_coordinator_core::log::command::RecordValue>> {
     if keys.is_empty() && kinds.is_empty() {
         return state.records().collect();
     }

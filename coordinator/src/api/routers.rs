@@ -18,7 +18,7 @@ use tokio_stream::Stream;
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status, Streaming};
 use tracing::debug;
-use vt_coordinator_core::{Core, intent, refusal::Refusal};
+use vt_coordinator_core::{Core, intent, log::refusal::Refusal};
 use vt_proto::wire::{
     RouterAnswer, RouterMessage, RouterOrder, SessionAnswer, SessionAnswers, SessionQuestion,
     router_link_server::RouterLink, router_message, router_order, session_question::What,

@@ -5,7 +5,7 @@ use vt_coordinator_core::{
     Core,
     event::Now,
     intent::{self, Alteration},
-    state::Versioned,
+    log::state::Versioned,
 };
 use vt_proto::{
     convert::{grants, parse, parse_unless_empty, password_hashes},

@@ -3,8 +3,10 @@
 use vt_coordinator_core::{
     Core,
     event::Now,
-    state::{State, Versioned},
-    vschema,
+    log::{
+        state::{State, Versioned},
+        vschema,
+    },
 };
 use vt_proto::{
     ids::{KeyspaceName, ReplicaSetName, TabletAlias},

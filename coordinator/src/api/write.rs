@@ -5,11 +5,9 @@
 use tonic::Status;
 use vt_coordinator_core::{
     Core,
-    apply::REQUEST_ID_LENGTH_MAX,
-    command::Command,
     event::Now,
     intent::{self, Attempt, Plan},
-    refusal::Refusal,
+    log::{apply::REQUEST_ID_LENGTH_MAX, command::Command, refusal::Refusal},
 };
 use vt_proto::epoch::Revision;
 

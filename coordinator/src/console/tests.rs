@@ -4,11 +4,11 @@ use std::time::Instant;
 
 use vt_coordinator_core::{
     Core,
+    consensus::member::NodeStatus,
     event::Now,
     failover::membership::forming_set,
     findings::findings,
-    member::NodeStatus,
-    state::{State, Versioned},
+    log::state::{State, Versioned},
 };
 use vt_proto::{
     epoch::Revision,

@@ -1,7 +1,7 @@
 //! What a page is made of.
 
 use maud::Markup;
-use vt_coordinator_core::{backup::Stocktaking, findings::Sight, state::State};
+use vt_coordinator_core::{backup::Stocktaking, findings::Sight, log::state::State};
 use vt_proto::{
     ids::ReplicaSetName,
     text::duration_text,

@@ -4,7 +4,7 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use tokio::sync::watch;
-use vt_coordinator_core::window::{Entry, Window};
+use vt_coordinator_core::publish::window::{Entry, Window};
 use vt_proto::epoch::Revision;
 
 /// The window as the node's loop left it last.

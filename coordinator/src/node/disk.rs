@@ -13,7 +13,7 @@ use std::{
 
 use tokio::sync::mpsc;
 use tracing::{info, warn};
-use vt_coordinator_core::peer::Batch;
+use vt_coordinator_core::consensus::peer::Batch;
 
 use crate::{
     metrics::Metrics,

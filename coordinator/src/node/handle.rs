@@ -6,7 +6,7 @@ use tokio::{
     sync::{mpsc, oneshot, watch},
     time::timeout,
 };
-use vt_coordinator_core::{Core, command::Command, member::Token};
+use vt_coordinator_core::{Core, consensus::member::Token, log::command::Command};
 use vt_proto::{
     desired::Desired,
     epoch::Revision,
@@ -19,7 +19,7 @@ use vt_proto::{
 use super::{changes::Changes, published::Published};
 use crate::{news::News, storage::Space};
 
-pub use vt_coordinator_core::member::{
+pub use vt_coordinator_core::consensus::member::{
     MemberStatus, NodeStatus, ReadError, TransferError, WriteError,
 };
 

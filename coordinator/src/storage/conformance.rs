@@ -2,7 +2,7 @@
 
 use std::{fs, path::Path};
 
-use vt_coordinator_core::peer::{Batch, LogStart, Stored};
+use vt_coordinator_core::consensus::peer::{Batch, LogStart, Stored};
 use vt_proto::wire::{RaftEntry, RaftHardState, RaftSnapshot};
 
 use super::{

@@ -11,7 +11,7 @@ use std::{
 };
 
 use nix::fcntl::{Flock, FlockArg};
-use vt_coordinator_core::peer::{Batch, LogStart, Stored};
+use vt_coordinator_core::consensus::peer::{Batch, LogStart, Stored};
 use vt_proto::cluster::{Kinship, kinship};
 use vt_proto::wire::{LogPosition, LogRecord, RaftEntry, RaftSnapshot, SnapshotName};
 

@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, Mutex, PoisonError};
 
-use vt_coordinator_core::peer::{Batch, Stored};
+use vt_coordinator_core::consensus::peer::{Batch, Stored};
 
 use super::{Storage, StorageError};
 

@@ -26,7 +26,7 @@ use vt_coordinator::{
     config::{Config, LogFormat},
     node::{Handle, WriteError},
 };
-use vt_coordinator_core::command::{Change, Command, RecordValue};
+use vt_coordinator_core::log::command::{Change, Command, RecordValue};
 use vt_proto::{
     epoch::Revision,
     topology::{Cell, Keyspace},

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use vt_coordinator_core::{
+use vt_coordinator_core::log::{
     command::{Change, RecordKey, RecordValue},
     refusal::Refusal,
     state::State,

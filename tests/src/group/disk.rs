@@ -3,7 +3,7 @@
 
 use std::collections::VecDeque;
 
-use vt_coordinator_core::peer::{Batch, Stored};
+use vt_coordinator_core::consensus::peer::{Batch, Stored};
 
 use super::sabotage::Sabotage;
 use crate::sim::random::Random;

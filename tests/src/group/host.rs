@@ -4,9 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use vt_coordinator_core::{
     TICK_MS,
+    consensus::{
+        member::{Input, Limits, Member, MemberConfig, NodeStatus, Output, StopReason, Token},
+        peer::{Batch, Stored},
+    },
     event::Now,
-    member::{Input, Limits, Member, MemberConfig, NodeStatus, Output, StopReason, Token},
-    peer::{Batch, Stored},
 };
 
 use super::{

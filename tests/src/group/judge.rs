@@ -4,10 +4,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use vt_coordinator_core::{
-    apply, codec,
-    command::Command,
-    peer::{Batch, Membership, Stored},
-    state::State,
+    consensus::peer::{Batch, Membership, Stored},
+    log::{apply, codec, command::Command, state::State},
 };
 use vt_proto::wire::{MemberMessage, RaftEntry, member_message::Body};
 
@@ -266,7 +264,7 @@ impl Judge {
         };
         let events = self.state.next_event;
         replay_one(&mut self.state, index, entry);
-        let moved = |change: &vt_coordinator_core::command::Change| {
+        let moved = |change: &vt_coordinator_core::log::command::Change| {
             change.value.is_some() && self.state.revision_of(&change.key).0 == index
         };
         if self.state.next_event == events && !command.changes.iter().any(moved) {

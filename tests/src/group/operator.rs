@@ -2,10 +2,14 @@
 //! What it wants stands here until the true log shows it; how often it has to ask does not matter.
 
 use vt_coordinator_core::{
-    command::{Change, Command, RecordKey, RecordValue},
-    member::{Input, Token},
-    peer::Membership,
-    state::State,
+    consensus::{
+        member::{Input, Token},
+        peer::Membership,
+    },
+    log::{
+        command::{Change, Command, RecordKey, RecordValue},
+        state::State,
+    },
 };
 use vt_proto::{
     epoch::Revision,

@@ -1,11 +1,9 @@
 //! What a machine does for clients: it plans a write as the API of records does, proposes it, and tells what came of it.
 
 use vt_coordinator_core::{
-    apply,
-    command::Command,
+    consensus::member::{Input, ReadError, Token, WriteError},
     intent::{self, Attempt, Plan},
-    member::{Input, ReadError, Token, WriteError},
-    refusal::Refusal,
+    log::{apply, command::Command, refusal::Refusal},
 };
 use vt_proto::epoch::Revision;
 

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use prost::Message as _;
-use vt_coordinator_core::{state::State, window};
+use vt_coordinator_core::{log::state::State, publish::window};
 use vt_proto::{epoch::Revision, wire};
 
 use super::{

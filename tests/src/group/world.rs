@@ -2,7 +2,10 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use vt_coordinator_core::{codec, member::Input, peer::Stored, state::State};
+use vt_coordinator_core::{
+    consensus::{member::Input, peer::Stored},
+    log::{codec, state::State},
+};
 use vt_proto::wire::{MemberMessage, member_message::Body};
 
 use super::{

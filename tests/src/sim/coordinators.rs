@@ -3,7 +3,11 @@
 //! The log keeps raft's promises and breaks everything it may: one member can commit at a time, deposed leaders believe in
 //! themselves for a while, proposals of a lost leader may or may not be committed later, members lag, crash and replay.
 
-use vt_coordinator_core::{Core, command::Command, event::Now, format, state::State};
+use vt_coordinator_core::{
+    Core,
+    event::Now,
+    log::{command::Command, format, state::State},
+};
 
 use super::random::Random;
 

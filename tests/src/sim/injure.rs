@@ -1,6 +1,11 @@
 //! Faults happen, end, and are healed in the end.
 
-use vt_coordinator_core::{Core, command::Command, event::Now, intent, refusal::Refusal};
+use vt_coordinator_core::{
+    Core,
+    event::Now,
+    intent,
+    log::{command::Command, refusal::Refusal},
+};
 use vt_proto::{report::ThreadState, topology::Phase};
 
 use super::{

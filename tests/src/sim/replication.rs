@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use vt_coordinator_core::apply::apply;
+use vt_coordinator_core::log::apply::apply;
 use vt_proto::{
     epoch::Incarnation, gtid::GtidSet, report::ThreadState, routing::ServingState,
     topology::replication_user,

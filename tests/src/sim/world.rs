@@ -7,9 +7,11 @@ use std::{
 
 use vt_agent_core::Action;
 use vt_coordinator_core::{
-    command::{Change, Command, RecordValue},
     failover::{OWN_FAULT, membership::forming_set},
-    state::State,
+    log::{
+        command::{Change, Command, RecordValue},
+        state::State,
+    },
 };
 use vt_proto::{
     desired::Desired,

@@ -9,7 +9,7 @@ use vt_proto::{
 };
 
 use super::{Commit, Scene, workers};
-use crate::command::RecordValue;
+use crate::log::command::RecordValue;
 
 /// An archiver that is silent for so long is replaced.
 const SILENCE_MS: u64 = 10_000;

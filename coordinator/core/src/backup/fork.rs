@@ -11,7 +11,7 @@ use vt_proto::{
 };
 
 use super::{Commit, Scene};
-use crate::{
+use crate::log::{
     command::{Change, RecordValue},
     state::State,
 };

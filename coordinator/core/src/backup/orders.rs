@@ -8,7 +8,7 @@ use vt_proto::{
 };
 
 use super::scene::{backups_of, restores_of};
-use crate::state::{State, Versioned};
+use crate::log::state::{State, Versioned};
 
 /// None where the tablet's replica set is not backed up.
 pub fn tasks(state: &State, record: &Versioned<ReplicaSet>, alias: &TabletAlias) -> Option<Tasks> {

@@ -17,7 +17,7 @@ use vt_proto::{
 };
 
 use super::{Commit, Scene, orders::restore_job, restores_of, workers};
-use crate::{
+use crate::log::{
     command::{RecordKey, RecordValue},
     state::State,
 };

@@ -9,7 +9,7 @@ use vt_proto::{
 };
 
 use super::{Commit, Scene, calendar};
-use crate::command::RecordKey;
+use crate::log::command::RecordKey;
 
 /// So many of the newest proven backups stay, however old they are.
 const PROVEN_MIN: usize = 2;

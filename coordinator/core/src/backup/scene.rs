@@ -11,11 +11,13 @@ use vt_proto::{
 
 use super::calendar;
 use crate::{
-    command::{Change, Command, RecordKey, RecordValue},
     event::Now,
     health::Health,
-    members::Members,
-    state::State,
+    log::{
+        command::{Change, Command, RecordKey, RecordValue},
+        set_members::SetMembers,
+        state::State,
+    },
 };
 
 /// A worker that is silent for so long loses its job.
@@ -76,7 +78,7 @@ impl Commit {
 #[derive(Clone, Copy)]
 pub struct Scene<'a> {
     pub state: &'a State,
-    pub members: &'a Members,
+    pub members: &'a SetMembers,
     pub health: &'a Health,
     pub set: &'a ReplicaSet,
     pub policy: &'a BackupPolicy,
@@ -87,7 +89,7 @@ impl<'a> Scene<'a> {
     /// None where the set has no policy, or the policy's store was removed.
     pub fn of(
         state: &'a State,
-        members: &'a Members,
+        members: &'a SetMembers,
         health: &'a Health,
         set: &ReplicaSetName,
         now: Now,

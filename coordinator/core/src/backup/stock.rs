@@ -6,7 +6,7 @@ use vt_proto::{
 };
 
 use super::{Commit, Scene};
-use crate::command::RecordKey;
+use crate::log::command::RecordKey;
 
 /// So long no copy begins while unused objects are deleted. A copy might use one of them again.
 pub const COLLECT_MS_MAX: u64 = HOUR_MS;

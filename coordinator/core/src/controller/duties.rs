@@ -1,5 +1,6 @@
-//! What a leader looks after, and when. A duty looks at state, health and time, and proposes at most one commit for each record.
-//! The decisions themselves stand in `failover`, `schema` and `backup`, which never import each other.
+//! The leader's recurring work on a replica set. Each duty reads state, health and time, and
+//! proposes at most one command for each record. The decisions themselves are made in `failover`,
+//! `schema` and `backup`.
 
 use vt_proto::{
     audit::EventKind,
@@ -11,7 +12,6 @@ use vt_proto::{
 use super::Core;
 use crate::{
     backup,
-    command::{Change, RecordKey, RecordValue},
     effect::Effect,
     event::Now,
     failover::{
@@ -20,6 +20,7 @@ use crate::{
         phase::revoking,
     },
     intent::backups::Desk,
+    log::command::{Change, RecordKey, RecordValue},
     schema,
 };
 
@@ -107,7 +108,7 @@ impl Core {
                 return false;
             }
         }
-        if let Some(event) = self.untold.next(&self.state, now, report) {
+        if let Some(event) = self.notices.next(&self.state, now, report) {
             let key = RecordKey::Tablet(alias.clone());
             self.propose(now, key, Vec::new(), vec![event], effects);
         }

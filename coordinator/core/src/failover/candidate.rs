@@ -11,7 +11,8 @@ use vt_proto::{
 };
 
 use super::{Situation, drain::departure, engines::lacking, restored};
-use crate::{durability, format};
+use crate::failover::durability;
+use crate::log::format;
 
 /// The operator's way out where an answer is waited for that will never come.
 pub const OR_GIVE_UP: &str = "; whoever is gone for good, its host off or wiped, is given up by `vtctl tablet delete ALIAS --accept-loss`";

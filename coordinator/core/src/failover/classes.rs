@@ -13,8 +13,8 @@ use super::{
 };
 use crate::{
     DISK_STALL_MS,
+    failover::mass_failure::MASS_FAILURE_HOLD_MS,
     health::{OWN_STALL_MS, SILENCE_MS},
-    mass_failure::MASS_FAILURE_HOLD_MS,
 };
 
 /// What happens when the evidence is there.

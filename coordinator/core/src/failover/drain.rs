@@ -12,7 +12,7 @@ use super::{
     table::Trigger,
     writes::HANDOVER_PAUSE_MS,
 };
-use crate::pending::is_under_way;
+use crate::log::pending_schema::is_under_way;
 
 /// Why a tablet is not to be primary.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

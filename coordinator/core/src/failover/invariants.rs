@@ -7,7 +7,7 @@ use vt_proto::{
 };
 
 use super::table::{PhaseName, leads};
-use crate::state::State;
+use crate::log::state::State;
 
 /// What of a replica set may only grow, or change along the table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -29,8 +29,8 @@ use super::{
     table::Trigger,
 };
 use crate::{
-    format,
     health::{ANSWER_AGE_MS, receives},
+    log::format,
 };
 
 /// An acker that receives nothing for so long is lost. Less is a restart of mysqld.

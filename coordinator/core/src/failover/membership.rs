@@ -10,12 +10,14 @@ use vt_proto::{
 
 use super::{Situation, Verdict, candidate::position, leaving, raising, restored, table::Trigger};
 use crate::{
-    command::{Change, RecordValue},
-    durability::ACKS_DEFAULT,
     event::Now,
-    format,
+    failover::durability::ACKS_DEFAULT,
     health::Health,
-    state::State,
+    log::{
+        command::{Change, RecordValue},
+        format,
+        state::State,
+    },
 };
 
 /// A tablet that applies later than this is not level with its primary.

@@ -12,7 +12,7 @@ use vt_proto::{
 };
 
 use super::{Situation, Verdict, leaving::STEP_MS, table::Trigger};
-use crate::{durability, health::receives};
+use crate::{failover::durability, health::receives};
 
 /// How many ackers are good, also for the policy that is on its way.
 pub fn ackers_wanted(record: &ReplicaSet) -> usize {

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use vt_proto::topology::Phase;
 
 use super::Sight;
-use crate::member::Part;
+use crate::consensus::member::Part;
 
 /// Why not; empty if it may. None for a host that has no tablet and no coordinator.
 pub fn objections_to_stop(sight: Sight<'_>, host: &str) -> Option<Vec<String>> {

@@ -3,7 +3,7 @@
 use vt_proto::epoch::Revision;
 
 use super::refused;
-use crate::{apply::remembered, command::Command, refusal::Refusal, state::State};
+use crate::log::{apply::remembered, command::Command, refusal::Refusal, state::State};
 
 /// One attempt of a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -50,7 +50,7 @@ pub fn plan(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{apply::apply, format};
+    use crate::log::{apply::apply, format};
 
     #[test]
     fn a_refusal_stands_only_if_it_has_a_name_and_is_of_the_newest_state() {

@@ -10,12 +10,14 @@ use vt_proto::{
 use super::{event, known_keyspace, list, missing, refuse, the_set};
 use crate::{
     backup::{self, Commit, Scene, backups_of, restores_of},
-    command::{RecordKey, RecordValue},
     event::Now,
     health::Health,
-    members::Members,
-    refusal::Refusal,
-    state::State,
+    log::{
+        command::{RecordKey, RecordValue},
+        refusal::Refusal,
+        set_members::SetMembers,
+        state::State,
+    },
 };
 
 /// No period of a policy is longer.
@@ -25,7 +27,7 @@ const PERIOD_MS_MAX: u64 = 100 * 365 * DAY_MS;
 #[derive(Clone, Copy)]
 pub struct Desk<'a> {
     pub state: &'a State,
-    pub members: &'a Members,
+    pub members: &'a SetMembers,
     pub health: &'a Health,
     pub now: Now,
 }
@@ -247,7 +249,7 @@ impl<'a> Desk<'a> {
                     .into_iter()
                     .map(|(set, rules)| (set.to_string(), rules)),
             );
-            crate::audit::shorten(&mut event);
+            crate::log::audit::shorten(&mut event);
             commit.events.push(event);
         }
         Ok(commit)

@@ -1,5 +1,5 @@
 //! Who is to be in the coordinators' group, as operators ask for it. The records say what should be; the leader brings it about,
-//! one safe change at a time (see [`crate::member`]).
+//! one safe change at a time (see [`crate::consensus::member`]).
 
 use vt_proto::{
     audit::EventKind,
@@ -9,11 +9,13 @@ use vt_proto::{
 
 use super::{command, event, refuse};
 use crate::{
-    apply,
-    command::{Change, Command, RecordKey, RecordValue},
     event::Now,
-    refusal::Refusal,
-    state::{State, Versioned},
+    log::{
+        apply,
+        command::{Change, Command, RecordKey, RecordValue},
+        refusal::Refusal,
+        state::{State, Versioned},
+    },
 };
 
 /// A new coordinator at an address. It votes when it has joined, from an empty data directory, and caught up.
@@ -132,7 +134,7 @@ fn checked(state: &State, command: Command) -> Result<Command, Refusal> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::apply::apply;
+    use crate::log::apply::apply;
 
     const NOW: Now = Now {
         monotonic_ms: 1,

@@ -4,11 +4,13 @@ use vt_proto::{audit::EventKind, epoch::Revision, ids::TabletAlias, topology::Dr
 
 use super::{event, missing, refuse};
 use crate::{
-    command::{Change, Command, RecordKey, RecordValue},
     event::Now,
-    format,
-    refusal::Refusal,
-    state::State,
+    log::{
+        command::{Change, Command, RecordKey, RecordValue},
+        format,
+        refusal::Refusal,
+        state::State,
+    },
 };
 
 /// The tablets of one host are drained, or no longer. What is so already stays as it is.

@@ -19,11 +19,13 @@ use super::{
     whole,
 };
 use crate::{
-    command::{Change, Command, RecordKey, RecordValue},
     failover::membership::forming_set,
-    records::Record as _,
-    refusal::Refusal,
-    state::Versioned,
+    log::{
+        command::{Change, Command, RecordKey, RecordValue},
+        records::Record as _,
+        refusal::Refusal,
+        state::Versioned,
+    },
 };
 
 /// In MySQL's error 1045 for a login without a password.

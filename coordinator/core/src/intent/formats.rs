@@ -4,12 +4,14 @@ use vt_proto::{report::MysqldState, topology::Coordinator};
 
 use super::refuse;
 use crate::{
-    codec,
-    command::{Change, Command, RecordValue},
-    format,
     health::Health,
-    refusal::Refusal,
-    state::State,
+    log::{
+        codec,
+        command::{Change, Command, RecordValue},
+        format,
+        refusal::Refusal,
+        state::State,
+    },
 };
 
 /// The command, and what raises the group's format for it. `understood` gives the newest format that a coordinator has named.

@@ -6,10 +6,12 @@ use vt_proto::{
 
 use super::{command, event, missing, refuse, the_set};
 use crate::{
-    command::{Change, Command, RecordKey, RecordValue},
     event::Now,
-    refusal::Refusal,
-    state::State,
+    log::{
+        command::{Change, Command, RecordKey, RecordValue},
+        refusal::Refusal,
+        state::State,
+    },
 };
 
 const REASON_BYTES_MAX: usize = 500;

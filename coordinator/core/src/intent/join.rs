@@ -7,10 +7,12 @@ use vt_proto::{
 
 use super::{command, event, refuse};
 use crate::{
-    command::{Change, Command, RecordKey, RecordValue},
     event::Now,
-    refusal::Refusal,
-    state::State,
+    log::{
+        command::{Change, Command, RecordKey, RecordValue},
+        refusal::Refusal,
+        state::State,
+    },
 };
 
 /// Binds the data directory of a coordinator that has none yet. None: it is bound to this one already.
@@ -58,7 +60,7 @@ pub fn join(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::apply::apply;
+    use crate::log::apply::apply;
 
     #[test]
     fn a_directory_is_bound_once() {

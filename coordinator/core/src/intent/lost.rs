@@ -4,10 +4,12 @@ use vt_proto::{audit::EventKind, gtid::GtidSet, ids::TabletAlias};
 
 use super::{event, missing};
 use crate::{
-    command::{Command, RecordKey},
     event::Now,
-    refusal::Refusal,
-    state::State,
+    log::{
+        command::{Command, RecordKey},
+        refusal::Refusal,
+        state::State,
+    },
 };
 
 /// The audit of an order to remove them.

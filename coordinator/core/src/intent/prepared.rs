@@ -7,10 +7,12 @@ use vt_proto::{
 
 use super::{event, missing, refuse};
 use crate::{
-    command::{Command, RecordKey},
     event::Now,
-    refusal::Refusal,
-    state::State,
+    log::{
+        command::{Command, RecordKey},
+        refusal::Refusal,
+        state::State,
+    },
 };
 
 /// The tablet that has them.

@@ -12,12 +12,14 @@ use vt_proto::{
 };
 
 use crate::{
-    apply::{CHANGES_MAX, COMMAND_EVENTS_MAX},
-    codec,
-    command::{Change, Command, PROPOSAL_BYTES_MAX, RecordKey, RecordValue},
     event::Now,
-    refusal::Refusal,
-    state::State,
+    log::{
+        apply::{CHANGES_MAX, COMMAND_EVENTS_MAX},
+        codec,
+        command::{Change, Command, PROPOSAL_BYTES_MAX, RecordKey, RecordValue},
+        refusal::Refusal,
+        state::State,
+    },
 };
 
 use super::refuse;

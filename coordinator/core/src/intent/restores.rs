@@ -16,9 +16,8 @@ pub use self::split::split_by_restore;
 use super::{backups::Desk, list, missing, refuse};
 use crate::{
     backup::{self, Commit, Scene, calendar},
-    command::RecordValue,
     failover::restored,
-    refusal::Refusal,
+    log::{command::RecordValue, refusal::Refusal},
 };
 
 /// What is to be restored.
@@ -147,7 +146,9 @@ impl<'a> Desk<'a> {
             };
             commit.append(scene.with_restore(restore, EventKind::RestoreAsked, &what));
         }
-        commit.events.truncate(crate::apply::COMMAND_EVENTS_MAX);
+        commit
+            .events
+            .truncate(crate::log::apply::COMMAND_EVENTS_MAX);
         Ok(commit)
     }
 

@@ -13,11 +13,13 @@ use vt_proto::{
 
 use super::{command, known_keyspace, refuse, vschema::new_errors, whole};
 use crate::{
-    command::{Change, Command, RecordKey, RecordValue},
     event::Now,
-    refusal::Refusal,
-    state::State,
-    vschema::{RULES, of_cluster},
+    log::{
+        command::{Change, Command, RecordKey, RecordValue},
+        refusal::Refusal,
+        state::State,
+        vschema::{RULES, of_cluster},
+    },
 };
 
 /// Replaces all routing rules.

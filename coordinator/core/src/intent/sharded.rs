@@ -10,11 +10,13 @@ use vt_proto::{
 
 use super::{a_home, command, event, list, refuse, whole};
 use crate::{
-    command::{Change, Command, RecordKey, RecordValue},
     event::Now,
-    refusal::Refusal,
-    state::State,
-    vschema::BESIDES,
+    log::{
+        command::{Change, Command, RecordKey, RecordValue},
+        refusal::Refusal,
+        state::State,
+        vschema::BESIDES,
+    },
 };
 
 /// More than any cluster has servers; each has a schema of its own.

@@ -11,13 +11,15 @@ use vt_proto::{
 use super::{event, missing, refuse};
 use crate::{
     backup,
-    command::{Change, Command, RecordKey, RecordValue},
     event::Now,
     failover::{invariants, restored},
-    format,
     health::Health,
-    refusal::Refusal,
-    state::{State, Versioned},
+    log::{
+        command::{Change, Command, RecordKey, RecordValue},
+        format,
+        refusal::Refusal,
+        state::{State, Versioned},
+    },
 };
 
 /// Deletes a tablet that does not answer any more. While a failover needs its answer, `accept_loss` lets it go on without.

@@ -10,11 +10,13 @@ use vt_proto::{
 
 use super::{command, event, known_keyspace, missing, refuse};
 use crate::{
-    command::{Change, Command, RecordKey, RecordValue},
     event::Now,
-    format,
-    refusal::Refusal,
-    state::{State, Versioned},
+    log::{
+        command::{Change, Command, RecordKey, RecordValue},
+        format,
+        refusal::Refusal,
+        state::{State, Versioned},
+    },
 };
 
 /// Users of one cluster: each router holds them all.

@@ -8,11 +8,13 @@ use vt_proto::{audit::EventKind, epoch::Revision, ids::KeyspaceName, topology::V
 
 use super::{TEXT_BYTES_MAX, command, event, known_keyspace, refuse, whole};
 use crate::{
-    command::{Change, Command, RecordKey, RecordValue},
     event::Now,
-    refusal::Refusal,
-    state::State,
-    vschema::{BESIDES, RULES, join, of_cluster, parts},
+    log::{
+        command::{Change, Command, RecordKey, RecordValue},
+        refusal::Refusal,
+        state::State,
+        vschema::{BESIDES, RULES, join, of_cluster, parts},
+    },
 };
 
 /// Mistakes that are named at once.

@@ -15,11 +15,11 @@ use vt_proto::{
 use super::*;
 use crate::{
     backup::{Commit, Finding, Scene, Stocktaking, retention::expired},
-    command::RecordValue,
     intent::{
         backups::{BackupChange, Desk},
         restores::{Planned, What, Wish},
     },
+    log::command::RecordValue,
 };
 
 fn store() -> Store {

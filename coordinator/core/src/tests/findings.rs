@@ -9,8 +9,8 @@ use vt_proto::{
 
 use super::*;
 use crate::{
+    consensus::member::{MemberStatus, NodeStatus, Part},
     findings::{Finding, Host, Hosts, Sight, findings, objections_to_stop},
-    member::{MemberStatus, NodeStatus, Part},
 };
 
 /// Three coordinators, of which the last was heard so long ago.

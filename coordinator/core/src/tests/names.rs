@@ -3,7 +3,7 @@
 use vt_proto::topology::{Coordinator, Standing};
 
 use super::*;
-use crate::command::RecordValue;
+use crate::log::command::RecordValue;
 
 fn create(stage: &mut Stage, name: &str, understood: u32) -> Result<Revision, String> {
     let (state, health) = (stage.core.state(), stage.core.health());

@@ -4,8 +4,9 @@ use vt_proto::topology::{Durability, Raising};
 
 use super::*;
 use crate::{
-    failover::{leaving::LOST_MS, leaving::STEP_MS},
-    format, intent,
+    failover::leaving::{LOST_MS, STEP_MS},
+    intent,
+    log::format,
 };
 
 fn ask(stage: &mut Stage, acks: Option<u32>, cross_cell: Option<bool>) -> Result<(), String> {

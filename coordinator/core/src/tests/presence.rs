@@ -3,7 +3,7 @@
 use vt_proto::report::LostTransactions;
 
 use super::*;
-use crate::mass_failure::MASS_FAILURE_HOLD_MS;
+use crate::failover::mass_failure::MASS_FAILURE_HOLD_MS;
 
 /// Epochs of all sets, added up: it grows with every needless failover.
 fn epochs(stage: &Stage) -> u64 {

@@ -383,7 +383,10 @@ fn what_changes_too_many_records_at_a_time_is_refused_as_an_intent() {
             assert_eq!(made.is_ok(), fits, "{tables} tables: {made:?}");
         }
         let Ok(delete) = delete else { continue };
-        assert!(crate::codec::encode_command(&delete).len() <= crate::command::PROPOSAL_BYTES_MAX);
+        assert!(
+            crate::log::codec::encode_command(&delete).len()
+                <= crate::log::command::PROPOSAL_BYTES_MAX
+        );
         stage.submit(delete).unwrap();
         assert!(stage.core.state().vschema_tables.is_empty());
     }

@@ -4,11 +4,12 @@ use vt_proto::topology::{Coordinator, Standing};
 
 use super::*;
 use crate::{
-    command::Command,
-    command::RecordValue,
+    consensus::{
+        peer::Stored,
+        recovery::{RestoreError, replayed, restored},
+    },
     failover::restored::SETTLE_MS,
-    peer::Stored,
-    restore::{RestoreError, replayed, restored},
+    log::command::{Command, RecordValue},
 };
 
 /// Long after everything that happens here.
@@ -310,7 +311,7 @@ fn a_promise_that_is_heard_late_raises_the_epoch_again() {
 #[test]
 fn what_a_survivor_stored_is_replayed_to_the_end() {
     let state = State::first("test".to_owned(), 1, vec![me()]);
-    let mut stored = Stored::bootstrap(vec![1], 1, crate::codec::encode_state(&state));
+    let mut stored = Stored::bootstrap(vec![1], 1, crate::log::codec::encode_state(&state));
     let put = |id: u64| Coordinator {
         id,
         address: format!("b{id}:1"),
@@ -328,7 +329,7 @@ fn what_a_survivor_stored_is_replayed_to_the_end() {
         };
         stored
             .entries
-            .push(entry(index, crate::codec::encode_command(&command)));
+            .push(entry(index, crate::log::codec::encode_command(&command)));
         stored.entries.push(entry(index + 1, Vec::new()));
     }
     let replayed = replayed(&stored).unwrap();

@@ -11,17 +11,19 @@ use vt_proto::{
 };
 
 use crate::{
-    apply::apply,
-    codec::{
-        CodecError, command_from, decode_command, decode_state, encode_command, encode_state,
-        state_from,
-    },
-    command::{Change, Command, RecordKey, RecordValue},
     failover::membership::forming_set,
-    format,
     intent::refused,
-    refusal::Refusal,
-    state::State,
+    log::{
+        apply::apply,
+        codec::{
+            CodecError, command_from, decode_command, decode_state, encode_command, encode_state,
+            state_from,
+        },
+        command::{Change, Command, RecordKey, RecordValue},
+        format,
+        refusal::Refusal,
+        state::State,
+    },
 };
 
 /// What a member of an older format wrote, and what it said of its state.

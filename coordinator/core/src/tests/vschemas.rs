@@ -5,8 +5,10 @@ use vt_proto::{ids::KeyspaceName, wire};
 use super::Stage;
 use crate::{
     intent,
-    refusal::Refusal,
-    vschema::{self, BESIDES},
+    log::{
+        refusal::Refusal,
+        vschema::{self, BESIDES},
+    },
 };
 
 const VINDEXES: &str = r#"{"sharded":true,"vindexes":{"a":{"type":"hash"},"b":{"type":"hash"},"x":{"type":"xxhash"}}}"#;

@@ -7,7 +7,7 @@ use tonic::Status;
 use vt_coordinator_core::{
     backup::Scene,
     intent::restores::{Planned, What, Wish, split_by_restore},
-    vschema,
+    log::vschema,
 };
 use vt_proto::{
     convert::{ConvertError, parse, required},

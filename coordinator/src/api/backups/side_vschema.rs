@@ -2,7 +2,7 @@
 //! reads would miss restored rows, and writes would damage live data.
 
 use serde_json::{Map, Value, json};
-use vt_coordinator_core::vschema::BESIDES;
+use vt_coordinator_core::log::vschema::BESIDES;
 
 /// Of the live keyspace's parts, for these tables (none: all). Each table keeps only what says where its rows lie.
 pub(super) fn of<'a>(

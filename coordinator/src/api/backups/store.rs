@@ -4,7 +4,7 @@ use std::{path::Path, time::Duration};
 
 use anyhow::ensure;
 use tonic::Status;
-use vt_coordinator_core::refusal::Refusal;
+use vt_coordinator_core::log::refusal::Refusal;
 use vt_proto::{
     backups,
     convert::{parse, parse_unless_empty},

@@ -3,7 +3,7 @@
 use vt_coordinator_core::{
     backup::{self, Scene, Stocktaking},
     intent::backups::Desk,
-    refusal::Refusal,
+    log::refusal::Refusal,
 };
 use vt_proto::{ids::ReplicaSetName, wire};
 

@@ -14,8 +14,8 @@ use tokio_util::sync::CancellationToken;
 use tonic::Status;
 use vt_coordinator_core::{
     Core,
-    records::RecordKind,
-    window::{self, Delta, Entry},
+    log::records::RecordKind,
+    publish::window::{self, Delta, Entry},
 };
 use vt_proto::{epoch::Revision, wire::RecordsUpdate};
 

@@ -1,7 +1,7 @@
 //! Could we lose a coordinator now?
 
 use maud::html;
-use vt_coordinator_core::member::Part;
+use vt_coordinator_core::consensus::member::Part;
 use vt_proto::text::duration_text;
 
 use crate::console::{

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use maud::html;
-use vt_coordinator_core::{findings::Finding, vschema};
+use vt_coordinator_core::{findings::Finding, log::vschema};
 use vt_proto::{
     ids::{KeyspaceName, ReplicaSetName},
     topology::SchemaChangeStatus,

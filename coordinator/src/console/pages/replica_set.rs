@@ -2,9 +2,9 @@
 
 use maud::{Markup, html};
 use vt_coordinator_core::{
-    command::RecordKey,
     failover::{table::PhaseName, timeline::PHASES_MS},
     findings::{Finding, headline},
+    log::command::RecordKey,
 };
 use vt_proto::{
     audit::EvidenceName,

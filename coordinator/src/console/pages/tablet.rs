@@ -1,7 +1,7 @@
 //! What does this host do, and what does it wait for?
 
 use maud::{Markup, html};
-use vt_coordinator_core::{command::RecordKey, findings::headline};
+use vt_coordinator_core::{findings::headline, log::command::RecordKey};
 use vt_proto::{
     desired::Goal,
     ids::TabletAlias,

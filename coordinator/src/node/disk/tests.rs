@@ -10,7 +10,7 @@ use std::{
 };
 
 use tokio::time::timeout;
-use vt_coordinator_core::peer::Stored;
+use vt_coordinator_core::consensus::peer::Stored;
 use vt_proto::wire::RaftEntry;
 
 use super::*;

@@ -11,7 +11,7 @@ use std::{
     sync::{Arc, Mutex},
 };
 
-use vt_coordinator_core::peer::LogStart;
+use vt_coordinator_core::consensus::peer::LogStart;
 use vt_proto::wire::{LogRecord, RaftEntry, RaftHardState};
 
 use super::{super::files::LogFile, *};

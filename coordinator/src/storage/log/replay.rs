@@ -1,6 +1,6 @@
 //! What the records say, one after the other: the same meaning as that of batches, with the snapshot by name.
 
-use vt_coordinator_core::peer::LogStart;
+use vt_coordinator_core::consensus::peer::LogStart;
 use vt_proto::wire::{LogPosition, LogRecord, RaftEntry, RaftHardState, SegmentHead, SnapshotName};
 
 /// Everything that a log holds apart from entries.

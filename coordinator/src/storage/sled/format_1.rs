@@ -1,7 +1,7 @@
 //! Reads what format 1 kept: all of the log in sled. Written no more.
 
 use prost::Message;
-use vt_coordinator_core::peer::{LogStart, Stored};
+use vt_coordinator_core::consensus::peer::{LogStart, Stored};
 use vt_proto::wire::{RaftEntry, RaftHardState, RaftSnapshot};
 
 use super::{SledError, Tree, pieces};

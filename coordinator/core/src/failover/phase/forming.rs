@@ -9,7 +9,8 @@ use vt_proto::{
     topology::{FinishedEpoch, Phase, ReplicaSet, Tablet},
 };
 
-use crate::durability::{self, ackers_wanted};
+use crate::failover::durability;
+use crate::failover::durability::ackers_wanted;
 use crate::failover::{
     Situation, Verdict,
     candidate::{position, writer_to_be},

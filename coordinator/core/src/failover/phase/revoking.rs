@@ -13,7 +13,8 @@ use vt_proto::{
     topology::{Phase, Reason, ReplicaSet},
 };
 
-use crate::durability::{self, answers_needed};
+use crate::failover::durability;
+use crate::failover::durability::answers_needed;
 use crate::failover::{
     Situation, Verdict,
     candidate::{

@@ -5,7 +5,10 @@ use std::collections::BTreeSet;
 use vt_planner::vschema::{Keyspace, TableName, Vschema};
 use vt_proto::ids::{KeyspaceName, ReplicaSetName};
 
-use crate::{intent::list, state::State, vschema};
+use crate::{
+    intent::list,
+    log::{state::State, vschema},
+};
 
 /// A sentence for each keyspace that has shards, lookup tables or sequences both on `set` and elsewhere.
 pub fn split_by_restore(state: &State, set: &ReplicaSetName) -> Vec<String> {
@@ -57,7 +60,7 @@ mod tests {
     use vt_proto::topology::{self, Shard, VschemaTable};
 
     use super::*;
-    use crate::state::Versioned;
+    use crate::log::state::Versioned;
 
     fn stored<T>(value: T) -> Versioned<T> {
         Versioned {

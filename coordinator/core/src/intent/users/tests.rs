@@ -1,7 +1,7 @@
 //! What may be asked for, what it leads to, and that no hash is told.
 
 use super::*;
-use crate::apply::apply;
+use crate::log::apply::apply;
 
 const NOW: Now = Now {
     monotonic_ms: 1_000,

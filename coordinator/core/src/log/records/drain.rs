@@ -1,0 +1,37 @@
+//! That a tablet's host is to be maintained. It needs its tablet when it is asked for, and does not hold it.
+
+use vt_proto::{
+    convert::{ConvertError, parse},
+    ids::TabletAlias,
+    topology::Drain,
+    wire,
+};
+
+use super::{Concerns, Record, RecordKey};
+use crate::log::format;
+
+impl Record for Drain {
+    type Key = TabletAlias;
+    type Wire = wire::Drain;
+    type WireKey = String;
+    const NOUN: &'static str = "drain";
+    const FORMAT: u32 = format::DRAINS;
+    const WRITTEN_BY: Option<&'static str> = Some("`vtctl host drain` and `vtctl host undrain`");
+
+    fn concerns(&self) -> Concerns<'_> {
+        Concerns::SetOf(&self.alias)
+    }
+
+    fn key_to_wire(alias: TabletAlias) -> String {
+        alias.to_string()
+    }
+
+    fn key_from_wire(alias: String) -> Result<TabletAlias, ConvertError> {
+        parse("key.drain", &alias)
+    }
+
+    fn needs(&self, created: bool, _format: u32) -> Vec<RecordKey> {
+        let tablet = created.then(|| RecordKey::Tablet(self.alias.clone()));
+        tablet.into_iter().collect()
+    }
+}

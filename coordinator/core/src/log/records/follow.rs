@@ -1,0 +1,53 @@
+//! That a replica set follows an old server. It holds the set and the keyspaces that it fills.
+
+use vt_proto::{
+    convert::{ConvertError, parse},
+    follow::{Follow, PASSWORD_BYTES_MAX},
+    ids::ReplicaSetName,
+    wire,
+};
+
+use super::{Concerns, Record, RecordKey};
+use crate::log::format;
+
+impl Record for Follow {
+    type Key = ReplicaSetName;
+    type Wire = wire::Follow;
+    type WireKey = String;
+    const NOUN: &'static str = "followed server";
+    const FORMAT: u32 = format::FOLLOWS;
+    const WRITTEN_BY: Option<&'static str> = Some("`vtctl replica-set create --follow`");
+
+    fn concerns(&self) -> Concerns<'_> {
+        Concerns::Set(&self.set)
+    }
+
+    fn key_to_wire(set: ReplicaSetName) -> String {
+        set.to_string()
+    }
+
+    fn key_from_wire(set: String) -> Result<ReplicaSetName, ConvertError> {
+        parse("key.follow", &set)
+    }
+
+    fn validate(_old: Option<&Self>, new: &Self) -> Result<(), String> {
+        let password = &new.password.0;
+        if password.len() > PASSWORD_BYTES_MAX || password.chars().any(char::is_control) {
+            return Err(format!(
+                "MySQL replicates with passwords of at most {PASSWORD_BYTES_MAX} bytes and no control characters: give {} another",
+                new.user
+            ));
+        }
+        match new.user.is_empty() || new.databases.is_empty() {
+            true => Err("name an account and a database of the old server".to_owned()),
+            false => Ok(()),
+        }
+    }
+
+    fn holds(&self, _format: u32) -> Vec<RecordKey> {
+        let keyspaces = self.databases.iter().cloned().map(RecordKey::Keyspace);
+        keyspaces
+            .chain([RecordKey::ReplicaSet(self.set.clone())])
+            .collect()
+    }
+}

@@ -1,0 +1,128 @@
+//! Assembles a keyspace's VSchema document from its records: one for each table, and one for
+//! everything else.
+
+use vt_planner::vschema::{Keyspace, RoutingRule, Vschema};
+use vt_proto::{ids::KeyspaceName, topology::VschemaTable};
+
+use crate::log::state::State;
+
+/// See [`VschemaTable::BESIDES`]. Members of the first version keep it like any table.
+pub const BESIDES: &str = VschemaTable::BESIDES;
+
+/// See [`VschemaTable::RULES`].
+pub const RULES: &str = VschemaTable::RULES;
+
+/// What is kept of a keyspace's vschema, by table.
+pub fn parts<'a>(
+    state: &'a State,
+    keyspace: &'a KeyspaceName,
+) -> impl Iterator<Item = (&'a str, &'a str)> {
+    let from = state
+        .vschema_tables
+        .range((keyspace.clone(), String::new())..);
+    let own = from.take_while(move |((of, _), _)| of == keyspace);
+    own.map(|(_, it)| (it.value.table.as_str(), it.value.spec_json.as_str()))
+        .filter(|(name, _)| *name != RULES)
+}
+
+/// The routing rules that a keyspace carries, as they are kept.
+pub fn rules_of<'a>(state: &'a State, keyspace: &KeyspaceName) -> Option<&'a str> {
+    let record = state
+        .vschema_tables
+        .get(&(keyspace.clone(), RULES.to_owned()))?;
+    Some(&record.value.spec_json)
+}
+
+/// The routing rules of all keyspaces.
+pub fn rules(state: &State) -> Vec<RoutingRule> {
+    let names = state.keyspaces.keys();
+    let kept = names.filter_map(|name| Vschema::parse(rules_of(state, name)?).ok());
+    kept.flat_map(|it| it.document.routing_rules.rules)
+        .collect()
+}
+
+/// All keyspaces and rules. An unsharded keyspace may keep any JSON; what cannot be read says nothing.
+pub fn of_cluster(state: &State) -> Vschema {
+    let mut all = Vschema::default();
+    for name in state.keyspaces.keys() {
+        let parsed = Keyspace::parse(&join(parts(state, name)));
+        let document = parsed.map(|it| it.document).unwrap_or_default();
+        all.keyspaces.insert(name.to_string(), document);
+    }
+    all.routing_rules.rules = rules(state);
+    all
+}
+
+/// The whole document. None where nothing says that the keyspace is sharded: routers take every document for that of a sharded one.
+pub fn document(state: &State, keyspace: &KeyspaceName) -> Option<String> {
+    let parts: Vec<(&str, &str)> = parts(state, keyspace).collect();
+    let (_, besides) = parts.iter().find(|(name, _)| *name == BESIDES)?;
+    let is_unsharded = Keyspace::parse(besides).is_ok_and(|it| !it.document.sharded);
+    (!is_unsharded).then(|| join(parts))
+}
+
+/// A document out of its parts, as they are kept.
+pub fn join<'a>(parts: impl IntoIterator<Item = (&'a str, &'a str)>) -> String {
+    let mut besides = "";
+    let mut tables = String::new();
+    for (name, spec) in parts {
+        if name == BESIDES {
+            besides = inner(spec);
+            continue;
+        }
+        if !tables.is_empty() {
+            tables.push(',');
+        }
+        tables.push_str(&format!("{}:{spec}", quoted(name)));
+    }
+    let comma = if besides.is_empty() { "" } else { "," };
+    format!("{{{besides}{comma}\"tables\":{{{tables}}}}}")
+}
+
+/// An object without its braces.
+fn inner(object: &str) -> &str {
+    let object = object.trim();
+    let object = object.strip_prefix('{').unwrap_or(object);
+    object.strip_suffix('}').unwrap_or(object).trim()
+}
+
+fn quoted(name: &str) -> String {
+    let mut text = String::from("\"");
+    for letter in name.chars() {
+        match letter {
+            '"' | '\\' => text.extend(['\\', letter]),
+            _ if letter.is_control() => text.push_str(&format!("\\u{:04x}", u32::from(letter))),
+            _ => text.push(letter),
+        }
+    }
+    text.push('"');
+    text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn documents_are_joined_whatever_their_parts_are() {
+        let cases: [(&[(&str, &str)], &str); 4] = [
+            (&[], r#"{"tables":{}}"#),
+            (&[(BESIDES, "{}"), ("a", "{}")], r#"{"tables":{"a":{}}}"#),
+            (
+                &[
+                    (BESIDES, r#"{"sharded":true}"#),
+                    ("a", "{}"),
+                    ("b", r#"{"c":1}"#),
+                ],
+                r#"{"sharded":true,"tables":{"a":{},"b":{"c":1}}}"#,
+            ),
+            (
+                &[("a\"\\\n", "{}")],
+                "{\"tables\":{\"a\\\"\\\\\\u000a\":{}}}",
+            ),
+        ];
+        for (parts, expected) in cases {
+            assert_eq!(join(parts.iter().copied()), expected);
+        }
+    }
+}

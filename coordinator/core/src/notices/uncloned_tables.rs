@@ -1,0 +1,41 @@
+//! Tables whose rows a clone does not copy, because their storage engine is not InnoDB. Creating
+//! one is refused, but older ones may exist.
+
+use vt_proto::{
+    audit::{EventKind, EvidenceName},
+    report::Report,
+    topology::AuditEvent,
+};
+
+use crate::{event::Now, log::state::State};
+
+/// The kind of the event.
+const KIND: EventKind = EventKind::TablesNotCopied;
+/// Evidence by which an event is found again.
+const TABLES: &str = EvidenceName::Tables.word();
+
+/// The event about those of an open primary, unless the newest one names the same.
+pub fn next_event(state: &State, now: Now, report: &Report) -> Option<AuditEvent> {
+    if report.not_copied.is_empty() || report.serving.is_none() {
+        return None;
+    }
+    let subject = format!("replica-set/{}", report.tablet.replica_set);
+    let tables = report.not_copied.join(", ");
+    let mut newest = state.events.iter().rev();
+    let known = newest.find(|(_, event)| event.kind == KIND && event.subject == subject);
+    let is_told = known.is_some_and(|(_, event)| {
+        let mut evidence = event.evidence.iter();
+        evidence.any(|(name, value)| name == TABLES && *value == tables)
+    });
+    (!is_told).then(|| AuditEvent {
+        time_unix_ms: now.unix_ms,
+        kind: KIND.to_string(),
+        subject,
+        message: format!(
+            "copies of a server lack the rows of {tables}, so that no tablet of {} can be replaced by a copy: change them by `vtctl schema apply` \
+             (ALTER TABLE ... ENGINE = InnoDB), or drop them",
+            report.tablet.replica_set
+        ),
+        evidence: vec![(TABLES.to_owned(), tables)],
+    })
+}

@@ -1,0 +1,54 @@
+//! Sequences that a vschema names without their keyspace. Routers are told the whole name, since they do not get the vschemas of unsharded
+//! keyspaces, and agents must know on which table to grant privileges.
+
+use vt_planner::vschema::{Keyspace, TableName};
+use vt_proto::ids::KeyspaceName;
+
+use crate::log::{
+    state::State,
+    vschema::{BESIDES, join},
+};
+
+/// The vschema with each such name completed, where exactly one other keyspace declares that sequence.
+pub(super) fn qualified(state: &State, document: String) -> String {
+    let Ok(parsed) = Keyspace::parse(&document) else {
+        return document;
+    };
+    let mut vschema = parsed.document.clone();
+    let tables = vschema.tables.values_mut();
+    for used in tables.filter_map(|it| it.auto_increment.as_mut()) {
+        if let Ok(TableName {
+            keyspace: None,
+            table,
+        }) = used.sequence.parse::<TableName>()
+            && !parsed.document.tables.contains_key(&table)
+            && let Some(home) = home(state, &table)
+        {
+            used.sequence = format!("{home}.{table}");
+        }
+    }
+    if vschema == parsed.document {
+        return document;
+    }
+    let (besides, tables) = vschema.parts();
+    let tables = tables.iter().map(|(name, it)| (name.as_str(), it.as_str()));
+    join(tables.chain([(BESIDES, besides.as_str())]))
+}
+
+fn home<'a>(state: &'a State, table: &str) -> Option<&'a KeyspaceName> {
+    let declares = |keyspace: &&KeyspaceName| {
+        let key = ((*keyspace).clone(), table.to_owned());
+        let Some(record) = state.vschema_tables.get(&key) else {
+            return false;
+        };
+        let alone = Keyspace::parse(&join([(table, record.value.spec_json.as_str())]));
+        alone.is_ok_and(|it| {
+            it.document
+                .tables
+                .values()
+                .any(|it| it.type_name == "sequence")
+        })
+    };
+    let mut homes = state.keyspaces.keys().filter(declares);
+    homes.next().filter(|_| homes.next().is_none())
+}
