@@ -3,7 +3,7 @@
 use clap::Subcommand;
 use serde::Serialize;
 
-use crate::cli::Global;
+use crate::global::Global;
 
 pub mod archive;
 pub mod backup;

@@ -14,6 +14,8 @@ mod client;
 mod commands;
 mod dump;
 mod failure;
+mod fetch;
+mod global;
 mod import;
 pub mod local;
 mod login;

@@ -11,8 +11,8 @@ use anyhow::Context as _;
 use mysql_async::{Conn, prelude::Queryable as _};
 
 use crate::{
-    cli::Global,
     failure::{Failure, Kind},
+    global::Global,
     local::{
         cluster::{Cluster, HOST, MemberKind},
         login::Login,

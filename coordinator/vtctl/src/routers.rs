@@ -7,9 +7,9 @@ use serde::Serialize;
 use tokio::task::JoinSet;
 
 use crate::{
-    cli::Global,
-    commands::tablet::fetch,
     failure::{Failure, Kind},
+    fetch::fetch_tablets,
+    global::Global,
     local::login::Login,
     login::{self, CONNECT_TIMEOUT, LoginArguments, connect},
     output,
@@ -59,7 +59,7 @@ pub async fn ask_all(
     }
     let mut routers = BTreeSet::from_iter(arguments.router.iter().cloned());
     if routers.is_empty() {
-        let tablets = fetch(&mut global.client()?, String::new()).await?;
+        let tablets = fetch_tablets(&mut global.client()?, String::new()).await?;
         routers.extend(tablets.into_iter().filter_map(|tablet| tablet.router));
     }
     let limit = global.timeout_or(ANSWER_TIMEOUT);

@@ -3,7 +3,7 @@
 use clap::Subcommand;
 
 use super::backup::fetch;
-use crate::{cli::Global, output, views::backup::status::Archive};
+use crate::{global::Global, output, views::backup::status::Archive};
 
 #[derive(Debug, Subcommand)]
 pub enum Command {

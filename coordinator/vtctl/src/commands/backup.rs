@@ -10,9 +10,9 @@ use vt_proto::wire::{
 
 use super::Written;
 use crate::{
-    cli::Global,
     client::{Client, request_id},
     failure::{Failure, Kind},
+    global::Global,
     output,
     progress::Progress,
     views::backup::{

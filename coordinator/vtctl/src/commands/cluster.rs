@@ -3,7 +3,7 @@
 use clap::Subcommand;
 use vt_proto::wire::GetClusterRequest;
 
-use crate::{cli::Global, output, views::cluster::Cluster};
+use crate::{global::Global, output, views::cluster::Cluster};
 
 #[derive(Debug, Subcommand)]
 pub enum Command {

@@ -3,7 +3,7 @@
 use anyhow::Context as _;
 
 use super::status;
-use crate::{cli::Global, output};
+use crate::{global::Global, output};
 
 pub async fn run(global: &Global) -> anyhow::Result<()> {
     let mut url = status::fetch(&mut global.client()?, None)

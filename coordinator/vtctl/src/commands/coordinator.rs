@@ -6,7 +6,7 @@ use clap::Subcommand;
 use serde::Serialize;
 use vt_proto::wire::ListCoordinatorsRequest;
 
-use crate::{cli::Global, client::Client, failure::Failure, output, views::coordinator::Group};
+use crate::{client::Client, failure::Failure, global::Global, output, views::coordinator::Group};
 
 pub(super) mod backup;
 mod change;

@@ -4,8 +4,8 @@ use vt_proto::audit::{FindingId, Severity};
 
 use super::status;
 use crate::{
-    cli::Global,
     failure::{Failure, Kind},
+    global::Global,
     output::{self, duration_text},
     views::status::{Finding, wrapped},
 };

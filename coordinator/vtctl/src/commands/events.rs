@@ -5,9 +5,9 @@ use std::time::Duration;
 use vt_proto::wire::ListEventsRequest;
 
 use crate::{
-    cli::Global,
     client::Client,
     failure::Failure,
+    global::Global,
     output::{self, Format},
     views::event::Event,
 };

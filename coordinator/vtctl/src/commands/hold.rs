@@ -3,7 +3,7 @@
 use vt_proto::wire::SetHoldRequest;
 
 use super::Written;
-use crate::{cli::Global, client::request_id, output, when};
+use crate::{client::request_id, global::Global, output, when};
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\

@@ -6,11 +6,11 @@ use clap::Subcommand;
 use serde::Serialize;
 use vt_proto::wire::{MayStopRequest, SetDrainedRequest};
 
-use super::{replica_set::fetch_one, tablet::fetch};
 use crate::{
-    cli::Global,
     client::{Client, request_id},
     failure::{Failure, Kind},
+    fetch::{fetch_set, fetch_tablets},
+    global::Global,
     output,
     progress::Progress,
     views::tablet::Tablet,
@@ -66,7 +66,7 @@ pub async fn run(command: Command, global: &Global) -> anyhow::Result<()> {
         Command::MayStop { host } => return may_stop(&mut client, global, host).await,
         Command::Undrain { host } => (host, false, false),
     };
-    let tablets = on_host(fetch(&mut client, String::new()).await?, &host);
+    let tablets = on_host(fetch_tablets(&mut client, String::new()).await?, &host);
     if tablets.is_empty() {
         let message = format!("no tablet is on host {host}, and none has this alias");
         return Err(Failure::new(Kind::NotFound, message)
@@ -144,7 +144,7 @@ fn on_host(tablets: Vec<Tablet>, host: &str) -> Vec<String> {
 }
 
 async fn primaries(client: &mut Client, aliases: &[String]) -> Result<Vec<Tablet>, Failure> {
-    let mut tablets = fetch(client, String::new()).await?;
+    let mut tablets = fetch_tablets(client, String::new()).await?;
     tablets.retain(|tablet| tablet.role == "primary" && aliases.contains(&tablet.alias));
     Ok(tablets)
 }
@@ -165,7 +165,7 @@ async fn wait_until_moved(
         let Some(first) = left.last() else {
             return Ok(Vec::new());
         };
-        let set = fetch_one(client, &first.replica_set).await?;
+        let set = fetch_set(client, &first.replica_set).await?;
         if set.serving && set.primary.as_ref().is_some_and(|it| !aliases.contains(it)) {
             left.pop();
             continue;

@@ -8,11 +8,12 @@ use std::{
 use clap::Subcommand;
 use vt_proto::wire::{CreateKeyspaceRequest, DeleteKeyspaceRequest, ListKeyspacesRequest};
 
-use super::{Written, replica_set};
+use super::Written;
 use crate::{
-    cli::Global,
     client::{Client, request_id},
     failure::{Failure, Kind},
+    fetch::fetch_set,
+    global::Global,
     login, output,
     progress::Progress,
     views::{
@@ -213,7 +214,7 @@ async fn wait_for_schema(
     let deadline = Instant::now() + limit;
     let mut progress = Progress::quietly();
     loop {
-        let set = replica_set::fetch_one(client, set).await?;
+        let set = fetch_set(client, set).await?;
         let Some(missing) = schema_missing(&set, keyspace) else {
             return Ok(());
         };

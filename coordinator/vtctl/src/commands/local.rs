@@ -5,8 +5,8 @@ use std::path::Path;
 use clap::Subcommand;
 
 use crate::{
-    cli::Global,
     failure::{Failure, Kind},
+    global::Global,
     local::cluster::{Cluster, PORTS_HELP},
 };
 

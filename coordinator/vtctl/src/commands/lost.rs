@@ -4,11 +4,11 @@ use clap::Subcommand;
 use serde::Serialize;
 use vt_proto::wire::{ForgetLostRequest, ReadLostRequest};
 
-use super::{replica_set::fetch_one, tablet::fetch};
 use crate::{
-    cli::Global,
     client::{Client, request_id},
     failure::{Failure, Kind},
+    fetch::{fetch_set, fetch_tablets},
+    global::Global,
     output,
     tail::{EVENT_BYTES_MAX, Limits, Reader},
     views::{
@@ -76,9 +76,9 @@ pub async fn run(command: Command, global: &Global) -> anyhow::Result<()> {
     match command {
         Command::List { replica_set } => {
             if let Some(name) = &replica_set {
-                fetch_one(&mut client, name).await?;
+                fetch_set(&mut client, name).await?;
             }
-            let tablets = fetch(&mut client, String::new()).await?;
+            let tablets = fetch_tablets(&mut client, String::new()).await?;
             let lost = Lost::of(&tablets, replica_set.as_deref());
             output::print(global.output, &lost, text)
         }
@@ -120,7 +120,10 @@ async fn find(
     let not_found = |what: String| {
         Failure::new(Kind::NotFound, what).next("`vtctl lost list` shows what is kept, and where")
     };
-    let found = fetch(client, tablet.to_owned()).await?.into_iter().next();
+    let found = fetch_tablets(client, tablet.to_owned())
+        .await?
+        .into_iter()
+        .next();
     let Some(report) = found.and_then(|it| it.report) else {
         return Err(not_found(format!(
             "there is no tablet {tablet}, or its agent was not heard"

@@ -8,7 +8,7 @@ use serde::Serialize;
 use vt_tls::role::Leaf;
 
 use crate::{
-    cli::{Global, named},
+    global::{Global, named},
     output::{self, table},
     pki::{self, Entry, Pki},
 };

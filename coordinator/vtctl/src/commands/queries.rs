@@ -4,7 +4,7 @@ use clap::{Subcommand, ValueEnum};
 use serde::Serialize;
 
 use crate::{
-    cli::Global,
+    global::Global,
     output,
     routers::{Missing, RoutersArguments, ask_all},
     views::query::{self, Query},

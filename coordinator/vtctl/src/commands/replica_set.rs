@@ -4,12 +4,13 @@ use std::time::{Duration, Instant};
 
 use clap::Subcommand;
 use serde::Serialize;
-use vt_proto::wire::{ListReplicaSetsRequest, SetDurabilityRequest, SwitchoverRequest};
+use vt_proto::wire::{SetDurabilityRequest, SwitchoverRequest};
 
 use crate::{
-    cli::Global,
     client::{Client, request_id},
     failure::{Failure, Kind},
+    fetch::{fetch_set, fetch_sets},
+    global::Global,
     output::{self, duration_text},
     progress::Progress,
     views::replica_set::{ReplicaSet, summary},
@@ -95,12 +96,12 @@ pub async fn run(command: Command, global: &Global) -> anyhow::Result<()> {
     let mut client = global.client()?;
     match command {
         Command::List => {
-            let mut sets = fetch(&mut client, "").await?;
+            let mut sets = fetch_sets(&mut client, "").await?;
             super::status::add_findings(&mut client, &mut sets).await;
             output::print(global.output, &sets, |sets| summary(sets))
         }
         Command::Show { name } => {
-            let mut set = fetch_one(&mut client, &name).await?;
+            let mut set = fetch_set(&mut client, &name).await?;
             set.findings = super::status::beside(&mut client, Some(name)).await;
             output::print(global.output, &set, ReplicaSet::text)
         }
@@ -128,35 +129,6 @@ pub async fn run(command: Command, global: &Global) -> anyhow::Result<()> {
     }
 }
 
-/// The replica sets of that name, or all.
-pub async fn fetch(client: &mut Client, name: &str) -> Result<Vec<ReplicaSet>, Failure> {
-    let request = ListReplicaSetsRequest {
-        stale: false,
-        name: name.to_owned(),
-    };
-    let answer = client
-        .call(request, |mut admin, request| async move {
-            admin.list_replica_sets(request).await
-        })
-        .await?;
-    Ok(answer
-        .replica_sets
-        .into_iter()
-        .map(ReplicaSet::from)
-        .collect())
-}
-
-/// The replica set of that name.
-pub async fn fetch_one(client: &mut Client, name: &str) -> Result<ReplicaSet, Failure> {
-    let sets = fetch(client, name).await?;
-    sets.into_iter()
-        .find(|set| set.name == name)
-        .ok_or_else(|| {
-            Failure::new(Kind::NotFound, format!("there is no replica set {name}"))
-                .next("`vtctl replica-set list` shows those there are")
-        })
-}
-
 async fn switchover(
     client: &mut Client,
     global: &Global,
@@ -164,7 +136,7 @@ async fn switchover(
     to: Option<String>,
     no_wait: bool,
 ) -> anyhow::Result<()> {
-    let before = fetch_one(client, &name).await?;
+    let before = fetch_set(client, &name).await?;
     let request = SwitchoverRequest {
         replica_set: name.clone(),
         candidate: to.unwrap_or_default(),
@@ -187,7 +159,7 @@ async fn switchover(
     let deadline = began + global.timeout_or(SWITCHOVER_TIMEOUT);
     let mut progress = Progress::quietly();
     let after = loop {
-        let set = fetch_one(client, &name).await?;
+        let set = fetch_set(client, &name).await?;
         match outcome(&before, &set, written.revision) {
             Outcome::Done => break set,
             Outcome::Waiting(text) => progress.step(&text),
@@ -248,7 +220,7 @@ async fn durability(
     let deadline = began + global.timeout_or(DURABILITY_TIMEOUT);
     let mut progress = Progress::quietly();
     let set = loop {
-        let set = fetch_one(client, &name).await?;
+        let set = fetch_set(client, &name).await?;
         if no_wait || set.raising.is_none() {
             break set;
         }

@@ -16,9 +16,9 @@ use super::{
     backup::{WAIT, fetch, follow},
 };
 use crate::{
-    cli::Global,
     client::request_id,
     failure::{Failure, Kind},
+    global::Global,
     output::{self, Format},
     progress::Progress,
     views::backup::{Restore, plan::Plan},

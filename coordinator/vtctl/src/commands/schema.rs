@@ -15,9 +15,9 @@ use vt_proto::{
 };
 
 use crate::{
-    cli::Global,
     client::{Client, request_id},
     failure::{Failure, Kind},
+    global::Global,
     output,
     progress::Progress,
     statements,

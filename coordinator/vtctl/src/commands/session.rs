@@ -5,8 +5,8 @@ use mysql_async::prelude::Queryable as _;
 use serde::Serialize;
 
 use crate::{
-    cli::Global,
     failure::{Failure, Kind},
+    global::Global,
     login::{self, CONNECT_TIMEOUT, LoginArguments, connect},
     output,
     routers::{ANSWER_TIMEOUT, Missing, RoutersArguments, ask_all},

@@ -8,8 +8,8 @@ use std::{
 use anyhow::Context as _;
 
 use crate::{
-    cli::Global,
     failure::{Failure, Kind},
+    global::Global,
     login::{self, CONNECT_TIMEOUT, LoginArguments, connect},
     output::{self, Format},
     statements,

@@ -4,11 +4,12 @@ use std::{io::IsTerminal as _, time::Duration};
 
 use vt_proto::{audit::Severity, wire::GetStatusRequest};
 
-use super::{backup, replica_set};
+use super::backup;
 use crate::{
-    cli::Global,
     client::Client,
     failure::{Failure, Kind},
+    fetch::fetch_set,
+    global::Global,
     output::{self, Format},
     views::{
         self,
@@ -36,7 +37,7 @@ pub async fn run(arguments: Arguments, global: &Global) -> anyhow::Result<()> {
     loop {
         let mut status = fetch(&mut client, arguments.replica_set.clone()).await?;
         if let Some(name) = &arguments.replica_set {
-            status.replica_set = Some(replica_set::fetch_one(&mut client, name).await?);
+            status.replica_set = Some(fetch_set(&mut client, name).await?);
         }
         let backups = backup::fetch(&mut client, arguments.replica_set.clone()).await?;
         for set in backups.sets.iter().filter(|it| it.policy.is_some()) {

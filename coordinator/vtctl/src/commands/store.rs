@@ -15,9 +15,9 @@ use super::{
     backup::{WAIT, fetch},
 };
 use crate::{
-    cli::Global,
     client::request_id,
     failure::{Failure, Kind},
+    global::Global,
     output::{self, table},
     progress::Progress,
     views::backup::Store,

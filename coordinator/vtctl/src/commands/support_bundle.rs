@@ -20,10 +20,10 @@ use vt_proto::{
     wire::{GetLogsRequest, LogFile},
 };
 
-use super::{coordinator, replica_set, status};
+use super::{coordinator, status};
 use crate::{
-    cli::Global, client::Client, local::cluster::Cluster, output, progress::Progress,
-    views::status::worst,
+    client::Client, fetch::fetch_sets, global::Global, local::cluster::Cluster, output,
+    progress::Progress, views::status::worst,
 };
 
 /// All parts together are cut here, before they are compressed.
@@ -125,7 +125,7 @@ async fn parts(global: &Global) -> anyhow::Result<Vec<(String, Source)>> {
             .filter(|it| worst([*it]).is_some())
             .filter_map(|it| it.replica_set.as_ref()),
     );
-    let mut sets = replica_set::fetch(&mut client, "").await?;
+    let mut sets = fetch_sets(&mut client, "").await?;
     sets.sort_by_key(|it| !troubled.contains(&it.name));
     let vtctl = |(name, words): (&str, &str)| (name.to_owned(), Source::Vtctl(words.to_owned()));
     let mut parts = Vec::from(PARTS.map(vtctl));

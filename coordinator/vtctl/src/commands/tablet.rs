@@ -2,16 +2,14 @@
 
 use clap::Subcommand;
 use serde::Serialize;
-use vt_proto::{
-    audit::FindingId,
-    wire::{DeleteTabletRequest, ListTabletsRequest},
-};
+use vt_proto::{audit::FindingId, wire::DeleteTabletRequest};
 
 use super::status;
 use crate::{
-    cli::Global,
-    client::{Client, request_id},
+    client::request_id,
     failure::{Failure, Kind},
+    fetch::fetch_tablets,
+    global::Global,
     output::{self, list, or_dash},
     views::{
         status::below,
@@ -52,7 +50,7 @@ pub async fn run(command: Command, global: &Global) -> anyhow::Result<()> {
     let mut client = global.client()?;
     match command {
         Command::List => {
-            let tablets = fetch(&mut client, String::new()).await?;
+            let tablets = fetch_tablets(&mut client, String::new()).await?;
             let mut findings = status::beside(&mut client, None).await.unwrap_or_default();
             findings
                 .retain(|it| it.subject.starts_with("tablet/") || it.id == FindingId::VersionMixed);
@@ -61,7 +59,7 @@ pub async fn run(command: Command, global: &Global) -> anyhow::Result<()> {
             })
         }
         Command::Show { alias } => {
-            let tablets = fetch(&mut client, alias.clone()).await?;
+            let tablets = fetch_tablets(&mut client, alias.clone()).await?;
             let tablet = tablets.into_iter().next().ok_or_else(|| {
                 Failure::new(Kind::NotFound, format!("there is no tablet {alias}"))
                     .next("`vtctl tablet list` shows those that ever reported")
@@ -91,20 +89,6 @@ pub async fn run(command: Command, global: &Global) -> anyhow::Result<()> {
             })
         }
     }
-}
-
-/// The tablets of that alias, or all.
-pub async fn fetch(client: &mut Client, alias: String) -> Result<Vec<Tablet>, Failure> {
-    let request = ListTabletsRequest {
-        stale: false,
-        alias,
-    };
-    let answer = client
-        .call(request, |mut admin, request| async move {
-            admin.list_tablets(request).await
-        })
-        .await?;
-    Ok(answer.tablets.into_iter().map(Tablet::from).collect())
 }
 
 fn text(tablet: &Tablet) -> String {

@@ -17,9 +17,9 @@ use vt_proto::wire::{ActivityView, GetActivityRequest, KillSessionRequest};
 
 use super::status;
 use crate::{
-    cli::Global,
     client::Client,
     failure::Failure,
+    global::Global,
     output::{self, Format},
     views::top::{Choices, Sight, Wish, fitted},
 };

@@ -13,9 +13,9 @@ use vt_proto::wire::{
 
 use super::schema::read_input;
 use crate::{
-    cli::Global,
     client::Client,
     failure::{Failure, Kind},
+    global::Global,
     output::{self, Format},
     topology::{
         Topology,

@@ -15,9 +15,9 @@ use vt_proto::{
 
 use super::Written;
 use crate::{
-    cli::Global,
     client::{Client, request_id},
     failure::{Failure, Kind},
+    global::Global,
     output,
     password::{self, Source},
     views::user::{User, details, summary},

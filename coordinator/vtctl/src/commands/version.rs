@@ -2,7 +2,7 @@
 
 use serde::Serialize;
 
-use crate::{cli::Global, output};
+use crate::{global::Global, output};
 
 #[derive(Serialize)]
 struct Version {

@@ -12,9 +12,9 @@ use vt_proto::{
 
 use super::schema::read_input;
 use crate::{
-    cli::Global,
     client::{Client, request_id},
     failure::{Failure, Kind},
+    global::Global,
     output,
     views::keyspace::Vschema,
 };

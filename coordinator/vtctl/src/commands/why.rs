@@ -2,10 +2,10 @@
 
 use vt_proto::wire::ListEventsRequest;
 
-use super::replica_set::fetch_one;
 use crate::{
-    cli::Global,
     failure::{Failure, Kind},
+    fetch::fetch_set,
+    global::Global,
     output,
     views::why::{Why, explain},
 };
@@ -25,7 +25,7 @@ pub struct Arguments {
 
 pub async fn run(arguments: Arguments, global: &Global) -> anyhow::Result<()> {
     let mut client = global.client()?;
-    let set = fetch_one(&mut client, &arguments.name).await?;
+    let set = fetch_set(&mut client, &arguments.name).await?;
     if let Some(epoch) = arguments.epoch.filter(|epoch| *epoch > set.epoch) {
         let message = format!(
             "replica set {} has had no epoch {epoch}: the present one is {}",

@@ -8,9 +8,9 @@ use vt_proto::{
 };
 
 use crate::{
-    cli::Global,
     client::{Client, request_id},
     failure::{Failure, Kind},
+    global::Global,
     output::{self, table},
 };
 

@@ -6,8 +6,8 @@ use vt_proto::gtid::GtidSet;
 
 use crate::{
     client::Client,
-    commands::replica_set::fetch_one,
     dump::{Severity, Survey},
+    fetch::fetch_set,
     progress::Progress,
     views::tablet::Tablet,
 };
@@ -42,7 +42,7 @@ impl Replicas<'_> {
     /// A replica that needs a pause. Nobody while the coordinators are away: rows do not need them.
     pub(super) async fn late(&mut self) -> Option<String> {
         for set in &self.sets {
-            let mut tablets = fetch_one(self.client, set).await.ok()?.tablets.into_iter();
+            let mut tablets = fetch_set(self.client, set).await.ok()?.tablets.into_iter();
             if let Some(tablet) = tablets.find(|it| lag(it) > Some(self.lag_max)) {
                 return Some(tablet.alias);
             }
@@ -58,7 +58,7 @@ impl Replicas<'_> {
             let (mut wanted, mut last, mut moved) = (None, Vec::new(), Instant::now());
             loop {
                 let since = began.elapsed();
-                let set = fetch_one(self.client, name).await?;
+                let set = fetch_set(self.client, name).await?;
                 let is_fresh = |it: &&Tablet| {
                     it.report_age_ms
                         .is_some_and(|age| Duration::from_millis(age) + REPORT_DELAY < since)

@@ -11,9 +11,9 @@ use mysql_async::{Conn, Row, Value, prelude::Queryable as _};
 use serde::Serialize;
 
 use crate::{
-    cli::Global,
     dump::quoted,
     failure::{Failure, Kind},
+    global::Global,
     login::{self, CONNECT_TIMEOUT, LoginArguments},
     output,
     progress::Progress,

@@ -6,7 +6,7 @@ use clap::Subcommand;
 use serde::Serialize;
 use vt_store::Key;
 
-use crate::{cli::Global, output};
+use crate::{global::Global, output};
 
 #[derive(Debug, Subcommand)]
 pub enum Command {

@@ -3,7 +3,7 @@
 use vt_proto::wire::SetBackupRulesRequest;
 
 use super::fetch;
-use crate::{cli::Global, client::request_id, output, views::backup::Policy, when};
+use crate::{client::request_id, global::Global, output, views::backup::Policy, when};
 
 #[derive(Debug, clap::Args)]
 pub struct Arguments {

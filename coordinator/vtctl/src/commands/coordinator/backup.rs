@@ -23,9 +23,9 @@ use vt_proto::{
 use vt_tls::files::TlsFiles;
 
 use crate::{
-    cli::Global,
     client::{dial, failure_of},
     failure::{Failure, Kind},
+    global::Global,
     output,
 };
 

@@ -10,9 +10,9 @@ use vt_proto::wire::{
 
 use super::{Wait, group};
 use crate::{
-    cli::Global,
     client::{Client, request_id},
     failure::{Failure, Kind},
+    global::Global,
     output::{self, duration_text, note},
     progress::Progress,
     views::coordinator::Group,

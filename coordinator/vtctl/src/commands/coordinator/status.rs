@@ -8,9 +8,9 @@ use vt_tls::files::TlsFiles;
 
 use super::group;
 use crate::{
-    cli::Global,
     client::{Client, dial, failure_of},
     failure::{Failure, Kind},
+    global::Global,
     output,
     views::coordinator::{Status, Statuses},
 };

@@ -13,11 +13,11 @@ use vt_planner::vschema::{CompiledKeyspace, Keyspace};
 use vt_proto::ids::KeyspaceName;
 
 use crate::{
-    cli::Global,
     client::Client,
     commands::vschema,
     dump::{Dump, Part, Remark, Severity, Survey},
     failure::{Failure, Kind},
+    global::Global,
     import::{self, Import, Link, Present, Replicas},
     login::{self, LoginArguments},
     output,

@@ -7,8 +7,8 @@ use tokio::task::JoinSet;
 
 use super::existing;
 use crate::{
-    cli::Global,
     failure::{Failure, Kind},
+    global::Global,
     local::{
         cluster::{Cluster, Member},
         guard, lock,

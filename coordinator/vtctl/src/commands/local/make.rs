@@ -6,8 +6,8 @@ use std::{
 };
 
 use crate::{
-    cli::Global,
     failure::{Failure, Kind},
+    global::Global,
     local::{
         cluster::{Cluster, HOST, MemberKind, Settings},
         files, guard, ports,

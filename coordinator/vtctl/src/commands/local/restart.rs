@@ -15,8 +15,8 @@ use super::{
     up::{Programs, UP_TIMEOUT, start, wait},
 };
 use crate::{
-    cli::Global,
     failure::{Failure, Kind},
+    global::Global,
     local::{
         cluster::{HOST, Member},
         lock,

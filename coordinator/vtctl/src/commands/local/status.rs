@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use super::{existing, overview::Overview, up};
 use crate::{
-    cli::Global,
     client::Client,
     commands::status::add_findings,
     failure::{Failure, Kind},
+    global::Global,
     output,
 };
 

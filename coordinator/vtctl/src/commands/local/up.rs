@@ -14,10 +14,10 @@ use super::{
     overview::Overview,
 };
 use crate::{
-    cli::Global,
     client::Client,
-    commands::replica_set,
     failure::{Failure, Kind},
+    fetch::fetch_set,
+    global::Global,
     local::{
         cluster::{Cluster, HOST, Member, MemberKind},
         lock,
@@ -172,7 +172,7 @@ pub async fn sets(
     let tablets = usize::from(cluster.settings.tablets);
     let (mut sets, mut missing) = (Vec::new(), None);
     for name in cluster.settings.all_sets() {
-        let set = replica_set::fetch_one(client, name).await?;
+        let set = fetch_set(client, name).await?;
         missing = missing.or(set.missing(tablets));
         sets.push(set);
     }

@@ -7,8 +7,8 @@ use clap::value_parser;
 use serde::Serialize;
 
 use crate::{
-    cli::Global,
     failure::{Failure, Kind},
+    global::Global,
     local::{cluster::MemberKind, login::Login},
     login::{CONNECT_TIMEOUT, connect, read_client_file},
     output,

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use super::show;
 use crate::{
-    cli::Global,
+    global::Global,
     pki::{Pki, authority::Authority},
 };
 

@@ -6,7 +6,7 @@ use vt_tls::role::Role;
 
 use super::print_entries;
 use crate::{
-    cli::Global,
+    global::Global,
     output::{self, Format},
     pki::{self, LEAF_DAYS, Pki, Request},
 };

@@ -7,8 +7,8 @@ use vt_tls::role::Role;
 
 use super::{init::authority, print_entries, show};
 use crate::{
-    cli::Global,
     failure::{Failure, Kind},
+    global::Global,
     output::{self, Format},
     pki::{self, Pki},
 };

@@ -13,13 +13,14 @@ use vt_proto::{
     wire::{EndFollowingRequest, FollowServerRequest},
 };
 
-use super::{fetch, fetch_one, old_server::OldServer};
+use super::old_server::OldServer;
 use crate::{
-    cli::Global,
     client::{Client, request_id},
     commands::{Written, keyspace::import},
     dump::{Made, Survey},
     failure::{Failure, Kind},
+    fetch::{fetch_set, fetch_sets},
+    global::Global,
     import::Replicas,
     local::login::Login,
     login, output, password,
@@ -76,13 +77,13 @@ pub async fn create(
     global: &Global,
 ) -> anyhow::Result<()> {
     let name = arguments.name.as_str();
-    let before = fetch(client, "")
+    let before = fetch_sets(client, "")
         .await?
         .into_iter()
         .find(|it| it.name == name);
     let mut follow = checked(arguments, before.as_ref()).await?;
     send(client, &follow).await?;
-    let known = fetch_one(client, name).await?.follows;
+    let known = fetch_set(client, name).await?.follows;
     if let Some(known) = known.filter(|it| it.loading) {
         for database in follow.databases.clone() {
             if !known.loaded.contains(&database.to_string()) {
@@ -107,7 +108,7 @@ pub async fn create(
         send(client, &follow).await?;
     }
     let set = match arguments.no_wait {
-        true => fetch_one(client, name).await?,
+        true => fetch_set(client, name).await?,
         false => until_following(client, name, global.timeout_or(FOLLOW_TIMEOUT)).await?,
     };
     output::print(global.output, &set, ReplicaSet::text)
@@ -208,7 +209,7 @@ async fn until_following(
     let (began, mut progress) = (Instant::now(), Progress::quietly());
     let mut was_well = began;
     loop {
-        let set = fetch_one(client, name).await?;
+        let set = fetch_set(client, name).await?;
         let Some(follows) = &set.follows else {
             return Err(Failure::new(
                 Kind::Refused,
@@ -256,7 +257,7 @@ pub async fn open(name: &str, client: &mut Client, global: &Global) -> anyhow::R
     let deadline = Instant::now() + global.timeout_or(OPEN_TIMEOUT);
     let mut progress = Progress::quietly();
     let set = loop {
-        let set = fetch_one(client, name).await?;
+        let set = fetch_set(client, name).await?;
         let is_late = Instant::now() > deadline;
         match &set.follows {
             None if set.serving && set.phase == "stable" => break set,

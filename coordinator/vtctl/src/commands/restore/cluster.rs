@@ -19,13 +19,13 @@ use vt_store::{Store, StoreConfig};
 
 use super::{How, Outcome, plan, start};
 use crate::{
-    cli::Global,
     client::{dial, failure_of},
     commands::{
         backup::{POLL, fetch},
         coordinator::backup as topology,
     },
     failure::{Failure, Kind},
+    global::Global,
     output,
     progress::Progress,
     when,

@@ -4,10 +4,10 @@ use serde::{Deserialize, Serialize};
 use vt_proto::wire;
 
 use crate::{
-    cli::Global,
     client::{Client, request_id},
     commands::{Written, schema::read_input},
     failure::{Failure, Kind},
+    global::Global,
     output,
 };
 

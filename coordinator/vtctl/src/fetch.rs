@@ -1,0 +1,52 @@
+//! Reads tablets and replica sets from the coordinators, for commands and for the code below them.
+
+use vt_proto::wire::{ListReplicaSetsRequest, ListTabletsRequest};
+
+use crate::{
+    client::Client,
+    failure::{Failure, Kind},
+    views::{replica_set::ReplicaSet, tablet::Tablet},
+};
+
+/// The tablets of that alias, or all.
+pub async fn fetch_tablets(client: &mut Client, alias: String) -> Result<Vec<Tablet>, Failure> {
+    let request = ListTabletsRequest {
+        stale: false,
+        alias,
+    };
+    let answer = client
+        .call(request, |mut admin, request| async move {
+            admin.list_tablets(request).await
+        })
+        .await?;
+    Ok(answer.tablets.into_iter().map(Tablet::from).collect())
+}
+
+/// The replica sets of that name, or all.
+pub async fn fetch_sets(client: &mut Client, name: &str) -> Result<Vec<ReplicaSet>, Failure> {
+    let request = ListReplicaSetsRequest {
+        stale: false,
+        name: name.to_owned(),
+    };
+    let answer = client
+        .call(request, |mut admin, request| async move {
+            admin.list_replica_sets(request).await
+        })
+        .await?;
+    Ok(answer
+        .replica_sets
+        .into_iter()
+        .map(ReplicaSet::from)
+        .collect())
+}
+
+/// The replica set of that name.
+pub async fn fetch_set(client: &mut Client, name: &str) -> Result<ReplicaSet, Failure> {
+    let sets = fetch_sets(client, name).await?;
+    sets.into_iter()
+        .find(|set| set.name == name)
+        .ok_or_else(|| {
+            Failure::new(Kind::NotFound, format!("there is no replica set {name}"))
+                .next("`vtctl replica-set list` shows those there are")
+        })
+}

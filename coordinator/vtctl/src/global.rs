@@ -1,0 +1,200 @@
+//! The options that every command takes, and how they lead to the coordinators.
+
+use std::{env, path::PathBuf, time::Duration};
+
+use vt_tls::files::TlsFiles;
+
+use crate::{
+    client::Client,
+    failure::{Failure, Kind},
+    local::{cluster::Cluster, user_dir},
+    output::Format,
+    pki::files_in,
+};
+
+/// Where the addresses of the coordinators may stand.
+const COORDINATORS_ENV: &str = "VT_COORDINATORS";
+/// Long enough for an election and a retry.
+const TIMEOUT_DEFAULT: Duration = Duration::from_secs(30);
+
+/// Flags of every command.
+#[derive(Clone, Debug, clap::Args)]
+pub struct Global {
+    /// The coordinators, as host:port,host:port [env: VT_COORDINATORS] [default: those of the local cluster].
+    /// `local up` takes their number (1, 3 or 5) instead
+    #[arg(
+        long,
+        global = true,
+        value_name = "ADDRESSES",
+        help_heading = "Global options"
+    )]
+    pub coordinators: Option<String>,
+
+    /// The directory of the local cluster [env: VT_LOCAL_DIR] [default: ${XDG_STATE_HOME:-~/.local/state}/vitrail/local]
+    #[arg(
+        long,
+        global = true,
+        value_name = "DIR",
+        help_heading = "Global options"
+    )]
+    pub dir: Option<PathBuf>,
+
+    /// The directory with certificate.pem, key.pem and ca.pem for the coordinators [env: VT_TLS_DIR] [default: those of the local cluster]
+    #[arg(
+        long,
+        global = true,
+        value_name = "DIR",
+        help_heading = "Global options"
+    )]
+    pub tls_dir: Option<PathBuf>,
+
+    /// How results are printed
+    #[arg(
+        short,
+        long,
+        global = true,
+        value_enum,
+        default_value_t,
+        help_heading = "Global options"
+    )]
+    pub output: Format,
+
+    /// Give up after so many seconds [default: 30; what waits for an outcome: 120]
+    #[arg(long, global = true, value_name = "SECONDS", value_parser = seconds, help_heading = "Global options")]
+    pub timeout: Option<Duration>,
+}
+
+/// The flag's directory, else the variable's. An empty variable counts as unset.
+pub fn named(flag: Option<&PathBuf>, variable: &str) -> Option<PathBuf> {
+    flag.cloned().or_else(|| {
+        env::var_os(variable)
+            .filter(|it| !it.is_empty())
+            .map(PathBuf::from)
+    })
+}
+
+impl Global {
+    /// A client of the coordinators that flag, environment or local cluster name.
+    pub fn client(&self) -> anyhow::Result<Client> {
+        let (addresses, tls) = self.reach()?;
+        Ok(Client::new(
+            addresses,
+            tls,
+            self.timeout_or(TIMEOUT_DEFAULT),
+        ))
+    }
+
+    /// The time limit that was asked for, or the command's own.
+    pub fn timeout_or(&self, default: Duration) -> Duration {
+        self.timeout.unwrap_or(default)
+    }
+
+    /// The directory of the local cluster.
+    pub fn local_dir(&self) -> anyhow::Result<PathBuf> {
+        if let Some(dir) = named(self.dir.as_ref(), "VT_LOCAL_DIR") {
+            return Ok(std::path::absolute(dir)?);
+        }
+        let state = user_dir("XDG_STATE_HOME", ".local/state").ok_or_else(|| {
+            Failure::new(Kind::Usage, "neither HOME nor XDG_STATE_HOME is set")
+                .next("name a directory with --dir")
+        })?;
+        Ok(state.join("vitrail/local"))
+    }
+
+    /// The coordinators' addresses that flag, environment or local cluster name, and how they are spoken to.
+    pub fn reach(&self) -> anyhow::Result<(Vec<String>, Option<TlsFiles>)> {
+        if let Some(text) = self.given() {
+            return Ok((addresses(&text)?, self.tls()?));
+        }
+        let dir = self.local_dir()?;
+        let cluster = Cluster::load(&dir)?.ok_or_else(|| {
+            let message = format!("no coordinators are named and {} is no local cluster", dir.display());
+            Failure::new(Kind::Usage, message)
+                .next("give --coordinators host:port,... or set VT_COORDINATORS, or start one with `vtctl local up`")
+        })?;
+        Ok((cluster.coordinator_addresses(), self.tls()?))
+    }
+
+    /// The certificate with which coordinators are asked: the named one, else that of the local cluster; none in plaintext.
+    pub fn tls(&self) -> anyhow::Result<Option<TlsFiles>> {
+        if let Some(dir) = named(self.tls_dir.as_ref(), "VT_TLS_DIR") {
+            let files = files_in(&dir);
+            files.read().map_err(|error| {
+                Failure::new(Kind::Usage, error)
+                    .next("give --tls-dir or VT_TLS_DIR a folder of `vtctl pki issue`")
+            })?;
+            return Ok(Some(files));
+        }
+        if !self.is_local() {
+            return Ok(None);
+        }
+        let cluster = Cluster::load(&self.local_dir()?)?;
+        Ok(cluster.and_then(|cluster| cluster.operator_tls()))
+    }
+
+    /// A local cluster counts where it is named, also when some of its members are picked out, and where nobody else is.
+    pub fn is_local(&self) -> bool {
+        self.dir.is_some() || self.given().is_none()
+    }
+
+    fn given(&self) -> Option<String> {
+        let given = self.coordinators.clone();
+        let given = given.or_else(|| env::var(COORDINATORS_ENV).ok());
+        given.filter(|text| !text.is_empty())
+    }
+}
+
+fn addresses(text: &str) -> Result<Vec<String>, Failure> {
+    let mut all = Vec::new();
+    for part in text
+        .split(',')
+        .map(str::trim)
+        .filter(|part| !part.is_empty())
+    {
+        let port = part.rsplit_once(':').and_then(|(host, port)| {
+            let port = port.parse::<u16>().ok().filter(|port| *port > 0)?;
+            (!host.is_empty()).then_some(port)
+        });
+        if port.is_none() {
+            let message = format!("'{part}' is no address of a coordinator");
+            return Err(Failure::new(Kind::Usage, message)
+                .next("write host:port, several with commas between"));
+        }
+        all.push(part.to_owned());
+    }
+    Ok(all)
+}
+
+fn seconds(text: &str) -> Result<Duration, String> {
+    let value: f64 = text
+        .trim_end_matches('s')
+        .parse()
+        .map_err(|_| "write seconds, as in 30 or 0.5")?;
+    let duration = Duration::try_from_secs_f64(value).map_err(|error| error.to_string())?;
+    if duration.is_zero() || duration > Duration::from_secs(86_400) {
+        return Err("use more than 0 and at most 86400 seconds".to_owned());
+    }
+    Ok(duration)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn addresses_are_checked() {
+        assert_eq!(addresses("a:1, b:2,").unwrap(), ["a:1", "b:2"]);
+        for bad in ["a", "a:", ":1", "a:0", "a:b", "a:70000"] {
+            assert_eq!(addresses(bad).unwrap_err().kind, Kind::Usage, "{bad}");
+        }
+    }
+
+    #[test]
+    fn time_limits_are_checked() {
+        assert_eq!(seconds("0.5").unwrap(), Duration::from_millis(500));
+        assert_eq!(seconds("30s").unwrap(), Duration::from_secs(30));
+        for bad in ["", "0", "-1", "x", "1e30", "86401"] {
+            assert!(seconds(bad).is_err(), "{bad}");
+        }
+    }
+}
