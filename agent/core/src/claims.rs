@@ -6,7 +6,15 @@ use vt_proto::{
     report::ThreadState,
 };
 
-use crate::{converge::locked_out, memory::Memory, observed::Observed, persisted::Persisted};
+use crate::{memory::Memory, observed::Observed, persisted::Persisted};
+
+/// The replication accounts that a goal locks out.
+pub(crate) fn locked_out(goal: &Goal) -> &[String] {
+    match goal {
+        Goal::Primary { locked_out, .. } => locked_out,
+        _ => &[],
+    }
+}
 
 /// Facts that a failover is built on.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

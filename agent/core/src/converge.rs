@@ -12,6 +12,7 @@ use vt_proto::{
 
 use crate::{
     action::Action,
+    claims::locked_out,
     memory::Memory,
     observed::{Observed, Process, Server},
     persisted::{Persisted, Record},
@@ -355,14 +356,6 @@ fn unsettled_accounts(view: &View<'_>) -> Option<Action> {
     (!is_settled && !view.replicas.is_empty()).then(|| Action::SettleAccounts {
         open: view.replicas.clone(),
     })
-}
-
-/// Whom a goal refuses.
-pub(crate) fn locked_out(goal: &Goal) -> &[String] {
-    match goal {
-        Goal::Primary { locked_out, .. } => locked_out,
-        _ => &[],
-    }
 }
 
 fn admitted(desired: &Desired) -> Vec<String> {

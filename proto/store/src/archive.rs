@@ -10,8 +10,8 @@ use crate::{
     history::{Break, Coverage, History, Stretch, common, counted},
     progress::now_ms,
     sealed::encode,
-    segment::{Head, Transaction, epoch_of},
-    shelf::{Manifest, READS_AT_ONCE, Shelf},
+    segment::{Head, Transaction},
+    shelf::{Manifest, READS_AT_ONCE, Shelf, epoch_of},
     store::Store,
 };
 

@@ -67,10 +67,6 @@ pub struct Segment {
     pub events: Vec<u8>,
 }
 
-pub(crate) fn epoch_of(stream: &str) -> Option<u64> {
-    stream.split_once('-')?.0.parse().ok()
-}
-
 pub(crate) fn segment_name(stream: &str, number: u64) -> String {
     format!("{stream}/{number:010}")
 }

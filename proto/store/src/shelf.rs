@@ -12,12 +12,16 @@ use crate::{
     location::is_plain,
     progress::now_ms,
     sealed::encode,
-    segment::epoch_of,
     store::Store,
 };
 
 /// Small objects that are read at once.
 pub(crate) const READS_AT_ONCE: usize = 8;
+
+/// The epoch with which the name of an archive stream begins.
+pub(crate) fn epoch_of(stream: &str) -> Option<u64> {
+    stream.split_once('-')?.0.parse().ok()
+}
 
 /// The part of a store that one lineage of one replica set has.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
