@@ -5,6 +5,12 @@ use std::{
     path::{Path, PathBuf},
 };
 
+mod graph;
+mod imports;
+mod layers;
+mod source;
+mod tokens;
+
 /// Lines of a Rust file: beyond it, it is more than one noun.
 pub const FILE_LINES_MAX: usize = 600;
 /// Lines of code in a function, without blank lines and comments (as clippy counts).
@@ -30,129 +36,6 @@ const TOP_LEVEL: &[&str] = &[
     "systemd",
     "target",
     "tests",
-];
-
-/// A group of modules and the groups to its right; a module may import from its own group's siblings only if the group says so.
-struct Layers {
-    /// The crate's source folder.
-    source: &'static str,
-    /// From left to right: who may import whom. Modules of one group do not import each other.
-    groups: &'static [&'static [&'static str]],
-}
-
-const LAYERS: &[Layers] = &[
-    Layers {
-        source: "coordinator/src",
-        groups: &[
-            &["main"],
-            &["lib"],
-            &["app"],
-            &["http"],
-            &["console"],
-            &["api", "relay"],
-            &["board"],
-            &["restore", "stores"],
-            &["node"],
-            &["news", "raft", "storage", "first"],
-            &["logging"],
-            &["config", "metrics", "dial", "panics"],
-        ],
-    },
-    Layers {
-        source: "proto/tls/src",
-        groups: &[
-            &["lib"],
-            &["listen"],
-            &["live", "dial", "ticket"],
-            &["files"],
-            &["trust"],
-            &["role", "metrics"],
-        ],
-    },
-    Layers {
-        source: "coordinator/core/src",
-        groups: &[
-            &["findings"],
-            &["member", "joining"],
-            &["lib"],
-            &["duties"],
-            &["intent", "restore"],
-            &["desired", "routing"],
-            &["failover", "schema", "backup"],
-            &[
-                "health",
-                "durability",
-                "members",
-                "rounds",
-                "deliveries",
-                "window",
-                "untold",
-                "mass_failure",
-            ],
-            &["lost", "pending", "uncopied", "unprotected", "vschema"],
-            &["effect"],
-            &["event"],
-            &["peer", "apply"],
-            &["codec"],
-            &["state"],
-            &["requests"],
-            &["command"],
-            &["refusal"],
-            &["records"],
-            &["format", "audit"],
-        ],
-    },
-    Layers {
-        source: "agent/src",
-        groups: &[
-            &["main"],
-            &["lib"],
-            &["app"],
-            &["http"],
-            &["task"],
-            &["supervisor", "router"],
-            &["tasks"],
-            &["replication"],
-            &["mysqld"],
-            &["uplink", "state_file", "spans"],
-            &["guard", "disk_writes"],
-            &["logging"],
-            &["config", "metrics"],
-        ],
-    },
-    Layers {
-        source: "agent/src/router",
-        groups: &[
-            &["listener"],
-            &["session"],
-            &["stream"],
-            &["executor"],
-            &["rights"],
-            &["neighbours", "activity"],
-            &["state"],
-            &["pool"],
-            &["socket"],
-            &["buffer"],
-            &["topology", "shards"],
-            &[
-                "users",
-                "metrics",
-                "tls",
-                "server_tls",
-                "error",
-                "config",
-                "processlist",
-                "digests",
-                "pace",
-                "variables",
-                "statement_log",
-                "spans",
-                "memory",
-                "literal",
-                "renamed",
-            ],
-        ],
-    },
 ];
 
 /// The crates that decide: what their dependency lists may name.
@@ -181,6 +64,7 @@ const PURE: &[(&str, &[&str])] = &[
             "crc32fast",
         ],
     ),
+    ("agent/interpreter", &["vt-planner"]),
     ("agent/core", &["vt-proto", "thiserror"]),
     (
         "agent/planner",
@@ -216,9 +100,7 @@ pub fn violations(root: &Path) -> Vec<String> {
         found.extend(file_shape(file, &text));
         found.extend(function_lengths(file, &text));
     }
-    for layers in LAYERS {
-        found.extend(import_order(root, &files, layers));
-    }
+    found.extend(imports::violations(root));
     found.extend(
         PURE.iter()
             .flat_map(|(folder, allowed)| purity(root, folder, allowed)),
@@ -339,123 +221,6 @@ fn function_lengths(file: &Path, text: &str) -> Vec<String> {
                 file.display(),
                 start + 1
             ));
-        }
-    }
-    found
-}
-
-/// The module directly under `source` that a file belongs to.
-fn module_of(source: &str, file: &Path) -> Option<String> {
-    let inside = file.strip_prefix(source).ok()?;
-    let first = inside
-        .components()
-        .next()?
-        .as_os_str()
-        .to_string_lossy()
-        .into_owned();
-    Some(first.trim_end_matches(".rs").to_owned())
-}
-
-/// The modules named after `prefix` in a line, as in `use crate::{a, b::c}` or `crate::a::f()`.
-fn named_modules(line: &str, prefix: &str) -> Vec<String> {
-    let word = |text: &str| {
-        text.chars()
-            .take_while(|c| c.is_alphanumeric() || *c == '_')
-            .collect::<String>()
-    };
-    line.match_indices(prefix)
-        .map(|(at, _)| word(&line[at + prefix.len()..]))
-        .filter(|name| !name.is_empty())
-        .collect()
-}
-
-/// `use crate::{ ... }` over several lines, flattened to one line per import at depth one.
-fn flatten_imports(text: &str, prefix: &str) -> Vec<(usize, String)> {
-    let open = format!("use {prefix}{{");
-    let mut inside: Option<usize> = None;
-    let mut found = Vec::new();
-    for (number, line) in text.lines().enumerate() {
-        if line.trim_start().starts_with("//") {
-            continue;
-        }
-        if let Some(depth) = inside {
-            if indentation(line) == depth {
-                inside = None;
-            } else if indentation(line) == depth + 4 {
-                found.push((number + 1, format!("{prefix}{}", line.trim_start())));
-            }
-        } else if let Some(rest) = line.trim_start().strip_prefix(&open) {
-            match rest.strip_suffix("};") {
-                Some(one_line) => found.extend(
-                    split_depth_one(one_line).map(|part| (number + 1, format!("{prefix}{part}"))),
-                ),
-                None => inside = Some(indentation(line)),
-            }
-        } else {
-            found.push((number + 1, line.to_owned()));
-        }
-    }
-    found
-}
-
-fn split_depth_one(list: &str) -> impl Iterator<Item = String> {
-    let mut depth = 0;
-    let mut parts = vec![String::new()];
-    for c in list.chars() {
-        match c {
-            '{' => depth += 1,
-            '}' => depth -= 1,
-            _ => {}
-        }
-        match parts.last_mut() {
-            _ if c == ',' && depth == 0 => parts.push(String::new()),
-            Some(part) => part.push(c),
-            None => {}
-        }
-    }
-    parts
-        .into_iter()
-        .map(|part| part.trim().to_owned())
-        .filter(|part| !part.is_empty())
-}
-
-fn import_order(root: &Path, files: &[PathBuf], layers: &Layers) -> Vec<String> {
-    let rank = |module: &str| {
-        layers
-            .groups
-            .iter()
-            .position(|group| group.contains(&module))
-    };
-    let nested = layers
-        .source
-        .rsplit_once("/src/")
-        .map(|(_, path)| path.replace('/', "::"));
-    let prefix = nested.map_or("crate::".to_owned(), |path| format!("crate::{path}::"));
-    let mut found = Vec::new();
-    for file in files {
-        let Some(module) = module_of(layers.source, file) else {
-            continue;
-        };
-        if module == "tests" {
-            continue;
-        }
-        let Some(mine) = rank(&module) else {
-            found.push(format!(
-                "{}: module {module} has no place in the import order of tests/src/tidy.rs",
-                file.display()
-            ));
-            continue;
-        };
-        let text = fs::read_to_string(root.join(file)).unwrap_or_default();
-        for (number, line) in flatten_imports(&text, &prefix) {
-            for other in named_modules(&line, &prefix) {
-                if rank(&other).is_some_and(|theirs| theirs <= mine && other != module) {
-                    found.push(format!(
-                        "{}:{number}: {module} imports {other}, which stands beside or above it",
-                        file.display()
-                    ));
-                }
-            }
         }
     }
     found
