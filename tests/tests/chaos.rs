@@ -7,10 +7,10 @@ const ROWS: &[&str] = &["1", "4a", "10", "43"];
 
 #[test]
 fn some_rows_of_the_fault_matrix_hold() {
-    if !nix::unistd::geteuid().is_root() {
-        println!("skipped: it makes network namespaces and mounts filesystems, which needs root");
-        return;
-    }
+    assert!(
+        nix::unistd::geteuid().is_root(),
+        "this test needs root to create network namespaces and mount filesystems"
+    );
     let folder = tempfile::tempdir().unwrap();
     let output = Command::new(env!("CARGO_BIN_EXE_chaos"))
         .args(["matrix", "--unhurried"])

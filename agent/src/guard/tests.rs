@@ -25,10 +25,9 @@ const PATIENCE: Duration = Duration::from_secs(30);
 
 /// Not a test by itself: the process that [`Lab::start_guard`] starts, which is this test program once more.
 #[test]
+#[ignore = "started by other tests, in a process of its own"]
 fn guard_process() {
-    let Some(directory) = std::env::var_os(DIRECTORY_VARIABLE) else {
-        return;
-    };
+    let directory = std::env::var_os(DIRECTORY_VARIABLE).expect("the starting test sets it");
     let data_dir = PathBuf::from(directory);
     let config = GuardConfig {
         mysql_dir: data_dir.join("mysql"),
@@ -48,7 +47,12 @@ pub fn start_guard_process(directory: &Path) -> Child {
         .thread_swap_mask(signal::SigmaskHow::SIG_BLOCK)
         .unwrap();
     let child = Command::new(std::env::current_exe().unwrap())
-        .args(["--exact", "guard::tests::guard_process", "--nocapture"])
+        .args([
+            "--exact",
+            "guard::tests::guard_process",
+            "--ignored",
+            "--nocapture",
+        ])
         .env(DIRECTORY_VARIABLE, directory)
         .stdin(Stdio::null())
         .stdout(Stdio::null())

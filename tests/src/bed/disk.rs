@@ -183,10 +183,10 @@ mod tests {
 
     #[test]
     fn who_still_uses_a_disk_for_a_moment_is_waited_for() {
-        if !nix::unistd::geteuid().is_root() {
-            println!("skipped: it mounts a filesystem, which needs root");
-            return;
-        }
+        assert!(
+            nix::unistd::geteuid().is_root(),
+            "this test needs root to mount a filesystem"
+        );
         let folder = tempfile::tempdir().unwrap();
         let (image, place) = (folder.path().join("image"), folder.path().join("place"));
         let mut disk = Disk::make(image, place, 8 << 20).unwrap();
