@@ -1,15 +1,23 @@
 # What a newcomer types. Everything that is more than one line is a script of its own, in tests/scripts.
 # Every target honours CARGO_TARGET_DIR (default: target) and VT_MYSQL_PREFIX (see install-mysql).
 
-.DEFAULT_GOAL := help
-.PHONY: help demo demo-stop run build build-tools test test-long versions upgrade-mysql upgrade-test check sim judge judge-router bench bench-coordinator bench-failover bench-sharding bench-backup restore-test streams-test suites chaos soak router-soak fire fuzz hosts-test install-mysql follow-test bench-import findings-test hosts-replace-test
+.DEFAULT_GOAL := overview
+.PHONY: overview help test-all hosts-restore-test demo demo-stop run build build-tools test test-long versions upgrade-mysql upgrade-test check sim judge judge-router bench bench-coordinator bench-failover bench-sharding bench-backup restore-test streams-test suites chaos soak router-soak fire fuzz hosts-test install-mysql follow-test bench-import findings-test hosts-replace-test
 
 scripts := tests/scripts
 # What measures, and what runs for long, takes the optimised programs.
-bench bench-import bench-sharding bench-failover suites chaos soak router-soak fire hosts-test hosts-replace-test: export VT_BIN_DIR ?= $(abspath $(or $(CARGO_TARGET_DIR),target)/release)
+bench bench-import bench-sharding bench-failover suites chaos soak router-soak fire hosts-test hosts-replace-test hosts-restore-test: export VT_BIN_DIR ?= $(abspath $(or $(CARGO_TARGET_DIR),target)/release)
+
+# Prints the targets that match a regular expression, each with its description.
+list = awk -F ':.*\#\# ' '/^($(1)):.*\#\# / { printf "  make %-18s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
+
+overview:
+	@$(call list,demo|demo-stop|run|build|test|check)
+	@echo
+	@echo '`make help` lists all targets, with the long test suites and the benchmarks.'
 
 help: ## this list
-	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-18s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
+	@$(call list,[a-z-]+)
 
 demo: ## a replicated cluster on this machine that survives the death of its primary; installs what it needs
 	$(scripts)/demo
@@ -29,6 +37,9 @@ build-tools: ## the programs that try and measure them, likewise
 test: ## every test: cores, simulator, real clusters on real mysqld; installs what they need
 	$(scripts)/run-tests
 
+test-all: ## SUITES="": every long suite, or those named, in turn, with a log of each and a table of results; takes hours
+	$(scripts)/test-all $(SUITES)
+
 test-long: ## real clusters that wait for a limit of the product to pass, which `make test` leaves out
 	$(scripts)/run-tests --ignore-default-filter -E 'binary(cluster) & test(/^(alone|missing_data)::|^lost_acker::a_lost_host_leaves/)'
 
@@ -44,10 +55,11 @@ upgrade-mysql: ## VERSIONS="": a cluster goes from one release of MySQL to the n
 upgrade-test: ## BEFORE="": a cluster of each released version, or of that revision, goes on with the programs of now, and back
 	$(scripts)/upgrade-test $(BEFORE)
 
-check: ## format and lints, as CI wants them
+check: ## format and lints, also of new scripts, as CI wants them
 	$(scripts)/need cc=gcc
 	@cargo fmt --version >/dev/null && cargo clippy --version >/dev/null || rustup component add rustfmt clippy
 	cargo fmt --all --check
+	$(scripts)/lint-scripts
 	cargo clippy --workspace --all-targets --locked -- -D warnings
 
 sim: ## SEEDS=N FIRST_SEED=M: simulated coordinator groups and failovers, a seed each; failing ones are told with their story
@@ -110,6 +122,9 @@ hosts-test: build ## the playbook on three fresh hosts with systemd, on this mac
 
 hosts-replace-test: build ## the manual from the first playbook to a replaced host, on such hosts; needs root
 	$(scripts)/hosts-replace-test
+
+hosts-restore-test: build ## such hosts are wiped, and the cluster is restored from an S3 store; needs root and micromamba
+	$(scripts)/hosts-restore-test
 
 install-mysql: ## a real MySQL outside the repository; prints where
 	@$(scripts)/install-mysql
