@@ -13,6 +13,7 @@ pub mod prepared;
 pub mod reader;
 pub mod row;
 pub mod rows;
+pub mod sharded;
 pub mod soak;
 pub mod stage;
 pub mod step;
@@ -24,10 +25,38 @@ pub mod verdict;
 pub const HOSTS: usize = 3;
 /// The host of the application, with a router alone.
 pub const FRONT: usize = HOSTS;
-/// The replica set of all tablets.
+/// Host numbers end here. Those after [`FRONT`] run only on a bed with a second replica set.
+pub const HOSTS_MAX: usize = FRONT + 1 + HOSTS;
+/// The replica set of the hosts with a coordinator.
 pub const REPLICA_SET: &str = "main";
 /// What is written to.
 pub const KEYSPACE: &str = "commerce";
+
+/// The replica sets of a bed. Only a sharded keyspace needs the second.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Set {
+    Main,
+    Second,
+}
+
+impl Set {
+    pub const BOTH: [Self; 2] = [Self::Main, Self::Second];
+
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Main => REPLICA_SET,
+            Self::Second => "second",
+        }
+    }
+
+    /// The hosts of its tablets.
+    pub fn hosts(self) -> std::ops::Range<usize> {
+        match self {
+            Self::Main => 0..HOSTS,
+            Self::Second => FRONT + 1..HOSTS_MAX,
+        }
+    }
+}
 
 /// The tablet of a host.
 pub fn alias(host: usize) -> String {

@@ -12,7 +12,7 @@ use serde::{Deserialize, de::DeserializeOwned};
 use tokio::process::Command;
 
 use super::{
-    FRONT, HOSTS, KEYSPACE, REPLICA_SET, alias,
+    FRONT, HOSTS, HOSTS_MAX, KEYSPACE, REPLICA_SET, Set, alias,
     files::Files,
     host::{Host, Program},
     timeline::Why,
@@ -62,7 +62,7 @@ impl Bed {
     /// own: see [`namespaces`].
     pub async fn make(programs: &Path, directory: &Path) -> anyhow::Result<Self> {
         namespaces::hide_names()?;
-        network::make(FRONT + 1).context("make a network between namespaces")?;
+        network::make(HOSTS_MAX).context("make a network between namespaces")?;
         let files = Files::write(programs, directory)?;
         let hosts = (0..=FRONT).map(|number| Host::make(number, &files));
         let mut bed = Self {
@@ -76,9 +76,23 @@ impl Bed {
         Ok(bed)
     }
 
+    /// Starts three more hosts, with the tablets of the second replica set, and waits until it serves.
+    pub async fn add_second_set(&mut self) -> anyhow::Result<()> {
+        for number in Set::Second.hosts() {
+            self.files.write_host(number)?;
+            self.hosts.push(Host::make(number, &self.files)?);
+            self.hosts[number].start()?;
+        }
+        self.wait_until_whole(FIRST_START).await.map(drop)
+    }
+
+    pub fn has_second_set(&self) -> bool {
+        self.hosts.len() == HOSTS_MAX
+    }
+
     /// Copies binary logs and relay logs out of the disks that are about to go: they tell why tablets differ.
     pub fn keep_logs(&self) -> anyhow::Result<()> {
-        for host in 0..HOSTS {
+        for host in (0..self.hosts.len()).filter(|host| *host != FRONT) {
             let kept = self.files.directory.join(format!("logs{host}"));
             fs::create_dir(&kept)?;
             let data = self.files.disk(host).join("data");
@@ -98,7 +112,7 @@ impl Bed {
 
     /// Whatever was done is taken back, everything runs, and the cluster is whole within the limit.
     pub async fn heal(&mut self, limit: Duration) -> anyhow::Result<ReplicaSet> {
-        network::heal(FRONT + 1)?;
+        network::heal(self.hosts.len())?;
         self.hosts.iter_mut().try_for_each(Host::heal)?;
         self.wait_until_whole(limit).await
     }
@@ -114,8 +128,12 @@ impl Bed {
         Ok(())
     }
 
-    /// Waits until one serves and all others replicate and acknowledge.
+    /// Waits until one serves and all others replicate and acknowledge, in every replica set. Returns the first set.
     pub async fn wait_until_whole(&self, limit: Duration) -> anyhow::Result<ReplicaSet> {
+        if self.has_second_set() {
+            self.wait_for(Set::Second, "a whole second set", limit, is_whole)
+                .await?;
+        }
         match self.wait("a whole cluster", limit, is_whole).await {
             Ok(set) => Ok(set),
             Err(error) => Err(error.context(self.story().await)),
@@ -144,16 +162,27 @@ impl Bed {
         story
     }
 
-    /// Waits for a state of the replica set.
+    /// Waits for a state of the first replica set.
     pub async fn wait(
         &self,
         what: &str,
         limit: Duration,
         is_there: impl Fn(&ReplicaSet) -> bool,
     ) -> anyhow::Result<ReplicaSet> {
+        self.wait_for(Set::Main, what, limit, is_there).await
+    }
+
+    /// Waits for a state of a replica set.
+    pub async fn wait_for(
+        &self,
+        set: Set,
+        what: &str,
+        limit: Duration,
+        is_there: impl Fn(&ReplicaSet) -> bool,
+    ) -> anyhow::Result<ReplicaSet> {
         let deadline = Instant::now() + limit;
         loop {
-            let found = self.replica_set().await;
+            let found = self.show(set).await;
             match found {
                 Ok(set) if is_there(&set) => return Ok(set),
                 found if Instant::now() >= deadline => {
@@ -164,9 +193,14 @@ impl Bed {
         }
     }
 
-    /// How the replica set stands.
+    /// The state of the first replica set.
     pub async fn replica_set(&self) -> anyhow::Result<ReplicaSet> {
-        self.json(&["replica-set", "show", REPLICA_SET]).await
+        self.show(Set::Main).await
+    }
+
+    /// The state of a replica set.
+    pub async fn show(&self, set: Set) -> anyhow::Result<ReplicaSet> {
+        self.json(&["replica-set", "show", set.name()]).await
     }
 
     /// Which host's coordinator leads.
@@ -268,7 +302,7 @@ async fn said_by(login: &Login) -> anyhow::Result<String> {
 /// Which host's tablet is primary.
 pub fn primary(set: &ReplicaSet) -> anyhow::Result<usize> {
     let primary = set.primary.as_deref();
-    let host = (0..HOSTS).find(|host| primary == Some(&alias(*host)));
+    let host = (0..HOSTS_MAX).find(|host| primary == Some(&alias(*host)));
     host.with_context(|| format!("no primary: {set:#?}"))
 }
 

@@ -11,7 +11,7 @@ use std::{
 use anyhow::{Context, ensure};
 use sha1::Digest;
 
-use super::{FRONT, HOSTS, REPLICA_SET, alias};
+use super::{FRONT, HOSTS, Set, alias};
 use crate::{
     bed::{
         network::{self, GRPC_PORT, HTTP_PORT},
@@ -55,19 +55,25 @@ impl Files {
         files.vtctl(&["pki", "init"])?;
         files.vtctl(&["pki", "issue", "operator", "chaos"])?;
         for host in 0..=FRONT {
-            let address = network::address(host);
-            let issue = |role: &str, name: &str| {
-                files.vtctl(&["pki", "issue", role, name, "--host", &address])
-            };
-            issue("agent", &alias(host))?;
-            fs::write(path(&format!("agent{host}.toml")), files.agent(host))?;
-            if host < HOSTS {
-                issue("coordinator", &host.to_string())?;
-                let text = files.coordinator(host);
-                fs::write(path(&format!("coordinator{host}.toml")), text)?;
-            }
+            files.write_host(host)?;
         }
         Ok(files)
+    }
+
+    /// Writes the certificates and configurations of one host.
+    pub fn write_host(&self, host: usize) -> anyhow::Result<()> {
+        let path = |name: &str| self.directory.join(name);
+        let address = network::address(host);
+        let issue =
+            |role: &str, name: &str| self.vtctl(&["pki", "issue", role, name, "--host", &address]);
+        issue("agent", &alias(host))?;
+        fs::write(path(&format!("agent{host}.toml")), self.agent(host))?;
+        if host < HOSTS {
+            issue("coordinator", &host.to_string())?;
+            let text = self.coordinator(host);
+            fs::write(path(&format!("coordinator{host}.toml")), text)?;
+        }
+        Ok(())
     }
 
     fn vtctl(&self, arguments: &[&str]) -> anyhow::Result<()> {
@@ -198,8 +204,10 @@ impl Files {
         let coordinators: Vec<_> = (0..HOSTS)
             .map(|host| format!("{}:{GRPC_PORT}", network::address(host)))
             .collect();
+        let set = if host < HOSTS { Set::Main } else { Set::Second };
+        let set = set.name();
         let tablet = format!(
-            "[tablet]\nalias = \"{}\"\nreplica_set = \"{REPLICA_SET}\"\nkind = \"replica\"\nhost = \"{address}\"\n\
+            "[tablet]\nalias = \"{}\"\nreplica_set = \"{set}\"\nkind = \"replica\"\nhost = \"{address}\"\n\
              [mysqld]\nport = {MYSQLD_PORT}\ndata_dir = {:?}\ninclude = {:?}\n{}",
             alias(host),
             self.disk(host).join("data"),
@@ -211,7 +219,7 @@ impl Files {
              credentials_file = {:?}\n{}[router]\nlisten = \"{address}:{ROUTER_PORT}\"\nusers_file = {:?}\n{}",
             self.directory.join(format!("agent{host}")),
             self.directory.join("credentials.toml"),
-            if host < HOSTS { tablet.as_str() } else { "" },
+            if host == FRONT { "" } else { tablet.as_str() },
             self.directory.join("users.toml"),
             self.tls(&format!("agent-{}", alias(host)))
         )

@@ -56,7 +56,7 @@ impl Host {
     /// Makes its disks; nothing runs yet.
     pub fn make(number: usize, files: &Files) -> anyhow::Result<Self> {
         let image = files.directory.join(format!("disk{number}.image"));
-        let disk = (number < FRONT)
+        let disk = (number != FRONT)
             .then(|| Disk::make(image, files.disk(number), DISK_SIZE))
             .transpose()?;
         let image = files.directory.join(format!("coordinator{number}.image"));

@@ -10,11 +10,12 @@ use anyhow::{Context, bail, ensure};
 use chrono::{DateTime, SecondsFormat, Utc};
 
 use super::{
-    FRONT, KEYSPACE, backups,
+    FRONT, KEYSPACE, Set, backups,
     bed::{Bed, Event, PATIENCE, primary},
     prepared,
     reader::Readers,
     row::Row,
+    sharded::{self, Workload},
     soak::{self, Phase},
     stage::{Stage, in_ms},
     step::{Step, Who},
@@ -41,6 +42,8 @@ const SAID_LIMIT: Duration = Duration::from_secs(20);
 const SETTLING: Duration = Duration::from_millis(300);
 /// Between two questions, each of which starts a program.
 const QUESTION_INTERVAL: Duration = Duration::from_millis(100);
+/// The longest gap between writes to a replica set while the other one fails.
+const UNTOUCHED_GAP: Duration = Duration::from_millis(500);
 
 /// What came of a trial.
 #[derive(Clone, Debug, Default)]
@@ -91,6 +94,9 @@ async fn try_to_play(
     swept_ms: u64,
     outcome: &mut Outcome,
 ) -> anyhow::Result<()> {
+    if row.is_sharded() {
+        sharded::prepare(bed).await?;
+    }
     let mut scene = Scene::begin(bed, row.leader).await?;
     for step in row.steps {
         if let Err(error) = scene.step(*step, swept_ms).await {
@@ -102,6 +108,7 @@ async fn try_to_play(
         epochs: row.epochs,
         gap_ms: row.gap_ms,
         whole_ms: row.whole_ms,
+        untouched: row.untouched,
     };
     scene.end(bounds, outcome).await
 }
@@ -146,6 +153,7 @@ struct Bounds {
     epochs: (u64, u64),
     gap_ms: Option<u64>,
     whole_ms: u64,
+    untouched: Option<Set>,
 }
 
 impl Bounds {
@@ -154,6 +162,7 @@ impl Bounds {
         epochs: (0, u64::MAX),
         gap_ms: None,
         whole_ms: u64::MAX / 1_000,
+        untouched: None,
     };
 }
 
@@ -162,6 +171,8 @@ struct Scene<'a> {
     stage: Stage<'a>,
     writers: Writers,
     readers: Readers,
+    /// On a bed with two replica sets.
+    sharded: Option<Workload>,
     before: ReplicaSet,
     /// The newest event before.
     seen: u64,
@@ -186,11 +197,16 @@ impl<'a> Scene<'a> {
             "nothing is written: {:#?}",
             writers.so_far().errors
         );
+        let sharded = match bed.has_second_set() {
+            true => Some(Workload::start(bed).await?),
+            false => None,
+        };
         writers.forget_gaps();
         Ok(Self {
             stage,
             writers,
             readers,
+            sharded,
             epoch: before.epoch,
             before,
             seen,
@@ -209,6 +225,13 @@ impl<'a> Scene<'a> {
                 let set = waited.await?;
                 self.epoch = set.epoch;
                 self.before.primary = set.primary;
+                self.go_on().await?;
+            }
+            Step::SecondSetMoves => {
+                let workload = self.sharded.as_ref().context("a second replica set")?;
+                let has_moved = |set: &ReplicaSet| workload.has_moved(set);
+                bed.wait_for(Set::Second, "another primary", MOVE_LIMIT, has_moved)
+                    .await?;
                 self.go_on().await?;
             }
             Step::Writes => self.go_on().await?,
@@ -243,6 +266,9 @@ impl<'a> Scene<'a> {
     async fn go_on(&self) -> anyhow::Result<()> {
         let went_on = self.writers.go_on(WRITES, MOVE_LIMIT).await;
         ensure!(went_on, "writes do not go on");
+        if let Some(workload) = &self.sharded {
+            workload.go_on(MOVE_LIMIT).await?;
+        }
         Ok(())
     }
 
@@ -284,7 +310,36 @@ impl<'a> Scene<'a> {
             self.writers.so_far().errors
         );
         outcome.gap_healing = self.writers.longest_gap();
+        self.judge_sharded(bounds.untouched, outcome).await?;
         self.judge(&bounds, outcome).await
+    }
+
+    /// Stops the writers of the sharded keyspace, if there are any, and checks their rows.
+    async fn judge_sharded(
+        &mut self,
+        untouched: Option<Set>,
+        outcome: &mut Outcome,
+    ) -> anyhow::Result<()> {
+        let Some(workload) = self.sharded.take() else {
+            return Ok(());
+        };
+        // The check waits for the replicas to catch up.
+        self.writers.slow_down();
+        let verdict = workload.judge(self.stage.bed, untouched).await?;
+        println!(
+            "  sharded: {} acknowledged, {} unknown, {} partly committed",
+            verdict.acknowledged, verdict.unknown, verdict.partly_committed
+        );
+        if verdict.untouched_gap > LOADED_FACTOR * UNTOUCHED_GAP {
+            let gap_ms = verdict.untouched_gap.as_millis();
+            let late = format!("no write to the untouched set for {gap_ms} ms");
+            outcome.late.push(late);
+        }
+        outcome.acknowledged += verdict.acknowledged;
+        outcome.unknown += verdict.unknown;
+        outcome.wrong.extend(verdict.wrong);
+        outcome.errors.extend(verdict.errors);
+        Ok(())
     }
 
     /// Looks for everything that was promised.
@@ -299,9 +354,9 @@ impl<'a> Scene<'a> {
             let wrong = prepared.end(&bed.tablets(), &primary).await?;
             outcome.wrong.extend(wrong);
         }
-        outcome.acknowledged = ledger.acknowledged.len();
-        outcome.unknown = ledger.unknown.len();
-        outcome.errors.clone_from(&ledger.errors);
+        outcome.acknowledged += ledger.acknowledged.len();
+        outcome.unknown += ledger.unknown.len();
+        outcome.errors.extend_from_slice(&ledger.errors);
         if let Some(Err(error)) = &self.stage.switchover {
             outcome.errors.push(format!("{error:#}"));
         }
@@ -335,7 +390,8 @@ impl<'a> Scene<'a> {
             ));
         }
         let moved = outcome.events.iter().find(|event| moves(event));
-        if let (0, Some(event)) = (most, moved) {
+        // With two replica sets, the event may be about the other one.
+        if let (0, Some(event), None) = (most, moved, bounds.untouched) {
             let told = format!("{}: {}", event.kind, event.message);
             outcome.wrong.push(format!("a failover was begun: {told}"));
         }

@@ -1,7 +1,7 @@
 //! A row of the fault matrix, and all of them: see `rows`. It does nothing.
 
 use super::{
-    rows,
+    Set, rows,
     step::{Step, Who},
 };
 
@@ -38,6 +38,8 @@ pub struct Row {
     pub alone: bool,
     /// A soak plays it no second time.
     pub once: bool,
+    /// In a row with a sharded keyspace on two replica sets: the set that its fault spares.
+    pub untouched: Option<Set>,
 }
 
 /// A row in which nothing may move and nobody may notice, unless it says otherwise.
@@ -61,6 +63,7 @@ pub const fn row(
         spoils_bed: false,
         alone: false,
         once: false,
+        untouched: None,
     }
 }
 
@@ -124,6 +127,16 @@ impl Row {
         self
     }
 
+    /// Needs the sharded keyspace. Single-shard writes to `untouched` must go on without an error.
+    pub const fn sharded(mut self, untouched: Set) -> Self {
+        self.untouched = Some(untouched);
+        self
+    }
+
+    pub fn is_sharded(&self) -> bool {
+        self.untouched.is_some()
+    }
+
     /// Whether it is asked for by this number, with or without its letter, or by its name.
     pub fn is_called(&self, word: &str) -> bool {
         let letter = |rest: &str| rest.chars().all(|it| it.is_ascii_lowercase());
@@ -169,6 +182,12 @@ mod tests {
             assert_eq!(swept, !row.swept.is_empty(), "row {}", row.number);
             assert!(row.steps.iter().any(|step| !step.is_expectation()));
         }
+    }
+
+    /// A bed keeps its second replica set, which would slow down the rows after it.
+    #[test]
+    fn sharded_rows_come_last() {
+        assert!(all().iter().map(|row| row.is_sharded()).is_sorted());
     }
 
     #[test]

@@ -10,9 +10,10 @@ mod disks;
 mod load;
 mod networks;
 mod replication;
+mod sharded;
 
 /// Scenarios are numbered up to here; what follows them is the soak.
-pub const SCENARIOS: u32 = 82;
+pub const SCENARIOS: u32 = 85;
 
 /// Everything that is played.
 pub const ALL: &[&[Row]] = &[
@@ -24,6 +25,7 @@ pub const ALL: &[&[Row]] = &[
     load::ROWS,
     clients::ROWS,
     backups::ROWS,
+    sharded::ROWS,
 ];
 
 /// Scenarios that are not played, and why.

@@ -86,7 +86,7 @@ pub fn plan(seed: u64) -> impl Iterator<Item = Phase> {
 
 /// What is known to fail would end every soak.
 fn is_drawn(row: &Row) -> bool {
-    row.weight > 0 && KNOWN.iter().all(|(number, _)| *number != row.number)
+    !row.is_sharded() && row.weight > 0 && KNOWN.iter().all(|(number, _)| *number != row.number)
 }
 
 fn phase(random: &mut Random, deck: &[&'static Row]) -> Phase {

@@ -12,7 +12,7 @@ use nix::sys::signal::Signal;
 use tokio::task::JoinSet;
 
 use super::{
-    FRONT, HOSTS, KEYSPACE, REPLICA_SET, alias, backups,
+    FRONT, HOSTS, KEYSPACE, REPLICA_SET, Set, alias, backups,
     bed::{Bed, EVERYTHING, PATIENCE, primary},
     files::MYSQLD_PORT,
     prepared::Prepared,
@@ -74,6 +74,7 @@ impl<'a> Stage<'a> {
             Who::Front => vec![FRONT],
             Who::Donor => vec![backups::donor(self.bed).await?],
             Who::Leader => vec![self.bed.leader().await?],
+            Who::SecondSetPrimary => vec![primary(&self.bed.show(Set::Second).await?)?],
             Who::Present => vec![primary(&self.bed.replica_set().await?)?],
         })
     }
@@ -103,7 +104,7 @@ impl<'a> Stage<'a> {
                 return self.pairs(from, to, cut).await;
             }
             Step::Lose(percent) => return network::lose(percent),
-            Step::HealNetwork => return network::heal(FRONT + 1),
+            Step::HealNetwork => return network::heal(self.bed.hosts.len()),
             Step::Pause(pause_ms) => {
                 tokio::time::sleep(Duration::from_millis(pause_ms)).await;
                 return Ok(());
@@ -138,7 +139,7 @@ impl<'a> Stage<'a> {
                 for _ in 0..times {
                     Box::pin(self.inject(Step::Isolate(who))).await?;
                     tokio::time::sleep(Duration::from_millis(time_ms)).await;
-                    network::heal(FRONT + 1)?;
+                    network::heal(self.bed.hosts.len())?;
                     tokio::time::sleep(Duration::from_millis(time_ms)).await;
                 }
                 return Ok(());
@@ -181,7 +182,7 @@ impl<'a> Stage<'a> {
         match step {
             Step::Signal(_, programs, signal) => host.signal(programs, signal),
             Step::Start(_) => host.start(),
-            Step::Isolate(_) => network::isolate(number, FRONT + 1),
+            Step::Isolate(_) => network::isolate(number, self.bed.hosts.len()),
             Step::Freeze(_) => host.disk()?.freeze(),
             Step::Thaw(_) => host.disk()?.thaw(),
             Step::Fill(_) => host.disk()?.fill(),

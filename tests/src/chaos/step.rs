@@ -24,6 +24,8 @@ pub enum Who {
     All,
     /// The application's, with a router alone.
     Front,
+    /// Whose tablet is primary of the second replica set now.
+    SecondSetPrimary,
 }
 
 /// What the machine has too much of.
@@ -104,6 +106,8 @@ pub enum Step {
 
     /// Another one serves in a later epoch, and writes go on.
     Moves,
+    /// The same in the second replica set.
+    SecondSetMoves,
     /// Writes go on, whoever serves.
     Writes,
     /// Nothing is acknowledged for so long.
@@ -126,6 +130,7 @@ impl Step {
         matches!(
             self,
             Self::Moves
+                | Self::SecondSetMoves
                 | Self::Writes
                 | Self::NoWrites(_)
                 | Self::Blocked(_)

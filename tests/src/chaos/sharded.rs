@@ -1,0 +1,101 @@
+//! A sharded keyspace on two replica sets: its writers during a trial, and the verdict afterwards.
+
+mod keyspace;
+mod ledger;
+mod writers;
+
+use std::time::Duration;
+
+use self::{
+    ledger::{Answer, Write},
+    writers::Writers,
+};
+use super::{
+    FRONT, Set,
+    bed::{Bed, PATIENCE},
+};
+use crate::cluster::view::ReplicaSet;
+
+/// Adds the second replica set and the keyspace to a bed, unless it has them.
+pub async fn prepare(bed: &mut Bed) -> anyhow::Result<()> {
+    if !bed.has_second_set() {
+        bed.add_second_set().await?;
+        keyspace::create(bed).await?;
+    }
+    Ok(())
+}
+
+/// The writers of one trial.
+pub struct Workload {
+    writers: Writers,
+    /// The second replica set when they began.
+    before: ReplicaSet,
+}
+
+/// What came of them.
+pub struct Verdict {
+    pub acknowledged: usize,
+    pub unknown: usize,
+    /// Transactions that ended with error 9014.
+    pub partly_committed: usize,
+    /// The longest time between two single-shard writes to the untouched replica set.
+    pub untouched_gap: Duration,
+    pub wrong: Vec<String>,
+    /// What clients were told.
+    pub errors: Vec<String>,
+}
+
+impl Workload {
+    /// Starts with an empty table, and returns when writes of every kind succeed.
+    pub async fn start(bed: &Bed) -> anyhow::Result<Self> {
+        let before = bed.show(Set::Second).await?;
+        keyspace::clear(bed).await?;
+        let writers = Writers::start(&bed.files.router(FRONT));
+        writers.go_on(PATIENCE).await?;
+        Ok(Self { writers, before })
+    }
+
+    /// Waits until more writes of every kind are acknowledged.
+    pub async fn go_on(&self, limit: Duration) -> anyhow::Result<()> {
+        self.writers.go_on(limit).await
+    }
+
+    /// Whether the second replica set serves with another primary than at the start.
+    pub fn has_moved(&self, second: &ReplicaSet) -> bool {
+        second.serving && second.epoch > self.before.epoch && second.primary != self.before.primary
+    }
+
+    /// Stops the writers on a healed bed and compares their answers with the rows. No fault was aimed at `untouched`.
+    pub async fn judge(self, bed: &Bed, untouched: Option<Set>) -> anyhow::Result<Verdict> {
+        self.go_on(PATIENCE).await?;
+        let history = self.writers.finish().await?;
+        let writes = &history.writes;
+        let mut wrong = ledger::violations(writes, &keyspace::rows(bed).await?);
+        let mut untouched_gap = Duration::ZERO;
+        if let Some(set) = untouched {
+            untouched_gap = ledger::longest_gap(writes, set);
+            let has_failed = |it: &&Write| it.sets == [set] && it.answer != Answer::Acknowledged;
+            let failed = writes.iter().filter(has_failed).count();
+            if failed > 0 {
+                let name = set.name();
+                wrong.push(format!(
+                    "{failed} writes to the untouched set {name} failed"
+                ));
+            }
+        }
+        // The epochs of the first set are bounded by the row.
+        if untouched == Some(Set::Second) && bed.show(Set::Second).await?.epoch != self.before.epoch
+        {
+            wrong.push("the untouched second set has a new epoch".to_owned());
+        }
+        let count = |answer: Answer| writes.iter().filter(|it| it.answer == answer).count();
+        Ok(Verdict {
+            acknowledged: count(Answer::Acknowledged),
+            unknown: count(Answer::Unknown),
+            partly_committed: count(Answer::PartlyCommitted),
+            untouched_gap,
+            wrong,
+            errors: history.errors,
+        })
+    }
+}

@@ -1,0 +1,113 @@
+//! What the clients of the sharded keyspace were told, and which rows that allows.
+
+use std::{
+    collections::BTreeSet,
+    time::{Duration, Instant},
+};
+
+use crate::chaos::Set;
+
+/// Violations that are listed one by one.
+const SHOWN: usize = 5;
+
+/// The stored rows, by replica set and id.
+pub type Rows = BTreeSet<(Set, u64)>;
+
+/// How a write ended for its client.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Answer {
+    Acknowledged,
+    /// It certainly did not commit.
+    Refused,
+    /// Error 9014.
+    PartlyCommitted,
+    /// Error 9001, a broken connection or a timeout.
+    Unknown,
+}
+
+/// One row on each of `sets`, all with the same id.
+#[derive(Clone, Debug)]
+pub struct Write {
+    pub id: u64,
+    pub sets: &'static [Set],
+    pub answer: Answer,
+    pub ended: Instant,
+}
+
+/// Where the rows contradict the answers, in one sentence each.
+pub fn violations(writes: &[Write], rows: &Rows) -> Vec<String> {
+    let mut unexplained = rows.clone();
+    let mut wrong = Vec::new();
+    for write in writes {
+        let (id, sets, answer) = (write.id, write.sets, write.answer);
+        let mut found = sets.to_vec();
+        found.retain(|set| unexplained.remove(&(*set, id)));
+        let is_allowed = match answer {
+            Answer::Acknowledged => found.len() == sets.len(),
+            Answer::Refused => found.is_empty(),
+            // The other COMMIT may have succeeded too, with its answer lost.
+            Answer::PartlyCommitted => !found.is_empty(),
+            Answer::Unknown => true,
+        };
+        if !is_allowed {
+            wrong.push(format!(
+                "write {id} to {sets:?} ended as {answer:?} and is stored on {found:?}"
+            ));
+        }
+    }
+    for (set, id) in unexplained {
+        wrong.push(format!("no client wrote row {id} on {set:?}"));
+    }
+    if wrong.len() > SHOWN {
+        let more = wrong.len() - SHOWN;
+        wrong.truncate(SHOWN);
+        wrong.push(format!("{more} more sharded writes are wrong"));
+    }
+    wrong
+}
+
+/// The longest time between two acknowledged single-shard writes to a replica set.
+pub fn longest_gap(writes: &[Write], set: Set) -> Duration {
+    let ends: Vec<Instant> = writes
+        .iter()
+        .filter(|it| it.sets == [set] && it.answer == Answer::Acknowledged)
+        .map(|it| it.ended)
+        .collect();
+    let gaps = ends.windows(2).map(|two| two[1].duration_since(two[0]));
+    gaps.max().unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const BOTH: &[Set] = &[Set::Main, Set::Second];
+
+    #[test]
+    fn half_a_pair_needs_error_9014_or_an_unknown_outcome() {
+        // Whether no row, one row and both rows are allowed.
+        for (answer, allowed) in [
+            (Answer::Acknowledged, [false, false, true]),
+            (Answer::Refused, [true, false, false]),
+            (Answer::PartlyCommitted, [false, true, true]),
+            (Answer::Unknown, [true, true, true]),
+        ] {
+            let writes = [Write {
+                id: 1,
+                sets: BOTH,
+                answer,
+                ended: Instant::now(),
+            }];
+            for (count, is_allowed) in allowed.into_iter().enumerate() {
+                let rows: Rows = BOTH[..count].iter().map(|set| (*set, 1)).collect();
+                let wrong = violations(&writes, &rows);
+                assert_eq!(wrong.is_empty(), is_allowed, "{answer:?}, {count} rows");
+            }
+        }
+    }
+
+    #[test]
+    fn a_row_that_no_client_wrote_is_a_violation() {
+        assert_eq!(violations(&[], &Rows::from([(Set::Main, 1)])).len(), 1);
+    }
+}
