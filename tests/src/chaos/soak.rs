@@ -5,8 +5,11 @@
 //!
 //! Backups and the archive run through all faults. Now and then the table is restored to a random moment of an earlier phase, and compared
 //! with what its clients had been told by then.
+//!
+//! With `VT_SOAK_SHARDED=1` there is also a sharded keyspace on two replica sets, with its rows and checks. That doubles the servers.
 
 use std::{
+    env,
     path::Path,
     time::{Duration, Instant},
 };
@@ -20,6 +23,7 @@ use super::{
     play::{self, Outcome},
     row::{self, Row},
     rows::KNOWN,
+    sharded,
     step::{Step, Who},
 };
 use crate::sim::random::Random;
@@ -68,12 +72,12 @@ pub struct Line {
     pub wrong: Vec<String>,
 }
 
-/// Phases without end.
-pub fn plan(seed: u64) -> impl Iterator<Item = Phase> {
+/// Phases without end. Rows that need the sharded keyspace are drawn only if there is one.
+pub fn plan(seed: u64, is_sharded: bool) -> impl Iterator<Item = Phase> {
     let mut random = Random::new(seed);
     let mut deck: Vec<_> = row::all()
         .into_iter()
-        .filter(|row| is_drawn(row))
+        .filter(|row| is_drawn(row) && (is_sharded || !row.is_sharded()))
         .flat_map(|row| std::iter::repeat_n(row, row.weight as usize))
         .collect();
     std::iter::from_fn(move || {
@@ -86,7 +90,7 @@ pub fn plan(seed: u64) -> impl Iterator<Item = Phase> {
 
 /// What is known to fail would end every soak.
 fn is_drawn(row: &Row) -> bool {
-    !row.is_sharded() && row.weight > 0 && KNOWN.iter().all(|(number, _)| *number != row.number)
+    row.weight > 0 && KNOWN.iter().all(|(number, _)| *number != row.number)
 }
 
 fn phase(random: &mut Random, deck: &[&'static Row]) -> Phase {
@@ -141,6 +145,11 @@ pub async fn run(
             .await?;
         backups::verified(bed).await?;
     }
+    let is_sharded = env::var("VT_SOAK_SHARDED").is_ok_and(|value| value == "1");
+    if is_sharded {
+        // After the schedule, so that only the first set is backed up: restores read only its table.
+        sharded::prepare(bed).await?;
+    }
     let began = Instant::now();
     let end = began + Duration::from_secs(60 * minutes);
     let mut line = Line {
@@ -148,7 +157,7 @@ pub async fn run(
         ..Line::default()
     };
     let (mut random, mut moment, mut phases) = (Random::new(!seed), None, 0);
-    for phase in plan(seed) {
+    for phase in plan(seed, is_sharded) {
         if Instant::now() >= end || !line.wrong.is_empty() {
             break;
         }
@@ -224,10 +233,22 @@ mod tests {
     use super::*;
 
     #[test]
+    fn only_a_sharded_soak_draws_sharded_rows() {
+        for is_sharded in [false, true] {
+            let phases = plan(7, is_sharded).take(1_000);
+            let steps: Vec<Timed> = phases.flat_map(|phase| phase.steps).collect();
+            for row in row::all().into_iter().filter(|row| row.is_sharded()) {
+                let is_planned = steps.iter().any(|step| step.row == row.name);
+                assert_eq!(is_planned, is_sharded, "{}", row.name);
+            }
+        }
+    }
+
+    #[test]
     fn a_seed_plans_the_same_again_and_each_row_comes() {
-        let phases: Vec<_> = plan(7).take(500).collect();
-        assert_eq!(phases, plan(7).take(500).collect::<Vec<_>>());
-        assert_ne!(phases, plan(8).take(500).collect::<Vec<_>>());
+        let phases: Vec<_> = plan(7, false).take(500).collect();
+        assert_eq!(phases, plan(7, false).take(500).collect::<Vec<_>>());
+        assert_ne!(phases, plan(8, false).take(500).collect::<Vec<_>>());
         let has = |row: &&&Row| {
             let mut steps = phases.iter().flat_map(|phase| &phase.steps);
             steps.any(|step| step.row == row.name)
@@ -235,7 +256,7 @@ mod tests {
         let rows = row::all();
         let missing: Vec<_> = rows
             .iter()
-            .filter(|row| is_drawn(row) && !has(row))
+            .filter(|row| is_drawn(row) && !row.is_sharded() && !has(row))
             .collect();
         assert!(missing.is_empty(), "{missing:?}");
         for once in rows.iter().filter(|row| row.once) {
