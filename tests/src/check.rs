@@ -8,6 +8,7 @@ pub mod linearizable;
 pub mod one_primary;
 pub mod one_writer;
 pub mod revisions;
+pub mod routing;
 pub mod same_state;
 
 /// What was found to be wrong, in one sentence.

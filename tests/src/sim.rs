@@ -14,11 +14,13 @@ mod host;
 mod injure;
 mod mysqld;
 mod network;
+mod outcome;
 mod plan;
 pub(crate) mod random;
 mod replication;
 mod sabotage;
 pub mod script;
+mod sharded;
 mod world;
 
 pub use faults::{Fault, Focus, Kind};

@@ -405,7 +405,8 @@ impl World {
             } => self.clone_tablet(host, donor, may_lose, followed.as_deref()),
             Action::EnableSourceSemiSync { acks } => self.switch_semi_sync(host, Some(*acks)),
             Action::DisableSourceSemiSync => self.switch_semi_sync(host, None),
-            Action::OpenForAll => {
+            // Clients write only to the first replica set.
+            Action::OpenForAll if host < self.first_set_size() => {
                 self.opens(host);
                 local_effect(&mut self.hosts[host], action, self.now_ms)
             }

@@ -266,7 +266,7 @@ impl World {
         let well = self.hosts.iter().filter(|host| host.index != primary);
         let well = well.filter(|host| !host.suffering.has_bad_disk() && follows(host));
         let well = well.count();
-        well + 1 == self.hosts.len() && well > acks
+        well + 1 == self.first_set_size() && well > acks
     }
 
     pub(super) fn suffering_ends(&mut self, index: usize) {

@@ -106,6 +106,7 @@ impl World {
                     }
                 }
                 Effect::PublishRouting(update) => {
+                    self.check_routing(&update.snapshot);
                     for host in 0..self.hosts.len() {
                         let node = self.node(host);
                         if let Some(at_ms) = self.network.arrival(self.now_ms, member, node) {
@@ -297,7 +298,10 @@ impl World {
         if !self.acknowledged_since_heal {
             return Some("no write is acknowledged".to_owned());
         }
-        let behind = (0..self.hosts.len())
+        if self.routing.as_ref().is_some_and(|it| !it.has_seen_both()) {
+            return Some("the sharded keyspace or its second set is not served".to_owned());
+        }
+        let behind = (0..self.first_set_size())
             .filter(|host| *host != primary)
             .find(|host| {
                 let replication = self.hosts[*host].mysqld.replication.as_ref();

@@ -14,6 +14,7 @@ use super::{
     host::Life,
     mysqld::{Replication, What},
     network::Node,
+    sharded,
     world::{Happening, World},
 };
 use crate::check::acked_writes::STRANGERS;
@@ -242,7 +243,8 @@ impl World {
         self.ask("keyspace", |core, request, now| {
             let state = core.state();
             if number.is_multiple_of(3) {
-                let oldest = state.keyspaces.keys().next();
+                let mut names = state.keyspaces.keys();
+                let oldest = names.find(|it| it.as_str() != sharded::KEYSPACE);
                 return intent::delete_keyspace(state, oldest.unwrap_or(&name), request, now);
             }
             intent::create_keyspace(state, &name, Some(&set), request, now)
@@ -250,7 +252,7 @@ impl World {
     }
 
     /// Lets somebody ask for something where a coordinator leads that works.
-    fn ask(
+    pub(super) fn ask(
         &mut self,
         what: &str,
         intent: impl FnOnce(&Core, &str, Now) -> Result<Command, Refusal>,

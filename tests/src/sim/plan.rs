@@ -12,6 +12,8 @@ pub struct Plan {
     pub telling: Telling,
     /// There is one more tablet, which is never promoted and acknowledges nothing; after a while it is away.
     pub read_only: bool,
+    /// There is a second replica set, and a sharded keyspace on both.
+    pub sharded: bool,
 }
 
 impl Plan {
@@ -23,6 +25,7 @@ impl Plan {
             focus: Focus::All,
             telling: Telling::default(),
             read_only: false,
+            sharded: false,
         }
     }
 }

@@ -367,7 +367,7 @@ impl World {
     pub(super) fn client(&mut self) {
         let wait_ms = self.client_random.between(5, 60);
         self.after(wait_ms, Happening::Client);
-        let hosts = self.hosts.len() as u64;
+        let hosts = self.first_set_size() as u64;
         let anywhere = self.client_random.between(0, hosts - 1) as usize;
         let routed = self.routers[anywhere]
             .replica_set(&self.set)
@@ -403,7 +403,7 @@ impl World {
 
     /// The tablets that could say OK now: open, and with enough ackers connected.
     pub(super) fn able_to_acknowledge(&self) -> Vec<usize> {
-        (0..self.hosts.len())
+        (0..self.first_set_size())
             .filter(|host| {
                 let state = &self.hosts[*host];
                 let run = &state.mysqld.run;

@@ -40,6 +40,12 @@ pub enum Sabotage {
     KeepAccounts,
     /// Never ends a client whose lock blocks the applier.
     SpareReaders,
+    /// Coordinators publish the sharded keyspace without one of its shards.
+    OmitShard,
+    /// Coordinators publish a shard on the other replica set.
+    MisplaceShard,
+    /// Coordinators tell routers to hold writes to every replica set while one fails over.
+    HoldEverySet,
 }
 
 /// What a sabotaged agent has claimed for an epoch.

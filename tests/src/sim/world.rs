@@ -19,7 +19,7 @@ use vt_proto::{
     ids::{ReplicaSetName, TabletAlias},
     report::Report,
     routing::{RoutingSnapshot, RoutingUpdate},
-    topology::{AuditEvent, Durability, Endpoint, Tablet, TabletKind},
+    topology::{Durability, Endpoint, Tablet, TabletKind},
 };
 
 use super::{
@@ -37,7 +37,7 @@ use super::{
 use crate::{
     check::{
         Violation, acked_writes::AckedWrites, acknowledgements::Acknowledgements, deposed::Deposed,
-        epochs::Epochs, one_primary::OnePrimary, same_state::SameState,
+        epochs::Epochs, one_primary::OnePrimary, routing::Routing, same_state::SameState,
     },
     stories::Outcome,
 };
@@ -174,15 +174,20 @@ pub(super) struct World {
     pub(super) deposed: Deposed,
     pub(super) epochs: Epochs,
     pub(super) same_state: SameState,
+    /// Only in a world with a sharded keyspace.
+    pub(super) routing: Option<Routing>,
     pub(super) violation: Option<Violation>,
     pub(super) done_ms: Option<u64>,
     tracing: bool,
-    trace: VecDeque<String>,
+    pub(super) trace: VecDeque<String>,
 }
 
 /// Runs one story to its end.
 pub(super) fn run(plan: &Plan) -> Outcome<Seen> {
     let mut world = World::bare(plan);
+    if plan.sharded {
+        world.add_second_set();
+    }
     world.begin();
     while world.violation.is_none() && world.done_ms.is_none() {
         if !world.go_on() {
@@ -228,9 +233,7 @@ impl World {
             .map(|_| Member::new(&mut members_random))
             .collect();
         let mut log = Log::default();
-        if acks > 1 {
-            log.entries.push(policy(&set, acks));
-        }
+        log.entries.extend((acks > 1).then(|| policy(&set, acks)));
         let committed = members[0].snapshot.clone();
         let mut world = Self {
             now_ms: 0,
@@ -261,6 +264,7 @@ impl World {
             deposed: Deposed::default(),
             epochs: Epochs::default(),
             same_state: SameState::default(),
+            routing: None,
             violation: None,
             done_ms: None,
             tracing: plan.telling.aloud,
@@ -468,6 +472,7 @@ impl World {
         self.check(result);
         let result = self.sound_decisions();
         self.check(result);
+        self.ask_sharded_keyspace();
         if let Some(healed_ms) = self.healed_ms {
             match self.unhealed() {
                 None => self.end(),
@@ -504,45 +509,12 @@ impl World {
         self.done_ms = Some(self.now_ms);
     }
 
-    fn outcome(self) -> Outcome<Seen> {
-        let locked_out = self.locked_out();
-        let deleted = self.events_of("tablet.deleted").count();
-        let promised = self.hosts.iter().map(|host| host.persisted.promised.0);
-        Outcome {
-            seen: Seen {
-                epochs: promised.max().unwrap_or_default(),
-                moved: self.moved,
-                locked_out,
-                deleted,
-                acknowledged: self.acked_writes.count(),
-            },
-            healed_in_ms: self
-                .done_ms
-                .zip(self.healed_ms)
-                .map(|(done, healed)| done - healed),
-            violation: self.violation,
-            trace: self.trace.into(),
-            faults: self.faults.len(),
-        }
-    }
-
     /// These ended together.
     pub(super) fn all_committed(&mut self, host: usize, transactions: &[Transaction]) {
         for transaction in transactions {
             self.work_acknowledged(host, &transaction.what);
             self.committed(host, transaction);
         }
-    }
-
-    fn events_of(&self, kind: &str) -> impl Iterator<Item = &AuditEvent> {
-        let events = self.committed.events.iter().map(|(_, event)| event);
-        events.filter(move |event| event.kind == kind)
-    }
-
-    fn locked_out(&self) -> usize {
-        self.events_of("acker.removed")
-            .filter(|event| event.message.contains("locked out"))
-            .count()
     }
 
     /// An own row or a client's value was acknowledged and committed. What an applier commits is told to no client.
