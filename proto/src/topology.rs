@@ -114,7 +114,7 @@ impl Durability {
     }
 }
 
-/// Where a replica set stands. `docs/failover-table.md` draws the transitions.
+/// Where a replica set stands. `docs/internals/failover-table.md` draws the transitions.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Phase {
     /// No primary yet: tablets are gathering.

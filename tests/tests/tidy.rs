@@ -33,7 +33,7 @@ fn every_scenario_of_backups_has_an_outcome_and_a_test() {
         .map(|it| it.0)
         .collect();
     let (table, makefile) = (
-        read("docs/backup-scenarios.md".as_ref()),
+        read("docs/internals/backup-scenarios.md".as_ref()),
         read("Makefile".as_ref()),
     );
     let lines: Vec<&str> = table

@@ -1,4 +1,4 @@
-//! Where backups and the archive lie: objects, their names and formats (docs/backup-format.md). It knows no server and keeps no schedule.
+//! Where backups and the archive lie: objects, their names and formats (docs/internals/backup-format.md). It knows no server and keeps no schedule.
 
 mod archive;
 mod catalog;

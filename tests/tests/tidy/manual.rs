@@ -67,7 +67,7 @@ fn drawn(page: &str, mark: &str, fresh: &str) -> anyhow::Result<()> {
 #[test]
 fn the_failover_tables_are_drawn_from_code() -> anyhow::Result<()> {
     drawn(
-        "docs/failover-table.md",
+        "docs/internals/failover-table.md",
         "drawn from code",
         &table::as_markdown(),
     )?;
