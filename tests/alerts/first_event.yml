@@ -15,12 +15,12 @@ tests:
       - {series: 'vt_agent_serving{replica_set="main",instance="a2"}', values: '0x8 _x60'}
       - {series: 'vt_agent_serving{replica_set="other",instance="a3"}', values: '1x68'}
     alert_rule_test:
-      - {eval_time: 4m, alertname: WritesUnprotected, exp_alerts: [{exp_annotations: {runbook: 'docs/operations.md, Alerts: writes unprotected'}}]}
-      - {eval_time: 4m, alertname: SwitchoverTakenBack, exp_alerts: [{exp_annotations: {runbook: 'docs/operations.md, Alerts: switchover taken back'}}]}
-      - {eval_time: 4m, alertname: OutcomeUnknown, exp_alerts: [{exp_labels: {class: lost}, exp_annotations: {runbook: 'docs/operations.md, Alerts: outcome unknown'}}]}
-      - {eval_time: 4m, alertname: FailoverSlow, exp_alerts: [{exp_labels: {phase: drain}, exp_annotations: {runbook: 'docs/operations.md, Alerts: failover slow'}}]}
-      - {eval_time: 12m, alertname: FailoversRepeat, exp_alerts: [{exp_annotations: {runbook: 'docs/operations.md, Alerts: failovers repeat'}}]}
-      - {eval_time: 9m, alertname: NoPrimary, exp_alerts: [{exp_labels: {replica_set: main, severity: page}, exp_annotations: {runbook: 'docs/operations.md, Alerts: no primary'}}]}
+      - {eval_time: 4m, alertname: WritesUnprotected, exp_alerts: [{exp_annotations: {runbook: 'docs/monitoring.md#writesunprotected'}}]}
+      - {eval_time: 4m, alertname: SwitchoverTakenBack, exp_alerts: [{exp_annotations: {runbook: 'docs/monitoring.md#switchovertakenback'}}]}
+      - {eval_time: 4m, alertname: OutcomeUnknown, exp_alerts: [{exp_labels: {class: lost}, exp_annotations: {runbook: 'docs/monitoring.md#outcomeunknown'}}]}
+      - {eval_time: 4m, alertname: FailoverSlow, exp_alerts: [{exp_labels: {phase: drain}, exp_annotations: {runbook: 'docs/monitoring.md#failoverslow'}}]}
+      - {eval_time: 12m, alertname: FailoversRepeat, exp_alerts: [{exp_annotations: {runbook: 'docs/monitoring.md#failoversrepeat'}}]}
+      - {eval_time: 9m, alertname: NoPrimary, exp_alerts: [{exp_labels: {replica_set: main, severity: page}, exp_annotations: {runbook: 'docs/monitoring.md#noprimary'}}]}
       - {eval_time: 1m, alertname: NoPrimary, exp_alerts: []}
       - {eval_time: 1m, alertname: OutcomeUnknown, exp_alerts: []}
       - {eval_time: 8m, alertname: FailoversRepeat, exp_alerts: []}
@@ -37,12 +37,12 @@ tests:
       - {series: 'vt_agent_serving{replica_set="main",instance="a2"}', values: '0x8 _x60'}
       - {series: 'vt_agent_serving{replica_set="other",instance="a3"}', values: '1x68'}
     alert_rule_test:
-      - {eval_time: 4m, alertname: WritesUnprotected, exp_alerts: [{exp_annotations: {runbook: 'docs/operations.md, Alerts: writes unprotected'}}]}
-      - {eval_time: 4m, alertname: SwitchoverTakenBack, exp_alerts: [{exp_annotations: {runbook: 'docs/operations.md, Alerts: switchover taken back'}}]}
-      - {eval_time: 4m, alertname: OutcomeUnknown, exp_alerts: [{exp_labels: {class: lost}, exp_annotations: {runbook: 'docs/operations.md, Alerts: outcome unknown'}}]}
-      - {eval_time: 4m, alertname: FailoverSlow, exp_alerts: [{exp_labels: {phase: drain}, exp_annotations: {runbook: 'docs/operations.md, Alerts: failover slow'}}]}
-      - {eval_time: 12m, alertname: FailoversRepeat, exp_alerts: [{exp_annotations: {runbook: 'docs/operations.md, Alerts: failovers repeat'}}]}
-      - {eval_time: 9m, alertname: NoPrimary, exp_alerts: [{exp_labels: {replica_set: main, severity: page}, exp_annotations: {runbook: 'docs/operations.md, Alerts: no primary'}}]}
+      - {eval_time: 4m, alertname: WritesUnprotected, exp_alerts: [{exp_annotations: {runbook: 'docs/monitoring.md#writesunprotected'}}]}
+      - {eval_time: 4m, alertname: SwitchoverTakenBack, exp_alerts: [{exp_annotations: {runbook: 'docs/monitoring.md#switchovertakenback'}}]}
+      - {eval_time: 4m, alertname: OutcomeUnknown, exp_alerts: [{exp_labels: {class: lost}, exp_annotations: {runbook: 'docs/monitoring.md#outcomeunknown'}}]}
+      - {eval_time: 4m, alertname: FailoverSlow, exp_alerts: [{exp_labels: {phase: drain}, exp_annotations: {runbook: 'docs/monitoring.md#failoverslow'}}]}
+      - {eval_time: 12m, alertname: FailoversRepeat, exp_alerts: [{exp_annotations: {runbook: 'docs/monitoring.md#failoversrepeat'}}]}
+      - {eval_time: 9m, alertname: NoPrimary, exp_alerts: [{exp_labels: {replica_set: main, severity: page}, exp_annotations: {runbook: 'docs/monitoring.md#noprimary'}}]}
       - {eval_time: 1m, alertname: NoPrimary, exp_alerts: []}
       - {eval_time: 1m, alertname: OutcomeUnknown, exp_alerts: []}
       - {eval_time: 8m, alertname: FailoversRepeat, exp_alerts: []}
@@ -52,4 +52,4 @@ tests:
       - {series: 'vt_agent_following{replica_set="main",instance="a1"}', values: '1x30 0x30'}
     alert_rule_test:
       - {eval_time: 5m, alertname: NoPrimary, exp_alerts: []}
-      - {eval_time: 9m, alertname: NoPrimary, exp_alerts: [{exp_labels: {replica_set: main, severity: page}, exp_annotations: {runbook: 'docs/operations.md, Alerts: no primary'}}]}
+      - {eval_time: 9m, alertname: NoPrimary, exp_alerts: [{exp_labels: {replica_set: main, severity: page}, exp_annotations: {runbook: 'docs/monitoring.md#noprimary'}}]}
