@@ -26,6 +26,9 @@ pub async fn prepare<S: Servers>(
     match fetch(servers, &plan.fetches, rows_max).await {
         Ok(rows) => {
             for part in parts(&mut plan.route) {
+                if !part.text.holes.is_empty() {
+                    Box::pin(servers.check_receiver(part, &plan.fetches)).await?;
+                }
                 part.text = part.sql(&rows).into();
             }
         }

@@ -96,6 +96,15 @@ pub trait Servers {
         take: impl FnMut(usize, &Row) -> Result<(), Refusal>,
     ) -> Result<(), Self::Error>;
 
+    /// Fails if the server of `part` would change the fetched rows that it is about to get.
+    async fn check_receiver(
+        &mut self,
+        _part: &Part,
+        _fetches: &[Fetch],
+    ) -> Result<(), Self::Error> {
+        Ok(())
+    }
+
     /// Begins a transaction for the statement, unless one is open.
     async fn begin(&mut self) -> Result<(), Self::Error>;
 

@@ -66,6 +66,12 @@ impl Fetch {
         self.columns.len()
     }
 
+    /// The name of a DATE, DATETIME or TIMESTAMP column, if it has one.
+    pub fn date_column(&self) -> Option<&str> {
+        let mut dates = self.columns.iter().filter(|it| shipment::is_date(it));
+        dates.next().map(|it| it.name.as_str())
+    }
+
     /// Takes the rows of the answer.
     pub fn shipment(&self) -> Shipment<'_> {
         Shipment::new(&self.columns)

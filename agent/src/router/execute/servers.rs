@@ -16,6 +16,8 @@ use crate::router::catalog::StatementCatalog;
 use crate::router::error::RouterError;
 use crate::router::transaction::parallel::fill;
 
+const WIDE_CHARSETS: [&[u8]; 3] = [b"ucs2", b"utf16", b"utf32"];
+
 impl Servers for Executor<'_> {
     type Scope = StatementCatalog;
     type Error = Failure;
@@ -157,6 +159,28 @@ impl Servers for Executor<'_> {
             Ok(())
         });
         Box::pin(read).await.map(drop)
+    }
+
+    /// With a wide connection character set, MySQL 8.0 stores the dates that arrive from another server as 0000-00-00.
+    async fn check_receiver(&mut self, part: &Part, fetches: &[Fetch]) -> Result<(), Failure> {
+        let collation = self.state.settings.get(&b"collation_connection"[..]);
+        let charset = collation.or(self.state.settings.get(&b"character_set_connection"[..]));
+        let is_wide = |name: &Vec<u8>| WIDE_CHARSETS.iter().any(|it| name.starts_with(it));
+        if !charset.is_some_and(is_wide) {
+            return Ok(());
+        }
+        let Some(column) = fetches.iter().find_map(Fetch::date_column) else {
+            return Ok(());
+        };
+        let sql = b"SELECT 1 FROM DUAL WHERE @@version LIKE _ascii'8.0.%' LIMIT 1".to_vec();
+        if self.query(Some(part), sql).await?.rows.is_empty() {
+            return Ok(());
+        }
+        let what = format!(
+            "dates of column {column} from another replica set, on MySQL 8.0 with a character_set_connection of ucs2, utf16 or utf32; \
+             use utf8mb4"
+        );
+        Err(Refusal::Construct(what).into())
     }
 
     async fn begin(&mut self) -> Result<(), Failure> {

@@ -101,13 +101,10 @@ fn shown(samples: &Samples) -> String {
 }
 
 pub async fn arrive_unchanged(bed: &mut Bed) {
-    let version: Option<String> = bed.servers[0]
-        .admin()
-        .await
-        .query_first("SELECT @@version")
-        .await
-        .unwrap();
-    let samples = Samples::of(&version.unwrap());
+    let mut admin = bed.servers[0].admin().await;
+    let version: Option<String> = admin.query_first("SELECT @@version").await.unwrap();
+    let version = version.unwrap();
+    let samples = Samples::of(&version);
     let seed = std::env::var("VT_SEED").map_or(1, |it| it.parse().unwrap());
     let create = ["sample", "copy"].map(|it| format!("CREATE TABLE {it} {}", samples.definition()));
     each(bed, &[SESSION, &create[0], &create[1]]).await;
@@ -146,6 +143,14 @@ pub async fn arrive_unchanged(bed: &mut Bed) {
             "SELECT id, {} FROM sample ORDER BY id LIMIT 1000",
             shown(&samples)
         );
+        if version.starts_with("8.0.") && setting.contains("connection = utf16") {
+            let said = spread.query_drop(sql).await.unwrap_err().to_string();
+            assert!(
+                said.contains("1235") && said.contains("dates of column c16"),
+                "{said}"
+            );
+            continue;
+        }
         let what = format!("{setting}; a query");
         assert_same(
             &what,
