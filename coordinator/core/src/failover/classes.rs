@@ -368,7 +368,7 @@ pub const CLASSES: &[Class] = &[
         "space runs low",
         "`vt_agent_disk_free_bytes`",
         Shown,
-        "an alert; nothing is removed to make room",
+        "an alert; with backups, archived binary logs are purged early",
         "none"
     ),
 ];

@@ -58,7 +58,7 @@ pub(super) fn look(sight: Sight<'_>, set: &ReplicaSet, tablet: &Tablet, about: &
     }
     if set.primary.as_ref() == Some(alias) && !report.not_copied.is_empty() {
         let sentence = format!(
-            "{alias} has tables that copies and backups leave empty: {}",
+            "{alias} has tables that clones leave empty, and that make backups fail: {}",
             report.not_copied.join(", ")
         );
         about.warn(

@@ -47,7 +47,7 @@ Examples:
         /// Its rows lie in several shards, as its vschema says
         #[arg(long)]
         sharded: bool,
-        /// Shards of a sharded one: more than are needed now, for whole shards can move to servers of their own later
+        /// How many shards a sharded keyspace has. Their number and their replica sets cannot be changed later
         #[arg(long, value_name = "N", default_value_t = 16, requires = "sharded")]
         shards: u32,
         /// Return once the coordinators know it
