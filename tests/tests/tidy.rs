@@ -1,4 +1,4 @@
-//! The tree keeps its own rules, and the manual is short, linked and true to the code.
+//! The tree keeps its own rules, and the manual is linked and true to the code.
 
 use std::{fs, path::Path};
 

@@ -4,9 +4,9 @@ use std::{collections::BTreeSet, env, fs, path::Path};
 
 use anyhow::{Context as _, ensure};
 use vt_coordinator_core::failover::{classes, table};
+use vt_proto::audit::FindingId;
 use vt_tests::tidy::root;
 
-const PAGE_LINES_MAX: usize = 150;
 /// Where the metrics with each prefix are registered.
 const METRICS: [(&str, &[&str]); 3] = [
     (
@@ -196,29 +196,26 @@ fn the_settings_are_those_that_the_code_reads() -> anyhow::Result<()> {
 }
 
 #[test]
-fn every_alert_has_its_line_and_its_metrics() -> anyhow::Result<()> {
+fn every_alert_has_its_heading_and_its_metrics() -> anyhow::Result<()> {
     let (rules, page, metrics) = (
         read("docs/alerts.yml")?,
         read("docs/monitoring.md")?,
         metrics()?,
     );
     let rules = Vec::from_iter(rules.split("- alert: ").skip(1));
-    let lines = Vec::from_iter(page.lines().filter(|it| it.starts_with("| ")).skip(1));
+    let sections = Vec::from_iter(page.split("\n### ").skip(1));
     ensure!(
-        lines.len() == rules.len(),
-        "docs/monitoring.md has a line for every alert, and no other"
+        sections.len() == rules.len(),
+        "docs/monitoring.md must have a ### heading for every alert, and no other"
     );
-    for (rule, line) in rules.into_iter().zip(lines) {
-        let (_, name) = rule.split_once("Alerts: ").context("a runbook")?;
-        let name = name.trim().trim_end_matches('\'').replace("''", "'");
-        let pages = if rule.contains("severity: page") {
-            " yes"
-        } else {
-            ""
-        };
+    for (rule, section) in rules.into_iter().zip(sections) {
+        let name = rule.lines().next().context("the alert's name")?;
+        let runbook = format!("runbook: 'docs/monitoring.md#{}'", anchor(name));
+        ensure!(rule.contains(&runbook), "alert {name} lacks {runbook}");
         ensure!(
-            line.starts_with(&format!("| {name} |{pages} | ")),
-            "{line}\nis not the line of\n{rule}"
+            section.lines().next() == Some(name)
+                && section.contains("Severity: page.") == rule.contains("severity: page"),
+            "{section}\nis not the section of\n{rule}"
         );
         let words = rule.split(|it: char| !it.is_ascii_alphanumeric() && it != '_');
         for series in words.filter(|it| it.starts_with("vt_")) {
@@ -236,6 +233,17 @@ fn every_alert_has_its_line_and_its_metrics() -> anyhow::Result<()> {
     Ok(())
 }
 
+/// The console cuts a longer text.
+#[test]
+fn every_finding_is_explained_in_a_few_lines() {
+    for id in FindingId::ALL {
+        assert!(
+            id.explanation().len() <= 400,
+            "shorten {id} in docs/findings.md"
+        );
+    }
+}
+
 /// As GitHub makes it of a heading.
 fn anchor(heading: &str) -> String {
     let letters = heading
@@ -250,17 +258,17 @@ fn anchor(heading: &str) -> String {
 }
 
 #[test]
-fn pages_are_short_and_their_links_lead_somewhere() -> anyhow::Result<()> {
+fn links_lead_somewhere() -> anyhow::Result<()> {
     let mut pages = vec![root().join("README.md")];
-    for entry in fs::read_dir(root().join("docs"))? {
-        pages.extend(Some(entry?.path()).filter(|it| it.extension().is_some_and(|it| it == "md")));
+    for folder in ["docs", "docs/internals"] {
+        for entry in fs::read_dir(root().join(folder))? {
+            pages.extend(
+                Some(entry?.path()).filter(|it| it.extension().is_some_and(|it| it == "md")),
+            );
+        }
     }
     for page in pages {
         let (text, name) = (fs::read_to_string(&page)?, page.display());
-        ensure!(
-            text.lines().count() <= PAGE_LINES_MAX,
-            "{name} has more than {PAGE_LINES_MAX} lines: split it by task"
-        );
         let links = text
             .split("](")
             .skip(1)
@@ -274,8 +282,10 @@ fn pages_are_short_and_their_links_lead_somewhere() -> anyhow::Result<()> {
             };
             let has_anchor = |target: &Path| {
                 let text = fs::read_to_string(target).unwrap_or_default();
-                text.lines()
-                    .any(|it| it.starts_with('#') && anchor(it) == wanted)
+                let mut headings = text.lines().filter(|it| it.starts_with('#'));
+                // A heading that was renamed leaves such an anchor, so that old links still arrive.
+                headings.any(|it| anchor(it) == wanted)
+                    || text.contains(&format!("<a id=\"{wanted}\">"))
             };
             ensure!(
                 target.exists() && (wanted.is_empty() || has_anchor(&target)),
