@@ -121,6 +121,7 @@ async fn shards_answer_as_one_server() {
     changed_unsharded_table(&mut bed).await;
     long_orders(&mut bed).await;
     lookups::follow_their_rows(&mut bed).await;
+    prepared_join_with_another_replica_set(&mut bed).await;
 }
 
 #[tokio::test]
@@ -285,6 +286,32 @@ async fn changed_unsharded_table(bed: &mut Bed) {
         run(&mut bed.whole, change).await;
         bed.same(&[join]).await;
     }
+}
+
+/// The first shard prepares the statement, and has no table of the other keyspace.
+async fn prepared_join_with_another_replica_set(bed: &mut Bed) {
+    let create = "CREATE DATABASE tax; CREATE TABLE tax.rate AS SELECT 7 AS percent";
+    bed.servers[1]
+        .admin()
+        .await
+        .query_drop(create)
+        .await
+        .unwrap();
+    let mut snapshot = (*bed.router.topology.load()).clone();
+    let mut tax = (*snapshot.keyspaces[0]).clone();
+    tax.name = "tax".parse().unwrap();
+    tax.shards[0].schema = "tax".to_owned();
+    tax.shards[0].replica_set = "rs1".parse().unwrap();
+    snapshot.keyspaces.push(Arc::new(tax));
+    assert!(bed.router.topology.publish(snapshot));
+    run(
+        &mut bed.spread,
+        "INSERT IGNORE INTO product (id) VALUES (1)",
+    )
+    .await;
+    let join = "SELECT p.id, r.percent FROM product p JOIN tax.rate r WHERE p.id = ?";
+    let rows: Vec<(u64, u64)> = bed.spread.exec(join, (1,)).await.unwrap();
+    assert_eq!(rows, [(1, 7)]);
 }
 
 async fn long_orders(bed: &mut Bed) {
