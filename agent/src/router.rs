@@ -2,6 +2,8 @@
 //!
 //! A statement goes `listener` -> `session` -> `execute` -> `transaction` -> `backend` -> `pool` -> mysqld, and each of these imports
 //! only those after it. What the router knows of the cluster is the snapshot in [`topology::Topology`]: no query waits for a coordinator.
+//!
+//! On the path of an ordinary statement, large futures are awaited as `pin!(future).await`: a plain `.await` copies them once more.
 
 mod account;
 mod analysis;

@@ -17,6 +17,7 @@ mod sums;
 mod targeted;
 mod writes;
 
+use std::pin::pin;
 use std::rc::Rc;
 use std::time::Instant;
 
@@ -108,10 +109,11 @@ impl Executor<'_> {
     ) -> Result<Summary, Failure> {
         let started = self.admit(request, kind)?;
         let mut sink = goal.sink(self.client);
-        let result = self
-            .transaction
-            .run(self.worker, self.state, &mut sink, request)
-            .await;
+        let result = pin!(
+            self.transaction
+                .run(self.worker, self.state, &mut sink, request)
+        )
+        .await;
         self.record(request, result.as_ref(), started);
         result
     }

@@ -21,6 +21,7 @@ mod text_prepare;
 
 use std::io;
 use std::net::SocketAddr;
+use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Instant;
@@ -157,7 +158,7 @@ impl Session {
                 Ok(incoming) => incoming,
                 Err(end) => return end,
             };
-            let result = self.dispatch(&mut incoming).await;
+            let result = pin!(self.dispatch(&mut incoming)).await;
             self.end_command();
             give_back(incoming.wire);
             if let Err(end) = result {
@@ -283,7 +284,7 @@ impl Session {
             Command::Quit => Err(End::Quit),
             Command::Query(sql) => {
                 let length = sql.len();
-                self.query(incoming, length).await
+                pin!(self.query(incoming, length)).await
             }
             Command::InitDb(name) => {
                 let name = name.to_vec();
@@ -316,7 +317,7 @@ impl Session {
                 flags,
                 ..
             } => match self.detour_of_execution(incoming.payload(), id) {
-                None => self.execute(incoming, id, flags).await,
+                None => pin!(self.execute(incoming, id, flags)).await,
                 Some(detour) => Box::pin(self.execute_by_detour(detour, incoming, id, flags)).await,
             },
             Command::StmtSendLongData { statement_id, .. } => {
@@ -354,7 +355,7 @@ impl Session {
         {
             return Box::pin(self.run_at_all_participants(request, sequence)).await;
         }
-        let result = self.executor().run(&mut request, kind, Goal::Client).await;
+        let result = pin!(self.executor().run(&mut request, kind, Goal::Client)).await;
         give_back(request.wire);
         match result {
             Ok(_) => Ok(()),

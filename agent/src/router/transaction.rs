@@ -12,6 +12,8 @@ mod savepoints;
 mod single_writer;
 mod start;
 
+use std::pin::pin;
+
 use vt_interpreter::Lookups;
 use vt_planner::Traits;
 use vt_planner::sharding::Leftovers;
@@ -74,7 +76,7 @@ impl Transaction {
             _ if is_at_lock_holder => {
                 Box::pin(self.run_at_lock_holder(worker, own, sink, request)).await
             }
-            None => single::run(worker, own, sink, request).await,
+            None => pin!(single::run(worker, own, sink, request)).await,
             Some(index) => Box::pin(self.run_at(index, worker, own, sink, request)).await,
         };
         if !self.others.is_empty() {

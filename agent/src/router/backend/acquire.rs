@@ -2,6 +2,7 @@
 //!
 //! It sends no statement; it waits for a primary, a replica or a free connection.
 
+use std::pin::pin;
 use std::rc::Rc;
 
 use vt_planner::Traits;
@@ -29,7 +30,7 @@ pub async fn acquire(
     request: &Request,
     retries: &mut Retries,
 ) -> Result<Lease, RouterError> {
-    let lease = find(worker, state, request, retries).await?;
+    let lease = pin!(find(worker, state, request, retries)).await?;
     // Another connection, or one that was used to bring it here, would tell of something else.
     if request.traits.intersects(Traits::COUNTS)
         && state.answered > 0

@@ -3,6 +3,7 @@
 //!
 //! It never repeats a statement that may have run, unless running it twice does no harm, and then only once.
 
+use std::pin::pin;
 use std::time::Duration;
 
 use tokio::time::Instant;
@@ -31,10 +32,8 @@ pub async fn run(
     let mut retries = Retries::default();
     loop {
         let since = request.span.is_some().then(Instant::now);
-        let Lease {
-            mut connection,
-            place,
-        } = acquire(worker, state, request, &mut retries).await?;
+        let lease = pin!(acquire(worker, state, request, &mut retries)).await?;
+        let (mut connection, place) = (lease.connection, lease.place);
         if let (Some(span), Some(since)) = (&mut request.span, since) {
             span.attempts += 1;
             span.waited += since.elapsed();
@@ -48,7 +47,8 @@ pub async fn run(
             state,
             must_live: !request.is_read_only || retries.was_lost,
         };
-        match parts.run(request).await {
+        let attempt = pin!(parts.run(request)).await;
+        match attempt {
             Attempt::Answered(summary) => {
                 settle(
                     worker,

@@ -5,6 +5,7 @@
 
 mod sharded;
 
+use std::pin::pin;
 use std::rc::Rc;
 
 use vt_planner::{LexOptions, Traits, Unsupported, WAS_MYISAM, classify, with_innodb};
@@ -128,7 +129,7 @@ impl Session {
     ) -> Result<(), End> {
         let own = self.go_to_database_of(id);
         let result = match self.check_pace() {
-            Ok(()) => self.execute_here(incoming, id, flags).await,
+            Ok(()) => pin!(self.execute_here(incoming, id, flags)).await,
             Err(error) => self.reply_error(&error, incoming.reply_sequence).await,
         };
         if result.is_ok() && self.state.statements.get(&id).is_some_and(was_myisam) {
@@ -210,7 +211,7 @@ impl Session {
         request.wire = std::mem::take(&mut incoming.wire);
         request.ends_transaction = self.state.end_here(request.ends_transaction);
         self.trace_execution(&mut request, id, parent);
-        self.carry_out(request, sequence, QueryKind::execute).await
+        pin!(self.carry_out(request, sequence, QueryKind::execute)).await
     }
 
     /// Where a connection does not know the statement yet, its server reads the text as it reads others now.

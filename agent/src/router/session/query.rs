@@ -2,6 +2,8 @@
 
 mod engine;
 
+use std::pin::pin;
+
 use vt_planner::{Kind, Plan, Statement, Traits, Unsupported, WAS_MYISAM, with_innodb};
 use vt_wire::scanner::Answer;
 
@@ -91,7 +93,7 @@ impl Session {
                 }
             }
         }
-        self.send_query(incoming, length, analysis, digest).await
+        pin!(self.send_query(incoming, length, analysis, digest)).await
     }
 
     /// Answers a statement that the planner refuses as it is written.
@@ -221,7 +223,7 @@ impl Session {
         if was_myisam && is_alone {
             return Box::pin(self.run_as_innodb(request, sequence, kind)).await;
         }
-        self.carry_out(request, sequence, kind).await
+        pin!(self.carry_out(request, sequence, kind)).await
     }
 
     /// The length of the text that keeps the server's reports and takes the place of this one.
