@@ -92,7 +92,7 @@ fn answer(sql: &str) -> String {
 
 #[expect(clippy::disallowed_methods, reason = "cases lie in a file")]
 fn check(name: &str, answer: impl Fn(&str) -> String) {
-    let path = format!("{}/testdata/{name}", env!("CARGO_MANIFEST_DIR"));
+    let path = format!("testdata/{name}");
     let text = std::fs::read_to_string(&path).unwrap();
     let cases = text.trim_end().split("\n\n").map(|case| {
         let sql = case.split("\n----").next().unwrap_or_default().trim_end();
