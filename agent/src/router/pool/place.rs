@@ -1,6 +1,6 @@
 //! A server that was chosen for a session's statements, and the snapshot that named it.
 //!
-//! It never chooses; the executor does.
+//! It never chooses; `backend` does.
 
 use std::rc::Rc;
 use std::sync::Arc;

@@ -7,7 +7,7 @@ use std::rc::Rc;
 use vt_proto::gtid::GtidSet;
 use vt_proto::ids::ReplicaSetName;
 
-/// All legs of a session share it.
+/// All participants of a session share it.
 pub type Writes = Rc<RefCell<BTreeMap<ReplicaSetName, Written>>>;
 
 /// The newest transaction that a session wrote, as its server named it: what replicas apply in order contains all before it.
