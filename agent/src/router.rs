@@ -314,10 +314,15 @@ impl RouterHandle {
         self.shared.directory.replace(users);
     }
 
+    fn enter(&self, phase: Phase) {
+        self.shared.phase.send_replace(phase);
+        self.shared.processlist.wake_all();
+    }
+
     /// Accepts nobody any more, lets sessions finish their transactions, and stops all that are left
     /// at the deadline.
     pub async fn drain(mut self, deadline: Duration) {
-        self.shared.phase.send_replace(Phase::Draining);
+        self.enter(Phase::Draining);
         let until = tokio::time::Instant::now() + deadline;
         while self.connections() > 0 && tokio::time::Instant::now() < until {
             tokio::select! {
@@ -325,7 +330,7 @@ impl RouterHandle {
                 () = tokio::time::sleep(DRAIN_PERIOD) => {}
             }
         }
-        self.shared.phase.send_replace(Phase::Stopped);
+        self.enter(Phase::Stopped);
         let threads = std::mem::take(&mut self.threads);
         let joined = tokio::task::spawn_blocking(move || {
             threads.into_iter().all(|thread| thread.join().is_ok())
@@ -339,6 +344,6 @@ impl RouterHandle {
 
 impl Drop for RouterHandle {
     fn drop(&mut self) {
-        self.shared.phase.send_replace(Phase::Stopped);
+        self.enter(Phase::Stopped);
     }
 }

@@ -1,5 +1,6 @@
 //! What the router needs to know about a statement before it sends it: its kind, its keyspaces, and the rights that it needs.
 
+pub mod cache;
 pub mod prepare;
 pub mod reports;
 
@@ -45,7 +46,15 @@ pub struct Analysis {
 
 /// Analyses `sql`. Fails if the router refuses the text.
 pub fn analyse(sql: &[u8], options: &LexOptions) -> Result<Analysis, RouterError> {
-    let first = classify(sql, options);
+    analyse_classified(classify(sql, options), sql, options)
+}
+
+/// The same, where the text's first statement is classified already.
+pub fn analyse_classified(
+    first: Statement,
+    sql: &[u8],
+    options: &LexOptions,
+) -> Result<Analysis, RouterError> {
     let plan = plan_of(&first)?;
     let prepared = prepares(&first, sql, options)?;
     let mut analysis = Analysis {

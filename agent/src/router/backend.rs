@@ -42,6 +42,7 @@ use vt_wire::packet::HEADER_LENGTH;
 use vt_wire::scanner::Answer;
 
 use self::hold::Hold;
+use super::analysis::cache::StatementCache;
 use super::catalog::{CatalogCache, Names, Origins};
 use super::error::RouterError;
 use super::observe::digests::{DigestId, ThreadDigests};
@@ -87,6 +88,7 @@ pub struct Worker {
     /// Users of this router alone whom these servers do not know: they come with the routers' account.
     pub strangers: RefCell<BTreeMap<(Endpoint, String), Instant>>,
     pub catalog: CatalogCache,
+    pub statements: StatementCache,
 }
 
 impl Worker {

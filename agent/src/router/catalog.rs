@@ -4,7 +4,7 @@ pub mod rules;
 pub mod sequences;
 
 use std::cell::RefCell;
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -25,6 +25,8 @@ use self::sequences::Block;
 use super::error::RouterError;
 use super::pool::place::Target;
 
+type HashMap<K, V> = std::collections::HashMap<K, V, foldhash::fast::RandomState>;
+
 /// The keyspaces that statements named.
 #[derive(Default)]
 pub struct CatalogCache {
@@ -34,7 +36,8 @@ pub struct CatalogCache {
     /// For the schema of each shard, that in which connections are for all shards of its replica set: names of tables are whole, and to change
     /// the schema takes as long as a small statement.
     homes: RefCell<BTreeMap<String, Rc<str>>>,
-    skeleton: RefCell<Skeleton>,
+    /// The statement that was lexed last, for all caches of the thread.
+    pub skeleton: RefCell<Skeleton>,
     pub rules: rules::Cache,
     /// Numbers that were taken of sequences and not given yet, by keyspace and table.
     pub(super) sequences: RefCell<BTreeMap<(String, Vec<u8>), Block>>,
@@ -48,7 +51,10 @@ impl std::fmt::Debug for CatalogCache {
     }
 }
 
-/// One keyspace as of one revision: a schema change makes another.
+/// One keyspace with its present shards and vschema.
+///
+/// DDL through another router changes no routing. So a table's definition is read again after [`TABLE_TIME_MAX`], and with each new
+/// revision. Cached plans stay unless it has changed.
 #[derive(Clone)]
 struct Known {
     route: Arc<KeyspaceRoute>,
@@ -59,18 +65,21 @@ struct Known {
     /// Where the statements for each shard go.
     targets: Rc<[Target]>,
     tables: BTreeMap<Vec<u8>, Table>,
+    /// The definitions that `templates` were made with, also those that are due to be read again.
+    planned_with: Rc<RefCell<BTreeMap<Vec<u8>, Table>>>,
     /// Nothing in `tables` is older.
     since: Instant,
     /// What no client is to see: all schemas of shards, as clients know them.
     names: Rc<Names>,
     templates: Rc<Templates>,
+    /// They show indexes, too, so they are as old as `tables` at most.
+    origins: Rc<RefCell<HashMap<Box<[u8]>, Origins>>>,
 }
 
 /// Plans that hold for texts with other values, by how texts are read and by what they are without their values.
 #[derive(Default)]
 struct Templates {
     all: RefCell<Vec<ReadSo>>,
-    origins: RefCell<HashMap<Box<[u8]>, Origins>>,
 }
 
 /// The definitions of a query's columns, as one shard alone gives them.
@@ -161,7 +170,7 @@ impl CatalogCache {
             Some(found) => Known {
                 revision,
                 tables: BTreeMap::new(),
-                templates: Rc::default(),
+                origins: Rc::default(),
                 since: Instant::now(),
                 names: Rc::new(Names::of(snapshot, route)),
                 ..(**found).clone()
@@ -219,7 +228,9 @@ impl CatalogCache {
                 met.map(|(index, _)| index).collect()
             }),
             tables: BTreeMap::new(),
+            planned_with: Rc::default(),
             templates: Rc::default(),
+            origins: Rc::default(),
             names: Rc::new(Names::of(snapshot, route)),
             targets: targets.into(),
             since: Instant::now(),
@@ -267,6 +278,9 @@ impl CatalogCache {
         let all = known.templates.all.borrow();
         let read_so = all.iter().find(|it| it.is(options, modes))?;
         let template = read_so.known.get(&skeleton.key[..])?.as_ref()?;
+        if !known.is_checked(template) {
+            return None;
+        }
         let id = template.id(sql, &skeleton, options)?;
         let shards = &known.route.shards;
         let index = shards.iter().position(|it| it.range.contains(&id))?;
@@ -295,12 +309,13 @@ impl CatalogCache {
             all.push(ReadSo {
                 options: *options,
                 modes,
-                known: HashMap::new(),
+                known: HashMap::default(),
             });
             all.len() - 1
         });
+        let is_usable = |it: &Option<Template>| it.as_ref().is_none_or(|it| known.is_checked(it));
         let known = &mut all[index].known;
-        if known.contains_key(&skeleton.key[..]) {
+        if known.get(&skeleton.key[..]).is_some_and(is_usable) {
             return;
         }
         if known.len() >= TEMPLATES_MAX {
@@ -318,7 +333,7 @@ impl CatalogCache {
         options: &LexOptions,
         learnt: Option<&Origins>,
     ) -> Option<Origins> {
-        let mut all = catalog.only()?.templates.origins.borrow_mut();
+        let mut all = catalog.only()?.origins.borrow_mut();
         let mut skeleton = self.skeleton.borrow_mut();
         if !skeleton.read(sql, options) {
             return None;
@@ -384,9 +399,16 @@ impl CatalogCache {
             }
             let made = Rc::make_mut(place);
             learn.clone()(made.tables.entry(table.to_vec()).or_default());
-            match catalog.is_private {
-                true => made.templates = Rc::default(),
-                false => drop(known.insert(keyspace.to_owned(), Rc::clone(place))),
+            if catalog.is_private || made.has_changed(table) {
+                made.templates = Rc::default();
+                made.origins = Rc::default();
+                made.planned_with = Rc::new(RefCell::new(made.tables.clone()));
+            }
+            if !catalog.is_private {
+                let mut planned_with = made.planned_with.borrow_mut();
+                learn.clone()(planned_with.entry(table.to_vec()).or_default());
+                drop(planned_with);
+                known.insert(keyspace.to_owned(), Rc::clone(place));
             }
         }
     }
@@ -407,6 +429,27 @@ pub struct StatementCatalog {
     /// The shards of its own keyspace that the session's database names.
     pub chosen: Option<Range<usize>>,
     pub rows_shipped_max: usize,
+}
+
+impl Known {
+    /// Whether all that a cached plan relies on was read lately.
+    fn is_checked(&self, template: &Template) -> bool {
+        let table = self.tables.get(template.table());
+        table
+            .is_some_and(|it| it.columns.is_some() && (it.keys.is_some() || !template.needs_keys()))
+    }
+
+    fn has_changed(&self, table: &[u8]) -> bool {
+        fn differs<T: PartialEq>(now: Option<&T>, before: Option<&T>) -> bool {
+            now.zip(before).is_some_and(|(now, before)| now != before)
+        }
+        let planned_with = self.planned_with.borrow();
+        let both = self.tables.get(table).zip(planned_with.get(table));
+        both.is_some_and(|(now, before)| {
+            differs(now.columns.as_ref(), before.columns.as_ref())
+                || differs(now.keys.as_ref(), before.keys.as_ref())
+        })
+    }
 }
 
 impl ReadSo {

@@ -42,6 +42,9 @@ const DATABASE_EXISTS: ErrorCode = 1007;
 /// MySQL's ER_SOURCE_FATAL_ERROR_READING_BINLOG, at which replicas stop trying.
 const STREAM_FAILED: ErrorCode = 1236;
 
+/// MySQL's ER_TABLE_DEF_CHANGED, after which applications retry.
+const TABLE_DEFINITION_CHANGED: ErrorCode = 1412;
+
 /// An error for the client.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum RouterError {
@@ -127,6 +130,10 @@ pub enum RouterError {
         "vitrail: the warnings, ROW_COUNT() and FOUND_ROWS() of the last statement are not known any more; ask for them in the same transaction"
     )]
     DiagnosticsLost,
+    #[error(
+        "vitrail: the shards or routing rules of keyspace {0} changed while the statement was running; run it again"
+    )]
+    RoutingChanged(String),
     #[error(
         "vitrail: XA statements run on the primary alone, and replicas would take them; select the keyspace without @replica"
     )]
@@ -339,6 +346,7 @@ impl RouterError {
             Self::UserReserved(_) | Self::UserUnknownThere { .. } => BACKEND_REFUSED,
             Self::OfServer { code, .. } => *code,
             Self::DiagnosticsLost => DIAGNOSTICS_LOST,
+            Self::RoutingChanged(_) => TABLE_DEFINITION_CHANGED,
             Self::SeveralReplicaSets { .. } | Self::CatalogueApart(_) => SEVERAL_REPLICA_SETS,
             Self::PartlyCommitted { .. } => PARTLY_COMMITTED,
             Self::AnswerTooLong(_) => error_code::TOO_BIG_SELECT,

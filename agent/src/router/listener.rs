@@ -64,7 +64,7 @@ pub fn run(listener: std::net::TcpListener, shared: Arc<Shared>, is_first: bool)
         .build()?;
     let local = LocalSet::new();
     if is_first {
-        local.spawn_local(end_dropped(Arc::clone(&shared)));
+        local.spawn_local(follow_routing(Arc::clone(&shared)));
     }
     let result = local.block_on(&runtime, serve(listener, shared));
     // Sessions that are still there are dropped with the set; their clients see the end of the stream.
@@ -72,11 +72,14 @@ pub fn run(listener: std::net::TcpListener, shared: Arc<Shared>, is_first: bool)
     result
 }
 
-/// Ends the sessions of users that are no more, also of those that only wait; what runs at its next command looks by itself.
-async fn end_dropped(shared: Arc<Shared>) {
+/// After each change of routing: wakes the sessions whose server may have been replaced, and ends those of dropped users.
+async fn follow_routing(shared: Arc<Shared>) {
     let mut changes = shared.topology.subscribe();
     let mut known = shared.topology.load();
+    // Other threads may have begun to serve before this subscription.
+    shared.processlist.wake_busy();
     while changes.changed().await.is_ok() {
+        shared.processlist.wake_busy();
         let now = shared.topology.load();
         for user in &known.users {
             let name = user.name.as_str();
@@ -111,6 +114,7 @@ async fn serve(listener: std::net::TcpListener, shared: Arc<Shared>) -> io::Resu
         shunned: Default::default(),
         strangers: Default::default(),
         catalog: Default::default(),
+        statements: Default::default(),
     });
     let sweeper = tokio::task::spawn_local(Rc::clone(&worker.pool).sweep());
     let mut phase = shared.phase.subscribe();

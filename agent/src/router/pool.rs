@@ -168,7 +168,7 @@ impl Pool {
                     break connection;
                 }
                 if let Some(slot) = limit.reserve() {
-                    break self.connect(bucket, place.schema.as_ref(), slot).await?;
+                    break Box::pin(self.connect(bucket, place.schema.as_ref(), slot)).await?;
                 }
                 if let Some(connection) = bucket.take_oldest() {
                     break connection;

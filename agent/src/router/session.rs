@@ -4,6 +4,7 @@
 //! left to `execute`, transactions to `transaction`, and the binary log to `stream`.
 
 mod handshake;
+mod incoming;
 mod information_schema;
 mod literal;
 mod local;
@@ -26,20 +27,22 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Instant;
 
-use tokio::sync::watch;
 use vt_planner::Traits;
 use vt_wire::command::Command;
-use vt_wire::packet::{self, HEADER_LENGTH, join_payload, put_packet};
+use vt_wire::packet::{self, HEADER_LENGTH};
+use vt_wire::prepared::replace_statement_id;
 use vt_wire::scanner::Answer;
 
+use self::incoming::Incoming;
 use super::account::renew_account;
+use super::analysis::{Analysis, analyse_classified};
 use super::backend::route::shards;
 use super::backend::sink::Goal;
 use super::backend::{Failure, Request, Worker, settle};
 use super::error::RouterError;
 use super::execute::{Context, Executor};
 use super::net::memory::Share;
-use super::net::socket::{Channel, give_back, lend_buffer};
+use super::net::socket::{Channel, give_back};
 use super::observe::digests::DigestId;
 use super::observe::metrics::QueryKind;
 use super::observe::processlist::{Kill, Listed};
@@ -47,6 +50,9 @@ use super::state::{Broken, Database, State, TransactionEnd, parse_database};
 use super::transaction::{self, Transaction};
 use super::users::Needs;
 use super::{Phase, Shared};
+
+/// After so many changes of routing, a held statement stays with its last plan.
+const REPLANS_MAX: u8 = 3;
 
 /// Why a session ended. Nobody chooses by it; it is for the log.
 #[derive(Debug, thiserror::Error)]
@@ -65,7 +71,6 @@ pub struct Session {
     pub(super) shared: Arc<Shared>,
     pub(super) client: Channel,
     pub(super) state: State,
-    pub(super) phase: watch::Receiver<Phase>,
     transaction: Transaction,
     context: Context,
     listed: Listed,
@@ -74,38 +79,10 @@ pub struct Session {
     recounts: bool,
     /// Since when a transaction is open.
     transaction_since: Option<Instant>,
-}
-
-/// A command as it came, in a buffer of its own.
-pub(super) struct Incoming {
-    pub wire: Vec<u8>,
-    /// The payload, if it did not come in one packet.
-    joined: Option<Vec<u8>>,
-    /// The sequence id of the answer's first packet.
-    pub reply_sequence: u8,
-}
-
-impl Incoming {
-    pub fn payload(&self) -> &[u8] {
-        self.joined
-            .as_deref()
-            .unwrap_or(&self.wire[HEADER_LENGTH..])
-    }
-
-    /// Puts another text in the place of the payload's last `length` bytes.
-    fn replace_text(&mut self, length: usize, text: &[u8]) {
-        let old = self.payload();
-        let mut payload = lend_buffer();
-        payload.extend_from_slice(&old[..old.len() - length]);
-        payload.extend_from_slice(text);
-        self.wire.clear();
-        put_packet(&mut self.wire, 0, &payload);
-        self.joined = None;
-        match payload.len() < packet::PAYLOAD_LENGTH_MAX {
-            true => give_back(payload),
-            false => self.joined = Some(payload),
-        }
-    }
+    /// How often the running command was planned again.
+    replans: u8,
+    /// Set when the command is to be planned again, and the client has heard nothing: the packets of its request, if it had one.
+    unsent: Option<Vec<u8>>,
 }
 
 impl Session {
@@ -117,7 +94,6 @@ impl Session {
         peer: SocketAddr,
         id: u64,
     ) -> Self {
-        let phase = shared.phase.subscribe();
         // Java drivers read the number as signed, and would send KILL a negative one.
         let listed = shared.processlist.enter(id as u32 & (u32::MAX >> 1), peer);
         let memory = shared.memory.share();
@@ -126,13 +102,14 @@ impl Session {
             shared,
             client,
             state: State::new(id, Arc::clone(listed.process())),
-            phase,
             transaction: Transaction::default(),
             context: Context::default(),
             listed,
             memory,
             recounts: false,
             transaction_since: None,
+            replans: 0,
+            unsent: None,
         }
     }
 
@@ -154,13 +131,21 @@ impl Session {
 
     async fn serve_commands(&mut self) -> End {
         loop {
-            let mut incoming = match self.next_command().await {
+            let mut incoming = match pin!(self.next_command()).await {
                 Ok(incoming) => incoming,
                 Err(end) => return end,
             };
-            let result = pin!(self.dispatch(&mut incoming)).await;
+            self.replans = 0;
+            let result = loop {
+                let result = pin!(self.dispatch(&mut incoming)).await;
+                match (result, self.unsent.take()) {
+                    (Ok(()), Some(unsent)) => incoming.restore(unsent),
+                    (result, _) => break result,
+                }
+                self.replans += 1;
+            };
             self.end_command();
-            give_back(incoming.wire);
+            incoming.finish();
             if let Err(end) = result {
                 return end;
             }
@@ -191,23 +176,19 @@ impl Session {
                         let sequence = whole.last_sequence.wrapping_add(1);
                         return Err(Box::pin(self.refuse(RouterError::Killed, sequence)).await);
                     }
-                    let joined = (!whole.is_single()).then(|| join_payload(&wire));
-                    let reply_sequence = whole.last_sequence.wrapping_add(1);
-                    return Ok(Incoming {
-                        wire,
-                        joined,
-                        reply_sequence,
-                    });
+                    return Ok(Incoming::new(wire, whole.last_sequence.wrapping_add(1)));
                 }
                 Ok(None) => {}
                 Err(error) => return Err(Box::pin(self.refuse_command(error)).await),
             }
-            let phase = *self.phase.borrow();
+            let phase = *self.shared.phase.borrow();
             let may_end = phase == Phase::Stopped
                 || (phase == Phase::Draining && !self.state.is_in_transaction());
             if may_end && self.client.input().is_empty() {
                 return Err(self.refuse(RouterError::Draining, 0).await);
             }
+            let process = self.listed.process();
+            let is_killed = || process.order() == Some(Kill::Connection);
             tokio::select! {
                 biased;
                 read = self.client.fill() => {
@@ -219,9 +200,10 @@ impl Session {
                         return Err(End::Quit);
                     }
                 }
-                _ = self.phase.changed() => {}
-                () = until(deadline) => {}
-                () = self.listed.process().ended() => return Err(self.refuse(RouterError::Killed, 0).await),
+                () = process.until(|| is_killed() || *self.shared.phase.borrow() != phase) => if is_killed() {
+                    return Err(self.refuse(RouterError::Killed, 0).await);
+                },
+                () = until(deadline), if deadline.is_some() => {}
             }
         }
     }
@@ -229,6 +211,7 @@ impl Session {
     /// Others see what the session holds now that a command is over.
     fn end_command(&mut self) {
         self.state.timer = None;
+        self.state.may_replan = false;
         self.context.end_command();
         self.transaction.end_command(&self.worker, &self.state);
         self.transaction_since = match self.state.is_in_transaction() {
@@ -356,6 +339,14 @@ impl Session {
             return Box::pin(self.run_at_all_participants(request, sequence)).await;
         }
         let result = pin!(self.executor().run(&mut request, kind, Goal::Client)).await;
+        if let Err(Failure::Answer(RouterError::RoutingChanged(_))) = result {
+            if let Some(id) = request.execution() {
+                // An earlier attempt has put a server's id there.
+                let _ = replace_statement_id(&mut request.wire[HEADER_LENGTH..], id);
+            }
+            self.unsent = Some(request.wire);
+            return Ok(());
+        }
         give_back(request.wire);
         match result {
             Ok(_) => Ok(()),
@@ -390,6 +381,11 @@ impl Session {
         }
     }
 
+    /// Only a query or a write of rows fails as a whole, and so can be started again.
+    fn allow_replan(&mut self, is_atomic: bool) {
+        self.state.may_replan = is_atomic && self.replans < REPLANS_MAX;
+    }
+
     fn executor(&mut self) -> Executor<'_> {
         Executor {
             worker: &self.worker,
@@ -403,9 +399,21 @@ impl Session {
 
     /// Under what a text of this session is counted.
     pub(super) fn digest(&self, sql: &[u8]) -> DigestId {
-        let state = &self.state;
-        let digests = &self.worker.digests;
-        digests.find(&state.user, state.database_name(), sql, &state.lex)
+        let (state, worker) = (&self.state, &self.worker);
+        let mut skeleton = worker.catalog.skeleton.borrow_mut();
+        let write_key = |key: &mut Vec<u8>| {
+            let statements = &worker.statements;
+            statements.append_key(&mut skeleton, sql, &state.lex, key);
+        };
+        let digests = &worker.digests;
+        digests.find_by_key(&state.user, state.database_name(), &state.lex, write_key)
+    }
+
+    fn analyse(&self, sql: &[u8]) -> Result<Analysis, RouterError> {
+        let (worker, options) = (&self.worker, &self.state.lex);
+        let mut skeleton = worker.catalog.skeleton.borrow_mut();
+        let first = worker.statements.classify(&mut skeleton, sql, options);
+        analyse_classified(first, sql, options)
     }
 
     pub(super) async fn answer_failure(
@@ -413,7 +421,16 @@ impl Session {
         failure: Failure,
         sequence: u8,
     ) -> Result<(), End> {
+        let is_unanswered = match &failure {
+            Failure::Answer(RouterError::RoutingChanged(_)) => true,
+            Failure::AnswerAfterPart(RouterError::RoutingChanged(_), next) => *next == sequence,
+            _ => false,
+        };
         match failure {
+            _ if is_unanswered => {
+                self.unsent = Some(Vec::new());
+                Ok(())
+            }
             Failure::Answer(error) => self.reply_error(&error, sequence).await,
             Failure::AnswerAfterPart(error, sequence) => self.reply_error(&error, sequence).await,
             Failure::Client(error) => Err(End::Client(error)),

@@ -175,6 +175,8 @@ pub struct State {
     pub successor: Option<Rc<Bucket>>,
     /// Of the running statement, if it has a time limit.
     pub timer: Option<Box<Timer>>,
+    /// The running statement is planned again if its keyspace's routing changes while it is held.
+    pub may_replan: bool,
 }
 
 impl State {
@@ -209,6 +211,7 @@ impl State {
             replica: None,
             successor: None,
             timer: None,
+            may_replan: false,
         }
     }
 
@@ -231,6 +234,7 @@ impl State {
         self.variables = main.variables;
         self.insert_id = Rc::clone(&main.insert_id);
         self.lex = main.lex;
+        self.may_replan = main.may_replan;
         self.written = Rc::clone(&main.written);
         self.aimed.clear();
         if !self.is_in_transaction() {

@@ -44,12 +44,6 @@ enum Command {
     },
     /// Prints the vschema of the generated tables.
     Vschema,
-    /// Runs a command beside an empty server, whose client stands in VT_SYNTAX_JUDGE: the parser's tests ask it.
-    Beside {
-        program: PathBuf,
-        #[arg(allow_hyphen_values = true)]
-        arguments: Vec<String>,
-    },
     /// Statements that Vitess is tested with: whose plan is the same, whose answer is right all the same, and which are refused.
     Cases {
         /// With `plans`, `vschemas` and `schemas`.
@@ -127,17 +121,6 @@ async fn judge(command: Command) -> Result<bool> {
         Command::Vschema => {
             println!("{}", vschema());
             true
-        }
-        Command::Beside { program, arguments } => {
-            let server = Server::start().await?;
-            let mut command = tokio::process::Command::new(program);
-            command
-                .args(arguments)
-                .env("VT_SYNTAX_JUDGE", server.client())
-                .kill_on_drop(true)
-                .status()
-                .await?
-                .success()
         }
         Command::Cases { folder, list, sets } => {
             let server = Server::start().await?;

@@ -15,7 +15,6 @@ const START_TIME_MAX: Duration = Duration::from_secs(120);
 static SERVERS: AtomicUsize = AtomicUsize::new(0);
 
 pub struct Server {
-    prefix: PathBuf,
     process: Child,
     folder: PathBuf,
 }
@@ -43,11 +42,7 @@ impl Server {
                 return Err(error).with_context(|| format!("run {}", program.display()));
             }
         };
-        let mut server = Server {
-            prefix,
-            process,
-            folder,
-        };
+        let mut server = Server { process, folder };
         if !server.process.wait()?.success() {
             bail!("mysqld made no data directory:\n{}", server.log());
         }
@@ -76,15 +71,6 @@ impl Server {
             // Recursive queries over odd rows may go on for ever.
             .setup(vec!["SET max_execution_time = 2000, time_zone = '+00:00'"]);
         Ok(Conn::new(options).await?)
-    }
-
-    /// The command of a client for it.
-    pub fn client(&self) -> String {
-        format!(
-            "{}/bin/mysql --no-defaults --user=root --socket={}/socket",
-            self.prefix.display(),
-            self.folder.display()
-        )
     }
 
     /// Whether a statement has killed it.

@@ -25,16 +25,25 @@ const LENGTH_MAX: usize = 4_096;
 pub struct Skeleton {
     pub key: Vec<u8>,
     literals: Vec<(Span, TokenKind)>,
+    has_comment: bool,
+    /// What was read last, so that the router's caches can each ask without lexing it again.
+    text: Vec<u8>,
+    options: LexOptions,
 }
 
 impl Skeleton {
     /// Reads a text. False: it is too long.
     pub fn read(&mut self, sql: &[u8], options: &LexOptions) -> bool {
-        self.key.clear();
-        self.literals.clear();
         if sql.len() > LENGTH_MAX {
             return false;
         }
+        if self.text == sql && self.options == *options {
+            return true;
+        }
+        sql.clone_into(&mut self.text);
+        (self.options, self.has_comment) = (*options, false);
+        self.key.clear();
+        self.literals.clear();
         let mut at = 0;
         for token in Lexer::new(sql, options) {
             let mark = match token.kind {
@@ -42,6 +51,10 @@ impl Skeleton {
                 TokenKind::Number => 2,
                 TokenKind::Hex => 3,
                 TokenKind::Bit => 4,
+                TokenKind::Comment => {
+                    self.has_comment = true;
+                    continue;
+                }
                 _ => continue,
             };
             self.key.extend_from_slice(&sql[at..token.span.start]);
@@ -52,6 +65,11 @@ impl Skeleton {
         }
         self.key.extend_from_slice(&sql[at..]);
         true
+    }
+
+    /// Comments are part of the key, and those with a trace id never repeat.
+    pub fn has_comment(&self) -> bool {
+        self.has_comment
     }
 
     /// Where the text begins that follows so many literals.
@@ -69,6 +87,8 @@ pub struct Template {
     column: Column,
     /// A 0 there asks for a number of a sequence.
     is_numbered: bool,
+    /// It is an INSERT whose plan may depend on the table's unique keys.
+    needs_keys: bool,
     vindex: Arc<Vindex>,
     table: Vec<u8>,
     /// Where the table's name stands: behind so many literals, from there to there.
@@ -123,6 +143,11 @@ impl Template {
             decides,
             column: table.column(statement, column.as_bytes())?.clone(),
             is_numbered: is_insert && vschema.auto_increment.is_some(),
+            needs_keys: is_insert
+                && statement
+                    .catalog
+                    .keys(table.keyspace.name, &table.name)
+                    .is_some(),
             vindex: Arc::clone(&primary.vindex),
             table: table.name.clone(),
             segment,
@@ -131,6 +156,14 @@ impl Template {
         // Whatever else the plan has changed in the text is not known here.
         let (_, text) = template.fill(sql, skeleton, options, &table.keyspace)?;
         (text == part.text.bytes && part.text.holes.is_empty()).then_some(template)
+    }
+
+    pub fn table(&self) -> &[u8] {
+        &self.table
+    }
+
+    pub fn needs_keys(&self) -> bool {
+        self.needs_keys
     }
 
     /// The shard for a text with the same key, and the text there. None: its value is none that says so by itself.

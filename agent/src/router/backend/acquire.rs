@@ -9,7 +9,7 @@ use vt_planner::Traits;
 use vt_wire::error_code::{self, ErrorCode};
 
 use super::attempt::endpoint_text;
-use super::reads::{has_own_writes, may_go_to_primary};
+use super::reads::{awaited, has_own_writes, may_go_to_primary};
 use super::relay::given_up;
 use super::retry::{Retries, must_slow_down, slow_down, wait};
 use super::route::{Resolution, resolve};
@@ -61,13 +61,14 @@ async fn find(
             && must_slow_down(place, state, request, retries)
         {
             let place = Rc::clone(place);
-            slow_down(worker, state, &place, request, retries).await?;
+            Box::pin(slow_down(worker, state, &place, request, retries)).await?;
             continue;
         }
         if let Some(lease) = state.lease.take() {
-            match keep_lease(worker, state, lease, &resolution, request).await? {
+            let kept = pin!(keep_lease(worker, state, lease, &resolution, request)).await?;
+            match kept {
                 Kept::Yes(lease) => {
-                    match check_reads(worker, state, lease, request, retries).await? {
+                    match pin!(check_reads(worker, state, lease, request, retries)).await? {
                         Some(lease) => return Ok(lease),
                         None => continue,
                     }
@@ -93,17 +94,26 @@ async fn find(
                 continue;
             }
         };
-        let lent = tokio::select! {
-            biased;
-            lent = checkout(worker, state, &place) => lent?,
-            () = state.process.interrupted() => return Err(RouterError::Interrupted),
-            // Its host may be gone with all the connections that are tried there, one after the other.
-            () = given_up(worker, &place) => continue,
+        let lent = {
+            // Pinned here, because `select!` would copy them.
+            let (lent, given_up) = (
+                pin!(checkout(worker, state, &place)),
+                pin!(given_up(worker, &place)),
+            );
+            tokio::select! {
+                biased;
+                lent = lent => lent?,
+                () = state.process.interrupted() => return Err(RouterError::Interrupted),
+                // Its host may be gone with all the connections that are tried there, one after the other.
+                () = given_up => continue,
+            }
         };
         match lent {
             Ok(connection) => {
                 let lease = Lease { connection, place };
-                if let Some(lease) = check_reads(worker, state, lease, request, retries).await? {
+                if let Some(lease) =
+                    pin!(check_reads(worker, state, lease, request, retries)).await?
+                {
                     return Ok(lease);
                 }
             }
@@ -135,6 +145,9 @@ async fn check_reads(
     request: &Request,
     retries: &mut Retries,
 ) -> Result<Option<Lease>, RouterError> {
+    if awaited(state, request, &lease.place).is_none() {
+        return Ok(Some(lease));
+    }
     let has = tokio::select! {
         biased;
         has = has_own_writes(worker, state, &mut lease, request) => has,
@@ -364,7 +377,7 @@ async fn checkout(
     place: &Rc<Place>,
 ) -> Result<Result<Connection, Absent>, RouterError> {
     loop {
-        let lent = worker.pool.checkout(place, state.id).await;
+        let lent = pin!(worker.pool.checkout(place, state.id)).await;
         let mut connection = match lent {
             Ok(connection) => connection,
             Err(CheckoutError::Exhausted { size }) => {
@@ -391,7 +404,8 @@ async fn checkout(
                 return connect_failed(place, &state.user, error).map(Err);
             }
         };
-        match align(&mut connection, wanted(state, place)).await {
+        let aligned = pin!(align(&mut connection, wanted(state, place))).await;
+        match aligned {
             Ok(()) => return Ok(Ok(connection)),
             // A connection that went stale in the pool: the next is newer, or new.
             Err(AlignError::Replace(error)) => {

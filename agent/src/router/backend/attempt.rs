@@ -3,6 +3,7 @@
 //! It never waits for another server and never repeats.
 
 use std::io;
+use std::pin::pin;
 use std::rc::Rc;
 
 use tokio::time::Instant;
@@ -65,12 +66,12 @@ impl Parts<'_, '_> {
             return Attempt::NotRun(Why::Broken);
         }
         let deadline = (self.worker.statement_time_max).map(|time| Instant::now() + time);
-        let prelude = match self.prepare_prelude(request, deadline).await {
+        let prelude = match pin!(self.prepare_prelude(request, deadline)).await {
             Ok(prelude) => prelude,
             Err(attempt) => return attempt,
         };
         self.connection.is_busy = true;
-        if self.send(&prelude, &request.wire).await.is_err() {
+        if pin!(self.send(&prelude, &request.wire)).await.is_err() {
             return Attempt::NotRun(Why::Broken);
         }
         let statement_id = match request.prepared {
@@ -93,11 +94,11 @@ impl Parts<'_, '_> {
             head: Head::of(request.answer),
             names: request.names.as_deref(),
         };
-        let relayed = relay.run(request.answer).await;
+        let relayed = pin!(relay.run(request.answer)).await;
         if matches!(relayed, Relayed::Whole { .. } | Relayed::NotRun(_)) {
             self.connection.is_busy = false;
             let pool = &self.worker.pool;
-            pool.settle_interrupt(self.connection).await;
+            pin!(pool.settle_interrupt(self.connection)).await;
         }
         match relayed {
             Relayed::Whole { summary, prepared } => {
@@ -221,7 +222,7 @@ impl Parts<'_, '_> {
         if let Some(in_use) = self.connection.statements.use_of(number, &types) {
             return Ok(in_use);
         }
-        let id = self.prepare_anew(number, &wire, deadline).await?;
+        let id = Box::pin(self.prepare_anew(number, &wire, deadline)).await?;
         Ok(InUse {
             number,
             id,

@@ -3,6 +3,7 @@
 //! It never keeps rows and never injects packets: sequence ids stay as the server set them.
 
 use std::io;
+use std::pin::pin;
 use std::time::Duration;
 
 use tokio::sync::watch;
@@ -105,6 +106,15 @@ enum Woken {
     ClientGone,
 }
 
+impl Woken {
+    fn of_read(result: &io::Result<usize>) -> Self {
+        match result {
+            Ok(1..) => Self::More,
+            _ => Self::Lost,
+        }
+    }
+}
+
 enum Stop {
     Done,
     More,
@@ -151,7 +161,7 @@ impl Relay<'_, '_> {
                 }
             };
             if pass.ready > 0 {
-                if let Err(end) = self.send_on(pass.ready).await {
+                if let Err(end) = pin!(self.send_on(pass.ready)).await {
                     return end;
                 }
                 sent_any = true;
@@ -170,7 +180,7 @@ impl Relay<'_, '_> {
                         boundary: None,
                     };
                 }
-                Stop::Upload => match self.upload(scanner.next_sequence()).await {
+                Stop::Upload => match Box::pin(self.upload(scanner.next_sequence())).await {
                     Ok(sequence) => {
                         scanner.go_on_at(sequence);
                         continue;
@@ -183,7 +193,8 @@ impl Relay<'_, '_> {
                 }
                 Stop::More => {}
             }
-            match self.fill(sent_any).await {
+            let woken = pin!(self.fill(sent_any)).await;
+            match woken {
                 Woken::More => continue,
                 Woken::Lost => {}
                 woken @ (Woken::Interrupted | Woken::TooLong) => {
@@ -416,6 +427,22 @@ impl Relay<'_, '_> {
 
     /// Reads more of the answer, unless the server is replaced and does not come to an end, or nobody wants the answer any more.
     async fn fill(&mut self, sent_any: bool) -> Woken {
+        // Nearly every answer comes before anything else happens, and needs no subscription to routing and no timer.
+        if self.deadline.is_none() && self.connection.killing.is_none() {
+            let (process, topology) = (&self.state.process, &self.worker.topology);
+            let has_news =
+                || process.order().is_some() || !topology.is_current(&self.place.snapshot);
+            tokio::select! {
+                biased;
+                result = self.connection.channel.fill() => return Woken::of_read(&result),
+                () = process.until(has_news) => {}
+                () = self.sink.closed() => return Woken::ClientGone,
+            }
+        }
+        self.fill_watching(sent_any).await
+    }
+
+    async fn fill_watching(&mut self, sent_any: bool) -> Woken {
         let grace = match sent_any {
             true => REPLACED_GRACE,
             false => REPLACED_BEGIN_GRACE,
@@ -423,10 +450,7 @@ impl Relay<'_, '_> {
         let is_ending = self.connection.killing.is_some();
         tokio::select! {
             biased;
-            result = self.connection.channel.fill() => match result {
-                Ok(1..) => Woken::More,
-                _ => Woken::Lost,
-            },
+            result = self.connection.channel.fill() => Woken::of_read(&result),
             () = replaced(self.worker, self.place, grace) => Woken::Lost,
             () = self.state.process.interrupted(), if !is_ending => Woken::Interrupted,
             () = until(self.deadline), if !is_ending => Woken::TooLong,

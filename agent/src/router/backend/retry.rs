@@ -100,7 +100,7 @@ pub async fn slow_down(
         () = state.process.interrupted() => Err(RouterError::Interrupted),
     };
     count_held(worker, request, since);
-    outcome
+    outcome.and_then(|()| check_routing(worker, state, request))
 }
 
 /// Holds the statement until the topology changes or it is time to try again; fails when it was held
@@ -145,5 +145,20 @@ pub async fn wait(
     };
     state.process.set_state("");
     count_held(worker, request, now);
-    outcome
+    outcome.and_then(|()| check_routing(worker, state, request))
+}
+
+/// Fails if the statement's SQL or target may be outdated: they were chosen when its command began.
+fn check_routing(worker: &Worker, state: &State, request: &Request) -> Result<(), RouterError> {
+    let Some(account) = state.account.as_ref().filter(|_| state.may_replan) else {
+        return Ok(());
+    };
+    let (before, now) = (&account.snapshot, worker.topology.load());
+    // The schema of a shard is `KEYSPACE$FROM_TO`.
+    let named = request.schemas.iter().filter_map(|it| it.split('$').next());
+    let mut keyspaces = named.chain([state.database_name()]);
+    match keyspaces.find(|it| before.keyspace(it) != now.keyspace(it)) {
+        Some(keyspace) => Err(RouterError::RoutingChanged(keyspace.to_owned())),
+        None => Ok(()),
+    }
 }

@@ -3,10 +3,11 @@
 //! It never keeps a literal, so that what applications write into their statements does not come out here.
 
 use std::collections::{BTreeMap, HashMap};
-use std::hash::{BuildHasher, RandomState};
+use std::hash::BuildHasher;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use foldhash::quality::RandomState;
 use vt_planner::{LexOptions, append_key};
 
 /// Kinds of statements that a thread tells apart; all others count as one, without a text.
@@ -38,7 +39,7 @@ pub struct ThreadDigests {
 #[derive(Debug, Default)]
 struct Table {
     hasher: RandomState,
-    digests: HashMap<DigestId, Digest>,
+    digests: HashMap<DigestId, Digest, foldhash::fast::RandomState>,
     /// The key of the text that is looked up, kept for its memory.
     key: Vec<u8>,
 }
@@ -137,10 +138,21 @@ impl Digests {
 impl ThreadDigests {
     /// Finds the kind of a text.
     pub fn find(&self, user: &str, database: &str, sql: &[u8], options: &LexOptions) -> DigestId {
+        self.find_by_key(user, database, options, |key| append_key(sql, options, key))
+    }
+
+    /// The same, where `write_key` appends the text without its literals.
+    pub fn find_by_key(
+        &self,
+        user: &str,
+        database: &str,
+        options: &LexOptions,
+        write_key: impl FnOnce(&mut Vec<u8>),
+    ) -> DigestId {
         let mut table = self.lock();
         let table = &mut *table;
         table.key.clear();
-        append_key(sql, options, &mut table.key);
+        write_key(&mut table.key);
         let hash = table.hasher.hash_one((user, database, &table.key, options));
         let id = DigestId(hash.max(1));
         if table.digests.contains_key(&id) {

@@ -6,13 +6,17 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU8, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::Poll;
 use std::time::Instant;
 
-use tokio::sync::Notify;
+use atomic_waker::AtomicWaker;
 use vt_proto::topology::Endpoint;
 
 /// So much of a running text is kept to be shown; the rest of a longer one is cut off.
 const TEXT_LENGTH_MAX: usize = 1024;
+
+/// The command of a session that runs none.
+const IDLE: &str = "Sleep";
 
 /// What a session is told to end.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -39,7 +43,8 @@ pub struct Process {
     pub entered: Instant,
     /// 0: nothing; else a [`Kill`] and one.
     order: AtomicU8,
-    told: Notify,
+    /// Of the session's task.
+    waker: AtomicWaker,
     /// The time limit that ended the statement: milliseconds, and the name of its setting.
     expired: Mutex<Option<(u64, &'static str)>>,
     activity: Mutex<Activity>,
@@ -116,7 +121,7 @@ impl Processlist {
             peer,
             entered: Instant::now(),
             order: AtomicU8::new(0),
-            told: Notify::new(),
+            waker: AtomicWaker::new(),
             expired: Mutex::default(),
             activity: Mutex::new(Activity {
                 user: String::new(),
@@ -146,6 +151,18 @@ impl Processlist {
     #[must_use]
     pub fn all(&self) -> Vec<Arc<Process>> {
         self.lock().values().cloned().collect()
+    }
+
+    /// Has every session check what it waits for; see [`Process::until`].
+    pub fn wake_all(&self) {
+        self.lock().values().for_each(|it| it.waker.wake());
+    }
+
+    /// The same for those that run a command.
+    pub fn wake_busy(&self) {
+        let all = self.lock();
+        let busy = all.values().filter(|it| it.lock().command != IDLE);
+        busy.for_each(|it| it.waker.wake());
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<u32, Arc<Process>>> {
@@ -179,7 +196,7 @@ impl Process {
     /// Tells the session. That its connection is to end is not taken back by a lesser word.
     pub fn kill(&self, kill: Kill) {
         self.order.fetch_max(kill as u8 + 1, Ordering::Release);
-        self.told.notify_waiters();
+        self.waker.wake();
     }
 
     pub fn set_expired(&self, limit: Option<(u64, &'static str)>) {
@@ -201,27 +218,27 @@ impl Process {
         }
     }
 
-    /// Returns when the statement that runs is to end. Only the session itself may wait for it, in several places at once.
-    pub async fn interrupted(&self) {
-        loop {
-            // Made before the look at the order, so that no word in between is missed.
-            let told = self.told.notified();
-            if self.order().is_some() {
-                return;
+    /// Returns when `holds` does. It is asked again after a KILL, after the router's phase has changed and, while a command runs,
+    /// after routing has changed. Only the session's own task may wait for it, in several places at once.
+    pub fn until(&self, mut holds: impl FnMut() -> bool) -> impl Future<Output = ()> {
+        std::future::poll_fn(move |context| {
+            // Registered first, so that no change in between is missed.
+            self.waker.register(context.waker());
+            match holds() {
+                true => Poll::Ready(()),
+                false => Poll::Pending,
             }
-            told.await;
-        }
+        })
     }
 
-    /// Returns when the session is to end. Only the session itself may wait for it.
-    pub async fn ended(&self) {
-        loop {
-            let told = self.told.notified();
-            if self.order() == Some(Kill::Connection) {
-                return;
-            }
-            told.await;
-        }
+    /// Returns when the statement that runs is to end.
+    pub fn interrupted(&self) -> impl Future<Output = ()> {
+        self.until(|| self.order().is_some())
+    }
+
+    /// Returns when the session is to end.
+    pub fn ended(&self) -> impl Future<Output = ()> {
+        self.until(|| self.order() == Some(Kill::Connection))
     }
 
     /// Forgets that a statement was to end: what follows is not interrupted.
@@ -248,7 +265,7 @@ impl Process {
     /// The command is over, and the session holds this.
     pub fn end(&self, kept_for: KeptFor, transaction_since: Option<Instant>) {
         let mut activity = self.lock();
-        activity.command = "Sleep";
+        activity.command = IDLE;
         activity.since = Instant::now();
         activity.text.clear();
         activity.hold(kept_for, transaction_since);

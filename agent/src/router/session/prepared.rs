@@ -170,6 +170,10 @@ impl Session {
         let mut request = execution_of(statement, id, flags);
         let (needs, parent) = (statement.needs, statement.parent.take());
         let is_read_anew = statement.lex != self.state.lex;
+        // Long data is dropped when an execution ends, and DDL may have run in some shards.
+        let is_atomic =
+            statement.long_data.is_empty() && !request.traits.intersects(Traits::IMPLICIT_COMMIT);
+        self.allow_replan(is_atomic);
         if keeps_other_length && let Err(error) = self.hold_types(id, incoming.wire.len()) {
             return self.reply_error(&error, sequence).await;
         }

@@ -12,7 +12,7 @@ use super::rights::{Asked, asked};
 use super::sharded;
 use super::{End, Incoming, Session};
 use crate::router::analysis::reports::keep_reports;
-use crate::router::analysis::{Analysis, analyse, end_of, is_query};
+use crate::router::analysis::{Analysis, end_of, is_query};
 use crate::router::backend::{Request, Savepoint};
 use crate::router::error::RouterError;
 use crate::router::net::socket::give_back;
@@ -35,7 +35,7 @@ impl Session {
         }
         let payload = incoming.payload();
         let sql = &payload[payload.len() - length..];
-        let mut analysis = match analyse(sql, &self.state.lex) {
+        let mut analysis = match self.analyse(sql) {
             Ok(analysis) => analysis,
             Err(error) => return Box::pin(self.query_refused(incoming, length, error)).await,
         };
@@ -164,6 +164,7 @@ impl Session {
     ) -> Result<(), End> {
         let sequence = incoming.reply_sequence;
         let (kind, is_alone) = (analysis.kind(), analysis.first.rest.is_none());
+        self.allow_replan(is_alone && is_query(&analysis.first.kind));
         let payload = incoming.payload();
         let sql = &payload[payload.len() - length..];
         if let Some(detour) = self.detour_of(&analysis, sql) {

@@ -72,7 +72,7 @@ impl Session {
             }
             Err(failure) => self.answer_failure(failure, sequence).await,
         };
-        if let Some(digest) = asked.digest {
+        if let Some(digest) = asked.digest.filter(|_| self.unsent.is_none()) {
             self.count_whole(digest, started);
         }
         answered.map(|()| None)
