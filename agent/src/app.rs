@@ -471,6 +471,7 @@ fn limit(routing: &mut router::Config, chosen: &RouterLimits) {
     routing.connections_max = number(chosen.clients_max, routing.connections_max);
     routing.packet_length_max = mebibytes(chosen.packet_max_mb, routing.packet_length_max);
     routing.memory_max = mebibytes(chosen.memory_max_mb, routing.memory_max);
+    routing.shipped_bytes_max = mebibytes(chosen.shipped_max_mb, routing.shipped_bytes_max);
     let pool = &mut routing.pool;
     if let Some(all) = chosen.server_connections_max {
         pool.connections = (all.get() as usize).div_ceil(routing.threads);

@@ -66,6 +66,8 @@ pub const CLIENT_WRITE_TIME_MAX_DEFAULT: Duration = Duration::from_secs(60);
 pub const PACKET_LENGTH_MAX_DEFAULT: usize = 64 << 20;
 /// All commands under way and all that is kept of them, unless configured.
 pub const MEMORY_MAX_DEFAULT: usize = 1 << 30;
+/// The rows of one statement on their way between replica sets, unless configured.
+pub const SHIPPED_BYTES_MAX_DEFAULT: usize = 48 << 20;
 /// Version that clients are told, unless configured.
 pub const SERVER_VERSION_DEFAULT: &str = "8.4.0-vitrail";
 /// How often a drain looks whether all sessions have ended, besides being told.
@@ -90,6 +92,8 @@ pub struct Config {
     pub packet_length_max: usize,
     /// Bytes that the commands of all clients may take while they are under way, with prepared statements.
     pub memory_max: usize,
+    /// Bytes that the rows of one statement may take on their way between replica sets.
+    pub shipped_bytes_max: usize,
     pub pool: PoolLimits,
     pub hold: HoldLimits,
     /// Where this router is: replicas of the same cell are asked first.
@@ -136,6 +140,7 @@ impl Config {
             connections_max: CONNECTIONS_MAX_DEFAULT,
             packet_length_max: PACKET_LENGTH_MAX_DEFAULT,
             memory_max: MEMORY_MAX_DEFAULT,
+            shipped_bytes_max: SHIPPED_BYTES_MAX_DEFAULT,
             pool: PoolLimits::default(),
             hold: HoldLimits::default(),
             cell: None,
@@ -176,6 +181,7 @@ pub(crate) struct Shared {
     connections_max: usize,
     packet_length_max: usize,
     memory: Arc<Budget>,
+    shipped_bytes_max: usize,
     pool: PoolLimits,
     hold: Arc<Hold>,
     cell: Option<CellName>,
@@ -226,6 +232,7 @@ impl Router {
             connections_max: config.connections_max,
             packet_length_max: config.packet_length_max,
             memory: Budget::new(config.memory_max),
+            shipped_bytes_max: config.shipped_bytes_max,
             pool: config.pool,
             hold: Hold::new(config.hold, metrics.clone()),
             cell: config.cell,

@@ -14,6 +14,8 @@ pub struct RouterLimits {
     pub packet_max_mb: Option<NonZeroU32>,
     /// What commands of all clients may take, in MiB.
     pub memory_max_mb: Option<NonZeroU32>,
+    /// What the rows of one statement may take on their way between replica sets, in MiB.
+    pub shipped_max_mb: Option<NonZeroU32>,
     /// To one server, of all threads together.
     pub server_connections_max: Option<NonZeroU32>,
     /// How long a statement waits for one of them.
@@ -33,6 +35,7 @@ impl RouterLimits {
             clients_max: section.positive("clients_max"),
             packet_max_mb: section.positive("packet_max_mb"),
             memory_max_mb: section.positive("memory_max_mb"),
+            shipped_max_mb: section.positive("shipped_max_mb"),
             server_connections_max: section.positive("server_connections_max"),
             server_connection_wait: section.milliseconds("server_connection_wait_ms"),
             server_connection_idle: section.seconds("server_connection_idle_s"),

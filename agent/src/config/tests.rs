@@ -19,7 +19,7 @@ fn complete(dir: &Path) -> String {
          tls.ca = '/ca.pem'\ndata_dir = '{dir}/agent'\nhttp_listen = '127.0.0.1:15201'\n\
          credentials_file = '{dir}/credentials.toml'\n[tablet]\nalias = 'zone1-100'\nreplica_set = 'main'\n\
          kind = 'rdonly'\nhost = '127.0.0.1'\n[mysqld]\nport = 15206\n[router]\nlisten = '127.0.0.1:15306'\n\
-         users_file = '{dir}/users.toml'\nstatement_time_max_s = 30\ntransaction_time_max_s = 60\nclient_write_time_max_s = 20\nread_wait_ms = 0\ncell = 'zone2'\nreplica_lag_max_ms = 2000\nslow_statement_ms = 500\nlog_one_of = 1000\nserver_version = '9.7.4'\nmemory_max_mb = 256\nserver_tls = 'verify'\nserver_connections_max = 200\nserver_connection_life_s = 600\n[tracing]\ncollector = 'h3:4317'\none_of = 1000\ntell_server = true\n[log]\nformat = 'json'\nfilter = 'debug'\n"
+         users_file = '{dir}/users.toml'\nstatement_time_max_s = 30\ntransaction_time_max_s = 60\nclient_write_time_max_s = 20\nread_wait_ms = 0\ncell = 'zone2'\nreplica_lag_max_ms = 2000\nslow_statement_ms = 500\nlog_one_of = 1000\nserver_version = '9.7.4'\nmemory_max_mb = 256\nshipped_max_mb = 16\nserver_tls = 'verify'\nserver_connections_max = 200\nserver_connection_life_s = 600\n[tracing]\ncollector = 'h3:4317'\none_of = 1000\ntell_server = true\n[log]\nformat = 'json'\nfilter = 'debug'\n"
     )
 }
 
@@ -53,6 +53,7 @@ fn a_complete_file_is_read_with_its_defaults() {
     assert_eq!(router.server_version.as_deref(), Some("9.7.4"));
     let limits = RouterLimits {
         memory_max_mb: NonZeroU32::new(256),
+        shipped_max_mb: NonZeroU32::new(16),
         server_connections_max: NonZeroU32::new(200),
         server_connection_life: Some(Duration::from_secs(600)),
         ..RouterLimits::default()
