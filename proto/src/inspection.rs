@@ -60,6 +60,20 @@ impl StatementKind {
         self.total_us / self.count.max(1)
     }
 
+    /// The shards that all these statements asked.
+    pub fn shards(&self) -> u64 {
+        self.count.saturating_add(self.further_shards)
+    }
+
+    pub fn average_shards(&self) -> f64 {
+        self.shards() as f64 / self.count.max(1) as f64
+    }
+
+    /// Whether any of these statements did.
+    pub fn asked_several_shards(&self) -> bool {
+        self.further_shards > 0
+    }
+
     /// Its part of `all_us`, in percent.
     pub fn share(&self, all_us: u64) -> u64 {
         (100.0 * self.total_us as f64 / all_us.max(1) as f64).round() as u64

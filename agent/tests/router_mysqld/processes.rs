@@ -241,6 +241,8 @@ async fn what_ran_is_told_without_its_literals() {
     assert_eq!(figures("SELECT nosuch"), [3, 3, 0, 0]);
     for row in &rows {
         let us = |name: &str| row.get::<u64, _>(name).unwrap();
+        assert_eq!([us("Shards"), us("Rows_shipped")], [us("Count"), 0]);
+        assert_eq!(row.get::<String, _>("Advice").unwrap(), "");
         assert!(
             us("P95_us") <= us("P99_us") && us("P99_us") <= us("Longest_us"),
             "{row:?}"

@@ -191,6 +191,11 @@ fn merged(answers: SessionAnswers) -> ActivityView {
                 sum.total_us += kind.total_us;
                 sum.p99_us = sum.p99_us.max(kind.p99_us);
                 sum.per_s += kind.per_s;
+                sum.further_shards += kind.further_shards;
+                sum.rows_shipped += kind.rows_shipped;
+                if sum.advice.is_empty() {
+                    sum.advice.clone_from(&kind.advice);
+                }
             };
             kinds.entry(key).and_modify(add).or_insert(kind);
         }
@@ -251,6 +256,31 @@ mod tests {
             }],
             ..Inspection::default()
         })
+    }
+
+    #[test]
+    fn a_router_that_tells_no_shards_counts_one_for_each_statement() {
+        let scattering = Some(Inspection {
+            statements: vec![StatementKind {
+                count: 2,
+                further_shards: 30,
+                rows_shipped: 7,
+                advice: "add a condition on t.id".to_owned(),
+                ..StatementKind::default()
+            }],
+            ..Inspection::default()
+        });
+        let view = merged(SessionAnswers {
+            answers: vec![
+                told(1, busy(9, None)),
+                told(2, scattering),
+                told(3, busy(9, None)),
+            ],
+            ..SessionAnswers::default()
+        });
+        let kind = &view.statements[0];
+        assert_eq!([kind.count, kind.shards(), kind.rows_shipped], [8, 38, 7]);
+        assert_eq!(kind.advice, "add a condition on t.id");
     }
 
     #[test]

@@ -55,7 +55,39 @@ fn core(tablets: u32) -> Core {
     Core::new(state)
 }
 
+fn busy() -> ActivityView {
+    let text = "SELECT `<script>` FROM more ".repeat(40);
+    ActivityView {
+        statements: vec![
+            StatementKind {
+                text: text.clone(),
+                ..Default::default()
+            };
+            500
+        ],
+        sessions: vec![
+            BusySession {
+                text,
+                ..Default::default()
+            };
+            500
+        ],
+        silent: vec!["<script>".to_owned(); 10_000],
+        ..Default::default()
+    }
+}
+
 fn render(core: &Core, is_leader: bool, visitor: &Visitor, paths: &[&str]) -> Vec<PageResponse> {
+    render_with(&busy(), core, is_leader, visitor, paths)
+}
+
+fn render_with(
+    activity: &ActivityView,
+    core: &Core,
+    is_leader: bool,
+    visitor: &Visitor,
+    paths: &[&str],
+) -> Vec<PageResponse> {
     let now = Now {
         monotonic_ms: 60_000,
         unix_ms: 60_000,
@@ -75,25 +107,6 @@ fn render(core: &Core, is_leader: bool, visitor: &Visitor, paths: &[&str]) -> Ve
     for point in 0..POINTS_MAX {
         history.statements_per_s.push(Some(point as f64));
     }
-    let text = "SELECT `<script>` FROM more ".repeat(40);
-    let activity = &ActivityView {
-        statements: vec![
-            StatementKind {
-                text: text.clone(),
-                ..Default::default()
-            };
-            500
-        ],
-        sessions: vec![
-            BusySession {
-                text,
-                ..Default::default()
-            };
-            500
-        ],
-        silent: vec!["<script>".to_owned(); 10_000],
-        ..Default::default()
-    };
     let page = |path: &&str| {
         let request = &PageRequest {
             path: (*path).to_owned(),
@@ -143,6 +156,30 @@ fn pages_of_ten_thousand_tablets_are_small_and_escaped() {
             page.html.len() < 300_000 && !page.html.contains("<script>"),
             "{path}"
         );
+    }
+}
+
+#[test]
+fn shards_and_advice_are_shown_only_if_a_statement_asked_several() {
+    for (further_shards, is_shown) in [(0, false), (30, true)] {
+        let activity = ActivityView {
+            statements: vec![StatementKind {
+                count: 2,
+                further_shards,
+                rows_shipped: 777,
+                advice: "add a condition on <script>.id".to_owned(),
+                ..Default::default()
+            }],
+            ..Default::default()
+        };
+        let pages = render_with(&activity, &core(3), true, &Visitor::Local, &["/queries"]);
+        for part in [
+            "Rows shipped",
+            "<td>16</td><td>777</td>",
+            "add a condition on &lt;script&gt;.id",
+        ] {
+            assert_eq!(pages[0].html.contains(part), is_shown, "{part}");
+        }
     }
 }
 

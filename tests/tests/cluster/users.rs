@@ -186,6 +186,7 @@ async fn what_they_ran(cluster: &LocalCluster, routers: u64) -> anyhow::Result<(
         bail!("{found}");
     };
     ensure!(insert["user"] == USER && insert["affected_rows"].as_u64() >= Some(routers));
+    ensure!(insert["shards"] == insert["count"] && insert["advice"].is_null());
     let table = cluster.vtctl(&top).await?;
     ensure!(table.contains("INSERT") && table.contains("P99"), "{table}");
     who_is_there(cluster, file).await

@@ -137,6 +137,9 @@ fn statements(
             total_us: number(figures.total.as_micros()),
             p99_us: number(figures.percentile(99).as_micros()),
             per_s: per_s(figures.count, since),
+            further_shards: figures.further_shards,
+            rows_shipped: figures.rows_shipped,
+            advice: figures.advice,
         })
     };
     let mut kinds = Vec::from_iter(now.into_iter().filter_map(kind));

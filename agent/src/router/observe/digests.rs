@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, HashMap};
 use std::hash::{BuildHasher, RandomState};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use vt_planner::{LexOptions, append_key};
 
@@ -13,6 +13,8 @@ use vt_planner::{LexOptions, append_key};
 const DIGESTS_MAX: usize = 2_000;
 /// So much of a text is shown.
 const TEXT_LENGTH_MAX: usize = 1_024;
+/// So many bytes of advice are kept.
+const ADVICE_LENGTH_MAX: usize = 256;
 /// Four for each doubling of the microseconds, up to a quarter of an hour.
 const BUCKETS: usize = 120;
 
@@ -67,6 +69,13 @@ pub struct Figures {
     pub affected_rows: u64,
     pub total: Duration,
     pub longest: Duration,
+    /// The shards that each statement asked beyond its first, so that a statement for one shard has nothing to count.
+    pub further_shards: u64,
+    pub rows_shipped: u64,
+    /// The latest that was given; empty: none.
+    pub advice: String,
+    /// When it was given.
+    advised: Option<Instant>,
     latencies: [u32; BUCKETS],
 }
 
@@ -79,6 +88,10 @@ impl Default for Figures {
             affected_rows: 0,
             total: Duration::ZERO,
             longest: Duration::ZERO,
+            further_shards: 0,
+            rows_shipped: 0,
+            advice: String::new(),
+            advised: None,
             latencies: [0; BUCKETS],
         }
     }
@@ -91,6 +104,17 @@ pub struct Outcome {
     pub is_error: bool,
     pub rows: u64,
     pub affected_rows: u64,
+}
+
+/// What one statement took that was planned over shards.
+#[derive(Debug, Clone, Copy)]
+pub struct Cost<'a> {
+    /// The shards that it asked; none counts as one.
+    pub shards: u64,
+    /// The rows that it moved between replica sets.
+    pub rows_shipped: u64,
+    /// What would avoid a scatter: a sentence without literals.
+    pub advice: Option<&'a str>,
 }
 
 impl Digests {
@@ -176,6 +200,15 @@ impl ThreadDigests {
         }
     }
 
+    /// Adds what a statement took of the shards, besides [`Self::record`]. A statement without this call counts as one shard.
+    pub fn record_cost(&self, id: DigestId, cost: Cost<'_>) {
+        // The others are statements of any user: advice would fit few of them, and name tables to one who may not see them.
+        let advice = cost.advice.filter(|_| id != OTHERS);
+        if let Some(digest) = self.lock().digests.get_mut(&id) {
+            digest.figures.record_cost(Cost { advice, ..cost });
+        }
+    }
+
     fn lock(&self) -> MutexGuard<'_, Table> {
         self.table.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -193,6 +226,16 @@ impl Figures {
         *bucket = bucket.saturating_add(1);
     }
 
+    fn record_cost(&mut self, cost: Cost<'_>) {
+        self.further_shards += cost.shards.saturating_sub(1);
+        self.rows_shipped += cost.rows_shipped;
+        if let Some(advice) = cost.advice {
+            let end = advice.floor_char_boundary(ADVICE_LENGTH_MAX);
+            advice[..end].clone_into(&mut self.advice);
+            self.advised = Some(Instant::now());
+        }
+    }
+
     fn add(&mut self, other: &Self) {
         self.count += other.count;
         self.errors += other.errors;
@@ -200,6 +243,12 @@ impl Figures {
         self.affected_rows = self.affected_rows.saturating_add(other.affected_rows);
         self.total += other.total;
         self.longest = self.longest.max(other.longest);
+        self.further_shards += other.further_shards;
+        self.rows_shipped += other.rows_shipped;
+        if other.advised > self.advised {
+            self.advice.clone_from(&other.advice);
+            self.advised = other.advised;
+        }
         for (sum, more) in self.latencies.iter_mut().zip(other.latencies) {
             *sum = sum.saturating_add(more);
         }
@@ -213,10 +262,22 @@ impl Figures {
         self.rows = self.rows.saturating_sub(before.rows);
         self.affected_rows = self.affected_rows.saturating_sub(before.affected_rows);
         self.total = self.total.saturating_sub(before.total);
+        self.further_shards = self.further_shards.saturating_sub(before.further_shards);
+        self.rows_shipped = self.rows_shipped.saturating_sub(before.rows_shipped);
+        if self.advised <= before.advised {
+            self.advice.clear();
+            self.advised = None;
+        }
         for (now, before) in self.latencies.iter_mut().zip(before.latencies) {
             *now = now.saturating_sub(before);
         }
         self
+    }
+
+    /// The shards that all these statements asked.
+    #[must_use]
+    pub fn shards(&self) -> u64 {
+        self.count + self.further_shards
     }
 
     /// The time within which so many of a hundred ended, up to a quarter of it too long.
@@ -256,6 +317,14 @@ mod tests {
             is_error: false,
             rows: 1,
             affected_rows: 0,
+        }
+    }
+
+    fn cost(shards: u64, rows_shipped: u64, advice: Option<&str>) -> Cost<'_> {
+        Cost {
+            shards,
+            rows_shipped,
+            advice,
         }
     }
 
@@ -310,6 +379,42 @@ mod tests {
     }
 
     #[test]
+    fn costs_add_up_over_threads_and_the_latest_advice_stays() {
+        let digests = Digests::default();
+        let (one, other) = (digests.join(), digests.join());
+        for (thread, taken) in [
+            (&one, None),
+            (&other, Some(cost(16, 100, Some("earlier")))),
+            (&one, Some(cost(4, 20, Some("later")))),
+            (&one, Some(cost(0, 0, None))),
+        ] {
+            let id = thread.find("app", "shop", b"SELECT a FROM t", &LexOptions::default());
+            thread.record(id, outcome(1));
+            if let Some(taken) = taken {
+                thread.record_cost(id, taken);
+            }
+            std::thread::sleep(Duration::from_millis(1));
+        }
+        let (_, figures) = digests.of_user(None).remove(0);
+        assert_eq!((figures.shards(), figures.rows_shipped), (22, 120));
+        assert_eq!(figures.advice, "later");
+    }
+
+    #[test]
+    fn advice_is_cut_and_earlier_costs_are_not_recent() {
+        let mut figures = Figures::default();
+        let long = "€".repeat(ADVICE_LENGTH_MAX);
+        figures.record_cost(cost(8, 5, Some(long.as_str())));
+        assert_eq!(figures.advice, "€".repeat(ADVICE_LENGTH_MAX / 3));
+        assert_eq!(figures.clone().since(&Figures::default()), figures);
+        let before = figures.clone();
+        figures.record_cost(cost(3, 1, None));
+        let recent = figures.since(&before);
+        assert_eq!((recent.further_shards, recent.rows_shipped), (2, 1));
+        assert_eq!(recent.advice, "");
+    }
+
+    #[test]
     fn percentiles() {
         let mut figures = Figures::default();
         for milliseconds in 1..=100 {
@@ -341,10 +446,12 @@ mod tests {
             let sql = format!("SELECT column_{number} FROM t");
             let id = thread.find("app", "shop", sql.as_bytes(), &LexOptions::default());
             thread.record(id, outcome(1));
+            thread.record_cost(id, cost(2, 0, Some("add a condition on t.id")));
         }
         let found = digests.of_user(Some("app"));
         assert_eq!(found.len(), DIGESTS_MAX + 1);
         let others = found.iter().find(|(name, _)| name.text.is_empty()).unwrap();
         assert_eq!(others.1.count, 10);
+        assert_eq!((others.1.shards(), others.1.advice.as_str()), (20, ""));
     }
 }

@@ -38,7 +38,12 @@ pub fn page(view: &View<'_>) -> Page {
         );
         html! { " " @if (by_now, since_now) == (by, since) { strong { (label) } } @else { a href=(address) { (label) } } }
     };
-    let columns = "Share of time|Statement|User|Per second|Count|Errors|Rows|Average|p99";
+    let shows_shards = kinds.iter().any(|it| it.asked_several_shards());
+    let mut columns =
+        "Share of time|Statement|User|Per second|Count|Errors|Rows|Average|p99".to_owned();
+    if shows_shards {
+        columns.push_str("|Shards per run|Rows shipped");
+    }
     Page {
         title: match all.first() {
             Some(first) => format!("The most costly statement takes {} % of the time", first.share(all_us)),
@@ -57,12 +62,15 @@ pub fn page(view: &View<'_>) -> Page {
             (load_graphs(view))
             p.choices { span.q { "Count" } (choice("the last minute or two", by, "")) (choice("since each router started", by, "start")) }
             p.choices { span.q { "Sort by" } @for (name, _) in ORDERS { (choice(name, name, since)) } }
-            (table("Statements", columns, kinds, |it| html! {
+            (table("Statements", &columns, kinds, |it| html! {
                 td.nw.share {
                     svg width="50" height="10" aria-hidden="true" { rect.bar width=(it.share(all_us).div_ceil(2)) height="10" {} }
                     (it.share(all_us)) " %"
                 }
-                td.long { (statement(it.shown())) }
+                td.long {
+                    (statement(it.shown()))
+                    @if it.asked_several_shards() && !it.advice.is_empty() { div.q { "Advice: " (it.advice) } }
+                }
                 td.nw { (it.user) @if !it.database.is_empty() { span.q { " in " (it.database) } } }
                 td { (rate_text(it.per_s)) }
                 td { (it.count) }
@@ -70,6 +78,10 @@ pub fn page(view: &View<'_>) -> Page {
                 td { (it.rows) }
                 td.nw { (microseconds_text(it.average_us())) }
                 td.nw { (microseconds_text(it.p99_us)) }
+                @if shows_shards {
+                    td { (rate_text(it.average_shards())) }
+                    td { (it.rows_shipped) }
+                }
             }))
         },
     }

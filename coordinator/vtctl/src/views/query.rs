@@ -6,8 +6,9 @@ use anyhow::Context as _;
 use mysql_async::Row;
 use serde::Serialize;
 pub use vt_proto::text::microseconds_text as time;
+use vt_proto::text::rate_text;
 
-use crate::output::table;
+use crate::output::{or_dash, table};
 
 /// So much of a text is shown in a table; all of it is in the JSON.
 const TEXT_CHARS_MAX: usize = 100;
@@ -28,6 +29,12 @@ pub struct Query {
     pub p95_us: u64,
     pub p99_us: u64,
     pub longest_us: u64,
+    /// The shards that all these statements asked.
+    pub shards: u64,
+    /// Between replica sets.
+    pub rows_shipped: u64,
+    /// What would avoid a scatter.
+    pub advice: Option<String>,
 }
 
 /// A row of `SHOW VITRAIL QUERIES`.
@@ -44,11 +51,12 @@ impl TryFrom<Row> for Query {
             let value: Option<u64> = row.get_opt(name).and_then(Result::ok);
             value.with_context(|| format!("the router gives no number as {name}"))
         };
+        let count = number("Count")?;
         Ok(Self {
             query: text("Query")?,
             database: text("db")?,
             user: text("User")?,
-            count: number("Count")?,
+            count,
             errors: number("Errors")?,
             rows: number("Rows")?,
             affected_rows: number("Affected_rows")?,
@@ -57,6 +65,10 @@ impl TryFrom<Row> for Query {
             p95_us: number("P95_us")?,
             p99_us: number("P99_us")?,
             longest_us: number("Longest_us")?,
+            // Routers of earlier releases lack these columns.
+            shards: number("Shards").unwrap_or(count),
+            rows_shipped: number("Rows_shipped").unwrap_or(0),
+            advice: text("Advice").ok().filter(|it| !it.is_empty()),
         })
     }
 }
@@ -89,10 +101,15 @@ impl Query {
         self.p95_us = self.p95_us.max(other.p95_us);
         self.p99_us = self.p99_us.max(other.p99_us);
         self.longest_us = self.longest_us.max(other.longest_us);
+        self.shards += other.shards;
+        self.rows_shipped += other.rows_shipped;
+        if self.advice.is_none() {
+            self.advice.clone_from(&other.advice);
+        }
     }
 }
 
-/// One line for each.
+/// One line for each. Those that asked several shards have another in a second table: one table would not fit a terminal.
 pub fn summary(queries: &[Query]) -> String {
     let row = |query: &Query| {
         [
@@ -107,10 +124,32 @@ pub fn summary(queries: &[Query]) -> String {
             time(query.p99_us),
         ]
     };
-    table(
+    let all = table(
         [
             "QUERY", "DATABASE", "USER", "COUNT", "ERRORS", "ROWS", "TOTAL", "AVERAGE", "P99",
         ],
+        queries.iter().map(row),
+    );
+    let scattered = Vec::from_iter(queries.iter().filter(|it| it.shards > it.count));
+    if scattered.is_empty() {
+        return all;
+    }
+    format!("{all}\n\n{}", costs(&scattered))
+}
+
+fn costs(queries: &[&Query]) -> String {
+    let row = |query: &&Query| {
+        [
+            shown(&query.query),
+            query.database.clone(),
+            query.user.clone(),
+            rate_text(query.shards as f64 / query.count.max(1) as f64),
+            query.rows_shipped.to_string(),
+            or_dash(query.advice.as_deref()),
+        ]
+    };
+    table(
+        ["QUERY", "DATABASE", "USER", "SHARDS", "SHIPPED", "ADVICE"],
         queries.iter().map(row),
     )
 }
@@ -143,6 +182,9 @@ mod tests {
             p95_us: total_us / 4,
             p99_us: total_us / 3,
             longest_us: total_us / 2,
+            shards: count,
+            rows_shipped: 0,
+            advice: None,
         }
     }
 
@@ -166,6 +208,24 @@ mod tests {
         ];
         assert_eq!(figures, [6, 2, 6, 1_800, 300]);
         assert_eq!([app.p95_us, app.p99_us, app.longest_us], [300, 400, 600]);
+    }
+
+    #[test]
+    fn only_what_asked_several_shards_is_in_the_second_table() {
+        let (plain, single) = (query("a", "app", 2, 10), query("b", "app", 1, 10));
+        let scattered = Query {
+            shards: 32,
+            rows_shipped: 700,
+            advice: Some("narrow".to_owned()),
+            ..plain.clone()
+        };
+        assert!(!summary(std::slice::from_ref(&plain)).contains("SHARDS"));
+        let text = summary(&merge(vec![plain, scattered, single]));
+        let (_, second) = text.split_once("ADVICE").unwrap();
+        assert_eq!(
+            Vec::from_iter(second.split_whitespace()),
+            ["a", "shop", "app", "8.5", "700", "narrow"]
+        );
     }
 
     #[test]

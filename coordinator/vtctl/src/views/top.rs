@@ -253,7 +253,7 @@ impl Sight {
                 .filter(|it| choices.shows(&[&it.text, &it.user, &it.database])),
         );
         kinds.sort_by_key(|it| Reverse(figure(it)));
-        let rows = kinds.into_iter().map(|it| {
+        let cells = |it: &StatementKind| {
             [
                 format!("{} %", it.share(all_us)),
                 rate_text(it.per_s),
@@ -262,13 +262,21 @@ impl Sight {
                 it.rows.to_string(),
                 it.shown().to_owned(),
             ]
-        });
+        };
         let title = format!("STATEMENT of the last minute, by {by}");
-        columns(
-            ["TIME", "PER S", "P99", "ERRORS", "ROWS", &title],
-            rows,
-            room,
-        )
+        if !kinds.iter().any(|it| it.asked_several_shards()) {
+            let header = ["TIME", "PER S", "P99", "ERRORS", "ROWS", &title];
+            return columns(header, kinds.into_iter().map(cells), room);
+        }
+        let with_shards = |it: &StatementKind| {
+            let [share, per_s, p99, errors, rows, text] = cells(it);
+            let (shards, shipped) = (rate_text(it.average_shards()), it.rows_shipped.to_string());
+            [share, per_s, p99, errors, rows, shards, shipped, text]
+        };
+        let header = [
+            "TIME", "PER S", "P99", "ERRORS", "ROWS", "SHARDS", "SHIPPED", &title,
+        ];
+        columns(header, kinds.into_iter().map(with_shards), room)
     }
 
     pub fn json(&self) -> Value {
@@ -283,6 +291,7 @@ impl Sight {
             json!({
                 "query": it.text, "database": it.database, "user": it.user, "count": it.count, "errors": it.errors,
                 "rows": it.rows, "total_us": it.total_us, "p99_us": it.p99_us, "per_s": it.per_s,
+                "shards": it.shards(), "rows_shipped": it.rows_shipped, "advice": (!it.advice.is_empty()).then_some(&it.advice),
             })
         };
         let session = |it: &BusySession| {
@@ -352,6 +361,16 @@ mod tests {
                     .all(|it| it.chars().count() <= size.0 && !it.contains('\x1b'))
             );
         }
+    }
+
+    #[test]
+    fn shards_are_shown_only_if_a_statement_asked_several() {
+        let mut seen = sight();
+        let screen = |it: &Sight| it.lines(&Choices::default(), (80, 23)).join("\n");
+        assert!(!screen(&seen).contains("SHARDS"));
+        seen.activity.statements[1].further_shards = 15;
+        assert!(screen(&seen).contains("SHARDS  SHIPPED"));
+        assert_eq!(seen.json()["queries"][1]["shards"], 16);
     }
 
     #[test]

@@ -204,6 +204,9 @@ impl Session {
                     number(figures.percentile(95).as_micros()),
                     number(figures.percentile(99).as_micros()),
                     number(figures.longest.as_micros()),
+                    number(figures.shards().into()),
+                    number(figures.rows_shipped.into()),
+                    Some(figures.advice.into_bytes()),
                 ]
             })
             .collect();
@@ -217,11 +220,14 @@ impl Session {
             "P95_us",
             "P99_us",
             "Longest_us",
+            "Shards",
+            "Rows_shipped",
         ];
         let numbers = numbers.map(|name| Column::number(name.as_bytes()));
         let texts = ["Query", "db", "User"];
         let mut columns = texts.map(|name| Column::text(name.as_bytes())).to_vec();
         columns.extend(numbers);
+        columns.push(Column::text(b"Advice"));
         self.reply_result(&TextResult { columns, rows }, sequence)
             .await
     }
