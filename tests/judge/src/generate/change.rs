@@ -1,5 +1,7 @@
 //! Statements that change rows.
 
+mod forms;
+
 use super::expression::{Field, Writer};
 use super::tables::Table;
 
@@ -7,6 +9,9 @@ impl Writer<'_> {
     /// A statement, and the table that it changes.
     pub fn change(&mut self) -> (String, &'static str) {
         self.aliases = 0;
+        if self.dice.chance(25) {
+            return self.change_from(forms::CHANGES);
+        }
         let table = self.dice.pick(self.tables).clone();
         let sql = match self.dice.below(100) {
             0..42 => self.insert(&table),

@@ -1,5 +1,13 @@
 //! Queries as applications write them, and some as nobody should.
 
+mod cast;
+mod form;
+mod groups;
+mod joins;
+mod pages;
+mod phrases;
+mod subqueries;
+
 use super::expression::{Field, Writer};
 use super::values::{Class, Kind};
 
@@ -43,6 +51,16 @@ const WINDOWS: [&str; 8] = [
 impl Writer<'_> {
     pub fn statement(&mut self) -> String {
         self.aliases = 0;
+        if self.dice.chance(45) {
+            let forms = [
+                joins::JOINS,
+                pages::PAGES,
+                groups::GROUPS,
+                subqueries::SUBQUERIES,
+            ];
+            let forms = *self.dice.pick(&forms);
+            return self.query_from(forms);
+        }
         match self.dice.below(100) {
             0..45 => self.select(&[], 2, None).sql + &self.order(),
             45..60 => self.point(),

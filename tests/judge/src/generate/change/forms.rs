@@ -1,0 +1,32 @@
+//! Changes that other tables decide about, as forms of `query/form.rs`. Each changes only a, in one way whatever the server's plan is.
+//! Deletions are narrow, so that later queries still find rows.
+
+pub const CHANGES: &[&str] = &[
+    "UPDATE {a} {onward} {b} ON {a.on.b} SET {a.set} WHERE [{b.few}|{a.few}|{a.filter} AND {b.filter}]",
+    "UPDATE [{a}, {b}|{b}, {a}] SET {a.set} WHERE {a.match.b} AND [{b.few}|{b.filter} AND {a.few}]",
+    "UPDATE {a} LEFT JOIN {b} ON {a.on.b} SET {a.set} WHERE {b.key} IS NULL AND {a.filter}",
+    "UPDATE {a} JOIN {b} ON {a.on.b} JOIN {c} ON {b.match.c} SET {a.set} WHERE [{c.few}|{c.filter}]",
+    "UPDATE {a} SET {a.set} WHERE {a.asks.b} AND [{a.few}|{a.filter}]",
+    "UPDATE {a} SET {a.set} WHERE [{a.asks.b}|{a.filter}] ORDER BY {a.order} LIMIT [1|2|5]",
+    "UPDATE {a} SET {a.set} WHERE {a.for.b} = (SELECT {b.for.a} FROM {b} WHERE {b.filter} ORDER BY {b.order} LIMIT 1)",
+    "UPDATE {a} JOIN (SELECT * FROM {b} ORDER BY {b.order} {limit}) b ON {a.match.b} SET {a.set}",
+    // The new value comes from one row of another table.
+    "account/member: UPDATE {a} SET a.total = (SELECT COUNT(*) FROM {b} WHERE {a.on.b}) WHERE [{a.few}|{a.filter}]",
+    "account/member account/member: UPDATE {a} {onward} {b} ON [b.id = a.id|b.label = a.label] SET a.total = [b.total|b.id] WHERE {a.filter}",
+    "account/member orders/item: UPDATE {a} {onward} (SELECT [b.customer_id|{b.number}] AS k, COUNT(*) AS n FROM {b} GROUP BY k) x \
+        ON x.k = a.id SET a.total = x.n WHERE {a.filter}",
+    // A row with several partners changes once.
+    "account/member orders/item: UPDATE {a} JOIN {b} ON [{a.tie.b}|a.id = {b.number}] SET a.total = a.total % 5 + 1 WHERE {b.filter}",
+    "[DELETE a FROM|DELETE FROM a USING] {a} JOIN {b} ON {a.on.b} WHERE [{a.key} = {a.value}|{b.key} = {b.value} AND {a.filter}]",
+    "DELETE a FROM {a} LEFT JOIN {b} ON {a.on.b} WHERE {b.key} IS NULL AND {a.few}",
+    "DELETE FROM {a} WHERE {a.asks.b} [AND {a.key} = {a.value}|ORDER BY {a.order} LIMIT [1|2]]",
+    "DELETE FROM {a} WHERE ({a.primary}) IN (SELECT * FROM (SELECT {a.primary} FROM {a} ORDER BY {a.order} LIMIT [1|2]) x)",
+    // Of rows with one key the order decides, or they are the same.
+    "[INSERT IGNORE|INSERT IGNORE|REPLACE] INTO {a.table} SELECT {a.row.b} FROM {b}{b.where} ORDER BY {b.order}[| {limit}]",
+    "INSERT IGNORE INTO {a.table} SELECT {a.keyed.b} FROM {b}[{b.where}| JOIN {c} ON {b.on.c}{c.where}| WHERE {b.asks.c}]",
+    "customer/account/member customer/account/member: [INSERT IGNORE|REPLACE] INTO {a.table} SELECT {a.keyed.b} FROM {b}{b.where}\
+        [ ORDER BY b.id| ORDER BY {b.order} {limit}]",
+    "orders/item orders/item/customer: [INSERT IGNORE|REPLACE] INTO {a.table} SELECT {a.row.b} FROM {b} WHERE {b.key} BETWEEN 0 AND 100 \
+        AND [{b.filter}|{b.asks.c}] ORDER BY {b.primary}",
+    "INSERT [IGNORE |]INTO {a.table} SELECT {a.keyed.b} FROM {b} LEFT JOIN {a} ON {a.tie.b} WHERE {a.key} IS NULL AND {b.filter}",
+];
