@@ -177,7 +177,7 @@ impl Pool {
                     continue;
                 }
             }
-            self.wait_for_turn(limit, has_waited, &mut deadline).await?;
+            Box::pin(self.wait_for_turn(limit, has_waited, &mut deadline)).await?;
             (has_turn, has_waited) = (true, true);
         };
         connection.share = share;
@@ -194,7 +194,7 @@ impl Pool {
             if has_turn && let Some(slot) = share.reserve() {
                 return Ok(slot);
             }
-            self.wait_for_turn(share, has_waited, deadline).await?;
+            Box::pin(self.wait_for_turn(share, has_waited, deadline)).await?;
             (has_turn, has_waited) = (true, true);
         }
     }

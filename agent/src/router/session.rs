@@ -115,7 +115,7 @@ impl Session {
 
     /// Serves the client until one of both has enough.
     pub async fn serve(mut self) -> End {
-        let end = match self.shake_hands().await {
+        let end = match Box::pin(self.shake_hands()).await {
             Ok(()) => self.serve_commands().await,
             Err(end) => end,
         };
@@ -125,7 +125,7 @@ impl Session {
         self.transaction.close(&self.worker, &mut self.state);
         let own = self.state.own_statements();
         self.worker.pool.forget_session(self.state.id, &own);
-        self.close().await;
+        Box::pin(self.close()).await;
         end
     }
 
@@ -275,16 +275,18 @@ impl Session {
                 self.reply_selected(result, sequence).await
             }
             Command::Ping => self.reply_ok(sequence).await,
-            Command::Statistics => self.reply_statistics(sequence).await,
-            Command::ProcessKill(id) => self.kill(Kill::Connection, id.into(), sequence).await,
-            Command::SetOption(option) => self.set_option(option, sequence).await,
+            Command::Statistics => Box::pin(self.reply_statistics(sequence)).await,
+            Command::ProcessKill(id) => {
+                Box::pin(self.kill(Kill::Connection, id.into(), sequence)).await
+            }
+            Command::SetOption(option) => Box::pin(self.set_option(option, sequence)).await,
             Command::ResetConnection => {
                 self.reset();
                 self.reply_ok(sequence).await
             }
             Command::ChangeUser(arguments) => {
                 let arguments = arguments.to_vec();
-                self.change_user(&arguments, sequence).await
+                Box::pin(self.change_user(&arguments, sequence)).await
             }
             Command::FieldList(_) => {
                 if let Err(error) = self.check_rights(Needs::READ, &[], b"") {
@@ -292,9 +294,9 @@ impl Session {
                 }
                 let mut request = Request::new(std::mem::take(&mut incoming.wire), Answer::Rows);
                 request.is_read_only = true;
-                self.carry_out(request, sequence, QueryKind::read).await
+                Box::pin(self.carry_out(request, sequence, QueryKind::read)).await
             }
-            Command::StmtPrepare(_) => self.prepare(incoming).await,
+            Command::StmtPrepare(_) => Box::pin(self.prepare(incoming)).await,
             Command::StmtExecute {
                 statement_id: id,
                 flags,
@@ -311,9 +313,11 @@ impl Session {
                 Ok(())
             }
             Command::StmtReset { statement_id } => {
-                self.reset_statement(incoming, statement_id).await
+                Box::pin(self.reset_statement(incoming, statement_id)).await
             }
-            Command::StmtFetch { statement_id, .. } => self.fetch(incoming, statement_id).await,
+            Command::StmtFetch { statement_id, .. } => {
+                Box::pin(self.fetch(incoming, statement_id)).await
+            }
             Command::Other(other) => Box::pin(self.other_command(other, incoming)).await,
         }
     }

@@ -32,7 +32,7 @@ pub struct Skeleton {
 }
 
 impl Skeleton {
-    /// Reads a text. False: it is too long.
+    /// Reads a text. False: it is too long, or has a zero byte outside its literals.
     pub fn read(&mut self, sql: &[u8], options: &LexOptions) -> bool {
         if sql.len() > LENGTH_MAX {
             return false;
@@ -58,13 +58,17 @@ impl Skeleton {
                 _ => continue,
             };
             self.key.extend_from_slice(&sql[at..token.span.start]);
-            // Outside of a literal no server takes the first of these bytes.
             self.key.extend([0, mark]);
             self.literals.push((token.span, token.kind));
             at = token.span.end;
         }
         self.key.extend_from_slice(&sql[at..]);
-        true
+        // Only the marks may be zero bytes, or another text could have the same key.
+        let is_clear = self.key.iter().filter(|it| **it == 0).count() == self.literals.len();
+        if !is_clear {
+            *self = Self::default();
+        }
+        is_clear
     }
 
     /// Comments are part of the key, and those with a trace id never repeat.

@@ -98,6 +98,8 @@ mod tests {
                 " SELECT a FROM t WHERE id = 1000 ;",
                 "SELECT a FROM t WHERE b IN ('x', 'y') FOR UPDATE",
                 "SELECT a FROM t WHERE b IN ('; DROP TABLE t', '') FOR UPDATE",
+                "SELECT NEXT \0\x02 VALUES FROM ids",
+                "SELECT NEXT 5 VALUES FROM ids",
                 "SELECT 1, a FROM shop.t",
                 "SELECT 100, a FROM shop.t",
                 "SELECT \"shop\".t.a FROM t",

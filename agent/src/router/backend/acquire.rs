@@ -56,13 +56,10 @@ async fn find(
         }
         if let Resolution::Ready(place) = &resolution {
             enter_successor(worker, state, place);
-        }
-        if let Resolution::Ready(place) = &resolution
-            && must_slow_down(place, state, request, retries)
-        {
-            let place = Rc::clone(place);
-            Box::pin(slow_down(worker, state, &place, request, retries)).await?;
-            continue;
+            if must_slow_down(place, state, request, retries) {
+                Box::pin(slow_down(worker, state, place, request, retries)).await?;
+                continue;
+            }
         }
         if let Some(lease) = state.lease.take() {
             let kept = pin!(keep_lease(worker, state, lease, &resolution, request)).await?;
@@ -90,16 +87,14 @@ async fn find(
             Resolution::Wait {
                 replica_set, role, ..
             } => {
-                wait(worker, state, &replica_set, request, retries, role).await?;
+                Box::pin(wait(worker, state, &replica_set, request, retries, role)).await?;
                 continue;
             }
         };
         let lent = {
             // Pinned here, because `select!` would copy them.
-            let (lent, given_up) = (
-                pin!(checkout(worker, state, &place)),
-                pin!(given_up(worker, &place)),
-            );
+            let lent = pin!(checkout(worker, state, &place));
+            let given_up = pin!(given_up(worker, &place));
             tokio::select! {
                 biased;
                 lent = lent => lent?,
@@ -111,13 +106,12 @@ async fn find(
         match lent {
             Ok(connection) => {
                 let lease = Lease { connection, place };
-                if let Some(lease) =
-                    pin!(check_reads(worker, state, lease, request, retries)).await?
-                {
+                let lease = pin!(check_reads(worker, state, lease, request, retries)).await?;
+                if let Some(lease) = lease {
                     return Ok(lease);
                 }
             }
-            Err(absent) => go_on(worker, state, &place, absent, request, retries).await?,
+            Err(absent) => Box::pin(go_on(worker, state, &place, absent, request, retries)).await?,
         }
     }
 }
@@ -150,7 +144,7 @@ async fn check_reads(
     }
     let has = tokio::select! {
         biased;
-        has = has_own_writes(worker, state, &mut lease, request) => has,
+        has = Box::pin(has_own_writes(worker, state, &mut lease, request)) => has,
         // The connection is in the middle of the wait: nobody uses it again.
         () = state.process.interrupted() => return Err(RouterError::Interrupted),
     };
@@ -233,7 +227,9 @@ async fn keep_lease(
         _ => None,
     };
     if let Some(place) = there {
-        return Ok(Kept::Yes(turn(worker, state, lease, place).await?));
+        return Ok(Kept::Yes(
+            Box::pin(turn(worker, state, lease, place)).await?,
+        ));
     }
     if in_transaction || (state.pins.has_state() && !same_set) {
         let first = lease.place.replica_set.to_string();

@@ -439,7 +439,7 @@ impl Relay<'_, '_> {
                 () = self.sink.closed() => return Woken::ClientGone,
             }
         }
-        self.fill_watching(sent_any).await
+        Box::pin(self.fill_watching(sent_any)).await
     }
 
     async fn fill_watching(&mut self, sent_any: bool) -> Woken {

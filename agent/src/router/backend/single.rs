@@ -48,15 +48,10 @@ pub async fn run(
             must_live: !request.is_read_only || retries.was_lost,
         };
         let attempt = pin!(parts.run(request)).await;
-        match attempt {
+        let why = match attempt {
             Attempt::Answered(summary) => {
-                settle(
-                    worker,
-                    state,
-                    Lease { connection, place },
-                    request,
-                    &summary,
-                );
+                let lease = Lease { connection, place };
+                settle(worker, state, lease, request, &summary);
                 return Ok(summary);
             }
             Attempt::Client(error) => {
@@ -71,6 +66,7 @@ pub async fn run(
             Attempt::NotRun(Why::UnknownStatement) if !retries.was_forgotten => {
                 retries.was_forgotten = true;
                 state.lease = Some(Lease { connection, place });
+                continue;
             }
             Attempt::NotRun(Why::UnknownStatement) => {
                 keep_if_whole(worker, state, connection, place);
@@ -79,7 +75,7 @@ pub async fn run(
             Attempt::NotRun(why) => {
                 drop(connection);
                 survive_loss(state, place.replica_set.to_string(), request)?;
-                before_next(worker, state, &place, request, &mut retries, why).await?;
+                why
             }
             Attempt::Lost { sent_any, boundary } => {
                 // Else the router itself gave it up, for a server that is replaced.
@@ -90,9 +86,11 @@ pub async fn run(
                 if retries.was_so_before(has_ended) {
                     return Err(RouterError::OutcomeUnknown { replica_set }.into());
                 }
-                before_next(worker, state, &place, request, &mut retries, Why::Broken).await?;
+                Why::Broken
             }
-        }
+        };
+        let next = before_next(worker, state, &place, request, &mut retries, why);
+        Box::pin(next).await?;
     }
 }
 

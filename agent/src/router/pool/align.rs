@@ -74,11 +74,7 @@ impl Batch {
 /// Makes `connection` the session's own.
 pub async fn align(connection: &mut Connection, wanted: Wanted<'_>) -> Result<(), AlignError> {
     let is_own = connection.owner == Some(wanted.session);
-    let schema = match (wanted.schema, &connection.schema) {
-        (None, Some(_)) => Some(NEUTRAL_SCHEMA),
-        (schema, _) => schema.map(|schema| &**schema),
-    };
-    let same_schema = connection.schema.as_deref() == schema;
+    let same_schema = connection.schema.as_deref() == schema_for(connection, &wanted);
     if is_own
         && !connection.needs_reset
         && same_schema
@@ -88,6 +84,23 @@ pub async fn align(connection: &mut Connection, wanted: Wanted<'_>) -> Result<()
     {
         return Ok(());
     }
+    // Boxed, or every idle session would have room for it.
+    Box::pin(change(connection, wanted)).await
+}
+
+fn schema_for<'a>(connection: &Connection, wanted: &Wanted<'a>) -> Option<&'a str> {
+    match (wanted.schema, &connection.schema) {
+        (None, Some(_)) => Some(NEUTRAL_SCHEMA),
+        (schema, _) => schema.map(|schema| &**schema),
+    }
+}
+
+async fn change(connection: &mut Connection, wanted: Wanted<'_>) -> Result<(), AlignError> {
+    let (is_own, schema) = (
+        connection.owner == Some(wanted.session),
+        schema_for(connection, &wanted),
+    );
+    let same_schema = connection.schema.as_deref() == schema;
     let mut batch = Batch::new(connection.capabilities);
     let passes_on = !is_own && connection.insert_id.is_newest();
     let foreign_insert_id = passes_on.then(|| connection.insert_id.clone());

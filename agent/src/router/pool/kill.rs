@@ -73,7 +73,10 @@ impl Pool {
                 connection.exchange(&ping, &[Answer::Single]).await.is_ok()
             }
         };
-        if !timeout(KILL_TIME_MAX, settle).await.unwrap_or(false) {
+        if !Box::pin(timeout(KILL_TIME_MAX, settle))
+            .await
+            .unwrap_or(false)
+        {
             connection.is_busy = true;
         }
     }

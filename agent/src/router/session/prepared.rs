@@ -170,9 +170,8 @@ impl Session {
         let mut request = execution_of(statement, id, flags);
         let (needs, parent) = (statement.needs, statement.parent.take());
         let is_read_anew = statement.lex != self.state.lex;
-        // Long data is dropped when an execution ends, and DDL may have run in some shards.
-        let is_atomic =
-            statement.long_data.is_empty() && !request.traits.intersects(Traits::IMPLICIT_COMMIT);
+        // Long data is dropped when an execution ends.
+        let is_atomic = statement.is_query && statement.long_data.is_empty();
         self.allow_replan(is_atomic);
         if keeps_other_length && let Err(error) = self.hold_types(id, incoming.wire.len()) {
             return self.reply_error(&error, sequence).await;
@@ -201,7 +200,7 @@ impl Session {
         if over_shards.is_some() || asks_router || self.suspect(sql, &request.schemas).is_some() {
             let whole =
                 over_shards.unwrap_or_else(|| Rc::from(&join_payload(&text)[COMMAND_LENGTH..]));
-            request.target = self.execute_over_shards(incoming, id, &whole).await?;
+            request.target = Box::pin(self.execute_over_shards(incoming, id, &whole)).await?;
             if request.target.is_none() {
                 return Ok(());
             }
@@ -373,6 +372,7 @@ fn execution_of(statement: &Prepared, id: u32, flags: u8) -> Request {
 /// A statement of which is known what its text says.
 fn analysed(prepare_wire: &[u8], lex: LexOptions, analysis: Analysis) -> Prepared {
     Prepared {
+        is_query: is_query(&analysis.first.kind),
         is_read_only: analysis.is_read_only,
         needs: analysis.needs,
         traits: analysis.traits,

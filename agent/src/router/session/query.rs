@@ -75,9 +75,7 @@ impl Session {
             Err(error) => return self.reply_error(&error, sequence).await,
         }
         if let Some(here) = here(&analysis, sql, &self.state) {
-            return self
-                .answer_here(here, analysis.first.span.of(sql), sequence)
-                .await;
+            return Box::pin(self.answer_here(here, analysis.first.span.of(sql), sequence)).await;
         }
         let digest = self.digest(sql);
         let mut length = length;

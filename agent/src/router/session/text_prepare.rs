@@ -41,7 +41,7 @@ impl Session {
         let Some(Source::Variable(name)) = source(&analysis.first, sql, &self.state.lex) else {
             return Ok(());
         };
-        let text = self.variable(name).await?;
+        let text = Box::pin(self.variable(name)).await?;
         let inner = classify(&text, &self.state.lex);
         plan_of(&inner)?;
         let names = inner.schemas.iter().map(|name| name.name_of(&text));

@@ -29,6 +29,8 @@ pub struct Prepared {
     pub typed: u16,
     /// Packets of COM_STMT_SEND_LONG_DATA that wait for the execution.
     pub long_data: Vec<u8>,
+    /// SELECT, INSERT, REPLACE, UPDATE or DELETE.
+    pub is_query: bool,
     pub is_read_only: bool,
     pub needs: Needs,
     pub traits: Traits,
@@ -56,6 +58,7 @@ impl Prepared {
             types: Vec::new(),
             typed: 0,
             long_data: Vec::new(),
+            is_query: false,
             is_read_only: false,
             needs: Needs::default(),
             traits: Traits::NONE,
