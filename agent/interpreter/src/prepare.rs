@@ -1,6 +1,8 @@
 //! Makes a plan ready to run: fetches the rows that one server needs from others, and writes them into the plan's SQL.
 
-use vt_planner::sharding::{Fetch, Part, Plan, Route, StepKind, merged};
+use vt_planner::sharding::{
+    Fetch, Part, Plan, ROWS_BEFORE_MERGE, Refusal, Route, StepKind, merged,
+};
 
 use crate::questions::plan;
 use crate::servers::Servers;
@@ -22,8 +24,14 @@ pub async fn prepare<S: Servers>(
     if plan.fetches.is_empty() {
         return Ok(plan);
     }
-    let rows_max = servers.catalog(scope).rows_shipped_max();
-    match fetch(servers, &plan.fetches, rows_max).await {
+    let (options, modes) = servers.dialect();
+    let catalog = servers.catalog(scope);
+    let order = may_merge
+        .then(|| merged(sql, &options, modes, catalog))
+        .flatten();
+    let rows_max = order.as_ref().map_or(usize::MAX, |_| ROWS_BEFORE_MERGE);
+    let bytes_max = catalog.shipped_bytes_max();
+    match fetch(servers, &plan.fetches, (rows_max, bytes_max)).await {
         Ok(rows) => {
             for part in parts(&mut plan.route) {
                 if !part.text.holes.is_empty() {
@@ -32,9 +40,7 @@ pub async fn prepare<S: Servers>(
                 part.text = part.sql(&rows).into();
             }
         }
-        Err(error) if may_merge && S::error_code(&error) == Some(TOO_BIG_SELECT) => {
-            let (options, modes) = servers.dialect();
-            let order = merged(sql, &options, modes, servers.catalog(scope));
+        Err(error) if S::error_code(&error) == Some(TOO_BIG_SELECT) => {
             plan.route = Route::Merged(order.ok_or(error)?);
         }
         Err(error) => return Err(error),
@@ -46,13 +52,20 @@ pub async fn prepare<S: Servers>(
 async fn fetch<S: Servers>(
     servers: &mut S,
     fetches: &[Fetch],
-    rows_max: usize,
+    (rows_max, bytes_max): (usize, usize),
 ) -> Result<Vec<Vec<u8>>, S::Error> {
     let mut shipments: Vec<_> = fetches.iter().map(Fetch::shipment).collect();
     servers
         .fetch(fetches, |index, row| {
             shipments[index].add(row)?;
-            fetches[index].check(shipments[index].rows(), rows_max)
+            let bytes: usize = shipments.iter().map(|it| it.bytes()).sum();
+            match bytes > bytes_max || shipments[index].rows() > rows_max {
+                true => Err(Refusal::TooManyRows {
+                    table: fetches[index].table.clone(),
+                    mib: bytes_max >> 20,
+                }),
+                false => Ok(()),
+            }
         })
         .await?;
     Ok(shipments.into_iter().map(|it| it.into_sql()).collect())

@@ -1,5 +1,6 @@
 //! What a router's thread has cached about keyspaces: compiled vschemas, the columns and keys of tables, and plans. It asks no server.
 
+mod names;
 pub mod rules;
 pub mod sequences;
 
@@ -11,9 +12,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use vt_planner::LexOptions;
-use vt_planner::catalogue::Renames;
 use vt_planner::sharding::{
-    Catalog, Column, Keys, Keyspace, Owners, Part, ROWS_SHIPPED_MAX, Shard, Skeleton, Template,
+    Catalog, Column, Keys, Keyspace, Owners, Part, SHIPPED_BYTES_MAX, Shard, Skeleton, Template,
 };
 use vt_planner::syntax::Modes;
 use vt_planner::vschema::{self, CompiledKeyspace};
@@ -21,6 +21,7 @@ use vt_proto::epoch::Revision;
 use vt_proto::ids::ReplicaSetName;
 use vt_proto::routing::{KeyspaceRoute, RoutingSnapshot, ServingState};
 
+pub use self::names::Names;
 use self::sequences::Block;
 use super::error::RouterError;
 use super::pool::place::Target;
@@ -102,15 +103,6 @@ struct Table {
     keys: Option<Rc<Keys>>,
 }
 
-/// The names of the shards' schemas.
-#[derive(Debug, Default)]
-pub struct Names {
-    pub all: Vec<String>,
-    /// The keyspace of each.
-    pub keyspaces: BTreeMap<Vec<u8>, String>,
-    pub renames: Renames,
-}
-
 /// How long a table counts as it was told.
 const TABLE_TIME_MAX: Duration = Duration::from_secs(5);
 
@@ -139,7 +131,7 @@ impl CatalogCache {
             may_scatter: true,
             left_out: Vec::new(),
             chosen: None,
-            rows_shipped_max: ROWS_SHIPPED_MAX,
+            shipped_bytes_max: SHIPPED_BYTES_MAX,
         }
     }
 
@@ -428,7 +420,7 @@ pub struct StatementCatalog {
     pub left_out: Vec<usize>,
     /// The shards of its own keyspace that the session's database names.
     pub chosen: Option<Range<usize>>,
-    pub rows_shipped_max: usize,
+    pub shipped_bytes_max: usize,
 }
 
 impl Known {
@@ -455,26 +447,6 @@ impl Known {
 impl ReadSo {
     fn is(&self, options: &LexOptions, modes: Modes) -> bool {
         self.options == *options && self.modes == modes
-    }
-}
-
-impl Names {
-    fn of(snapshot: &RoutingSnapshot, route: &KeyspaceRoute) -> Self {
-        let sharded = snapshot.keyspaces.iter().filter(|it| is_sharded(it));
-        let schemas = sharded
-            .clone()
-            .flat_map(|it| it.shards.iter().map(|shard| shard.schema.clone()));
-        let keyspaces = sharded.flat_map(|it| {
-            it.shards
-                .iter()
-                .map(|shard| (shard.schema.clone().into_bytes(), it.name.to_string()))
-        });
-        let own = route.shards.iter().map(|shard| shard.schema.as_str());
-        Self {
-            all: schemas.collect(),
-            keyspaces: keyspaces.collect(),
-            renames: Renames::new(route.name.as_str(), own),
-        }
     }
 }
 
@@ -600,7 +572,7 @@ impl Catalog for StatementCatalog {
         self.left_out.contains(&set)
     }
 
-    fn rows_shipped_max(&self) -> usize {
-        self.rows_shipped_max
+    fn shipped_bytes_max(&self) -> usize {
+        self.shipped_bytes_max
     }
 }

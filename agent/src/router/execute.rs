@@ -23,7 +23,7 @@ use std::time::Instant;
 
 use vt_interpreter::Changes;
 use vt_planner::Traits;
-use vt_planner::sharding::{Merged, Part, Refusal, Route};
+use vt_planner::sharding::{Merged, Part, Refusal, Route, Scatter};
 use vt_wire::scanner::Summary;
 
 use self::limits::Limits;
@@ -64,6 +64,9 @@ pub struct Context {
     /// While a query of `information_schema` about another keyspace runs: where it goes, or why it is refused.
     pub detour: Option<Box<Result<Target, RouterError>>>,
     limits: Option<Box<Limits>>,
+    /// What the statement's plan asks, and the rows that it has fetched from one server for another.
+    pub scatter: Option<Box<Scatter>>,
+    pub rows_shipped: u64,
     /// Of the last statement, if no single server knows them.
     pub diagnostics: Option<Box<Diagnostics>>,
 }
@@ -84,6 +87,7 @@ impl Context {
         self.names = None;
         self.origins = None;
         self.limits = None;
+        (self.scatter, self.rows_shipped) = (None, 0);
     }
 
     /// Keeps them for the next statement, with the keyspace's name in place of a shard's.
@@ -164,6 +168,7 @@ impl Executor<'_> {
             }
             Planned::Ddl(ddl) => return Ok(Reply::Packets(self.run_ddl(&ddl).await?)),
         };
+        self.context.scatter = Some(Box::new(plan.scatter));
         // A query that is split has no LIMIT, and each server applies `sql_select_limit` to its own rows alone.
         let rows_max = |parts: &[Part]| match parts.len() > 1 && catalog.chosen.is_none() {
             true => self.state.select_limit(),

@@ -4,6 +4,8 @@
 mod commits;
 #[path = "shards/lookups.rs"]
 mod lookups;
+#[path = "shards/routing.rs"]
+mod routing;
 #[path = "shards/targets.rs"]
 mod targets;
 #[path = "shards/values.rs"]
@@ -42,8 +44,12 @@ async fn number(session: &mut Conn, sql: &str) -> i64 {
 
 impl Bed {
     async fn start() -> Self {
+        Self::start_with(|_| {}).await
+    }
+
+    async fn start_with(change: impl FnOnce(&mut vt_agent::router::Config)) -> Self {
         let (first, second) = tokio::join!(Mysqld::start(), Mysqld::start());
-        let router = TestRouter::start(&first, |_| {});
+        let router = TestRouter::start(&first, change);
         router.spread(&[&first, &second], 4).await;
         let whole = router.connect().await;
         let spread = Conn::new(router.options("spread")).await.unwrap();
@@ -124,7 +130,7 @@ async fn shards_answer_as_one_server() {
     changed_unsharded_table(&mut bed).await;
     long_orders(&mut bed).await;
     lookups::follow_their_rows(&mut bed).await;
-    cached_plans_outlive_a_revision(&mut bed).await;
+    routing::cached_plans_outlive_a_revision(&mut bed).await;
     prepared_join_with_another_replica_set(&mut bed).await;
 }
 
@@ -292,83 +298,6 @@ async fn changed_unsharded_table(bed: &mut Bed) {
     }
 }
 
-/// A write and a prepared read wait for the primary of a shard, which meanwhile goes to the other replica set.
-#[tokio::test]
-async fn a_held_statement_follows_its_shard() {
-    let mut bed = Bed::start().await;
-    let mut reader = Conn::new(bed.router.options("spread")).await.unwrap();
-    let read = reader
-        .prep("SELECT name FROM product WHERE id = ?")
-        .await
-        .unwrap();
-    let mut snapshot = (*bed.router.topology.load()).clone();
-    let spread = snapshot.keyspaces.len() - 1;
-    let mut admin = bed.servers[0].admin().await;
-    for shard in &snapshot.keyspaces[spread].shards[2..] {
-        let schema = &shard.schema;
-        let copy = format!(
-            "CREATE DATABASE `{schema}`; CREATE TABLE `{schema}`.product LIKE shop.product; \
-             INSERT INTO `{schema}`.product VALUES (4, 'moved', 4)"
-        );
-        admin.query_drop(copy).await.unwrap();
-    }
-    Arc::make_mut(&mut snapshot.replica_sets[1]).primary = None;
-    assert!(bed.router.topology.publish(snapshot.clone()));
-    let router = &bed.router;
-    let moves = async {
-        while !metric(router, "held_statements ").ends_with(" 2") {
-            tokio::time::sleep(std::time::Duration::from_millis(5)).await;
-        }
-        for shard in &mut Arc::make_mut(&mut snapshot.keyspaces[spread]).shards {
-            shard.replica_set = "rs0".parse().unwrap();
-        }
-        assert!(router.topology.publish(snapshot));
-    };
-    let (written, name, ()) = tokio::join!(
-        bed.spread
-            .query_drop("UPDATE product SET amount = 40 WHERE id = 4"),
-        reader.exec_first::<String, _, _>(&read, (4,)),
-        moves
-    );
-    written.unwrap();
-    assert_eq!(name.unwrap().as_deref(), Some("moved"));
-    let amount = "SELECT amount FROM product WHERE id = 4 AND name = 'moved'";
-    assert_eq!(number(&mut bed.spread, amount).await, 40);
-}
-
-/// A new revision has the table's columns read again, for one statement. The other cached plans stay, unless the columns differ.
-async fn cached_plans_outlive_a_revision(bed: &mut Bed) {
-    let all = ["name", "amount", "id"].map(|it| format!("SELECT {it} FROM product WHERE id = 1"));
-    let plans_for_all = async |bed: &mut Bed| {
-        let mut snapshot = (*bed.router.topology.load()).clone();
-        snapshot.version.revision.0 += 1;
-        assert!(bed.router.topology.publish(snapshot));
-        let made = |bed: &Bed| {
-            bed.plans_made()
-                .rsplit(' ')
-                .next()
-                .unwrap()
-                .parse::<u64>()
-                .unwrap()
-        };
-        let before = made(bed);
-        for sql in &all {
-            run(&mut bed.spread, sql).await;
-        }
-        made(bed) - before
-    };
-    plans_for_all(bed).await;
-    assert_eq!(plans_for_all(bed).await, 1);
-    let widen = "ALTER TABLE `spread$_40`.product ADD more INT INVISIBLE";
-    bed.servers[0]
-        .admin()
-        .await
-        .query_drop(widen)
-        .await
-        .unwrap();
-    assert_eq!(plans_for_all(bed).await, 3);
-}
-
 /// The first shard prepares the statement, and has no table of the other keyspace.
 async fn prepared_join_with_another_replica_set(bed: &mut Bed) {
     let create = "CREATE DATABASE tax; CREATE TABLE tax.rate AS SELECT 7 AS percent";
@@ -413,9 +342,42 @@ async fn long_orders(bed: &mut Bed) {
             .eq(expected.into_iter().map(Row::unwrap))
     );
     let ranks = "RANK() OVER (ORDER BY id) AS r FROM product ORDER BY r DESC LIMIT 1";
-    bed.fails(&format!("SELECT {ranks}"), 1104).await;
-    bed.same(&[&format!("SELECT /*vt+ IGNORE_MAX_MEMORY_ROWS */ {ranks}")])
+    bed.same(&[&format!("SELECT {ranks}")]).await;
+    let kinds = format!(
+        "{:?}",
+        bed.spread
+            .query::<Row, _>("SHOW VITRAIL QUERIES")
+            .await
+            .unwrap()
+            .into_iter()
+            .filter_map(|it| it.get::<Option<String>, _>("Advice")?)
+            .collect::<Vec<_>>()
+    );
+    assert!(kinds.contains("add a condition on product.id"), "{kinds}");
+}
+
+#[tokio::test]
+async fn shipped_rows_are_bounded_in_bytes() {
+    let mut bed = Bed::start_with(|it| it.shipped_bytes_max = 1 << 20).await;
+    let rows: Vec<_> = (10..40_000)
+        .map(|id| format!("({id},'name {id}',1)"))
+        .collect();
+    let ranks = "name, RANK() OVER (ORDER BY id) AS r FROM product ORDER BY r DESC LIMIT 1";
+    bed.same(&[
+        &format!("INSERT INTO product VALUES {}", rows.join(",")),
+        "BEGIN",
+    ])
+    .await;
+    let refused = bed
+        .spread
+        .query_drop(format!("SELECT amount, {ranks}"))
         .await;
+    assert!(format!("{refused:?}").contains("shipped_max_mb") && code(refused) == 1104);
+    // A join on the sharding key runs in the shards, and ships only what the answer may need.
+    let join = "SELECT p.name, q.amount FROM product p JOIN product q ON q.id = p.id \
+                WHERE EXISTS (SELECT 1 FROM product r WHERE r.id = p.id) ORDER BY p.id DESC LIMIT 3";
+    let lifted = format!("SELECT /*vt+ IGNORE_MAX_MEMORY_ROWS */ {ranks}");
+    bed.same(&[join, &lifted, "COMMIT"]).await;
 }
 
 async fn interrupts(bed: &mut Bed) {

@@ -262,7 +262,11 @@ impl Servers for OneServer {
         if let Some(sql) = &self.too_large
             && merged(sql, &options, modes, &self.world).is_some()
         {
-            return Err(Refusal::TooManyRows(String::new()).into());
+            return Err(Refusal::TooManyRows {
+                table: String::new(),
+                mib: 0,
+            }
+            .into());
         }
         for (index, fetch) in fetches.iter().enumerate() {
             let outcome = self.send(Some(&fetch.part), &fetch.part.sql(&[])).await?;

@@ -5,7 +5,7 @@ pub mod keys;
 
 use self::column::Column;
 use self::keys::Keys;
-use crate::sharding::limits::ROWS_SHIPPED_MAX;
+use crate::sharding::limits::SHIPPED_BYTES_MAX;
 use crate::target::Target;
 use crate::vschema::CompiledKeyspace;
 
@@ -49,9 +49,9 @@ pub trait Catalog {
         None
     }
 
-    /// So many rows of one table may be sent to another server.
-    fn rows_shipped_max(&self) -> usize {
-        ROWS_SHIPPED_MAX
+    /// The bytes of SQL that all fetched rows of one statement may take.
+    fn shipped_bytes_max(&self) -> usize {
+        SHIPPED_BYTES_MAX
     }
 
     /// Whether a statement may go to all shards because no condition narrows it.

@@ -10,7 +10,7 @@ use self::questions::QuestionLog;
 use crate::LexOptions;
 use crate::sharding::catalog::column::Column;
 use crate::sharding::catalog::{Catalog, home};
-use crate::sharding::plan::{Answer, Fetch, Plan, Route};
+use crate::sharding::plan::{Answer, Fetch, Plan, Route, Scatter};
 use crate::sharding::refusal::{Refusal, construct};
 use crate::syntax::names::{Columns, Names};
 use crate::syntax::{Modes, NodeId, NodeKind, Tree, parse};
@@ -41,12 +41,14 @@ pub fn with_context(
             fetches: Vec::new(),
             route: Route::Ask(question),
             insert_id: None,
+            scatter: Scatter::default(),
         });
     }
     Ok(Plan {
         route: found?,
         fetches: fetches.into_inner(),
         insert_id: questions.insert_id.get(),
+        scatter: questions.scatter.take().unwrap_or_default(),
     })
 }
 

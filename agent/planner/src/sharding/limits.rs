@@ -3,5 +3,7 @@
 /// So many rows may answer one question: they are held by the router.
 pub const ROWS_ASKED_MAX: usize = 100_000;
 
-/// So many rows of one table may be sent to another server for one statement.
-pub const ROWS_SHIPPED_MAX: usize = 10_000;
+/// A sorted query with more rows on another replica set is merged by the router, if it can be.
+pub const ROWS_BEFORE_MERGE: usize = 10_000;
+/// The default for [`super::Catalog::shipped_bytes_max`].
+pub const SHIPPED_BYTES_MAX: usize = 48 << 20;

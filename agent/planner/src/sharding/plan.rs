@@ -11,7 +11,6 @@ use self::merged::Merged;
 use self::query::Query;
 use self::shipment::{NO_ROWS, Shipment};
 use crate::sharding::catalog::column::Column;
-use crate::sharding::refusal::Refusal;
 use crate::splice::Text;
 
 /// One text for one server.
@@ -75,14 +74,6 @@ impl Fetch {
     /// Takes the rows of the answer.
     pub fn shipment(&self) -> Shipment<'_> {
         Shipment::new(&self.columns)
-    }
-
-    /// Whether so many rows may go to another server; `max` is [`super::Catalog::rows_shipped_max`].
-    pub fn check(&self, rows: usize, max: usize) -> Result<(), Refusal> {
-        match rows > max {
-            true => Err(Refusal::TooManyRows(self.table.clone())),
-            false => Ok(()),
-        }
     }
 }
 
@@ -174,4 +165,13 @@ pub struct Plan {
     pub route: Route,
     /// The first number that a sequence gave for the rows of an INSERT: LAST_INSERT_ID() is that.
     pub insert_id: Option<u64>,
+    pub scatter: Scatter,
+}
+
+/// How widely a statement reads or changes rows, for the router's statistics.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Scatter {
+    pub shards: usize,
+    /// What would keep it from asking all shards.
+    pub advice: Option<String>,
 }

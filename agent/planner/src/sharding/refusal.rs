@@ -1,7 +1,7 @@
 //! Why the planner refuses a statement, with MySQL's error number. A statement that might get a
 //! wrong result over shards is refused, and the message names a workaround.
 
-use crate::sharding::limits::{ROWS_ASKED_MAX, ROWS_SHIPPED_MAX};
+use crate::sharding::limits::ROWS_ASKED_MAX;
 use crate::syntax::{Problem, SyntaxError};
 use crate::value::Inexact;
 
@@ -26,9 +26,9 @@ pub enum Refusal {
     )]
     NoKey(String),
     #[error(
-        "The statement needs too many rows of table {0} from other replica sets ({ROWS_SHIPPED_MAX} at most, unless it has IGNORE_MAX_MEMORY_ROWS); narrow them by conditions on its own columns"
+        "The statement needs too many rows of table {table} from other replica sets (more than {mib} MiB); narrow them by conditions on its own columns, or raise the router's shipped_max_mb"
     )]
-    TooManyRows(String),
+    TooManyRows { table: String, mib: usize },
     #[error("unsupported: you cannot UPDATE primary vindex columns: {0}")]
     KeyChange(String),
     #[error("could not map [{value}] to a keyspace id, for column '{column}'")]
@@ -78,7 +78,7 @@ impl Refusal {
             Refusal::ReadsTarget(_) => 1093,
             Refusal::Unrouted(_) | Refusal::UnknownTable { .. } => 1146,
             Refusal::NullKey(_) | Refusal::NullLookup { .. } => 1048,
-            Refusal::TooManyRows(_) | Refusal::TooManyAnswers => 1104,
+            Refusal::TooManyRows { .. } | Refusal::TooManyAnswers => 1104,
             Refusal::ColumnCount(_) => 1136,
             Refusal::Unanswered | Refusal::Confused => 1105,
         }

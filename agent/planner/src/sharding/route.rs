@@ -3,10 +3,14 @@
 
 pub mod conditions;
 pub mod joins;
+pub mod unit;
+
+use std::collections::BTreeSet;
 
 use self::joins::follow_joins;
 use crate::sharding::context::Statement;
 use crate::sharding::lookup;
+use crate::sharding::plan::Scatter;
 use crate::sharding::refusal::Refusal;
 use crate::sharding::table::{RoutedTable, stored};
 use crate::syntax::NodeKind;
@@ -36,6 +40,17 @@ pub fn used<'a>(statement: &Statement<'a>) -> Result<Vec<RoutedTable<'a>>, Refus
         let gets_rows = is_insert && statement.names.table(it.id).changes;
         it.shards.len() > 1 && !(it.is_narrowed || it.is_copied || gets_rows)
     };
+    let mut scatter = statement.questions.scatter.borrow_mut();
+    scatter.get_or_insert_with(|| {
+        let read = all
+            .iter()
+            .filter(|it| !(it.is_copied || is_insert && statement.names.table(it.id).changes));
+        let shards = read.flat_map(|it| it.shards.iter().map(|shard| (it.keyspace.name, *shard)));
+        Scatter {
+            shards: shards.collect::<BTreeSet<_>>().len(),
+            advice: all.iter().filter(scatters).find_map(advice),
+        }
+    });
     match all
         .iter()
         .filter(scatters)
@@ -46,6 +61,13 @@ pub fn used<'a>(statement: &Statement<'a>) -> Result<Vec<RoutedTable<'a>>, Refus
         )),
         None => Ok(all),
     }
+}
+
+fn advice(table: &RoutedTable<'_>) -> Option<String> {
+    let name = String::from_utf8_lossy(&table.name);
+    let columns = table.table?.primary()?.columns.iter();
+    let columns: Vec<_> = columns.map(|it| format!("{name}.{it}")).collect();
+    Some(format!("add a condition on {}", columns.join(" and ")))
 }
 
 /// Leaves the shards that constants of the statement lead to.

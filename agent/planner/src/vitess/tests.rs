@@ -148,6 +148,7 @@ fn a_plan_names_servers_schemas_and_texts() {
     };
     let explained = |fetches, route| {
         let whole = Plan {
+            scatter: crate::sharding::Scatter::default(),
             fetches,
             route,
             insert_id: None,

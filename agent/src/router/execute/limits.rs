@@ -11,9 +11,6 @@ use crate::router::catalog::{StatementCatalog, is_open};
 use crate::router::error::RouterError;
 use crate::router::state::{Role, Timer};
 
-/// With IGNORE_MAX_MEMORY_ROWS. The bound on their bytes stays.
-const ROWS_SHIPPED_LIFTED: usize = 1_000_000;
-
 /// They end with the command.
 pub(super) struct Limits {
     directives: Directives,
@@ -58,9 +55,12 @@ impl Executor<'_> {
         let directives = self.context.limits.as_ref().map(|it| &it.directives);
         catalog.may_scatter = !self.state.variables.no_scatter(&self.worker.reads)
             || directives.is_some_and(|it| it.allow_scatter);
-        if directives.is_some_and(|it| it.ignore_max_memory_rows) {
-            catalog.rows_shipped_max = ROWS_SHIPPED_LIFTED;
-        }
+        // Fetched rows travel inside one statement, so nothing lifts the limit of a packet.
+        let (usual, packet) = (self.shared.shipped_bytes_max, self.shared.packet_length_max);
+        catalog.shipped_bytes_max = match directives.is_some_and(|it| it.ignore_max_memory_rows) {
+            true => usual.max(packet),
+            false => usual,
+        };
     }
 
     /// With SCATTER_ERRORS_AS_WARNINGS: tells the planner which replica sets have no server to answer.

@@ -1,7 +1,7 @@
 //! Decides what kind of statement a sharded keyspace has got, and has the interpreter plan those that read or change rows.
 
 use vt_interpreter::prepare;
-use vt_planner::sharding::{Part, Plan, Refusal, Route};
+use vt_planner::sharding::{Part, Plan, Refusal, Route, Scatter};
 use vt_planner::{Kind, Statement, Traits};
 
 use super::Executor;
@@ -52,6 +52,7 @@ fn plan_of(route: Route) -> Plan {
         fetches: Vec::new(),
         route,
         insert_id: None,
+        scatter: Scatter::default(),
     }
 }
 

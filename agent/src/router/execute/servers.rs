@@ -11,7 +11,6 @@ use vt_wire::result_set::parse_row;
 use super::{Executor, ServerStatement};
 use crate::router::analysis::analyse;
 use crate::router::backend::Failure;
-use crate::router::backend::sink::KEPT_LENGTH_MAX;
 use crate::router::catalog::StatementCatalog;
 use crate::router::error::RouterError;
 use crate::router::transaction::parallel::fill;
@@ -141,16 +140,13 @@ impl Servers for Executor<'_> {
         let request =
             |it: &Fetch| self.request_for(&self.statement_at(Some(&it.part), it.part.sql(&[]))?);
         let requests = fetches.iter().map(request).collect::<Result<_, _>>()?;
+        let mut rows_shipped = 0;
         let read = self.read_in_parallel(requests, async |mut streams, client| {
-            let mut lengths = vec![0; fetches.len()];
             while !streams.is_over() {
                 fill(&mut streams, client).await?;
                 for (index, stream) in streams.all.iter_mut().enumerate() {
                     for row in stream.rows.drain(..) {
-                        lengths[index] += row.len();
-                        if lengths[index] > KEPT_LENGTH_MAX {
-                            return Err(RouterError::AnswerTooLong(KEPT_LENGTH_MAX).into());
-                        }
+                        rows_shipped += 1;
                         let row = parse_row(&row, fetches[index].width());
                         take(index, &row.map_err(RouterError::from)?)?;
                     }
@@ -158,7 +154,9 @@ impl Servers for Executor<'_> {
             }
             Ok(())
         });
-        Box::pin(read).await.map(drop)
+        let read = Box::pin(read).await;
+        self.context.rows_shipped += rows_shipped;
+        read.map(drop)
     }
 
     /// With a wide connection character set, MySQL 8.0 stores the dates that arrive from another server as 0000-00-00.

@@ -12,7 +12,7 @@ use crate::router::backend::diagnostics::Diagnostics;
 use crate::router::catalog::StatementCatalog;
 use crate::router::execute::{Reply, ServerStatement, record_digest};
 use crate::router::net::socket::{give_back, lend_buffer};
-use crate::router::observe::digests::{DigestId, Outcome};
+use crate::router::observe::digests::{Cost, DigestId, Outcome};
 
 /// How the client asked.
 #[derive(Debug, Clone, Copy)]
@@ -63,6 +63,15 @@ impl Session {
             .executor()
             .run_sharded(catalog, (sql, analysis), asked.is_binary, sequence)
             .await;
+        if let Some(digest) = asked.digest {
+            let scatter = self.context.scatter.take().unwrap_or_default();
+            let cost = Cost {
+                shards: scatter.shards as u64,
+                rows_shipped: std::mem::take(&mut self.context.rows_shipped),
+                advice: scatter.advice.as_deref(),
+            };
+            self.worker.digests.record_cost(digest, cost);
+        }
         let answered = match reply {
             Ok(Reply::Forward(statement)) => return Ok(Some(statement)),
             Ok(Reply::Packets(answer)) => self.write(&answer).await.map_err(End::from),

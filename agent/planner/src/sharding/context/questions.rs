@@ -5,7 +5,7 @@ use std::cell::{Cell, RefCell};
 
 use crate::sharding::limits::ROWS_ASKED_MAX;
 use crate::sharding::plan::query::Query;
-use crate::sharding::plan::{Answer, Question};
+use crate::sharding::plan::{Answer, Question, Scatter};
 use crate::sharding::refusal::Refusal;
 
 pub struct QuestionLog<'a> {
@@ -16,6 +16,8 @@ pub struct QuestionLog<'a> {
     open: RefCell<Option<Question>>,
     /// See [`crate::sharding::Plan::insert_id`].
     pub insert_id: Cell<Option<u64>>,
+    /// Of the client's own text, which is routed first.
+    pub scatter: RefCell<Option<Scatter>>,
 }
 
 impl<'a> QuestionLog<'a> {
@@ -25,6 +27,7 @@ impl<'a> QuestionLog<'a> {
             asked: RefCell::default(),
             open: RefCell::default(),
             insert_id: Cell::default(),
+            scatter: RefCell::default(),
         }
     }
 

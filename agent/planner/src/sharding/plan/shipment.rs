@@ -43,6 +43,11 @@ impl<'a> Shipment<'a> {
         self.rows
     }
 
+    /// The length of [`Shipment::into_sql`], roughly: a literal has two digits for each byte.
+    pub fn bytes(&self) -> usize {
+        2 * self.document.text().len()
+    }
+
     /// Adds a row of `transfer::select_list`. Behind its values stands which of its dates are zero, if any is.
     pub fn add(&mut self, row: &[Option<Vec<u8>>]) -> Result<(), Refusal> {
         self.document

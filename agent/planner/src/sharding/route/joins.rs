@@ -1,11 +1,10 @@
-//! Joins on sharding keys: carries the shards of one table over to another, and finds joins that
-//! each shard can compute alone.
+//! Joins on sharding keys: carries the shards of one table over to another.
 
 use crate::sharding::catalog::column::ColumnKind;
 use crate::sharding::context::Statement;
 use crate::sharding::table::RoutedTable;
-use crate::syntax::names::{Block, ColumnName, Owner, Place, TableId, Value, gathers};
-use crate::syntax::{JoinKind, NodeId, NodeKind};
+use crate::syntax::names::{ColumnName, Owner, Place, TableId, Value, gathers};
+use crate::syntax::{NodeId, NodeKind};
 use crate::vindex::{Function, Lookup};
 
 /// Rows that are joined by their keys lie in the same shard, where both tables are sharded by them in the same way.
@@ -52,7 +51,7 @@ pub fn follow_joins(statement: &Statement<'_>, all: &mut [RoutedTable<'_>]) {
 }
 
 /// Pairs of columns: a row of the first matters only with a value that the second has. From `a = b` and `a IN (SELECT b ..)`.
-fn links(statement: &Statement<'_>) -> Vec<(ColumnName, ColumnName)> {
+pub fn links(statement: &Statement<'_>) -> Vec<(ColumnName, ColumnName)> {
     let Statement { tree, names, .. } = statement;
     let equal = names.facts.iter().filter_map(|fact| match fact.value {
         Value::Column(other) => Some((fact.column, other)),
@@ -111,7 +110,7 @@ fn unique_lookup<'a>(
 }
 
 /// What makes a key of the column, if it alone decides where a row lies. Equal numbers have equal ids; equal texts need not.
-fn key<'a>(
+pub fn key<'a>(
     statement: &Statement<'_>,
     used: &RoutedTable<'a>,
     column: ColumnName,
@@ -127,73 +126,4 @@ fn key<'a>(
         ColumnKind::Integer { .. }
     );
     primary.vindex.function().filter(|_| is_it && is_number)
-}
-
-/// The shards of a block whose joined rows lie together: each shard has its part of the answer, and all parts are the whole. None: rows of
-/// several shards may be joined, or it is one shard only.
-pub fn together(
-    statement: &Statement<'_>,
-    all: &[RoutedTable<'_>],
-    block: &Block,
-) -> Option<Vec<usize>> {
-    let find = |id: &TableId| all.iter().find(|it| it.id == *id);
-    let tables: Vec<&RoutedTable<'_>> = block.tables.iter().map(find).collect::<Option<_>>()?;
-    let spread: Vec<&&RoutedTable<'_>> = tables.iter().filter(|it| !it.is_copied).collect();
-    let keyspace = tables.first()?.keyspace.name;
-    if tables
-        .iter()
-        .any(|it| it.table.is_none() || it.keyspace.name != keyspace)
-        || repeats_copies(statement, &tables, block)
-    {
-        return None;
-    }
-    let is_root = |root: &&&&RoutedTable<'_>| {
-        let mut linked = vec![root.id];
-        loop {
-            let before = linked.len();
-            for fact in &statement.names.facts {
-                let Value::Column(other) = fact.value else {
-                    continue;
-                };
-                let key_of = |column: ColumnName| key(statement, find(&column.table)?, column);
-                if !linked.contains(&fact.column.table)
-                    && linked.contains(&other.table)
-                    && key_of(fact.column).is_some_and(|it| Some(it) == key_of(other))
-                {
-                    linked.push(fact.column.table);
-                }
-            }
-            if linked.len() == before {
-                return spread.iter().all(|it| linked.contains(&it.id));
-            }
-        }
-    };
-    let mut roots = spread.iter();
-    let root = roots.find(|it| !statement.names.table(it.id).null_supplied && is_root(it))?;
-    (root.shards.len() > 1).then(|| root.shards.clone())
-}
-
-/// Whether an outer join keeps rows of which each shard has a copy, so that they would come once from each.
-fn repeats_copies(statement: &Statement<'_>, tables: &[&RoutedTable<'_>], block: &Block) -> bool {
-    let tree = statement.tree;
-    let has_spread = |node: NodeId| {
-        let span = tree.span(node);
-        let mut spread = tables.iter().filter(|it| !it.is_copied);
-        spread.any(|it| {
-            let table = tree.span(statement.names.table(it.id).node);
-            span.start <= table.start && table.end <= span.end
-        })
-    };
-    tree.descendants(block.node).any(|node| {
-        let mut sides = tree.children(node);
-        let (kept, supplied) = match tree.kind(node) {
-            NodeKind::Join(JoinKind::Left | JoinKind::NaturalLeft) => (sides.next(), sides.next()),
-            NodeKind::Join(JoinKind::Right | JoinKind::NaturalRight) => {
-                let supplied = sides.next();
-                (sides.next(), supplied)
-            }
-            _ => return false,
-        };
-        kept.is_some_and(|it| !has_spread(it)) && supplied.is_some_and(has_spread)
-    })
 }

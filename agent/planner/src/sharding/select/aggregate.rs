@@ -1,28 +1,34 @@
-//! Pushes aggregation down: each shard groups its own rows, and the answering server combines the
-//! partial results. Only groups are transferred, and no server holds all rows of a large table.
+//! Pushes units down: each shard joins and groups its own rows, and the answering server combines the partial results. Only those are
+//! transferred, and the joins use the indexes of the real tables.
 //!
-//! This applies only where it cannot change the result. Otherwise the answering server reads the
-//! rows and groups them itself.
+//! This applies only where it cannot change the result. Otherwise the answering server reads each table by itself.
 
 mod average;
+mod shape;
 mod source;
+mod subquery;
+mod tail;
 
 use std::cell::RefCell;
 
+use self::shape::{Form, Shape};
 use super::columns::ColumnResolver;
+use super::union_branches::limits_rows;
 use super::union_types::{Usage, usage};
 use crate::sharding::catalog::column::{Column, ColumnKind};
 use crate::sharding::context::Statement;
-use crate::sharding::route::joins::together;
+use crate::sharding::route::unit::Unit;
 use crate::sharding::sql::select_item::value_of;
 use crate::sharding::table::{RoutedTable, unqualify};
 use crate::splice::{Splices, quoted};
-use crate::syntax::names::{Block, BlockId, Owner, TableId, is_repeatable};
+use crate::syntax::names::{Block, BlockId, Owner, TableId, is_repeatable_with_subqueries};
 use crate::syntax::{Function, Literal, NodeId, NodeKind, Operator, Prefix};
 
 /// What each shard computes for every group.
 struct Partial {
     text: Vec<u8>,
+    /// Set if it is a subquery: its tables have other names in each shard.
+    subquery: Option<NodeId>,
     /// How it is written for another server. None: that is not known.
     column: Option<Column>,
     /// It means the same on every server.
@@ -31,25 +37,22 @@ struct Partial {
     is_key: bool,
 }
 
-/// A query block whose groups are made in the shards.
+/// A query block that runs in the shards.
 struct Groups<'s, 'a> {
     statement: &'s Statement<'a>,
     block: &'s Block,
-    tables: Vec<&'s RoutedTable<'a>>,
+    shape: Shape,
+    unit: Unit<'s, 'a>,
     named: ColumnResolver<'s, 'a>,
-    /// In these its rows lie.
-    shards: Vec<usize>,
     /// Names without the keyspace, which is no schema on any server.
     unqualified: Splices,
     /// Expressions by which the client's text groups.
     keys: Vec<(NodeId, usize)>,
-    /// `SELECT DISTINCT` without any groups.
-    is_distinct: bool,
     partials: RefCell<Vec<Partial>>,
     splices: RefCell<Splices>,
 }
 
-/// Puts groups in the place of the tables of each block that allows it, and returns those tables.
+/// Puts the shards' results in the place of the tables of each block that allows it, and returns those tables.
 pub fn put_groups(
     statement: &Statement<'_>,
     all: &[RoutedTable<'_>],
@@ -62,6 +65,10 @@ pub fn put_groups(
         return done;
     }
     for (index, block) in statement.names.blocks.iter().enumerate() {
+        // A subquery of a unit has gone to the shards with it.
+        if block.tables.iter().any(|it| done.contains(it)) {
+            continue;
+        }
         let Some(mut groups) = Groups::of(statement, all, BlockId(index)) else {
             continue;
         };
@@ -71,7 +78,7 @@ pub fn put_groups(
         if let Some(made) = groups.source(set) {
             splices.extend(groups.splices.into_inner());
             splices.extend(made);
-            done.extend(&block.tables);
+            done.extend(groups.unit.tables.iter().map(|it| it.id));
         }
     }
     done
@@ -79,69 +86,24 @@ pub fn put_groups(
 
 impl<'s, 'a> Groups<'s, 'a> {
     fn of(statement: &'s Statement<'a>, all: &'s [RoutedTable<'a>], id: BlockId) -> Option<Self> {
-        let Statement { tree, names, .. } = statement;
-        let block = names.block(id);
-        let NodeKind::Select {
-            distinct,
-            calculates_rows: false,
-        } = tree.kind(block.node)
-        else {
-            return None;
-        };
-        let order = order_of(statement, block);
-        let nodes = || {
-            let order = order.into_iter().flat_map(|it| tree.descendants(it));
-            tree.descendants(block.node).chain(order)
-        };
-        let is_grouped = tree.child(block.node, is_group_by).is_some();
-        let gathers = nodes().any(|it| match tree.kind(it) {
-            NodeKind::Call { function, .. } => function.is_aggregate(),
-            _ => false,
-        });
-        let is_distinct = distinct && !is_grouped && !gathers;
-        let is_locked = tree
-            .child(block.query, |it| matches!(it, NodeKind::Lock { .. }))
-            .is_some();
-        if !(is_grouped || gathers || is_distinct)
-            || is_locked
-            || is_distinct
-                && tree
-                    .child(block.node, |it| it == NodeKind::Having)
-                    .is_some()
-            || nodes().any(|it| !is_plain(tree.kind(it)))
-        {
+        let block = statement.names.block(id);
+        let shape = Shape::of(statement, block)?;
+        let unit = Unit::of(statement, all, block, shape.order)?;
+        // The union of one table's shards gets its conditions, and most limits, without this.
+        let gains_nothing = matches!(unit.tables[..], [only] if shape.limit.is_none() || limits_rows(statement, only));
+        if shape.form == Form::Rows && gains_nothing {
             return None;
         }
-        // What stands inside may name only what stands inside.
-        let spans = [Some(block.node), order].map(|it| it.map(|it| tree.span(it)));
-        let is_inside = |node: NodeId| {
-            let span = tree.span(node);
-            let mut spans = spans.iter().flatten();
-            spans.any(|it| it.start <= span.start && span.end <= it.end)
-        };
-        let is_own = |owner: Owner| match owner {
-            Owner::Table(table) => block.tables.contains(&table),
-            Owner::Item(_) => true,
-            Owner::Unknown => false,
-        };
-        let mut columns = names.columns.iter().filter(|it| it.block == id);
-        if !columns.all(|it| is_inside(it.node) && is_own(it.owner)) {
-            return None;
-        }
-        let shards = together(statement, all, block)?;
-        let find = |id: &TableId| all.iter().find(|it| it.id == *id);
-        let tables: Vec<_> = block.tables.iter().filter_map(find).collect();
         let mut unqualified = Splices::default();
         unqualify(statement, all, &mut unqualified);
         Some(Groups {
             statement,
             block,
-            tables,
+            shape,
+            unit,
             named: ColumnResolver { statement, all },
-            shards,
             unqualified,
             keys: Vec::new(),
-            is_distinct,
             partials: RefCell::default(),
             splices: RefCell::default(),
         })
@@ -185,7 +147,7 @@ impl<'s, 'a> Groups<'s, 'a> {
             self.keys.push((key, number));
             self.replace(node, name_of(number));
         }
-        if self.is_distinct {
+        if self.shape.form == Form::Distinct {
             for item in &list {
                 if tree.kind(*item) == NodeKind::Star {
                     return None;
@@ -204,9 +166,17 @@ impl<'s, 'a> Groups<'s, 'a> {
         if let Some(having) = tree.child(self.block.node, |it| it == NodeKind::Having) {
             self.put_children(having)?;
         }
-        let order = order_of(self.statement, self.block);
-        for sort in order.into_iter().flat_map(|it| tree.children(it)) {
+        for sort in self
+            .shape
+            .order
+            .into_iter()
+            .flat_map(|it| tree.children(it))
+        {
             self.put_children(sort)?;
+        }
+        if self.partials.borrow().is_empty() {
+            // `SELECT 1` needs rows, whatever is in them.
+            self.partial(list[0], b"1".to_vec(), Some(count()));
         }
         Some(())
     }
@@ -240,8 +210,10 @@ impl<'s, 'a> Groups<'s, 'a> {
         });
         partials.push(Partial {
             text,
+            subquery: matches!(tree.kind(node), NodeKind::Subquery | NodeKind::Exists)
+                .then_some(node),
             column,
-            is_repeatable: is_repeatable(tree, sql, node),
+            is_repeatable: is_repeatable_with_subqueries(tree, sql, node),
             is_key: false,
         });
         partials.len() - 1
@@ -275,7 +247,11 @@ impl<'s, 'a> Groups<'s, 'a> {
             return Some(());
         }
         match tree.kind(bare) {
-            NodeKind::Column => None,
+            NodeKind::Column | NodeKind::Quantified { .. } => None,
+            NodeKind::In { .. } if tree.child(bare, |it| it == NodeKind::Subquery).is_some() => {
+                None
+            }
+            NodeKind::Subquery | NodeKind::Exists => self.subquery(bare),
             NodeKind::Call { function, distinct } if function != Function::Other => {
                 self.aggregate(bare, function, distinct)
             }
@@ -300,7 +276,7 @@ impl<'s, 'a> Groups<'s, 'a> {
         }
     }
 
-    /// A column that is the same in all rows of a group. Whether it is, the shards' servers say.
+    /// A column of a single row, or one that is the same in all rows of a group. Whether it is, the shards' servers say.
     fn single(
         &self,
         node: NodeId,
@@ -308,6 +284,13 @@ impl<'s, 'a> Groups<'s, 'a> {
         (table, column): (TableId, &Column),
     ) -> Option<Vec<u8>> {
         let tree = self.statement.tree;
+        if self.shape.form == Form::Rows {
+            // The information schema shows a `?` for some members of an ENUM, which then could not be restored.
+            let is_exact = !column
+                .definition
+                .contains(['?', char::REPLACEMENT_CHARACTER]);
+            return is_exact.then(|| name_of(self.partial(node, text, Some(column.clone()))));
+        }
         let group = tree.child(self.block.node, is_group_by)?;
         if tree.kind(group) == (NodeKind::GroupBy { rollup: true }) {
             return None;
@@ -506,43 +489,12 @@ pub fn is_same(statement: &Statement<'_>, one: NodeId, other: NodeId) -> bool {
     }
 }
 
-/// The ORDER BY that sorts the rows of this block alone.
-fn order_of(statement: &Statement<'_>, block: &Block) -> Option<NodeId> {
-    let tree = statement.tree;
-    let is_whole = tree.children(block.query).any(|it| it == block.node);
-    let order = tree.child(block.query, |it| it == NodeKind::OrderBy);
-    order.filter(|_| is_whole)
-}
-
 fn is_list(kind: NodeKind) -> bool {
     kind == NodeKind::SelectList
 }
 
 fn is_group_by(kind: NodeKind) -> bool {
     matches!(kind, NodeKind::GroupBy { .. })
-}
-
-/// What means the same in a shard as over all, or can be put together.
-fn is_plain(kind: NodeKind) -> bool {
-    !matches!(
-        kind,
-        NodeKind::Subquery
-            | NodeKind::Over
-            | NodeKind::Windows
-            | NodeKind::Into
-            | NodeKind::UserVariable
-            | NodeKind::Parameter
-            | NodeKind::NextValues
-            | NodeKind::Opaque
-            | NodeKind::Default
-            | NodeKind::Call {
-                function: Function::GroupConcat
-                    | Function::OtherAggregate
-                    | Function::Window
-                    | Function::Values,
-                ..
-            }
-    )
 }
 
 fn name_of(partial: usize) -> Vec<u8> {

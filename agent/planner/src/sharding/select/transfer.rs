@@ -10,6 +10,8 @@ use crate::splice::{Text, quoted_name};
 use crate::syntax::NodeKind;
 use crate::value::Form;
 
+/// Ends the query of a fetch, which the session's `sql_select_limit` must not cut short.
+pub const ALL_ROWS: &[u8] = b" LIMIT 18446744073709551615";
 /// Longer values travel as LONGTEXT.
 const VARCHAR_MAX: usize = 16_000;
 

@@ -2,7 +2,7 @@
 //! shards and for rows fetched from other servers. Conditions, ORDER BY and LIMIT are copied into
 //! the branches where that is safe, and also stay in the outer statement.
 
-use super::transfer::{arrived, select_list};
+use super::transfer::{ALL_ROWS, arrived, select_list};
 use super::union_types;
 use crate::sharding::catalog::column::Column;
 use crate::sharding::context::Statement;
@@ -113,11 +113,7 @@ impl<'s, 'a> UnionBranches<'s, 'a> {
             .iter()
             .map(|shard| self.select(&row, *shard, &self.far_tail))
             .collect();
-        let limit = format!(
-            " LIMIT {}",
-            self.statement.catalog.rows_shipped_max().saturating_add(1)
-        );
-        let sql = [&branches.join(&b" UNION ALL "[..])[..], limit.as_bytes()].concat();
+        let sql = [&branches.join(&b" UNION ALL "[..])[..], ALL_ROWS].concat();
         let schema = self.table.keyspace.shards[there[0]].schema.clone();
         let part = Part::new(set, schema, sql);
         self.statement
@@ -217,6 +213,17 @@ fn tail(statement: &Statement<'_>, table: &RoutedTable<'_>, is_far: bool) -> Vec
     text
 }
 
+/// Whether each branch gets the LIMIT of the table's block.
+pub fn limits_rows(statement: &Statement<'_>, table: &RoutedTable<'_>) -> bool {
+    let filters = statement.names.filters.iter();
+    first_rows(
+        statement,
+        table,
+        filters.filter(|it| it.table == table.id).count(),
+    )
+    .is_some()
+}
+
 /// ORDER BY and LIMIT for each shard, where the first rows of the statement are among the first of its table.
 fn first_rows(
     statement: &Statement<'_>,
@@ -288,7 +295,7 @@ fn first_rows(
 }
 
 /// The offset of a LIMIT plus its count. None: they are not literal numbers, or the sum overflows.
-fn rows_needed(statement: &Statement<'_>, limit: NodeId) -> Option<u64> {
+pub fn rows_needed(statement: &Statement<'_>, limit: NodeId) -> Option<u64> {
     let Statement { tree, sql, .. } = statement;
     let mut count = 0_u64;
     for number in tree.children(limit) {

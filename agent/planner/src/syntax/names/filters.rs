@@ -151,6 +151,29 @@ pub fn is_repeatable(tree: &Tree, sql: &[u8], expression: NodeId) -> bool {
     is_pure(tree, sql, expression, is_volatile)
 }
 
+/// The same of an expression that may have subqueries, whose tables the other server has.
+pub fn is_repeatable_with_subqueries(tree: &Tree, sql: &[u8], node: NodeId) -> bool {
+    let mut inner = tree.children(node);
+    match tree.kind(node) {
+        NodeKind::Call {
+            function: Function::Other,
+            ..
+        } => {
+            let name = inner.next().map_or(&[][..], |it| tree.span(it).of(sql));
+            is_builtin(name)
+                && !VOLATILE.iter().any(|it| it.eq_ignore_ascii_case(name))
+                && inner.all(|it| is_repeatable_with_subqueries(tree, sql, it))
+        }
+        NodeKind::Parameter
+        | NodeKind::UserVariable
+        | NodeKind::SystemVariable
+        | NodeKind::NextValues
+        | NodeKind::Opaque
+        | NodeKind::Default => false,
+        _ => inner.all(|it| is_repeatable_with_subqueries(tree, sql, it)),
+    }
+}
+
 /// Whether it has the same value how often it is asked, by one statement of one server.
 fn is_steady(tree: &Tree, sql: &[u8], expression: NodeId) -> bool {
     let is_volatile = |name: &[u8]| {

@@ -1,25 +1,29 @@
-//! Builds the union of partial aggregates, from local shards and from other servers.
+//! Builds the union of the shards' rows or partial aggregates, from local shards and from other servers.
 
 use super::{Groups, name_of};
 use crate::sharding::catalog::column::Column;
 use crate::sharding::context::Statement;
 use crate::sharding::plan::{Fetch, Part};
-use crate::sharding::select::transfer::{arrived, select_list};
+use crate::sharding::select::transfer::{ALL_ROWS, arrived, select_list};
 use crate::sharding::select::union_types;
-use crate::sharding::table::{RoutedTable, path};
+use crate::sharding::table::path;
 use crate::splice::{Splices, Text, qualified};
-use crate::syntax::names::is_repeatable;
+use crate::syntax::names::is_repeatable_with_subqueries;
 use crate::syntax::{NodeId, NodeKind};
 use crate::token::Span;
 
-impl<'a> Groups<'_, 'a> {
+impl Groups<'_, '_> {
     /// What stands behind FROM instead, and nothing in the place of WHERE. None: rows of other servers cannot be written for this one.
     pub fn source(&self, set: usize) -> Option<Splices> {
         let Statement { tree, .. } = self.statement;
         let from = tree.child(self.block.node, |it| it == NodeKind::From)?;
-        let home = &self.home().keyspace.shards;
-        let (here, elsewhere): (Vec<usize>, Vec<usize>) =
-            self.shards.iter().partition(|it| home[**it].set == set);
+        let home = &self.unit.anchor.keyspace.shards;
+        let (here, elsewhere): (Vec<usize>, Vec<usize>) = self
+            .unit
+            .anchor
+            .shards
+            .iter()
+            .partition(|it| home[**it].set == set);
         if here.is_empty() || !elsewhere.is_empty() && !self.can_travel() {
             return None;
         }
@@ -50,13 +54,6 @@ impl<'a> Groups<'_, 'a> {
         Some(splices)
     }
 
-    /// A table whose rows are in several shards.
-    fn home(&self) -> &RoutedTable<'a> {
-        let mut tables = self.tables.iter();
-        let spread = tables.find(|it| !it.is_copied);
-        spread.unwrap_or(&self.tables[0])
-    }
-
     /// Whether the text means the same on another server, and its rows can be written for this one.
     fn can_travel(&self) -> bool {
         let Statement { tree, sql, .. } = self.statement;
@@ -65,7 +62,7 @@ impl<'a> Groups<'_, 'a> {
         partials
             .iter()
             .all(|it| it.column.is_some() && it.is_repeatable)
-            && conditions.all(|it| is_repeatable(tree, sql, it.node))
+            && conditions.all(|it| is_repeatable_with_subqueries(tree, sql, it.node))
     }
 
     /// The groups of some shards.
@@ -74,10 +71,7 @@ impl<'a> Groups<'_, 'a> {
             tree, sql, names, ..
         } = self.statement;
         let partials = self.partials.borrow();
-        let list = partials.iter().enumerate();
-        let list: Vec<_> = list
-            .map(|(index, it)| [&it.text[..], b" AS ", &name_of(index)].concat())
-            .collect();
+        let tail = self.tail();
         let keys = partials.iter().enumerate().filter(|(_, it)| it.is_key);
         let keys: Vec<String> = keys.map(|(index, _)| (index + 1).to_string()).collect();
         let group = match keys.is_empty() {
@@ -87,12 +81,19 @@ impl<'a> Groups<'_, 'a> {
         let filter = tree.child(self.block.node, |it| it == NodeKind::Where);
         let branches = shards.iter().map(|shard| {
             let mut splices = self.unqualified.clone();
-            for table in &self.tables {
+            for table in &self.unit.tables {
                 let schema = &table.keyspace.shards[*shard].schema;
                 let name = qualified(schema, &table.name);
                 splices.replace(path(self.statement, names.table(table.id).node), name);
             }
             let text = |span: Span| splices.within(sql, span).bytes;
+            let list = partials.iter().enumerate().map(|(index, it)| {
+                let value = it
+                    .subquery
+                    .map_or_else(|| it.text.clone(), |it| text(tree.span(it)));
+                [&value[..], b" AS ", &name_of(index)].concat()
+            });
+            let list: Vec<_> = list.collect();
             let filter = filter.map(|it| [b" ", &text(tree.span(it))[..]].concat());
             [
                 b"(SELECT ",
@@ -101,6 +102,7 @@ impl<'a> Groups<'_, 'a> {
                 &text(tree.span(from)),
                 &filter.unwrap_or_default(),
                 group.as_bytes(),
+                &tail,
                 b")",
             ]
             .concat()
@@ -114,19 +116,16 @@ impl<'a> Groups<'_, 'a> {
             .iter()
             .filter_map(|it| it.column.as_ref())
             .collect();
-        let limit = format!(
-            ") AS `all groups` LIMIT {}",
-            self.statement.catalog.rows_shipped_max().saturating_add(1)
-        );
         let sql = [
             b"SELECT ",
             &select_list(self.statement, &columns)[..],
             b" FROM (",
             &self.branches(there, from),
-            limit.as_bytes(),
+            b") AS `all groups`",
+            ALL_ROWS,
         ]
         .concat();
-        let home = self.home();
+        let home = self.unit.anchor;
         let schema = home.keyspace.shards[there[0]].schema.clone();
         let part = Part::new(set, schema, sql);
         self.statement.fetch(Fetch::new(&home.name, &columns, part))

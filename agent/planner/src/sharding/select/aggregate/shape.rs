@@ -1,0 +1,170 @@
+//! A typed description of one SELECT, as far as pushing it down depends on it.
+
+use crate::sharding::context::Statement;
+use crate::sharding::select::union_branches::rows_needed;
+use crate::sharding::sql::select_item::value_of;
+use crate::syntax::names::{Block, Owner, Source};
+use crate::syntax::{Function, NodeId, NodeKind, Tree};
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Form {
+    /// One row of the result for each joined row.
+    Rows,
+    /// `SELECT DISTINCT` without any groups.
+    Distinct,
+    /// It has GROUP BY or aggregates.
+    Groups,
+}
+
+pub struct Shape {
+    pub form: Form,
+    pub having: Option<NodeId>,
+    /// The ORDER BY that sorts the rows of this block alone.
+    pub order: Option<NodeId>,
+    /// The offset plus the count of its LIMIT, if later rows of the block cannot matter.
+    pub limit: Option<u64>,
+}
+
+impl Shape {
+    /// None: it has something that no shard can do its part of.
+    pub fn of(statement: &Statement<'_>, block: &Block) -> Option<Self> {
+        let tree = statement.tree;
+        let NodeKind::Select {
+            distinct,
+            calculates_rows,
+        } = tree.kind(block.node)
+        else {
+            return None;
+        };
+        let is_whole = tree.children(block.query).any(|it| it == block.node);
+        let of_query = |is_it: fn(NodeKind) -> bool| tree.child(block.query, is_it);
+        let order = of_query(|it| it == NodeKind::OrderBy).filter(|_| is_whole);
+        let having = tree.child(block.node, |it| it == NodeKind::Having);
+        let parts = || [block.node].into_iter().chain(order);
+        let own: Vec<NodeId> = parts()
+            .flat_map(|it| outside_subqueries(tree, it))
+            .collect();
+        let makes_groups = |it: &NodeId| match tree.kind(*it) {
+            NodeKind::Call { function, .. } => function.is_aggregate(),
+            kind => matches!(kind, NodeKind::GroupBy { .. }),
+        };
+        let form = match own.iter().any(makes_groups) {
+            true => Form::Groups,
+            false if distinct => Form::Distinct,
+            false => Form::Rows,
+        };
+        let is_condition = |it: &NodeId| matches!(tree.kind(*it), NodeKind::From | NodeKind::Where);
+        let results = tree.children(block.node).filter(|it| !is_condition(it));
+        let mut results = results.chain(order).flat_map(|it| tree.descendants(it));
+        let has_subquery_outside_conditions = results.any(|it| tree.kind(it) == NodeKind::Subquery);
+        let mut all = parts().flat_map(|it| tree.descendants(it));
+        if of_query(|it| matches!(it, NodeKind::Lock { .. })).is_some()
+            || form != Form::Groups && having.is_some()
+            || form != Form::Rows && has_subquery_outside_conditions
+            || !own.iter().all(|it| can_be_combined(tree.kind(*it)))
+            || !all.all(|it| means_the_same_in_a_shard(statement, it))
+            || order.is_some_and(|it| has_unclear_alias(statement, block, it))
+        {
+            return None;
+        }
+        let limit = of_query(|it| matches!(it, NodeKind::Limit { .. }));
+        let limit = limit.filter(|_| is_whole && !calculates_rows && !distinct);
+        Some(Shape {
+            form,
+            having,
+            order,
+            limit: limit.and_then(|it| rows_needed(statement, it)),
+        })
+    }
+}
+
+fn outside_subqueries(tree: &Tree, node: NodeId) -> Vec<NodeId> {
+    let (mut found, mut open) = (Vec::new(), vec![node]);
+    while let Some(node) = open.pop() {
+        found.push(node);
+        if tree.kind(node) != NodeKind::Subquery {
+            open.extend(tree.children(node));
+        }
+    }
+    found
+}
+
+fn can_be_combined(kind: NodeKind) -> bool {
+    !matches!(
+        kind,
+        NodeKind::Over
+            | NodeKind::Windows
+            | NodeKind::Call {
+                function: Function::GroupConcat
+                    | Function::OtherAggregate
+                    | Function::Window
+                    | Function::Values,
+                ..
+            }
+    )
+}
+
+fn means_the_same_in_a_shard(statement: &Statement<'_>, node: NodeId) -> bool {
+    match statement.tree.kind(node) {
+        // The shards' results have the names `p0`, `p1` and so on.
+        NodeKind::Aliased => {
+            let name = statement.tree.children(node).last().unwrap_or(node);
+            !is_taken(&statement.tree.span(name).name_of(statement.sql))
+        }
+        NodeKind::Column => !statement.column_name(node).is_some_and(|it| is_taken(&it)),
+        kind => !matches!(
+            kind,
+            NodeKind::Into
+                | NodeKind::With { .. }
+                | NodeKind::Lock { .. }
+                | NodeKind::UserVariable
+                | NodeKind::Parameter
+                | NodeKind::NextValues
+                | NodeKind::Opaque
+                | NodeKind::Default
+        ),
+    }
+}
+
+fn is_taken(name: &[u8]) -> bool {
+    matches!(name, [b'p' | b'P', digits @ ..] if !digits.is_empty() && digits.iter().all(u8::is_ascii_digit))
+}
+
+/// Inside an expression of ORDER BY, a server takes a name for a table's column before it takes it for an alias.
+fn has_unclear_alias(statement: &Statement<'_>, block: &Block, order: NodeId) -> bool {
+    let Statement {
+        tree,
+        names,
+        sql,
+        catalog,
+        ..
+    } = statement;
+    let is_column = |name: &[u8]| {
+        block.tables.iter().any(|it| {
+            let Source::Stored {
+                schema,
+                name: table,
+            } = names.table(*it).source
+            else {
+                return true;
+            };
+            let keyspace = catalog.keyspace(schema.map(|it| it.name_of(sql)).as_deref());
+            let columns = keyspace.and_then(|it| catalog.columns(it.name, &table.name_of(sql)));
+            columns.is_none_or(|all| {
+                all.iter()
+                    .any(|it| it.name.as_bytes().eq_ignore_ascii_case(name))
+            })
+        })
+    };
+    let keys = tree.children(order).flat_map(|it| tree.children(it));
+    let mut inner = keys.flat_map(|key| tree.descendants(tree.bare(key)).skip(1));
+    inner.any(|node| {
+        let (Some(Owner::Item(item)), Some(name)) = (
+            names.column(node).map(|it| it.owner),
+            statement.column_name(node),
+        ) else {
+            return false;
+        };
+        statement.column_name(value_of(tree, item)).as_deref() != Some(&name) && is_column(&name)
+    })
+}

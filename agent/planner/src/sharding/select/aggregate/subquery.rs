@@ -1,0 +1,62 @@
+//! Subqueries in the select list or ORDER BY of a unit.
+
+use super::shape::Form;
+use super::{Groups, count, is_group_by, is_list, name_of};
+use crate::sharding::catalog::column::{Column, ColumnKind};
+use crate::syntax::names::Owner;
+use crate::syntax::{Function, NodeId, NodeKind};
+
+impl Groups<'_, '_> {
+    /// A subquery of the select list or of ORDER BY runs in the shards, if the type of its value is known.
+    pub fn subquery(&self, node: NodeId) -> Option<()> {
+        let tree = self.statement.tree;
+        let column = match tree.kind(node) {
+            _ if self.shape.form != Form::Rows || self.names_outer_alias(node) => return None,
+            NodeKind::Exists => Column::of_type("", "int", "int"),
+            _ => {
+                let query = tree.children(node).next()?;
+                let select = tree.child(query, |it| matches!(it, NodeKind::Select { .. }))?;
+                let items: Vec<_> = tree.children(tree.child(select, is_list)?).collect();
+                let [item] = items[..] else { return None };
+                let value = self.value(item);
+                let argument = || tree.children(value).last();
+                // Shards compute it for every row. Behind CASE or IF, a server might never meet the rows for which it has several.
+                let is_aggregate = matches!(tree.kind(value), NodeKind::Call { .. });
+                let has_one_row = is_aggregate && tree.child(select, is_group_by).is_none();
+                if !has_one_row && !self.list().iter().any(|it| self.value(*it) == node) {
+                    return None;
+                }
+                match tree.kind(value) {
+                    NodeKind::Call { function, .. } => match function {
+                        Function::Count => count(),
+                        Function::Sum => self.sum(argument()?)?,
+                        Function::Min | Function::Max => self.named.stored(argument()?)?.1.clone(),
+                        _ => return None,
+                    },
+                    _ => self.named.stored(value)?.1.clone(),
+                }
+            }
+        };
+        // A subquery's value has lost what else a column's type says: the members of an ENUM, ZEROFILL, a TIMESTAMP's zone.
+        let keeps_type = match column.kind {
+            ColumnKind::Integer { .. } | ColumnKind::Decimal => {
+                !column.definition.ends_with("zerofill") && column.definition != "tinyint(1)"
+            }
+            kind => matches!(
+                kind,
+                ColumnKind::Date | ColumnKind::DateTime | ColumnKind::Double
+            ),
+        };
+        let number = keeps_type.then(|| self.partial(node, self.text(node), Some(column)))?;
+        self.replace(node, name_of(number));
+        Some(())
+    }
+
+    /// A shard's list does not have the client's aliases.
+    fn names_outer_alias(&self, subquery: NodeId) -> bool {
+        let tree = self.statement.tree;
+        let is_outside = |item| !tree.span(subquery).contains(tree.span(item));
+        let mut owners = tree.descendants(subquery).filter_map(|it| self.owner(it));
+        owners.any(|it| matches!(it, Owner::Item(item) if is_outside(item)))
+    }
+}
