@@ -80,8 +80,9 @@ bench-coordinator: build-tools ## vt-coordinator side by side with etcd; figures
 bench-failover: build-tools ## TRIALS=20 EVENTS="": how long clients wait when hosts, servers and disks fail; needs root
 	BENCH_TRIALS=$(or $(TRIALS),20) BENCH_EVENTS="$(EVENTS)" tests/bench/failover
 
-bench-sharding: build ## a sharded keyspace beside the same work unsharded
+bench-sharding: build ## a sharded keyspace beside the same work unsharded, also for queries on large tables
 	tests/bench/sharding
+	tests/bench/queries
 
 bench-backup: ## MIB=2048 ROUNDS=5: backups, restores and the archive beside MySQL's own tools
 	$(scripts)/bench-backup $(or $(MIB),2048) $(or $(ROUNDS),5)

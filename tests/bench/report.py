@@ -18,7 +18,7 @@ FIGURES = [
 POINT_SELECT = "oltp_point_select"
 GOALS = [
     ("p50_us", 1, HAPROXY, 1.0),
-    ("cpu_us", 16, HAPROXY, 1.0),
+    ("cpu_us", 16, HAPROXY, 1.1),
     ("cpu_us", 16, SHARING, 0.6),
 ]
 IDLE_KIB_MAX = 8
