@@ -9,7 +9,7 @@ mod questions;
 mod servers;
 mod steps;
 
-pub use prepare::prepare;
+pub use prepare::{prepare, prepare_again};
 pub use questions::{describe, plan, plan_orphan_deletion};
 pub use servers::{Changes, Lookups, Row, Rows, Servers};
 pub use steps::{into_steps, run_steps};

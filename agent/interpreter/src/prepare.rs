@@ -1,10 +1,10 @@
 //! Makes a plan ready to run: fetches the rows that one server needs from others, and writes them into the plan's SQL.
 
 use vt_planner::sharding::{
-    Fetch, Part, Plan, ROWS_BEFORE_MERGE, Refusal, Route, StepKind, merged,
+    Answer, Fetch, Part, Plan, ROWS_BEFORE_MERGE, Refusal, Route, StepKind, merged,
 };
 
-use crate::questions::plan;
+use crate::questions::{plan, plan_with};
 use crate::servers::Servers;
 
 /// MySQL's ER_TOO_BIG_SELECT.
@@ -20,7 +20,30 @@ pub async fn prepare<S: Servers>(
     writes: bool,
     may_merge: bool,
 ) -> Result<Plan, S::Error> {
-    let mut plan = plan(servers, scope, sql, writes).await?;
+    let plan = plan(servers, scope, sql, writes).await?;
+    complete(servers, scope, sql, plan, may_merge).await
+}
+
+/// The next plan for a query that has `returned` fewer rows than [`Plan::rows_expected`]. `answers` are those of that plan.
+pub async fn prepare_again<S: Servers>(
+    servers: &mut S,
+    scope: &mut S::Scope,
+    sql: &[u8],
+    mut answers: Vec<Answer>,
+    returned: u64,
+) -> Result<Plan, S::Error> {
+    answers.push(Answer::Returned(returned));
+    let plan = plan_with(servers, scope, sql, false, answers).await?;
+    complete(servers, scope, sql, plan, false).await
+}
+
+async fn complete<S: Servers>(
+    servers: &mut S,
+    scope: &mut S::Scope,
+    sql: &[u8],
+    mut plan: Plan,
+    may_merge: bool,
+) -> Result<Plan, S::Error> {
     if plan.fetches.is_empty() {
         return Ok(plan);
     }

@@ -1,13 +1,16 @@
 //! Planning as a loop: the planner asks for columns, keys, sequence numbers or rows, and plans again with each answer.
 
 use vt_planner::sharding::{
-    Answer, Catalog, Column, Entries, Keys, Plan, Query, Question, Refusal, Route, route, shape,
+    Answer, Catalog, Column, Entries, Estimate, Keys, Plan, Probe, Query, Question, Refusal, Route,
+    route, shape,
 };
 
 use crate::servers::{Lookups, Row, Servers};
 
 /// Most questions of a statement are for the columns of its tables.
 const QUESTIONS_MAX: usize = 1_024;
+/// Of the keys that one probe returns.
+const PROBE_BYTES_MAX: usize = 4 << 20;
 
 /// Plans a SELECT, INSERT, REPLACE, UPDATE or DELETE. The plan's parts still lack the rows of its fetches.
 pub async fn plan<S: Servers>(
@@ -16,10 +19,21 @@ pub async fn plan<S: Servers>(
     sql: &[u8],
     writes: bool,
 ) -> Result<Plan, S::Error> {
+    plan_with(servers, scope, sql, writes, Vec::new()).await
+}
+
+/// The same with the answers that are known already.
+pub(crate) async fn plan_with<S: Servers>(
+    servers: &mut S,
+    scope: &mut S::Scope,
+    sql: &[u8],
+    writes: bool,
+    answers: Vec<Answer>,
+) -> Result<Plan, S::Error> {
     let (options, modes) = servers.dialect();
     let planner =
         |catalog: &dyn Catalog, answers: &[Answer]| route(sql, &options, modes, catalog, answers);
-    answer_all(servers, scope, writes, planner).await
+    answer_all(servers, scope, writes, answers, planner).await
 }
 
 /// Plans a statement for one shard, where it is only prepared, to learn its parameters and columns. It reads no rows.
@@ -39,7 +53,9 @@ pub async fn describe<S: Servers>(
         }
         Ok(plan)
     };
-    Ok(answer_all(servers, scope, false, planner).await?.route)
+    Ok(answer_all(servers, scope, false, Vec::new(), planner)
+        .await?
+        .route)
 }
 
 /// Plans the deletion of those lookup rows that lead to no row any more. It needs a transaction of its own, after the client's.
@@ -51,19 +67,24 @@ pub async fn plan_orphan_deletion<S: Servers>(
     let (options, modes) = servers.dialect();
     let planner =
         |catalog: &dyn Catalog, answers: &[Answer]| entries.tidy(&options, modes, catalog, answers);
-    Ok(answer_all(servers, scope, true, planner).await?.route)
+    Ok(answer_all(servers, scope, true, Vec::new(), planner)
+        .await?
+        .route)
 }
 
 async fn answer_all<S: Servers>(
     servers: &mut S,
     scope: &mut S::Scope,
     writes: bool,
+    mut answers: Vec<Answer>,
     planner: impl Fn(&dyn Catalog, &[Answer]) -> Result<Plan, Refusal>,
 ) -> Result<Plan, S::Error> {
-    let mut answers = Vec::new();
     for _ in 0..QUESTIONS_MAX {
-        let plan = planner(servers.catalog(scope), &answers)?;
+        let mut plan = planner(servers.catalog(scope), &answers)?;
         let Route::Ask(question) = &plan.route else {
+            if plan.rows_expected.is_some() {
+                plan.answers = answers;
+            }
             return Ok(plan);
         };
         // Boxed, because an answer may need a plan of its own.
@@ -121,7 +142,42 @@ async fn answer<S: Servers>(
             servers.set_lookups(before);
             Some(Answer::Rows(rows?))
         }
+        Question::Snapshot => {
+            servers.begin_snapshot(None).await?;
+            Some(Answer::Nothing)
+        }
+        Question::Probe(probe) => Some(join_keys(servers, probe).await?),
+        Question::Estimates(part) => {
+            let rows = servers
+                .query(Some(part), part.text.bytes.clone())
+                .await?
+                .rows;
+            Some(Answer::Estimates(
+                rows.iter().filter_map(|it| Estimate::of_row(it)).collect(),
+            ))
+        }
     })
+}
+
+async fn join_keys<S: Servers>(servers: &mut S, probe: &Probe) -> Result<Answer, S::Error> {
+    servers
+        .begin_snapshot(probe.fetches.first().map(|it| &it.part))
+        .await?;
+    let (mut rows, mut bytes) = (Some(Vec::new()), 0);
+    let take = |_, row: &Row| {
+        bytes += row.iter().flatten().map(Vec::len).sum::<usize>();
+        // The rest is read and dropped, because an error would end the statement.
+        match (
+            &mut rows,
+            probe.literals(row).filter(|_| bytes <= PROBE_BYTES_MAX),
+        ) {
+            (Some(rows), Some(row)) => rows.push(row),
+            _ => rows = None,
+        }
+        Ok(())
+    };
+    servers.fetch(&probe.fetches, take).await?;
+    Ok(rows.map_or(Answer::Nothing, Answer::Rows))
 }
 
 fn two_texts(row: Row) -> Option<(String, String)> {

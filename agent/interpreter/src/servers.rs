@@ -108,6 +108,10 @@ pub trait Servers {
     /// Begins a transaction for the statement, unless one is open.
     async fn begin(&mut self) -> Result<(), Self::Error>;
 
+    /// Has the statement's further reads see one snapshot of each server. That takes a transaction, which the caller ends after the
+    /// last row. `first` is the part that runs next.
+    async fn begin_snapshot(&mut self, first: Option<&Part>) -> Result<(), Self::Error>;
+
     fn is_autocommit(&self) -> bool;
 
     /// Returns the previous value.

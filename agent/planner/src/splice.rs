@@ -67,6 +67,12 @@ impl Splices {
         self.0.push((span, text.into()));
     }
 
+    /// Replaces a span together with all that was replaced or inserted in it before.
+    pub fn overwrite(&mut self, span: Span, text: impl Into<Text>) {
+        self.0.retain(|(it, _)| !span.contains(*it));
+        self.replace(span, text);
+    }
+
     pub fn insert(&mut self, at: usize, text: impl Into<Text>) {
         self.replace(Span::new(at, at), text);
     }

@@ -128,6 +128,8 @@ impl CatalogCache {
             sources: Vec::new(),
             is_private: false,
             has_usual_precision: true,
+            has_snapshot: true,
+            may_run_again: false,
             may_scatter: true,
             left_out: Vec::new(),
             chosen: None,
@@ -415,6 +417,8 @@ pub struct StatementCatalog {
     /// What it learns of tables may depend on its session, and is kept for no other statement.
     pub is_private: bool,
     pub has_usual_precision: bool,
+    pub has_snapshot: bool,
+    pub may_run_again: bool,
     pub may_scatter: bool,
     /// Replica sets that a query of several shards does without.
     pub left_out: Vec<usize>,
@@ -562,6 +566,14 @@ impl Catalog for StatementCatalog {
 
     fn may_scatter(&self, _keyspace: &str) -> bool {
         self.may_scatter
+    }
+
+    fn has_snapshot(&self) -> bool {
+        self.has_snapshot
+    }
+
+    fn may_run_again(&self) -> bool {
+        self.may_run_again
     }
 
     fn has_usual_precision(&self) -> bool {

@@ -13,6 +13,8 @@ mod record;
 mod requests;
 mod sequences;
 mod servers;
+mod snapshot;
+mod steps;
 mod sums;
 mod targeted;
 mod writes;
@@ -36,7 +38,7 @@ use super::backend::diagnostics::Diagnostics;
 use super::backend::sink::Goal;
 use super::backend::{Failure, Request, Target, Worker};
 use super::catalog::{Names, Origins, StatementCatalog};
-use super::error::RouterError;
+use super::error::{RouterError, TRANSACTION_LOST};
 use super::net::socket::Channel;
 use super::observe::metrics::QueryKind;
 use super::state::State;
@@ -64,6 +66,10 @@ pub struct Context {
     /// While a query of `information_schema` about another keyspace runs: where it goes, or why it is refused.
     pub detour: Option<Box<Result<Target, RouterError>>>,
     limits: Option<Box<Limits>>,
+    /// Set while VEXPLAIN QUERIES runs.
+    steps: Option<Box<steps::Steps>>,
+    /// The client's statement neither writes nor locks rows.
+    only_reads: bool,
     /// What the statement's plan asks, and the rows that it has fetched from one server for another.
     pub scatter: Option<Box<Scatter>>,
     pub rows_shipped: u64,
@@ -143,7 +149,37 @@ impl Executor<'_> {
         sequence: u8,
     ) -> Result<Reply, Failure> {
         self.context.names = catalog.names();
-        let planned = match self.plan_with_origins(&mut catalog, analysis, sql).await {
+        self.context.only_reads = analysis.is_read_only;
+        catalog.may_run_again = true;
+        let mut may_repeat = analysis.is_read_only;
+        loop {
+            let reply = self
+                .plan_and_run(&mut catalog, (sql, analysis), is_binary, sequence)
+                .await;
+            // A write has ended its transaction by now. That of a query has nothing to commit.
+            let was_implicit = self.end_implicit(true).await;
+            let is_lost = match &reply {
+                Err(Failure::Answer(error)) => error.code() == TRANSACTION_LOST,
+                Err(Failure::AnswerAfterPart(error, next)) => {
+                    error.code() == TRANSACTION_LOST && *next == sequence
+                }
+                _ => false,
+            };
+            // Like any read with autocommit, it waits for the next primary.
+            if !(was_implicit && is_lost && std::mem::take(&mut may_repeat)) {
+                return reply;
+            }
+        }
+    }
+
+    async fn plan_and_run(
+        &mut self,
+        catalog: &mut StatementCatalog,
+        (sql, analysis): (&[u8], &Analysis),
+        is_binary: bool,
+        sequence: u8,
+    ) -> Result<Reply, Failure> {
+        let planned = match self.plan_with_origins(catalog, analysis, sql).await {
             Ok(planned) => planned,
             // `SELECT next value FROM t` is plain SQL, too, for a table that is no sequence.
             Err(Failure::Answer(error))
@@ -156,19 +192,20 @@ impl Executor<'_> {
             Err(Failure::Answer(error @ RouterError::OverShards(Refusal::Syntax(_)))) => {
                 return Err(self.explain_refusal(error, analysis, sql).await.into());
             }
-            Err(failure) => {
-                self.end_implicit(true).await;
-                return Err(failure);
-            }
+            Err(failure) => return Err(failure),
         };
-        let plan = match planned {
+        let mut plan = match planned {
             Planned::Rows(plan) => plan,
             Planned::Metadata(query) => {
                 return Ok(Reply::Packets(self.run_metadata(&query, is_binary).await?));
             }
             Planned::Ddl(ddl) => return Ok(Reply::Packets(self.run_ddl(&ddl).await?)),
         };
-        self.context.scatter = Some(Box::new(plan.scatter));
+        self.context.scatter = Some(Box::new(std::mem::take(&mut plan.scatter)));
+        let tried = self.try_first_rows((catalog, sql), &mut plan, is_binary, sequence);
+        if let Some(reply) = Box::pin(tried).await? {
+            return Ok(reply);
+        }
         // A query that is split has no LIMIT, and each server applies `sql_select_limit` to its own rows alone.
         let rows_max = |parts: &[Part]| match parts.len() > 1 && catalog.chosen.is_none() {
             true => self.state.select_limit(),
@@ -176,7 +213,7 @@ impl Executor<'_> {
         };
         let (parts, order): (&[Part], Option<&Merged>) = match plan.route {
             Route::Anywhere => {
-                let (target, sql) = (self.any_target(&catalog, analysis), sql.to_vec());
+                let (target, sql) = (self.any_target(catalog, analysis), sql.to_vec());
                 return Ok(Reply::Forward(ServerStatement { target, sql }));
             }
             Route::One(part) => return Ok(Reply::Forward(self.statement_of(part)?)),

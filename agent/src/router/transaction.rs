@@ -106,6 +106,12 @@ impl Transaction {
         self.last_target = target;
     }
 
+    /// Whether the client has sent SET TRANSACTION for this transaction.
+    #[must_use]
+    pub fn has_characteristics(&self) -> bool {
+        self.characteristics.is_some()
+    }
+
     #[must_use]
     pub fn is_implicit(&self) -> bool {
         self.is_implicit

@@ -2,6 +2,8 @@
 
 #[path = "shards/commits.rs"]
 mod commits;
+#[path = "shards/large_tables.rs"]
+mod large_tables;
 #[path = "shards/lookups.rs"]
 mod lookups;
 #[path = "shards/routing.rs"]

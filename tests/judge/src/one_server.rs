@@ -6,11 +6,12 @@ use anyhow::{Context, Result, anyhow};
 use mysql_async::Conn;
 use mysql_async::prelude::Queryable;
 use vt_interpreter::{
-    Changes, Lookups, Row, Rows, Servers, into_steps, plan_orphan_deletion, prepare, run_steps,
+    Changes, Lookups, Row, Rows, Servers, into_steps, plan_orphan_deletion, prepare, prepare_again,
+    run_steps,
 };
 use vt_planner::LexOptions;
 use vt_planner::sharding::{
-    Catalog, Column, Fetch, Keys, Leftovers, Merged, Part, Plan, Refusal, Route, merged,
+    Catalog, Column, Fetch, KeyLimits, Keys, Leftovers, Merged, Part, Plan, Refusal, Route, merged,
 };
 use vt_planner::syntax::Modes;
 
@@ -19,6 +20,21 @@ use crate::world::World;
 
 /// With this number sequences begin, for each statement anew.
 pub const FIRST_NUMBER: u64 = 1000;
+/// Statements take these in turn, so that small tables take the paths of large ones, and also exceed the limits.
+const KEY_LIMITS: [KeyLimits; 5] = [
+    limits(1_000, true),
+    limits(6, true),
+    limits(1_000, true),
+    limits(20, true),
+    limits(1_000, false),
+];
+
+const fn limits(keys_max: usize, ignores_costs: bool) -> KeyLimits {
+    KeyLimits {
+        keys_max,
+        ignores_costs,
+    }
+}
 
 pub struct OneServer {
     pub world: World,
@@ -31,6 +47,8 @@ pub struct OneServer {
     pub reached: BTreeSet<String>,
     /// The planner ended the last statement itself.
     pub has_refused: bool,
+    /// The paths for large tables that it took.
+    pub paths: BTreeSet<&'static str>,
     leftovers: Leftovers,
     /// The client's statement, if its fetches are to seem too large.
     too_large: Option<Vec<u8>>,
@@ -65,6 +83,7 @@ impl OneServer {
             sent: Vec::new(),
             reached: BTreeSet::new(),
             has_refused: false,
+            paths: BTreeSet::new(),
             leftovers: Leftovers::default(),
             too_large: None,
         }
@@ -74,6 +93,7 @@ impl OneServer {
     pub async fn run(&mut self, sql: &[u8]) -> Result<Outcome> {
         self.sent.clear();
         self.reached.clear();
+        self.paths.clear();
         self.numbers = FIRST_NUMBER;
         self.leftovers = Leftovers::default();
         let mut done = self.statement(sql).await;
@@ -124,9 +144,24 @@ impl OneServer {
     async fn statement(&mut self, sql: &[u8]) -> Result<Outcome, End> {
         // Rows are merged where they are too many to fetch. Here they never are, so every other statement pretends.
         self.too_large = sql.len().is_multiple_of(2).then(|| sql.to_vec());
+        self.world.may_run_again = true;
+        self.world.key_limits = KEY_LIMITS[sql.len() % KEY_LIMITS.len()];
         let plan = prepare(self, &mut (), sql, false, true).await;
         self.too_large = None;
-        match plan?.route {
+        let mut plan = plan?;
+        while let (Some(expected), Route::One(part)) = (plan.rows_expected, &plan.route) {
+            self.paths.insert("first rows that may be too few");
+            let outcome = self.send(Some(part), &part.text.bytes).await?;
+            match &outcome {
+                Outcome::Rows { rows, .. } if (rows.len() as u64) < expected => {
+                    self.paths.insert("first rows, and more of them");
+                    plan =
+                        prepare_again(self, &mut (), sql, plan.answers, rows.len() as u64).await?;
+                }
+                _ => return Ok(outcome),
+            }
+        }
+        match plan.route {
             Route::Anywhere => self.send(None, sql).await,
             Route::One(part) => self.send(Some(&part), &part.text.bytes).await,
             Route::Appended(parts) => self.append(&parts).await,
@@ -232,7 +267,9 @@ impl Servers for OneServer {
 
     async fn prepare_inner(&mut self, sql: &[u8]) -> Result<Plan, End> {
         let outer = self.too_large.take();
+        let may_run_again = std::mem::take(&mut self.world.may_run_again);
         let plan = prepare(self, &mut (), sql, false, false).await;
+        self.world.may_run_again = may_run_again;
         self.too_large = outer;
         plan
     }
@@ -269,6 +306,11 @@ impl Servers for OneServer {
             .into());
         }
         for (index, fetch) in fetches.iter().enumerate() {
+            self.paths.insert(if fetch.is_probe {
+                "join keys"
+            } else {
+                "rows of another replica set"
+            });
             let outcome = self.send(Some(&fetch.part), &fetch.part.sql(&[])).await?;
             for row in outcome.into_rows() {
                 take(index, &row)?;
@@ -279,6 +321,10 @@ impl Servers for OneServer {
 
     /// The test has begun one.
     async fn begin(&mut self) -> Result<(), End> {
+        Ok(())
+    }
+
+    async fn begin_snapshot(&mut self, _: Option<&Part>) -> Result<(), End> {
         Ok(())
     }
 

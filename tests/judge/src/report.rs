@@ -15,6 +15,8 @@ pub struct Report {
     /// How often, and the shortest one.
     refused: BTreeMap<String, (usize, String)>,
     types: BTreeMap<String, (usize, String)>,
+    /// How many statements took each path of the planner that exists for large tables.
+    pub paths: BTreeMap<&'static str, usize>,
 }
 
 impl Report {
@@ -61,6 +63,9 @@ impl fmt::Display for Report {
             self.open(),
             self.wrong
         )?;
+        for (path, count) in &self.paths {
+            writeln!(f, "path {count:6}  {path}")?;
+        }
         for (title, counts) in [
             ("open", &self.open),
             ("refused", &self.refused),

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use vt_planner::sharding::{Catalog, Column, Keys, Keyspace, Shard};
+use vt_planner::sharding::{Catalog, Column, KeyLimits, Keys, Keyspace, Shard};
 use vt_planner::vschema::CompiledKeyspace;
 
 type Owners = Box<dyn Fn(&[u8], &[u8]) -> Vec<usize> + Send>;
@@ -25,6 +25,8 @@ pub struct World {
     pub default: Option<String>,
     /// The session has set `div_precision_increment`.
     pub has_own_precision: bool,
+    pub key_limits: KeyLimits,
+    pub may_run_again: bool,
 }
 
 impl Place {
@@ -146,6 +148,14 @@ impl Catalog for World {
 
     fn columns(&self, keyspace: &str, table: &[u8]) -> Option<&[Column]> {
         self.place(keyspace)?.columns.get(table).map(|it| &it[..])
+    }
+
+    fn key_limits(&self) -> KeyLimits {
+        self.key_limits
+    }
+
+    fn may_run_again(&self) -> bool {
+        self.may_run_again
     }
 
     fn has_usual_precision(&self) -> bool {

@@ -19,6 +19,7 @@ async fn shards_answer_as_one_server() -> anyhow::Result<()> {
     .await?;
     assert_eq!(report.wrong, 0, "{report}");
     assert!(report.refused() <= statements / 10, "{report}");
+    assert!(report.paths["join keys"] >= statements / 20, "{report}");
     // Neither errors on both sides nor doubts may stand in for comparisons.
     assert!(
         report.failed <= statements / 5 && report.open() <= statements / 25,

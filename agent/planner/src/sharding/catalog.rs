@@ -5,7 +5,7 @@ pub mod keys;
 
 use self::column::Column;
 use self::keys::Keys;
-use crate::sharding::limits::SHIPPED_BYTES_MAX;
+use crate::sharding::limits::{KeyLimits, SHIPPED_BYTES_MAX};
 use crate::target::Target;
 use crate::vschema::CompiledKeyspace;
 
@@ -52,6 +52,20 @@ pub trait Catalog {
     /// The bytes of SQL that all fetched rows of one statement may take.
     fn shipped_bytes_max(&self) -> usize {
         SHIPPED_BYTES_MAX
+    }
+
+    fn key_limits(&self) -> KeyLimits {
+        KeyLimits::default()
+    }
+
+    /// Whether the caller honours [`crate::sharding::Plan::rows_expected`].
+    fn may_run_again(&self) -> bool {
+        false
+    }
+
+    /// False in a transaction of the client in which each query sees newer rows, as with READ COMMITTED.
+    fn has_snapshot(&self) -> bool {
+        true
     }
 
     /// Whether a statement may go to all shards because no condition narrows it.

@@ -10,7 +10,7 @@ use self::questions::QuestionLog;
 use crate::LexOptions;
 use crate::sharding::catalog::column::Column;
 use crate::sharding::catalog::{Catalog, home};
-use crate::sharding::plan::{Answer, Fetch, Plan, Route, Scatter};
+use crate::sharding::plan::{Answer, Fetch, Plan, Route};
 use crate::sharding::refusal::{Refusal, construct};
 use crate::syntax::names::{Columns, Names};
 use crate::syntax::{Modes, NodeId, NodeKind, Tree, parse};
@@ -37,18 +37,15 @@ pub fn with_context(
     };
     let found = plan(context);
     if let Some(question) = questions.open() {
-        return Ok(Plan {
-            fetches: Vec::new(),
-            route: Route::Ask(question),
-            insert_id: None,
-            scatter: Scatter::default(),
-        });
+        return Ok(Plan::of(Route::Ask(question)));
     }
     Ok(Plan {
         route: found?,
         fetches: fetches.into_inner(),
         insert_id: questions.insert_id.get(),
         scatter: questions.scatter.take().unwrap_or_default(),
+        rows_expected: questions.rows_expected.get(),
+        answers: Vec::new(),
     })
 }
 
@@ -149,6 +146,14 @@ impl Statement<'_> {
         }
         fetches.push(fetch);
         fetches.len() - 1
+    }
+
+    /// Tries a rewrite, and forgets the fetches that it adds.
+    pub fn without_fetches<T>(&self, rewrite: impl FnOnce() -> T) -> T {
+        let before = self.fetches.borrow().len();
+        let result = rewrite();
+        self.fetches.borrow_mut().truncate(before);
+        result
     }
 
     /// The name of a column, without its table. None: the node is something else.

@@ -7,3 +7,21 @@ pub const ROWS_ASKED_MAX: usize = 100_000;
 pub const ROWS_BEFORE_MERGE: usize = 10_000;
 /// The default for [`super::Catalog::shipped_bytes_max`].
 pub const SHIPPED_BYTES_MAX: usize = 48 << 20;
+
+/// Limits on passing join keys from one table to another.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct KeyLimits {
+    /// The most keys of one table. A server gives up on its indexes at about twice the default.
+    pub keys_max: usize,
+    /// Keys are passed even where reading the whole table would be cheaper. Tests use that for small tables.
+    pub ignores_costs: bool,
+}
+
+impl Default for KeyLimits {
+    fn default() -> Self {
+        KeyLimits {
+            keys_max: 20_000,
+            ignores_costs: false,
+        }
+    }
+}

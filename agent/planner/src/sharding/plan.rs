@@ -3,15 +3,21 @@
 
 pub mod entries;
 pub mod merged;
+pub mod probe;
 pub mod query;
 pub mod shipment;
 
 use self::entries::Entries;
 use self::merged::Merged;
+use self::probe::{Estimate, Probe};
 use self::query::Query;
 use self::shipment::{NO_ROWS, Shipment};
 use crate::sharding::catalog::column::Column;
 use crate::splice::Text;
+
+/// Ends a derived table. Without the limit MySQL would ask the statement's conditions inside once more, in words of its own: there a 0
+/// is no date, and a number that was cast to a text has another collation.
+pub(crate) const DERIVED_END: &[u8] = b" LIMIT 18446744073709551615)";
 
 /// One text for one server.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -27,6 +33,12 @@ impl Part {
     pub fn new(set: usize, schema: String, sql: impl Into<Vec<u8>>) -> Self {
         let text = Text::from(sql);
         Part { set, schema, text }
+    }
+
+    /// Whether a derived table may stand for a real one, so that a server describes the result's columns without their origins.
+    pub fn has_derived_tables(&self) -> bool {
+        let bytes = &self.text.bytes;
+        bytes.windows(DERIVED_END.len()).any(|it| it == DERIVED_END)
     }
 
     /// The text with the rows that were fetched, by the numbers of the fetches; see [`Shipment::into_sql`].
@@ -48,6 +60,8 @@ impl Part {
 pub struct Fetch {
     pub table: String,
     pub part: Part,
+    /// The rows are join keys for the planner, and go to no server.
+    pub is_probe: bool,
     columns: Vec<Column>,
 }
 
@@ -56,6 +70,7 @@ impl Fetch {
         Fetch {
             table: String::from_utf8_lossy(table).into_owned(),
             part,
+            is_probe: false,
             columns: columns.iter().copied().cloned().collect(),
         }
     }
@@ -146,6 +161,12 @@ pub enum Question {
     Rows(Query),
     /// The same in the transaction of [`StepKind::Lookup`].
     Lookup(Query),
+    /// All that the statement reads from now on has to come from one snapshot of each replica set.
+    Snapshot,
+    /// Join keys. It implies [`Question::Snapshot`].
+    Probe(Probe),
+    /// An EXPLAIN.
+    Estimates(Part),
 }
 
 /// What was found out, in the order of the questions; columns and keys are in the catalog.
@@ -155,6 +176,11 @@ pub enum Answer {
     Numbers(u64),
     /// Each as [`super::Reading::literals`] writes it.
     Rows(Vec<Vec<Vec<u8>>>),
+    Estimates(Vec<Estimate>),
+    /// The answer to [`Question::Snapshot`], and to a probe whose rows are too large or have no exact literals.
+    Nothing,
+    /// See [`Plan::rows_expected`].
+    Returned(u64),
 }
 
 /// A statement's way, with what has to be read before.
@@ -166,6 +192,25 @@ pub struct Plan {
     /// The first number that a sequence gave for the rows of an INSERT: LAST_INSERT_ID() is that.
     pub insert_id: Option<u64>,
     pub scatter: Scatter,
+    /// The query joins only the first rows of a table, and its answer is right only if it has so many rows. Otherwise it is
+    /// planned again, with [`Answer::Returned`] as one more answer.
+    pub rows_expected: Option<u64>,
+    /// With `rows_expected`: the answers that have led to this plan.
+    pub answers: Vec<Answer>,
+}
+
+impl Plan {
+    /// One that needs nothing but its route.
+    pub fn of(route: Route) -> Self {
+        Plan {
+            fetches: Vec::new(),
+            route,
+            insert_id: None,
+            scatter: Scatter::default(),
+            rows_expected: None,
+            answers: Vec::new(),
+        }
+    }
 }
 
 /// How widely a statement reads or changes rows, for the router's statistics.

@@ -4,8 +4,12 @@
 pub mod aggregate;
 pub mod columns;
 pub mod concatenate;
+mod constants;
 pub mod dependent_columns;
 pub mod merge_sort;
+mod needed_columns;
+mod reduce;
+mod scan;
 pub mod target;
 pub mod transfer;
 pub mod union_branches;
@@ -15,7 +19,7 @@ pub mod vindex_table;
 pub mod workarounds;
 
 use self::target::Target;
-use crate::sharding::context::Statement;
+use crate::sharding::context::{Handled, Statement};
 use crate::sharding::plan::Route;
 use crate::sharding::refusal::{Refusal, construct};
 use crate::sharding::route::used;
@@ -23,14 +27,18 @@ use crate::sharding::table::RoutedTable;
 use crate::syntax::NodeKind;
 
 pub fn route(statement: &Statement<'_>) -> Result<Route, Refusal> {
-    let all = used(statement)?;
+    let mut all = used(statement)?;
     if all.is_empty() {
         return Ok(Route::Anywhere);
     }
     check_named_locks(statement, &all)?;
+    if let Some(text) = constants::with_literals(statement, &all)? {
+        return statement.again(&text, Handled::default());
+    }
     if let Some(parts) = concatenate::parts(statement, &all, false)? {
         return Ok(Route::Appended(parts));
     }
+    reduce::reduce(statement, &mut all)?;
     Ok(Route::One(Target::of(&all).part(statement, &all, None)?))
 }
 

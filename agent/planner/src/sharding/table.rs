@@ -2,7 +2,9 @@
 //! then narrows their shards.
 
 pub mod identity;
+pub mod reduction;
 
+use self::reduction::Reduction;
 use crate::sharding::catalog::column::Column;
 use crate::sharding::catalog::keys::Keys;
 use crate::sharding::catalog::{Keyspace, home};
@@ -32,6 +34,7 @@ pub struct RoutedTable<'a> {
     pub is_copied: bool,
     /// A condition names its shards, be they all.
     pub is_narrowed: bool,
+    pub reduction: Reduction,
 }
 
 impl RoutedTable<'_> {
@@ -87,6 +90,7 @@ pub fn stored<'a>(statement: &Statement<'a>) -> Result<Vec<RoutedTable<'a>>, Ref
         };
         let mut used = RoutedTable {
             is_narrowed: false,
+            reduction: Reduction::default(),
             id: TableId(index),
             keyspace,
             name,

@@ -1,6 +1,7 @@
 //! Plans of statements against a keyspace of four shards. A case is lines of SQL, `----`, the
 //! expected plan and an empty line.
 
+mod join_keys;
 mod shop;
 mod writes;
 
@@ -44,48 +45,54 @@ fn shop() -> Shop {
 
 fn describe(sql: &str) -> String {
     let shop = shop();
-    let answers = [Answer::Numbers(1001)];
+
     let (options, modes) = (LexOptions::default(), Modes::default());
-    let plan = |answers| route(sql.as_bytes(), &options, modes, &shop, answers);
-    let mut asked = String::new();
-    let mut found = plan(&[]);
-    if let Ok(Plan {
-        route: Route::Ask(Question::Numbers {
-            sequence, count, ..
-        }),
-        ..
-    }) = &found
-    {
-        asked = format!("{count} of {}\n", String::from_utf8_lossy(sequence));
-        found = plan(&answers);
-    }
-    let part = |part: &Part| {
-        format!(
-            "{} in {}: {}\n",
-            part.set,
-            part.schema,
-            String::from_utf8_lossy(&with_holes(&part.text))
-        )
-    };
-    let (fetches, found) = match found {
-        Ok(plan) => (plan.fetches, Ok(plan.route)),
-        Err(refusal) => (Vec::new(), Err(refusal)),
-    };
-    let fetched = fetches.iter().enumerate();
-    let fetched: String = fetched
-        .map(|(number, fetch)| format!("rows {number} from {}", part(&fetch.part)))
-        .collect();
-    asked
-        + &fetched
-        + &match found {
-            Ok(Route::Anywhere) => "anywhere\n".to_owned(),
-            Ok(Route::One(one)) => part(&one),
-            Ok(Route::Appended(parts)) => {
-                format!("appended\n{}", parts.iter().map(part).collect::<String>())
+
+    let (mut answers, mut asked) = (Vec::new(), String::new());
+    loop {
+        let plan = match route(sql.as_bytes(), &options, modes, &shop, &answers) {
+            Ok(plan) => plan,
+            Err(refusal) => return format!("{asked}{}: {refusal}\n", refusal.code()),
+        };
+        answers.push(match &plan.route {
+            Route::Ask(Question::Numbers {
+                sequence, count, ..
+            }) => {
+                asked = format!("{count} of {}\n", String::from_utf8_lossy(sequence));
+                Answer::Numbers(1001)
             }
-            Ok(Route::Each(parts)) => parts.iter().map(part).collect(),
-            Ok(other) => format!("{other:?}\n"),
-            Err(refusal) => format!("{}: {refusal}\n", refusal.code()),
+            // These plans are those without join keys. `join_keys` has the others.
+            Route::Ask(Question::Estimates(_)) => Answer::Estimates(Vec::new()),
+            Route::Ask(Question::Probe(_) | Question::Snapshot) => Answer::Nothing,
+            _ => return asked + &show(&plan),
+        });
+    }
+}
+
+fn show_part(part: &Part) -> String {
+    let text = with_holes(&part.text);
+    format!(
+        "{} in {}: {}\n",
+        part.set,
+        part.schema,
+        String::from_utf8_lossy(&text)
+    )
+}
+
+fn show(plan: &Plan) -> String {
+    let fetched = plan.fetches.iter().enumerate();
+    let fetched =
+        fetched.map(|(number, fetch)| format!("rows {number} from {}", show_part(&fetch.part)));
+    fetched.collect::<String>()
+        + &match &plan.route {
+            Route::Anywhere => "anywhere\n".to_owned(),
+            Route::One(one) => show_part(one),
+            Route::Appended(parts) => format!(
+                "appended\n{}",
+                parts.iter().map(show_part).collect::<String>()
+            ),
+            Route::Each(parts) => parts.iter().map(show_part).collect(),
+            other => format!("{other:?}\n"),
         }
 }
 

@@ -86,6 +86,8 @@ fn route(sql: &[u8], plan: &Plan, sets: &dyn Fn(usize) -> String) -> Operator {
                 Question::Keys { table, .. } => ("KeysFirst", table),
                 Question::Numbers { sequence, .. } => ("NumbersFirst", sequence),
                 Question::Rows(query) | Question::Lookup(query) => ("RowsFirst", &query.sql),
+                Question::Estimates(part) => ("EstimatesFirst", &part.text.bytes),
+                Question::Snapshot | Question::Probe(_) => return Operator::new("JoinKeysFirst"),
             };
             asking(operator_type, asked)
         }

@@ -148,10 +148,9 @@ fn a_plan_names_servers_schemas_and_texts() {
     };
     let explained = |fetches, route| {
         let whole = Plan {
-            scatter: crate::sharding::Scatter::default(),
             fetches,
             route,
-            insert_id: None,
+            ..Plan::of(Route::Anywhere)
         };
         let rows = plan(b"SELECT 1", &whole, &|set| format!("set{set}"));
         assert_eq!(rows.columns, ["JSON"]);

@@ -1,7 +1,7 @@
 //! Has one shard describe a statement without running it. Prepared statements need that for their parameters and columns. So do queries
 //! over a union of shards, whose columns would have no database, table or keys, and might seem nullable: frameworks read all of these.
 
-use vt_planner::sharding::Route;
+use vt_planner::sharding::{Part, Route};
 use vt_planner::{Kind, Traits};
 use vt_wire::error_code::{LOCK_DEADLOCK, QUERY_INTERRUPTED};
 use vt_wire::scanner::Answer;
@@ -16,8 +16,6 @@ use crate::router::backend::{Failure, PreparedUse, Savepoint};
 use crate::router::catalog::{Origins, StatementCatalog, is_open};
 use crate::router::error::RouterError;
 use crate::router::observe::metrics::QueryKind;
-
-const UNION: &[u8] = b" UNION ALL ";
 
 impl Executor<'_> {
     /// The statement as one shard can prepare it. `None`: it names no table of a shard.
@@ -94,9 +92,7 @@ impl Executor<'_> {
             || analysis
                 .traits
                 .intersects(Traits::ASKS_BACK | Traits::READS_USER_VARIABLE | Traits::PLACEHOLDER)
-            || !parts
-                .iter()
-                .any(|part| part.text.bytes.windows(UNION.len()).any(|it| it == UNION))
+            || !parts.iter().any(Part::has_derived_tables)
         {
             return Ok(None);
         }

@@ -1,7 +1,7 @@
 //! Decides what kind of statement a sharded keyspace has got, and has the interpreter plan those that read or change rows.
 
 use vt_interpreter::prepare;
-use vt_planner::sharding::{Part, Plan, Refusal, Route, Scatter};
+use vt_planner::sharding::{Part, Plan, Refusal, Route};
 use vt_planner::{Kind, Statement, Traits};
 
 use super::Executor;
@@ -28,7 +28,7 @@ pub enum Planned {
 
 impl Planned {
     pub(super) fn of(route: Route) -> Self {
-        Self::Rows(plan_of(route))
+        Self::Rows(Plan::of(route))
     }
 
     /// The parts whose answers are the client's. A write of several steps has none.
@@ -44,15 +44,6 @@ impl Planned {
             Self::Metadata(query) => std::slice::from_ref(&query.part),
             Self::Ddl(_) => &[],
         }
-    }
-}
-
-fn plan_of(route: Route) -> Plan {
-    Plan {
-        fetches: Vec::new(),
-        route,
-        insert_id: None,
-        scatter: Scatter::default(),
     }
 }
 
@@ -149,8 +140,12 @@ impl Executor<'_> {
         plan.route = match plan.route {
             // The answer needs a warning of the router's.
             Route::One(part) if !catalog.left_out.is_empty() => Route::Appended(vec![part]),
+            // The router has a snapshot to end after the rows.
+            Route::One(part) if !writes && self.transaction.is_implicit() => {
+                Route::Appended(vec![part])
+            }
             Route::One(part) if needs_router => Route::Each(vec![part]),
-            Route::One(part) if plan.fetches.is_empty() => {
+            Route::One(part) if plan.fetches.is_empty() && plan.rows_expected.is_none() => {
                 let dialect = (&self.state.lex, self.state.modes());
                 self.worker.catalog.keep(catalog, sql, dialect, &part);
                 Route::One(part)
@@ -171,6 +166,7 @@ impl Executor<'_> {
             let writes = statement.kind != Kind::Select;
             self.limit_plan(catalog);
             self.complete(catalog);
+            catalog.may_run_again = false;
             match prepare(self, catalog, &query.part.text.bytes, writes, false)
                 .await?
                 .route
@@ -193,23 +189,26 @@ impl Executor<'_> {
             .worker
             .catalog_for(self.state, &analysis.schemas, analysis.is_planned);
         let Some(mut catalog) = catalog else {
-            return Ok(plan_of(Route::Anywhere));
+            return Ok(Plan::of(Route::Anywhere));
         };
         match self.plan(&mut catalog, &analysis, sql).await? {
             Planned::Rows(plan) => Ok(plan),
-            Planned::Metadata(query) => Ok(plan_of(Route::One(query.part))),
+            Planned::Metadata(query) => Ok(Plan::of(Route::One(query.part))),
             Planned::Ddl(_) => Err(Refusal::Confused.into()),
         }
     }
 
-    /// The plan of a query for VEXPLAIN. It fetches no rows.
+    /// The plan of a query for VEXPLAIN. It reads join keys, but fetches no rows.
     pub async fn plan_only(
         &mut self,
         catalog: &mut StatementCatalog,
         sql: &[u8],
     ) -> Result<Plan, Failure> {
         self.complete(catalog);
-        vt_interpreter::plan(self, catalog, sql, false).await
+        self.context.only_reads = false;
+        let plan = vt_interpreter::plan(self, catalog, sql, false).await;
+        self.end_implicit(true).await;
+        plan
     }
 
     /// Adds what the planner needs besides the keyspaces that the statement names.
@@ -218,6 +217,7 @@ impl Executor<'_> {
             .catalog
             .add_sources(catalog, &self.worker.topology.load());
         let increment = self.state.settings.get(&b"div_precision_increment"[..]);
+        catalog.has_snapshot = self.has_snapshot();
         catalog.has_usual_precision = increment.is_none_or(|it| it == b"4");
     }
 

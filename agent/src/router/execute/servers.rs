@@ -1,5 +1,7 @@
 //! The cluster's servers as the interpreter sees them: through a session's connections, rights and transaction.
 
+use std::time::{Duration, Instant};
+
 use vt_interpreter::{Changes, Lookups, Row, Rows, Servers};
 use vt_planner::LexOptions;
 use vt_planner::sharding::{
@@ -91,7 +93,17 @@ impl Servers for Executor<'_> {
     }
 
     async fn query(&mut self, part: Option<&Part>, sql: Vec<u8>) -> Result<Rows, Failure> {
-        let result = self.result_of(&self.statement_at(part, sql)?).await?;
+        let (started, statement) = (Instant::now(), self.statement_at(part, sql)?);
+        let result = self.result_of(&statement).await?;
+        if let Some(part) = part.filter(|_| self.context.steps.is_some()) {
+            let kind = if statement.sql.starts_with(b"EXPLAIN") {
+                "estimate"
+            } else {
+                "query"
+            };
+            let sent = Part::new(part.set, part.schema.clone(), statement.sql);
+            self.note_step(kind, &sent, result.rows.len() as u64, started.elapsed());
+        }
         let columns = result.columns.iter().map(|it| ResultColumn {
             kind: it.kind,
             is_binary: it.is_binary,
@@ -140,13 +152,16 @@ impl Servers for Executor<'_> {
         let request =
             |it: &Fetch| self.request_for(&self.statement_at(Some(&it.part), it.part.sql(&[]))?);
         let requests = fetches.iter().map(request).collect::<Result<_, _>>()?;
-        let mut rows_shipped = 0;
+        let (started, mut counts) = (Instant::now(), vec![(0, Duration::ZERO); fetches.len()]);
         let read = self.read_in_parallel(requests, async |mut streams, client| {
             while !streams.is_over() {
                 fill(&mut streams, client).await?;
                 for (index, stream) in streams.all.iter_mut().enumerate() {
+                    if stream.is_whole && counts[index].1.is_zero() {
+                        counts[index].1 = started.elapsed();
+                    }
                     for row in stream.rows.drain(..) {
-                        rows_shipped += 1;
+                        counts[index].0 += 1;
                         let row = parse_row(&row, fetches[index].width());
                         take(index, &row.map_err(RouterError::from)?)?;
                     }
@@ -155,7 +170,15 @@ impl Servers for Executor<'_> {
             Ok(())
         });
         let read = Box::pin(read).await;
-        self.context.rows_shipped += rows_shipped;
+        for (fetch, (rows, elapsed)) in fetches.iter().zip(counts) {
+            self.context.rows_shipped += rows;
+            self.note_step(
+                if fetch.is_probe { "keys" } else { "fetch" },
+                &fetch.part,
+                rows,
+                elapsed,
+            );
+        }
         read.map(drop)
     }
 
@@ -183,6 +206,10 @@ impl Servers for Executor<'_> {
 
     async fn begin(&mut self) -> Result<(), Failure> {
         self.begin_implicit(None).await.map(drop)
+    }
+
+    async fn begin_snapshot(&mut self, first: Option<&Part>) -> Result<(), Failure> {
+        Box::pin(self.open_snapshot(first)).await
     }
 
     fn is_autocommit(&self) -> bool {

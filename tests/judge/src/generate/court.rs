@@ -266,6 +266,11 @@ impl Court {
         }
         report.compared += 1;
         report.failed += usize::from(expected.code().is_some());
+        if let Side::OneServer(side) = &self.side {
+            for path in &side.paths {
+                *report.paths.entry(path).or_default() += 1;
+            }
+        }
         for difference in expected.other_types(&found) {
             report.add_type(&difference, sql);
         }

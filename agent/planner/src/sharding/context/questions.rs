@@ -4,18 +4,21 @@
 use std::cell::{Cell, RefCell};
 
 use crate::sharding::limits::ROWS_ASKED_MAX;
+use crate::sharding::plan::probe::{Estimate, Probe};
 use crate::sharding::plan::query::Query;
-use crate::sharding::plan::{Answer, Question, Scatter};
+use crate::sharding::plan::{Answer, Part, Question, Scatter};
 use crate::sharding::refusal::Refusal;
 
 pub struct QuestionLog<'a> {
     answers: &'a [Answer],
-    /// In their order.
-    asked: RefCell<Vec<Question>>,
+    /// In their order. None stands for an attempt that returned too few rows.
+    asked: RefCell<Vec<Option<Question>>>,
     /// The first that has no answer.
     open: RefCell<Option<Question>>,
     /// See [`crate::sharding::Plan::insert_id`].
     pub insert_id: Cell<Option<u64>>,
+    /// See [`crate::sharding::Plan::rows_expected`].
+    pub rows_expected: Cell<Option<u64>>,
     /// Of the client's own text, which is routed first.
     pub scatter: RefCell<Option<Scatter>>,
 }
@@ -27,6 +30,7 @@ impl<'a> QuestionLog<'a> {
             asked: RefCell::default(),
             open: RefCell::default(),
             insert_id: Cell::default(),
+            rows_expected: Cell::default(),
             scatter: RefCell::default(),
         }
     }
@@ -43,9 +47,11 @@ impl<'a> QuestionLog<'a> {
 
     fn ask(&self, question: Question, repeats: bool) -> Result<&'a Answer, Refusal> {
         let mut asked = self.asked.borrow_mut();
-        let known = asked.iter().position(|it| repeats && *it == question);
+        let known = asked
+            .iter()
+            .position(|it| repeats && it.as_ref() == Some(&question));
         let index = known.unwrap_or_else(|| {
-            asked.push(question.clone());
+            asked.push(Some(question.clone()));
             asked.len() - 1
         });
         match self.answers.get(index) {
@@ -73,8 +79,48 @@ impl<'a> QuestionLog<'a> {
         match answer {
             Answer::Rows(rows) if rows.len() > ROWS_ASKED_MAX => Err(Refusal::TooManyAnswers),
             Answer::Rows(rows) => Ok(rows),
-            Answer::Numbers(_) => Err(Refusal::Confused),
+            _ => Err(Refusal::Confused),
         }
+    }
+
+    /// Has all later reads of the statement see one snapshot.
+    pub fn snapshot(&self) -> Result<(), Refusal> {
+        self.ask(Question::Snapshot, true).map(drop)
+    }
+
+    /// None: the rows cannot be used as keys.
+    pub fn probe(&self, probe: Probe) -> Result<Option<&'a [Vec<Vec<u8>>]>, Refusal> {
+        if probe.fetches.is_empty() {
+            return Ok(Some(&[]));
+        }
+        match self.ask(Question::Probe(probe), true)? {
+            Answer::Rows(rows) => Ok(Some(rows)),
+            Answer::Nothing => Ok(None),
+            _ => Err(Refusal::Confused),
+        }
+    }
+
+    pub fn estimates(&self, explain: Part) -> Result<&'a [Estimate], Refusal> {
+        match self.ask(Question::Estimates(explain), true)? {
+            Answer::Estimates(all) => Ok(all),
+            _ => Err(Refusal::Confused),
+        }
+    }
+
+    /// For a plan that is right only if it returns `expected` rows: how many it has returned. None: it has not run yet.
+    pub fn rows_returned(&self, expected: u64) -> Option<u64> {
+        let mut asked = self.asked.borrow_mut();
+        // Whatever was asked for the plan's text is not asked again.
+        let rest = self.answers.get(asked.len()..).unwrap_or_default();
+        let returned = rest.iter().enumerate().find_map(|(at, it)| match it {
+            Answer::Returned(rows) => Some((at, *rows)),
+            _ => None,
+        });
+        match returned {
+            Some((at, _)) => asked.extend(std::iter::repeat_n(None, at + 1)),
+            None => self.rows_expected.set(Some(expected)),
+        }
+        returned.map(|it| it.1)
     }
 
     /// The first of so many numbers.
@@ -86,7 +132,7 @@ impl<'a> QuestionLog<'a> {
         };
         match self.ask(question, false)? {
             Answer::Numbers(first) => Ok(*first),
-            Answer::Rows(_) => Err(Refusal::Confused),
+            _ => Err(Refusal::Confused),
         }
     }
 }

@@ -89,6 +89,9 @@ impl<'s, 'a> Groups<'s, 'a> {
         let block = statement.names.block(id);
         let shape = Shape::of(statement, block)?;
         let unit = Unit::of(statement, all, block, shape.order)?;
+        if unit.tables.iter().any(|it| it.reduction.is_required) {
+            return None;
+        }
         // The union of one table's shards gets its conditions, and most limits, without this.
         let gains_nothing = matches!(unit.tables[..], [only] if shape.limit.is_none() || limits_rows(statement, only));
         if shape.form == Form::Rows && gains_nothing {

@@ -28,8 +28,7 @@ pub fn parts(
         let here = table.shards.iter().filter(|it| shards[**it].set == set);
         let own = [RoutedTable {
             shards: here.copied().collect(),
-            name: table.name.clone(),
-            ..*table
+            ..table.clone()
         }];
         Target::of(&own).part(statement, &own, None)
     });

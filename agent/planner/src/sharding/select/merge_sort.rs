@@ -60,6 +60,24 @@ fn with_keys(statement: &Statement<'_>, keys: &mut Vec<(Form, bool)>) -> Option<
     Some(splices.apply(statement.sql).bytes)
 }
 
+/// The expression for a row's sort key, and the order that compares such keys. Each column comes with whether it descends.
+pub fn sort_key(columns: &[(&Column, bool)]) -> Option<(String, Merged)> {
+    let (mut keys, mut texts) = (Vec::new(), vec!["'|'".to_owned()]);
+    for (column, descends) in columns {
+        let (form, text) = key(column)?;
+        keys.push((form, *descends));
+        texts.push(format!("IFNULL(CONCAT({text}), ''), ','"));
+    }
+    let text = format!("CAST(CONCAT({}) AS BINARY)", texts.join(", "));
+    Some((
+        text,
+        Merged {
+            parts: Vec::new(),
+            keys,
+        },
+    ))
+}
+
 fn key(column: &Column) -> Option<(Form, String)> {
     let name = quoted_name(&column.name);
     Some(match column.kind {

@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 
 use super::aggregate::put_groups;
 use super::dependent_columns::put_dependents;
-use super::union_branches::{UnionBranches, locks_table};
+use super::scan::locks_table;
+use super::union_branches::UnionBranches;
 use super::workarounds::put_workarounds;
 use crate::sharding::catalog::Keyspace;
 use crate::sharding::context::Statement;
@@ -13,8 +14,8 @@ use crate::sharding::refusal::Refusal;
 use crate::sharding::sql::select_item::keep_names;
 use crate::sharding::table::{RoutedTable, path, unqualify};
 use crate::splice::{Splices, qualified};
-use crate::syntax::NodeKind;
 use crate::syntax::names::TableId;
+use crate::syntax::{NodeId, NodeKind};
 use crate::token::Span;
 
 /// The server that answers, and where names without a schema are meant there.
@@ -79,16 +80,17 @@ impl Target {
         let mut splices = Splices::default();
         let mut united = put_groups(statement, all, self.set, &mut splices);
         let grouped = united.clone();
+        let mut left_to_shards = Vec::new();
         for table in all.iter().filter(|it| !grouped.contains(&it.id)) {
             let is_changed = statement.names.table(table.id).changes;
             let own = shard.filter(|_| is_changed).map(|shard| RoutedTable {
                 shards: vec![shard],
-                name: table.name.clone(),
-                ..*table
+                ..table.clone()
             });
             let table = own.as_ref().unwrap_or(table);
-            if put(statement, table, self, &mut splices)? {
+            if let Some(conditions) = put(statement, table, self, &mut splices)? {
                 united.push(table.id);
+                left_to_shards.extend(conditions);
             }
         }
         if !united.is_empty() {
@@ -103,6 +105,9 @@ impl Target {
         }
         unqualify(statement, all, &mut splices);
         keep_names(statement.tree, statement.sql, &mut splices);
+        for condition in left_to_shards {
+            splices.overwrite(statement.tree.span(condition), "TRUE");
+        }
         Ok(splices)
     }
 
@@ -115,17 +120,18 @@ impl Target {
     }
 }
 
-/// Puts the table's place into the text. Returns whether that is a union.
+/// Puts the table's place into the text. If that is a union, returns the conditions that only its branches evaluate.
 fn put(
     statement: &Statement<'_>,
     table: &RoutedTable<'_>,
     target: &Target,
     splices: &mut Splices,
-) -> Result<bool, Refusal> {
+) -> Result<Option<Vec<NodeId>>, Refusal> {
     let shards = &table.keyspace.shards;
     let is_here = |shard: &usize| shards[*shard].set == target.set;
     let own = shards.iter().position(|it| it.schema == target.schema);
     let one = match &table.shards[..] {
+        _ if table.reduction.is_required => None,
         copies if table.is_copied => own.or(copies.iter().copied().find(is_here)),
         [] => own.or((0..shards.len()).find(is_here)),
         [only] => Some(*only).filter(is_here),
@@ -135,16 +141,24 @@ fn put(
     if let Some(shard) = one {
         let name = qualified(&shards[shard].schema, &table.name);
         splices.replace(path(statement, node), name);
-        return Ok(false);
+        return Ok(None);
     }
     let copy = table.is_copied.then(|| RoutedTable {
         shards: table.shards.first().copied().into_iter().collect(),
-        name: table.name.clone(),
-        ..*table
+        ..table.clone()
     });
     let branches = UnionBranches::of(statement, copy.as_ref().unwrap_or(table))?;
     splices.replace(statement.tree.span(node), branches.derived(target.set));
-    Ok(true)
+    Ok(Some(branches.needed.left_to_shards))
+}
+
+/// The tables that the shards would join by themselves.
+pub fn pushed_down(
+    statement: &Statement<'_>,
+    all: &[RoutedTable<'_>],
+) -> Result<Vec<TableId>, Refusal> {
+    let set = Target::of(all).set;
+    Ok(statement.without_fetches(|| put_groups(statement, all, set, &mut Splices::default())))
 }
 
 /// FOR UPDATE OF cannot name a union: there the rows are locked where they are read.

@@ -4,20 +4,17 @@
 
 use crate::sharding::catalog::column::{Column, ColumnKind};
 use crate::sharding::context::Statement;
+use crate::sharding::plan::DERIVED_END;
 use crate::sharding::sql::select_item::value_of;
 use crate::splice::{Text, quoted_name};
 use crate::syntax::names::Owner;
 use crate::syntax::{Literal, NodeId, NodeKind};
 
-/// Ends a derived table. Without the limit MySQL would ask the statement's conditions inside once more, in words of its own: there a 0
-/// is no date, and a number that was cast to a text has another collation.
-const END: &[u8] = b" LIMIT 18446744073709551615)";
-
 /// A derived table of a union, with the types of these columns. It lacks its alias.
 pub fn derived(statement: &Statement<'_>, union: &Text, columns: &[&Column]) -> Text {
     let mut inner = Text::from("(");
     inner.append(union);
-    inner.push(END);
+    inner.push(DERIVED_END);
     let (mut list, mut values, mut types, mut checks) = (vec![], vec![], vec![], vec![]);
     for column in columns {
         let name = quoted_name(&column.name);
@@ -45,7 +42,7 @@ pub fn derived(statement: &Statement<'_>, union: &Text, columns: &[&Column]) -> 
          WHERE IF({checks}, 1, LENGTH(UUID_TO_BIN(CONCAT_WS('', '{message}', LEFT({first}, 0)))))"
     );
     text.push(rest.as_bytes());
-    text.push(END);
+    text.push(DERIVED_END);
     text
 }
 

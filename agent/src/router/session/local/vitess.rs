@@ -173,23 +173,31 @@ impl Session {
                 Ok(vitess::plan(text, &plan, &sets))
             }
             Vexplain::Queries if analysis.is_read_only => {
-                let mut executor = self.executor();
-                let planned = executor.plan(&mut catalog, &analysis, text).await?;
-                let mut all = Vec::new();
-                for (index, part) in planned.parts().iter().enumerate() {
-                    let text = executor.statement_of(part.clone())?;
-                    executor.result_of(&text).await?;
-                    let target = text.target.as_ref();
-                    let set = target.map(|it| it.replica_set.to_string());
-                    let schema = target.map(|it| it.schema.to_string());
-                    all.push(vec![
+                let steps =
+                    Box::pin(self.executor().run_for_steps(&mut catalog, &analysis, text)).await?;
+                let all = steps.into_iter().enumerate().map(|(index, step)| {
+                    let target = step.statement.target.as_ref();
+                    let texts = [
+                        step.kind.to_owned(),
+                        step.shards.to_string(),
+                        step.rows.to_string(),
+                        format!("{:.2}", step.elapsed.as_secs_f64() * 1e3),
+                    ];
+                    let first = [
                         Some(index.to_string().into_bytes()),
-                        set.map(String::into_bytes),
-                        schema.map(String::into_bytes),
-                        Some(text.sql.clone()),
-                    ]);
-                }
-                Ok(rows(&["#", "keyspace", "shard", "query"], all))
+                        target.map(|it| it.replica_set.to_string().into_bytes()),
+                        target.map(|it| it.schema.to_string().into_bytes()),
+                        Some(step.statement.sql),
+                    ];
+                    first
+                        .into_iter()
+                        .chain(texts.map(|it| Some(it.into_bytes())))
+                        .collect()
+                });
+                let names = [
+                    "#", "keyspace", "shard", "query", "step", "shards", "rows", "ms",
+                ];
+                Ok(rows(&names, all.collect()))
             }
             _ => Err(RouterError::VexplainUnknown.into()),
         }

@@ -1,0 +1,97 @@
+//! Small queries that run before a statement: for the join keys of a table, and for a server's estimate of its rows.
+
+use super::{Fetch, Part};
+use crate::sharding::catalog::column::Column;
+
+/// Reads columns of one table at each of its replica sets. A row has the number of its shard, a sort key, and then the columns.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Probe {
+    pub fetches: Vec<Fetch>,
+    columns: Vec<Column>,
+}
+
+impl Probe {
+    /// The fields of a row that come before the columns.
+    pub(crate) const LEAD: usize = 2;
+
+    pub(crate) fn new(table: &[u8], columns: &[&Column], parts: Vec<Part>) -> Self {
+        let lead = Column::of_type("", "varbinary", "varbinary(1)");
+        let all = [&[&lead; Self::LEAD][..], columns].concat();
+        Probe {
+            fetches: parts
+                .into_iter()
+                .map(|part| Fetch {
+                    is_probe: true,
+                    ..Fetch::new(table, &all, part)
+                })
+                .collect(),
+            columns: columns.iter().copied().cloned().collect(),
+        }
+    }
+
+    /// A row with its columns as literals. None: a value has no exact literal.
+    pub fn literals(&self, row: &[Option<Vec<u8>>]) -> Option<Vec<Vec<u8>>> {
+        let (lead, fields) = row.split_at_checked(Self::LEAD)?;
+        let values = self.columns.iter().zip(fields).map(|(column, field)| {
+            let value = column.form.read(field.as_deref()).ok()?;
+            Some(value.literal().into_bytes())
+        });
+        lead.iter().cloned().chain(values).collect()
+    }
+}
+
+/// The estimate in one row of `EXPLAIN FORMAT=TRADITIONAL`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Estimate {
+    /// Counts the SELECTs of the statement from 1.
+    pub select: usize,
+    pub examined: u64,
+    /// Those of the examined rows that pass the conditions.
+    pub matching: u64,
+}
+
+impl Estimate {
+    pub fn of_row(row: &[Option<Vec<u8>>]) -> Option<Self> {
+        let number = |at: usize| {
+            // With a wide character_set_results, zero bytes stand between the digits.
+            let digits = row.get(at)?.iter().flatten().filter(|it| **it != 0);
+            let text: String = digits.map(|it| char::from(*it)).collect();
+            text.parse::<f64>().ok()
+        };
+        // A server that has found the conditions impossible gives no numbers.
+        let examined = number(9).unwrap_or(0.0);
+        Some(Estimate {
+            select: number(0)? as usize,
+            examined: examined as u64,
+            matching: (examined * number(10).unwrap_or(100.0) / 100.0).ceil() as u64,
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn estimates_are_read_in_any_character_set() {
+        let estimate = |id: &str, rows: Option<&str>, filtered: Option<&str>| {
+            let mut row = vec![None; 12];
+            (row[0], row[9], row[10]) = (
+                Some(id.into()),
+                rows.map(Vec::from),
+                filtered.map(Vec::from),
+            );
+            Estimate::of_row(&row).map(|it| (it.select, it.examined, it.matching))
+        };
+        assert_eq!(
+            estimate("2", Some("300"), Some("10.00")),
+            Some((2, 300, 30))
+        );
+        assert_eq!(
+            estimate("\x001", Some("\x001\x002"), None),
+            Some((1, 12, 12))
+        );
+        assert_eq!(estimate("3", None, None), Some((3, 0, 0)));
+        assert_eq!(estimate("", None, None), None);
+    }
+}

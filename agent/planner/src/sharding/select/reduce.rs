@@ -1,0 +1,339 @@
+//! Keeps a query from reading whole tables where its joins and subqueries cross shards. The tables are visited from the smallest on.
+//! A probe reads the join keys of each, and they become conditions on the tables that are joined to it. Tables that share their
+//! sharding key need no probe: they are compared inside each shard.
+//!
+//! The client's statement stays as it is, and still decides which rows match. So an added condition may let too many rows through, and
+//! a wrong estimate costs time but never rows.
+
+mod alternatives;
+mod edges;
+mod first_rows;
+mod keys;
+mod sizes;
+mod subqueries;
+
+use self::edges::Edge;
+use self::first_rows::FirstRows;
+use self::keys::Found;
+use self::sizes::Size;
+use super::target::pushed_down;
+use crate::sharding::catalog::column::Column;
+use crate::sharding::context::Statement;
+use crate::sharding::limits::KeyLimits;
+use crate::sharding::refusal::Refusal;
+use crate::sharding::route::joins::follow_joins;
+use crate::sharding::table::RoutedTable;
+use crate::syntax::NodeKind;
+
+/// Reading so few rows of a table costs less than a probe that would reduce them.
+const FEW_ROWS: u64 = 200;
+/// A table with so few rows is probed just to learn their shards.
+const ROWS_TO_LOCATE: u64 = 32;
+/// Tables that examine fewer rows are visited before the one whose first rows are taken.
+const FIRST_ROWS_COST: u64 = 1_000;
+
+/// Adds conditions to the tables, and narrows their shards.
+pub fn reduce<'a>(
+    statement: &Statement<'a>,
+    all: &mut Vec<RoutedTable<'a>>,
+) -> Result<(), Refusal> {
+    if all.len() < 2 || !is_spread(all) || !may_reduce(statement, all) {
+        return Ok(());
+    }
+    let pushed = pushed_down(statement, all)?;
+    let mut edges = edges::find(statement, all);
+    let in_unit = |index: usize| all[index].is_copied || pushed.contains(&all[index].id);
+    if (0..all.len()).all(in_unit)
+        && edges
+            .iter()
+            .all(|it| it.is_in_shard || all[it.target.table].is_copied)
+    {
+        return Ok(());
+    }
+    let absorbed = subqueries::absorb(statement, all, &edges, &pushed);
+    edges.retain(|it| !absorbed.contains(&it.source.table) && !absorbed.contains(&it.target.table));
+    alternatives::add_implied(statement, all);
+    *all = reduce_until_enough(statement, all, &edges)?;
+    for index in absorbed {
+        all[index].shards.clear();
+    }
+    Ok(())
+}
+
+/// Whether one server cannot run the statement on its real tables.
+pub fn is_spread(all: &[RoutedTable<'_>]) -> bool {
+    all.iter().any(|it| !it.is_copied && it.shards.len() > 1) || spans_sets(all)
+}
+
+fn spans_sets(all: &[RoutedTable<'_>]) -> bool {
+    let tables = all.iter().filter(|it| !it.is_copied);
+    let mut sets =
+        tables.flat_map(|it| it.shards.iter().map(|shard| it.keyspace.shards[*shard].set));
+    let first = sets.next();
+    sets.any(|it| Some(it) != first)
+}
+
+/// MATCH needs the real table, which a reduced one is not. INTO returns no rows to end a transaction with, and user variables stay on the
+/// connection that the first probe has taken.
+pub fn may_reduce(statement: &Statement<'_>, all: &[RoutedTable<'_>]) -> bool {
+    let tree = statement.tree;
+    !tree
+        .descendants(tree.root())
+        .any(|node| match tree.kind(node) {
+            NodeKind::Call { .. } | NodeKind::Opaque => {
+                let start = statement.text(node).get(..5).unwrap_or_default();
+                start.eq_ignore_ascii_case(b"MATCH")
+            }
+            NodeKind::UserVariable => spans_sets(all),
+            kind => kind == NodeKind::Into,
+        })
+}
+
+/// If only a table's first rows are joined, the joins may drop too many. Then the statement runs again with more of them.
+fn reduce_until_enough<'a>(
+    statement: &Statement<'a>,
+    all: &[RoutedTable<'a>],
+    edges: &[Edge<'a>],
+) -> Result<Vec<RoutedTable<'a>>, Refusal> {
+    let limits = statement.catalog.key_limits();
+    let (mut first_rows, mut sizes) = (Vec::new(), Vec::new());
+    for (index, table) in all.iter().enumerate() {
+        let is_source = edges.iter().any(|it| it.source.table == index);
+        first_rows.push(match is_source {
+            true => FirstRows::of(statement, all, table, limits)?,
+            false => None,
+        });
+        sizes.push(if is_source {
+            sizes::known(statement, table)?
+        } else {
+            None
+        });
+    }
+    loop {
+        let mut reducer = Reducer {
+            statement,
+            all: all.to_vec(),
+            edges,
+            limits,
+            first_rows: &first_rows,
+            sizes: sizes.clone(),
+            is_visited: vec![false; all.len()],
+            has_estimates: false,
+            uncertain: None,
+        };
+        while let Some(next) = reducer.next()? {
+            reducer.visit(next)?;
+        }
+        let Reducer {
+            all: reduced,
+            uncertain,
+            ..
+        } = reducer;
+        let Some((first, index)) = uncertain.and_then(|it| Some((first_rows[it].take()?, it)))
+        else {
+            return Ok(reduced);
+        };
+        match statement.questions.rows_returned(first.rows_expected) {
+            Some(returned) => first_rows[index] = first.with_more(returned, limits),
+            None => return Ok(reduced),
+        }
+    }
+}
+
+/// One pass over the tables. All lists are in the order of `all`.
+struct Reducer<'s, 'a> {
+    statement: &'s Statement<'a>,
+    all: Vec<RoutedTable<'a>>,
+    edges: &'s [Edge<'a>],
+    limits: KeyLimits,
+    first_rows: &'s [Option<FirstRows<'a>>],
+    /// None: not known without asking a server.
+    sizes: Vec<Option<Size>>,
+    is_visited: Vec<bool>,
+    has_estimates: bool,
+    /// The table that is cut to its first rows, although they may be too few.
+    uncertain: Option<usize>,
+}
+
+impl<'s, 'a> Reducer<'s, 'a> {
+    /// The edges from a table to those that are not visited yet.
+    fn open_edges(&self, source: usize) -> impl Iterator<Item = &'s Edge<'a>> {
+        let is_open =
+            move |it: &&Edge<'a>| it.source.table == source && !self.is_visited[it.target.table];
+        self.edges.iter().filter(is_open)
+    }
+
+    /// The table whose keys are cheapest to find.
+    fn next(&mut self) -> Result<Option<usize>, Refusal> {
+        let is_source =
+            |it: &usize| !self.is_visited[*it] && self.open_edges(*it).any(|it| self.may_gain(it));
+        let sources: Vec<usize> = (0..self.all.len()).filter(is_source).collect();
+        let cost = |index: usize| {
+            let examined = self.sizes[index].map(|it| it.examined);
+            let is_rival =
+                |it: &usize| *it != index && sizes::has_conditions(self.statement, &self.all[*it]);
+            match &self.first_rows[index] {
+                Some(first) if first.is_enough || !sources.iter().any(is_rival) => Some(0),
+                Some(_) if self.has_estimates => {
+                    Some(examined.unwrap_or(u64::MAX).min(FIRST_ROWS_COST))
+                }
+                _ => examined,
+            }
+        };
+        let best = sources
+            .iter()
+            .filter_map(|it| Some((cost(*it)?, *it)))
+            .min();
+        if sources.is_empty() || self.has_estimates || best.is_some_and(|it| it.0 < FIRST_ROWS_COST)
+        {
+            return Ok(best.map(|it| it.1));
+        }
+        self.has_estimates = true;
+        sizes::estimate(self.statement, &self.all, &self.is_visited, &mut self.sizes)?;
+        self.next()
+    }
+
+    /// Whether fewer rows of the edge's target help: it is read as a union, or it leads to further tables.
+    fn may_gain(&self, edge: &Edge<'_>) -> bool {
+        let (index, source) = (edge.target.table, edge.source.table);
+        let target = &self.all[index];
+        if target.is_copied && !self.all[source].is_copied || target.shards.is_empty() {
+            return false;
+        }
+        let is_beside = edge.is_in_shard && !target.is_copied && target.shards.len() == 1;
+        let is_costly = !target.is_copied && !is_beside;
+        is_costly || self.open_edges(index).any(|it| it.target.table != source)
+    }
+
+    /// How many keys are worth sending along an edge. Each is looked up in all the target's shards, unless it is their sharding key.
+    fn keys_max(&self, edge: &Edge<'_>) -> u64 {
+        let target = &self.all[edge.target.table];
+        let lookups = match keys::places_rows(target, edge.target.column) {
+            true => 1,
+            false => target.shards.len().max(1) as u64,
+        };
+        let most = self.limits.keys_max as u64;
+        match self.sizes[edge.target.table]
+            .filter(|it| !self.limits.ignores_costs && it.is_estimated)
+        {
+            Some(size) if size.examined <= FEW_ROWS => 0,
+            Some(size) if lookups == 1 => most.min(size.examined / 2),
+            Some(size) => most.min(size.examined * 2 / lookups),
+            None => most,
+        }
+    }
+
+    fn visit(&mut self, index: usize) -> Result<(), Refusal> {
+        self.is_visited[index] = true;
+        let edges: Vec<&Edge<'a>> = self
+            .open_edges(index)
+            .filter(|it| self.may_gain(it))
+            .collect();
+        let found = self.probe(index, &edges)?;
+        for edge in &edges {
+            let keys_max = self.keys_max(edge).max(ROWS_TO_LOCATE) as usize;
+            let target = &mut self.all[edge.target.table];
+            let sent = found
+                .as_ref()
+                .and_then(|it| it.send(self.statement, edge, target, keys_max));
+            let rows = match sent {
+                Some(keys) => keys as u64,
+                None if edge.is_in_shard && self.join_in_shards(edge, &edges) => {
+                    self.sizes[index].map_or(u64::MAX, |it| it.matching)
+                }
+                None => continue,
+            };
+            let size = &mut self.sizes[edge.target.table];
+            *size = sizes::after_keys(
+                self.statement,
+                &self.all[edge.target.table],
+                edge,
+                *size,
+                rows,
+            )?;
+        }
+        if found.is_some() {
+            follow_joins(self.statement, &mut self.all);
+        }
+        Ok(())
+    }
+
+    /// Reads the keys that the edges need, if that is worth a round trip, and restricts the table to the rows that it has seen.
+    fn probe(&mut self, index: usize, edges: &[&Edge<'a>]) -> Result<Option<Found<'a>>, Refusal> {
+        let (statement, table) = (self.statement, &self.all[index]);
+        if table.is_copied && edges.iter().all(|it| it.is_in_shard) {
+            return Ok(None);
+        }
+        if let Some(first) = &self.first_rows[index]
+            && let Some((found, is_whole)) =
+                first.probe(statement, table, source_columns(edges.iter().copied()))?
+        {
+            self.uncertain = self
+                .uncertain
+                .or((!is_whole && !first.is_enough).then_some(index));
+            found.restrict_by_key(statement, &mut self.all[index], &first.key);
+            return Ok(Some(found));
+        }
+        let rows = self.sizes[index].map_or(0, |it| it.matching);
+        let is_tiny = rows <= ROWS_TO_LOCATE && table.shards.len() > 1 && !table.is_copied;
+        let is_worth = |it: &&Edge<'a>| {
+            let keys_max = self.keys_max(it);
+            (is_tiny || !it.is_in_shard)
+                && keys_max > 0
+                && (rows <= keys_max * 2 || self.limits.ignores_costs)
+        };
+        let wanted: Vec<&Edge<'a>> = edges.iter().copied().filter(is_worth).collect();
+        let Some(rows_max) = wanted.iter().map(|it| self.keys_max(it)).max() else {
+            return Ok(None);
+        };
+        let columns = source_columns(wanted.into_iter());
+        let found = keys::probe(
+            statement,
+            table,
+            columns,
+            rows_max as usize,
+            rows > FEW_ROWS,
+        )?;
+        match &found {
+            Some(found) => found.restrict(statement, &mut self.all[index]),
+            None => self.sizes[index] = None,
+        }
+        Ok(found)
+    }
+
+    /// Adds the source to the target's conditions as a subquery, with all columns that join the two. False: that would drop no row.
+    fn join_in_shards(&mut self, edge: &Edge<'a>, edges: &[&Edge<'a>]) -> bool {
+        let is_same = |it: &&Edge<'a>| it.target.table == edge.target.table;
+        let same: Vec<&Edge<'a>> = edges.iter().copied().filter(is_same).collect();
+        let source = &self.all[edge.source.table];
+        let is_first = same
+            .iter()
+            .find(|it| it.is_in_shard)
+            .is_some_and(|it| std::ptr::eq(*it, edge));
+        if !is_first || !sizes::has_conditions(self.statement, source) {
+            return false;
+        }
+        let conditions =
+            subqueries::semi_join(self.statement, source, &self.all[edge.target.table], &same);
+        let bytes: usize = conditions.iter().map(|it| it.1.len()).sum();
+        if bytes > keys::SQL_BYTES_MAX {
+            return false;
+        }
+        for (shard, condition) in conditions {
+            self.all[edge.target.table]
+                .reduction
+                .add_joined(shard, condition);
+        }
+        true
+    }
+}
+
+fn source_columns<'e, 'a: 'e>(edges: impl Iterator<Item = &'e Edge<'a>>) -> Vec<&'a Column> {
+    let mut columns = Vec::new();
+    for edge in edges {
+        if !columns.contains(&edge.source.column) {
+            columns.push(edge.source.column);
+        }
+    }
+    columns
+}

@@ -1,0 +1,238 @@
+//! Finds the pairs of columns along which keys may be passed: a row of the target matters only if the source has its value.
+
+use super::alternatives::common_equalities;
+use super::keys::places_rows;
+use crate::sharding::catalog::column::{Column, ColumnKind};
+use crate::sharding::context::Statement;
+use crate::sharding::route::joins::links;
+use crate::sharding::table::RoutedTable;
+use crate::syntax::names::{Block, ColumnName, Owner, Place, Source, Value, gathers};
+use crate::syntax::{NodeId, NodeKind, Operator};
+use crate::value::Form;
+
+/// Longer strings are not used as keys.
+const KEY_LENGTH_MAX: usize = 1_024;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub struct End<'a> {
+    /// An index into the statement's routed tables.
+    pub table: usize,
+    pub column: &'a Column,
+}
+
+#[derive(PartialEq, Eq)]
+pub struct Edge<'a> {
+    pub source: End<'a>,
+    pub target: End<'a>,
+    /// Each shard has all rows of the source that its rows of the target can match.
+    pub is_in_shard: bool,
+}
+
+pub fn find<'a>(statement: &Statement<'a>, all: &[RoutedTable<'a>]) -> Vec<Edge<'a>> {
+    let Statement {
+        tree, names, sql, ..
+    } = statement;
+    let mut pairs = links(statement);
+    for block in &names.blocks {
+        for condition in block
+            .conditions
+            .iter()
+            .filter(|it| it.place == Place::Where)
+        {
+            pairs.extend(of_subquery(statement, all, block, condition.node));
+            pairs.extend(common_equalities(statement, block, condition.node));
+        }
+    }
+    let mut edges = Vec::new();
+    for (target, source) in pairs {
+        let target = end(statement, all, innermost(statement, target));
+        let source = end(statement, all, names.origin(tree, sql, source));
+        let Some((target, source)) = target.zip(source) else {
+            continue;
+        };
+        let is_in_shard = is_in_shard(all, source, target);
+        let edge = Edge {
+            source,
+            target,
+            is_in_shard,
+        };
+        if source.table != target.table
+            && compare_alike(source.column, target.column)
+            && !edges.contains(&edge)
+        {
+            edges.push(edge);
+        }
+    }
+    edges
+}
+
+fn end<'a>(
+    statement: &Statement<'a>,
+    all: &[RoutedTable<'a>],
+    name: ColumnName,
+) -> Option<End<'a>> {
+    let table = all.iter().position(|it| it.id == name.table)?;
+    let column = all[table].column(statement, &name.name.name_of(statement.sql))?;
+    Some(End { table, column })
+}
+
+fn is_in_shard(all: &[RoutedTable<'_>], source: End<'_>, target: End<'_>) -> bool {
+    let (from, to) = (&all[source.table], &all[target.table]);
+    let function = |end: End<'_>| all[end.table].table?.primary()?.vindex.function();
+    let share_key = || {
+        places_rows(from, source.column)
+            && places_rows(to, target.column)
+            && function(source) == function(target)
+    };
+    from.keyspace.name == to.keyspace.name && (from.is_copied || share_key())
+}
+
+/// Whether a literal finds exactly the rows that have the column's value.
+pub fn is_key(column: &Column) -> bool {
+    match column.kind {
+        ColumnKind::Integer { .. } | ColumnKind::Decimal => true,
+        ColumnKind::Date | ColumnKind::DateTime => column.form != Form::Timestamp,
+        kind => {
+            kind.is_string() && is_short(column) && matches!(column.form, Form::Text | Form::Bytes)
+        }
+    }
+}
+
+pub fn is_short(column: &Column) -> bool {
+    !column.kind.is_string() || column.size(0).is_some_and(|it| it <= KEY_LENGTH_MAX)
+}
+
+/// Whether the target compares with a literal of the source's value as it does with the source itself.
+pub fn compare_alike(source: &Column, target: &Column) -> bool {
+    is_key(source)
+        && is_key(target)
+        && source.form == target.form
+        && source.collation == target.collation
+}
+
+/// The column that an expression is.
+pub fn column_of(statement: &Statement<'_>, node: NodeId) -> Option<ColumnName> {
+    let node = statement.tree.bare(node);
+    let Owner::Table(table) = statement.names.column(node)?.owner else {
+        return None;
+    };
+    let name = statement.tree.span(statement.tree.children(node).last()?);
+    Some(ColumnName { table, name })
+}
+
+/// The pairs of target and source that a condition of WHERE has through its subquery, besides those of [`links`].
+fn of_subquery<'a>(
+    statement: &Statement<'a>,
+    all: &[RoutedTable<'a>],
+    block: &Block,
+    condition: NodeId,
+) -> Vec<(ColumnName, ColumnName)> {
+    let Statement { tree, names, .. } = statement;
+    let own = |node| column_of(statement, node).filter(|it| block.tables.contains(&it.table));
+    let inner = |node| {
+        (tree.kind(node) == NodeKind::Subquery)
+            .then(|| names.listed(tree, node))
+            .flatten()
+    };
+    let is_never_null = |name: ColumnName| {
+        let column = end(statement, all, name).map(|it| it.column);
+        !names.table(name.table).null_supplied && column.is_some_and(|it| !it.is_nullable)
+    };
+    let sides: Vec<NodeId> = tree.children(condition).collect();
+    match (tree.kind(condition), &sides[..]) {
+        (NodeKind::Exists, &[subquery]) => correlations(statement, block, subquery),
+        (NodeKind::Operator(Operator::Equal), &[left, right]) => {
+            let pair = own(left).zip(inner(right)).or(own(right).zip(inner(left)));
+            pair.into_iter().collect()
+        }
+        (NodeKind::In { negated }, &[left, right]) => {
+            let pair = inner(right).zip(own(left)).filter(|(inner, outer)| {
+                // NOT IN also depends on whether the subquery has a NULL, or any row for a NULL.
+                let has_no_nulls = is_never_null(*inner) && is_never_null(*outer);
+                (!negated || has_no_nulls)
+                    && (!gathers(tree, right) || is_group_key(statement, right, *inner))
+            });
+            pair.into_iter().collect()
+        }
+        _ => Vec::new(),
+    }
+}
+
+/// `EXISTS (.. WHERE inner.a = outer.a)` holds only for values that the inner table has, unless an aggregate makes a row of none.
+fn correlations(
+    statement: &Statement<'_>,
+    outer: &Block,
+    subquery: NodeId,
+) -> Vec<(ColumnName, ColumnName)> {
+    let Statement { tree, names, .. } = statement;
+    let Some(inner) = only_block(statement, subquery) else {
+        return Vec::new();
+    };
+    let mut calls = tree.descendants(subquery).map(|it| tree.kind(it));
+    if calls.any(|it| matches!(it, NodeKind::Call { function, .. } if function.is_aggregate())) {
+        return Vec::new();
+    }
+    let facts = names
+        .facts
+        .iter()
+        .filter(|it| it.condition.place == Place::Where);
+    let pairs = facts.filter_map(|fact| match fact.value {
+        Value::Column(other) if outer.tables.contains(&other.table) => Some((other, fact.column)),
+        _ => None,
+    });
+    pairs
+        .filter(|it| inner.tables.contains(&it.1.table))
+        .collect()
+}
+
+/// The block of a subquery that is one SELECT.
+pub fn only_block<'a>(statement: &Statement<'a>, subquery: NodeId) -> Option<&'a Block> {
+    let tree = statement.tree;
+    let select = tree.child(tree.children(subquery).next()?, |it| {
+        matches!(it, NodeKind::Select { .. })
+    })?;
+    statement.names.blocks.iter().find(|it| it.node == select)
+}
+
+/// Whether the subquery groups by the column, so that its other groups are the same without the rows of one value.
+fn is_group_key(statement: &Statement<'_>, subquery: NodeId, column: ColumnName) -> bool {
+    let Statement { tree, sql, .. } = statement;
+    let spans_groups = |it| {
+        matches!(
+            tree.kind(it),
+            NodeKind::Limit { .. } | NodeKind::Over | NodeKind::UserVariable
+        )
+    };
+    let is_it = |it: ColumnName| {
+        it.table == column.table
+            && it
+                .name
+                .name_of(sql)
+                .eq_ignore_ascii_case(&column.name.name_of(sql))
+    };
+    let block = only_block(statement, subquery);
+    let group =
+        block.and_then(|it| tree.child(it.node, |it| it == NodeKind::GroupBy { rollup: false }));
+    let mut keys = group.into_iter().flat_map(|it| tree.children(it));
+    keys.any(|it| column_of(statement, it).is_some_and(is_it))
+        && !tree.descendants(subquery).any(spans_groups)
+}
+
+/// Follows a column of a derived table inwards, as far as a condition on it may go.
+fn innermost(statement: &Statement<'_>, column: ColumnName) -> ColumnName {
+    let Statement {
+        tree, names, sql, ..
+    } = statement;
+    let column = names.limited(tree, sql, column);
+    let source = names.table(column.table).source;
+    let Source::Query { definition, .. } = source else {
+        return column;
+    };
+    let origin = names.origin(tree, sql, column);
+    let subquery = tree.child(definition, |it| it == NodeKind::Subquery);
+    let is_used_once = names.tables.iter().filter(|it| it.source == source).count() == 1;
+    match is_used_once && subquery.is_some_and(|it| is_group_key(statement, it, origin)) {
+        true => origin,
+        false => column,
+    }
+}

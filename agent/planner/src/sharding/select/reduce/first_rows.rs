@@ -1,0 +1,293 @@
+//! Pages: where ORDER BY names one table and there is a LIMIT, only that table's first rows are joined.
+
+use std::collections::BTreeMap;
+
+use super::edges::{is_key, is_short};
+use super::keys::{Found, Row, question, shard_of};
+use crate::sharding::catalog::column::Column;
+use crate::sharding::context::Statement;
+use crate::sharding::limits::KeyLimits;
+use crate::sharding::plan::merged::Merged;
+use crate::sharding::refusal::Refusal;
+use crate::sharding::select::columns::ColumnResolver;
+use crate::sharding::select::merge_sort;
+use crate::sharding::select::union_branches::rows_needed;
+use crate::sharding::table::{RoutedTable, identity, keys};
+use crate::splice::quoted_name;
+use crate::syntax::names::{Block, Place, has_volatile};
+use crate::syntax::{NodeId, NodeKind};
+
+pub struct FirstRows<'a> {
+    /// The table's primary key.
+    pub key: Vec<&'a Column>,
+    /// With whether it descends.
+    order: Vec<(&'a Column, bool)>,
+    /// How many rows of the table are taken.
+    count: usize,
+    /// Each row of the table gives at least one row of the result, so `count` rows are sure to fill the page.
+    pub is_enough: bool,
+    /// The rows of a full page.
+    pub rows_expected: u64,
+}
+
+impl<'a> FirstRows<'a> {
+    pub fn of(
+        statement: &Statement<'a>,
+        all: &[RoutedTable<'a>],
+        table: &RoutedTable<'a>,
+        limits: KeyLimits,
+    ) -> Result<Option<Self>, Refusal> {
+        let Statement {
+            tree, names, sql, ..
+        } = statement;
+        let block = names.block(names.table(table.id).block);
+        let is_whole = tree.children(block.query).any(|it| it == block.node);
+        let limit = tree.child(block.query, |it| matches!(it, NodeKind::Limit { .. }));
+        let page = limit.and_then(|it| rows_needed(statement, it).zip(page_size(statement, it)));
+        let (Some((needed, rows_expected @ 1..)), Some(order)) =
+            (page, order_of(statement, all, table, block))
+        else {
+            return Ok(None);
+        };
+        if !is_whole
+            || table.is_copied
+            || names.table(table.id).null_supplied
+            || needed > limits.keys_max as u64
+        {
+            return Ok(None);
+        }
+        let primary = keys(statement, table)?.primary().filter(|it| it.is_plain);
+        let key = primary.and_then(|it| {
+            let columns = it
+                .columns
+                .iter()
+                .map(|it| table.column(statement, it.as_bytes()));
+            columns
+                .map(|it| it.filter(|it| is_key(it)))
+                .collect::<Option<Vec<_>>>()
+        });
+        let Some(key) = key else {
+            return Ok(None);
+        };
+        let is_enough = keeps_all_rows(statement, table, block);
+        let may_run_again = statement.catalog.may_run_again()
+            && block.query == tree.root()
+            && !has_volatile(tree, sql);
+        if !(is_enough || may_run_again) || !is_made_row_by_row(statement, all, table, block)? {
+            return Ok(None);
+        }
+        let count = match is_enough || limits.ignores_costs {
+            true => needed as usize,
+            false => (needed as usize * 3 / 2 + 8).min(limits.keys_max),
+        };
+        Ok(Some(FirstRows {
+            key,
+            order,
+            count,
+            is_enough,
+            rows_expected,
+        }))
+    }
+
+    /// For the next attempt, after one that has `returned` too few rows. None: the whole table has to be joined.
+    pub fn with_more(self, returned: u64, limits: KeyLimits) -> Option<Self> {
+        let factor = (2 * self.rows_expected / returned.max(1)).clamp(4, 16) as usize;
+        let count = (self.count * factor).min(limits.keys_max);
+        (count > self.count && returned < self.rows_expected).then_some(FirstRows { count, ..self })
+    }
+
+    /// Reads the first rows with these columns, and tells whether they are all that the table has. None: they cannot be read exactly.
+    pub fn probe(
+        &self,
+        statement: &Statement<'a>,
+        table: &RoutedTable<'a>,
+        mut columns: Vec<&'a Column>,
+    ) -> Result<Option<(Found<'a>, bool)>, Refusal> {
+        columns.retain(|it| !self.key.contains(it));
+        columns.extend(&self.key);
+        let Some((sort_key, merged)) = merge_sort::sort_key(&self.order) else {
+            return Ok(None);
+        };
+        let sorts = self.order.iter().map(|(column, descends)| {
+            quoted_name(&column.name) + if *descends { " DESC" } else { "" }
+        });
+        let order = match self.order.is_empty() {
+            true => String::new(),
+            false => format!(" ORDER BY {}", sorts.collect::<Vec<_>>().join(", ")),
+        };
+        // Hashed rows are spread evenly, so a shard's share and three standard deviations nearly always do.
+        let share = self.count / table.shards.len().max(1);
+        for per_shard in [(share + 3 * share.isqrt() + 3).min(self.count), self.count] {
+            let limit = format!("{order} LIMIT {per_shard}");
+            let probe = question(
+                statement,
+                table,
+                &columns,
+                ("", &sort_key),
+                (limit.as_bytes(), None),
+            );
+            let Some(rows) = statement.questions.probe(probe)? else {
+                return Ok(None);
+            };
+            if let Some((rows, is_whole)) = first_of(rows, &merged, per_shard, self.count) {
+                return Ok(Some((Found { columns, rows }, is_whole)));
+            }
+        }
+        Ok(None)
+    }
+}
+
+/// The first `count` rows of a table, from up to `per_shard` first rows of each shard, and whether there are no others. None: a shard
+/// may have more rows that come before some of these.
+fn first_of<'r>(
+    rows: &'r [Row],
+    order: &Merged,
+    per_shard: usize,
+    count: usize,
+) -> Option<(Vec<&'r Row>, bool)> {
+    let mut sorted: Vec<&Row> = rows.iter().collect();
+    sorted.sort_by(|one, other| order.compare(&one[1], &other[1]));
+    let mut seen: BTreeMap<usize, usize> = BTreeMap::new();
+    let last_known = sorted.iter().find(|row| {
+        let seen = seen.entry(shard_of(row)).or_default();
+        *seen += 1;
+        *seen == per_shard
+    });
+    let is_whole = last_known.is_none() && sorted.len() <= count;
+    if let Some(last) = last_known
+        && order.compare(&sorted.get(count - 1)?[1], &last[1]).is_gt()
+    {
+        return None;
+    }
+    sorted.truncate(count);
+    Some((sorted, is_whole))
+}
+
+/// The count of a LIMIT, without its offset.
+fn page_size(statement: &Statement<'_>, limit: NodeId) -> Option<u64> {
+    let mut numbers = statement.tree.children(limit);
+    let count = match statement.tree.kind(limit) {
+        NodeKind::Limit { offset_first: true } => numbers.last(),
+        _ => numbers.next(),
+    };
+    std::str::from_utf8(statement.text(count?))
+        .ok()?
+        .parse()
+        .ok()
+}
+
+/// None: the block is sorted by something else than columns of this table.
+fn order_of<'a>(
+    statement: &Statement<'a>,
+    all: &[RoutedTable<'a>],
+    table: &RoutedTable<'_>,
+    block: &Block,
+) -> Option<Vec<(&'a Column, bool)>> {
+    let tree = statement.tree;
+    let order = tree.child(block.query, |it| it == NodeKind::OrderBy);
+    let sorts = order
+        .into_iter()
+        .flat_map(|it| tree.children(it))
+        .map(|sort| {
+            let (owner, column) =
+                ColumnResolver { statement, all }.sorted(tree.children(sort).next()?, block)?;
+            let descends = tree.kind(sort) == NodeKind::Sort { descending: true };
+            (owner == table.id && is_short(column)).then_some((column, descends))
+        });
+    sorts.collect()
+}
+
+/// Whether only the table's own conditions can drop one of its rows.
+fn keeps_all_rows(statement: &Statement<'_>, table: &RoutedTable<'_>, block: &Block) -> bool {
+    let Statement { tree, names, .. } = statement;
+    let is_own = |node: NodeId| {
+        let mut filters = names.filters.iter();
+        filters.any(|it| it.condition == node && it.table == table.id && it.is_repeatable)
+            || table.reduction.subqueries.contains(&node)
+    };
+    matches!(
+        tree.kind(block.node),
+        NodeKind::Select {
+            distinct: false,
+            ..
+        }
+    ) && tree
+        .child(block.node, |it| it == NodeKind::Having)
+        .is_none()
+        && block
+            .tables
+            .iter()
+            .all(|it| *it == table.id || names.table(*it).null_supplied)
+        && block
+            .conditions
+            .iter()
+            .all(|it| it.place != Place::Where || is_own(it.node))
+}
+
+/// Whether each row of the block is made of one row of the table, whatever its other rows are.
+fn is_made_row_by_row<'a>(
+    statement: &Statement<'a>,
+    all: &[RoutedTable<'a>],
+    table: &RoutedTable<'_>,
+    block: &Block,
+) -> Result<bool, Refusal> {
+    let Statement { tree, names, .. } = statement;
+    let spans_rows = |it| matches!(tree.kind(it), NodeKind::Over | NodeKind::UserVariable);
+    if !matches!(
+        tree.kind(block.node),
+        NodeKind::Select {
+            calculates_rows: false,
+            ..
+        }
+    ) || tree.descendants(block.query).any(spans_rows)
+    {
+        return Ok(false);
+    }
+    if let Some(group) = tree.child(block.node, |it| matches!(it, NodeKind::GroupBy { .. })) {
+        let keys = tree
+            .children(group)
+            .filter_map(|it| ColumnResolver { statement, all }.stored(it));
+        let keys: Vec<_> = keys.filter(|it| it.0 == table.id).collect();
+        let is_grouped = |name: &String| keys.iter().any(|it| it.1.name.eq_ignore_ascii_case(name));
+        let has_totals = tree.kind(group) == NodeKind::GroupBy { rollup: true };
+        return Ok(!has_totals && identity::columns(statement, table)?.iter().all(is_grouped));
+    }
+    let is_in_subquery = |call: NodeId| {
+        let mut subqueries = tree
+            .descendants(block.query)
+            .filter(|it| tree.kind(*it) == NodeKind::Subquery);
+        let mut columns = tree.descendants(call).filter_map(|it| names.column(it));
+        subqueries.any(|it| tree.span(it).contains(tree.span(call)))
+            && !columns.any(|it| names.is_correlated(it))
+    };
+    let is_aggregate = |it: &NodeId| matches!(tree.kind(*it), NodeKind::Call { function, .. } if function.is_aggregate());
+    Ok(tree
+        .descendants(block.query)
+        .filter(is_aggregate)
+        .all(is_in_subquery))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn rows_are_first_only_if_no_shard_may_have_earlier_ones() {
+        let column = Column::of_type("id", "int", "int");
+        let (_, order) = merge_sort::sort_key(&[(&column, false)]).unwrap();
+        let first = |rows: &[(u8, u8)], per_shard, count| {
+            let row =
+                |(shard, id): &(u8, u8)| vec![shard.to_string().into(), format!("|{id}").into()];
+            let rows: Vec<Row> = rows.iter().map(row).collect();
+            let (rows, is_whole) = first_of(&rows, &order, per_shard, count)?;
+            let ids: Vec<u8> = rows.iter().flat_map(|it| it[1].clone()).collect();
+            Some((String::from_utf8(ids).unwrap(), is_whole))
+        };
+        let rows = [(0, 1), (0, 3), (1, 2), (1, 10)];
+        assert_eq!(first(&rows, 2, 3), Some(("|1|2|3".to_owned(), false)));
+        assert_eq!(first(&rows, 2, 4), None);
+        assert_eq!(first(&rows, 3, 4), Some(("|1|2|3|10".to_owned(), true)));
+        assert_eq!(first(&rows, 3, 2), Some(("|1|2".to_owned(), false)));
+        assert_eq!(first(&[], 3, 2), Some((String::new(), true)));
+    }
+}

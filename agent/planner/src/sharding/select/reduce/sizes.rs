@@ -1,0 +1,158 @@
+//! How many rows a table has for a statement. Unique keys tell that for free; otherwise one shard's server is asked for an estimate.
+
+use std::collections::BTreeMap;
+
+use super::edges::Edge;
+use crate::sharding::context::Statement;
+use crate::sharding::plan::Part;
+use crate::sharding::refusal::Refusal;
+use crate::sharding::select::scan::Scan;
+use crate::sharding::table::{RoutedTable, facts, keys};
+use crate::syntax::names::Value;
+
+/// The guess for the rows that have one value of a column that is not unique.
+const ROWS_PER_KEY: u64 = 4;
+/// The guess for how many times a subquery reduces the rows.
+const SUBQUERY_SELECTIVITY: u64 = 10;
+
+#[derive(Debug, Clone, Copy)]
+pub struct Size {
+    pub examined: u64,
+    /// Those of them that pass the table's conditions.
+    pub matching: u64,
+    /// It comes from a server. A guess of the planner may be far too low.
+    pub is_estimated: bool,
+}
+
+impl Size {
+    fn guess(rows: u64) -> Self {
+        Size {
+            examined: rows,
+            matching: rows,
+            is_estimated: false,
+        }
+    }
+}
+
+pub fn has_conditions(statement: &Statement<'_>, table: &RoutedTable<'_>) -> bool {
+    !table.reduction.is_empty()
+        || statement
+            .names
+            .filters
+            .iter()
+            .any(|it| it.table == table.id)
+}
+
+/// The size of a table whose conditions name values of a unique key, or of its sharding key.
+pub fn known(statement: &Statement<'_>, table: &RoutedTable<'_>) -> Result<Option<Size>, Refusal> {
+    if table.shards.is_empty() {
+        return Ok(Some(Size::guess(0)));
+    }
+    if !has_conditions(statement, table) {
+        return Ok(None);
+    }
+    let values = |column: &String| {
+        let counts = facts(statement, table.id, column).filter_map(|it| match it.value {
+            Value::Constant(_) => Some(1),
+            Value::OneOf(list) => Some(statement.tree.children(list).count() as u64),
+            Value::Column(_) => None,
+        });
+        counts.min()
+    };
+    let combinations = |columns: &[String]| {
+        columns
+            .iter()
+            .try_fold(1_u64, |all, it| Some(all.saturating_mul(values(it)?)))
+    };
+    let unique = keys(statement, table)?
+        .unique
+        .iter()
+        .filter(|it| it.is_plain);
+    let sharding = table.table.and_then(|it| it.primary());
+    let by_sharding_key = sharding
+        .and_then(|it| combinations(&it.columns))
+        .map(|it| it.saturating_mul(ROWS_PER_KEY));
+    let least = unique
+        .filter_map(|it| combinations(&it.columns))
+        .chain(by_sharding_key)
+        .min();
+    Ok(least.map(Size::guess))
+}
+
+/// The size of an edge's target once it has got so many keys.
+pub fn after_keys(
+    statement: &Statement<'_>,
+    table: &RoutedTable<'_>,
+    edge: &Edge<'_>,
+    before: Option<Size>,
+    count: u64,
+) -> Result<Option<Size>, Refusal> {
+    let mut unique = keys(statement, table)?.unique.iter();
+    let is_unique = unique.any(|it| it.columns.len() == 1 && it.has(&edge.target.column.name));
+    let rows = count.saturating_mul(if is_unique { 1 } else { ROWS_PER_KEY });
+    Ok(match before {
+        _ if count == u64::MAX => before,
+        Some(size) if size.examined <= rows => before,
+        Some(size) => Some(Size {
+            matching: rows.saturating_mul(size.matching) / size.examined.max(1),
+            ..Size::guess(rows)
+        }),
+        None => Some(Size::guess(rows)),
+    })
+}
+
+/// Fills in the sizes that are not known, with one EXPLAIN. All shards are taken to be like the first.
+pub fn estimate<'a>(
+    statement: &Statement<'a>,
+    all: &[RoutedTable<'a>],
+    is_visited: &[bool],
+    sizes: &mut [Option<Size>],
+) -> Result<(), Refusal> {
+    let mut by_set: BTreeMap<usize, Vec<(usize, usize)>> = BTreeMap::new();
+    for (index, table) in all.iter().enumerate() {
+        if let Some(shard) = table
+            .shards
+            .first()
+            .filter(|_| sizes[index].is_none() && !is_visited[index])
+        {
+            by_set
+                .entry(table.keyspace.shards[*shard].set)
+                .or_default()
+                .push((index, *shard));
+        }
+    }
+    for (set, tables) in by_set {
+        let scans = tables
+            .iter()
+            .map(|(index, shard)| Scan::of(statement, &all[*index]).for_estimate(*shard));
+        let union = scans.collect::<Vec<_>>().join(&b" UNION ALL "[..]);
+        let schema = all[tables[0].0].keyspace.shards[tables[0].1].schema.clone();
+        let part = Part::new(
+            set,
+            schema,
+            [b"EXPLAIN FORMAT=TRADITIONAL ", &union[..]].concat(),
+        );
+        for found in statement.questions.estimates(part)? {
+            let Some((index, _)) = found.select.checked_sub(1).and_then(|it| tables.get(it)) else {
+                continue;
+            };
+            let table = &all[*index];
+            let shards = if table.is_copied {
+                1
+            } else {
+                table.shards.len() as u64
+            };
+            let reduced = if table.reduction.subqueries.is_empty() {
+                1
+            } else {
+                SUBQUERY_SELECTIVITY
+            };
+            sizes[*index] = Some(Size {
+                examined: found.examined.saturating_mul(shards),
+                matching: found.matching.saturating_mul(shards) / reduced,
+                is_estimated: true,
+            });
+        }
+    }
+    Ok(())
+}

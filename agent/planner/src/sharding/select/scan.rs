@@ -1,0 +1,140 @@
+//! The SELECT that reads one table in one shard, with the conditions and locks that the statement has for that table.
+
+use std::collections::BTreeMap;
+
+use crate::sharding::context::Statement;
+use crate::sharding::table::RoutedTable;
+use crate::splice::{qualified, quoted};
+use crate::syntax::{NodeId, NodeKind};
+
+pub struct Scan<'s, 'a> {
+    statement: &'s Statement<'a>,
+    table: &'s RoutedTable<'a>,
+    /// Partitions, alias and index hints.
+    after_name: Vec<u8>,
+    lock: Vec<u8>,
+}
+
+impl<'s, 'a> Scan<'s, 'a> {
+    pub fn of(statement: &'s Statement<'a>, table: &'s RoutedTable<'a>) -> Self {
+        let (tree, node) = (statement.tree, statement.names.table(table.id).node);
+        let text = |wanted: NodeKind| -> Vec<u8> {
+            let found = tree.children(node).filter(|it| tree.kind(*it) == wanted);
+            found
+                .flat_map(|it| [b" ", statement.text(it)].concat())
+                .collect()
+        };
+        let (partitions, hints) = (text(NodeKind::Partitions), text(NodeKind::IndexHints));
+        Scan {
+            statement,
+            table,
+            after_name: [&partitions[..], b" AS ", &alias(statement, table), &hints].concat(),
+            lock: lock(statement, table),
+        }
+    }
+
+    /// In parentheses. `limit` is ORDER BY and LIMIT, or empty. A scan that is part of the client's own statement on the answering
+    /// server is `inline`: only there may it have conditions such as NOW().
+    pub fn select(&self, list: &[u8], shard: usize, limit: &[u8], inline: bool) -> Vec<u8> {
+        let reduction = &self.table.reduction;
+        let added = reduction.own(shard).iter().chain(reduction.joined(shard));
+        let conditions = self.filters(inline).chain(added.map(Vec::as_slice));
+        let mut text = self.head(list, shard, conditions);
+        text.extend([limit, &self.lock, b")"].concat());
+        text
+    }
+
+    /// For EXPLAIN: without locks, and with one table only.
+    pub fn for_estimate(&self, shard: usize) -> Vec<u8> {
+        let own = self.table.reduction.own(shard).iter().map(Vec::as_slice);
+        let mut text = self.head(b"1", shard, self.filters(true).chain(own));
+        text.push(b')');
+        text
+    }
+
+    fn filters(&self, inline: bool) -> impl Iterator<Item = &[u8]> {
+        let all = self.statement.names.filters.iter();
+        all.filter(move |it| it.table == self.table.id && (it.is_repeatable || inline))
+            .map(|it| self.statement.text(it.condition))
+    }
+
+    fn head<'c>(
+        &self,
+        list: &[u8],
+        shard: usize,
+        conditions: impl Iterator<Item = &'c [u8]>,
+    ) -> Vec<u8> {
+        let name = qualified(&self.table.keyspace.shards[shard].schema, &self.table.name);
+        let mut text = [b"(SELECT ", list, b" FROM ", &name, &self.after_name].concat();
+        for (index, condition) in conditions.enumerate() {
+            text.extend_from_slice(if index == 0 { b" WHERE (" } else { b" AND (" });
+            text.extend_from_slice(condition);
+            text.push(b')');
+        }
+        text
+    }
+}
+
+/// The name by which columns refer to the table.
+pub fn alias(statement: &Statement<'_>, table: &RoutedTable<'_>) -> Vec<u8> {
+    match statement.names.table(table.id).alias {
+        Some(alias) => alias.of(statement.sql).to_vec(),
+        None => quoted(&table.name),
+    }
+}
+
+/// The table's shards, by their replica sets.
+pub fn shards_by_set(table: &RoutedTable<'_>) -> BTreeMap<usize, Vec<usize>> {
+    let mut sets: BTreeMap<usize, Vec<usize>> = BTreeMap::new();
+    for shard in &table.shards {
+        sets.entry(table.keyspace.shards[*shard].set)
+            .or_default()
+            .push(*shard);
+    }
+    sets
+}
+
+/// FOR UPDATE and its kin: outside of a derived table it would lock nothing.
+fn lock(statement: &Statement<'_>, table: &RoutedTable<'_>) -> Vec<u8> {
+    let Statement {
+        tree, sql, names, ..
+    } = statement;
+    let query = names.block(names.table(table.id).block).query;
+    let locks = tree.children(query);
+    let locks = locks.filter(|it| matches!(tree.kind(*it), NodeKind::Lock { .. }));
+    let mut text = Vec::new();
+    for lock in locks {
+        let whole = tree.span(lock);
+        let mut tables = tree.children(lock).map(|it| tree.span(it));
+        let Some(first) = tables.next() else {
+            text.extend([b" ", whole.of(sql)].concat());
+            continue;
+        };
+        let last = tables.last().unwrap_or(first);
+        if !locks_table(statement, lock, table) {
+            continue;
+        }
+        let kind: &[u8] = match tree.kind(lock) {
+            NodeKind::Lock {
+                exclusive: true, ..
+            } => b" FOR UPDATE",
+            _ => b" FOR SHARE",
+        };
+        text.extend([kind, &sql[last.end..whole.end]].concat());
+    }
+    text
+}
+
+/// Whether FOR UPDATE OF and its kin name the table.
+pub fn locks_table(statement: &Statement<'_>, lock: NodeId, table: &RoutedTable<'_>) -> bool {
+    let Statement {
+        tree, sql, names, ..
+    } = statement;
+    let alias = names
+        .table(table.id)
+        .alias
+        .map(|it| it.name_of(sql).into_owned());
+    let name = alias.unwrap_or_else(|| table.name.clone());
+    let mut tables = tree.children(lock);
+    tables.any(|it| *tree.span(it).name_of(sql) == *name)
+}
