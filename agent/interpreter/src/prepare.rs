@@ -8,7 +8,7 @@ use crate::questions::plan;
 use crate::servers::Servers;
 
 /// MySQL's ER_TOO_BIG_SELECT.
-const TOO_BIG_SELECT: u16 = 1104;
+pub(crate) const TOO_BIG_SELECT: u16 = 1104;
 
 /// Plans a statement until each of its parts is complete SQL. The route is never [`Route::Ask`].
 ///

@@ -4,10 +4,15 @@ use vt_planner::sharding::{
     Answer, Catalog, Column, Entries, Keys, Plan, Query, Question, Refusal, Route, route, shape,
 };
 
+use crate::prepare::TOO_BIG_SELECT;
 use crate::servers::{Lookups, Row, Servers};
 
 /// Most questions of a statement are for the columns of its tables.
 const QUESTIONS_MAX: usize = 1_024;
+
+/// A missing privilege (1142, 1143), a refusal of the planner (1235), an expression that the statement itself may never evaluate or
+/// may ignore (1242, 1690), and a table in FOR UPDATE OF that the server cannot tell from another (3568, 3569).
+const ERRORS_OF_ONE_PLAN: [u16; 7] = [1142, 1143, 1235, 1242, 1690, 3568, 3569];
 
 /// Plans a SELECT, INSERT, REPLACE, UPDATE or DELETE. The plan's parts still lack the rows of its fetches.
 pub async fn plan<S: Servers>(
@@ -109,7 +114,13 @@ async fn answer<S: Servers>(
             if writes {
                 servers.begin().await?;
             }
-            Some(Answer::Rows(literals(servers, query).await?))
+            Some(Answer::Rows(literals(servers, query).await?.0))
+        }
+        Question::Attempt(query) => {
+            if writes {
+                servers.begin().await?;
+            }
+            Some(attempt(servers, query).await?)
         }
         Question::Lookup(query) => {
             // Without autocommit the query itself would begin the client's transaction, and hold its locks there.
@@ -119,7 +130,7 @@ async fn answer<S: Servers>(
             let before = servers.set_lookups(Lookups::Inside);
             let rows = literals(servers, query).await;
             servers.set_lookups(before);
-            Some(Answer::Rows(rows?))
+            Some(Answer::Rows(rows?.0))
         }
     })
 }
@@ -131,11 +142,25 @@ fn two_texts(row: Row) -> Option<(String, String)> {
     Some((texts.next()?, texts.next()?))
 }
 
-/// The rows of a query, each value as an SQL literal.
+/// Only errors that leave the transaction as it was, and that another plan may not meet, become answers.
+async fn attempt<S: Servers>(servers: &mut S, query: &Query) -> Result<Answer, S::Error> {
+    match literals(servers, query).await {
+        Ok((rows, _)) if rows.len() > query.rows_max => Ok(Answer::TooLarge),
+        Ok((_, true)) => Ok(Answer::Unusable),
+        Ok((rows, false)) => Ok(Answer::Rows(rows)),
+        Err(error) => match S::error_code(&error) {
+            Some(TOO_BIG_SELECT) => Ok(Answer::TooLarge),
+            Some(code) if ERRORS_OF_ONE_PLAN.contains(&code) => Ok(Answer::Unusable),
+            _ => Err(error),
+        },
+    }
+}
+
+/// The rows of a query, each value as an SQL literal, and whether it raised warnings.
 async fn literals<S: Servers>(
     servers: &mut S,
     query: &Query,
-) -> Result<Vec<Vec<Vec<u8>>>, S::Error> {
+) -> Result<(Vec<Vec<Vec<u8>>>, bool), S::Error> {
     let parts = match servers.prepare_inner(&query.sql).await?.route {
         Route::Anywhere => vec![None],
         Route::One(part) => vec![Some(part)],
@@ -143,16 +168,18 @@ async fn literals<S: Servers>(
         Route::Merged(_) => return Err(Refusal::TooManyAnswers.into()),
         Route::Each(_) | Route::Steps(_) | Route::Ask(_) => return Err(Refusal::Confused.into()),
     };
-    let mut all = Vec::new();
+    let (mut all, mut has_warnings) = (Vec::new(), false);
     for part in parts.iter().map(Option::as_ref) {
         let sql = part.map_or(&query.sql, |it| &it.text.bytes);
         let reading = match query.reading() {
             Some(reading) => reading,
             None => query.described(&servers.describe(part, query.description(sql)).await?)?,
         };
-        for row in servers.query(part, reading.select(sql)).await?.rows {
+        let result = servers.query(part, reading.select(sql)).await?;
+        has_warnings |= result.warnings > 0;
+        for row in result.rows {
             all.push(reading.literals(&row)?);
         }
     }
-    Ok(all)
+    Ok((all, has_warnings))
 }

@@ -14,6 +14,7 @@ pub type Row = Vec<Option<Vec<u8>>>;
 pub struct Rows {
     pub columns: Vec<ResultColumn>,
     pub rows: Vec<Row>,
+    pub warnings: u16,
 }
 
 /// The result of a write, or the sum of several.

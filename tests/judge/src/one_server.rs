@@ -242,7 +242,12 @@ impl Servers for OneServer {
             return Err(anyhow!("a query has no columns").into());
         };
         let columns = columns.iter().map(|it| it.result).collect();
-        Ok(Rows { columns, rows })
+        let warnings = self.conn.get_warnings();
+        Ok(Rows {
+            columns,
+            rows,
+            warnings,
+        })
     }
 
     async fn write(&mut self, part: Option<&Part>, sql: Vec<u8>) -> Result<Changes, End> {

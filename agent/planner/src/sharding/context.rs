@@ -191,6 +191,8 @@ pub struct Handled {
     pub values: bool,
     /// No other row is in the way of those that are inserted, unless in their own shard.
     pub conflicts: bool,
+    /// Its rows were found and locked by a query, and it names them by their keys.
+    pub rows: bool,
 }
 
 impl Handled {
@@ -200,6 +202,7 @@ impl Handled {
             lookups: self.lookups || other.lookups,
             values: self.values || other.values,
             conflicts: self.conflicts || other.conflicts,
+            rows: self.rows || other.rows,
         }
     }
 }

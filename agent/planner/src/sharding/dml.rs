@@ -4,10 +4,12 @@
 pub mod by_key;
 pub mod computed_values;
 pub mod duplicate_key;
+pub mod find_first;
 pub mod insert;
 pub mod insert_lookup;
 pub mod insert_rows;
 pub mod insert_select;
+pub mod locks;
 pub mod lookup_writes;
 pub mod move_rows;
 pub mod reference_tables;

@@ -146,6 +146,8 @@ pub enum Question {
     Rows(Query),
     /// The same in the transaction of [`StepKind::Lookup`].
     Lookup(Query),
+    /// The same as [`Question::Rows`], where the planner has another plan if the query is too large or refused.
+    Attempt(Query),
 }
 
 /// What was found out, in the order of the questions; columns and keys are in the catalog.
@@ -155,6 +157,10 @@ pub enum Answer {
     Numbers(u64),
     /// Each as [`super::Reading::literals`] writes it.
     Rows(Vec<Vec<Vec<u8>>>),
+    /// An attempted query has more rows than [`Query::rows_max`], or needs too many from other replica sets.
+    TooLarge,
+    /// An attempted query was refused, or raised warnings, which a write in strict mode would turn into errors.
+    Unusable,
 }
 
 /// A statement's way, with what has to be read before.

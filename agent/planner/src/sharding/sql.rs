@@ -1,5 +1,6 @@
 //! Reads and rewrites pieces of SQL without regard to shards.
 
+pub mod clauses;
 pub mod literal;
 pub mod rename;
 pub mod select_item;

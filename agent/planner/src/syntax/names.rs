@@ -22,7 +22,7 @@ mod origin;
 mod owner;
 mod walk;
 
-pub(crate) use filters::{has_volatile, is_repeatable_with_subqueries};
+pub(crate) use filters::{can_run_in_parts, has_volatile, is_repeatable_with_subqueries};
 pub(crate) use origin::gathers;
 
 use super::node::NodeId;

@@ -6,7 +6,7 @@ use vt_planner::sharding::{
     Catalog, Column, Fetch, Keys, Leftovers, Part, Plan, Refusal, ResultColumn,
 };
 use vt_planner::syntax::Modes;
-use vt_wire::result_set::parse_row;
+use vt_wire::result_set::{TextResult, parse_row};
 
 use super::{Executor, ServerStatement};
 use crate::router::analysis::analyse;
@@ -91,7 +91,11 @@ impl Servers for Executor<'_> {
     }
 
     async fn query(&mut self, part: Option<&Part>, sql: Vec<u8>) -> Result<Rows, Failure> {
-        let result = self.result_of(&self.statement_at(part, sql)?).await?;
+        self.state.check_interrupt()?;
+        let statement = self.statement_at(part, sql)?;
+        let (summary, answer) = self.require(&statement).await?;
+        let capabilities = self.state.shared_capabilities();
+        let result = TextResult::parse(&answer, capabilities).map_err(RouterError::from)?;
         let columns = result.columns.iter().map(|it| ResultColumn {
             kind: it.kind,
             is_binary: it.is_binary,
@@ -100,6 +104,7 @@ impl Servers for Executor<'_> {
         Ok(Rows {
             columns: columns.collect(),
             rows: result.rows,
+            warnings: summary.warnings,
         })
     }
 

@@ -69,11 +69,16 @@ impl<'a> QuestionLog<'a> {
         self.rows_of(self.ask(Question::Rows(query), false)?)
     }
 
+    /// The answer to a query that the planner can do without.
+    pub fn attempt(&self, query: Query) -> Result<&'a Answer, Refusal> {
+        self.ask(Question::Attempt(query), true)
+    }
+
     fn rows_of(&self, answer: &'a Answer) -> Result<&'a [Vec<Vec<u8>>], Refusal> {
         match answer {
             Answer::Rows(rows) if rows.len() > ROWS_ASKED_MAX => Err(Refusal::TooManyAnswers),
             Answer::Rows(rows) => Ok(rows),
-            Answer::Numbers(_) => Err(Refusal::Confused),
+            _ => Err(Refusal::Confused),
         }
     }
 
@@ -86,7 +91,7 @@ impl<'a> QuestionLog<'a> {
         };
         match self.ask(question, false)? {
             Answer::Numbers(first) => Ok(*first),
-            Answer::Rows(_) => Err(Refusal::Confused),
+            _ => Err(Refusal::Confused),
         }
     }
 }

@@ -3,10 +3,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::locks::Locks;
 use crate::sharding::context::{Handled, Statement};
 use crate::sharding::plan::query::{Item, Query};
 use crate::sharding::plan::{Route, Step, StepKind};
 use crate::sharding::refusal::{Refusal, construct};
+use crate::sharding::sql::clauses::has_subquery;
 use crate::sharding::sql::literal::is_literal;
 use crate::sharding::table;
 use crate::sharding::table::identity::condition;
@@ -30,6 +32,8 @@ pub struct Change<'s, 'a> {
     assigned: Vec<(Vec<u8>, NodeId)>,
     /// Those of them whose values are asked for.
     asked: Vec<usize>,
+    /// How the query for its rows locks them, and what it reads besides.
+    pub locks: Locks,
 }
 
 /// A row that the statement changes, as literals.
@@ -110,6 +114,7 @@ impl<'s, 'a> Change<'s, 'a> {
             identity,
             assigned,
             asked,
+            locks: Locks::default(),
         };
         if !is_joined && !change.asked.is_empty() {
             change.check_order()?;
@@ -123,7 +128,7 @@ impl<'s, 'a> Change<'s, 'a> {
     }
 
     /// Servers assign from left to right, and the next value sees the one before: those that are asked for do not.
-    fn check_order(&self) -> Result<(), Refusal> {
+    pub fn check_order(&self) -> Result<(), Refusal> {
         let Statement {
             tree, sql, names, ..
         } = self.statement;
@@ -149,22 +154,24 @@ impl<'s, 'a> Change<'s, 'a> {
         Ok(())
     }
 
-    /// As columns name the table.
     fn alias(&self) -> Vec<u8> {
-        match self.statement.names.table(self.used.id).alias {
-            Some(alias) => alias.of(self.statement.sql).to_vec(),
-            None => quoted(&self.used.name),
-        }
+        identity::alias(self.statement, self.used)
     }
 
     /// The rows that the statement changes, each once, with the values of these columns.
     pub fn rows(&self, more: &[String]) -> Result<Vec<MatchedRow<'a>>, Refusal> {
+        let rows = self.statement.questions.rows(self.rows_query(more)?)?;
+        self.matched(rows, more.len())
+    }
+
+    /// The query of [`Change::rows`].
+    pub fn rows_query(&self, more: &[String]) -> Result<Query, Refusal> {
         let statement = self.statement;
         let alias = self.alias();
         let column = |name: &String| [&alias[..], b".", &quoted(name.as_bytes())].concat();
         let identity = self.identity.iter().map(column);
         let asked = self.asked.iter();
-        let asked = asked.map(|it| statement.text(self.assigned[*it].1).to_vec());
+        let asked = asked.map(|it| self.locks.text(statement, self.assigned[*it].1));
         let list: Vec<_> = identity
             .chain(asked)
             .chain(more.iter().map(column))
@@ -175,14 +182,16 @@ impl<'s, 'a> Change<'s, 'a> {
         items.extend(targets.map(|it| Item::Computed(self.used.column(statement, it).cloned())));
         items.extend(Item::all(columns, more));
         let query = self.query(&list.join(&b", "[..]))?;
-        self.found(
-            Query::of(statement.tree, statement.sql, query, items),
-            list.len(),
-        )
+        Ok(Query::of(statement.tree, statement.sql, query, items))
     }
 
-    fn found(&self, query: Query, width: usize) -> Result<Vec<MatchedRow<'a>>, Refusal> {
-        let rows = self.statement.questions.rows(query)?;
+    /// Reads the answer to that query, which has `more` further columns.
+    pub fn matched(
+        &self,
+        rows: &'a [Vec<Vec<u8>>],
+        more: usize,
+    ) -> Result<Vec<MatchedRow<'a>>, Refusal> {
+        let width = self.identity.len() + self.asked.len() + more;
         let mut seen = BTreeSet::new();
         let mut found = Vec::new();
         for row in rows {
@@ -269,7 +278,7 @@ impl<'s, 'a> Change<'s, 'a> {
         let root = tree.root();
         let part = |is_wanted: fn(NodeKind) -> bool| {
             let node = tree.child(root, is_wanted);
-            node.map(|it| [b" ", statement.text(it)].concat())
+            node.map(|it| [b" ", &self.locks.text(statement, it)[..]].concat())
                 .unwrap_or_default()
         };
         let order = tree.child(root, |it| it == NodeKind::OrderBy);
@@ -289,7 +298,7 @@ impl<'s, 'a> Change<'s, 'a> {
             &part(|it| it == NodeKind::Where),
             &part(|it| it == NodeKind::OrderBy),
             &part(|it| matches!(it, NodeKind::Limit { .. })),
-            b" FOR UPDATE",
+            self.locks.clause(),
         ]
         .concat())
     }
@@ -308,7 +317,7 @@ impl<'s, 'a> Change<'s, 'a> {
             .child(tree.root(), |it| it == NodeKind::Targets)
             .is_some();
         if !self.is_delete() || has_targets || !has_partitions {
-            return [b" ", statement.text(from)].concat();
+            return [b" ", &self.locks.text(statement, from)[..]].concat();
         }
         let parts = tree.children(from).flat_map(|it| tree.children(it));
         let partitions = parts.filter(|it| tree.kind(*it) == NodeKind::Partitions);
@@ -394,6 +403,10 @@ impl<'s, 'a> Change<'s, 'a> {
             true => 1,
             false => KEYS_PER_STATEMENT,
         };
+        let handled = Handled {
+            rows: true,
+            ..handled
+        };
         let mut steps = Vec::new();
         for rows in self.groups(rows) {
             for rows in rows.chunks(count) {
@@ -452,10 +465,10 @@ impl<'s, 'a> Change<'s, 'a> {
         };
         let is_joined = is_joined(statement, self.used);
         // The values that are left may read it, the keys do not.
-        let reads = self.assigned.iter().any(|(_, value)| {
-            let mut nodes = tree.descendants(*value);
-            nodes.any(|it| tree.kind(it) == NodeKind::Subquery)
-        });
+        let reads =
+            self.assigned.iter().enumerate().any(|(index, (_, value))| {
+                !self.asked.contains(&index) && has_subquery(tree, *value)
+            });
         let with = match is_joined || !reads {
             true => b"",
             false => text(|it| matches!(it, NodeKind::With { .. })),

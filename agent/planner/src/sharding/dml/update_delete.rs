@@ -2,13 +2,15 @@
 //! shards are independent, and otherwise by primary key.
 
 use super::by_key::assigned;
-use super::{by_key, lookup_writes, move_rows, reference_tables};
+use super::find_first::reads_other_shards;
+use super::{by_key, find_first, lookup_writes, move_rows, reference_tables};
 use crate::sharding::context::Statement;
 use crate::sharding::plan::{Part, Route};
 use crate::sharding::refusal::Refusal;
 use crate::sharding::route::joins::follow_joins;
 use crate::sharding::route::used;
 use crate::sharding::select::target::Target;
+use crate::sharding::sql::clauses::has_subquery;
 use crate::sharding::sql::literal::Key;
 use crate::sharding::table::{RoutedTable, facts};
 use crate::splice::qualified;
@@ -38,15 +40,43 @@ pub fn route(statement: &Statement<'_>) -> Result<Route, Refusal> {
             _ => is_followed = true,
         }
     }
-    if !is_followed {
-        if let Some(target) = one_server(&all, &changed) {
-            return Ok(Route::One(part(statement, target, &all)?));
-        }
-        if let Some(route) = for_each_shard(statement, &all, &changed)? {
+    match is_followed {
+        true => by_key::route(statement, &all, &changed),
+        false => in_place(statement, &all, &changed),
+    }
+}
+
+/// A statement that moves no row and changes no lookup.
+fn in_place(
+    statement: &Statement<'_>,
+    all: &[RoutedTable<'_>],
+    changed: &[&RoutedTable<'_>],
+) -> Result<Route, Refusal> {
+    if let Some(target) = one_server(all, changed) {
+        if reads_other_shards(all, target.set)
+            && let Some(route) = find_first::route(statement, all, changed)?
+        {
             return Ok(route);
         }
+        return Ok(Route::One(part(statement, target, all)?));
     }
-    by_key::route(statement, &all, &changed)
+    let shards = for_each_shard(statement, all, changed);
+    let is_better_found_first = match &shards {
+        Some(shards) => shards
+            .iter()
+            .any(|(target, here)| reads_other_shards(here, target.set)),
+        None => has_subquery(statement.tree, statement.tree.root()),
+    };
+    if is_better_found_first && let Some(route) = find_first::route(statement, all, changed)? {
+        return Ok(route);
+    }
+    let Some(shards) = shards else {
+        return by_key::route(statement, all, changed);
+    };
+    let parts = shards
+        .into_iter()
+        .map(|(target, here)| part(statement, target, &here));
+    Ok(Route::Each(parts.collect::<Result<_, _>>()?))
 }
 
 /// MySQL lets no subquery read the table that a statement changes, except through a derived table. A union of shards is one, so no
@@ -135,13 +165,13 @@ fn one_server(all: &[RoutedTable<'_>], changed: &[&RoutedTable<'_>]) -> Option<T
     Some(target.unwrap_or_else(any))
 }
 
-/// One text for each shard, where what it does there is what all do together: no limit counts over them, none reads what another one changes,
+/// The server and the tables of one text for each shard, where what it does there is what all do together: no limit counts over them, none reads what another one changes,
 /// and rows that change together lie together.
-fn for_each_shard(
+fn for_each_shard<'a>(
     statement: &Statement<'_>,
-    all: &[RoutedTable<'_>],
+    all: &[RoutedTable<'a>],
     changed: &[&RoutedTable<'_>],
-) -> Result<Option<Route>, Refusal> {
+) -> Option<Vec<(Target, Vec<RoutedTable<'a>>)>> {
     let tree = statement.tree;
     let has_limit = tree.child(tree.root(), |it| matches!(it, NodeKind::Limit { .. }));
     let reads_changed = all.iter().any(|read| {
@@ -149,31 +179,28 @@ fn for_each_shard(
         changed.any(|it| it.id != read.id && it.name == read.name)
     });
     if has_limit.is_some() || reads_changed {
-        return Ok(None);
+        return None;
     }
     let is_changed = |used: &RoutedTable<'_>| changed.iter().any(|it| it.id == used.id);
     for base in changed {
         let with_shard = |shard: usize| {
-            let mut here: Vec<RoutedTable<'_>> = all.to_vec();
+            let mut here: Vec<RoutedTable<'a>> = all.to_vec();
             for used in here.iter_mut().filter(|it| it.id == base.id) {
                 used.shards = vec![shard];
             }
             follow_joins(statement, &mut here);
             let is_here = |it: &RoutedTable<'_>| it.shards.iter().all(|other| *other == shard);
             let mut others = here.iter().filter(|it| is_changed(it));
-            others.all(is_here).then_some((shard, here))
+            others
+                .all(is_here)
+                .then(|| (Target::at(&base.keyspace, shard), here))
         };
         let shards = base.shards.iter().map(|shard| with_shard(*shard));
-        let Some(shards) = shards.collect::<Option<Vec<_>>>() else {
-            continue;
-        };
-        let parts = shards.into_iter().map(|(shard, here)| {
-            let target = Target::at(&base.keyspace, shard);
-            part(statement, target, &here)
-        });
-        return Ok(Some(Route::Each(parts.collect::<Result<_, _>>()?)));
+        if let Some(shards) = shards.collect() {
+            return Some(shards);
+        }
     }
-    Ok(None)
+    None
 }
 
 /// The whole statement there. The tables that DELETE names in front of FROM follow those behind it.

@@ -13,6 +13,8 @@ use crate::value::Form;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Query {
     pub sql: Vec<u8>,
+    /// At most one row more than this is read from each server.
+    pub rows_max: usize,
     items: Vec<Item>,
     /// It computes something like UUID(), which has another value each time.
     is_volatile: bool,
@@ -70,6 +72,7 @@ impl Query {
     pub(crate) fn new(sql: Vec<u8>, items: Vec<Item>) -> Self {
         Query {
             sql,
+            rows_max: ROWS_ASKED_MAX,
             items,
             is_volatile: false,
             is_nested: false,
@@ -185,7 +188,7 @@ impl Reading<'_> {
             ""
         };
         let head = format!("SELECT {hint}{} FROM ", list.collect::<Vec<_>>().join(", "));
-        let limit = format!(" LIMIT {}", ROWS_ASKED_MAX + 1);
+        let limit = format!(" LIMIT {}", self.query.rows_max + 1);
         [head.as_bytes(), &self.query.derived(text), limit.as_bytes()].concat()
     }
 

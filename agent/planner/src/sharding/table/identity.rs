@@ -27,6 +27,14 @@ pub fn columns(statement: &Statement<'_>, used: &RoutedTable<'_>) -> Result<Vec<
     Ok(columns)
 }
 
+/// The name that qualifies the table's columns in the statement.
+pub fn alias(statement: &Statement<'_>, used: &RoutedTable<'_>) -> Vec<u8> {
+    match statement.names.table(used.id).alias {
+        Some(alias) => alias.of(statement.sql).to_vec(),
+        None => quoted(&used.name),
+    }
+}
+
 /// Where a row with these values belongs.
 pub fn id<'v>(
     statement: &Statement<'_>,

@@ -91,6 +91,11 @@ fn answer(question: &Question, text: &str) -> Answer {
     if let Question::Numbers { .. } = question {
         return Answer::Numbers(text.parse().unwrap());
     }
+    match text {
+        "too large" => return Answer::TooLarge,
+        "unusable" => return Answer::Unusable,
+        _ => {}
+    }
     let values = |row: &str| row.split('|').map(|it| it.trim().into()).collect();
     let rows = text.split(';').filter(|it| !it.is_empty());
     Answer::Rows(rows.map(values).collect())
@@ -111,6 +116,7 @@ fn describe(sql: &str, given: &[&str]) -> String {
         };
         shown += &match question {
             Question::Rows(it) => format!("? {}\n", String::from_utf8_lossy(&it.sql)),
+            Question::Attempt(it) => format!("? attempt: {}\n", String::from_utf8_lossy(&it.sql)),
             Question::Lookup(it) => format!("? ahead: {}\n", String::from_utf8_lossy(&it.sql)),
             Question::Numbers {
                 keyspace,

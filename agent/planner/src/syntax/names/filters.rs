@@ -196,6 +196,38 @@ pub fn has_volatile(tree: &Tree, sql: &[u8]) -> bool {
         })
 }
 
+/// Whether several statements can share the work of this one: nothing in it has a side effect, or depends on its connection or on the
+/// rows before. Each of them has its own NOW().
+pub fn can_run_in_parts(tree: &Tree, sql: &[u8]) -> bool {
+    let is_harmless = |call: NodeId| {
+        let name = function_name(tree, sql, call);
+        let is_it = |it: &&[u8]| it.eq_ignore_ascii_case(name);
+        is_builtin(name)
+            && (!VOLATILE.iter().any(is_it)
+                || OF_STATEMENT.iter().any(is_it)
+                || name.eq_ignore_ascii_case(b"UUID"))
+    };
+    tree.descendants(tree.root())
+        .all(|node| match tree.kind(node) {
+            NodeKind::Parameter
+            | NodeKind::UserVariable
+            | NodeKind::SystemVariable
+            | NodeKind::NextValues
+            | NodeKind::Opaque => false,
+            NodeKind::Call {
+                function: Function::Other,
+                ..
+            } => is_harmless(node),
+            _ => true,
+        })
+}
+
+fn function_name<'a>(tree: &Tree, sql: &'a [u8], call: NodeId) -> &'a [u8] {
+    let text = tree.span(call).of(sql);
+    let is_name = |byte: &&u8| byte.is_ascii_alphanumeric() || **byte == b'_';
+    &text[..text.iter().take_while(is_name).count()]
+}
+
 fn is_pure(
     tree: &Tree,
     sql: &[u8],
@@ -203,10 +235,8 @@ fn is_pure(
     is_volatile: impl Fn(&[u8]) -> bool,
 ) -> bool {
     let is_steady_call = |call: NodeId| {
-        let text = tree.span(call).of(sql);
-        let is_name = |byte: &u8| byte.is_ascii_alphanumeric() || *byte == b'_';
-        let length = text.iter().take_while(|byte| is_name(byte)).count();
-        is_builtin(&text[..length]) && !is_volatile(&text[..length])
+        let name = function_name(tree, sql, call);
+        is_builtin(name) && !is_volatile(name)
     };
     let mut nodes = tree.descendants(expression);
     nodes.all(|node| match tree.kind(node) {

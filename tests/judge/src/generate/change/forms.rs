@@ -15,6 +15,11 @@ pub const CHANGES: &[&str] = &[
     "account/member account/member: UPDATE {a} {onward} {b} ON [b.id = a.id|b.label = a.label] SET a.total = [b.total|b.id] WHERE {a.filter}",
     "account/member orders/item: UPDATE {a} {onward} (SELECT [b.customer_id|{b.number}] AS k, COUNT(*) AS n FROM {b} GROUP BY k) x \
         ON x.k = a.id SET a.total = x.n WHERE {a.filter}",
+    "customer/orders/item: UPDATE {a} SET {a.set} WHERE {a.for.b} IN (SELECT {b.for.a} FROM {b}{b.where} UNION [|ALL ]SELECT {b.for.a} FROM {b} \
+        WHERE {b.few})",
+    "WITH x AS (SELECT {b.for.a} AS k FROM {b}{b.where}) UPDATE {a} SET {a.set} WHERE {a.for.b} IN (SELECT k FROM x)",
+    "UPDATE {a} SET {a.field} = IF([EXISTS (SELECT 1 FROM {b} WHERE {a.on.b})|(SELECT COUNT(*) FROM {b} WHERE {a.on.b}) > 1], {a.field}, NULL)\
+        [|, {a.set}] WHERE [{a.few}|{a.filter}]",
     // A row with several partners changes once.
     "account/member orders/item: UPDATE {a} JOIN {b} ON [{a.tie.b}|a.id = {b.number}] SET a.total = a.total % 5 + 1 WHERE {b.filter}",
     "[DELETE a FROM|DELETE FROM a USING] {a} JOIN {b} ON {a.on.b} WHERE [{a.key} = {a.value}|{b.key} = {b.value} AND {a.filter}]",

@@ -100,6 +100,7 @@ impl Role<'_> {
                 .unwrap_or_else(|| format!("(DATE'2023-12-30' + INTERVAL LENGTH({key}) DAY)")),
             "value" => first.value(dice).to_owned(),
             "filter" => self.filter(dice),
+            "field" => self.name(dice.pick(&table.columns[table.primary_count..])),
             "set" => {
                 let changed = dice.pick(&table.columns[table.primary_count..]);
                 format!("{} = {}", self.name(changed), changed.value(dice))

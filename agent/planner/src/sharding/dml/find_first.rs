@@ -1,0 +1,102 @@
+//! UPDATE and DELETE that read tables of other shards. Inside the statement, such a table would be a
+//! union without indexes that every shard copies again. So one locking SELECT finds the rows and
+//! computes the values of subqueries, and the rows are then changed by key.
+
+use super::by_key::{Change, assigned};
+use super::locks::Locks;
+use crate::sharding::context::{Handled, Statement};
+use crate::sharding::plan::{Answer, Route};
+use crate::sharding::refusal::Refusal;
+use crate::sharding::sql::clauses::{aggregates_rows, has_subquery};
+use crate::sharding::table::RoutedTable;
+use crate::syntax::NodeKind;
+use crate::syntax::names::{Owner, can_run_in_parts};
+
+/// Whether a statement at this replica set would read a table as a union of shards, or fetch it.
+pub fn reads_other_shards(all: &[RoutedTable<'_>], set: usize) -> bool {
+    all.iter().any(|table| {
+        let is_here = |shard: &usize| table.keyspace.shards[*shard].set == set;
+        match &table.shards[..] {
+            [] => false,
+            shards => shards.len() > 1 && !table.is_copied || !shards.iter().any(is_here),
+        }
+    })
+}
+
+/// None: the statement needs another plan, which has none of this one's limits.
+pub fn route(
+    statement: &Statement<'_>,
+    all: &[RoutedTable<'_>],
+    changed: &[&RoutedTable<'_>],
+) -> Result<Option<Route>, Refusal> {
+    let [table] = changed else {
+        return Ok(None);
+    };
+    if statement.handled.rows || !means_the_same_as_select(statement, all, table) {
+        return Ok(None);
+    }
+    match by_key(statement, all, table) {
+        Err(refusal @ (Refusal::Unanswered | Refusal::Confused)) => Err(refusal),
+        Err(_) => Ok(None),
+        found => found,
+    }
+}
+
+fn by_key(
+    statement: &Statement<'_>,
+    all: &[RoutedTable<'_>],
+    table: &RoutedTable<'_>,
+) -> Result<Option<Route>, Refusal> {
+    let assigned = assigned(statement, table);
+    let gets_subquery = |column: &str| {
+        assigned.iter().any(|(name, value)| {
+            name.eq_ignore_ascii_case(column.as_bytes()) && has_subquery(statement.tree, *value)
+        })
+    };
+    let mut change = Change::of(statement, all, table, &gets_subquery)?;
+    change.check_order()?;
+    change.locks = Locks::like_the_write(statement, all, table);
+    let Answer::Rows(rows) = statement.questions.attempt(change.rows_query(&[])?)? else {
+        return Ok(None);
+    };
+    let steps = change.by_key(&change.matched(rows, 0)?, Handled::default())?;
+    Ok(Some(Route::Steps(steps)))
+}
+
+/// Whether a SELECT computes what the statement would, and hides no error that a server has for it.
+fn means_the_same_as_select(
+    statement: &Statement<'_>,
+    all: &[RoutedTable<'_>],
+    table: &RoutedTable<'_>,
+) -> bool {
+    let Statement { tree, names, .. } = statement;
+    let block = names.block(names.table(table.id).block);
+    let has = |is_it: fn(NodeKind) -> bool| tree.child(tree.root(), is_it).is_some();
+    let assigned = assigned(statement, table);
+    let assignments = tree.child(tree.root(), |it| it == NodeKind::Assignments);
+    let sets_known_columns = assignments.map_or(0, |it| tree.children(it).count())
+        == assigned.len()
+        && assigned
+            .iter()
+            .all(|(name, _)| table.column(statement, name).is_some());
+    // An earlier assignment may change a generated column that a later one reads.
+    let later_values = assigned.iter().skip(1);
+    let reads_generated = later_values
+        .flat_map(|(_, value)| tree.descendants(*value))
+        .filter_map(|it| table.column(statement, &statement.column_name(it)?))
+        .any(|it| it.is_generated);
+    // For sharded tables, `check_targets` has given MySQL's error 1093.
+    let may_read_itself = table.table.is_none()
+        && all
+            .iter()
+            .any(|it| it.id != table.id && it.name == table.name);
+    let limits_join = block.tables.len() > 1
+        && has(|it| matches!(it, NodeKind::OrderBy | NodeKind::Limit { .. }));
+    let mut nodes = tree.descendants(tree.root());
+    sets_known_columns
+        && !(reads_generated || may_read_itself || limits_join)
+        && !aggregates_rows(statement, block)
+        && !nodes.any(|it| tree.kind(it) == NodeKind::With { recursive: true })
+        && names.columns.iter().all(|it| it.owner != Owner::Unknown)
+        && can_run_in_parts(tree, statement.sql)
+}
