@@ -122,6 +122,13 @@ async fn answer<S: Servers>(
             }
             Some(attempt(servers, query).await?)
         }
+        Question::Uncommitted(query) => {
+            servers.begin().await?;
+            let before = servers.set_lookups(Lookups::Uncommitted);
+            let answer = attempt(servers, query).await;
+            servers.set_lookups(before);
+            Some(answer?)
+        }
         Question::Lookup(query) => {
             // Without autocommit the query itself would begin the client's transaction, and hold its locks there.
             if writes || !servers.is_autocommit() {

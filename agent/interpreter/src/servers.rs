@@ -35,6 +35,8 @@ pub enum Lookups {
     #[default]
     Outside,
     Inside,
+    /// To neither of them, but to connections that read at READ UNCOMMITTED and are released when this ends.
+    Uncommitted,
 }
 
 /// In all methods, a server's error is an `Err`, and a `part` of `None` means any server that can run the statement as it is.

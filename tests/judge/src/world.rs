@@ -152,6 +152,10 @@ impl Catalog for World {
         !self.has_own_precision
     }
 
+    fn may_claim_rows(&self) -> bool {
+        true
+    }
+
     fn range(&self, keyspace: &str, shard: usize) -> Option<(Vec<u8>, Vec<u8>)> {
         self.place(keyspace)?.bounds.get(shard).cloned()
     }

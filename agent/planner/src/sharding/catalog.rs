@@ -59,6 +59,12 @@ pub trait Catalog {
         true
     }
 
+    /// Whether planning a query may lock its rows, and ask [`super::Question::Uncommitted`] for them. It may not if the query is only
+    /// explained, or if its transaction has to stay on one connection.
+    fn may_claim_rows(&self) -> bool {
+        false
+    }
+
     /// Whether the session has MySQL's default for `div_precision_increment`.
     fn has_usual_precision(&self) -> bool {
         true

@@ -5,7 +5,7 @@ use crate::sharding::context::{Handled, Statement};
 use crate::sharding::dml::{insert, reference_tables, sequence, update_delete};
 use crate::sharding::plan::Route;
 use crate::sharding::refusal::Refusal;
-use crate::sharding::select::vindex_table;
+use crate::sharding::select::{skip_locked, vindex_table};
 use crate::sharding::{select, table};
 use crate::splice::Splices;
 use crate::syntax::NodeKind;
@@ -28,7 +28,7 @@ pub fn dispatch(statement: &Statement<'_>) -> Result<Route, Refusal> {
     match statement.tree.kind(statement.tree.root()) {
         NodeKind::Insert { .. } => insert::route(statement),
         NodeKind::Update { .. } | NodeKind::Delete { .. } => update_delete::route(statement),
-        _ => select::route(statement),
+        _ => skip_locked::route(statement)?.map_or_else(|| select::route(statement), Ok),
     }
 }
 

@@ -148,6 +148,9 @@ pub enum Question {
     Lookup(Query),
     /// The same as [`Question::Rows`], where the planner has another plan if the query is too large or refused.
     Attempt(Query),
+    /// An attempt on a separate connection, at READ UNCOMMITTED. It sees the latest rows, the client's own changes included, and neither
+    /// locks them nor starts the client's snapshot. It begins the client's transaction, for the locks that follow.
+    Uncommitted(Query),
 }
 
 /// What was found out, in the order of the questions; columns and keys are in the catalog.

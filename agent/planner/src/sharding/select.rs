@@ -6,6 +6,7 @@ pub mod columns;
 pub mod concatenate;
 pub mod dependent_columns;
 pub mod merge_sort;
+pub mod skip_locked;
 pub mod target;
 pub mod transfer;
 pub mod union_branches;

@@ -85,9 +85,10 @@ fn route(sql: &[u8], plan: &Plan, sets: &dyn Fn(usize) -> String) -> Operator {
                 Question::Columns { table, .. } => ("ColumnsFirst", table),
                 Question::Keys { table, .. } => ("KeysFirst", table),
                 Question::Numbers { sequence, .. } => ("NumbersFirst", sequence),
-                Question::Rows(query) | Question::Attempt(query) | Question::Lookup(query) => {
-                    ("RowsFirst", &query.sql)
-                }
+                Question::Rows(query)
+                | Question::Attempt(query)
+                | Question::Uncommitted(query)
+                | Question::Lookup(query) => ("RowsFirst", &query.sql),
             };
             asking(operator_type, asked)
         }

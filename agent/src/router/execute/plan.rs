@@ -11,7 +11,7 @@ use crate::router::analysis::{Analysis, analyse, is_query};
 use crate::router::backend::{Failure, Target};
 use crate::router::catalog::StatementCatalog;
 use crate::router::error::RouterError;
-use crate::router::state::Sight;
+use crate::router::state::{Sight, Xa};
 use crate::router::transaction::concerns_lock;
 use crate::router::users::Needs;
 
@@ -143,6 +143,7 @@ impl Executor<'_> {
             self.leave_out(catalog);
         }
         self.complete(catalog);
+        catalog.may_claim_rows = self.state.pins.xa == Xa::None;
         let mut plan = prepare(self, catalog, sql, writes, is_read_only).await?;
         // The router has a transaction to end, or a sequence's number to report.
         let needs_router = writes && self.transaction.is_implicit() || plan.insert_id.is_some();

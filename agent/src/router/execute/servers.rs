@@ -195,7 +195,11 @@ impl Servers for Executor<'_> {
     }
 
     fn set_lookups(&mut self, lookups: Lookups) -> Lookups {
-        self.transaction.set_lookups(lookups)
+        let before = self.transaction.set_lookups(lookups);
+        if before == Lookups::Uncommitted {
+            self.transaction.release_uncommitted(self.worker);
+        }
+        before
     }
 
     fn leftovers(&mut self) -> &mut Leftovers {

@@ -22,10 +22,17 @@ const BEGIN_LOOKUPS: [&[u8]; 2] = [
     b"START TRANSACTION",
 ];
 
+const BEGIN_UNCOMMITTED: [&[u8]; 2] = [
+    b"SET TRANSACTION ISOLATION LEVEL READ UNCOMMITTED",
+    b"START TRANSACTION",
+];
+
 pub(super) struct Participant {
     pub replica_set: Rc<ReplicaSetName>,
     /// It is for consistent lookups, beside whatever else is open at its replica set.
     pub is_for_lookups: bool,
+    /// It is for lookups of the kind [`Lookups::Uncommitted`], and has nothing to commit.
+    pub reads_uncommitted: bool,
     pub state: State,
 }
 
@@ -57,19 +64,23 @@ impl Transaction {
 
     /// An XA transaction belongs to one server, lookups included.
     fn is_in_lookups(&self, own: &State) -> bool {
-        self.lookups == Lookups::Inside && own.is_in_transaction() && own.pins.xa == Xa::None
+        self.lookups != Lookups::Outside && own.is_in_transaction() && own.pins.xa == Xa::None
     }
 
     /// Adds one if that replica set has none.
     pub(super) fn participant_at(&mut self, own: &State, target: &Target) -> usize {
         let is_for_lookups = self.is_in_lookups(own);
+        let reads_uncommitted = is_for_lookups && self.lookups == Lookups::Uncommitted;
         let is_it = |it: &Participant| {
-            it.replica_set == target.replica_set && it.is_for_lookups == is_for_lookups
+            it.replica_set == target.replica_set
+                && it.is_for_lookups == is_for_lookups
+                && it.reads_uncommitted == reads_uncommitted
         };
         self.others.iter().position(is_it).unwrap_or_else(|| {
             self.others.push(Participant {
                 replica_set: Rc::clone(&target.replica_set),
                 is_for_lookups,
+                reads_uncommitted,
                 state: own.fork(),
             });
             self.others.len() - 1
@@ -80,8 +91,11 @@ impl Transaction {
     pub(super) fn joining(&self, own: &State) -> Vec<Vec<u8>> {
         match own.is_in_transaction() {
             false => Vec::new(),
-            true if self.is_in_lookups(own) => BEGIN_LOOKUPS.map(<[u8]>::to_vec).into(),
-            true => self.beginning(own),
+            true if !self.is_in_lookups(own) => self.beginning(own),
+            true if self.lookups == Lookups::Uncommitted => {
+                BEGIN_UNCOMMITTED.map(<[u8]>::to_vec).into()
+            }
+            true => BEGIN_LOOKUPS.map(<[u8]>::to_vec).into(),
         }
     }
 
@@ -137,6 +151,17 @@ impl Transaction {
             let _ = internal::run_here(worker, own, b"ROLLBACK").await;
             self.release_others(worker);
         }
+    }
+
+    /// A worker of a job queue would otherwise hold two connections until its job is done.
+    pub fn release_uncommitted(&mut self, worker: &Worker) {
+        self.last = None;
+        self.others.retain_mut(|participant| {
+            if participant.reads_uncommitted {
+                settle::release(worker, &mut participant.state);
+            }
+            !participant.reads_uncommitted
+        });
     }
 
     pub(super) fn release_idle(&mut self, worker: &Worker) {

@@ -102,9 +102,12 @@ fn planned(sql: &str, world: &World) -> Result<(), String> {
         );
         answers.push(match plan.map_err(|it| it.to_string())?.route {
             Route::Ask(Question::Numbers { .. }) => Answer::Numbers(1),
-            Route::Ask(Question::Rows(_) | Question::Lookup(_) | Question::Attempt(_)) => {
-                Answer::Rows(Vec::new())
-            }
+            Route::Ask(
+                Question::Rows(_)
+                | Question::Lookup(_)
+                | Question::Attempt(_)
+                | Question::Uncommitted(_),
+            ) => Answer::Rows(Vec::new()),
             Route::Ask(question) => return Err(format!("{question:?}")),
             _ => return Ok(()),
         });

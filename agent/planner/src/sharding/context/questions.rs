@@ -74,6 +74,11 @@ impl<'a> QuestionLog<'a> {
         self.ask(Question::Attempt(query), true)
     }
 
+    /// The same for the latest rows, committed or not.
+    pub fn uncommitted(&self, query: Query) -> Result<&'a Answer, Refusal> {
+        self.ask(Question::Uncommitted(query), true)
+    }
+
     fn rows_of(&self, answer: &'a Answer) -> Result<&'a [Vec<Vec<u8>>], Refusal> {
         match answer {
             Answer::Rows(rows) if rows.len() > ROWS_ASKED_MAX => Err(Refusal::TooManyAnswers),

@@ -478,7 +478,7 @@ impl<'s, 'a> Change<'s, 'a> {
             let place = self.asked.iter().position(|it| *it == index);
             let value = match (place, only) {
                 (Some(place), Some(values)) => values[place].clone(),
-                (Some(place), None) => format!("`vt`.`v{place}`").into_bytes(),
+                (Some(place), None) => format!("`vt`.`vt_value{place}`").into_bytes(),
                 (None, _) => statement.text(*value).to_vec(),
             };
             [&alias[..], b".", &quoted(column), b" = ", &value].concat()
@@ -513,11 +513,11 @@ impl<'s, 'a> Change<'s, 'a> {
             [b"ROW(", &values.join(&b", "[..])[..], b")"].concat()
         });
         let rows: Vec<_> = rows.collect();
-        let keys = (0..self.identity.len()).map(|it| format!("`k{it}`"));
-        let values = (0..self.asked.len()).map(|it| format!("`v{it}`"));
+        let keys = (0..self.identity.len()).map(|it| format!("`vt_key{it}`"));
+        let values = (0..self.asked.len()).map(|it| format!("`vt_value{it}`"));
         let names: Vec<_> = keys.chain(values).collect();
         let on = self.identity.iter().enumerate().map(|(index, column)| {
-            let key = format!(" = `vt`.`k{index}`");
+            let key = format!(" = `vt`.`vt_key{index}`");
             [alias, b".", &quoted(column.as_bytes()), key.as_bytes()].concat()
         });
         let on: Vec<_> = on.collect();

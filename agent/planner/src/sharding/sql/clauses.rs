@@ -1,8 +1,10 @@
 //! Reads and extends the clauses of a query block.
 
 use crate::sharding::context::Statement;
+use crate::sharding::sql::select_item::value_of;
+use crate::splice::Splices;
 use crate::syntax::names::{Block, Owner};
-use crate::syntax::{NodeId, NodeKind, Tree};
+use crate::syntax::{Literal, NodeId, NodeKind, Tree};
 
 pub fn has_subquery(tree: &Tree, node: NodeId) -> bool {
     let mut nodes = tree.descendants(node);
@@ -28,4 +30,39 @@ pub fn aggregates_rows(statement: &Statement<'_>, block: &Block) -> bool {
         }
         _ => false,
     })
+}
+
+/// The expression that an item of ORDER BY or GROUP BY stands for, which may be an alias or a position. None: that is not certain.
+pub fn resolved(statement: &Statement<'_>, block: &Block, item: NodeId) -> Option<NodeId> {
+    let Statement { tree, names, .. } = statement;
+    let item = tree.bare(item);
+    let is_number = |node: NodeId| tree.kind(node) == NodeKind::Literal(Literal::Number);
+    let value = match names.column(item).map(|it| it.owner) {
+        Some(Owner::Item(listed)) => value_of(tree, listed),
+        _ if is_number(item) => {
+            let position: usize = std::str::from_utf8(statement.text(item))
+                .ok()?
+                .parse()
+                .ok()?;
+            let list = tree.child(block.node, |it| it == NodeKind::SelectList)?;
+            let mut before_star = tree
+                .children(list)
+                .take_while(|it| tree.kind(*it) != NodeKind::Star);
+            value_of(tree, before_star.nth(position.checked_sub(1)?)?)
+        }
+        _ => item,
+    };
+    let mut columns = tree.descendants(value).filter_map(|it| names.column(it));
+    (!is_number(value) && columns.all(|it| matches!(it.owner, Owner::Table(_)))).then_some(value)
+}
+
+/// Adds a condition to the WHERE of a SELECT that has a FROM.
+pub fn add_condition(tree: &Tree, select: NodeId, condition: &[u8], splices: &mut Splices) {
+    let clause = |kind: NodeKind| tree.child(select, |it| it == kind);
+    if let Some(own) = clause(NodeKind::Where).and_then(|it| tree.children(it).next()) {
+        splices.insert(tree.span(own).start, "(");
+        splices.insert(tree.span(own).end, [b") AND (", condition, b")"].concat());
+    } else if let Some(from) = clause(NodeKind::From) {
+        splices.insert(tree.span(from).end, [b" WHERE (", condition, b")"].concat());
+    }
 }

@@ -91,6 +91,10 @@ impl Catalog for Shop {
         self.may_scatter
     }
 
+    fn may_claim_rows(&self) -> bool {
+        true
+    }
+
     fn range(&self, _: &str, shard: usize) -> Option<(Vec<u8>, Vec<u8>)> {
         let bounds: [&[u8]; 5] = [&[], &[0x40], &[0x80], &[0xC0], &[]];
         Some((bounds[shard].to_vec(), bounds[shard + 1].to_vec()))

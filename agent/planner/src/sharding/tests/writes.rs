@@ -117,6 +117,9 @@ fn describe(sql: &str, given: &[&str]) -> String {
         shown += &match question {
             Question::Rows(it) => format!("? {}\n", String::from_utf8_lossy(&it.sql)),
             Question::Attempt(it) => format!("? attempt: {}\n", String::from_utf8_lossy(&it.sql)),
+            Question::Uncommitted(it) => {
+                format!("? uncommitted: {}\n", String::from_utf8_lossy(&it.sql))
+            }
             Question::Lookup(it) => format!("? ahead: {}\n", String::from_utf8_lossy(&it.sql)),
             Question::Numbers {
                 keyspace,

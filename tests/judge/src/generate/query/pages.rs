@@ -47,6 +47,8 @@ pub const PAGES: &[&str] = &[
         (SELECT {c.number}, 'second' FROM {c}{c.where}[| ORDER BY {c.order} {limit}])[| ORDER BY n{direction}, part {limit}]",
     "SELECT MIN({a.number}), MAX([{a.moment}|{a.number2}]) FROM {a}[| {join} {b} ON {a.on.b}]{a.where}",
     // Queues of jobs.
+    "SELECT {a.sort} AS s, {a.list} FROM {a}[|| USE INDEX (PRIMARY)]{a.where} ORDER BY [|s, |1 DESC, ]{a.order} {limit} \
+        FOR [UPDATE|UPDATE OF a|SHARE] SKIP LOCKED",
     "SELECT {a.list} FROM {a}{a.where} ORDER BY {a.order} {limit} {lock}",
     "SELECT {a.list} FROM {a} {onward} {b} ON {a.on.b}{b.where} ORDER BY {a.order} {limit} [{lock}|{lock}|FOR UPDATE OF a SKIP LOCKED]",
     "SELECT {a.list} FROM {a} WHERE {a.asks.b} ORDER BY {a.order} {limit} {lock}",

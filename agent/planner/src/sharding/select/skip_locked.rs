@@ -1,0 +1,277 @@
+//! Job queues: `SELECT .. LIMIT n FOR UPDATE SKIP LOCKED` over several shards. If each shard locked its
+//! own first n rows, other workers would skip jobs that nobody has taken. So candidates are read
+//! without locks, as many as are missing are locked by key, and the statement runs on those rows.
+//!
+//! Candidates are read at READ UNCOMMITTED. That shows the client's own changes. It shows those of
+//! other transactions too, but their rows are locked and would be skipped anyway.
+
+use std::collections::BTreeSet;
+
+use super::union_branches::rows_needed;
+use crate::sharding::catalog::column::ColumnKind;
+use crate::sharding::context::{Handled, Statement};
+use crate::sharding::limits::ROWS_ASKED_MAX;
+use crate::sharding::plan::query::{Item, Query};
+use crate::sharding::plan::{Answer, Route};
+use crate::sharding::refusal::Refusal;
+use crate::sharding::route::used;
+use crate::sharding::sql::clauses::{add_condition, aggregates_rows, resolved};
+use crate::sharding::table::{self, RoutedTable, identity};
+use crate::splice::{Splices, quoted};
+use crate::syntax::names::{Block, can_run_in_parts};
+use crate::syntax::{NodeId, NodeKind};
+use crate::token::Span;
+use crate::value::is_null;
+
+/// With many more keys in one statement, a server scans the table and locks all of it.
+const KEYS_MAX: usize = 1_000;
+/// After so many rounds, a round tries more rows than are missing, so that a long run of locked rows is passed quickly.
+const EXACT_ROUNDS: usize = 16;
+const ROUNDS_MAX: usize = 256;
+
+/// The primary key and the sharding key of a row, as literals.
+type Key<'a> = &'a [Vec<u8>];
+
+/// None: it is another query, or each shard has to lock its own first rows.
+pub fn route(statement: &Statement<'_>) -> Result<Option<Route>, Refusal> {
+    let Some(shape) = Shape::of(statement) else {
+        return Ok(None);
+    };
+    let all = used(statement)?;
+    let [table] = &all[..] else {
+        return Ok(None);
+    };
+    if table.shards.len() < 2
+        || table.is_copied
+        || table::keys(statement, table)?.primary().is_none()
+    {
+        return Ok(None);
+    }
+    let queue = Queue {
+        statement,
+        table,
+        shape,
+        identity: identity::columns(statement, table)?,
+    };
+    if !queue.has_plain_keys() {
+        return Ok(None);
+    }
+    let Some(locked) = queue.claim()? else {
+        return Ok(None);
+    };
+    let handled = Handled {
+        rows: true,
+        ..Handled::default()
+    };
+    let text = queue.restricted_to(&locked).apply(statement.sql).bytes;
+    statement.again(&text, handled).map(Some)
+}
+
+/// The parts of a query that takes the first unlocked rows of one table.
+struct Shape<'a> {
+    block: &'a Block,
+    lock: NodeId,
+    /// From the first table to the end of WHERE.
+    source: Span,
+    /// Its ORDER BY, without the aliases and positions of the select list.
+    order: Vec<u8>,
+    /// The rows of an OFFSET are locked too, as on one server.
+    count: usize,
+}
+
+impl<'a> Shape<'a> {
+    fn of(statement: &Statement<'a>) -> Option<Self> {
+        let Statement { tree, names, .. } = *statement;
+        let of_query = |is_it: fn(NodeKind) -> bool| tree.child(tree.root(), is_it);
+        let lock = of_query(|it| matches!(it, NodeKind::Lock { waits: false, .. }))?;
+        let limit = of_query(|it| matches!(it, NodeKind::Limit { .. }))?;
+        let count = usize::try_from(rows_needed(statement, limit)?).ok()?;
+        let ([block], [_]) = (&names.blocks[..], &names.tables[..]) else {
+            return None;
+        };
+        let is_plain = |node: NodeId| match tree.kind(node) {
+            NodeKind::Select {
+                distinct,
+                calculates_rows,
+            } => !distinct && !calculates_rows,
+            NodeKind::Lock { .. } => node == lock,
+            NodeKind::GroupBy { .. } | NodeKind::Having | NodeKind::Into | NodeKind::Subquery => {
+                false
+            }
+            _ => true,
+        };
+        let is_queue = statement
+            .text(lock)
+            .to_ascii_uppercase()
+            .ends_with(b"LOCKED")
+            && (1..=KEYS_MAX).contains(&count)
+            && statement.catalog.may_claim_rows()
+            && !statement.handled.rows
+            && tree.descendants(tree.root()).all(is_plain)
+            && !aggregates_rows(statement, block)
+            && can_run_in_parts(tree, statement.sql);
+        if !is_queue {
+            return None;
+        }
+        let from = tree.child(block.node, |it| it == NodeKind::From)?;
+        let last = tree
+            .child(block.node, |it| it == NodeKind::Where)
+            .unwrap_or(from);
+        Some(Shape {
+            block,
+            lock,
+            source: Span::new(tree.span(from).start, tree.span(last).end),
+            order: order(statement, block)?,
+            count,
+        })
+    }
+}
+
+fn order(statement: &Statement<'_>, block: &Block) -> Option<Vec<u8>> {
+    let tree = statement.tree;
+    let order = tree.child(block.query, |it| it == NodeKind::OrderBy);
+    let mut text = Vec::new();
+    for sort in order.into_iter().flat_map(|it| tree.children(it)) {
+        let value = resolved(statement, block, tree.children(sort).next()?)?;
+        text.extend_from_slice(if text.is_empty() {
+            b" ORDER BY "
+        } else {
+            b", "
+        });
+        text.extend_from_slice(statement.text(value));
+        if tree.kind(sort) == (NodeKind::Sort { descending: true }) {
+            text.extend_from_slice(b" DESC");
+        }
+    }
+    Some(text)
+}
+
+struct Queue<'s, 'a> {
+    statement: &'s Statement<'a>,
+    table: &'s RoutedTable<'a>,
+    shape: Shape<'a>,
+    identity: Vec<String>,
+}
+
+impl<'a> Queue<'_, 'a> {
+    /// Whether a literal finds exactly the row that it was read from.
+    fn has_plain_keys(&self) -> bool {
+        self.identity.iter().all(|name| {
+            let column = self.table.column(self.statement, name.as_bytes());
+            column.is_some_and(|it| {
+                it.kind.is_string()
+                    || matches!(
+                        it.kind,
+                        ColumnKind::Integer { .. }
+                            | ColumnKind::Decimal
+                            | ColumnKind::Date
+                            | ColumnKind::DateTime
+                    )
+            })
+        })
+    }
+
+    /// Locks the first rows that nobody else has locked. None: they cannot be found by key.
+    fn claim(&self) -> Result<Option<Vec<Key<'a>>>, Refusal> {
+        let count = self.shape.count;
+        let (mut tried, mut locked) = (BTreeSet::new(), Vec::new());
+        // Enough for a few other workers, since reading again asks every shard.
+        let mut limit = 4 * count + 12;
+        for round in 0..ROUNDS_MAX {
+            let Some(candidates) = self.candidates(limit)? else {
+                return Ok(None);
+            };
+            let size = batch_size(round, count - locked.len(), tried.len() - locked.len());
+            let untried = candidates
+                .iter()
+                .map(Vec::as_slice)
+                .filter(|it| tried.insert(*it));
+            let batch: Vec<Key<'a>> = untried.take(size).collect();
+            if batch.is_empty() && candidates.len() < limit {
+                return Ok(Some(locked));
+            } else if batch.is_empty() {
+                limit *= 4;
+                continue;
+            }
+            let found = self.lock(&batch)?;
+            locked.extend(batch.into_iter().filter(|it| found.contains(it)));
+            if locked.len() >= count {
+                locked.truncate(count);
+                return Ok(Some(locked));
+            }
+        }
+        Ok(None)
+    }
+
+    /// The keys of the first rows that match, locked or not.
+    fn candidates(&self, limit: usize) -> Result<Option<&'a [Vec<Vec<u8>>]>, Refusal> {
+        if limit > ROWS_ASKED_MAX {
+            return Ok(None);
+        }
+        let tail = [&self.shape.order[..], format!(" LIMIT {limit}").as_bytes()].concat();
+        let query = self.query(&Splices::default(), &tail);
+        Ok(match self.statement.questions.uncommitted(query)? {
+            Answer::Rows(rows) if !rows.iter().flatten().any(|it| is_null(it)) => Some(rows),
+            _ => None,
+        })
+    }
+
+    /// Those of the rows that were free and still match.
+    fn lock(&self, keys: &[Key<'_>]) -> Result<BTreeSet<Key<'a>>, Refusal> {
+        let tail = [b" ", self.statement.text(self.shape.lock)].concat();
+        let query = self.query(&self.restricted_to(keys), &tail);
+        let rows = self.statement.questions.rows(query)?;
+        Ok(rows.iter().map(Vec::as_slice).collect())
+    }
+
+    fn query(&self, splices: &Splices, tail: &[u8]) -> Query {
+        let names: Vec<_> = self
+            .identity
+            .iter()
+            .map(|it| quoted(it.as_bytes()))
+            .collect();
+        let source = splices.within(self.statement.sql, self.shape.source).bytes;
+        let sql = [
+            b"SELECT ",
+            &names.join(&b", "[..])[..],
+            b" FROM ",
+            &source,
+            tail,
+        ]
+        .concat();
+        Query::new(
+            sql,
+            Item::all(self.table.columns(self.statement), &self.identity),
+        )
+    }
+
+    /// Makes the statement read these rows alone. Through another index than the primary key it would lock those that it passes.
+    fn restricted_to(&self, keys: &[Key<'_>]) -> Splices {
+        let Statement { tree, names, .. } = self.statement;
+        let node = names.table(self.table.id).node;
+        let mut splices = Splices::default();
+        for hint in tree
+            .children(node)
+            .filter(|it| tree.kind(*it) == NodeKind::IndexHints)
+        {
+            splices.replace(tree.span(hint), Vec::new());
+        }
+        splices.insert(tree.span(node).end, " FORCE INDEX (PRIMARY)");
+        let primary = self.table.table.and_then(|it| it.primary());
+        let deciding = primary.map(|it| &it.columns[..]).unwrap_or_default();
+        let condition = match keys {
+            [] => b"FALSE".to_vec(),
+            keys => identity::condition(&self.identity, deciding, keys),
+        };
+        add_condition(tree, self.shape.block.node, &condition, &mut splices);
+        splices
+    }
+}
+
+/// How many rows a round tries to lock. A late round may lock too many: at most an eighth of those that were skipped.
+fn batch_size(round: usize, missing: usize, skipped: usize) -> usize {
+    match round < EXACT_ROUNDS {
+        true => missing,
+        false => missing.max(skipped / 8).min(KEYS_MAX),
+    }
+}
