@@ -22,6 +22,8 @@ pub struct Rows {
 pub struct Changes {
     pub affected_rows: u64,
     pub last_insert_id: u64,
+    /// The first number that a sequence gave for a step. [`Plan::insert_id`] has it if the numbers were taken before the steps.
+    pub first_number: Option<u64>,
     /// The rows that an UPDATE matched and changed. Drivers read them from the text of the OK packet.
     pub updated: Option<(u64, u64)>,
     pub warnings: u16,

@@ -68,7 +68,11 @@ async fn run_inner<S: Servers>(
     weight: u64,
     total: &mut Changes,
 ) -> Result<(), S::Error> {
-    match servers.prepare_inner(sql).await?.route {
+    let plan = servers.prepare_inner(sql).await?;
+    if weight > 0 {
+        total.first_number = total.first_number.or(plan.insert_id);
+    }
+    match plan.route {
         Route::Anywhere => add(total, servers.write(None, sql.to_vec()).await?, weight),
         route => {
             for step in &into_steps(route)? {
@@ -102,6 +106,7 @@ mod tests {
         let changes = |last_insert_id| Changes {
             affected_rows: 3,
             last_insert_id,
+            first_number: None,
             updated: Some((4, 3)),
             warnings: 1,
             conditions: vec![Vec::new(); 400],
@@ -114,6 +119,7 @@ mod tests {
         let expected = Changes {
             affected_rows: 9,
             last_insert_id: 8,
+            first_number: None,
             updated: Some((4, 3)),
             warnings: 3,
             conditions: vec![Vec::new(); CONDITIONS_MAX],

@@ -152,6 +152,10 @@ impl Catalog for World {
         !self.has_own_precision
     }
 
+    fn batch_rows(&self) -> usize {
+        2
+    }
+
     fn may_claim_rows(&self) -> bool {
         true
     }

@@ -5,7 +5,7 @@ pub mod keys;
 
 use self::column::Column;
 use self::keys::Keys;
-use crate::sharding::limits::SHIPPED_BYTES_MAX;
+use crate::sharding::limits::{BATCH_ROWS, SHIPPED_BYTES_MAX};
 use crate::target::Target;
 use crate::vschema::CompiledKeyspace;
 
@@ -57,6 +57,11 @@ pub trait Catalog {
     /// Whether a statement may go to all shards because no condition narrows it.
     fn may_scatter(&self, _keyspace: &str) -> bool {
         true
+    }
+
+    /// About so many rows of a large INSERT .. SELECT pass through the router at a time.
+    fn batch_rows(&self) -> usize {
+        BATCH_ROWS
     }
 
     /// Whether planning a query may lock its rows, and ask [`super::Question::Uncommitted`] for them. It may not if the query is only

@@ -2,6 +2,8 @@
 
 /// So many rows may answer one question: they are held by the router.
 pub const ROWS_ASKED_MAX: usize = 100_000;
+/// The default for [`super::Catalog::batch_rows`].
+pub const BATCH_ROWS: usize = 20_000;
 
 /// A sorted query with more rows on another replica set is merged by the router, if it can be.
 pub const ROWS_BEFORE_MERGE: usize = 10_000;

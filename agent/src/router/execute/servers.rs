@@ -126,6 +126,7 @@ impl Servers for Executor<'_> {
         let mut changes = Changes {
             affected_rows: summary.affected_rows,
             last_insert_id: summary.last_insert_id,
+            first_number: None,
             updated: matched_and_changed(&answer),
             warnings: summary.warnings,
             conditions: Vec::new(),

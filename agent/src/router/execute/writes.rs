@@ -49,7 +49,7 @@ impl Executor<'_> {
             // ROW_COUNT() of the connection is now that of COMMIT, not that of the client's statement.
             self.state.answered += 1;
             let mut changes = done?;
-            if let Some(first) = insert_id {
+            if let Some(first) = insert_id.or(changes.first_number) {
                 changes.last_insert_id = first;
                 self.state.insert_id.change(first);
             }

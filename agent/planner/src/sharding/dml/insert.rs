@@ -14,8 +14,8 @@ use crate::sharding::refusal::{Refusal, construct};
 use crate::sharding::route::used;
 use crate::sharding::select::target::Target;
 use crate::sharding::sql::literal::is_literal;
-use crate::sharding::table::{RoutedTable, owners};
-use crate::splice::quoted;
+use crate::sharding::table::{RoutedTable, owners, path};
+use crate::splice::{Splices, qualified, quoted};
 use crate::syntax::{Function, NodeId, NodeKind};
 use crate::token::Span;
 use crate::vindex::{Destination, KeyspaceId};
@@ -60,9 +60,9 @@ pub fn route(statement: &Statement<'_>) -> Result<Route, Refusal> {
             Some(shard) => insert.whole(shard),
             None => insert.by_rows(vschema, &given),
         },
-        // Each row needs a number first.
-        None if vschema.auto_increment.is_some() => insert_select::as_values(&insert),
         None => match home(table, vschema) {
+            // Each row needs a number first.
+            Some(_) if vschema.auto_increment.is_some() => insert_select::as_values(&insert),
             Some(shard) => insert.whole(shard),
             None => insert_select::route(&insert, vschema),
         },
@@ -218,7 +218,7 @@ impl Insert<'_, '_> {
         let statement = self.statement;
         let tree = statement.tree;
         let target = Target::at(&self.table.keyspace, shard);
-        let mut splices = target.splices(statement, self.all, Some(shard))?;
+        let mut splices = self.splices(&target, shard, rows.is_some())?;
         if let Some(values) = tree.child(tree.root(), |it| it == NodeKind::Values) {
             if tree
                 .child(tree.root(), |it| it == NodeKind::Columns)
@@ -237,6 +237,30 @@ impl Insert<'_, '_> {
             }
         }
         Ok(target.spliced(statement, splices))
+    }
+
+    /// What puts the statement's tables at their places. That takes several passes over all its rows, for each shard again, so it is
+    /// skipped where the rows are replaced anyway and nothing else can name a table.
+    fn splices(
+        &self,
+        target: &Target,
+        shard: usize,
+        replaces_rows: bool,
+    ) -> Result<Splices, Refusal> {
+        let statement = self.statement;
+        let tree = statement.tree;
+        let is_plain = |node: NodeId| match tree.kind(node) {
+            NodeKind::Values | NodeKind::Table | NodeKind::Hints => true,
+            NodeKind::Columns => tree.children(node).all(|it| tree.children(it).count() == 1),
+            _ => false,
+        };
+        if !replaces_rows || !tree.children(tree.root()).all(is_plain) {
+            return target.splices(statement, self.all, Some(shard));
+        }
+        let name = path(statement, statement.names.table(self.table.id).node);
+        let mut splices = Splices::default();
+        splices.replace(name, qualified(&target.schema, &self.table.name));
+        Ok(splices)
     }
 
     /// `new.column`, where the rows are called so and their columns as those of the table.
@@ -260,7 +284,7 @@ impl Insert<'_, '_> {
     }
 
     /// ON DUPLICATE KEY UPDATE may set a key to that of the new row, which is meant for the same shard.
-    fn check_duplicates(&self, vschema: &CompiledTable) -> Result<(), Refusal> {
+    pub fn check_duplicates(&self, vschema: &CompiledTable) -> Result<(), Refusal> {
         let tree = self.statement.tree;
         let Some(changes) = tree.child(tree.root(), |it| it == NodeKind::OnDuplicate) else {
             return Ok(());

@@ -1,14 +1,15 @@
 //! INSERT .. SELECT. It runs inside each shard if the rows stay in their shard. Otherwise the rows
-//! are read first and inserted as VALUES.
+//! are read first and inserted as VALUES, in batches if they are many.
 
 use super::insert::Insert;
-use super::insert_rows::visible;
-use crate::sharding::catalog::column::{Column, ColumnKind};
+use super::insert_batches::Batches;
+use super::insert_in_shards;
+use super::insert_source::target_columns;
+use crate::sharding::catalog::column::Column;
 use crate::sharding::context::Handled;
-use crate::sharding::plan::Route;
 use crate::sharding::plan::query::{Item, Query};
+use crate::sharding::plan::{Answer, Route};
 use crate::sharding::refusal::{Refusal, construct};
-use crate::sharding::table::RoutedTable;
 use crate::splice::Splices;
 use crate::syntax::names::{Owner, Source, TableId};
 use crate::syntax::{NodeId, NodeKind};
@@ -17,8 +18,8 @@ use crate::vschema::CompiledTable;
 use crate::{LexOptions, Lexer};
 
 pub fn route(insert: &Insert<'_, '_>, vschema: &CompiledTable) -> Result<Route, Refusal> {
-    match Rows::of(insert).and_then(|rows| rows.only_shard(vschema)) {
-        Some(shard) => insert.whole(shard),
+    match insert_in_shards::route(insert, vschema)? {
+        Some(route) => Ok(route),
         None => as_values(insert),
     }
 }
@@ -37,20 +38,34 @@ pub fn as_values(insert: &Insert<'_, '_>) -> Result<Route, Refusal> {
         // As one server does: nobody changes the rows before they are copied.
         text.extend_from_slice(b" FOR SHARE");
     }
-    let names: Vec<Vec<u8>> = match tree.child(root, |it| it == NodeKind::Columns) {
-        Some(named) => {
-            let names = tree.children(named).map(|it| statement.column_name(it));
-            names
-                .map(|it| it.unwrap_or_default().into_owned())
-                .collect()
-        }
-        None => visible(insert.table.columns(statement)).collect(),
-    };
+    let names = target_columns(insert);
     let targets = names.iter().map(|it| insert.table.column(statement, it));
     let items = targets.map(|it| Item::Computed(it.cloned())).collect();
-    let rows = statement
-        .questions
-        .rows(Query::of(statement.tree, statement.sql, text, items))?;
+    let reading = Query::of(statement.tree, statement.sql, text, items);
+    if let Some(batches) = Batches::of(insert) {
+        let mut first_try = reading.clone();
+        first_try.rows_max = batches.rows_max();
+        match statement.questions.attempt(first_try)? {
+            Answer::Rows(rows) => return with_rows(insert, query, &names, rows),
+            Answer::TooLarge => {
+                if let Some(steps) = batches.steps()? {
+                    return Ok(Route::Steps(steps));
+                }
+            }
+            _ => {}
+        }
+    }
+    with_rows(insert, query, &names, statement.questions.rows(reading)?)
+}
+
+/// Plans the statement with these rows, for these columns, in the place of its query.
+fn with_rows(
+    insert: &Insert<'_, '_>,
+    query: NodeId,
+    names: &[Vec<u8>],
+    rows: &[Vec<Vec<u8>>],
+) -> Result<Route, Refusal> {
+    let statement = insert.statement;
     if rows.is_empty() {
         return Ok(Route::Steps(Vec::new()));
     }
@@ -68,7 +83,7 @@ pub fn as_values(insert: &Insert<'_, '_>) -> Result<Route, Refusal> {
     let rows: Vec<_> = rows.collect();
     let mut splices = Splices::default();
     let values = [b"VALUES ", &rows.join(&b", "[..])[..]].concat();
-    splices.replace(tree.span(query), values);
+    splices.replace(statement.tree.span(query), values);
     statement.again(&splices.apply(statement.sql).bytes, Handled::default())
 }
 
@@ -146,99 +161,4 @@ fn may_lock(insert: &Insert<'_, '_>, query: NodeId) -> bool {
                 && !block.tables.is_empty()
                 && block.tables.iter().all(is_stored)
         })
-}
-
-/// The rows of one SELECT, or of TABLE.
-struct Rows<'s, 'a> {
-    insert: &'s Insert<'s, 'a>,
-    /// The SELECT itself.
-    node: NodeId,
-    tables: &'s [TableId],
-}
-
-impl<'s, 'a> Rows<'s, 'a> {
-    fn of(insert: &'s Insert<'s, 'a>) -> Option<Self> {
-        let statement = insert.statement;
-        let tree = statement.tree;
-        let query = tree.child(tree.root(), |it| it == NodeKind::Query)?;
-        let mut blocks = statement.names.blocks.iter();
-        let block = blocks.find(|it| tree.children(query).any(|child| child == it.node))?;
-        Some(Rows {
-            insert,
-            node: block.node,
-            tables: &block.tables,
-        })
-    }
-
-    /// The shard into which all rows go: that of the table whose key they keep.
-    fn only_shard(&self, vschema: &CompiledTable) -> Option<usize> {
-        let Insert {
-            statement, table, ..
-        } = self.insert;
-        let [primary] = &vschema.vindexes[..] else {
-            return None;
-        };
-        let [key] = &primary.columns[..] else {
-            return None;
-        };
-        let tree = statement.tree;
-        let is_key = |name: &[u8]| name.eq_ignore_ascii_case(key.as_bytes());
-        let place = match tree.child(tree.root(), |it| it == NodeKind::Columns) {
-            Some(named) => tree.children(named).position(|column| {
-                let name = tree.children(column).last().unwrap_or(column);
-                is_key(&tree.span(name).name_of(statement.sql))
-            }),
-            None => visible(table.columns(statement)).position(|it| is_key(&it)),
-        };
-        let (source, column) = self.column(place?)?;
-        let is_number = |table: &RoutedTable<'_>, name: &str| {
-            let mut columns = table.columns(statement).iter();
-            let column = columns.find(|it| it.name.eq_ignore_ascii_case(name));
-            column.is_some_and(|it| matches!(it.kind, ColumnKind::Integer { .. }))
-        };
-        let other = source.table?.primary()?;
-        let is_alike = other.columns.len() == 1
-            && other.columns[0].as_bytes().eq_ignore_ascii_case(&column)
-            && other.vindex.function().is_some()
-            && other.vindex.function() == primary.vindex.function()
-            && source.keyspace.name == table.keyspace.name
-            && is_number(source, &other.columns[0])
-            && is_number(table, key)
-            && !statement.names.table(source.id).null_supplied;
-        match source.shards[..] {
-            [shard] if is_alike => Some(shard),
-            _ => None,
-        }
-    }
-
-    /// The table and column that the n-th value of each row is copied from.
-    fn column(&self, place: usize) -> Option<(&'s RoutedTable<'a>, Vec<u8>)> {
-        let Insert { statement, all, .. } = self.insert;
-        let tree = statement.tree;
-        let used = |id: TableId| all.iter().find(|it| it.id == id);
-        let list = tree.child(self.node, |it| it == NodeKind::SelectList);
-        let items: Vec<NodeId> = list
-            .map(|it| tree.children(it).collect())
-            .unwrap_or_default();
-        let is_star = |it: &NodeId| tree.kind(*it) == NodeKind::Star;
-        if list.is_none() || items.len() == 1 && items.iter().all(is_star) {
-            let [table] = self.tables else {
-                return None;
-            };
-            let table = used(*table)?;
-            return Some((table, visible(table.columns(statement)).nth(place)?));
-        }
-        if items.iter().any(is_star) {
-            return None;
-        }
-        let mut item = tree.bare(*items.get(place)?);
-        if tree.kind(item) == NodeKind::Aliased {
-            item = tree.bare(tree.children(item).next()?);
-        }
-        let Owner::Table(table) = statement.names.column(item)?.owner else {
-            return None;
-        };
-        let name = tree.span(tree.children(item).last()?);
-        Some((used(table)?, name.name_of(statement.sql).into_owned()))
-    }
 }

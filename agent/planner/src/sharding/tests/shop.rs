@@ -91,6 +91,10 @@ impl Catalog for Shop {
         self.may_scatter
     }
 
+    fn batch_rows(&self) -> usize {
+        2
+    }
+
     fn may_claim_rows(&self) -> bool {
         true
     }

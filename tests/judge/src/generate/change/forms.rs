@@ -33,5 +33,16 @@ pub const CHANGES: &[&str] = &[
         [ ORDER BY b.id| ORDER BY {b.order} {limit}]",
     "orders/item orders/item/customer: [INSERT IGNORE|REPLACE] INTO {a.table} SELECT {a.row.b} FROM {b} WHERE {b.key} BETWEEN 0 AND 100 \
         AND [{b.filter}|{b.asks.c}] ORDER BY {b.primary}",
+    // Inside each shard, or in batches. Of rows with one key, any is as good as another.
+    "INSERT IGNORE INTO {a.table} SELECT [|DISTINCT ]{a.keyed.b} FROM {b}[|{b.where}| {join} {c} ON {b.tie.c}{c.where}| WHERE {b.asks.c}]",
+    "customer/orders/item customer/orders/item/account orders/item/country: INSERT IGNORE INTO {a.table} SELECT [|DISTINCT ]{a.keyed.b} \
+        FROM {b}[|{b.where}| {onward} {c} ON {b.tie.c}][| ORDER BY {b.any}{direction}]",
+    "customer/orders customer/orders/item: INSERT INTO {a.table} SELECT {a.keyed.b} FROM {b}{b.where} ON DUPLICATE KEY UPDATE {a.table}.id = {a.table}.id",
+    "customer/page orders/item: INSERT [IGNORE |]INTO {a.table} (id) SELECT [b.customer_id|b.customer_id|100 + COUNT(*)|MAX(b.customer_id)] FROM {b}\
+        [| JOIN {c} ON {b.tie.c}]{b.where} GROUP BY [b.customer_id|b.customer_id, {b.any}][| HAVING {b.sum} {enough}]",
+    "orders orders/item/customer: INSERT IGNORE INTO orders (customer_id, id) SELECT [{b.key}|MIN({b.key})], 100 + COUNT(*) FROM {b}{b.where} \
+        GROUP BY [{b.key}|{b.any}, {b.key}]",
+    "orders item/customer: INSERT IGNORE INTO orders (customer_id, id) SELECT MIN({b.key}), 100 + COUNT(*) FROM {b}[| JOIN {c} ON {b.on.c}]\
+        [| GROUP BY {b.any}| GROUP BY {b.any}| GROUP BY {b.group}]",
     "INSERT [IGNORE |]INTO {a.table} SELECT {a.keyed.b} FROM {b} LEFT JOIN {a} ON {a.tie.b} WHERE {a.key} IS NULL AND {b.filter}",
 ];

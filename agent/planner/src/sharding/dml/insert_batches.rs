@@ -1,0 +1,266 @@
+//! Divides an INSERT .. SELECT with too many rows for the router into statements for ranges of one
+//! column. They run one after the other in one transaction, and each is divided again if it is still
+//! too large. The bounds come from a sample, which decides only how even the ranges are: any ascending
+//! bounds leave each row in exactly one range.
+
+use super::insert::Insert;
+use super::insert_source::{SourceColumn, SourceQuery, target_columns};
+use crate::sharding::catalog::column::{Column, ColumnKind};
+use crate::sharding::context::Handled;
+use crate::sharding::limits::ROWS_ASKED_MAX;
+use crate::sharding::plan::query::{Item, Query};
+use crate::sharding::plan::{Answer, Step, StepKind};
+use crate::sharding::refusal::Refusal;
+use crate::sharding::sql::clauses::{add_condition, resolved};
+use crate::sharding::table::{self, identity};
+use crate::splice::{Splices, quoted};
+use crate::syntax::NodeKind;
+use crate::value::Form;
+
+const RANGES_MIN: usize = 4;
+const RANGES_MAX: usize = 4_096;
+/// With so many sampled rows for each range, hardly any is twice as large as planned.
+const SAMPLES_PER_RANGE: usize = 16;
+/// Each division adds conditions, so this bounds how often a range is divided again.
+const CONDITIONS_MAX: usize = 100;
+
+pub struct Batches<'s, 'a> {
+    source: SourceQuery<'s, 'a>,
+}
+
+impl<'s, 'a> Batches<'s, 'a> {
+    /// None: the statement needs all its rows at once.
+    pub fn of(insert: &'s Insert<'s, 'a>) -> Option<Self> {
+        let statement = insert.statement;
+        let source = SourceQuery::of(insert)?;
+        // A later batch would read the rows of the earlier ones.
+        let reads_target = insert
+            .all
+            .iter()
+            .any(|it| it.id != insert.table.id && it.name == insert.table.name);
+        let is_possible = matches!(
+            statement.tree.kind(source.block.node),
+            NodeKind::Select { .. }
+        ) && insert
+            .all
+            .iter()
+            .any(|it| source.block.tables.contains(&it.id))
+            && source.block.conditions.len() < CONDITIONS_MAX
+            && statement.handled == Handled::default()
+            && !reads_target
+            && source.is_divisible();
+        is_possible.then_some(Batches { source })
+    }
+
+    /// With more rows the statement is divided. Joins and groups get more room, because each batch may repeat much of their work.
+    pub fn rows_max(&self) -> usize {
+        let source = self.source;
+        let is_scan =
+            source.insert.all.len() == 2 && source.groups().is_none() && !source.is_distinct();
+        let batches = if is_scan { 2 } else { 5 };
+        ROWS_ASKED_MAX.min(batches * source.insert.statement.catalog.batch_rows())
+    }
+
+    /// None: no column divides the rows.
+    pub fn steps(&self) -> Result<Option<Vec<Step>>, Refusal> {
+        let statement = self.source.insert.statement;
+        let (columns, is_descending) = self.columns()?;
+        for column in columns {
+            let bounds = self.bounds(column)?;
+            if bounds.is_empty() {
+                continue;
+            }
+            let mut ranges = ranges(&self.name(column, &column.column.name), &bounds);
+            if is_descending {
+                ranges.reverse();
+            }
+            let steps = ranges.iter().map(|range| {
+                let mut splices = Splices::default();
+                add_condition(statement.tree, self.source.block.node, range, &mut splices);
+                Step::new(
+                    StepKind::Statement(splices.apply(statement.sql).bytes),
+                    true,
+                )
+            });
+            return Ok(Some(steps.collect()));
+        }
+        Ok(None)
+    }
+
+    /// The columns whose ranges keep the order of the rows and divide no group, best first, and whether that order descends.
+    fn columns(&self) -> Result<(Vec<SourceColumn<'s, 'a>>, bool), Refusal> {
+        let source = self.source;
+        let Insert { statement, all, .. } = source.insert;
+        let tree = statement.tree;
+        let mut required: Vec<Vec<SourceColumn<'s, 'a>>> = Vec::new();
+        let sort = source.order().and_then(|it| tree.children(it).next());
+        if let Some(sort) = sort {
+            let value = tree.children(sort).next();
+            let value = value.and_then(|it| resolved(statement, source.block, it));
+            required.push(
+                value
+                    .and_then(|it| source.column_at(it))
+                    .into_iter()
+                    .collect(),
+            );
+        }
+        if let Some(groups) = source.groups() {
+            required.push(
+                groups
+                    .iter()
+                    .filter_map(|it| source.column_at(*it))
+                    .collect(),
+            );
+        }
+        if source.is_distinct() {
+            let places = 0..target_columns(source.insert).len();
+            required.push(places.filter_map(|it| source.selected(it)).collect());
+        }
+        let mut columns = required.first().cloned().unwrap_or_default();
+        let own = all.iter().filter(|it| source.block.tables.contains(&it.id));
+        for table in own.filter(|_| required.is_empty()) {
+            let key = table::keys(statement, table)?
+                .primary()
+                .map(|it| &it.columns);
+            let names = key.or(table
+                .table
+                .and_then(|it| it.primary())
+                .map(|it| &it.columns));
+            columns.extend(
+                names
+                    .into_iter()
+                    .flatten()
+                    .filter_map(|it| source.column(table.id, it.as_bytes())),
+            );
+        }
+        columns.retain(|it| {
+            sorts_as_it_compares(it.column) && required.iter().all(|all| all.contains(it))
+        });
+        // The few rows of a reference table would divide unevenly.
+        columns.sort_by_key(|it| it.table.is_copied);
+        let is_descending =
+            sort.is_some_and(|it| tree.kind(it) == NodeKind::Sort { descending: true });
+        Ok((columns, is_descending))
+    }
+
+    /// Ascending values of the column, each above the lowest that was sampled, so that every range has fewer rows than the whole.
+    fn bounds(&self, column: SourceColumn<'_, '_>) -> Result<Vec<&'a [u8]>, Refusal> {
+        let statement = self.source.insert.statement;
+        let name = self.name(column, &column.column.name);
+        let rows = self.rows_of_table(column, &name);
+        let number = |name: &str| Item::Stored(name.to_owned(), Form::Number);
+        let counting = Query::new(
+            [b"SELECT COUNT(*)", &rows[..]].concat(),
+            vec![number("COUNT(*)")],
+        );
+        let counted = statement.questions.rows(counting)?;
+        let count = parse(counted.first().and_then(|it| it.first()))?;
+        let ranges = (2 * count / self.rows_max()).clamp(RANGES_MIN, RANGES_MAX);
+        // Unlike RAND(), a checksum may be computed in each shard.
+        let key = table::keys(statement, column.table)?.primary();
+        let others = key
+            .into_iter()
+            .flat_map(|it| &it.columns)
+            .filter(|it| **it != column.column.name);
+        let checksums = others.map(|it| self.name(column, it)).chain([name.clone()]);
+        let checksums: Vec<_> = checksums
+            .map(|it| [b"CRC32(", &it[..], b")"].concat())
+            .collect();
+        let one_in = (count / (ranges * SAMPLES_PER_RANGE)).max(1) | 1;
+        // The rank is needed because only a server knows the collation, and an answer has no order.
+        let sql = [
+            b"SELECT ",
+            &name[..],
+            b", DENSE_RANK() OVER (ORDER BY ",
+            &name,
+            b")",
+            &rows,
+            b" AND (",
+            &checksums.join(&b" + "[..]),
+            format!(") % {one_in} = 0").as_bytes(),
+        ]
+        .concat();
+        let value = Item::Stored(column.column.name.clone(), column.column.form.clone());
+        let sample = statement
+            .questions
+            .attempt(Query::new(sql, vec![value, number("DENSE_RANK()")]))?;
+        let Answer::Rows(sample) = sample else {
+            return Ok(Vec::new());
+        };
+        let ranked = sample
+            .iter()
+            .map(|row| Ok((parse(row.get(1))?, &row[0][..])));
+        Ok(evenly_spaced(
+            ranked.collect::<Result<_, Refusal>>()?,
+            ranges,
+        ))
+    }
+
+    /// FROM and WHERE for the rows of the column's table that the query may read, and that have a value in it.
+    fn rows_of_table(&self, column: SourceColumn<'_, '_>, name: &[u8]) -> Vec<u8> {
+        let statement = self.source.insert.statement;
+        let table = statement.text(statement.names.table(column.table.id).node);
+        let mut text = [b" FROM ", table, b" WHERE ", name, b" IS NOT NULL"].concat();
+        for filter in statement
+            .names
+            .filters
+            .iter()
+            .filter(|it| it.table == column.table.id)
+        {
+            text.extend([b" AND (", statement.text(filter.condition), b")"].concat());
+        }
+        text
+    }
+
+    /// A column of the same table, as the query can name it.
+    fn name(&self, beside: SourceColumn<'_, '_>, column: &str) -> Vec<u8> {
+        let alias = identity::alias(self.source.insert.statement, beside.table);
+        [&alias[..], b".", &quoted(column.as_bytes())].concat()
+    }
+}
+
+/// Not so an ENUM, a long text, of which a server sorts only the beginning, or a TIMESTAMP, whose local time repeats an hour each year.
+fn sorts_as_it_compares(column: &Column) -> bool {
+    match column.kind {
+        ColumnKind::Integer { .. } | ColumnKind::Decimal | ColumnKind::Date => true,
+        ColumnKind::DateTime => column.form == Form::DateTime,
+        kind => kind.is_string() && column.size(0).is_some_and(|it| it <= 255),
+    }
+}
+
+fn parse(literal: Option<&Vec<u8>>) -> Result<usize, Refusal> {
+    let text = literal.and_then(|it| std::str::from_utf8(it).ok());
+    text.and_then(|it| it.parse().ok()).ok_or(Refusal::Confused)
+}
+
+/// The values that divide a sample, given with ranks from 1, into about so many ranges.
+fn evenly_spaced(mut sample: Vec<(usize, &[u8])>, ranges: usize) -> Vec<&[u8]> {
+    sample.sort_unstable();
+    let places = (1..ranges).map(|it| it * sample.len() / ranges);
+    let mut bounds: Vec<_> = places
+        .filter_map(|it| sample.get(it))
+        .filter(|it| it.0 > 1)
+        .collect();
+    if bounds.is_empty() {
+        bounds.extend(sample.iter().find(|it| it.0 > 1));
+    }
+    bounds.dedup_by_key(|it| it.0);
+    bounds.into_iter().map(|it| it.1).collect()
+}
+
+/// Conditions in ascending order, of which every value meets exactly one. NULL sorts first.
+fn ranges(column: &[u8], bounds: &[&[u8]]) -> Vec<Vec<u8>> {
+    let below = |bound: &[u8]| [column, b" < ", bound].concat();
+    let from = |bound: &[u8]| [column, b" >= ", bound].concat();
+    let first = bounds
+        .first()
+        .map(|it| [&below(it)[..], b" OR ", column, b" IS NULL"].concat());
+    let middle = bounds
+        .windows(2)
+        .map(|it| [from(it[0]), below(it[1])].join(&b" AND "[..]));
+    first
+        .into_iter()
+        .chain(middle)
+        .chain(bounds.last().map(|it| from(it)))
+        .collect()
+}

@@ -1,0 +1,185 @@
+//! INSERT .. SELECT whose rows stay in their shard: the target's sharding key is copied from that of a
+//! table that is sharded alike. Each shard runs the statement itself, and no row passes the router.
+
+use super::duplicate_key::may_be_elsewhere;
+use super::insert::{Insert, with_steps};
+use super::insert_source::{SourceColumn, SourceQuery};
+use crate::sharding::catalog::column::{Column, ColumnKind};
+use crate::sharding::plan::query::{Item, Query};
+use crate::sharding::plan::{Answer, Route};
+use crate::sharding::refusal::Refusal;
+use crate::sharding::route::unit::Unit;
+use crate::sharding::select::target::Target;
+use crate::sharding::table::{self, RoutedTable};
+use crate::splice::{qualified, quoted};
+use crate::vschema::{CompiledTable, TableVindex};
+
+/// None: rows may belong into another shard than they come from, or need something from the router.
+pub fn route(insert: &Insert<'_, '_>, vschema: &CompiledTable) -> Result<Option<Route>, Refusal> {
+    let (Some(source), [primary]) = (SourceQuery::of(insert), &vschema.vindexes[..]) else {
+        return Ok(None);
+    };
+    let Some(keys) = copied_keys(source, primary) else {
+        return Ok(None);
+    };
+    let are_integers = keys
+        .iter()
+        .all(|(from, to)| is_integer(from.column) && is_integer(to));
+    if let ([shard], [_], true, None) = (
+        &keys[0].0.table.shards[..],
+        &keys[..],
+        are_integers,
+        &vschema.auto_increment,
+    ) {
+        return insert.whole(*shard).map(Some);
+    }
+    // Texts that are equal for DISTINCT may lie in different shards.
+    if source.is_distinct() && !are_integers
+        || !keys.iter().all(|(from, to)| keeps_values(from.column, to))
+    {
+        return Ok(None);
+    }
+    let Some(unit) = unit(source) else {
+        return Ok(None);
+    };
+    if insert.check_duplicates(vschema).is_err()
+        || may_be_elsewhere(insert, vschema)?
+        || may_need_numbers(source, vschema, primary)?
+    {
+        return Ok(None);
+    }
+    let parts = unit.anchor.shards.iter().map(|shard| {
+        let mut here: Vec<RoutedTable<'_>> = insert.all.to_vec();
+        for table in here.iter_mut().filter(|it| !it.is_copied) {
+            table.shards = vec![*shard];
+        }
+        Target::at(&insert.table.keyspace, *shard).part(insert.statement, &here, Some(*shard))
+    });
+    Ok(Some(with_steps(
+        Vec::new(),
+        parts.collect::<Result<_, _>>()?,
+    )))
+}
+
+/// Each column of the target's sharding key with its source, if those are the key of one table with the same vindex.
+fn copied_keys<'s, 'a>(
+    source: SourceQuery<'s, 'a>,
+    primary: &TableVindex,
+) -> Option<Vec<(SourceColumn<'s, 'a>, &'a Column)>> {
+    let Insert {
+        statement, table, ..
+    } = source.insert;
+    let pair = |name: &String| {
+        Some((
+            source.copied_into(name)?,
+            table.column(statement, name.as_bytes())?,
+        ))
+    };
+    let keys: Vec<_> = primary.columns.iter().map(pair).collect::<Option<_>>()?;
+    let first = keys.first()?.0.table;
+    let other = first.table?.primary()?;
+    let is_alike = first.keyspace.name == table.keyspace.name
+        && !first.is_copied
+        && first.table?.pinned.is_none()
+        && other.vindex.function().is_some()
+        && other.vindex.function() == primary.vindex.function()
+        && other.columns.len() == keys.len()
+        && keys.iter().zip(&other.columns).all(|((from, _), name)| {
+            from.table.id == first.id && from.column.name.eq_ignore_ascii_case(name)
+        });
+    is_alike.then_some(keys)
+}
+
+fn is_integer(column: &Column) -> bool {
+    matches!(column.kind, ColumnKind::Integer { .. })
+}
+
+/// With IGNORE or without strict mode, a server stores another value for one that does not fit, and that belongs into another shard.
+fn keeps_values(from: &Column, to: &Column) -> bool {
+    let fits = match (from.kind, to.kind) {
+        (
+            ColumnKind::Integer {
+                min: low,
+                max: high,
+            },
+            ColumnKind::Integer { min, max },
+        ) => min <= low && high <= max,
+        _ => {
+            from.kind.is_string()
+                && from.definition == to.definition
+                && from.collation == to.collation
+        }
+    };
+    fits && (to.is_nullable || !from.is_nullable)
+}
+
+/// The query's tables, if each shard can compute its own part of the rows.
+fn unit<'s, 'a>(source: SourceQuery<'s, 'a>) -> Option<Unit<'s, 'a>> {
+    let Insert { statement, all, .. } = source.insert;
+    let unit = Unit::of(statement, all, source.block, source.order())?;
+    let has_whole_groups = source.groups().is_none_or(|groups| {
+        groups
+            .iter()
+            .any(|it| unit.is_sharded_by(statement, source.block, *it))
+    });
+    // ON DUPLICATE KEY UPDATE may read further tables.
+    let has_all_tables = unit.tables.len() + 1 == all.len();
+    (has_whole_groups && has_all_tables && source.is_divisible()).then_some(unit)
+}
+
+/// Whether a row may have NULL or 0 where that asks for a number: of the sequence, or of a shard for its sharding key.
+fn may_need_numbers(
+    source: SourceQuery<'_, '_>,
+    vschema: &CompiledTable,
+    primary: &TableVindex,
+) -> Result<bool, Refusal> {
+    let Insert {
+        statement, table, ..
+    } = source.insert;
+    let is_numbered = |column: &&Column| {
+        let is_it = |name: &String| name.eq_ignore_ascii_case(&column.name);
+        column.is_numbered && primary.columns.iter().any(is_it)
+            || vschema
+                .auto_increment
+                .as_ref()
+                .is_some_and(|it| is_it(&it.column))
+    };
+    for target in table.columns(statement).iter().filter(is_numbered) {
+        let Some(from) = source.copied_into(&target.name) else {
+            return Ok(true);
+        };
+        // A primary key has no NULL, and an index in which to look for 0.
+        let key = table::keys(statement, from.table)?.primary();
+        let is_key = key.is_some_and(|it| it.has(&from.column.name))
+            && (from.column.is_numbered || key.is_some_and(|it| it.columns.len() == 1));
+        if !is_key
+            || !is_integer(from.column)
+            || !keeps_values(from.column, target)
+            || has_zero(source, from)?
+        {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+fn has_zero(source: SourceQuery<'_, '_>, from: SourceColumn<'_, '_>) -> Result<bool, Refusal> {
+    let name = quoted(from.column.name.as_bytes());
+    let table = qualified(from.table.keyspace.name, &from.table.name);
+    let sql = [
+        b"SELECT ",
+        &name[..],
+        b" FROM ",
+        &table,
+        b" WHERE ",
+        &name,
+        b" = 0 FOR SHARE",
+    ];
+    let item = Item::Stored(from.column.name.clone(), from.column.form.clone());
+    let answer = source
+        .insert
+        .statement
+        .questions
+        .attempt(Query::new(sql.concat(), vec![item]))?;
+    Ok(*answer != Answer::Rows(Vec::new()))
+}
