@@ -8,9 +8,9 @@ use crate::sharding::context::{Handled, Statement};
 use crate::sharding::plan::{Answer, Route};
 use crate::sharding::refusal::Refusal;
 use crate::sharding::sql::clauses::{aggregates_rows, has_subquery};
-use crate::sharding::table::RoutedTable;
+use crate::sharding::table::{RoutedTable, keys};
 use crate::syntax::NodeKind;
-use crate::syntax::names::{Owner, can_run_in_parts};
+use crate::syntax::names::{Owner, Source, can_run_in_parts};
 
 /// Whether a statement at this replica set would read a table as a union of shards, or fetch it.
 pub fn reads_other_shards(all: &[RoutedTable<'_>], set: usize) -> bool {
@@ -55,6 +55,14 @@ fn by_key(
     };
     let mut change = Change::of(statement, all, table, &gets_subquery)?;
     change.check_order()?;
+    // A DELETE by key has no ORDER BY, which foreign keys within the table may need.
+    let tree = statement.tree;
+    let has_order = tree
+        .child(tree.root(), |it| it == NodeKind::OrderBy)
+        .is_some();
+    if change.is_delete() && has_order && keys(statement, table)?.is_referenced {
+        return Ok(None);
+    }
     change.locks = Locks::like_the_write(statement, all, table);
     let Answer::Rows(rows) = statement.questions.attempt(change.rows_query(&[])?)? else {
         return Ok(None);
@@ -92,9 +100,14 @@ fn means_the_same_as_select(
             .any(|it| it.id != table.id && it.name == table.name);
     let limits_join = block.tables.len() > 1
         && has(|it| matches!(it, NodeKind::OrderBy | NodeKind::Limit { .. }));
+    let stored = names
+        .tables
+        .iter()
+        .filter(|it| matches!(it.source, Source::Stored { .. }));
+    let reads_system_tables = stored.count() > all.len();
     let mut nodes = tree.descendants(tree.root());
     sets_known_columns
-        && !(reads_generated || may_read_itself || limits_join)
+        && !(reads_generated || may_read_itself || limits_join || reads_system_tables)
         && !aggregates_rows(statement, block)
         && !nodes.any(|it| tree.kind(it) == NodeKind::With { recursive: true })
         && names.columns.iter().all(|it| it.owner != Owner::Unknown)

@@ -37,7 +37,7 @@ pub const CHANGES: &[&str] = &[
     "INSERT IGNORE INTO {a.table} SELECT [|DISTINCT ]{a.keyed.b} FROM {b}[|{b.where}| {join} {c} ON {b.tie.c}{c.where}| WHERE {b.asks.c}]",
     "customer/orders/item customer/orders/item/account orders/item/country: INSERT IGNORE INTO {a.table} SELECT [|DISTINCT ]{a.keyed.b} \
         FROM {b}[|{b.where}| {onward} {c} ON {b.tie.c}][| ORDER BY {b.any}{direction}]",
-    "customer/orders customer/orders/item: INSERT INTO {a.table} SELECT {a.keyed.b} FROM {b}{b.where} ON DUPLICATE KEY UPDATE {a.table}.id = {a.table}.id",
+    "orders customer/account: INSERT INTO orders SELECT {a.keyed.b} FROM {b}{b.where} ON DUPLICATE KEY UPDATE orders.id = orders.id",
     "customer/page orders/item: INSERT [IGNORE |]INTO {a.table} (id) SELECT [b.customer_id|b.customer_id|100 + COUNT(*)|MAX(b.customer_id)] FROM {b}\
         [| JOIN {c} ON {b.tie.c}]{b.where} GROUP BY [b.customer_id|b.customer_id, {b.any}][| HAVING {b.sum} {enough}]",
     "orders orders/item/customer: INSERT IGNORE INTO orders (customer_id, id) SELECT [{b.key}|MIN({b.key})], 100 + COUNT(*) FROM {b}{b.where} \

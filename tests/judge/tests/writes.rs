@@ -1,0 +1,167 @@
+//! What generated statements cannot show of writes: the rows that they lock, the snapshot that they read, and the plan that they get.
+
+use anyhow::{Context, Result};
+use mysql_async::prelude::Queryable;
+use vt_judge::one_server::OneServer;
+use vt_judge::outcome::Outcome;
+use vt_judge::server::Server;
+use vt_judge::world::World;
+use vt_planner::vschema;
+
+const VSCHEMA: &str = r#"{"sharded": true, "vindexes": {"hash": {"type": "hash"}, "xxhash": {"type": "xxhash"}}, "tables": {
+    "job": {"column_vindexes": [{"column": "owner", "name": "hash"}]},
+    "archive": {"column_vindexes": [{"column": "id", "name": "hash"}]},
+    "tag": {"column_vindexes": [{"column": "name", "name": "xxhash"}]}}}"#;
+const TABLES: [&str; 3] = [
+    "job (id INT PRIMARY KEY, owner INT NOT NULL, state INT NOT NULL DEFAULT 0, KEY (state, id))",
+    "archive (id INT PRIMARY KEY, owner INT)",
+    "tag (name VARCHAR(9) COLLATE utf8mb4_unicode_ci PRIMARY KEY, owner INT, jobs INT)",
+];
+const JOBS: usize = 100;
+
+/// Four shards on two replica sets.
+async fn session(server: &Server) -> Result<OneServer> {
+    let parsed = vschema::Keyspace::parse(VSCHEMA).ok();
+    let compiled = parsed.and_then(|it| it.document.compile().ok());
+    let mut world = World::default();
+    world.add("work", Some(compiled.context("vschema")?), 4);
+    world.spread(2);
+    world.default = Some("work".to_owned());
+    let mut conn = server.connect("").await?;
+    conn.query_drop("SET innodb_lock_wait_timeout = 1").await?;
+    Ok(OneServer::new(world, conn))
+}
+
+async fn start() -> Result<(Server, OneServer)> {
+    let server = Server::start().await?;
+    let mut first = session(&server).await?;
+    for shard in &first.world.places[0].shards {
+        let schema = &shard.schema;
+        first
+            .conn
+            .query_drop(format!("CREATE DATABASE `{schema}`"))
+            .await?;
+        for table in TABLES {
+            first
+                .conn
+                .query_drop(format!("CREATE TABLE `{schema}`.{table}"))
+                .await?;
+        }
+    }
+    let jobs: Vec<_> = (1..=JOBS)
+        .map(|it| format!("({it}, {})", it % 10))
+        .collect();
+    run(
+        &mut first,
+        &format!("INSERT INTO job (id, owner) VALUES {}", jobs.join(", ")),
+    )
+    .await?;
+    Ok((server, first))
+}
+
+/// All values of the answer, with commas between them.
+async fn run(session: &mut OneServer, sql: &str) -> Result<String> {
+    let outcome = session.run(sql.as_bytes()).await?;
+    if let Outcome::Failed { code, message } = &outcome {
+        anyhow::bail!("{sql}: {code} {message}");
+    }
+    let values = outcome.into_rows().into_iter().flatten().flatten();
+    let values: Vec<_> = values.map(String::from_utf8).collect::<Result<_, _>>()?;
+    Ok(values.join(","))
+}
+
+#[tokio::test]
+async fn each_worker_gets_the_next_jobs() -> Result<()> {
+    let (server, _) = start().await?;
+    let mut workers = Vec::new();
+    for number in 0..12 {
+        let mut worker = session(&server).await?;
+        worker.conn.query_drop("BEGIN").await?;
+        let sql = "SELECT id FROM job WHERE state = 0 ORDER BY id LIMIT 3 FOR UPDATE SKIP LOCKED";
+        let first = 3 * number + 1;
+        assert_eq!(
+            run(&mut worker, sql).await?,
+            format!("{first},{},{}", first + 1, first + 2)
+        );
+        workers.push(worker);
+    }
+    // Behind a long run of locked rows, and at the end of the queue.
+    let mut last = session(&server).await?;
+    last.conn.query_drop("BEGIN").await?;
+    let sql = "SELECT id FROM job ORDER BY id LIMIT 1 FOR UPDATE SKIP LOCKED";
+    assert_eq!(run(&mut last, sql).await?, "37");
+    let sql = "SELECT id FROM job WHERE id < 30 LIMIT 5 FOR UPDATE SKIP LOCKED";
+    assert_eq!(run(&mut last, sql).await?, "");
+    Ok(())
+}
+
+#[tokio::test]
+async fn an_update_reads_the_latest_rows_in_its_subqueries() -> Result<()> {
+    let (server, mut writer) = start().await?;
+    let tags: Vec<_> = (0..10).map(|it| format!("('é{it}', {it}, 0)")).collect();
+    run(
+        &mut writer,
+        &format!("INSERT INTO tag VALUES {}", tags.join(", ")),
+    )
+    .await?;
+    writer.conn.query_drop("BEGIN").await?;
+    run(&mut writer, "SELECT COUNT(*) FROM job").await?;
+    run(
+        &mut session(&server).await?,
+        "DELETE FROM job WHERE id > 20",
+    )
+    .await?;
+    for (sql, sum) in [
+        (
+            "UPDATE tag t SET jobs = (SELECT COUNT(*) FROM job j WHERE j.owner = t.owner)",
+            "20",
+        ),
+        (
+            "UPDATE tag t JOIN job j ON j.id = 10 * t.owner SET t.jobs = t.jobs + j.id",
+            "50",
+        ),
+        (
+            "DELETE FROM tag WHERE owner IN (SELECT id - 20 FROM job UNION SELECT id FROM archive)",
+            "48",
+        ),
+    ] {
+        run(&mut writer, sql).await?;
+        let sent = writer.sent();
+        let mut writes = sent
+            .lines()
+            .filter(|it| it.contains(": UPDATE") || it.contains(": DELETE"));
+        assert!(writes.all(|it| !it.contains("`job`")), "{sent}");
+        assert_eq!(
+            run(&mut writer, "SELECT SUM(jobs) FROM tag").await?,
+            sum,
+            "{sql}"
+        );
+    }
+    // In strict mode this is an error of the UPDATE, and only a warning of a SELECT.
+    let sql = b"UPDATE tag SET jobs = 1 / (SELECT MAX(state) FROM job)";
+    assert_eq!(writer.run(sql).await?.code(), Some(1365));
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_large_copy_runs_in_batches() -> Result<()> {
+    let (_server, mut writer) = start().await?;
+    for (query, expected) in [
+        ("SELECT id, owner FROM job", "100,5050"),
+        ("SELECT DISTINCT id, 1 FROM job ORDER BY 1 DESC", "100,5050"),
+        (
+            "SELECT a.id, COUNT(*) FROM job a JOIN job b ON b.id = a.owner GROUP BY a.id",
+            "90,4500",
+        ),
+    ] {
+        writer.conn.query_drop("BEGIN").await?;
+        run(&mut writer, &format!("INSERT INTO archive {query}")).await?;
+        assert!(writer.sent().matches(": INSERT").count() > 10, "{query}");
+        assert_eq!(
+            run(&mut writer, "SELECT COUNT(*), SUM(id) FROM archive").await?,
+            expected
+        );
+        writer.conn.query_drop("ROLLBACK").await?;
+    }
+    Ok(())
+}
