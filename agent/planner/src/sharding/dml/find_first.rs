@@ -106,10 +106,15 @@ fn means_the_same_as_select(
         .filter(|it| matches!(it.source, Source::Stored { .. }));
     let reads_system_tables = stored.count() > all.len();
     let mut nodes = tree.descendants(tree.root());
+    let is_recursive = nodes.any(|it| tree.kind(it) == NodeKind::With { recursive: true });
+    let may_differ = reads_generated
+        || may_read_itself
+        || limits_join
+        || reads_system_tables
+        || is_recursive
+        || aggregates_rows(statement, block);
     sets_known_columns
-        && !(reads_generated || may_read_itself || limits_join || reads_system_tables)
-        && !aggregates_rows(statement, block)
-        && !nodes.any(|it| tree.kind(it) == NodeKind::With { recursive: true })
+        && !may_differ
         && names.columns.iter().all(|it| it.owner != Owner::Unknown)
         && can_run_in_parts(tree, statement.sql)
 }
