@@ -14,6 +14,7 @@ pub type Row = Vec<Option<Vec<u8>>>;
 pub struct Rows {
     pub columns: Vec<ResultColumn>,
     pub rows: Vec<Row>,
+    pub warnings: u16,
 }
 
 /// The result of a write, or the sum of several.
@@ -21,6 +22,8 @@ pub struct Rows {
 pub struct Changes {
     pub affected_rows: u64,
     pub last_insert_id: u64,
+    /// The first number that a sequence gave for a step. [`Plan::insert_id`] has it if the numbers were taken before the steps.
+    pub first_number: Option<u64>,
     /// The rows that an UPDATE matched and changed. Drivers read them from the text of the OK packet.
     pub updated: Option<(u64, u64)>,
     pub warnings: u16,
@@ -34,6 +37,8 @@ pub enum Lookups {
     #[default]
     Outside,
     Inside,
+    /// To neither of them, but to connections that read at READ UNCOMMITTED and are released when this ends.
+    Uncommitted,
 }
 
 /// In all methods, a server's error is an `Err`, and a `part` of `None` means any server that can run the statement as it is.

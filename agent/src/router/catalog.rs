@@ -131,6 +131,7 @@ impl CatalogCache {
             has_snapshot: true,
             may_run_again: false,
             may_scatter: true,
+            may_claim_rows: false,
             left_out: Vec::new(),
             chosen: None,
             shipped_bytes_max: SHIPPED_BYTES_MAX,
@@ -420,6 +421,7 @@ pub struct StatementCatalog {
     pub has_snapshot: bool,
     pub may_run_again: bool,
     pub may_scatter: bool,
+    pub may_claim_rows: bool,
     /// Replica sets that a query of several shards does without.
     pub left_out: Vec<usize>,
     /// The shards of its own keyspace that the session's database names.
@@ -574,6 +576,10 @@ impl Catalog for StatementCatalog {
 
     fn may_run_again(&self) -> bool {
         self.may_run_again
+    }
+
+    fn may_claim_rows(&self) -> bool {
+        self.may_claim_rows
     }
 
     fn has_usual_precision(&self) -> bool {

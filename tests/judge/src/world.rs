@@ -162,6 +162,14 @@ impl Catalog for World {
         !self.has_own_precision
     }
 
+    fn batch_rows(&self) -> usize {
+        2
+    }
+
+    fn may_claim_rows(&self) -> bool {
+        true
+    }
+
     fn range(&self, keyspace: &str, shard: usize) -> Option<(Vec<u8>, Vec<u8>)> {
         self.place(keyspace)?.bounds.get(shard).cloned()
     }

@@ -167,6 +167,11 @@ pub enum Question {
     Probe(Probe),
     /// An EXPLAIN.
     Estimates(Part),
+    /// The same as [`Question::Rows`], where the planner has another plan if the query is too large or refused.
+    Attempt(Query),
+    /// An attempt on a separate connection, at READ UNCOMMITTED. It sees the latest rows, the client's own changes included, and neither
+    /// locks them nor starts the client's snapshot. It begins the client's transaction, for the locks that follow.
+    Uncommitted(Query),
 }
 
 /// What was found out, in the order of the questions; columns and keys are in the catalog.
@@ -181,6 +186,10 @@ pub enum Answer {
     Nothing,
     /// See [`Plan::rows_expected`].
     Returned(u64),
+    /// An attempted query has more rows than [`Query::rows_max`], or needs too many from other replica sets.
+    TooLarge,
+    /// An attempted query was refused, or raised warnings, which a write in strict mode would turn into errors.
+    Unusable,
 }
 
 /// A statement's way, with what has to be read before.

@@ -10,6 +10,7 @@ pub mod merge_sort;
 mod needed_columns;
 mod reduce;
 mod scan;
+pub mod skip_locked;
 pub mod target;
 pub mod transfer;
 pub mod union_branches;

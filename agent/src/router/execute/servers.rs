@@ -8,7 +8,7 @@ use vt_planner::sharding::{
     Catalog, Column, Fetch, Keys, Leftovers, Part, Plan, Refusal, ResultColumn,
 };
 use vt_planner::syntax::Modes;
-use vt_wire::result_set::parse_row;
+use vt_wire::result_set::{TextResult, parse_row};
 
 use super::{Executor, ServerStatement};
 use crate::router::analysis::analyse;
@@ -93,8 +93,12 @@ impl Servers for Executor<'_> {
     }
 
     async fn query(&mut self, part: Option<&Part>, sql: Vec<u8>) -> Result<Rows, Failure> {
-        let (started, statement) = (Instant::now(), self.statement_at(part, sql)?);
-        let result = self.result_of(&statement).await?;
+        let started = Instant::now();
+        self.state.check_interrupt()?;
+        let statement = self.statement_at(part, sql)?;
+        let (summary, answer) = self.require(&statement).await?;
+        let capabilities = self.state.shared_capabilities();
+        let result = TextResult::parse(&answer, capabilities).map_err(RouterError::from)?;
         if let Some(part) = part.filter(|_| self.context.steps.is_some()) {
             let kind = if statement.sql.starts_with(b"EXPLAIN") {
                 "estimate"
@@ -112,6 +116,7 @@ impl Servers for Executor<'_> {
         Ok(Rows {
             columns: columns.collect(),
             rows: result.rows,
+            warnings: summary.warnings,
         })
     }
 
@@ -133,6 +138,7 @@ impl Servers for Executor<'_> {
         let mut changes = Changes {
             affected_rows: summary.affected_rows,
             last_insert_id: summary.last_insert_id,
+            first_number: None,
             updated: matched_and_changed(&answer),
             warnings: summary.warnings,
             conditions: Vec::new(),
@@ -217,7 +223,11 @@ impl Servers for Executor<'_> {
     }
 
     fn set_lookups(&mut self, lookups: Lookups) -> Lookups {
-        self.transaction.set_lookups(lookups)
+        let before = self.transaction.set_lookups(lookups);
+        if before == Lookups::Uncommitted {
+            self.transaction.release_uncommitted(self.worker);
+        }
+        before
     }
 
     fn leftovers(&mut self) -> &mut Leftovers {

@@ -75,6 +75,16 @@ impl<'a> QuestionLog<'a> {
         self.rows_of(self.ask(Question::Rows(query), false)?)
     }
 
+    /// The answer to a query that the planner can do without.
+    pub fn attempt(&self, query: Query) -> Result<&'a Answer, Refusal> {
+        self.ask(Question::Attempt(query), true)
+    }
+
+    /// The same for the latest rows, committed or not.
+    pub fn uncommitted(&self, query: Query) -> Result<&'a Answer, Refusal> {
+        self.ask(Question::Uncommitted(query), true)
+    }
+
     fn rows_of(&self, answer: &'a Answer) -> Result<&'a [Vec<Vec<u8>>], Refusal> {
         match answer {
             Answer::Rows(rows) if rows.len() > ROWS_ASKED_MAX => Err(Refusal::TooManyAnswers),

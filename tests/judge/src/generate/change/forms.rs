@@ -15,6 +15,11 @@ pub const CHANGES: &[&str] = &[
     "account/member account/member: UPDATE {a} {onward} {b} ON [b.id = a.id|b.label = a.label] SET a.total = [b.total|b.id] WHERE {a.filter}",
     "account/member orders/item: UPDATE {a} {onward} (SELECT [b.customer_id|{b.number}] AS k, COUNT(*) AS n FROM {b} GROUP BY k) x \
         ON x.k = a.id SET a.total = x.n WHERE {a.filter}",
+    "customer/orders/item: UPDATE {a} SET {a.set} WHERE {a.for.b} IN (SELECT {b.for.a} FROM {b}{b.where} UNION [|ALL ]SELECT {b.for.a} FROM {b} \
+        WHERE {b.few})",
+    "WITH x AS (SELECT {b.for.a} AS k FROM {b}{b.where}) UPDATE {a} SET {a.set} WHERE {a.for.b} IN (SELECT k FROM x)",
+    "UPDATE {a} SET {a.field} = IF([EXISTS (SELECT 1 FROM {b} WHERE {a.on.b})|(SELECT COUNT(*) FROM {b} WHERE {a.on.b}) > 1], {a.field}, NULL)\
+        [|, {a.set}] WHERE [{a.few}|{a.filter}]",
     // A row with several partners changes once.
     "account/member orders/item: UPDATE {a} JOIN {b} ON [{a.tie.b}|a.id = {b.number}] SET a.total = a.total % 5 + 1 WHERE {b.filter}",
     "[DELETE a FROM|DELETE FROM a USING] {a} JOIN {b} ON {a.on.b} WHERE [{a.key} = {a.value}|{b.key} = {b.value} AND {a.filter}]",
@@ -28,5 +33,16 @@ pub const CHANGES: &[&str] = &[
         [ ORDER BY b.id| ORDER BY {b.order} {limit}]",
     "orders/item orders/item/customer: [INSERT IGNORE|REPLACE] INTO {a.table} SELECT {a.row.b} FROM {b} WHERE {b.key} BETWEEN 0 AND 100 \
         AND [{b.filter}|{b.asks.c}] ORDER BY {b.primary}",
+    // Inside each shard, or in batches. Of rows with one key, any is as good as another.
+    "INSERT IGNORE INTO {a.table} SELECT [|DISTINCT ]{a.keyed.b} FROM {b}[|{b.where}| {join} {c} ON {b.tie.c}{c.where}| WHERE {b.asks.c}]",
+    "customer/orders/item customer/orders/item/account orders/item/country: INSERT IGNORE INTO {a.table} SELECT [|DISTINCT ]{a.keyed.b} \
+        FROM {b}[|{b.where}| {onward} {c} ON {b.tie.c}][| ORDER BY {b.any}{direction}]",
+    "orders customer/account: INSERT INTO orders SELECT {a.keyed.b} FROM {b}{b.where} ON DUPLICATE KEY UPDATE orders.id = orders.id",
+    "customer/page orders/item: INSERT [IGNORE |]INTO {a.table} (id) SELECT [b.customer_id|b.customer_id|100 + COUNT(*)|MAX(b.customer_id)] FROM {b}\
+        [| JOIN {c} ON {b.tie.c}]{b.where} GROUP BY [b.customer_id|b.customer_id, {b.any}][| HAVING {b.sum} {enough}]",
+    "orders orders/item/customer: INSERT IGNORE INTO orders (customer_id, id) SELECT [{b.key}|MIN({b.key})], 100 + COUNT(*) FROM {b}{b.where} \
+        GROUP BY [{b.key}|{b.any}, {b.key}]",
+    "orders item/customer: INSERT IGNORE INTO orders (customer_id, id) SELECT MIN({b.key}), 100 + COUNT(*) FROM {b}[| JOIN {c} ON {b.on.c}]\
+        [| GROUP BY {b.any}| GROUP BY {b.any}| GROUP BY {b.group}]",
     "INSERT [IGNORE |]INTO {a.table} SELECT {a.keyed.b} FROM {b} LEFT JOIN {a} ON {a.tie.b} WHERE {a.key} IS NULL AND {b.filter}",
 ];

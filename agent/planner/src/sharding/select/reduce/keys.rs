@@ -229,8 +229,8 @@ impl<'a> Found<'a> {
         }
         if !target.is_copied {
             target.shards.retain(|it| by_shard.contains_key(it));
-// Otherwise any real shard would stand in, and might be read whole.
-target.reduction.is_required |= target.shards.is_empty();
+            // Otherwise any real shard would stand in, and might be read whole.
+            target.reduction.is_required |= target.shards.is_empty();
         }
         let name = column_name(statement, target, column);
         for (shard, values) in by_shard {
