@@ -1,49 +1,28 @@
 //! Makes a plan ready to run: fetches the rows that one server needs from others, and writes them into the plan's SQL.
 
-use vt_planner::sharding::{
-    Fetch, Part, Plan, ROWS_BEFORE_MERGE, Refusal, Route, StepKind, merged,
-};
+use vt_planner::sharding::{Fetch, Part, Plan, Refusal, Route, StepKind};
 
 use crate::questions::plan;
 use crate::servers::Servers;
 
-/// MySQL's ER_TOO_BIG_SELECT.
-const TOO_BIG_SELECT: u16 = 1104;
-
 /// Plans a statement until each of its parts is complete SQL. The route is never [`Route::Ask`].
-///
-/// `may_merge`: the statement only reads. If it is sorted and has too many rows to fetch, its route is then [`Route::Merged`].
 pub async fn prepare<S: Servers>(
     servers: &mut S,
     scope: &mut S::Scope,
     sql: &[u8],
     writes: bool,
-    may_merge: bool,
 ) -> Result<Plan, S::Error> {
     let mut plan = plan(servers, scope, sql, writes).await?;
     if plan.fetches.is_empty() {
         return Ok(plan);
     }
-    let (options, modes) = servers.dialect();
-    let catalog = servers.catalog(scope);
-    let order = may_merge
-        .then(|| merged(sql, &options, modes, catalog))
-        .flatten();
-    let rows_max = order.as_ref().map_or(usize::MAX, |_| ROWS_BEFORE_MERGE);
-    let bytes_max = catalog.shipped_bytes_max();
-    match fetch(servers, &plan.fetches, (rows_max, bytes_max)).await {
-        Ok(rows) => {
-            for part in parts(&mut plan.route) {
-                if !part.text.holes.is_empty() {
-                    Box::pin(servers.check_receiver(part, &plan.fetches)).await?;
-                }
-                part.text = part.sql(&rows).into();
-            }
+    let bytes_max = servers.catalog(scope).shipped_bytes_max();
+    let rows = fetch(servers, &plan.fetches, bytes_max).await?;
+    for part in parts(&mut plan.route) {
+        if !part.text.holes.is_empty() {
+            Box::pin(servers.check_receiver(part, &plan.fetches)).await?;
         }
-        Err(error) if S::error_code(&error) == Some(TOO_BIG_SELECT) => {
-            plan.route = Route::Merged(order.ok_or(error)?);
-        }
-        Err(error) => return Err(error),
+        part.text = part.sql(&rows).into();
     }
     Ok(plan)
 }
@@ -52,14 +31,14 @@ pub async fn prepare<S: Servers>(
 async fn fetch<S: Servers>(
     servers: &mut S,
     fetches: &[Fetch],
-    (rows_max, bytes_max): (usize, usize),
+    bytes_max: usize,
 ) -> Result<Vec<Vec<u8>>, S::Error> {
     let mut shipments: Vec<_> = fetches.iter().map(Fetch::shipment).collect();
     servers
         .fetch(fetches, |index, row| {
             shipments[index].add(row)?;
             let bytes: usize = shipments.iter().map(|it| it.bytes()).sum();
-            match bytes > bytes_max || shipments[index].rows() > rows_max {
+            match bytes > bytes_max {
                 true => Err(Refusal::TooManyRows {
                     table: fetches[index].table.clone(),
                     mib: bytes_max >> 20,

@@ -136,12 +136,17 @@ async fn literals<S: Servers>(
     servers: &mut S,
     query: &Query,
 ) -> Result<Vec<Vec<Vec<u8>>>, S::Error> {
-    let parts = match servers.prepare_inner(&query.sql).await?.route {
+    let route = match query.parts.is_empty() {
+        true => servers.prepare_inner(&query.sql).await?.route,
+        false => Route::Appended(query.parts.clone()),
+    };
+    let parts = match route {
         Route::Anywhere => vec![None],
         Route::One(part) => vec![Some(part)],
         Route::Appended(parts) => parts.into_iter().map(Some).collect(),
-        Route::Merged(_) => return Err(Refusal::TooManyAnswers.into()),
-        Route::Each(_) | Route::Steps(_) | Route::Ask(_) => return Err(Refusal::Confused.into()),
+        Route::Merged(_) | Route::Each(_) | Route::Steps(_) | Route::Ask(_) => {
+            return Err(Refusal::Confused.into());
+        }
     };
     let mut all = Vec::new();
     for part in parts.iter().map(Option::as_ref) {

@@ -43,9 +43,6 @@ pub trait Servers {
     type Scope;
     type Error: From<Refusal>;
 
-    /// MySQL's number for an error, if it has one.
-    fn error_code(error: &Self::Error) -> Option<u16>;
-
     /// How the session's SQL is read.
     fn dialect(&self) -> (LexOptions, Modes);
 

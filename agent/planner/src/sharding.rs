@@ -43,16 +43,15 @@ pub use crate::splice::{Hole, Text, quoted};
 pub use catalog::column::{Column, ColumnKind};
 pub use catalog::keys::{Keys, UniqueKey};
 pub use catalog::{Catalog, Keyspace, Owners, Shard};
-pub use limits::{ROWS_ASKED_MAX, ROWS_BEFORE_MERGE, SHIPPED_BYTES_MAX};
+pub use limits::{ROWS_ASKED_MAX, ROWS_WORTH_A_PROBE, SHIPPED_BYTES_MAX};
 pub use plan::entries::{Entries, Leftovers};
-pub use plan::merged::Merged;
+pub use plan::merged::{Merged, Page};
 pub use plan::query::{Query, Reading, ResultColumn};
 pub use plan::shipment::Shipment;
 pub use plan::{Answer, Fetch, Part, Plan, Question, Route, Scatter, Step, StepKind};
 pub use prepare::shape;
 pub use refusal::Refusal;
 pub use rules::Rules;
-pub use select::merge_sort::merged;
 pub use select::vindex_query::{ShardRange, VindexQuery};
 pub use template::{Skeleton, Template};
 

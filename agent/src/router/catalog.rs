@@ -129,6 +129,7 @@ impl CatalogCache {
             is_private: false,
             has_usual_precision: true,
             may_scatter: true,
+            is_inner_query: false,
             left_out: Vec::new(),
             chosen: None,
             shipped_bytes_max: SHIPPED_BYTES_MAX,
@@ -416,6 +417,7 @@ pub struct StatementCatalog {
     pub is_private: bool,
     pub has_usual_precision: bool,
     pub may_scatter: bool,
+    pub is_inner_query: bool,
     /// Replica sets that a query of several shards does without.
     pub left_out: Vec<usize>,
     /// The shards of its own keyspace that the session's database names.
@@ -562,6 +564,10 @@ impl Catalog for StatementCatalog {
 
     fn may_scatter(&self, _keyspace: &str) -> bool {
         self.may_scatter
+    }
+
+    fn is_inner_query(&self) -> bool {
+        self.is_inner_query
     }
 
     fn has_usual_precision(&self) -> bool {

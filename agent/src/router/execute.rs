@@ -169,7 +169,7 @@ impl Executor<'_> {
             Planned::Ddl(ddl) => return Ok(Reply::Packets(self.run_ddl(&ddl).await?)),
         };
         self.context.scatter = Some(Box::new(plan.scatter));
-        // A query that is split has no LIMIT, and each server applies `sql_select_limit` to its own rows alone.
+        // Where a query that is split has no LIMIT, each server applies `sql_select_limit` to its own rows alone.
         let rows_max = |parts: &[Part]| match parts.len() > 1 && catalog.chosen.is_none() {
             true => self.state.select_limit(),
             false => u64::MAX,

@@ -4,6 +4,8 @@
 mod commits;
 #[path = "shards/lookups.rs"]
 mod lookups;
+#[path = "shards/pages.rs"]
+mod pages;
 #[path = "shards/routing.rs"]
 mod routing;
 #[path = "shards/targets.rs"]
@@ -129,6 +131,7 @@ async fn shards_answer_as_one_server() {
     prepared_statements(&mut bed).await;
     changed_unsharded_table(&mut bed).await;
     long_orders(&mut bed).await;
+    pages::have_the_rows_and_counts_of_one_server(&mut bed).await;
     lookups::follow_their_rows(&mut bed).await;
     routing::cached_plans_outlive_a_revision(&mut bed).await;
     prepared_join_with_another_replica_set(&mut bed).await;

@@ -10,7 +10,7 @@ use vt_interpreter::{
 };
 use vt_planner::LexOptions;
 use vt_planner::sharding::{
-    Catalog, Column, Fetch, Keys, Leftovers, Merged, Part, Plan, Refusal, Route, merged,
+    Catalog, Column, Fetch, Keys, Leftovers, Merged, Part, Plan, Refusal, Route,
 };
 use vt_planner::syntax::Modes;
 
@@ -32,8 +32,8 @@ pub struct OneServer {
     /// The planner ended the last statement itself.
     pub has_refused: bool,
     leftovers: Leftovers,
-    /// The client's statement, if its fetches are to seem too large.
-    too_large: Option<Vec<u8>>,
+    /// What the router would answer to `FOUND_ROWS()`. None: the server knows it.
+    pub found_rows: Option<u64>,
 }
 
 /// Why a statement ends early.
@@ -66,7 +66,7 @@ impl OneServer {
             reached: BTreeSet::new(),
             has_refused: false,
             leftovers: Leftovers::default(),
-            too_large: None,
+            found_rows: None,
         }
     }
 
@@ -122,14 +122,17 @@ impl OneServer {
     }
 
     async fn statement(&mut self, sql: &[u8]) -> Result<Outcome, End> {
-        // Rows are merged where they are too many to fetch. Here they never are, so every other statement pretends.
-        self.too_large = sql.len().is_multiple_of(2).then(|| sql.to_vec());
-        let plan = prepare(self, &mut (), sql, false, true).await;
-        self.too_large = None;
-        match plan?.route {
+        // The tables are small, so most statements pretend that a probe pays, and some that a count does, too.
+        self.world.rows_worth_a_probe = [Some(0), Some(1), Some(3), None][sql.len() % 4];
+        self.found_rows = None;
+        match prepare(self, &mut (), sql, false).await?.route {
             Route::Anywhere => self.send(None, sql).await,
             Route::One(part) => self.send(Some(&part), &part.text.bytes).await,
-            Route::Appended(parts) => self.append(&parts).await,
+            Route::Appended(parts) => {
+                let all = self.append(&parts).await?;
+                self.found_rows = Some(all.clone().into_rows().len() as u64);
+                Ok(all)
+            }
             Route::Merged(order) => self.merge(&order).await,
             route => {
                 let changes = run_steps(self, &into_steps(route)?).await?;
@@ -151,14 +154,34 @@ impl OneServer {
 
     /// A router merges packets as they arrive, by the same comparison.
     async fn merge(&mut self, order: &Merged) -> Result<Outcome, End> {
-        let Outcome::Rows { mut columns, rows } = self.append(&order.parts).await? else {
-            return Err(anyhow!("a merged query has no columns").into());
-        };
-        columns.pop();
-        let keyed = |mut row: Row| (row.pop().flatten().unwrap_or_default(), row);
-        let mut rows: Vec<_> = rows.into_iter().map(keyed).collect();
-        rows.sort_by(|one, other| order.compare(&one.0, &other.0));
-        let rows = rows.into_iter().map(|it| it.1).collect();
+        let (mut columns, mut rows) = (Vec::new(), Vec::new());
+        for part in &order.parts {
+            let Outcome::Rows {
+                columns: own,
+                rows: next,
+            } = self.send(Some(part), &part.text.bytes).await?
+            else {
+                return Err(anyhow!("a merged query has no columns").into());
+            };
+            let is_in_order = |one: &Row, other: &Row| order.compare(key(one), key(other)).is_le();
+            if !next.is_sorted_by(is_in_order) {
+                let message = format!("set {} sorts its rows against their keys", part.set);
+                return Err(End::Failed(Outcome::Failed { code: 0, message }));
+            }
+            if columns.is_empty() {
+                columns = own;
+            }
+            rows.extend(next);
+        }
+        if order.has_sort_key() {
+            columns.pop();
+            rows.sort_by(|one, other| order.compare(key(one), key(other)));
+            rows.iter_mut().for_each(|it| drop(it.pop()));
+        }
+        let (offset, end) = order.page.map_or((0, u64::MAX), |it| (it.offset, it.end()));
+        rows.truncate(end as usize);
+        self.found_rows = Some(order.found_rows(rows.len() as u64));
+        rows.drain(..rows.len().min(offset as usize));
         Ok(Outcome::Rows { columns, rows })
     }
 
@@ -185,17 +208,13 @@ impl OneServer {
     }
 }
 
+fn key(row: &Row) -> &[u8] {
+    row.last().and_then(Option::as_deref).unwrap_or_default()
+}
+
 impl Servers for OneServer {
     type Scope = ();
     type Error = End;
-
-    fn error_code(error: &End) -> Option<u16> {
-        match error {
-            End::Failed(outcome) => outcome.code(),
-            End::Refused(refusal) => Some(refusal.code()),
-            End::Broken(_) => None,
-        }
-    }
 
     fn dialect(&self) -> (LexOptions, Modes) {
         Default::default()
@@ -231,9 +250,9 @@ impl Servers for OneServer {
     }
 
     async fn prepare_inner(&mut self, sql: &[u8]) -> Result<Plan, End> {
-        let outer = self.too_large.take();
-        let plan = prepare(self, &mut (), sql, false, false).await;
-        self.too_large = outer;
+        let outer = std::mem::replace(&mut self.world.is_inner_query, true);
+        let plan = prepare(self, &mut (), sql, false).await;
+        self.world.is_inner_query = outer;
         plan
     }
 
@@ -258,16 +277,6 @@ impl Servers for OneServer {
         fetches: &[Fetch],
         mut take: impl FnMut(usize, &Row) -> Result<(), Refusal>,
     ) -> Result<(), End> {
-        let (options, modes) = self.dialect();
-        if let Some(sql) = &self.too_large
-            && merged(sql, &options, modes, &self.world).is_some()
-        {
-            return Err(Refusal::TooManyRows {
-                table: String::new(),
-                mib: 0,
-            }
-            .into());
-        }
         for (index, fetch) in fetches.iter().enumerate() {
             let outcome = self.send(Some(&fetch.part), &fetch.part.sql(&[])).await?;
             for row in outcome.into_rows() {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use vt_planner::sharding::{Catalog, Column, Keys, Keyspace, Shard};
+use vt_planner::sharding::{Catalog, Column, Keys, Keyspace, ROWS_WORTH_A_PROBE, Shard};
 use vt_planner::vschema::CompiledKeyspace;
 
 type Owners = Box<dyn Fn(&[u8], &[u8]) -> Vec<usize> + Send>;
@@ -25,6 +25,9 @@ pub struct World {
     pub default: Option<String>,
     /// The session has set `div_precision_increment`.
     pub has_own_precision: bool,
+    /// None: as in a router.
+    pub rows_worth_a_probe: Option<u64>,
+    pub is_inner_query: bool,
 }
 
 impl Place {
@@ -146,6 +149,14 @@ impl Catalog for World {
 
     fn columns(&self, keyspace: &str, table: &[u8]) -> Option<&[Column]> {
         self.place(keyspace)?.columns.get(table).map(|it| &it[..])
+    }
+
+    fn rows_worth_a_probe(&self) -> u64 {
+        self.rows_worth_a_probe.unwrap_or(ROWS_WORTH_A_PROBE)
+    }
+
+    fn is_inner_query(&self) -> bool {
+        self.is_inner_query
     }
 
     fn has_usual_precision(&self) -> bool {

@@ -5,7 +5,7 @@ pub mod keys;
 
 use self::column::Column;
 use self::keys::Keys;
-use crate::sharding::limits::SHIPPED_BYTES_MAX;
+use crate::sharding::limits::{ROWS_WORTH_A_PROBE, SHIPPED_BYTES_MAX};
 use crate::target::Target;
 use crate::vschema::CompiledKeyspace;
 
@@ -52,6 +52,16 @@ pub trait Catalog {
     /// The bytes of SQL that all fetched rows of one statement may take.
     fn shipped_bytes_max(&self) -> usize {
         SHIPPED_BYTES_MAX
+    }
+
+    /// The rows that a sorted page must be about to read for nothing, before it asks the shards for bounds.
+    fn rows_worth_a_probe(&self) -> u64 {
+        ROWS_WORTH_A_PROBE
+    }
+
+    /// Whether the planner itself has written the statement. Its rows are then read part by part, and cannot be merged.
+    fn is_inner_query(&self) -> bool {
+        false
     }
 
     /// Whether a statement may go to all shards because no condition narrows it.

@@ -129,7 +129,20 @@ pub struct Statement<'a> {
 impl Statement<'_> {
     /// Plans a rewrite of this statement. `handled` is added to what was handled before.
     pub fn again(&self, sql: &[u8], handled: Handled) -> Result<Route, Refusal> {
-        let context = Context {
+        self.context(handled).with(sql, self.dispatch)
+    }
+
+    /// Parses a rewrite of this statement for a step that finishes the plan itself.
+    pub fn reparse<T>(
+        &self,
+        sql: &[u8],
+        then: impl FnOnce(&Statement<'_>) -> Result<T, Refusal>,
+    ) -> Result<T, Refusal> {
+        self.context(Handled::default()).with(sql, then)
+    }
+
+    fn context(&self, handled: Handled) -> Context<'_> {
+        Context {
             options: self.options,
             modes: self.modes,
             catalog: self.catalog,
@@ -137,8 +150,7 @@ impl Statement<'_> {
             fetches: self.fetches,
             handled: self.handled.with(handled),
             dispatch: self.dispatch,
-        };
-        context.with(sql, self.dispatch)
+        }
     }
 
     /// Adds what is needed from another server, once, and returns its number.

@@ -86,7 +86,7 @@ pub enum Route {
     One(Part),
     /// Their rows are the client's, in whatever order.
     Appended(Vec<Part>),
-    /// Their rows are the client's, merged by a sort key. It replaces a route whose fetches have turned out too large.
+    /// Their rows are the client's, in an order and up to a limit that the router applies.
     Merged(Merged),
     /// One after the other in one transaction. Their counts add up.
     Each(Vec<Part>),

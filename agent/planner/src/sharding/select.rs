@@ -5,7 +5,12 @@ pub mod aggregate;
 pub mod columns;
 pub mod concatenate;
 pub mod dependent_columns;
+pub mod exists;
+pub mod found_rows;
+pub mod listing;
 pub mod merge_sort;
+pub mod page_bounds;
+pub mod stream;
 pub mod target;
 pub mod transfer;
 pub mod union_branches;
@@ -15,7 +20,7 @@ pub mod vindex_table;
 pub mod workarounds;
 
 use self::target::Target;
-use crate::sharding::context::Statement;
+use crate::sharding::context::{Handled, Statement};
 use crate::sharding::plan::Route;
 use crate::sharding::refusal::{Refusal, construct};
 use crate::sharding::route::used;
@@ -28,8 +33,14 @@ pub fn route(statement: &Statement<'_>) -> Result<Route, Refusal> {
         return Ok(Route::Anywhere);
     }
     check_named_locks(statement, &all)?;
-    if let Some(parts) = concatenate::parts(statement, &all, false)? {
-        return Ok(Route::Appended(parts));
+    if let Some(route) = found_rows::route(statement, &all)? {
+        return Ok(route);
+    }
+    if let Some(text) = exists::with_limits(statement, &all) {
+        return statement.again(&text, Handled::default());
+    }
+    if let Some(route) = stream::route(statement, &all)? {
+        return Ok(route);
     }
     Ok(Route::One(Target::of(&all).part(statement, &all, None)?))
 }

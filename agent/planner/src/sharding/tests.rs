@@ -83,6 +83,17 @@ fn describe(sql: &str) -> String {
             Ok(Route::Appended(parts)) => {
                 format!("appended\n{}", parts.iter().map(part).collect::<String>())
             }
+            Ok(Route::Merged(merged)) => {
+                let parts: String = merged.parts.iter().map(part).collect();
+                format!(
+                    "merged by {:?}, {:?}, {:?}\n{parts}",
+                    merged.keys, merged.page, merged.found_rows
+                )
+            }
+            Ok(Route::Ask(Question::Rows(query))) => match query.parts.is_empty() {
+                true => format!("asks {}\n", String::from_utf8_lossy(&query.sql)),
+                false => format!("asks\n{}", query.parts.iter().map(part).collect::<String>()),
+            },
             Ok(Route::Each(parts)) => parts.iter().map(part).collect(),
             Ok(other) => format!("{other:?}\n"),
             Err(refusal) => format!("{}: {refusal}\n", refusal.code()),

@@ -18,6 +18,8 @@ pub struct Diagnostics {
     /// None: it read rows, or failed.
     pub affected_rows: Option<u64>,
     pub found_rows: Option<u64>,
+    /// Fewer than `found_rows` after an OFFSET or `SQL_CALC_FOUND_ROWS`.
+    pub sent_rows: u64,
     pub warnings: u16,
     pub is_error: bool,
     pub conditions: Vec<Condition>,

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use vt_planner::sharding::{Merged, Part, Refusal};
+use vt_planner::sharding::{Merged, Page, Part, Refusal};
 use vt_wire::packet::put_packet;
 use vt_wire::reader::put_lenenc;
 use vt_wire::response::read_column_count;
@@ -30,9 +30,10 @@ struct Merge<'a> {
     /// Those that the client asked for.
     columns: usize,
     last_key: Vec<u8>,
+    /// Up to the end of the page, with those before its offset.
     rows: u64,
-    /// Later rows are dropped.
-    rows_max: u64,
+    /// All other rows are dropped.
+    page: Page,
     /// Of the next packet to the client.
     sequence: u8,
     out: Vec<u8>,
@@ -56,7 +57,7 @@ impl Executor<'_> {
             .await
     }
 
-    /// Sends the client the rows of all parts, `rows_max` at most.
+    /// Sends the client the rows of all parts, `rows_max` at most unless `order` has a page.
     pub(super) async fn send_rows(
         &mut self,
         (parts, order): (&[Part], Option<&Merged>),
@@ -87,6 +88,10 @@ impl Executor<'_> {
         rows_max: u64,
         sequence: u8,
     ) -> Result<Reply, Failure> {
+        let unpaged = Page {
+            offset: 0,
+            count: rows_max,
+        };
         let mut merge = Merge {
             order,
             capabilities: self.state.shared_capabilities(),
@@ -95,7 +100,7 @@ impl Executor<'_> {
             columns: 0,
             last_key: Vec::new(),
             rows: 0,
-            rows_max,
+            page: order.and_then(|it| it.page).unwrap_or(unpaged),
             sequence,
             out: Vec::new(),
         };
@@ -122,7 +127,8 @@ impl Executor<'_> {
             Err(failure) => return Err(failure),
         };
         self.warn_of_left_out(&mut diagnostics);
-        diagnostics.found_rows = Some(merge.rows);
+        diagnostics.found_rows = Some(order.map_or(merge.rows, |it| it.found_rows(merge.rows)));
+        diagnostics.sent_rows = merge.rows.saturating_sub(merge.page.offset);
         Ok(Reply::EndOfRows(diagnostics, merge.sequence))
     }
 }
@@ -133,9 +139,15 @@ impl Merge<'_> {
         for stream in all.iter_mut().filter(|it| !it.head.is_empty()) {
             self.take_head(std::mem::take(&mut stream.head))?;
         }
-        let Some(order) = self.order else {
-            for row in all.iter_mut().flat_map(|it| it.rows.drain(..)) {
-                self.put_row(&row);
+        let Some(order) = self.order.filter(|it| it.has_sort_key()) else {
+            for stream in all {
+                for row in stream.rows.drain(..) {
+                    self.put_row(&row);
+                }
+                // Pages without ORDER BY would overlap if the faster server came first.
+                if self.order.is_some() && !stream.is_whole {
+                    break;
+                }
             }
             return Ok(());
         };
@@ -150,7 +162,7 @@ impl Merge<'_> {
             };
             if self.rows > 0 && order.compare(&self.last_key, key(&row)).is_gt() {
                 return Err(refusal(
-                    "so many rows in an order that servers see differently; raise max_sort_length, or add LIMIT",
+                    "ORDER BY of strings that the servers sort only by their beginning; raise max_sort_length",
                 ));
             }
             key(&row).clone_into(&mut self.last_key);
@@ -173,7 +185,7 @@ impl Merge<'_> {
             };
         }
         self.head.clone_from(&head);
-        if self.order.is_some() {
+        if self.order.is_some_and(Merged::has_sort_key) {
             let (count, has_definitions) = read_column_count(&head[0], self.capabilities)?;
             self.columns = count as usize - 1;
             let (mut first, mut reader) = (Vec::new(), Reader::new(&head[0]));
@@ -202,9 +214,11 @@ impl Merge<'_> {
     }
 
     fn put_row(&mut self, row: &[u8]) {
-        if self.rows < self.rows_max {
+        if self.rows < self.page.end() {
             self.rows += 1;
-            self.put(row);
+            if self.rows > self.page.offset {
+                self.put(row);
+            }
         }
     }
 

@@ -143,7 +143,7 @@ impl Executor<'_> {
             self.leave_out(catalog);
         }
         self.complete(catalog);
-        let mut plan = prepare(self, catalog, sql, writes, is_read_only).await?;
+        let mut plan = prepare(self, catalog, sql, writes).await?;
         // The router has a transaction to end, or a sequence's number to report.
         let needs_router = writes && self.transaction.is_implicit() || plan.insert_id.is_some();
         plan.route = match plan.route {
@@ -171,7 +171,7 @@ impl Executor<'_> {
             let writes = statement.kind != Kind::Select;
             self.limit_plan(catalog);
             self.complete(catalog);
-            match prepare(self, catalog, &query.part.text.bytes, writes, false)
+            match prepare(self, catalog, &query.part.text.bytes, writes)
                 .await?
                 .route
             {
@@ -195,6 +195,7 @@ impl Executor<'_> {
         let Some(mut catalog) = catalog else {
             return Ok(plan_of(Route::Anywhere));
         };
+        catalog.is_inner_query = true;
         match self.plan(&mut catalog, &analysis, sql).await? {
             Planned::Rows(plan) => Ok(plan),
             Planned::Metadata(query) => Ok(plan_of(Route::One(query.part))),

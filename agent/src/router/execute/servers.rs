@@ -21,13 +21,6 @@ impl Servers for Executor<'_> {
     type Scope = StatementCatalog;
     type Error = Failure;
 
-    fn error_code(failure: &Failure) -> Option<u16> {
-        match failure {
-            Failure::Answer(error) => Some(error.code()),
-            Failure::AnswerAfterPart(..) | Failure::Client(_) => None,
-        }
-    }
-
     fn dialect(&self) -> (LexOptions, Modes) {
         (self.state.lex, self.state.modes())
     }

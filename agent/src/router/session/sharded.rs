@@ -129,7 +129,7 @@ impl Session {
         let outcome = Outcome {
             elapsed: started.elapsed(),
             is_error: kept.is_some_and(|it| it.is_error),
-            rows: kept.and_then(|it| it.found_rows).unwrap_or(0),
+            rows: kept.map_or(0, |it| it.sent_rows),
             affected_rows: kept.and_then(|it| it.affected_rows).unwrap_or(0),
         };
         record_digest(&self.worker, &self.state, digest, outcome);

@@ -39,9 +39,8 @@ pub fn plan(folder: &Path) -> Result<()> {
 
 fn world_of(text: &str) -> Result<World> {
     let mut world = World {
-        has_own_precision: false,
         default: Some(KEYSPACE.to_owned()),
-        places: Vec::new(),
+        ..World::default()
     };
     world.add(KEYSPACE, None, 1);
     let mut tables: BTreeMap<String, Table> = BTreeMap::new();

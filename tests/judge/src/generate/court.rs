@@ -276,6 +276,9 @@ impl Court {
         let Some((expected, found)) = self.counted(sql, &[], report).await? else {
             return Ok(());
         };
+        if expected.code().is_none() && expected.is_like(&found) {
+            self.compare_found_rows(sql, report).await?;
+        }
         match self.judge(sql, &expected, &found).await? {
             Judgement::Right => {}
             Judgement::Fault => {
@@ -295,6 +298,26 @@ impl Court {
                     &(expected.beside(&found) + &self.side.sent()),
                     report,
                 );
+            }
+        }
+        Ok(())
+    }
+
+    /// Right after a query that both sides have answered alike.
+    async fn compare_found_rows(&mut self, sql: &str, report: &mut Report) -> Result<()> {
+        const QUERY: &str = "SELECT FOUND_ROWS()";
+        let found = match &mut self.side {
+            Side::OneServer(it) => it.found_rows,
+            Side::Router(it) if sql.contains("SQL_CALC_FOUND_ROWS") => {
+                it.query_first(QUERY).await?
+            }
+            Side::Router(_) => None,
+        };
+        if found.is_some() {
+            let expected: Option<u64> = self.whole.query_first(QUERY).await?;
+            if expected != found {
+                let details = format!("FOUND_ROWS() is {found:?}, not {expected:?}\n");
+                self.tell(sql, &(details + &self.side.sent()), report);
             }
         }
         Ok(())

@@ -1,16 +1,43 @@
-//! A query whose sorted parts the router merges, and the order of their rows.
+//! A query whose parts the router merges: the order of their rows, and which of them the client gets.
 
 use std::cmp::Ordering;
 
 use super::Part;
 
-/// Texts whose rows are the client's when they are merged. Their last column is not the client's: it is ASCII, never NULL, and begins
-/// with its only `|`.
+/// Texts whose rows are the client's when they are merged. Among equal rows, those of an earlier part come first.
+///
+/// With sort keys, their last column is not the client's: it is ASCII, never NULL, and begins with its only `|`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Merged {
     pub parts: Vec<Part>,
     /// With whether it descends.
     pub(crate) keys: Vec<(Form, bool)>,
+    /// What the router applies to the merged rows. It overrides `sql_select_limit`, as any LIMIT does.
+    pub page: Option<Page>,
+    pub(crate) found_rows: FoundRows,
+}
+
+/// The numbers of a LIMIT clause.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Page {
+    pub offset: u64,
+    pub count: u64,
+}
+
+impl Page {
+    /// The rows up to its end.
+    pub fn end(self) -> u64 {
+        self.offset.saturating_add(self.count)
+    }
+}
+
+/// Where the value of `FOUND_ROWS()` comes from.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum FoundRows {
+    /// The rows up to the end of the page. The parts leave out the first `skipped` of them.
+    Read { skipped: u64 },
+    /// A query has counted them, for `SQL_CALC_FOUND_ROWS`.
+    Counted(u64),
 }
 
 /// How a key is written. Commas stand between keys, and NULL is empty.
@@ -23,6 +50,29 @@ pub(crate) enum Form {
 }
 
 impl Merged {
+    /// All rows of the first part, then those of the next.
+    pub(crate) fn in_turn(parts: Vec<Part>) -> Self {
+        Merged {
+            parts,
+            keys: Vec::new(),
+            page: None,
+            found_rows: FoundRows::Read { skipped: 0 },
+        }
+    }
+
+    /// Whether each row ends with a sort key.
+    pub fn has_sort_key(&self) -> bool {
+        !self.keys.is_empty()
+    }
+
+    /// The value of `FOUND_ROWS()`, given the merged rows up to the end of the page, its offset included.
+    pub fn found_rows(&self, read: u64) -> u64 {
+        match self.found_rows {
+            FoundRows::Read { skipped } => skipped + read,
+            FoundRows::Counted(count) => count,
+        }
+    }
+
     /// The order of two rows, by their last columns.
     pub fn compare(&self, one: &[u8], other: &[u8]) -> Ordering {
         let [ones, others] = [one, other].map(|it| {

@@ -2,6 +2,7 @@
 //! are read through [`crate::value`], so the client's character sets and `sql_select_limit` do not
 //! affect them.
 
+use super::Part;
 use crate::sharding::catalog::column::{Column, ColumnKind};
 use crate::sharding::limits::ROWS_ASKED_MAX;
 use crate::sharding::refusal::Refusal;
@@ -13,6 +14,8 @@ use crate::value::Form;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Query {
     pub sql: Vec<u8>,
+    /// If there are any, these run in the place of `sql`, which then is not planned.
+    pub parts: Vec<Part>,
     items: Vec<Item>,
     /// It computes something like UUID(), which has another value each time.
     is_volatile: bool,
@@ -70,9 +73,19 @@ impl Query {
     pub(crate) fn new(sql: Vec<u8>, items: Vec<Item>) -> Self {
         Query {
             sql,
+            parts: Vec::new(),
             items,
             is_volatile: false,
             is_nested: false,
+        }
+    }
+
+    /// One that no client could write, because it treats each shard by itself.
+    pub(crate) fn of_parts(parts: Vec<Part>, items: Vec<Item>) -> Self {
+        let sql = parts.first().map(|it| it.text.bytes.clone());
+        Query {
+            parts,
+            ..Query::new(sql.unwrap_or_default(), items)
         }
     }
 

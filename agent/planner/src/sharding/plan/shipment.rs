@@ -39,10 +39,6 @@ impl<'a> Shipment<'a> {
         }
     }
 
-    pub fn rows(&self) -> usize {
-        self.rows
-    }
-
     /// The length of [`Shipment::into_sql`], roughly: a literal has two digits for each byte.
     pub fn bytes(&self) -> usize {
         2 * self.document.text().len()

@@ -1,5 +1,6 @@
-//! Single-table queries whose result is the concatenation of each replica set's result. No rows
-//! move between servers, so their number is not limited.
+//! Splits a query into one text for each replica set, which reads only the shards of that set.
+
+use std::collections::BTreeMap;
 
 use super::target::Target;
 use crate::sharding::context::Statement;
@@ -8,36 +9,51 @@ use crate::sharding::refusal::Refusal;
 use crate::sharding::table::RoutedTable;
 use crate::syntax::NodeKind;
 
-/// The texts, if the statement is of that kind. It may have an order only if the rows are merged.
+/// The statement for each replica set with shards of `anchor`, to which all other tables are tied.
 pub fn parts(
     statement: &Statement<'_>,
     all: &[RoutedTable<'_>],
-    is_merged: bool,
-) -> Result<Option<Vec<Part>>, Refusal> {
-    let [table] = all else {
-        return Ok(None);
-    };
-    let shards = &table.keyspace.shards;
-    let mut sets: Vec<usize> = table.shards.iter().map(|it| shards[*it].set).collect();
-    sets.sort_unstable();
-    sets.dedup();
-    if sets.len() < 2 || table.is_copied || !is_plain(statement, is_merged) {
-        return Ok(None);
-    }
-    let parts = sets.into_iter().map(|set| {
-        let here = table.shards.iter().filter(|it| shards[**it].set == set);
-        let own = [RoutedTable {
-            shards: here.copied().collect(),
-            name: table.name.clone(),
-            ..*table
-        }];
+    anchor: &RoutedTable<'_>,
+) -> Result<Vec<Part>, Refusal> {
+    let part = |shards: Vec<usize>| {
+        let own = restricted(all, &shards);
         Target::of(&own).part(statement, &own, None)
-    });
-    Ok(Some(parts.collect::<Result<_, _>>()?))
+    };
+    shards_by_set(anchor).into_iter().map(part).collect()
 }
 
-/// Whether the answer is made row by row.
-fn is_plain(statement: &Statement<'_>, is_merged: bool) -> bool {
+/// The shards of a table, grouped by replica set.
+pub fn shards_by_set(table: &RoutedTable<'_>) -> Vec<Vec<usize>> {
+    let mut by_set: BTreeMap<usize, Vec<usize>> = BTreeMap::new();
+    for shard in &table.shards {
+        let set = table.keyspace.shards[*shard].set;
+        by_set.entry(set).or_default().push(*shard);
+    }
+    by_set.into_values().collect()
+}
+
+/// The tables of a unit in these shards alone.
+pub fn restricted<'a>(all: &[RoutedTable<'a>], shards: &[usize]) -> Vec<RoutedTable<'a>> {
+    let mut own = all.to_vec();
+    for table in own.iter_mut().filter(|it| !it.is_copied) {
+        table.shards = shards.to_vec();
+    }
+    own
+}
+
+/// The only table of a query without ORDER BY or LIMIT that makes its result row by row. Unlike a
+/// [`super::listing::Listing`], it may lock its rows and call any function.
+pub fn scanned_table<'s, 'a>(
+    statement: &Statement<'_>,
+    all: &'s [RoutedTable<'a>],
+) -> Option<&'s RoutedTable<'a>> {
+    match all {
+        [table] if !table.is_copied && is_plain(statement) => Some(table),
+        _ => None,
+    }
+}
+
+fn is_plain(statement: &Statement<'_>) -> bool {
     let tree = statement.tree;
     let names = statement.names;
     names.blocks.len() == 1
@@ -50,8 +66,8 @@ fn is_plain(statement: &Statement<'_>, is_merged: bool) -> bool {
                     calculates_rows,
                 } => !distinct && !calculates_rows,
                 NodeKind::Call { function, .. } => !function.is_aggregate(),
-                NodeKind::OrderBy => is_merged,
                 NodeKind::SetOperation { .. }
+                | NodeKind::OrderBy
                 | NodeKind::GroupBy { .. }
                 | NodeKind::Having
                 | NodeKind::UserVariable

@@ -1,67 +1,62 @@
-//! Sorted single-table queries with too many rows to transfer: each replica set sorts its rows and
-//! adds a sort key, by which the router merges them. Servers compute the weights of strings, so the
-//! planner needs no collations.
+//! Adds a sort key to each row, by which the router merges the sorted rows of several replica sets.
+//! Servers compute the weights of strings, so the planner needs no collations.
 
 use super::columns::ColumnResolver;
-use super::concatenate;
-use crate::LexOptions;
-use crate::sharding::catalog::Catalog;
+use super::listing::Listing;
 use crate::sharding::catalog::column::{Column, ColumnKind};
-use crate::sharding::context::{Statement, inspect};
-use crate::sharding::plan::merged::{Form, Merged};
-use crate::sharding::route::used;
-use crate::sharding::table::stored;
-use crate::splice::{Splices, quoted_name};
-use crate::syntax::{Modes, NodeKind};
+use crate::sharding::context::Statement;
+use crate::sharding::plan::merged::Form;
+use crate::sharding::sql::select_item::value_of;
+use crate::splice::Splices;
+use crate::syntax::names::Owner;
+use crate::syntax::{NodeId, NodeKind};
 
-/// None: the statement is of another kind, or sorted by something else than columns.
-pub fn merged(
-    sql: &[u8],
-    options: &LexOptions,
-    modes: Modes,
-    catalog: &dyn Catalog,
-) -> Option<Merged> {
-    let mut keys = Vec::new();
-    let text = inspect(sql, (options, modes), catalog, |it| {
-        with_keys(it, &mut keys)
-    })?;
-    let parts = inspect(&text, (options, modes), catalog, |it| {
-        concatenate::parts(it, &used(it).ok()?, true).ok()?
-    })?;
-    Some(Merged { parts, keys })
-}
+/// MySQL may sort longer strings by their beginning alone: see `max_sort_length`.
+const SORTED_LENGTH_MAX: usize = 255;
 
-fn with_keys(statement: &Statement<'_>, keys: &mut Vec<(Form, bool)>) -> Option<Vec<u8>> {
+/// Appends the key to the select list, and returns the forms and directions of its parts.
+/// None: the listing is sorted by something other than columns that have a key.
+pub fn put_keys(listing: &Listing<'_, '_>, splices: &mut Splices) -> Option<Vec<(Form, bool)>> {
+    let Listing { statement, all, .. } = *listing;
     let tree = statement.tree;
-    let block = statement
-        .names
-        .blocks
-        .first()
-        .filter(|it| it.query == tree.root())?;
-    let list = tree.child(block.node, |it| it == NodeKind::SelectList)?;
-    let named = ColumnResolver {
-        statement,
-        all: &stored(statement).ok()?,
-    };
-    let mut texts = Vec::new();
-    for sort in tree.children(tree.child(tree.root(), |it| it == NodeKind::OrderBy)?) {
-        let (form, text) = key(named.sorted(tree.children(sort).next()?, block)?.1)?;
+    let resolver = ColumnResolver { statement, all };
+    let (mut keys, mut texts) = (Vec::new(), Vec::new());
+    for sort in tree.children(listing.order?) {
+        let value = tree.children(sort).next()?;
+        let (table, column) = resolver.sorted(value, listing.block)?;
+        let name = spelling(statement, value).unwrap_or_else(|| resolver.text_of(table, column));
+        let name = String::from_utf8(name).ok()?;
+        let (form, text) = key(column, &name).filter(|_| is_sorted_in_full(column))?;
         keys.push((form, tree.kind(sort) == NodeKind::Sort { descending: true }));
         texts.push(format!("IFNULL(CONCAT({text}), '')"));
     }
-    let mut splices = Splices::default();
     splices.insert(
-        tree.span(list).end,
+        tree.span(listing.list).end,
         format!(
             ", CAST(CONCAT('|', {}) AS BINARY) AS `sort key`",
             texts.join(", ',', ")
         ),
     );
-    Some(splices.apply(statement.sql).bytes)
+    Some(keys)
 }
 
-fn key(column: &Column) -> Option<(Form, String)> {
-    let name = quoted_name(&column.name);
+/// The client's own text for a column of ORDER BY. With another spelling, shards would select it twice.
+fn spelling(statement: &Statement<'_>, node: NodeId) -> Option<Vec<u8>> {
+    let node = statement.tree.bare(node);
+    let node = match statement.names.column(node)?.owner {
+        Owner::Item(item) => value_of(statement.tree, item),
+        _ => node,
+    };
+    Some(statement.text(node).to_vec())
+}
+
+/// Whether ORDER BY looks at the whole of each value.
+pub fn is_sorted_in_full(column: &Column) -> bool {
+    !column.kind.is_string() || column.size(0).is_some_and(|it| it <= SORTED_LENGTH_MAX)
+}
+
+/// The sort key of a column, which the query calls `name`. None: its type has none.
+pub fn key(column: &Column, name: &str) -> Option<(Form, String)> {
     Some(match column.kind {
         ColumnKind::Json | ColumnKind::Geometry | ColumnKind::Vector | ColumnKind::Other => {
             return None;

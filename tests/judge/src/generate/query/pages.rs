@@ -46,6 +46,19 @@ pub const PAGES: &[&str] = &[
     "(SELECT {a.number} AS n, 'first' AS part FROM {a}[| JOIN {b} ON {a.on.b}]{a.where} ORDER BY {a.order} {limit}) UNION ALL \
         (SELECT {c.number}, 'second' FROM {c}{c.where}[| ORDER BY {c.order} {limit}])[| ORDER BY n{direction}, part {limit}]",
     "SELECT MIN({a.number}), MAX([{a.moment}|{a.number2}]) FROM {a}[| {join} {b} ON {a.on.b}]{a.where}",
+    // Deep pages, which get bounds from a probe.
+    "SELECT [|||SQL_CALC_FOUND_ROWS ]{a.list} FROM {a}[|{a.where}] ORDER BY {a.order} LIMIT [1|2|4|9] OFFSET [0|2|4|5|8|13|21]",
+    "SELECT {a.sort}, {a.primary} FROM {a} ORDER BY 1{direction}, {a.primary} LIMIT [0|3|4|6|9|17], [1|3|7|18446744073709551615]",
+    "SELECT {a.moment}, {a.primary} FROM {a} ORDER BY {a.moment}{direction}, {a.primary} LIMIT [0|3|4|6|9], [1|3|7]",
+    "SELECT {a.list}, {b.list} FROM {a} {join} {b} ON {a.tie.b}[|{a.where}] ORDER BY {a.order}, {b.order} LIMIT [0|3|4|8], [1|2|5]",
+    // FOUND_ROWS() counts what is left after groups, HAVING and DISTINCT.
+    "SELECT SQL_CALC_FOUND_ROWS DISTINCT {a.number}, {a.number} FROM {a}[| {join} {b} ON {a.on.b}]{a.where} ORDER BY 1{direction} {limit}",
+    "SELECT SQL_CALC_FOUND_ROWS {a.primary}, {b.sum} AS s FROM {a} {join} {b} ON {a.on.b} GROUP BY {a.primary}[| HAVING s {enough}] \
+        ORDER BY {a.primary}[| {limit}| {limit}]",
+    "SELECT SQL_CALC_FOUND_ROWS [COUNT(*)|1] FROM {a}{a.where}[| {limit}]",
+    // One row of each shard decides.
+    "SELECT [|NOT ]EXISTS (SELECT [*|1|{a.any}] FROM {a}[| {join} {b} ON {a.tie.b}]{a.where})[| AS found]",
+    "SELECT {a.list} FROM {a} WHERE [|NOT ]EXISTS (SELECT * FROM {b}{b.where}) ORDER BY {a.order} {limit}",
     // Queues of jobs.
     "SELECT {a.list} FROM {a}{a.where} ORDER BY {a.order} {limit} {lock}",
     "SELECT {a.list} FROM {a} {onward} {b} ON {a.on.b}{b.where} ORDER BY {a.order} {limit} [{lock}|{lock}|FOR UPDATE OF a SKIP LOCKED]",

@@ -1,0 +1,38 @@
+//! Gives an uncorrelated `EXISTS` the `LIMIT 1` that it implies, so that each shard stops at its
+//! first row. MySQL would read the whole union of the shards before it looks for one.
+
+use super::listing::combines_rows;
+use crate::sharding::context::Statement;
+use crate::sharding::route::unit::Unit;
+use crate::sharding::sql::select_item::keep_names;
+use crate::sharding::table::RoutedTable;
+use crate::splice::Splices;
+use crate::syntax::NodeKind;
+use crate::syntax::names::Block;
+
+/// The statement with those limits. None: it needs none.
+pub fn with_limits<'a>(statement: &Statement<'a>, all: &[RoutedTable<'a>]) -> Option<Vec<u8>> {
+    let Statement {
+        tree, names, sql, ..
+    } = statement;
+    let nodes = tree.descendants(tree.root());
+    let tests = nodes.filter(|it| tree.kind(*it) == NodeKind::Exists);
+    let queries = tests.filter_map(|it| tree.children(tree.children(it).next()?).next());
+    let mut splices = Splices::default();
+    for query in queries {
+        // With a LIMIT or a lock of its own, the query has more children than its SELECT.
+        let is_whole = |block: &&Block| tree.children(query).eq([block.node]);
+        if let Some(block) = names.blocks.iter().find(is_whole)
+            && matches!(tree.kind(block.node), NodeKind::Select { .. })
+            && !combines_rows(statement, block)
+            && Unit::of(statement, all, block, None).is_some()
+        {
+            splices.insert(tree.span(query).end, " LIMIT 1");
+        }
+    }
+    if splices.is_empty() {
+        return None;
+    }
+    keep_names(tree, sql, &mut splices);
+    Some(splices.apply(sql).bytes)
+}

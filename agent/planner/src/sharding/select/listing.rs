@@ -1,0 +1,126 @@
+//! Describes a query whose result is made row by row from one table or one unit, so that the rows of
+//! all shards together are its result.
+
+use crate::sharding::context::Statement;
+use crate::sharding::plan::merged::Page;
+use crate::sharding::route::unit::Unit;
+use crate::sharding::table::RoutedTable;
+use crate::syntax::names::{Block, has_volatile, is_repeatable_with_subqueries};
+use crate::syntax::{NodeId, NodeKind};
+
+pub struct Listing<'s, 'a> {
+    pub statement: &'s Statement<'a>,
+    pub all: &'s [RoutedTable<'a>],
+    pub block: &'s Block,
+    /// Each row of the result comes from one of this table's shards.
+    pub anchor: &'s RoutedTable<'a>,
+    pub list: NodeId,
+    pub order: Option<NodeId>,
+    /// The LIMIT clause and its numbers.
+    pub limit: Option<(NodeId, Page)>,
+}
+
+impl<'s, 'a> Listing<'s, 'a> {
+    /// None: the query is of another kind, or locks rows, or means something else on each server.
+    pub fn of(statement: &'s Statement<'a>, all: &'s [RoutedTable<'a>]) -> Option<Self> {
+        let Statement { tree, sql, .. } = statement;
+        let block = outermost_block(statement)?;
+        let plain = NodeKind::Select {
+            distinct: false,
+            calculates_rows: false,
+        };
+        if tree.kind(block.node) != plain
+            || combines_rows(statement, block)
+            || !only_reads(statement)
+        {
+            return None;
+        }
+        let list = tree.child(block.node, |it| it == NodeKind::SelectList)?;
+        let order = tree.child(block.query, |it| it == NodeKind::OrderBy);
+        let limit = match tree.child(block.query, |it| matches!(it, NodeKind::Limit { .. })) {
+            Some(node) => Some((node, page(statement, node)?)),
+            None => None,
+        };
+        // A page is small enough for one server, which gives NOW() the same value in all rows.
+        if limit.is_some() && !is_repeatable_with_subqueries(tree, sql, list) {
+            return None;
+        }
+        let unit = Unit::of(statement, all, block, order)?;
+        (unit.tables.len() == all.len()).then_some(Listing {
+            statement,
+            all,
+            block,
+            anchor: unit.anchor,
+            list,
+            order,
+            limit,
+        })
+    }
+}
+
+/// The SELECT that is the whole statement. None: it is a UNION, or stands in parentheses.
+pub fn outermost_block<'a>(statement: &Statement<'a>) -> Option<&'a Block> {
+    let tree = statement.tree;
+    let select = tree.child(tree.root(), |it| matches!(it, NodeKind::Select { .. }))?;
+    statement.names.blocks.iter().find(|it| it.node == select)
+}
+
+/// Whether the block has groups, aggregates, HAVING or window functions of its own.
+pub fn combines_rows(statement: &Statement<'_>, block: &Block) -> bool {
+    let tree = statement.tree;
+    let mut open = vec![block.query];
+    while let Some(node) = open.pop() {
+        match tree.kind(node) {
+            NodeKind::Subquery => {}
+            NodeKind::GroupBy { .. } | NodeKind::Having | NodeKind::Over | NodeKind::Windows => {
+                return true;
+            }
+            NodeKind::Call { function, .. } if function.is_aggregate() => return true,
+            _ => open.extend(tree.children(node)),
+        }
+    }
+    false
+}
+
+/// Whether the statement has no side effects and, apart from the clock, depends only on its tables.
+/// It may then run in pieces, on several servers or more than once.
+pub fn only_reads(statement: &Statement<'_>) -> bool {
+    let Statement { tree, sql, .. } = statement;
+    let needs_one_server = |node| {
+        matches!(
+            tree.kind(node),
+            NodeKind::Lock { .. }
+                | NodeKind::Into
+                | NodeKind::SystemVariable
+                | NodeKind::Parameter
+                | NodeKind::NextValues
+        )
+    };
+    !tree.descendants(tree.root()).any(needs_one_server)
+        && (is_repeatable_with_subqueries(tree, sql, tree.root()) || !has_volatile(tree, sql))
+}
+
+/// Whether a clause that is cut out of the text might hold only one end of a `/*! ... */` comment.
+pub fn has_version_comment(statement: &Statement<'_>) -> bool {
+    statement.sql.windows(3).any(|it| it == b"/*!")
+}
+
+/// None: the numbers are no literals, or no row is asked for.
+fn page(statement: &Statement<'_>, limit: NodeId) -> Option<Page> {
+    let tree = statement.tree;
+    let numbers = tree.children(limit).map(|it| number(statement.text(it)));
+    let numbers: Vec<u64> = numbers.collect::<Option<_>>()?;
+    let (offset, count) = match (&numbers[..], tree.kind(limit)) {
+        ([count], _) => (0, *count),
+        ([offset, count], NodeKind::Limit { offset_first: true }) | ([count, offset], _) => {
+            (*offset, *count)
+        }
+        _ => return None,
+    };
+    (count > 0).then_some(Page { offset, count })
+}
+
+/// The value of an integer literal.
+pub fn number(literal: &[u8]) -> Option<u64> {
+    std::str::from_utf8(literal).ok()?.parse().ok()
+}

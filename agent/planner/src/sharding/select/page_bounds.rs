@@ -1,0 +1,276 @@
+//! Keeps a deep page or a long sorted listing from reading OFFSET + LIMIT rows in every shard.
+//!
+//! Each of n shards has about 1/n of the rows before any place in the order. A probe reads the first
+//! sort column at that place in each shard. The last of those values is an upper bound for the page.
+//! The first is a lower bound, and a count of the rows before it shortens the OFFSET. Skewed shards
+//! make the bounds loose, but never wrong.
+
+use super::columns::ColumnResolver;
+use super::concatenate::{restricted, shards_by_set};
+use super::listing::{Listing, has_version_comment, number};
+use super::merge_sort::is_sorted_in_full;
+use super::target::Target;
+use crate::sharding::catalog::column::{Column, ColumnKind};
+use crate::sharding::plan::Part;
+use crate::sharding::plan::merged::Page;
+use crate::sharding::plan::query::{Item, Query};
+use crate::sharding::refusal::Refusal;
+use crate::splice::Splices;
+use crate::syntax::NodeKind;
+use crate::syntax::names::is_repeatable_with_subqueries;
+use crate::token::Span;
+use crate::value::Form;
+
+/// A larger LIMIT usually means "all rows", and a probe would read them for nothing.
+const COUNT_MAX: u64 = 1_000_000;
+
+pub struct Bounds {
+    /// Every row of the page satisfies it.
+    pub condition: String,
+    /// The rows before the page that it excludes.
+    pub skipped: u64,
+}
+
+/// The first column of ORDER BY.
+struct SortColumn<'a> {
+    /// With the name of its table.
+    name: String,
+    column: &'a Column,
+    descends: bool,
+}
+
+/// What a probe has found, as one literal for each replica set. Conditions name them all, so that
+/// the planner never compares values.
+struct Probe {
+    /// Those that come first in the order.
+    firsts: Vec<String>,
+    /// Those that come last. Empty unless every shard had all the rows that it was asked for.
+    lasts: Vec<String>,
+}
+
+/// None: the page is too small to pay for the probe, or has no bounds.
+pub fn find(listing: &Listing<'_, '_>) -> Result<Option<Bounds>, Refusal> {
+    let statement = listing.statement;
+    let (Some((_, page)), Some(sort)) = (listing.limit, SortColumn::of(listing)) else {
+        return Ok(None);
+    };
+    let worthwhile = statement.catalog.rows_worth_a_probe();
+    let shards = listing.anchor.shards.len() as u64;
+    // All steps must see the same rows, which NOW() in a condition would prevent.
+    if page.end().saturating_mul(shards - 1) < worthwhile
+        || page.count > COUNT_MAX
+        || !statement.catalog.has_snapshot()
+        || !is_repeatable_with_subqueries(statement.tree, statement.sql, statement.tree.root())
+        || has_version_comment(statement)
+    {
+        return Ok(None);
+    }
+    statement.questions.snapshot()?;
+    let skips = page.offset >= worthwhile;
+    let end = page.end().div_ceil(shards);
+    let offset = match skips {
+        true => (page.offset / shards).min(end - 1),
+        false => end - 1,
+    };
+    let count = end - offset;
+    let probe = probe(listing, &sort, Page { offset, count })?;
+    let (mut conditions, mut skipped) = (Vec::new(), 0);
+    if !probe.lasts.is_empty() {
+        conditions.push(sort.not_after(&probe.lasts));
+    }
+    if skips && !probe.firsts.is_empty() {
+        let before = count_rows(listing, &sort.before(&probe.firsts))?;
+        if before <= page.offset {
+            conditions.push(sort.not_before(&probe.firsts));
+            skipped = before;
+        }
+    }
+    Ok((!conditions.is_empty()).then(|| Bounds {
+        condition: conditions.join(" AND "),
+        skipped,
+    }))
+}
+
+/// Adds a condition to the WHERE of the listing.
+pub fn put_condition(listing: &Listing<'_, '_>, condition: &str, splices: &mut Splices) {
+    let (tree, select) = (listing.statement.tree, listing.block.node);
+    let filter = tree.child(select, |it| it == NodeKind::Where);
+    match filter.and_then(|it| tree.children(it).next()) {
+        Some(own) => {
+            splices.insert(tree.span(own).start, " (");
+            splices.insert(tree.span(own).end, format!(") AND {condition} "));
+        }
+        None => splices.insert(tree.span(select).end, format!(" WHERE {condition} ")),
+    }
+}
+
+/// Reads the sort column of these rows of each shard.
+fn probe(listing: &Listing<'_, '_>, sort: &SortColumn<'_>, rows: Page) -> Result<Probe, Refusal> {
+    let (direction, first, last) = match sort.descends {
+        true => (" DESC", "MAX(v)", "MIN(v)"),
+        false => ("", "MIN(v)", "MAX(v)"),
+    };
+    let tail = format!(
+        " ORDER BY {}{direction} LIMIT {}, {}",
+        sort.name, rows.offset, rows.count
+    );
+    let form = match sort.is_date() {
+        true => Form::DateTime,
+        false => sort.column.form.clone(),
+    };
+    let results = [
+        (sort.bound(first), form.clone()),
+        (sort.bound(last), form),
+        ("COUNT(v)".to_owned(), Form::Number),
+    ];
+    let query = in_each_shard(listing, &results, &sort.value(), None, &tail)?;
+    let (mut firsts, mut lasts, mut found) = (Vec::new(), Vec::new(), 0);
+    for row in listing.statement.questions.rows(query)? {
+        let [first, last, count] = &row[..] else {
+            return Err(Refusal::Confused);
+        };
+        let literal = |it: &Vec<u8>| String::from_utf8(it.clone()).ok().filter(|it| it != "NULL");
+        firsts.extend(literal(first));
+        if let Some(last) = literal(last) {
+            lasts.push(last);
+            found += number(count).ok_or(Refusal::Confused)?;
+        }
+    }
+    if found != rows.count * listing.anchor.shards.len() as u64 {
+        lasts.clear();
+    }
+    Ok(Probe { firsts, lasts })
+}
+
+/// The number of rows of the listing that satisfy a condition.
+fn count_rows(listing: &Listing<'_, '_>, condition: &str) -> Result<u64, Refusal> {
+    let results = [("SUM(v)".to_owned(), Form::Number)];
+    let query = in_each_shard(listing, &results, "COUNT(*)", Some(condition), "")?;
+    let rows = listing.statement.questions.rows(query)?;
+    let counts = rows.iter().map(|row| number(row.first()?));
+    counts.sum::<Option<u64>>().ok_or(Refusal::Confused)
+}
+
+/// Selects `value` as `v` from the rows of the listing in each shard. Each replica set answers with
+/// one row, the aggregates in `results`.
+fn in_each_shard(
+    listing: &Listing<'_, '_>,
+    results: &[(String, Form)],
+    value: &str,
+    condition: Option<&str>,
+    tail: &str,
+) -> Result<Query, Refusal> {
+    let (statement, keyspace) = (listing.statement, &listing.anchor.keyspace);
+    let (tree, select) = (statement.tree, listing.block.node);
+    let from = tree.child(select, |it| it == NodeKind::From);
+    let from = tree.span(from.ok_or(Refusal::Confused)?);
+    let clauses = Span::new(from.start, tree.span(select).end);
+    let branch = |shard: &usize| {
+        let own = restricted(listing.all, &[*shard]);
+        let mut splices = Target::at(keyspace, *shard).splices(statement, &own, None)?;
+        if let Some(condition) = condition {
+            put_condition(listing, condition, &mut splices);
+        }
+        let text = splices.within(statement.sql, clauses);
+        let head = format!("(SELECT {value} AS v FROM ");
+        Ok([head.as_bytes(), &text.bytes, tail.as_bytes(), b")"].concat())
+    };
+    let list: Vec<&str> = results.iter().map(|it| &it.0[..]).collect();
+    let head = format!("SELECT {} FROM (", list.join(", "));
+    let mut parts = Vec::new();
+    for shards in shards_by_set(listing.anchor) {
+        let branches: Vec<_> = shards.iter().map(branch).collect::<Result<_, Refusal>>()?;
+        let union = branches.join(&b" UNION ALL "[..]);
+        let Target { set, schema } = Target::at(keyspace, shards[0]);
+        let sql = [head.as_bytes(), &union, b") AS shards"].concat();
+        parts.push(Part::new(set, schema, sql));
+    }
+    let items = results.iter().cloned();
+    let items = items.map(|(name, form)| Item::Stored(name, form));
+    Ok(Query::of_parts(parts, items.collect()))
+}
+
+impl<'a> SortColumn<'a> {
+    /// None: it is no column, or a comparison with a literal might disagree with its sort order.
+    fn of(listing: &Listing<'_, 'a>) -> Option<Self> {
+        let Listing { statement, all, .. } = *listing;
+        let tree = statement.tree;
+        let sort = tree.children(listing.order?).next()?;
+        let resolver = ColumnResolver { statement, all };
+        let (table, column) = resolver.sorted(tree.children(sort).next()?, listing.block)?;
+        let is_comparable = match column.kind {
+            ColumnKind::Integer { .. } | ColumnKind::Decimal => {
+                !column.definition.ends_with("zerofill")
+            }
+            ColumnKind::Date | ColumnKind::DateTime => true,
+            ColumnKind::Binary | ColumnKind::FixedBinary(_) => is_sorted_in_full(column),
+            ColumnKind::Text => is_sorted_in_full(column) && column.collation.starts_with("utf8"),
+            _ => false,
+        };
+        (is_comparable && !statement.names.table(table).null_supplied).then_some(SortColumn {
+            name: String::from_utf8(resolver.text_of(table, column)).ok()?,
+            column,
+            descends: tree.kind(sort) == NodeKind::Sort { descending: true },
+        })
+    }
+
+    fn is_date(&self) -> bool {
+        matches!(self.column.kind, ColumnKind::Date | ColumnKind::DateTime)
+    }
+
+    /// What the probe reads. Dates are read as numbers, because a union turns invalid ones into zeros.
+    fn value(&self) -> String {
+        match self.column.kind {
+            ColumnKind::Date => format!("({} + 0) * 1000000", self.name),
+            ColumnKind::DateTime => format!("{} + 0", self.name),
+            _ => self.name.clone(),
+        }
+    }
+
+    /// Turns such a value into a bound. That is NULL for a date that has no literal, and for a
+    /// TIMESTAMP near a change of daylight saving time, where local times are out of order.
+    fn bound(&self, value: &str) -> String {
+        if !self.is_date() {
+            return value.to_owned();
+        }
+        let moved = |days: i8| format!("(CAST({value} AS DATETIME(6)) + INTERVAL {days} DAY)");
+        let mut is_usable = format!("{value} >= 10000101000000 AND {} + 0 = {value}", moved(0));
+        if self.column.form == Form::Timestamp {
+            let (later, earlier) = (moved(1), moved(-1));
+            is_usable +=
+                &format!(" AND UNIX_TIMESTAMP({later}) - UNIX_TIMESTAMP({earlier}) = 172800");
+        }
+        format!("IF({is_usable}, {}, NULL)", moved(0))
+    }
+
+    /// Not after the last of these values.
+    fn not_after(&self, values: &[String]) -> String {
+        let operator = if self.descends { ">=" } else { "<=" };
+        self.compared(operator, values, " OR ")
+    }
+
+    /// Before the first of these values.
+    fn before(&self, values: &[String]) -> String {
+        let operator = if self.descends { ">" } else { "<" };
+        self.compared(operator, values, " AND ")
+    }
+
+    /// Exactly the rows that [`Self::before`] leaves.
+    fn not_before(&self, values: &[String]) -> String {
+        let operator = if self.descends { "<=" } else { ">=" };
+        self.compared(operator, values, " OR ")
+    }
+
+    fn compared(&self, operator: &str, values: &[String], connective: &str) -> String {
+        let name = &self.name;
+        let all: Vec<_> = values
+            .iter()
+            .map(|it| format!("{name} {operator} {it}"))
+            .collect();
+        // NULL sorts as the smallest value.
+        match self.column.is_nullable && operator.starts_with('<') {
+            true => format!("({} OR {name} IS NULL)", all.join(connective)),
+            false => format!("({})", all.join(connective)),
+        }
+    }
+}

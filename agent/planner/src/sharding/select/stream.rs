@@ -1,0 +1,72 @@
+//! Plans queries whose rows go straight from each replica set to the client. No rows move between
+//! servers, so their number is not limited, and a page takes one round trip.
+
+use super::listing::Listing;
+use super::page_bounds::{self, Bounds};
+use super::{concatenate, merge_sort};
+use crate::sharding::context::Statement;
+use crate::sharding::plan::Route;
+use crate::sharding::plan::merged::{FoundRows, Merged, Page};
+use crate::sharding::refusal::Refusal;
+use crate::sharding::table::RoutedTable;
+use crate::splice::Splices;
+
+/// None: one server has to compute the result.
+pub fn route<'a>(
+    statement: &Statement<'a>,
+    all: &[RoutedTable<'a>],
+) -> Result<Option<Route>, Refusal> {
+    let appended = |anchor: &RoutedTable<'_>| match concatenate::shards_by_set(anchor).len() {
+        0 | 1 => Ok(None),
+        _ => concatenate::parts(statement, all, anchor).map(|it| Some(Route::Appended(it))),
+    };
+    if let Some(table) = concatenate::scanned_table(statement, all) {
+        return appended(table);
+    }
+    match Listing::of(statement, all) {
+        Some(listing) if listing.order.is_none() && listing.limit.is_none() => {
+            appended(listing.anchor)
+        }
+        Some(listing) if !statement.catalog.is_inner_query() => {
+            Ok(merged(&listing)?.map(Route::Merged))
+        }
+        _ => Ok(None),
+    }
+}
+
+fn merged(listing: &Listing<'_, '_>) -> Result<Option<Merged>, Refusal> {
+    let statement = listing.statement;
+    let has_several_sets = concatenate::shards_by_set(listing.anchor).len() > 1;
+    let mut splices = Splices::default();
+    let mut keys = Vec::new();
+    if has_several_sets && listing.order.is_some() {
+        match merge_sort::put_keys(listing, &mut splices) {
+            Some(found) => keys = found,
+            None => return Ok(None),
+        }
+    }
+    let skipped = match page_bounds::find(listing)? {
+        Some(Bounds { condition, skipped }) => {
+            page_bounds::put_condition(listing, &condition, &mut splices);
+            skipped
+        }
+        None if has_several_sets => 0,
+        None => return Ok(None),
+    };
+    let page = listing.limit.map(|(node, page)| {
+        let offset = page.offset - skipped;
+        let page = Page { offset, ..page };
+        splices.replace(statement.tree.span(node), format!("LIMIT {}", page.end()));
+        page
+    });
+    // The new text has the same tables in the same order, so their shards still hold.
+    let parts = statement.reparse(&splices.apply(statement.sql).bytes, |it| {
+        concatenate::parts(it, listing.all, listing.anchor)
+    })?;
+    Ok(Some(Merged {
+        parts,
+        keys,
+        page,
+        found_rows: FoundRows::Read { skipped },
+    }))
+}
