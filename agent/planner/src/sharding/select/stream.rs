@@ -8,8 +8,10 @@ use crate::sharding::context::Statement;
 use crate::sharding::plan::Route;
 use crate::sharding::plan::merged::{FoundRows, Merged, Page};
 use crate::sharding::refusal::Refusal;
+use crate::sharding::sql::select_item::value_of;
 use crate::sharding::table::RoutedTable;
 use crate::splice::Splices;
+use crate::syntax::NodeKind;
 
 /// None: one server has to compute the result.
 pub fn route<'a>(
@@ -23,7 +25,7 @@ pub fn route<'a>(
     if let Some(table) = concatenate::scanned_table(statement, all) {
         return appended(table);
     }
-    match Listing::of(statement, all) {
+    match Listing::of(statement, all).filter(has_the_same_types_in_all_sets) {
         Some(listing) if listing.order.is_none() && listing.limit.is_none() => {
             appended(listing.anchor)
         }
@@ -32,6 +34,22 @@ pub fn route<'a>(
         }
         _ => Ok(None),
     }
+}
+
+/// An expression may have another type over a union than over one shard's table, and the binary
+/// rows of a prepared statement must all have the same layout.
+fn has_the_same_types_in_all_sets(listing: &Listing<'_, '_>) -> bool {
+    let tree = listing.statement.tree;
+    let sets = concatenate::shards_by_set(listing.anchor);
+    let unions = sets.iter().filter(|it| it.len() > 1).count();
+    let is_computed = |item| {
+        let kind = tree.kind(value_of(tree, item));
+        !matches!(
+            kind,
+            NodeKind::Column | NodeKind::Star | NodeKind::Literal(_)
+        )
+    };
+    unions == 0 || unions == sets.len() || !tree.children(listing.list).any(is_computed)
 }
 
 fn merged(listing: &Listing<'_, '_>) -> Result<Option<Merged>, Refusal> {
