@@ -5,11 +5,12 @@ use vt_planner::sharding::{
     route, shape,
 };
 
-use crate::prepare::TOO_BIG_SELECT;
 use crate::servers::{Lookups, Row, Servers};
 
 /// Most questions of a statement are for the columns of its tables.
 const QUESTIONS_MAX: usize = 1_024;
+/// MySQL's ER_TOO_BIG_SELECT.
+const TOO_BIG_SELECT: u16 = 1104;
 /// Of the keys that one probe returns.
 const PROBE_BYTES_MAX: usize = 4 << 20;
 
@@ -224,12 +225,17 @@ async fn literals<S: Servers>(
     servers: &mut S,
     query: &Query,
 ) -> Result<(Vec<Vec<Vec<u8>>>, bool), S::Error> {
-    let parts = match servers.prepare_inner(&query.sql).await?.route {
+    let route = match query.parts.is_empty() {
+        true => servers.prepare_inner(&query.sql).await?.route,
+        false => Route::Appended(query.parts.clone()),
+    };
+    let parts = match route {
         Route::Anywhere => vec![None],
         Route::One(part) => vec![Some(part)],
         Route::Appended(parts) => parts.into_iter().map(Some).collect(),
-        Route::Merged(_) => return Err(Refusal::TooManyAnswers.into()),
-        Route::Each(_) | Route::Steps(_) | Route::Ask(_) => return Err(Refusal::Confused.into()),
+        Route::Merged(_) | Route::Each(_) | Route::Steps(_) | Route::Ask(_) => {
+            return Err(Refusal::Confused.into());
+        }
     };
     let (mut all, mut has_warnings) = (Vec::new(), false);
     for part in parts.iter().map(Option::as_ref) {

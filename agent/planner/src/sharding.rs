@@ -43,9 +43,9 @@ pub use crate::splice::{Hole, Text, quoted};
 pub use catalog::column::{Column, ColumnKind};
 pub use catalog::keys::{Keys, UniqueKey};
 pub use catalog::{Catalog, Keyspace, Owners, Shard};
-pub use limits::{KeyLimits, ROWS_ASKED_MAX, ROWS_BEFORE_MERGE, SHIPPED_BYTES_MAX};
+pub use limits::{KeyLimits, ROWS_ASKED_MAX, ROWS_WORTH_A_PROBE, SHIPPED_BYTES_MAX};
 pub use plan::entries::{Entries, Leftovers};
-pub use plan::merged::Merged;
+pub use plan::merged::{Merged, Page};
 pub use plan::probe::{Estimate, Probe};
 pub use plan::query::{Query, Reading, ResultColumn};
 pub use plan::shipment::Shipment;
@@ -53,7 +53,6 @@ pub use plan::{Answer, Fetch, Part, Plan, Question, Route, Scatter, Step, StepKi
 pub use prepare::shape;
 pub use refusal::Refusal;
 pub use rules::Rules;
-pub use select::merge_sort::merged;
 pub use select::vindex_query::{ShardRange, VindexQuery};
 pub use template::{Skeleton, Template};
 

@@ -129,9 +129,10 @@ impl CatalogCache {
             is_private: false,
             has_usual_precision: true,
             has_snapshot: true,
-            may_run_again: false,
+
             may_scatter: true,
             may_claim_rows: false,
+            is_inner_query: false,
             left_out: Vec::new(),
             chosen: None,
             shipped_bytes_max: SHIPPED_BYTES_MAX,
@@ -419,9 +420,10 @@ pub struct StatementCatalog {
     pub is_private: bool,
     pub has_usual_precision: bool,
     pub has_snapshot: bool,
-    pub may_run_again: bool,
+
     pub may_scatter: bool,
     pub may_claim_rows: bool,
+    pub is_inner_query: bool,
     /// Replica sets that a query of several shards does without.
     pub left_out: Vec<usize>,
     /// The shards of its own keyspace that the session's database names.
@@ -574,12 +576,12 @@ impl Catalog for StatementCatalog {
         self.has_snapshot
     }
 
-    fn may_run_again(&self) -> bool {
-        self.may_run_again
-    }
-
     fn may_claim_rows(&self) -> bool {
         self.may_claim_rows
+    }
+
+    fn is_inner_query(&self) -> bool {
+        self.is_inner_query
     }
 
     fn has_usual_precision(&self) -> bool {

@@ -150,7 +150,7 @@ impl Executor<'_> {
     ) -> Result<Reply, Failure> {
         self.context.names = catalog.names();
         self.context.only_reads = analysis.is_read_only;
-        catalog.may_run_again = true;
+
         let mut may_repeat = analysis.is_read_only;
         loop {
             let reply = self
@@ -206,7 +206,7 @@ impl Executor<'_> {
         if let Some(reply) = Box::pin(tried).await? {
             return Ok(reply);
         }
-        // A query that is split has no LIMIT, and each server applies `sql_select_limit` to its own rows alone.
+        // Where a query that is split has no LIMIT, each server applies `sql_select_limit` to its own rows alone.
         let rows_max = |parts: &[Part]| match parts.len() > 1 && catalog.chosen.is_none() {
             true => self.state.select_limit(),
             false => u64::MAX,

@@ -11,7 +11,7 @@ use vt_interpreter::{
 };
 use vt_planner::LexOptions;
 use vt_planner::sharding::{
-    Catalog, Column, Fetch, KeyLimits, Keys, Leftovers, Merged, Part, Plan, Refusal, Route, merged,
+    Catalog, Column, Fetch, KeyLimits, Keys, Leftovers, Merged, Part, Plan, Refusal, Route,
 };
 use vt_planner::syntax::Modes;
 
@@ -50,8 +50,8 @@ pub struct OneServer {
     /// The paths for large tables that it took.
     pub paths: BTreeSet<&'static str>,
     leftovers: Leftovers,
-    /// The client's statement, if its fetches are to seem too large.
-    too_large: Option<Vec<u8>>,
+    /// What the router would answer to `FOUND_ROWS()`. None: the server knows it.
+    pub found_rows: Option<u64>,
 }
 
 /// Why a statement ends early.
@@ -85,7 +85,7 @@ impl OneServer {
             has_refused: false,
             paths: BTreeSet::new(),
             leftovers: Leftovers::default(),
-            too_large: None,
+            found_rows: None,
         }
     }
 
@@ -142,13 +142,11 @@ impl OneServer {
     }
 
     async fn statement(&mut self, sql: &[u8]) -> Result<Outcome, End> {
-        // Rows are merged where they are too many to fetch. Here they never are, so every other statement pretends.
-        self.too_large = sql.len().is_multiple_of(2).then(|| sql.to_vec());
-        self.world.may_run_again = true;
+        // The tables are small, so most statements pretend that a probe pays, and some that a count does, too.
+        self.world.rows_worth_a_probe = [Some(0), Some(1), Some(3), None][sql.len() % 4];
         self.world.key_limits = KEY_LIMITS[sql.len() % KEY_LIMITS.len()];
-        let plan = prepare(self, &mut (), sql, false, true).await;
-        self.too_large = None;
-        let mut plan = plan?;
+        self.found_rows = None;
+        let mut plan = prepare(self, &mut (), sql, false).await?;
         while let (Some(expected), Route::One(part)) = (plan.rows_expected, &plan.route) {
             self.paths.insert("first rows that may be too few");
             let outcome = self.send(Some(part), &part.text.bytes).await?;
@@ -164,8 +162,15 @@ impl OneServer {
         match plan.route {
             Route::Anywhere => self.send(None, sql).await,
             Route::One(part) => self.send(Some(&part), &part.text.bytes).await,
-            Route::Appended(parts) => self.append(&parts).await,
-            Route::Merged(order) => self.merge(&order).await,
+            Route::Appended(parts) => {
+                let all = self.append(&parts).await?;
+                self.found_rows = Some(all.clone().into_rows().len() as u64);
+                Ok(all)
+            }
+            Route::Merged(order) => {
+                self.paths.insert("merged streams");
+                self.merge(&order).await
+            }
             route => {
                 let changes = run_steps(self, &into_steps(route)?).await?;
                 Ok(Outcome::Changed(changes.affected_rows))
@@ -186,14 +191,34 @@ impl OneServer {
 
     /// A router merges packets as they arrive, by the same comparison.
     async fn merge(&mut self, order: &Merged) -> Result<Outcome, End> {
-        let Outcome::Rows { mut columns, rows } = self.append(&order.parts).await? else {
-            return Err(anyhow!("a merged query has no columns").into());
-        };
-        columns.pop();
-        let keyed = |mut row: Row| (row.pop().flatten().unwrap_or_default(), row);
-        let mut rows: Vec<_> = rows.into_iter().map(keyed).collect();
-        rows.sort_by(|one, other| order.compare(&one.0, &other.0));
-        let rows = rows.into_iter().map(|it| it.1).collect();
+        let (mut columns, mut rows) = (Vec::new(), Vec::new());
+        for part in &order.parts {
+            let Outcome::Rows {
+                columns: own,
+                rows: next,
+            } = self.send(Some(part), &part.text.bytes).await?
+            else {
+                return Err(anyhow!("a merged query has no columns").into());
+            };
+            let is_in_order = |one: &Row, other: &Row| order.compare(key(one), key(other)).is_le();
+            if !next.is_sorted_by(is_in_order) {
+                let message = format!("set {} sorts its rows against their keys", part.set);
+                return Err(End::Failed(Outcome::Failed { code: 0, message }));
+            }
+            if columns.is_empty() {
+                columns = own;
+            }
+            rows.extend(next);
+        }
+        if order.has_sort_key() {
+            columns.pop();
+            rows.sort_by(|one, other| order.compare(key(one), key(other)));
+            rows.iter_mut().for_each(|it| drop(it.pop()));
+        }
+        let (offset, end) = order.page.map_or((0, u64::MAX), |it| (it.offset, it.end()));
+        rows.truncate(end as usize);
+        self.found_rows = Some(order.found_rows(rows.len() as u64));
+        rows.drain(..rows.len().min(offset as usize));
         Ok(Outcome::Rows { columns, rows })
     }
 
@@ -218,6 +243,10 @@ impl OneServer {
             outcome => Ok(outcome),
         }
     }
+}
+
+fn key(row: &Row) -> &[u8] {
+    row.last().and_then(Option::as_deref).unwrap_or_default()
 }
 
 impl Servers for OneServer {
@@ -266,11 +295,9 @@ impl Servers for OneServer {
     }
 
     async fn prepare_inner(&mut self, sql: &[u8]) -> Result<Plan, End> {
-        let outer = self.too_large.take();
-        let may_run_again = std::mem::take(&mut self.world.may_run_again);
-        let plan = prepare(self, &mut (), sql, false, false).await;
-        self.world.may_run_again = may_run_again;
-        self.too_large = outer;
+        let outer = std::mem::replace(&mut self.world.is_inner_query, true);
+        let plan = prepare(self, &mut (), sql, false).await;
+        self.world.is_inner_query = outer;
         plan
     }
 
@@ -300,16 +327,6 @@ impl Servers for OneServer {
         fetches: &[Fetch],
         mut take: impl FnMut(usize, &Row) -> Result<(), Refusal>,
     ) -> Result<(), End> {
-        let (options, modes) = self.dialect();
-        if let Some(sql) = &self.too_large
-            && merged(sql, &options, modes, &self.world).is_some()
-        {
-            return Err(Refusal::TooManyRows {
-                table: String::new(),
-                mib: 0,
-            }
-            .into());
-        }
         for (index, fetch) in fetches.iter().enumerate() {
             self.paths.insert(if fetch.is_probe {
                 "join keys"

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use vt_planner::sharding::{Catalog, Column, KeyLimits, Keys, Keyspace, Shard};
+use vt_planner::sharding::{Catalog, Column, KeyLimits, Keys, Keyspace, ROWS_WORTH_A_PROBE, Shard};
 use vt_planner::vschema::CompiledKeyspace;
 
 type Owners = Box<dyn Fn(&[u8], &[u8]) -> Vec<usize> + Send>;
@@ -26,7 +26,9 @@ pub struct World {
     /// The session has set `div_precision_increment`.
     pub has_own_precision: bool,
     pub key_limits: KeyLimits,
-    pub may_run_again: bool,
+    /// None: as in a router.
+    pub rows_worth_a_probe: Option<u64>,
+    pub is_inner_query: bool,
 }
 
 impl Place {
@@ -154,8 +156,12 @@ impl Catalog for World {
         self.key_limits
     }
 
-    fn may_run_again(&self) -> bool {
-        self.may_run_again
+    fn rows_worth_a_probe(&self) -> u64 {
+        self.rows_worth_a_probe.unwrap_or(ROWS_WORTH_A_PROBE)
+    }
+
+    fn is_inner_query(&self) -> bool {
+        self.is_inner_query
     }
 
     fn has_usual_precision(&self) -> bool {

@@ -5,7 +5,7 @@ pub mod keys;
 
 use self::column::Column;
 use self::keys::Keys;
-use crate::sharding::limits::{BATCH_ROWS, KeyLimits, SHIPPED_BYTES_MAX};
+use crate::sharding::limits::{BATCH_ROWS, KeyLimits, ROWS_WORTH_A_PROBE, SHIPPED_BYTES_MAX};
 use crate::target::Target;
 use crate::vschema::CompiledKeyspace;
 
@@ -58,14 +58,20 @@ pub trait Catalog {
         KeyLimits::default()
     }
 
-    /// Whether the caller honours [`crate::sharding::Plan::rows_expected`].
-    fn may_run_again(&self) -> bool {
-        false
-    }
-
     /// False in a transaction of the client in which each query sees newer rows, as with READ COMMITTED.
     fn has_snapshot(&self) -> bool {
         true
+    }
+
+    /// The rows that a sorted page must be about to read for nothing, before it asks the shards for bounds.
+    fn rows_worth_a_probe(&self) -> u64 {
+        ROWS_WORTH_A_PROBE
+    }
+
+    /// Whether the planner itself has written the statement. Its rows are then read part by part and once: they cannot be merged, and
+    /// [`crate::sharding::Plan::rows_expected`] is not checked.
+    fn is_inner_query(&self) -> bool {
+        false
     }
 
     /// Whether a statement may go to all shards because no condition narrows it.

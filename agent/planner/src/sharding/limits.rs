@@ -5,8 +5,9 @@ pub const ROWS_ASKED_MAX: usize = 100_000;
 /// The default for [`super::Catalog::batch_rows`].
 pub const BATCH_ROWS: usize = 20_000;
 
-/// A sorted query with more rows on another replica set is merged by the router, if it can be.
-pub const ROWS_BEFORE_MERGE: usize = 10_000;
+/// The default for [`super::Catalog::rows_worth_a_probe`]. Copying and sorting so many rows takes a few milliseconds, as a probe does.
+pub const ROWS_WORTH_A_PROBE: u64 = 4_000;
+
 /// The default for [`super::Catalog::shipped_bytes_max`].
 pub const SHIPPED_BYTES_MAX: usize = 48 << 20;
 

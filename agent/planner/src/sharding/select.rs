@@ -6,11 +6,16 @@ pub mod columns;
 pub mod concatenate;
 mod constants;
 pub mod dependent_columns;
+pub mod exists;
+pub mod found_rows;
+pub mod listing;
 pub mod merge_sort;
 mod needed_columns;
+pub mod page_bounds;
 mod reduce;
 mod scan;
 pub mod skip_locked;
+pub mod stream;
 pub mod target;
 pub mod transfer;
 pub mod union_branches;
@@ -36,8 +41,14 @@ pub fn route(statement: &Statement<'_>) -> Result<Route, Refusal> {
     if let Some(text) = constants::with_literals(statement, &all)? {
         return statement.again(&text, Handled::default());
     }
-    if let Some(parts) = concatenate::parts(statement, &all, false)? {
-        return Ok(Route::Appended(parts));
+    if let Some(route) = found_rows::route(statement, &all)? {
+        return Ok(route);
+    }
+    if let Some(text) = exists::with_limits(statement, &all) {
+        return statement.again(&text, Handled::default());
+    }
+    if let Some(route) = stream::route(statement, &all)? {
+        return Ok(route);
     }
     reduce::reduce(statement, &mut all)?;
     Ok(Route::One(Target::of(&all).part(statement, &all, None)?))

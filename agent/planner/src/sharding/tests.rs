@@ -92,6 +92,20 @@ fn show(plan: &Plan) -> String {
                 parts.iter().map(show_part).collect::<String>()
             ),
             Route::Each(parts) => parts.iter().map(show_part).collect(),
+            Route::Merged(merged) => {
+                let parts: String = merged.parts.iter().map(show_part).collect();
+                format!(
+                    "merged by {:?}, {:?}, {:?}\n{parts}",
+                    merged.keys, merged.page, merged.found_rows
+                )
+            }
+            Route::Ask(Question::Rows(query)) => match query.parts.is_empty() {
+                true => format!("asks {}\n", String::from_utf8_lossy(&query.sql)),
+                false => format!(
+                    "asks\n{}",
+                    query.parts.iter().map(show_part).collect::<String>()
+                ),
+            },
             other => format!("{other:?}\n"),
         }
 }

@@ -135,7 +135,8 @@ impl Executor<'_> {
         }
         self.complete(catalog);
         catalog.may_claim_rows = self.state.pins.xa == Xa::None;
-        let mut plan = prepare(self, catalog, sql, writes, is_read_only).await?;
+        let mut plan = prepare(self, catalog, sql, writes).await?;
+
         // The router has a transaction to end, or a sequence's number to report.
         let needs_router = writes && self.transaction.is_implicit() || plan.insert_id.is_some();
         plan.route = match plan.route {
@@ -167,8 +168,8 @@ impl Executor<'_> {
             let writes = statement.kind != Kind::Select;
             self.limit_plan(catalog);
             self.complete(catalog);
-            catalog.may_run_again = false;
-            match prepare(self, catalog, &query.part.text.bytes, writes, false)
+            catalog.is_inner_query = true;
+            match prepare(self, catalog, &query.part.text.bytes, writes)
                 .await?
                 .route
             {
@@ -192,6 +193,7 @@ impl Executor<'_> {
         let Some(mut catalog) = catalog else {
             return Ok(Plan::of(Route::Anywhere));
         };
+        catalog.is_inner_query = true;
         match self.plan(&mut catalog, &analysis, sql).await? {
             Planned::Rows(plan) => Ok(plan),
             Planned::Metadata(query) => Ok(Plan::of(Route::One(query.part))),

@@ -36,7 +36,7 @@ impl Executor<'_> {
         self.context.names = catalog.names();
         self.context.steps = Some(Box::default());
         self.context.only_reads = true;
-        catalog.may_run_again = true;
+
         let done = self.run_all_steps(catalog, analysis, sql).await;
         self.end_implicit(true).await;
         let steps = self.context.steps.take().unwrap_or_default();

@@ -1,6 +1,6 @@
-//! Single-table queries whose result is the concatenation of each replica set's result. No rows
-//! move between servers, so their number is not limited.
+//! Splits a query into one text for each replica set, which reads only the shards of that set.
 
+use super::scan::shards_by_set;
 use super::target::Target;
 use crate::sharding::context::Statement;
 use crate::sharding::plan::Part;
@@ -8,35 +8,41 @@ use crate::sharding::refusal::Refusal;
 use crate::sharding::table::RoutedTable;
 use crate::syntax::NodeKind;
 
-/// The texts, if the statement is of that kind. It may have an order only if the rows are merged.
+/// The statement for each replica set with shards of `anchor`, to which all other tables are tied.
 pub fn parts(
     statement: &Statement<'_>,
     all: &[RoutedTable<'_>],
-    is_merged: bool,
-) -> Result<Option<Vec<Part>>, Refusal> {
-    let [table] = all else {
-        return Ok(None);
-    };
-    let shards = &table.keyspace.shards;
-    let mut sets: Vec<usize> = table.shards.iter().map(|it| shards[*it].set).collect();
-    sets.sort_unstable();
-    sets.dedup();
-    if sets.len() < 2 || table.is_copied || !is_plain(statement, is_merged) {
-        return Ok(None);
-    }
-    let parts = sets.into_iter().map(|set| {
-        let here = table.shards.iter().filter(|it| shards[**it].set == set);
-        let own = [RoutedTable {
-            shards: here.copied().collect(),
-            ..table.clone()
-        }];
+    anchor: &RoutedTable<'_>,
+) -> Result<Vec<Part>, Refusal> {
+    let part = |shards: Vec<usize>| {
+        let own = restricted(all, &shards);
         Target::of(&own).part(statement, &own, None)
-    });
-    Ok(Some(parts.collect::<Result<_, _>>()?))
+    };
+    shards_by_set(anchor).into_values().map(part).collect()
 }
 
-/// Whether the answer is made row by row.
-fn is_plain(statement: &Statement<'_>, is_merged: bool) -> bool {
+/// The tables of a unit in these shards alone.
+pub fn restricted<'a>(all: &[RoutedTable<'a>], shards: &[usize]) -> Vec<RoutedTable<'a>> {
+    let mut own = all.to_vec();
+    for table in own.iter_mut().filter(|it| !it.is_copied) {
+        table.shards = shards.to_vec();
+    }
+    own
+}
+
+/// The only table of a query without ORDER BY or LIMIT that makes its result row by row. Unlike a
+/// [`super::listing::Listing`], it may lock its rows and call any function.
+pub fn scanned_table<'s, 'a>(
+    statement: &Statement<'_>,
+    all: &'s [RoutedTable<'a>],
+) -> Option<&'s RoutedTable<'a>> {
+    match all {
+        [table] if !table.is_copied && is_plain(statement) => Some(table),
+        _ => None,
+    }
+}
+
+fn is_plain(statement: &Statement<'_>) -> bool {
     let tree = statement.tree;
     let names = statement.names;
     names.blocks.len() == 1
@@ -49,8 +55,8 @@ fn is_plain(statement: &Statement<'_>, is_merged: bool) -> bool {
                     calculates_rows,
                 } => !distinct && !calculates_rows,
                 NodeKind::Call { function, .. } => !function.is_aggregate(),
-                NodeKind::OrderBy => is_merged,
                 NodeKind::SetOperation { .. }
+                | NodeKind::OrderBy
                 | NodeKind::GroupBy { .. }
                 | NodeKind::Having
                 | NodeKind::UserVariable

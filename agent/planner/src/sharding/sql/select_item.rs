@@ -14,13 +14,13 @@ pub fn keep_names(tree: &Tree, sql: &[u8], splices: &mut Splices) {
         if matches!(tree.kind(item), NodeKind::Aliased | NodeKind::Star) || !splices.touch(span) {
             continue;
         }
-        let name = match tree.kind(item) {
-            NodeKind::Column => tree.children(item).last(),
+        let name = match tree.kind(tree.bare(item)) {
+            NodeKind::Column => tree.children(tree.bare(item)).last(),
             _ => None,
         };
         let name = match name {
             Some(name) => tree.span(name).name_of(sql).into_owned(),
-            None => tree.span(tree.bare(item)).of(sql).to_vec(),
+            None => span.of(sql).to_vec(),
         };
         let name: String = String::from_utf8_lossy(&name)
             .chars()

@@ -10,8 +10,8 @@ use crate::sharding::limits::KeyLimits;
 use crate::sharding::plan::merged::Merged;
 use crate::sharding::refusal::Refusal;
 use crate::sharding::select::columns::ColumnResolver;
+use crate::sharding::select::listing::page;
 use crate::sharding::select::merge_sort;
-use crate::sharding::select::union_branches::rows_needed;
 use crate::sharding::table::{RoutedTable, identity, keys};
 use crate::splice::quoted_name;
 use crate::syntax::names::{Block, Place, has_volatile};
@@ -43,8 +43,10 @@ impl<'a> FirstRows<'a> {
         let block = names.block(names.table(table.id).block);
         let is_whole = tree.children(block.query).any(|it| it == block.node);
         let limit = tree.child(block.query, |it| matches!(it, NodeKind::Limit { .. }));
-        let page = limit.and_then(|it| rows_needed(statement, it).zip(page_size(statement, it)));
-        let (Some((needed, rows_expected @ 1..)), Some(order)) =
+        let page = limit
+            .and_then(|it| page(statement, it))
+            .map(|it| (it.end(), it.count));
+        let (Some((needed, rows_expected)), Some(order)) =
             (page, order_of(statement, all, table, block))
         else {
             return Ok(None);
@@ -70,7 +72,7 @@ impl<'a> FirstRows<'a> {
             return Ok(None);
         };
         let is_enough = keeps_all_rows(statement, table, block);
-        let may_run_again = statement.catalog.may_run_again()
+        let may_run_again = !statement.catalog.is_inner_query()
             && block.query == tree.root()
             && !has_volatile(tree, sql);
         if !(is_enough || may_run_again) || !is_made_row_by_row(statement, all, table, block)? {
@@ -161,19 +163,6 @@ fn first_of<'r>(
     }
     sorted.truncate(count);
     Some((sorted, is_whole))
-}
-
-/// The count of a LIMIT, without its offset.
-fn page_size(statement: &Statement<'_>, limit: NodeId) -> Option<u64> {
-    let mut numbers = statement.tree.children(limit);
-    let count = match statement.tree.kind(limit) {
-        NodeKind::Limit { offset_first: true } => numbers.last(),
-        _ => numbers.next(),
-    };
-    std::str::from_utf8(statement.text(count?))
-        .ok()?
-        .parse()
-        .ok()
 }
 
 /// None: the block is sorted by something else than columns of this table.

@@ -1,0 +1,91 @@
+//! Plans queries whose rows go straight from each replica set to the client. No rows move between
+//! servers, so their number is not limited, and a page takes one round trip.
+
+use super::listing::Listing;
+use super::page_bounds::{self, Bounds};
+use super::scan::shards_by_set;
+use super::{concatenate, merge_sort};
+use crate::sharding::context::Statement;
+use crate::sharding::plan::Route;
+use crate::sharding::plan::merged::{FoundRows, Merged, Page};
+use crate::sharding::refusal::Refusal;
+use crate::sharding::sql::select_item::value_of;
+use crate::sharding::table::RoutedTable;
+use crate::splice::Splices;
+use crate::syntax::NodeKind;
+
+/// None: one server has to compute the result.
+pub fn route<'a>(
+    statement: &Statement<'a>,
+    all: &[RoutedTable<'a>],
+) -> Result<Option<Route>, Refusal> {
+    let appended = |anchor: &RoutedTable<'_>| match shards_by_set(anchor).len() {
+        0 | 1 => Ok(None),
+        _ => concatenate::parts(statement, all, anchor).map(|it| Some(Route::Appended(it))),
+    };
+    if let Some(table) = concatenate::scanned_table(statement, all) {
+        return appended(table);
+    }
+    match Listing::of(statement, all).filter(has_the_same_types_in_all_sets) {
+        Some(listing) if listing.order.is_none() && listing.limit.is_none() => {
+            appended(listing.anchor)
+        }
+        Some(listing) if !statement.catalog.is_inner_query() => {
+            Ok(merged(&listing)?.map(Route::Merged))
+        }
+        _ => Ok(None),
+    }
+}
+
+/// An expression may have another type over a union than over one shard's table, and the binary
+/// rows of a prepared statement must all have the same layout.
+fn has_the_same_types_in_all_sets(listing: &Listing<'_, '_>) -> bool {
+    let tree = listing.statement.tree;
+    let sets = shards_by_set(listing.anchor);
+    let unions = sets.values().filter(|it| it.len() > 1).count();
+    let is_computed = |item| {
+        let kind = tree.kind(value_of(tree, item));
+        !matches!(
+            kind,
+            NodeKind::Column | NodeKind::Star | NodeKind::Literal(_)
+        )
+    };
+    unions == 0 || unions == sets.len() || !tree.children(listing.list).any(is_computed)
+}
+
+fn merged(listing: &Listing<'_, '_>) -> Result<Option<Merged>, Refusal> {
+    let statement = listing.statement;
+    let has_several_sets = shards_by_set(listing.anchor).len() > 1;
+    let mut splices = Splices::default();
+    let mut keys = Vec::new();
+    if has_several_sets && listing.order.is_some() {
+        match merge_sort::put_keys(listing, &mut splices) {
+            Some(found) => keys = found,
+            None => return Ok(None),
+        }
+    }
+    let skipped = match page_bounds::find(listing)? {
+        Some(Bounds { condition, skipped }) => {
+            page_bounds::put_condition(listing, &condition, &mut splices);
+            skipped
+        }
+        None if has_several_sets => 0,
+        None => return Ok(None),
+    };
+    let page = listing.limit.map(|(node, page)| {
+        let offset = page.offset - skipped;
+        let page = Page { offset, ..page };
+        splices.replace(statement.tree.span(node), format!("LIMIT {}", page.end()));
+        page
+    });
+    // The new text has the same tables in the same order, so their shards still hold.
+    let parts = statement.reparse(&splices.apply(statement.sql).bytes, |it| {
+        concatenate::parts(it, listing.all, listing.anchor)
+    })?;
+    Ok(Some(Merged {
+        parts,
+        keys,
+        page,
+        found_rows: FoundRows::Read { skipped },
+    }))
+}
