@@ -1,6 +1,6 @@
 //! Makes a plan ready to run: fetches the rows that one server needs from others, and writes them into the plan's SQL.
 
-use vt_planner::sharding::{Answer, Fetch, Part, Plan, Refusal, Route, StepKind};
+use vt_planner::sharding::{Answer, Fetch, Plan, Refusal};
 
 use crate::questions::{plan, plan_with};
 use crate::servers::Servers;
@@ -39,7 +39,7 @@ async fn complete<S: Servers>(
     }
     let bytes_max = servers.catalog(scope).shipped_bytes_max();
     let rows = fetch(servers, &plan.fetches, bytes_max).await?;
-    for part in parts(&mut plan.route) {
+    for part in plan.route.parts_mut() {
         if !part.text.holes.is_empty() {
             Box::pin(servers.check_receiver(part, &plan.fetches)).await?;
         }
@@ -69,20 +69,4 @@ async fn fetch<S: Servers>(
         })
         .await?;
     Ok(shipments.into_iter().map(|it| it.into_sql()).collect())
-}
-
-fn parts(route: &mut Route) -> Vec<&mut Part> {
-    match route {
-        Route::Anywhere | Route::Ask(_) => Vec::new(),
-        Route::One(part) => vec![part],
-        Route::Appended(parts) | Route::Each(parts) => parts.iter_mut().collect(),
-        Route::Merged(order) => order.parts.iter_mut().collect(),
-        Route::Steps(steps) => steps
-            .iter_mut()
-            .filter_map(|step| match &mut step.what {
-                StepKind::Part(part) => Some(part),
-                _ => None,
-            })
-            .collect(),
-    }
 }

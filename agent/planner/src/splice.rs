@@ -30,6 +30,13 @@ impl Text {
         self.holes.push(Hole { at, fetch });
     }
 
+    pub(crate) fn insert(&mut self, at: usize, bytes: &[u8]) {
+        self.bytes.splice(at..at, bytes.iter().copied());
+        for hole in self.holes.iter_mut().filter(|it| it.at >= at) {
+            hole.at += bytes.len();
+        }
+    }
+
     /// Adds a branch to a union.
     pub(crate) fn unite(&mut self, branch: &Text) {
         if !self.bytes.is_empty() {

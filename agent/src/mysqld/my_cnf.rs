@@ -133,7 +133,9 @@ impl Settings {
                 "ARCHIVE,BLACKHOLE,CSV,FEDERATED,MRG_MYISAM",
             ),
             ("innodb_log_buffer_size", "16M"),
-            ("table_open_cache", "1000"),
+            // The cache is divided among its instances, and one connection uses one. A join over 16 shards opens dozens of tables at once.
+            ("table_open_cache", "2000"),
+            ("table_open_cache_instances", "4"),
             ("table_definition_cache", "1000"),
             // Replication's state is read from the performance schema; its histories are large and not needed.
             ("performance_schema_digests_size", "500"),

@@ -10,7 +10,7 @@ use self::questions::QuestionLog;
 use crate::LexOptions;
 use crate::sharding::catalog::column::Column;
 use crate::sharding::catalog::{Catalog, home};
-use crate::sharding::plan::{Answer, Fetch, Plan, Route};
+use crate::sharding::plan::{Answer, Fetch, Part, Plan, Route};
 use crate::sharding::refusal::{Refusal, construct};
 use crate::syntax::names::{Columns, Names};
 use crate::syntax::{Modes, NodeId, NodeKind, Tree, parse};
@@ -158,6 +158,12 @@ impl Statement<'_> {
         }
         fetches.push(fetch);
         fetches.len() - 1
+    }
+
+    pub fn change_fetches(&self, change: impl Fn(&mut Part)) {
+        for fetch in self.fetches.borrow_mut().iter_mut() {
+            change(&mut fetch.part);
+        }
     }
 
     /// Tries a rewrite, and forgets the fetches that it adds.

@@ -111,6 +111,25 @@ pub enum Route {
     Ask(Question),
 }
 
+impl Route {
+    /// All texts that are ready for a server.
+    pub fn parts_mut(&mut self) -> Vec<&mut Part> {
+        match self {
+            Route::Anywhere | Route::Ask(_) => Vec::new(),
+            Route::One(part) => vec![part],
+            Route::Appended(parts) | Route::Each(parts) => parts.iter_mut().collect(),
+            Route::Merged(order) => order.parts.iter_mut().collect(),
+            Route::Steps(steps) => steps
+                .iter_mut()
+                .filter_map(|step| match &mut step.what {
+                    StepKind::Part(part) => Some(part),
+                    _ => None,
+                })
+                .collect(),
+        }
+    }
+}
+
 /// A part of a statement that consists of several.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Step {

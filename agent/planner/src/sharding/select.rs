@@ -9,6 +9,7 @@ pub mod dependent_columns;
 pub mod exists;
 pub mod found_rows;
 pub mod listing;
+mod lists;
 pub mod merge_sort;
 mod needed_columns;
 pub mod page_bounds;
@@ -26,7 +27,7 @@ pub mod workarounds;
 
 use self::target::Target;
 use crate::sharding::context::{Handled, Statement};
-use crate::sharding::plan::Route;
+use crate::sharding::plan::{Part, Route};
 use crate::sharding::refusal::{Refusal, construct};
 use crate::sharding::route::used;
 use crate::sharding::table::RoutedTable;
@@ -47,11 +48,22 @@ pub fn route(statement: &Statement<'_>) -> Result<Route, Refusal> {
     if let Some(text) = exists::with_limits(statement, &all) {
         return statement.again(&text, Handled::default());
     }
-    if let Some(route) = stream::route(statement, &all)? {
-        return Ok(route);
+    for table in &mut all {
+        lists::divide(statement, table);
     }
-    reduce::reduce(statement, &mut all)?;
-    Ok(Route::One(Target::of(&all).part(statement, &all, None)?))
+    let mut route = match stream::route(statement, &all)? {
+        Some(route) => route,
+        None => {
+            reduce::reduce(statement, &mut all)?;
+            Route::One(Target::of(&all).part(statement, &all, None)?)
+        }
+    };
+    if all.iter().any(|it| it.reduction.has_long_list) {
+        let hint = |part: &mut Part| lists::skip_index_dives(part, statement.options);
+        route.parts_mut().into_iter().for_each(hint);
+        statement.change_fetches(hint);
+    }
+    Ok(route)
 }
 
 /// A named lock excludes nobody who asks another server for it.

@@ -16,7 +16,9 @@ use self::edges::Edge;
 use self::first_rows::FirstRows;
 use self::keys::Found;
 use self::sizes::Size;
+use super::lists::places_rows;
 use super::target::pushed_down;
+use super::union_branches::limits_rows;
 use crate::sharding::catalog::column::Column;
 use crate::sharding::context::Statement;
 use crate::sharding::limits::KeyLimits;
@@ -24,20 +26,21 @@ use crate::sharding::refusal::Refusal;
 use crate::sharding::route::joins::follow_joins;
 use crate::sharding::table::RoutedTable;
 use crate::syntax::NodeKind;
+use crate::syntax::names::TableId;
 
 /// Reading so few rows of a table costs less than a probe that would reduce them.
 const FEW_ROWS: u64 = 200;
 /// A table with so few rows is probed just to learn their shards.
 const ROWS_TO_LOCATE: u64 = 32;
-/// Tables that examine fewer rows are visited before the one whose first rows are taken.
-const FIRST_ROWS_COST: u64 = 1_000;
+/// A table that is known to cost less is visited without asking for estimates.
+const CHEAP: u64 = 500;
 
 /// Adds conditions to the tables, and narrows their shards.
 pub fn reduce<'a>(
     statement: &Statement<'a>,
     all: &mut Vec<RoutedTable<'a>>,
 ) -> Result<(), Refusal> {
-    if all.len() < 2 || !is_spread(all) || !may_reduce(statement, all) {
+    if statement.names.tables.len() < 2 || !is_spread(all) || !may_reduce(statement, all) {
         return Ok(());
     }
     let pushed = pushed_down(statement, all)?;
@@ -53,7 +56,16 @@ pub fn reduce<'a>(
     let absorbed = subqueries::absorb(statement, all, &edges, &pushed);
     edges.retain(|it| !absorbed.contains(&it.source.table) && !absorbed.contains(&it.target.table));
     alternatives::add_implied(statement, all);
-    *all = reduce_until_enough(statement, all, &edges)?;
+    *all = reduce_until_enough(
+        statement,
+        all,
+        &edges,
+        &[
+            &pushed[..],
+            &absorbed.iter().map(|it| all[*it].id).collect::<Vec<_>>(),
+        ]
+        .concat(),
+    )?;
     for index in absorbed {
         all[index].shards.clear();
     }
@@ -94,16 +106,19 @@ fn reduce_until_enough<'a>(
     statement: &Statement<'a>,
     all: &[RoutedTable<'a>],
     edges: &[Edge<'a>],
+    pushed: &[TableId],
 ) -> Result<Vec<RoutedTable<'a>>, Refusal> {
     let limits = statement.catalog.key_limits();
     let (mut first_rows, mut sizes) = (Vec::new(), Vec::new());
     for (index, table) in all.iter().enumerate() {
         let is_source = edges.iter().any(|it| it.source.table == index);
-        first_rows.push(match is_source {
+        let reads_all_rows =
+            table.shards.len() > 1 && !pushed.contains(&table.id) && !limits_rows(statement, table);
+        first_rows.push(match is_source || reads_all_rows {
             true => FirstRows::of(statement, all, table, limits)?,
             false => None,
         });
-        sizes.push(if is_source {
+        sizes.push(if is_source || reads_all_rows {
             sizes::known(statement, table)?
         } else {
             None
@@ -165,27 +180,29 @@ impl<'s, 'a> Reducer<'s, 'a> {
 
     /// The table whose keys are cheapest to find.
     fn next(&mut self) -> Result<Option<usize>, Refusal> {
-        let is_source =
-            |it: &usize| !self.is_visited[*it] && self.open_edges(*it).any(|it| self.may_gain(it));
+        let is_source = |it: &usize| {
+            !self.is_visited[*it]
+                && (self.first_rows[*it].is_some()
+                    || self.open_edges(*it).any(|it| self.may_gain(it)))
+        };
         let sources: Vec<usize> = (0..self.all.len()).filter(is_source).collect();
         let cost = |index: usize| {
-            let examined = self.sizes[index].map(|it| it.examined);
+            let own = self.sizes[index].map(Size::cost);
             let is_rival =
                 |it: &usize| *it != index && sizes::has_conditions(self.statement, &self.all[*it]);
             match &self.first_rows[index] {
                 Some(first) if first.is_enough || !sources.iter().any(is_rival) => Some(0),
-                Some(_) if self.has_estimates => {
-                    Some(examined.unwrap_or(u64::MAX).min(FIRST_ROWS_COST))
+                Some(first) if self.has_estimates => {
+                    Some(own.unwrap_or(u64::MAX).min(first.cost()))
                 }
-                _ => examined,
+                _ => own,
             }
         };
         let best = sources
             .iter()
             .filter_map(|it| Some((cost(*it)?, *it)))
             .min();
-        if sources.is_empty() || self.has_estimates || best.is_some_and(|it| it.0 < FIRST_ROWS_COST)
-        {
+        if sources.is_empty() || self.has_estimates || best.is_some_and(|it| it.0 < CHEAP) {
             return Ok(best.map(|it| it.1));
         }
         self.has_estimates = true;
@@ -208,7 +225,7 @@ impl<'s, 'a> Reducer<'s, 'a> {
     /// How many keys are worth sending along an edge. Each is looked up in all the target's shards, unless it is their sharding key.
     fn keys_max(&self, edge: &Edge<'_>) -> u64 {
         let target = &self.all[edge.target.table];
-        let lookups = match keys::places_rows(target, edge.target.column) {
+        let lookups = match places_rows(target, edge.target.column) {
             true => 1,
             false => target.shards.len().max(1) as u64,
         };
@@ -271,7 +288,7 @@ impl<'s, 'a> Reducer<'s, 'a> {
             self.uncertain = self
                 .uncertain
                 .or((!is_whole && !first.is_enough).then_some(index));
-            found.restrict_by_key(statement, &mut self.all[index], &first.key);
+            found.restrict(statement, &mut self.all[index], &first.key);
             return Ok(Some(found));
         }
         let rows = self.sizes[index].map_or(0, |it| it.matching);
@@ -286,16 +303,27 @@ impl<'s, 'a> Reducer<'s, 'a> {
         let Some(rows_max) = wanted.iter().map(|it| self.keys_max(it)).max() else {
             return Ok(None);
         };
-        let columns = source_columns(wanted.into_iter());
+        let mut columns = source_columns(wanted.into_iter());
+        // Rows that were costly to find are read again by their primary keys. Very many are likely to repeat their join keys.
+        let expects_repeats = rows > rows_max / 2 && rows > FEW_ROWS;
+        let primary = keys::primary(statement, table)?.filter(|it| {
+            !expects_repeats
+                && (table.reduction.has_added()
+                    || rows <= FEW_ROWS
+                    || it.iter().all(|it| columns.contains(it)))
+        });
+        let primary = primary.unwrap_or_default();
+        columns.retain(|it| !primary.contains(it));
+        columns.extend(&primary);
         let found = keys::probe(
             statement,
             table,
             columns,
             rows_max as usize,
-            rows > FEW_ROWS,
+            primary.is_empty() && rows > FEW_ROWS,
         )?;
         match &found {
-            Some(found) => found.restrict(statement, &mut self.all[index]),
+            Some(found) => found.restrict(statement, &mut self.all[index], &primary),
             None => self.sizes[index] = None,
         }
         Ok(found)

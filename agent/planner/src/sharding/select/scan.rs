@@ -1,5 +1,6 @@
 //! The SELECT that reads one table in one shard, with the conditions and locks that the statement has for that table.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use crate::sharding::context::Statement;
@@ -38,7 +39,9 @@ impl<'s, 'a> Scan<'s, 'a> {
     pub fn select(&self, list: &[u8], shard: usize, limit: &[u8], inline: bool) -> Vec<u8> {
         let reduction = &self.table.reduction;
         let added = reduction.own(shard).iter().chain(reduction.joined(shard));
-        let conditions = self.filters(inline).chain(added.map(Vec::as_slice));
+        let conditions = self
+            .filters(shard, inline)
+            .chain(added.map(|it| Cow::from(&it[..])));
         let mut text = self.head(list, shard, conditions);
         text.extend([limit, &self.lock, b")"].concat());
         text
@@ -46,29 +49,39 @@ impl<'s, 'a> Scan<'s, 'a> {
 
     /// For EXPLAIN: without locks, and with one table only.
     pub fn for_estimate(&self, shard: usize) -> Vec<u8> {
-        let own = self.table.reduction.own(shard).iter().map(Vec::as_slice);
-        let mut text = self.head(b"1", shard, self.filters(true).chain(own));
+        let own = self
+            .table
+            .reduction
+            .own(shard)
+            .iter()
+            .map(|it| Cow::from(&it[..]));
+        let mut text = self.head(b"1", shard, self.filters(shard, true).chain(own));
         text.push(b')');
         text
     }
 
-    fn filters(&self, inline: bool) -> impl Iterator<Item = &[u8]> {
+    fn filters(&self, shard: usize, inline: bool) -> impl Iterator<Item = Cow<'_, [u8]>> {
+        let Statement { tree, sql, .. } = self.statement;
+        let lists = self.table.reduction.lists.get(&shard);
         let all = self.statement.names.filters.iter();
         all.filter(move |it| it.table == self.table.id && (it.is_repeatable || inline))
-            .map(|it| self.statement.text(it.condition))
+            .map(move |it| match lists {
+                Some(lists) => lists.within(sql, tree.span(it.condition)).bytes.into(),
+                None => self.statement.text(it.condition).into(),
+            })
     }
 
     fn head<'c>(
         &self,
         list: &[u8],
         shard: usize,
-        conditions: impl Iterator<Item = &'c [u8]>,
+        conditions: impl Iterator<Item = Cow<'c, [u8]>>,
     ) -> Vec<u8> {
         let name = qualified(&self.table.keyspace.shards[shard].schema, &self.table.name);
         let mut text = [b"(SELECT ", list, b" FROM ", &name, &self.after_name].concat();
         for (index, condition) in conditions.enumerate() {
             text.extend_from_slice(if index == 0 { b" WHERE (" } else { b" AND (" });
-            text.extend_from_slice(condition);
+            text.extend_from_slice(&condition);
             text.push(b')');
         }
         text

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use crate::splice::Splices;
 use crate::syntax::NodeId;
 
 /// Each condition is SQL for one shard, and names the table by its alias.
@@ -9,10 +10,16 @@ use crate::syntax::NodeId;
 pub struct Reduction {
     /// Conditions on the table's own columns, mostly lists of join keys.
     own: BTreeMap<usize, Vec<Vec<u8>>>,
-    /// Conditions that read other tables of the same shard.
+    /// Semi-joins with other tables of the same shard.
     joined: BTreeMap<usize, Vec<Vec<u8>>>,
-    /// The client's conditions among `joined`. The answering server does not evaluate them again.
+    /// The client's conditions with subqueries that the shards evaluate. The answering server does not evaluate them again.
     pub subqueries: Vec<NodeId>,
+    /// Those conditions as each shard gets them.
+    pub subquery_texts: BTreeMap<usize, Vec<Vec<u8>>>,
+    /// What leaves each shard only its own values in the client's lists of sharding keys.
+    pub lists: BTreeMap<usize, Splices>,
+    /// Some shard looks up many values of one list.
+    pub has_long_list: bool,
     /// The answer is right only with these conditions. Otherwise they just save work.
     pub is_required: bool,
 }
@@ -30,11 +37,26 @@ impl Reduction {
         self.own.get(&shard).map_or(&[], Vec::as_slice)
     }
 
-    pub fn joined(&self, shard: usize) -> &[Vec<u8>] {
-        self.joined.get(&shard).map_or(&[], Vec::as_slice)
+    /// The conditions that read other tables.
+    pub fn joined(&self, shard: usize) -> impl Iterator<Item = &Vec<u8>> {
+        [&self.subquery_texts, &self.joined]
+            .into_iter()
+            .filter_map(move |it| it.get(&shard))
+            .flatten()
+    }
+
+    /// For when the rows that they let through are known by their primary keys.
+    pub fn keep_only_clients_conditions(&mut self) {
+        self.own.clear();
+        self.joined.clear();
+    }
+
+    /// Whether the planner has added conditions of its own.
+    pub fn has_added(&self) -> bool {
+        !self.own.is_empty() || !self.joined.is_empty()
     }
 
     pub fn is_empty(&self) -> bool {
-        self.own.is_empty() && self.joined.is_empty()
+        !self.has_added() && self.subqueries.is_empty()
     }
 }

@@ -1,10 +1,11 @@
 //! Finds the pairs of columns along which keys may be passed: a row of the target matters only if the source has its value.
 
 use super::alternatives::common_equalities;
-use super::keys::places_rows;
+
 use crate::sharding::catalog::column::{Column, ColumnKind};
 use crate::sharding::context::Statement;
 use crate::sharding::route::joins::links;
+use crate::sharding::select::lists::places_rows;
 use crate::sharding::table::RoutedTable;
 use crate::syntax::names::{Block, ColumnName, Owner, Place, Source, Value, gathers};
 use crate::syntax::{NodeId, NodeKind, Operator};

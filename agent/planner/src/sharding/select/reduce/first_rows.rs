@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use super::edges::{is_key, is_short};
-use super::keys::{Found, Row, question, shard_of};
+use super::edges::is_short;
+use super::keys::{Found, Row, primary, question, shard_of};
 use crate::sharding::catalog::column::Column;
 use crate::sharding::context::Statement;
 use crate::sharding::limits::KeyLimits;
@@ -12,10 +12,13 @@ use crate::sharding::refusal::Refusal;
 use crate::sharding::select::columns::ColumnResolver;
 use crate::sharding::select::listing::page;
 use crate::sharding::select::merge_sort;
-use crate::sharding::table::{RoutedTable, identity, keys};
+use crate::sharding::table::{RoutedTable, identity};
 use crate::splice::quoted_name;
 use crate::syntax::names::{Block, Place, has_volatile};
 use crate::syntax::{NodeId, NodeKind};
+
+/// An attempt may fail, so a table with a selective condition is the better start.
+const COST_MIN: u64 = 500;
 
 pub struct FirstRows<'a> {
     /// The table's primary key.
@@ -58,17 +61,7 @@ impl<'a> FirstRows<'a> {
         {
             return Ok(None);
         }
-        let primary = keys(statement, table)?.primary().filter(|it| it.is_plain);
-        let key = primary.and_then(|it| {
-            let columns = it
-                .columns
-                .iter()
-                .map(|it| table.column(statement, it.as_bytes()));
-            columns
-                .map(|it| it.filter(|it| is_key(it)))
-                .collect::<Option<Vec<_>>>()
-        });
-        let Some(key) = key else {
+        let Some(key) = primary(statement, table)? else {
             return Ok(None);
         };
         let is_enough = keeps_all_rows(statement, table, block);
@@ -89,6 +82,11 @@ impl<'a> FirstRows<'a> {
             is_enough,
             rows_expected,
         }))
+    }
+
+    /// What it costs, in the terms of [`super::sizes::Size::cost`].
+    pub fn cost(&self) -> u64 {
+        (self.count as u64 * 4).max(COST_MIN)
     }
 
     /// For the next attempt, after one that has `returned` too few rows. None: the whole table has to be joined.

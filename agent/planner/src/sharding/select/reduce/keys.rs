@@ -2,19 +2,19 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::edges::Edge;
+use super::edges::{Edge, is_key};
 use crate::sharding::catalog::column::{Column, ColumnKind};
 use crate::sharding::context::Statement;
 use crate::sharding::plan::Part;
 use crate::sharding::plan::probe::Probe;
 use crate::sharding::refusal::Refusal;
+use crate::sharding::select::lists::{LONG_LIST, places_rows, shards_of, skip_index_dives};
 use crate::sharding::select::scan::{Scan, alias, shards_by_set};
 use crate::sharding::select::transfer::ALL_ROWS;
 use crate::sharding::sql::literal::{Key, stored_literal};
-use crate::sharding::table::{RoutedTable, identity, owners};
+use crate::sharding::table::{RoutedTable, keys};
 use crate::splice::{quoted, quoted_name};
 use crate::value::is_null;
-use crate::vindex::Destination;
 
 /// The most SQL that one edge adds to a statement, over all shards.
 pub const SQL_BYTES_MAX: usize = 4 << 20;
@@ -68,7 +68,11 @@ pub fn question<'a>(
         if shards.len() > 1 {
             sql.extend(&end);
         }
-        Part::new(set, table.keyspace.shards[shards[0]].schema.clone(), sql)
+        let mut part = Part::new(set, table.keyspace.shards[shards[0]].schema.clone(), sql);
+        if table.reduction.has_long_list {
+            skip_index_dives(&mut part, statement.options);
+        }
+        part
     });
     Probe::new(&table.name, columns, parts.collect())
 }
@@ -100,18 +104,18 @@ pub fn probe<'a>(
     }))
 }
 
-/// Whether the column alone decides the shard of a row, and equal values are sure to lie together. Equal texts need not.
-pub fn places_rows(table: &RoutedTable<'_>, column: &Column) -> bool {
-    let primary = table
-        .table
-        .filter(|it| it.pinned.is_none())
-        .and_then(|it| it.primary());
-    let is_it =
-        |columns: &[String]| matches!(columns, [only] if only.eq_ignore_ascii_case(&column.name));
-    matches!(
-        column.kind,
-        ColumnKind::Integer { .. } | ColumnKind::Binary | ColumnKind::FixedBinary(_)
-    ) && primary.is_some_and(|it| it.vindex.function().is_some() && is_it(&it.columns))
+/// The table's primary key, if its values can be written as literals.
+pub fn primary<'a>(
+    statement: &Statement<'a>,
+    table: &RoutedTable<'_>,
+) -> Result<Option<Vec<&'a Column>>, Refusal> {
+    let key = keys(statement, table)?.primary().filter(|it| it.is_plain);
+    let column = |name: &String| {
+        table
+            .column(statement, name.as_bytes())
+            .filter(|it| is_key(it))
+    };
+    Ok(key.and_then(|it| it.columns.iter().map(column).collect()))
 }
 
 pub fn column_name(statement: &Statement<'_>, table: &RoutedTable<'_>, column: &Column) -> Vec<u8> {
@@ -143,56 +147,70 @@ impl<'a> Found<'a> {
     }
 
     /// Leaves the probed table only the keys that were found. Without a snapshot, a row that has appeared since would otherwise seem
-    /// to lack its partners.
-    pub fn restrict(&self, statement: &Statement<'_>, table: &mut RoutedTable<'_>) {
+    /// to lack its partners. With the table's `primary` key among the columns, it is left exactly the rows that were found.
+    pub fn restrict(
+        &self,
+        statement: &Statement<'_>,
+        table: &mut RoutedTable<'_>,
+        primary: &[&Column],
+    ) {
         if table.is_copied {
             return;
         }
         let shards = self.by_shard();
         table.shards.retain(|it| shards.contains_key(it));
         table.reduction.is_required = true;
-        for (place, column) in self.columns.iter().enumerate() {
-            let name = column_name(statement, table, column);
-            for (shard, rows) in &shards {
-                let values: BTreeSet<&[u8]> =
-                    rows.iter().map(|it| &it[Probe::LEAD + place][..]).collect();
-                let has_null = values.iter().any(|it| is_null(it));
-                let mut condition = in_list(&name, values);
-                if has_null {
-                    condition.extend([b" OR ", &name[..], b" IS NULL"].concat());
-                }
-                table.reduction.add_own(*shard, condition);
+        if !primary.is_empty() {
+            table.reduction.keep_only_clients_conditions();
+        }
+        for (shard, rows) in &shards {
+            let others = self.columns.iter().filter(|it| !primary.contains(it));
+            for column in others {
+                // In this form it keeps NULL, and no server looks for an index to evaluate it.
+                let list = self.list(statement, table, &[column], rows);
+                table
+                    .reduction
+                    .add_own(*shard, [b"(", &list[..], b") IS NOT FALSE"].concat());
+            }
+            if !primary.is_empty() {
+                let list = self.list(statement, table, primary, rows);
+                table.reduction.add_own(*shard, list);
+                table.reduction.has_long_list |= rows.len() >= LONG_LIST;
             }
         }
     }
 
-    /// Leaves the probed table exactly the rows that were found, by its primary key.
-    pub fn restrict_by_key(
+    /// `(a, b) IN (..)` with the values of these rows.
+    fn list(
         &self,
         statement: &Statement<'_>,
-        table: &mut RoutedTable<'_>,
-        key: &[&Column],
-    ) {
-        self.restrict(statement, table);
-        // For one column, that has done it.
-        if key.len() == 1 {
-            return;
-        }
-        let row = |values: Vec<&[u8]>| [b"(", &values.join(&b","[..])[..], b")"].concat();
-        let names: Vec<_> = key
+        table: &RoutedTable<'_>,
+        columns: &[&Column],
+        rows: &[&Row],
+    ) -> Vec<u8> {
+        let tuple = |values: Vec<&[u8]>| match &values[..] {
+            [only] => only.to_vec(),
+            _ => [b"(", &values.join(&b","[..])[..], b")"].concat(),
+        };
+        let names: Vec<_> = columns
             .iter()
             .map(|it| column_name(statement, table, it))
             .collect();
-        let names = row(names.iter().map(Vec::as_slice).collect());
-        let places: Vec<usize> = key.iter().filter_map(|it| self.place(it)).collect();
-        for (shard, rows) in self.by_shard() {
-            let rows = rows
-                .iter()
-                .map(|found| row(places.iter().map(|it| &found[*it][..]).collect()));
-            let rows: Vec<_> = rows.collect();
-            table
-                .reduction
-                .add_own(shard, in_list(&names, rows.iter().map(Vec::as_slice)));
+        let places: Vec<usize> = columns.iter().filter_map(|it| self.place(it)).collect();
+        let values = rows
+            .iter()
+            .map(|row| tuple(places.iter().map(|it| &row[*it][..]).collect()));
+        let values: BTreeSet<_> = values.collect();
+        // With NULL in the list, IN would never be false.
+        let values: Vec<&[u8]> = values
+            .iter()
+            .map(Vec::as_slice)
+            .filter(|it| !is_null(it))
+            .collect();
+        let name = tuple(names.iter().map(Vec::as_slice).collect());
+        match values.is_empty() {
+            true => [&name[..], b" IS NULL"].concat(),
+            false => in_list(&name, values),
         }
     }
 
@@ -218,10 +236,18 @@ impl<'a> Found<'a> {
         {
             return None;
         }
+        let name = column_name(statement, target, column);
+        if !is_placed && let Some(range) = dense_range(&name, column, &values, target.shards.len())
+        {
+            for shard in &target.shards {
+                target.reduction.add_own(*shard, range.clone());
+            }
+            return Some(values.len());
+        }
         let mut by_shard: BTreeMap<usize, Vec<&[u8]>> = BTreeMap::new();
         for value in &values {
             let own = is_placed
-                .then(|| shards_of(statement, target, column, value))
+                .then(|| shards_of(target, key_of(statement, column, value)))
                 .flatten();
             for shard in own.as_ref().unwrap_or(&target.shards) {
                 by_shard.entry(*shard).or_default().push(value);
@@ -232,25 +258,51 @@ impl<'a> Found<'a> {
             // Otherwise any real shard would stand in, and might be read whole.
             target.reduction.is_required |= target.shards.is_empty();
         }
-        let name = column_name(statement, target, column);
         for (shard, values) in by_shard {
+            target.reduction.has_long_list |= values.len() >= LONG_LIST;
             target.reduction.add_own(shard, in_list(&name, values));
         }
         Some(values.len())
     }
 }
 
-/// Where rows with this sharding key lie. None: that is not known.
-fn shards_of(
-    statement: &Statement<'_>,
-    table: &RoutedTable<'_>,
+/// A condition for integers that lie close together, as the ids of recent rows do. All shards together then read one range of the index,
+/// instead of looking up every key in every shard.
+fn dense_range(
+    name: &[u8],
     column: &Column,
-    value: &[u8],
-) -> Option<Vec<usize>> {
-    let key = match column.kind {
-        ColumnKind::Integer { .. } => Key::Integer(std::str::from_utf8(value).ok()?.parse().ok()?),
-        kind => stored_literal(value, statement.options, kind),
-    };
-    let id = identity::id_of(table.table?.primary()?, &[key]).ok()?;
-    Some(owners(table, Destination::One(id)))
+    values: &BTreeSet<&[u8]>,
+    shards: usize,
+) -> Option<Vec<u8>> {
+    if values.len() < LONG_LIST || !matches!(column.kind, ColumnKind::Integer { .. }) {
+        return None;
+    }
+    let numbers = values
+        .iter()
+        .map(|it| std::str::from_utf8(it).ok()?.parse::<i128>().ok());
+    let numbers: BTreeSet<i128> = numbers.collect::<Option<_>>()?;
+    let (low, high) = (numbers.first()?, numbers.last()?);
+    let spacing = high.checked_sub(*low)? / numbers.len() as i128;
+    let range = [name, format!(" BETWEEN {low} AND {high}").as_bytes()].concat();
+    match spacing {
+        0 => Some(range),
+        _ if spacing * 4 > shards as i128 => None,
+        _ => Some(
+            [
+                &range[..],
+                b" AND (",
+                &in_list(name, values.iter().copied()),
+                b") IS TRUE",
+            ]
+            .concat(),
+        ),
+    }
+}
+
+fn key_of(statement: &Statement<'_>, column: &Column, literal: &[u8]) -> Key<'static> {
+    // Parsing thousands of integers as statements would take too long.
+    match std::str::from_utf8(literal).map(str::parse) {
+        Ok(Ok(number)) => Key::Integer(number),
+        _ => stored_literal(literal, statement.options, column.kind),
+    }
 }

@@ -25,6 +25,11 @@ pub struct Size {
 }
 
 impl Size {
+    /// Of a probe. A row that is passed on costs several times more than one that is only examined.
+    pub fn cost(self) -> u64 {
+        self.matching.saturating_add(self.examined / 8)
+    }
+
     fn guess(rows: u64) -> Self {
         Size {
             examined: rows,

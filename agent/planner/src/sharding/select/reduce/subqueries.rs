@@ -49,7 +49,12 @@ pub fn absorb(
                     splices.replace(path(statement, names.table(table.id).node), name);
                 }
                 let text = splices.within(sql, tree.span(condition.node)).bytes;
-                all[outer].reduction.add_joined(shard, text);
+                all[outer]
+                    .reduction
+                    .subquery_texts
+                    .entry(shard)
+                    .or_default()
+                    .push(text);
             }
             all[outer].reduction.subqueries.push(condition.node);
             all[outer].reduction.is_required = true;

@@ -1,0 +1,106 @@
+//! Long IN lists. Each shard looks up every value of a list, so a list costs as many times more as there are shards.
+
+use std::collections::BTreeMap;
+
+use crate::LexOptions;
+use crate::lexer::Lexer;
+use crate::sharding::catalog::column::{Column, ColumnKind};
+use crate::sharding::context::Statement;
+use crate::sharding::plan::Part;
+use crate::sharding::sql::literal::Key;
+use crate::sharding::table::{RoutedTable, identity, owners};
+
+use crate::syntax::NodeKind;
+use crate::syntax::names::Value;
+use crate::token::Span;
+use crate::vindex::Destination;
+
+/// A list with so many values is worth the work of this module.
+pub const LONG_LIST: usize = 8;
+
+/// Whether the column alone decides the shard of a row, and equal values are sure to lie together. Equal texts need not.
+pub fn places_rows(table: &RoutedTable<'_>, column: &Column) -> bool {
+    let primary = table
+        .table
+        .filter(|it| it.pinned.is_none())
+        .and_then(|it| it.primary());
+    let is_it =
+        |columns: &[String]| matches!(columns, [only] if only.eq_ignore_ascii_case(&column.name));
+    matches!(
+        column.kind,
+        ColumnKind::Integer { .. } | ColumnKind::Binary | ColumnKind::FixedBinary(_)
+    ) && primary.is_some_and(|it| it.vindex.function().is_some() && is_it(&it.columns))
+}
+
+/// Where rows with this sharding key lie. None: that is not known.
+pub fn shards_of(table: &RoutedTable<'_>, key: Key<'_>) -> Option<Vec<usize>> {
+    let id = identity::id_of(table.table?.primary()?, &[key]).ok()?;
+    Some(owners(table, Destination::One(id)))
+}
+
+/// Divides the client's lists of sharding keys among the shards, and notes other long lists.
+pub fn divide(statement: &Statement<'_>, table: &mut RoutedTable<'_>) {
+    let Statement {
+        tree, names, sql, ..
+    } = statement;
+    if table.is_copied || table.shards.len() < 2 {
+        return;
+    }
+    for fact in names.facts.iter().filter(|it| it.column.table == table.id) {
+        let Value::OneOf(list) = fact.value else {
+            continue;
+        };
+        let values: Vec<_> = tree.children(list).collect();
+        let column = table.column(statement, &fact.column.name.name_of(sql));
+        let (Some(column), true) = (column, values.len() >= LONG_LIST) else {
+            continue;
+        };
+        // A list that mixes numbers and strings is compared in another way than its parts.
+        let kind = tree.kind(values[0]);
+        let is_uniform =
+            matches!(kind, NodeKind::Literal(_)) && values.iter().all(|it| tree.kind(*it) == kind);
+        let mut by_shard: BTreeMap<usize, Vec<&[u8]>> = BTreeMap::new();
+        let is_divided = is_uniform
+            && places_rows(table, column)
+            && values.iter().all(|value| {
+                let shards = shards_of(table, statement.literals().read(*value, column.kind));
+                for shard in shards.iter().flatten() {
+                    by_shard
+                        .entry(*shard)
+                        .or_default()
+                        .push(statement.text(*value));
+                }
+                shards.is_some()
+            });
+        table.reduction.has_long_list |=
+            !is_divided || by_shard.values().any(|it| it.len() >= LONG_LIST);
+        let span = Span::new(
+            tree.span(values[0]).start,
+            tree.span(values[values.len() - 1]).end,
+        );
+        for (shard, values) in by_shard.into_iter().filter(|_| is_divided) {
+            table
+                .reduction
+                .lists
+                .entry(shard)
+                .or_default()
+                .replace(span, values.join(&b", "[..]));
+        }
+    }
+}
+
+/// Has the server estimate long lists from its statistics. Otherwise it searches the index twice more for each value, in each shard.
+pub fn skip_index_dives(part: &mut Part, options: &LexOptions) {
+    let text = &part.text.bytes;
+    let select =
+        Lexer::new(text, options).find(|it| it.span.of(text).eq_ignore_ascii_case(b"SELECT"));
+    let Some(end) = select.map(|it| it.span.end) else {
+        return;
+    };
+    // A SELECT takes one comment of hints, and a statement one value for a variable.
+    let has_own = text.windows(3).any(|it| it == b"/*+" || it == b"/*!");
+    if !has_own {
+        let hint = format!(" /*+ SET_VAR(eq_range_index_dive_limit = {LONG_LIST}) */ ");
+        part.text.insert(end, hint.as_bytes());
+    }
+}
