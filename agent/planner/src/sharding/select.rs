@@ -1,11 +1,11 @@
 //! Plans queries. One server gets the client's text, with each table replaced by its shard or by a
 //! union of shards, and computes everything else, from joins to window functions.
 
-pub mod aggregate;
 pub mod columns;
 pub mod concatenate;
 pub mod dependent_columns;
 pub mod merge_sort;
+pub mod pushdown;
 pub mod target;
 pub mod transfer;
 pub mod union_branches;

@@ -2,8 +2,8 @@
 //! infers the dependence from a table's keys, and a union of shards has none. So the query is
 //! rewritten, after a check against one shard's real tables that the dependence holds.
 
-use super::aggregate::{is_same, key_of};
 use super::columns::ColumnResolver;
+use super::pushdown::{is_same, key_of};
 use super::union_types::{Usage, usage};
 use crate::sharding::catalog::column::{Column, ColumnKind};
 use crate::sharding::context::Statement;

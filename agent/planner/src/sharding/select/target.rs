@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use super::aggregate::put_groups;
 use super::dependent_columns::put_dependents;
+use super::pushdown::push_down;
 use super::union_branches::{UnionBranches, locks_table};
 use super::workarounds::put_workarounds;
 use crate::sharding::catalog::Keyspace;
@@ -77,7 +77,7 @@ impl Target {
         shard: Option<usize>,
     ) -> Result<Splices, Refusal> {
         let mut splices = Splices::default();
-        let mut united = put_groups(statement, all, self.set, &mut splices);
+        let mut united = push_down(statement, all, self.set, &mut splices);
         let grouped = united.clone();
         for table in all.iter().filter(|it| !grouped.contains(&it.id)) {
             let is_changed = statement.names.table(table.id).changes;

@@ -1,8 +1,8 @@
 //! Constructs that MySQL evaluates differently on a derived table than on a base table. Each is
 //! rewritten to give the same result, or refused.
 
-use super::aggregate::key_of;
 use super::columns::ColumnResolver;
+use super::pushdown::key_of;
 use crate::sharding::catalog::column::ColumnKind;
 use crate::sharding::context::Statement;
 use crate::sharding::refusal::{Refusal, construct};

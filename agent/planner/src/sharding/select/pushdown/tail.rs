@@ -1,11 +1,11 @@
 //! HAVING, ORDER BY and LIMIT for each shard, where a shard's rows or groups are complete. They also stay in the outer statement.
 
 use super::shape::Form;
-use super::{Groups, is_group_by};
+use super::{Pushdown, is_group_by};
 use crate::syntax::names::{Owner, is_repeatable_with_subqueries};
 use crate::syntax::{Literal, NodeId, NodeKind};
 
-impl Groups<'_, '_> {
+impl Pushdown<'_, '_> {
     /// What follows WHERE and GROUP BY in a shard. It may be nothing.
     pub fn tail(&self) -> Vec<u8> {
         if self.shape.form != Form::Rows && !self.has_whole_groups() {

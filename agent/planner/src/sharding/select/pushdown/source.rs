@@ -1,6 +1,6 @@
 //! Builds the union of the shards' rows or partial aggregates, from local shards and from other servers.
 
-use super::{Groups, name_of};
+use super::{Pushdown, name_of};
 use crate::sharding::catalog::column::Column;
 use crate::sharding::context::Statement;
 use crate::sharding::plan::{Fetch, Part};
@@ -12,7 +12,7 @@ use crate::syntax::names::is_repeatable_with_subqueries;
 use crate::syntax::{NodeId, NodeKind};
 use crate::token::Span;
 
-impl Groups<'_, '_> {
+impl Pushdown<'_, '_> {
     /// What stands behind FROM instead, and nothing in the place of WHERE. None: rows of other servers cannot be written for this one.
     pub fn source(&self, set: usize) -> Option<Splices> {
         let Statement { tree, .. } = self.statement;
@@ -45,7 +45,7 @@ impl Groups<'_, '_> {
             union.unite(&arrived(&columns, Some(self.fetch(set, &there, from))));
         }
         let mut text = union_types::derived(self.statement, &union, &columns);
-        text.push(b" AS `all groups`");
+        text.push(b" AS `shards`");
         let mut splices = Splices::default();
         splices.replace(tree.span(from), text);
         if let Some(filter) = tree.child(self.block.node, |it| it == NodeKind::Where) {
@@ -121,7 +121,7 @@ impl Groups<'_, '_> {
             &select_list(self.statement, &columns)[..],
             b" FROM (",
             &self.branches(there, from),
-            b") AS `all groups`",
+            b") AS `shards`",
             ALL_ROWS,
         ]
         .concat();

@@ -38,7 +38,7 @@ struct Partial {
 }
 
 /// A query block that runs in the shards.
-struct Groups<'s, 'a> {
+struct Pushdown<'s, 'a> {
     statement: &'s Statement<'a>,
     block: &'s Block,
     shape: Shape,
@@ -53,7 +53,7 @@ struct Groups<'s, 'a> {
 }
 
 /// Puts the shards' results in the place of the tables of each block that allows it, and returns those tables.
-pub fn put_groups(
+pub fn push_down(
     statement: &Statement<'_>,
     all: &[RoutedTable<'_>],
     set: usize,
@@ -69,7 +69,7 @@ pub fn put_groups(
         if block.tables.iter().any(|it| done.contains(it)) {
             continue;
         }
-        let Some(mut groups) = Groups::of(statement, all, BlockId(index)) else {
+        let Some(mut groups) = Pushdown::of(statement, all, BlockId(index)) else {
             continue;
         };
         if groups.rewrite().is_none() {
@@ -84,7 +84,7 @@ pub fn put_groups(
     done
 }
 
-impl<'s, 'a> Groups<'s, 'a> {
+impl<'s, 'a> Pushdown<'s, 'a> {
     fn of(statement: &'s Statement<'a>, all: &'s [RoutedTable<'a>], id: BlockId) -> Option<Self> {
         let block = statement.names.block(id);
         let shape = Shape::of(statement, block)?;
@@ -96,7 +96,7 @@ impl<'s, 'a> Groups<'s, 'a> {
         }
         let mut unqualified = Splices::default();
         unqualify(statement, all, &mut unqualified);
-        Some(Groups {
+        Some(Pushdown {
             statement,
             block,
             shape,

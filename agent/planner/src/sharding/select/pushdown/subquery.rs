@@ -1,12 +1,12 @@
 //! Subqueries in the select list or ORDER BY of a unit.
 
 use super::shape::Form;
-use super::{Groups, count, is_group_by, is_list, name_of};
+use super::{Pushdown, count, is_group_by, is_list, name_of};
 use crate::sharding::catalog::column::{Column, ColumnKind};
 use crate::syntax::names::Owner;
 use crate::syntax::{Function, NodeId, NodeKind};
 
-impl Groups<'_, '_> {
+impl Pushdown<'_, '_> {
     /// A subquery of the select list or of ORDER BY runs in the shards, if the type of its value is known.
     pub fn subquery(&self, node: NodeId) -> Option<()> {
         let tree = self.statement.tree;
