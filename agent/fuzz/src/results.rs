@@ -37,8 +37,7 @@ fn build(choices: &mut Choices<'_>) -> TextResult {
     let columns = (0..=choices.byte() % COLUMNS_MAX).map(|_| Column {
         kind: choices.byte(),
         is_binary: choices.byte().is_multiple_of(2),
-        has_members: false,
-        name: choices.text().to_vec(),
+        ..Column::text(choices.text())
     });
     let columns: Vec<_> = columns.collect();
     let mut rows = Vec::new();

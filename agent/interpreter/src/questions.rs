@@ -96,6 +96,11 @@ async fn answer<S: Servers>(
             servers.add_keys(scope, (keyspace, table), keys);
             None
         }
+        Question::Types(probe) => {
+            let sql = probe.part.text.bytes.clone();
+            let result = servers.query(Some(&probe.part), sql).await?;
+            Some(Answer::Types(probe.types(&result.columns, &result.rows)))
+        }
         Question::Numbers {
             keyspace,
             sequence,

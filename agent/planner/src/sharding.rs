@@ -48,6 +48,7 @@ pub use plan::entries::{Entries, Leftovers};
 pub use plan::merged::Merged;
 pub use plan::query::{Query, Reading, ResultColumn};
 pub use plan::shipment::Shipment;
+pub use plan::types::TypeProbe;
 pub use plan::{Answer, Fetch, Part, Plan, Question, Route, Scatter, Step, StepKind};
 pub use prepare::shape;
 pub use refusal::Refusal;

@@ -15,6 +15,7 @@ pub const TYPE_LONGLONG: u8 = 0x08;
 pub const COLLATION_UTF8MB4: u16 = 255;
 /// Collation id of `binary`, which number columns carry.
 pub const COLLATION_BINARY: u16 = 63;
+const UNSIGNED_FLAG: u16 = 0x20;
 const ENUM_FLAG: u16 = 1 << 8;
 const SET_FLAG: u16 = 1 << 11;
 /// NULL in a text row.
@@ -33,6 +34,11 @@ pub struct Column {
     pub is_binary: bool,
     /// ENUM or SET, which have the type of any CHAR.
     pub has_members: bool,
+    pub is_unsigned: bool,
+    /// The most bytes of a value in the text protocol.
+    pub length: u32,
+    /// Digits behind the point, of numbers and of seconds.
+    pub decimals: u8,
 }
 
 impl Column {
@@ -43,6 +49,9 @@ impl Column {
             kind: TYPE_VAR_STRING,
             is_binary: false,
             has_members: false,
+            is_unsigned: false,
+            length: 1024,
+            decimals: 0,
         }
     }
 
@@ -53,6 +62,9 @@ impl Column {
             kind: TYPE_LONGLONG,
             is_binary: true,
             has_members: false,
+            is_unsigned: false,
+            length: 21,
+            decimals: 0,
         }
     }
 
@@ -62,21 +74,18 @@ impl Column {
             true => COLLATION_BINARY,
             false => COLLATION_UTF8MB4,
         };
-        let length: u32 = match self.kind {
-            TYPE_VAR_STRING => 1024,
-            _ => 21,
-        };
         put_lenenc_bytes(out, b"def");
         for name in [&b""[..], b"", b"", &self.name, b""] {
             put_lenenc_bytes(out, name);
         }
         out.push(FIXED_FIELDS_LENGTH);
         out.extend_from_slice(&collation.to_le_bytes());
-        out.extend_from_slice(&length.to_le_bytes());
+        out.extend_from_slice(&self.length.to_le_bytes());
         out.push(self.kind);
-        let flags = if self.has_members { ENUM_FLAG } else { 0 };
-        out.extend_from_slice(&flags.to_le_bytes());
-        out.extend_from_slice(&[0; 3]);
+        let members = if self.has_members { ENUM_FLAG } else { 0 };
+        let unsigned = if self.is_unsigned { UNSIGNED_FLAG } else { 0 };
+        out.extend_from_slice(&(members | unsigned).to_le_bytes());
+        out.extend_from_slice(&[self.decimals, 0, 0]);
     }
 }
 
@@ -152,12 +161,15 @@ impl TextResult {
             reader.lenenc_bytes()?;
             reader.u8()?;
             let is_binary = reader.u16()? == COLLATION_BINARY;
-            reader.u32()?;
+            let (length, kind, flags) = (reader.u32()?, reader.u8()?, reader.u16()?);
             result.columns.push(Column {
                 name,
-                kind: reader.u8()?,
+                kind,
                 is_binary,
-                has_members: reader.u16()? & (ENUM_FLAG | SET_FLAG) != 0,
+                has_members: flags & (ENUM_FLAG | SET_FLAG) != 0,
+                is_unsigned: flags & UNSIGNED_FLAG != 0,
+                length,
+                decimals: reader.u8()?,
             });
         }
         if !capabilities.contains(Capabilities::DEPRECATE_EOF) {

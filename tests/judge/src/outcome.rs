@@ -115,6 +115,9 @@ fn describe(column: &mysql_async::Column) -> Column {
             has_members: column
                 .flags()
                 .intersects(ColumnFlags::ENUM_FLAG | ColumnFlags::SET_FLAG),
+            is_unsigned: column.flags().contains(ColumnFlags::UNSIGNED_FLAG),
+            length: column.column_length(),
+            decimals: column.decimals(),
         },
     }
 }

@@ -5,11 +5,13 @@ pub mod entries;
 pub mod merged;
 pub mod query;
 pub mod shipment;
+pub mod types;
 
 use self::entries::Entries;
 use self::merged::Merged;
 use self::query::Query;
 use self::shipment::{NO_ROWS, Shipment};
+use self::types::TypeProbe;
 use crate::sharding::catalog::column::Column;
 use crate::splice::Text;
 
@@ -136,6 +138,8 @@ pub enum Question {
     Columns { keyspace: String, table: Vec<u8> },
     /// The keys of a table, for the catalog: [`super::Keys::query`] asks for them.
     Keys { keyspace: String, table: Vec<u8> },
+    /// The types of expressions whose values go to another server.
+    Types(TypeProbe),
     /// So many numbers of a sequence, without a gap.
     Numbers {
         keyspace: String,
@@ -151,6 +155,8 @@ pub enum Question {
 /// What was found out, in the order of the questions; columns and keys are in the catalog.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Answer {
+    /// As [`TypeProbe::types`] returns them.
+    Types(Vec<Option<Column>>),
     /// The first of them.
     Numbers(u64),
     /// Each as [`super::Reading::literals`] writes it.

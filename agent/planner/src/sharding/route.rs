@@ -2,8 +2,10 @@
 //! never too few.
 
 pub mod conditions;
+pub mod derived;
 pub mod joins;
 pub mod unit;
+pub mod whole_groups;
 
 use std::collections::BTreeSet;
 

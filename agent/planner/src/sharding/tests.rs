@@ -42,23 +42,33 @@ fn shop() -> Shop {
     )
 }
 
+/// The questions that planning asked, and its result. Sequences begin at 1001, and every expression is a BIGINT.
+fn answered(sql: &str, shop: &Shop) -> (String, Result<Plan, Refusal>) {
+    let (options, modes) = (LexOptions::default(), Modes::default());
+    let (mut asked, mut answers) = (String::new(), Vec::new());
+    loop {
+        let found = route(sql.as_bytes(), &options, modes, shop, &answers);
+        match found.as_ref().map(|it| &it.route) {
+            Ok(Route::Ask(Question::Numbers {
+                sequence, count, ..
+            })) => {
+                asked += &format!("{count} of {}\n", String::from_utf8_lossy(sequence));
+                answers.push(Answer::Numbers(1001));
+            }
+            Ok(Route::Ask(Question::Types(probe))) => {
+                let sql = String::from_utf8_lossy(&probe.part.text.bytes);
+                asked += &format!("types from {}: {sql}\n", probe.part.set);
+                let bigint = Column::of_type("", "bigint", "bigint");
+                answers.push(Answer::Types(vec![Some(bigint); probe.count]));
+            }
+            _ => return (asked, found),
+        }
+    }
+}
+
 fn describe(sql: &str) -> String {
     let shop = shop();
-    let answers = [Answer::Numbers(1001)];
-    let (options, modes) = (LexOptions::default(), Modes::default());
-    let plan = |answers| route(sql.as_bytes(), &options, modes, &shop, answers);
-    let mut asked = String::new();
-    let mut found = plan(&[]);
-    if let Ok(Plan {
-        route: Route::Ask(Question::Numbers {
-            sequence, count, ..
-        }),
-        ..
-    }) = &found
-    {
-        asked = format!("{count} of {}\n", String::from_utf8_lossy(sequence));
-        found = plan(&answers);
-    }
+    let (asked, found) = answered(sql, &shop);
     let part = |part: &Part| {
         format!(
             "{} in {}: {}\n",

@@ -84,6 +84,7 @@ fn route(sql: &[u8], plan: &Plan, sets: &dyn Fn(usize) -> String) -> Operator {
             let (operator_type, asked) = match question {
                 Question::Columns { table, .. } => ("ColumnsFirst", table),
                 Question::Keys { table, .. } => ("KeysFirst", table),
+                Question::Types(probe) => ("TypesFirst", &probe.part.text.bytes),
                 Question::Numbers { sequence, .. } => ("NumbersFirst", sequence),
                 Question::Rows(query) | Question::Lookup(query) => ("RowsFirst", &query.sql),
             };

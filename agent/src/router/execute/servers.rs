@@ -96,6 +96,9 @@ impl Servers for Executor<'_> {
             kind: it.kind,
             is_binary: it.is_binary,
             has_members: it.has_members,
+            is_unsigned: it.is_unsigned,
+            length: it.length,
+            decimals: it.decimals,
         });
         Ok(Rows {
             columns: columns.collect(),

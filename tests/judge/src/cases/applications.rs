@@ -101,6 +101,7 @@ fn planned(sql: &str, world: &World) -> Result<(), String> {
             &answers,
         );
         answers.push(match plan.map_err(|it| it.to_string())?.route {
+            Route::Ask(Question::Types(_)) => Answer::Types(Vec::new()),
             Route::Ask(Question::Numbers { .. }) => Answer::Numbers(1),
             Route::Ask(Question::Rows(_) | Question::Lookup(_)) => Answer::Rows(Vec::new()),
             Route::Ask(question) => return Err(format!("{question:?}")),

@@ -3,8 +3,10 @@
 
 use std::cell::{Cell, RefCell};
 
+use crate::sharding::catalog::column::Column;
 use crate::sharding::limits::ROWS_ASKED_MAX;
 use crate::sharding::plan::query::Query;
+use crate::sharding::plan::types::TypeProbe;
 use crate::sharding::plan::{Answer, Question, Scatter};
 use crate::sharding::refusal::Refusal;
 
@@ -54,6 +56,14 @@ impl<'a> QuestionLog<'a> {
         }
     }
 
+    /// The types of the expressions that a probe asks about.
+    pub fn types(&self, probe: TypeProbe) -> Result<&'a [Option<Column>], Refusal> {
+        match self.ask(Question::Types(probe), true)? {
+            Answer::Types(types) => Ok(types),
+            _ => Err(Refusal::Confused),
+        }
+    }
+
     /// The rows of a query, each value as a literal. What was asked before is not asked again.
     pub fn rows(&self, query: Query) -> Result<&'a [Vec<Vec<u8>>], Refusal> {
         self.rows_of(self.ask(Question::Rows(query), true)?)
@@ -73,7 +83,7 @@ impl<'a> QuestionLog<'a> {
         match answer {
             Answer::Rows(rows) if rows.len() > ROWS_ASKED_MAX => Err(Refusal::TooManyAnswers),
             Answer::Rows(rows) => Ok(rows),
-            Answer::Numbers(_) => Err(Refusal::Confused),
+            _ => Err(Refusal::Confused),
         }
     }
 
@@ -86,7 +96,7 @@ impl<'a> QuestionLog<'a> {
         };
         match self.ask(question, false)? {
             Answer::Numbers(first) => Ok(*first),
-            Answer::Rows(_) => Err(Refusal::Confused),
+            _ => Err(Refusal::Confused),
         }
     }
 }

@@ -29,13 +29,18 @@ pub enum Item {
 }
 
 /// What the definition of a result says about a column.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct ResultColumn {
     /// The protocol's number of its type.
     pub kind: u8,
     pub is_binary: bool,
     /// ENUM or SET.
     pub has_members: bool,
+    pub is_unsigned: bool,
+    /// The most bytes of a value, in the character set of the result.
+    pub length: u32,
+    /// Digits behind the point, of numbers and of seconds.
+    pub decimals: u8,
 }
 
 /// How the rows of a query are read.
@@ -210,6 +215,7 @@ mod tests {
             kind,
             is_binary,
             has_members,
+            ..ResultColumn::default()
         };
         let (float, text) = (source(4, true, false), source(253, false, false));
         let (bytes, named) = (source(253, true, false), source(254, false, true));

@@ -1,7 +1,9 @@
 //! Joins on sharding keys: carries the shards of one table over to another.
 
+use super::whole_groups::{group_keys, is_same};
 use crate::sharding::catalog::column::ColumnKind;
 use crate::sharding::context::Statement;
+use crate::sharding::sql::select_item::value_of;
 use crate::sharding::table::RoutedTable;
 use crate::syntax::names::{ColumnName, Owner, Place, TableId, Value, gathers};
 use crate::syntax::{NodeId, NodeKind};
@@ -25,8 +27,8 @@ pub fn follow_joins(statement: &Statement<'_>, all: &mut [RoutedTable<'_>]) {
                 continue;
             };
             let is_alike = match (
-                key(statement, &all[one], column),
-                key(statement, &all[two], other),
+                sharding_key(statement, &all[one], &column.name.name_of(sql)),
+                sharding_key(statement, &all[two], &other.name.name_of(sql)),
             ) {
                 (Some(one), Some(two)) => one == two,
                 _ => unique_lookup(statement, &all[one], column)
@@ -84,7 +86,7 @@ pub fn links(statement: &Statement<'_>) -> Vec<(ColumnName, ColumnName)> {
             continue;
         };
         links.push((outer, inner));
-        if !gathers(tree, *right) {
+        if !gathers(tree, *right) || lists_group_key(statement, *right) {
             links.push((inner, outer));
         }
     }
@@ -109,21 +111,75 @@ fn unique_lookup<'a>(
         .find(|it| it.is_unique && !it.write_only)
 }
 
-/// What makes a key of the column, if it alone decides where a row lies. Equal numbers have equal ids; equal texts need not.
+/// Whether a subquery returns a column that it groups by, and each group depends on its own rows alone.
+fn lists_group_key(statement: &Statement<'_>, subquery: NodeId) -> bool {
+    let Statement { tree, names, .. } = statement;
+    let crosses_groups = |it| {
+        matches!(
+            tree.kind(it),
+            NodeKind::Limit { .. } | NodeKind::Over | NodeKind::UserVariable
+        )
+    };
+    let is_listed = || {
+        let query = tree.children(subquery).next()?;
+        let block = names.blocks.iter().find(|it| it.query == query)?;
+        let list = tree.child(block.node, |it| it == NodeKind::SelectList)?;
+        let value = value_of(tree, tree.children(list).next()?);
+        let mut keys = group_keys(statement, block)?.into_iter();
+        Some(tree.kind(value) == NodeKind::Column && keys.any(|it| is_same(statement, it, value)))
+    };
+    !tree.descendants(subquery).any(crosses_groups) && is_listed() == Some(true)
+}
+
+/// A column that alone decides in which shard a row lies. If two such columns have equal `ShardingKey`s, then values that MySQL
+/// compares as equal lie in the same shard.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct ShardingKey<'a> {
+    pub function: &'a Function,
+    values: Values,
+}
+
+/// Types whose values are equal only if a vindex gets the same input for them.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Values {
+    Integers,
+    Bytes,
+    /// BINARY of this length.
+    PaddedBytes(usize),
+    /// VARCHAR with `utf8mb4_0900_bin`. All other collations ignore case, accents or trailing spaces. Even the `unicode_loose`
+    /// vindexes follow another version of Unicode than MySQL's collations do.
+    ExactText,
+}
+
+/// None: the column is not the table's whole sharding key, or equal values of it may lie in different shards.
+pub fn sharding_key<'a>(
+    statement: &Statement<'_>,
+    used: &RoutedTable<'a>,
+    name: &[u8],
+) -> Option<ShardingKey<'a>> {
+    let primary = used.table?.primary()?;
+    if !matches!(&primary.columns[..], [only] if only.as_bytes().eq_ignore_ascii_case(name)) {
+        return None;
+    }
+    let column = used.column(statement, name)?;
+    let values = match column.kind {
+        ColumnKind::Integer { .. } => Values::Integers,
+        ColumnKind::Binary => Values::Bytes,
+        ColumnKind::FixedBinary(length) => Values::PaddedBytes(length),
+        ColumnKind::Text if column.collation == "utf8mb4_0900_bin" => Values::ExactText,
+        _ => return None,
+    };
+    let function = primary.vindex.function()?;
+    Some(ShardingKey { function, values })
+}
+
+/// The vindex function of an integer column that alone decides in which shard a row lies.
+#[allow(dead_code)]
 pub fn key<'a>(
     statement: &Statement<'_>,
     used: &RoutedTable<'a>,
     column: ColumnName,
 ) -> Option<&'a Function> {
-    let primary = used.table?.primary()?;
-    let name = column.name.name_of(statement.sql);
-    let [only] = &primary.columns[..] else {
-        return None;
-    };
-    let is_it = only.as_bytes().eq_ignore_ascii_case(&name);
-    let is_number = matches!(
-        used.column(statement, only.as_bytes())?.kind,
-        ColumnKind::Integer { .. }
-    );
-    primary.vindex.function().filter(|_| is_it && is_number)
+    let key = sharding_key(statement, used, &column.name.name_of(statement.sql))?;
+    (key.values == Values::Integers).then_some(key.function)
 }

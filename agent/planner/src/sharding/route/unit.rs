@@ -1,101 +1,265 @@
-//! Finds units: query blocks that each shard can compute alone, subqueries included, because equal sharding keys tie all their tables
-//! together. The rows of all shards are then the rows of the block.
+//! Finds units: query blocks that each shard can compute alone, subqueries and derived tables included, because equal sharding keys tie
+//! all their tables together. The joined rows of all shards are then the joined rows of the block.
 
-use super::joins::{key, links};
+use super::derived::{TableColumn, select_of, star_columns};
+use super::joins::{ShardingKey, links, sharding_key};
+use super::whole_groups::{has_whole_groups, own_order};
 use crate::sharding::context::Statement;
+use crate::sharding::sql::select_item::value_of;
 use crate::sharding::table::RoutedTable;
-use crate::syntax::names::{Block, ColumnName, Owner, TableId};
+use crate::syntax::names::{Block, ColumnName, Owner, Source, TableId};
 use crate::syntax::{NodeId, NodeKind};
 
 pub struct Unit<'s, 'a> {
-    /// Those of the block and of its subqueries.
+    /// The stored tables of the block, and of its subqueries, derived tables and common table expressions.
     pub tables: Vec<&'s RoutedTable<'a>>,
-    /// Each row of the block has one row of this table, and comes from that row's shard.
+    /// Each joined row of the block comes from the shard of a row of this table. It may be inside a derived table.
     pub anchor: &'s RoutedTable<'a>,
+    /// The uses of common table expressions, each with its definition. A definition comes after the one that uses it.
+    pub common_tables: Vec<(TableId, NodeId)>,
 }
 
 impl<'s, 'a> Unit<'s, 'a> {
-    /// `order` is the ORDER BY of the block alone. None: rows of several shards may meet, or only one shard has any.
+    /// `order` is the ORDER BY of the block alone. None: rows of several shards may meet, or no shard has any.
     pub fn of(
         statement: &Statement<'a>,
         all: &'s [RoutedTable<'a>],
         block: &Block,
         order: Option<NodeId>,
     ) -> Option<Self> {
-        let Statement { tree, names, .. } = statement;
-        let is_inside = |node: NodeId| {
-            let mut parts = [block.node].into_iter().chain(order);
-            parts.any(|it| tree.span(it).contains(tree.span(node)))
-        };
-        let inside = names.tables.iter().enumerate();
-        let inside = inside.filter(|(_, it)| is_inside(it.node));
-        let tables = inside.map(|(index, _)| all.iter().find(|it| it.id == TableId(index)));
-        let tables: Vec<_> = tables.collect::<Option<_>>()?;
+        let names = statement.names;
+        let mut parts: Vec<NodeId> = [block.node].into_iter().chain(order).collect();
+        let common_tables = common_tables(statement, &parts)?;
+        parts.extend(common_tables.iter().map(|it| it.1));
+        let is_inside = |node: NodeId| contains(statement, &parts, node);
+        let tables = all.iter().filter(|it| is_inside(names.table(it.id).node));
+        let tables: Vec<_> = tables.collect();
         let keyspace = tables.first()?.keyspace.name;
         let is_foreign = |it: &&RoutedTable<'_>| it.table.is_none() || it.keyspace.name != keyspace;
         // It may name nothing outside itself, and nothing outside may name its tables.
         let is_closed = names.columns.iter().all(|column| match column.owner {
-            Owner::Table(id) => tables.iter().any(|it| it.id == id) == is_inside(column.node),
+            Owner::Table(id) => is_inside(names.table(id).node) == is_inside(column.node),
             Owner::Item(item) => is_inside(item) || !is_inside(column.node),
             Owner::Unknown => !is_inside(column.node) && names.block(column.block) != block,
         });
         if tables.iter().any(is_foreign) || !is_closed || has_outer_aggregate(statement) {
             return None;
         }
-        let links = links(statement);
-        let anchor = *tables.iter().find(|it| {
-            block.tables.contains(&it.id)
-                && !it.is_copied
-                && !names.table(it.id).null_supplied
-                && ties_all(statement, &tables, &links, it.id)
-        })?;
-        (anchor.shards.len() > 1).then_some(Unit { tables, anchor })
-    }
-
-    /// Whether all rows of the block with the same value in this column lie in one shard.
-    pub fn is_sharded_by(&self, statement: &Statement<'_>, block: &Block, node: NodeId) -> bool {
-        let Statement { tree, names, .. } = statement;
-        let (Some(Owner::Table(table)), Some(name)) = (
-            names.column(node).map(|it| it.owner),
-            tree.children(node).last(),
-        ) else {
-            return false;
+        let finder = Finder {
+            statement,
+            all,
+            links: links(statement),
         };
-        let name = tree.span(name);
-        block.tables.contains(&table)
-            && !names.table(table).null_supplied
-            && self.tables.iter().any(|it| {
-                it.id == table
-                    && !it.is_copied
-                    && key(statement, it, ColumnName { table, name }).is_some()
-            })
+        let Rows::Sharded(anchor) = finder.joined_rows(block)? else {
+            return None;
+        };
+        (!anchor.shards.is_empty()).then_some(Unit {
+            tables,
+            anchor,
+            common_tables,
+        })
     }
 }
 
-/// Whether the only rows of each table that matter to a row of the anchor lie in that row's shard.
-fn ties_all(
+/// Whether all joined rows of a unit's block with the same value of this expression lie in one shard.
+pub fn is_sharded_by(
     statement: &Statement<'_>,
-    tables: &[&RoutedTable<'_>],
-    links: &[(ColumnName, ColumnName)],
-    anchor: TableId,
+    all: &[RoutedTable<'_>],
+    block: &Block,
+    node: NodeId,
 ) -> bool {
-    let key_of = |column: ColumnName| {
-        let table = tables
-            .iter()
-            .find(|it| it.id == column.table && !it.is_copied)?;
-        key(statement, table, column)
-    };
-    let mut tied = vec![anchor];
-    while let Some((column, _)) = links.iter().find(|(column, other)| {
-        !tied.contains(&column.table)
-            && tied.contains(&other.table)
-            && key_of(*column).is_some_and(|it| Some(it) == key_of(*other))
-    }) {
-        tied.push(column.table);
+    TableColumn::of(statement, node).is_some_and(|it| key_in(statement, all, block, &it).is_some())
+}
+
+/// The sharding key that a column is in every joined row of the block. The NULLs of an outer join come from all shards.
+fn key_in<'a>(
+    statement: &Statement<'_>,
+    all: &[RoutedTable<'a>],
+    block: &Block,
+    column: &TableColumn,
+) -> Option<ShardingKey<'a>> {
+    let is_kept =
+        block.tables.contains(&column.table) && !statement.names.table(column.table).null_supplied;
+    key_of(statement, all, column).filter(|_| is_kept)
+}
+
+/// The sharding key that a column of a stored or derived table is.
+fn key_of<'a>(
+    statement: &Statement<'_>,
+    all: &[RoutedTable<'a>],
+    column: &TableColumn,
+) -> Option<ShardingKey<'a>> {
+    match all.iter().find(|it| it.id == column.table) {
+        Some(table) if table.is_copied => None,
+        Some(table) => sharding_key(statement, table, &column.name),
+        None if is_lateral(statement, column.table) => None,
+        None => {
+            let block = select_of(statement, column.table)?;
+            key_in(statement, all, block, &column.source(statement, all)?)
+        }
     }
-    tables
+}
+
+/// What a shard has of a table or of a join.
+#[derive(Clone, Copy)]
+enum Rows<'s, 'a> {
+    /// All that a joined row can need.
+    Everywhere,
+    /// Those that come from its rows of this table.
+    Sharded(&'s RoutedTable<'a>),
+}
+
+struct Finder<'f, 's, 'a> {
+    statement: &'f Statement<'a>,
+    all: &'s [RoutedTable<'a>],
+    links: Vec<(ColumnName, ColumnName)>,
+}
+
+impl<'s, 'a> Finder<'_, 's, 'a> {
+    /// None: rows of several shards may meet in the block.
+    fn joined_rows(&self, block: &Block) -> Option<Rows<'s, 'a>> {
+        let mut sharded = Vec::new();
+        for table in self.tables_of(block) {
+            if let Rows::Sharded(anchor) = self.rows(table)? {
+                sharded.push((table, anchor));
+            }
+        }
+        if sharded.is_empty() {
+            return Some(Rows::Everywhere);
+        }
+        let tables: Vec<TableId> = sharded.iter().map(|it| it.0).collect();
+        let anchors = sharded.into_iter().filter(|(table, _)| {
+            block.tables.contains(table)
+                && !self.statement.names.table(*table).null_supplied
+                && self.ties_all(&tables, *table)
+        });
+        let anchor = anchors.map(|it| it.1).min_by_key(|it| it.shards.len())?;
+        Some(Rows::Sharded(anchor))
+    }
+
+    /// The tables of a block and of its subqueries. A derived table counts as one table, unless it is LATERAL and so a subquery.
+    fn tables_of(&self, block: &Block) -> Vec<TableId> {
+        let Statement { tree, names, .. } = self.statement;
+        let parts: Vec<_> = [block.node]
+            .into_iter()
+            .chain(own_order(tree, block))
+            .collect();
+        let inside = (0..names.tables.len()).map(TableId);
+        let inside = inside.filter(|it| contains(self.statement, &parts, names.table(*it).node));
+        let mut tables: Vec<TableId> = inside.collect();
+        let derived = tables.iter().map(|it| names.table(*it).node);
+        let derived = derived.filter(|it| tree.kind(*it) == NodeKind::Derived { lateral: false });
+        let queries: Vec<NodeId> = derived.filter_map(|it| tree.children(it).next()).collect();
+        tables.retain(|it| !contains(self.statement, &queries, names.table(*it).node));
+        tables
+    }
+
+    fn rows(&self, table: TableId) -> Option<Rows<'s, 'a>> {
+        match self.all.iter().find(|it| it.id == table) {
+            Some(stored) if stored.is_copied => Some(Rows::Everywhere),
+            Some(stored) => Some(Rows::Sharded(stored)),
+            None if is_lateral(self.statement, table) => Some(Rows::Everywhere),
+            None => self.derived_rows(select_of(self.statement, table)?),
+        }
+    }
+
+    /// None: the results of the shards are not parts of the derived table.
+    fn derived_rows(&self, block: &Block) -> Option<Rows<'s, 'a>> {
+        let (statement, all) = (self.statement, self.all);
+        let Statement { tree, names, .. } = statement;
+        let is_inside = |node| contains(statement, &[block.query], node);
+        let mut columns = names.columns.iter().filter(|it| is_inside(it.node));
+        let is_correlated = columns
+            .any(|it| matches!(it.owner, Owner::Table(id) if !is_inside(names.table(id).node)));
+        let limit = tree.child(block.query, |it| matches!(it, NodeKind::Limit { .. }));
+        if is_correlated || limit.is_some() {
+            return None;
+        }
+        let is_key = |node| is_sharded_by(statement, all, block, node);
+        let lists_key = |item| match tree.kind(item) {
+            NodeKind::Star => {
+                let columns = star_columns(statement, all, block, item).unwrap_or_default();
+                columns
+                    .iter()
+                    .any(|it| key_in(statement, all, block, it).is_some())
+            }
+            _ => is_key(value_of(tree, item)),
+        };
+        let rows = self.joined_rows(block)?;
+        let is_distinct = matches!(
+            tree.kind(block.node),
+            NodeKind::Select { distinct: true, .. }
+        );
+        let list = tree.child(block.node, |it| it == NodeKind::SelectList)?;
+        let is_whole = match rows {
+            // Each shard might number equal rows differently.
+            Rows::Everywhere => !tree
+                .descendants(block.query)
+                .any(|it| tree.kind(it) == NodeKind::Over),
+            Rows::Sharded(_) => {
+                has_whole_groups(statement, block, is_key)
+                    && (!is_distinct || tree.children(list).any(lists_key))
+            }
+        };
+        is_whole.then_some(rows)
+    }
+
+    /// Whether the only rows of each table that matter to a row of the anchor lie in that row's shard.
+    fn ties_all(&self, tables: &[TableId], anchor: TableId) -> bool {
+        let key = |column: &ColumnName| {
+            let (table, name) = (
+                column.table,
+                column.name.name_of(self.statement.sql).into_owned(),
+            );
+            key_of(self.statement, self.all, &TableColumn { table, name })
+        };
+        let mut tied = vec![anchor];
+        while let Some((column, _)) = self.links.iter().find(|(column, other)| {
+            tables.contains(&column.table)
+                && !tied.contains(&column.table)
+                && tied.contains(&other.table)
+                && key(column).is_some_and(|it| Some(it) == key(other))
+        }) {
+            tied.push(column.table);
+        }
+        tied.len() == tables.len()
+    }
+}
+
+/// The common table expressions that these parts use, also through each other. None: the statement uses one of them twice.
+fn common_tables(statement: &Statement<'_>, parts: &[NodeId]) -> Option<Vec<(TableId, NodeId)>> {
+    let Statement { tree, names, .. } = statement;
+    let uses = names.tables.iter().enumerate();
+    let uses = uses.filter_map(|(index, table)| match table.source {
+        Source::Query { definition, .. } if tree.kind(definition) == NodeKind::CommonTable => {
+            Some((TableId(index), definition))
+        }
+        _ => None,
+    });
+    let uses: Vec<_> = uses.collect();
+    let (mut parts, mut found) = (parts.to_vec(), Vec::new());
+    while let Some(&(table, definition)) = uses
         .iter()
-        .all(|it| it.is_copied || tied.contains(&it.id))
+        .find(|it| !found.contains(*it) && contains(statement, &parts, names.table(it.0).node))
+    {
+        if uses.iter().filter(|it| it.1 == definition).count() > 1 {
+            return None;
+        }
+        found.push((table, definition));
+        parts.push(definition);
+    }
+    Some(found)
+}
+
+fn contains(statement: &Statement<'_>, parts: &[NodeId], node: NodeId) -> bool {
+    let tree = statement.tree;
+    parts
+        .iter()
+        .any(|it| tree.span(*it).contains(tree.span(node)))
+}
+
+fn is_lateral(statement: &Statement<'_>, table: TableId) -> bool {
+    statement.tree.kind(statement.names.table(table).node) == NodeKind::Derived { lateral: true }
 }
 
 /// In `SELECT (SELECT SUM(t.a)) FROM t` the sum belongs to the outer block, where nobody would look for it.

@@ -3,12 +3,12 @@
 //! rewritten, after a check against one shard's real tables that the dependence holds.
 
 use super::columns::ColumnResolver;
-use super::pushdown::{is_same, key_of};
 use super::union_types::{Usage, usage};
 use crate::sharding::catalog::column::{Column, ColumnKind};
 use crate::sharding::context::Statement;
 use crate::sharding::plan::{Fetch, Part};
 use crate::sharding::refusal::{Refusal, construct};
+use crate::sharding::route::whole_groups::{is_same, key_of};
 use crate::sharding::table::{RoutedTable, path, unqualify};
 use crate::splice::{Splices, qualified, quoted};
 use crate::syntax::names::{Block, Owner, Source, TableId};

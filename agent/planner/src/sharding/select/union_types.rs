@@ -15,6 +15,16 @@ const END: &[u8] = b" LIMIT 18446744073709551615)";
 
 /// A derived table of a union, with the types of these columns. It lacks its alias.
 pub fn derived(statement: &Statement<'_>, union: &Text, columns: &[&Column]) -> Text {
+    derived_with_names(statement, union, columns, "")
+}
+
+/// The same for a union whose columns have other names. `names` is the column list that renames them: ` (a, b)`.
+pub fn derived_with_names(
+    statement: &Statement<'_>,
+    union: &Text,
+    columns: &[&Column],
+    names: &str,
+) -> Text {
     let mut inner = Text::from("(");
     inner.append(union);
     inner.push(END);
@@ -41,7 +51,7 @@ pub fn derived(statement: &Statement<'_>, union: &Text, columns: &[&Column]) -> 
         "a value does not fit the type that the router knows; after ALTER TABLE, try again in 5 s";
     let (all, types, checks) = (values.join(", "), types.join(", "), checks.join(" AND "));
     let rest = format!(
-        " AS u, JSON_TABLE(JSON_ARRAY({all}), '$' COLUMNS ({types})) AS t \
+        " AS u{names}, JSON_TABLE(JSON_ARRAY({all}), '$' COLUMNS ({types})) AS t \
          WHERE IF({checks}, 1, LENGTH(UUID_TO_BIN(CONCAT_WS('', '{message}', LEFT({first}, 0)))))"
     );
     text.push(rest.as_bytes());

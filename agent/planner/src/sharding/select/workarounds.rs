@@ -2,15 +2,15 @@
 //! rewritten to give the same result, or refused.
 
 use super::columns::ColumnResolver;
-use super::pushdown::key_of;
 use crate::sharding::catalog::column::ColumnKind;
 use crate::sharding::context::Statement;
 use crate::sharding::refusal::{Refusal, construct};
+use crate::sharding::route::whole_groups::key_of;
 use crate::sharding::sql::select_item::value_of;
 use crate::sharding::table::RoutedTable;
 use crate::splice::Splices;
-use crate::syntax::names::{ColumnName, Value};
-use crate::syntax::{NodeId, NodeKind, Operator, Test};
+use crate::syntax::names::{ColumnName, Owner, Source};
+use crate::syntax::{NodeId, NodeKind, Operator, Test, Tree};
 use crate::value::Form;
 
 /// For a statement that reads a union of shards.
@@ -19,48 +19,100 @@ pub fn put_workarounds(
     all: &[RoutedTable<'_>],
     splices: &mut Splices,
 ) -> Result<(), Refusal> {
-    put_sums(statement, all, splices);
+    avoid_automatic_keys(statement, all, splices);
     put_decimals(statement, all, splices);
     put_zero_dates(statement, all, splices);
     check_rollups(statement)
 }
 
-/// MySQL gives a derived table keys of its own, and in one of numbers it fails to look up a text that is no clean number, though both
-/// may be equal. A sum has no key.
-fn put_sums(statement: &Statement<'_>, all: &[RoutedTable<'_>], splices: &mut Splices) {
+/// MySQL indexes derived tables automatically. In such an index of fractional numbers it does not find a text like '1abc', though the
+/// two compare as equal. An expression has no index, so the column becomes one.
+fn avoid_automatic_keys(statement: &Statement<'_>, all: &[RoutedTable<'_>], splices: &mut Splices) {
+    let Statement { tree, names, .. } = statement;
+    for condition in names.blocks.iter().flat_map(|it| &it.conditions) {
+        let sides: Vec<NodeId> = tree.children(condition.node).collect();
+        let [left, right] = sides[..] else { continue };
+        let (is_subquery, right) = match tree.kind(condition.node) {
+            NodeKind::Operator(Operator::Equal | Operator::NullSafeEqual) => {
+                (false, values(tree, right))
+            }
+            NodeKind::In { .. } if tree.kind(right) == NodeKind::Subquery => {
+                let mut inner = tree.descendants(right);
+                let list = inner.find(|it| tree.kind(*it) == NodeKind::SelectList);
+                let items = list.into_iter().flat_map(|it| tree.children(it));
+                (true, items.map(|it| value_of(tree, it)).collect())
+            }
+            _ => continue,
+        };
+        for (left, right) in values(tree, left).into_iter().zip(right) {
+            for (own, other, is_item) in [(left, right, false), (right, left, is_subquery)] {
+                let (Some((before, after)), Some(name)) = (
+                    wrapper(statement, all, own, other),
+                    tree.children(own).last(),
+                ) else {
+                    continue;
+                };
+                splices.insert(tree.span(own).start, before);
+                // An insertion at the very end of a clause would remain when the clause is replaced.
+                match is_item {
+                    true => splices.insert(tree.span(own).end, after),
+                    false => splices.replace(
+                        tree.span(name),
+                        [statement.text(name), after.as_bytes()].concat(),
+                    ),
+                }
+            }
+        }
+    }
+}
+
+/// The values of a row, or the expression itself.
+fn values(tree: &Tree, node: NodeId) -> Vec<NodeId> {
+    let node = tree.bare(node);
+    match tree.kind(node) {
+        NodeKind::Row => tree.children(node).map(|it| tree.bare(it)).collect(),
+        _ => vec![node],
+    }
+}
+
+/// What goes before and after the column `own`, if an index on it might not find the value of `other`.
+fn wrapper(
+    statement: &Statement<'_>,
+    all: &[RoutedTable<'_>],
+    own: NodeId,
+    other: NodeId,
+) -> Option<(&'static str, &'static str)> {
     use ColumnKind::{Bit, Decimal, Double, Float, Named};
     let Statement {
         tree, sql, names, ..
     } = statement;
-    let kind = |column: ColumnName| {
-        let origin = names.origin(tree, sql, column);
-        Some(
-            all.iter()
-                .find(|it| it.id == origin.table)?
-                .column(statement, &origin.name.name_of(sql))?
-                .kind,
-        )
+    let table_of = |node: NodeId| match names.column(node)?.owner {
+        Owner::Table(table) => Some(table),
+        _ => None,
     };
-    for fact in names
-        .facts
-        .iter()
-        .filter(|it| tree.kind(it.condition.node) != NodeKind::Using)
-    {
-        let Value::Column(other) = fact.value else {
-            continue;
-        };
-        for (own, other) in [(fact.column, other), (other, fact.column)] {
-            let misses = match (kind(own), kind(other)) {
-                (Some(Bit | Decimal), None) | (Some(Bit), Some(Decimal | Double | Float)) => true,
-                (Some(Bit | Decimal | Double | Float), Some(other)) => {
-                    other.is_string() || other == Named
-                }
-                _ => false,
-            };
-            if misses && own.table != other.table {
-                splices.replace(own.name, [own.name.of(sql), b" + 0"].concat());
-            }
+    let kind = |node: NodeId| {
+        let (table, name) = (table_of(node)?, tree.span(tree.children(node).last()?));
+        let origin = names.origin(tree, sql, ColumnName { table, name });
+        let stored = all.iter().find(|it| it.id == origin.table)?;
+        Some(stored.column(statement, &origin.name.name_of(sql))?.kind)
+    };
+    let table = table_of(own)?;
+    let mut others = tree.descendants(other).filter_map(table_of);
+    if !others.any(|it| it != table) {
+        return None;
+    }
+    let is_text = |kind: ColumnKind| kind.is_string() || kind == Named;
+    match (kind(own), kind(other)) {
+        (Some(Bit | Decimal), None) | (Some(Bit), Some(Decimal | Double | Float)) => {
+            Some(("", " + 0"))
         }
+        (Some(Bit | Decimal | Double | Float), Some(other)) if is_text(other) => Some(("", " + 0")),
+        // A computed column, or that of a UNION, may be a number or a text. COALESCE keeps either as it is.
+        (None, _) if matches!(names.table(table).source, Source::Query { .. }) => {
+            let mut kinds = tree.descendants(other).filter_map(kind);
+            kinds.any(is_text).then_some(("COALESCE(", ")"))
+        }
+        _ => None,
     }
 }
 

@@ -1,10 +1,11 @@
 //! A typed description of one SELECT, as far as pushing it down depends on it.
 
 use crate::sharding::context::Statement;
+use crate::sharding::route::whole_groups::{is_grouped, own_nodes, own_order};
 use crate::sharding::select::union_branches::rows_needed;
 use crate::sharding::sql::select_item::value_of;
 use crate::syntax::names::{Block, Owner, Source};
-use crate::syntax::{Function, NodeId, NodeKind, Tree};
+use crate::syntax::{NodeId, NodeKind};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Form {
@@ -18,11 +19,17 @@ pub enum Form {
 
 pub struct Shape {
     pub form: Form,
-    pub having: Option<NodeId>,
+    pub is_distinct: bool,
+    pub has_having: bool,
+    pub has_windows: bool,
+    /// Its result can be computed from columns and partial aggregates that the shards send.
+    pub can_be_split: bool,
     /// The ORDER BY that sorts the rows of this block alone.
     pub order: Option<NodeId>,
     /// The offset plus the count of its LIMIT, if later rows of the block cannot matter.
     pub limit: Option<u64>,
+    /// FOR UPDATE and FOR SHARE.
+    pub locks: Vec<NodeId>,
 }
 
 impl Shape {
@@ -37,71 +44,52 @@ impl Shape {
             return None;
         };
         let is_whole = tree.children(block.query).any(|it| it == block.node);
-        let of_query = |is_it: fn(NodeKind) -> bool| tree.child(block.query, is_it);
-        let order = of_query(|it| it == NodeKind::OrderBy).filter(|_| is_whole);
-        let having = tree.child(block.node, |it| it == NodeKind::Having);
-        let parts = || [block.node].into_iter().chain(order);
-        let own: Vec<NodeId> = parts()
-            .flat_map(|it| outside_subqueries(tree, it))
-            .collect();
-        let makes_groups = |it: &NodeId| match tree.kind(*it) {
-            NodeKind::Call { function, .. } => function.is_aggregate(),
-            kind => matches!(kind, NodeKind::GroupBy { .. }),
-        };
-        let form = match own.iter().any(makes_groups) {
+        let order = own_order(tree, block);
+        let own = own_nodes(tree, block);
+        let has = |kind: NodeKind| own.iter().any(|it| tree.kind(*it) == kind);
+        let form = match is_grouped(tree, &own) {
             true => Form::Groups,
             false if distinct => Form::Distinct,
             false => Form::Rows,
         };
-        let is_condition = |it: &NodeId| matches!(tree.kind(*it), NodeKind::From | NodeKind::Where);
-        let results = tree.children(block.node).filter(|it| !is_condition(it));
-        let mut results = results.chain(order).flat_map(|it| tree.descendants(it));
-        let has_subquery_outside_conditions = results.any(|it| tree.kind(it) == NodeKind::Subquery);
-        let mut all = parts().flat_map(|it| tree.descendants(it));
-        if of_query(|it| matches!(it, NodeKind::Lock { .. })).is_some()
-            || form != Form::Groups && having.is_some()
-            || form != Form::Rows && has_subquery_outside_conditions
-            || !own.iter().all(|it| can_be_combined(tree.kind(*it)))
-            || !all.all(|it| means_the_same_in_a_shard(statement, it))
+        let locks = tree.children(block.query);
+        let locks = locks.filter(|it| matches!(tree.kind(*it), NodeKind::Lock { .. }));
+        let locks: Vec<NodeId> = locks.collect();
+        let mut parts = [block.node].into_iter().chain(order);
+        if !is_whole && !locks.is_empty()
+            || !parts.all(|it| can_run_in_a_shard(statement, it))
             || order.is_some_and(|it| has_unclear_alias(statement, block, it))
         {
             return None;
         }
-        let limit = of_query(|it| matches!(it, NodeKind::Limit { .. }));
-        let limit = limit.filter(|_| is_whole && !calculates_rows && !distinct);
+        let is_condition = |it: &NodeId| matches!(tree.kind(*it), NodeKind::From | NodeKind::Where);
+        let results = tree.children(block.node).filter(|it| !is_condition(it));
+        let mut results = results.chain(order).flat_map(|it| tree.descendants(it));
+        let has_subquery_outside_conditions = results.any(|it| tree.kind(it) == NodeKind::Subquery);
+        let (has_having, has_windows) = (has(NodeKind::Having), has(NodeKind::Window));
+        let limit = tree.child(block.query, |it| matches!(it, NodeKind::Limit { .. }));
+        let limit = limit.filter(|_| is_whole && !calculates_rows);
         Some(Shape {
             form,
-            having,
+            is_distinct: distinct,
+            has_having,
+            has_windows,
+            can_be_split: match form {
+                Form::Rows => !has_having,
+                Form::Distinct => !(has_having || has_windows || has_subquery_outside_conditions),
+                Form::Groups => !has_subquery_outside_conditions,
+            },
             order,
             limit: limit.and_then(|it| rows_needed(statement, it)),
+            locks,
         })
     }
 }
 
-fn outside_subqueries(tree: &Tree, node: NodeId) -> Vec<NodeId> {
-    let (mut found, mut open) = (Vec::new(), vec![node]);
-    while let Some(node) = open.pop() {
-        found.push(node);
-        if tree.kind(node) != NodeKind::Subquery {
-            open.extend(tree.children(node));
-        }
-    }
-    found
-}
-
-fn can_be_combined(kind: NodeKind) -> bool {
-    !matches!(
-        kind,
-        NodeKind::Over
-            | NodeKind::Windows
-            | NodeKind::Call {
-                function: Function::GroupConcat
-                    | Function::OtherAggregate
-                    | Function::Window
-                    | Function::Values,
-                ..
-            }
-    )
+/// Whether everything in this part of the statement means the same in a shard's query.
+pub fn can_run_in_a_shard(statement: &Statement<'_>, part: NodeId) -> bool {
+    let mut nodes = statement.tree.descendants(part);
+    nodes.all(|it| means_the_same_in_a_shard(statement, it))
 }
 
 fn means_the_same_in_a_shard(statement: &Statement<'_>, node: NodeId) -> bool {
@@ -116,7 +104,6 @@ fn means_the_same_in_a_shard(statement: &Statement<'_>, node: NodeId) -> bool {
             kind,
             NodeKind::Into
                 | NodeKind::With { .. }
-                | NodeKind::Lock { .. }
                 | NodeKind::UserVariable
                 | NodeKind::Parameter
                 | NodeKind::NextValues

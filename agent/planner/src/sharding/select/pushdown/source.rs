@@ -1,133 +1,194 @@
-//! Builds the union of the shards' rows or partial aggregates, from local shards and from other servers.
+//! Builds the union of the shards' results, from local shards and from other servers. Each other server first combines its own shards,
+//! so that it sends a group, or the first rows, only once.
 
+use super::shape::Form;
 use super::{Pushdown, name_of};
-use crate::sharding::catalog::column::Column;
+use crate::sharding::catalog::column::{Column, ColumnKind};
 use crate::sharding::context::Statement;
+use crate::sharding::plan::types::TypeProbe;
 use crate::sharding::plan::{Fetch, Part};
 use crate::sharding::select::transfer::{ALL_ROWS, arrived, select_list};
-use crate::sharding::select::union_types;
-use crate::sharding::table::path;
-use crate::splice::{Splices, Text, qualified};
+use crate::sharding::select::union_types::derived_with_names;
+use crate::splice::{Splices, Text};
+use crate::syntax::NodeKind;
 use crate::syntax::names::is_repeatable_with_subqueries;
-use crate::syntax::{NodeId, NodeKind};
-use crate::token::Span;
 
 impl Pushdown<'_, '_> {
-    /// What stands behind FROM instead, and nothing in the place of WHERE. None: rows of other servers cannot be written for this one.
+    /// Puts the union behind FROM, and removes the clauses that the shards have applied. None: rows of other servers cannot be written
+    /// for this one.
     pub fn source(&self, set: usize) -> Option<Splices> {
-        let Statement { tree, .. } = self.statement;
-        let from = tree.child(self.block.node, |it| it == NodeKind::From)?;
-        let home = &self.unit.anchor.keyspace.shards;
-        let (here, elsewhere): (Vec<usize>, Vec<usize>) = self
-            .unit
-            .anchor
-            .shards
-            .iter()
-            .partition(|it| home[**it].set == set);
-        if here.is_empty() || !elsewhere.is_empty() && !self.can_travel() {
-            return None;
+        let tree = self.statement.tree;
+        let from = self.clause(NodeKind::From)?;
+        let anchor = self.unit.anchor;
+        let set_of = |shard: &usize| anchor.keyspace.shards[*shard].set;
+        let (here, elsewhere): (Vec<usize>, Vec<usize>) =
+            anchor.shards.iter().partition(|it| set_of(it) == set);
+        if let Some(far) = elsewhere.first() {
+            self.is_repeatable().then_some(())?;
+            self.learn_types(*here.first().unwrap_or(far))?;
         }
-        let partials = self.partials.borrow();
-        let untyped = |index| Column::of_type(&format!("p{index}"), "", "");
-        let columns = partials
-            .iter()
-            .enumerate()
-            .map(|(index, it)| it.column.clone().unwrap_or_else(|| untyped(index)));
-        let columns: Vec<Column> = columns.collect();
+        let columns = self.columns();
         let columns: Vec<&Column> = columns.iter().collect();
-        let mut union = Text::from(self.branches(&here, from));
-        let mut sets: Vec<usize> = elsewhere.iter().map(|it| home[*it].set).collect();
+        let mut union = Text::from(self.branches(&here));
+        let mut sets: Vec<usize> = elsewhere.iter().map(set_of).collect();
         sets.sort_unstable();
         sets.dedup();
         for set in sets {
-            let there = elsewhere.iter().filter(|it| home[**it].set == set);
+            let there = elsewhere.iter().filter(|it| set_of(it) == set);
             let there: Vec<usize> = there.copied().collect();
-            union.unite(&arrived(&columns, Some(self.fetch(set, &there, from))));
+            union.unite(&arrived(&columns, Some(self.fetch(&there, &columns))));
         }
-        let mut text = union_types::derived(self.statement, &union, &columns);
-        text.push(b" AS `shards`");
         let mut splices = Splices::default();
-        splices.replace(tree.span(from), text);
-        if let Some(filter) = tree.child(self.block.node, |it| it == NodeKind::Where) {
-            splices.replace(tree.span(filter), Vec::new());
+        splices.replace(tree.span(from), self.derived(&union, &columns));
+        let filter = self.clause(NodeKind::Where).map(|it| tree.span(it));
+        let grouping = self.finished.as_ref().and(self.grouping_clauses());
+        for clause in filter.into_iter().chain(grouping) {
+            splices.replace(clause, Vec::new());
         }
         Some(splices)
     }
 
-    /// Whether the text means the same on another server, and its rows can be written for this one.
-    fn can_travel(&self) -> bool {
+    /// Whether the shards' query means the same on another server.
+    fn is_repeatable(&self) -> bool {
         let Statement { tree, sql, .. } = self.statement;
-        let partials = self.partials.borrow();
-        let mut conditions = self.block.conditions.iter();
-        partials
-            .iter()
-            .all(|it| it.column.is_some() && it.is_repeatable)
-            && conditions.all(|it| is_repeatable_with_subqueries(tree, sql, it.node))
+        let clauses = [NodeKind::From, NodeKind::Where].map(|it| self.clause(it));
+        let definitions = self.unit.common_tables.iter().map(|it| it.1);
+        let mut parts = clauses.into_iter().flatten().chain(definitions);
+        self.partials.borrow().iter().all(|it| it.is_repeatable)
+            && parts.all(|it| is_repeatable_with_subqueries(tree, sql, it))
     }
 
-    /// The groups of some shards.
-    fn branches(&self, shards: &[usize], from: NodeId) -> Vec<u8> {
-        let Statement {
-            tree, sql, names, ..
-        } = self.statement;
+    /// Asks a shard for the types that are not known. None: one of them cannot travel, or the question is still open.
+    fn learn_types(&self, shard: usize) -> Option<()> {
+        let width = self.partials.borrow().len();
+        let unknown = (0..width).filter(|it| self.partials.borrow()[*it].column.is_none());
+        let unknown: Vec<usize> = unknown.collect();
+        if unknown.is_empty() {
+            return Some(());
+        }
+        let probe = TypeProbe::new(self.part(shard, self.select(shard)), width, &unknown);
+        let mut types = self.statement.questions.types(probe).ok()?.iter();
+        for index in unknown {
+            self.partials.borrow_mut()[index].column = Some(types.next()?.clone()?);
+        }
+        Some(())
+    }
+
+    /// The columns of the union. Those of unknown type are left as MySQL unites them.
+    fn columns(&self) -> Vec<Column> {
         let partials = self.partials.borrow();
-        let tail = self.tail();
-        let keys = partials.iter().enumerate().filter(|(_, it)| it.is_key);
-        let keys: Vec<String> = keys.map(|(index, _)| (index + 1).to_string()).collect();
-        let group = match keys.is_empty() {
-            true => String::new(),
-            false => format!(" GROUP BY {}", keys.join(", ")),
-        };
-        let filter = tree.child(self.block.node, |it| it == NodeKind::Where);
-        let branches = shards.iter().map(|shard| {
-            let mut splices = self.unqualified.clone();
-            for table in &self.unit.tables {
-                let schema = &table.keyspace.shards[*shard].schema;
-                let name = qualified(schema, &table.name);
-                splices.replace(path(self.statement, names.table(table.id).node), name);
-            }
-            let text = |span: Span| splices.within(sql, span).bytes;
-            let list = partials.iter().enumerate().map(|(index, it)| {
-                let value = it
-                    .subquery
-                    .map_or_else(|| it.text.clone(), |it| text(tree.span(it)));
-                [&value[..], b" AS ", &name_of(index)].concat()
-            });
-            let list: Vec<_> = list.collect();
-            let filter = filter.map(|it| [b" ", &text(tree.span(it))[..]].concat());
-            [
-                b"(SELECT ",
-                &list.join(&b", "[..])[..],
-                b" FROM ",
-                &text(tree.span(from)),
-                &filter.unwrap_or_default(),
-                group.as_bytes(),
-                &tail,
-                b")",
-            ]
-            .concat()
+        let columns = partials.iter().enumerate().map(|(index, it)| Column {
+            name: format!("p{index}"),
+            ..it.column
+                .clone()
+                .unwrap_or_else(|| Column::of_type("", "", ""))
         });
-        branches.collect::<Vec<_>>().join(&b" UNION ALL "[..])
+        columns.collect()
     }
 
-    fn fetch(&self, set: usize, there: &[usize], from: NodeId) -> usize {
-        let partials = self.partials.borrow();
-        let columns: Vec<_> = partials
-            .iter()
-            .filter_map(|it| it.column.as_ref())
-            .collect();
+    /// A union as the derived table `shards`, with the types that its columns had.
+    fn derived(&self, union: &Text, columns: &[&Column]) -> Text {
+        let names = self.column_list(columns);
+        let mut text = derived_with_names(self.statement, union, columns, &names);
+        text.push(format!(" AS `shards`{names}").as_bytes());
+        text
+    }
+
+    /// Finished rows have the client's column names, which may repeat.
+    fn column_list(&self, columns: &[&Column]) -> String {
+        let names: Vec<&str> = columns.iter().map(|it| it.name.as_str()).collect();
+        match self.finished {
+            Some(_) => format!(" ({})", names.join(", ")),
+            None => String::new(),
+        }
+    }
+
+    fn part(&self, shard: usize, sql: Vec<u8>) -> Part {
+        let home = &self.unit.anchor.keyspace.shards[shard];
+        Part::new(home.set, home.schema.clone(), sql)
+    }
+
+    /// Asks another replica set for the results of its shards. Returns the number of the fetch.
+    fn fetch(&self, shards: &[usize], columns: &[&Column]) -> usize {
+        let union = self.branches(shards);
+        let combined = match shards {
+            [_] => None,
+            _ => self
+                .first_rows_of_set(&union, columns)
+                .or_else(|| self.groups_of_set(&union, columns)),
+        };
         let sql = [
             b"SELECT ",
-            &select_list(self.statement, &columns)[..],
+            &select_list(self.statement, columns)[..],
             b" FROM (",
-            &self.branches(there, from),
+            &combined.unwrap_or(union),
             b") AS `shards`",
+            self.column_list(columns).as_bytes(),
             ALL_ROWS,
         ]
         .concat();
-        let home = self.unit.anchor;
-        let schema = home.keyspace.shards[there[0]].schema.clone();
-        let part = Part::new(set, schema, sql);
-        self.statement.fetch(Fetch::new(&home.name, &columns, part))
+        let part = self.part(shards[0], sql);
+        self.statement
+            .fetch(Fetch::new(&self.unit.anchor.name, columns, part))
+    }
+
+    /// The union with ORDER BY and LIMIT applied once more. None: there is no limit that could be.
+    fn first_rows_of_set(&self, union: &[u8], columns: &[&Column]) -> Option<Vec<u8>> {
+        let tail = match &self.finished {
+            Some(finished) => finished.first_rows(self.shape.limit?),
+            None => self.first_rows_of_union()?,
+        };
+        let head: &[u8] = match self.shape.is_distinct {
+            true => b"SELECT DISTINCT * FROM ",
+            false => b"SELECT * FROM ",
+        };
+        Some(
+            [
+                head,
+                &self.derived(&Text::from(union), columns).bytes,
+                &tail,
+            ]
+            .concat(),
+        )
+    }
+
+    /// The union with the partial aggregates of each group combined. None: that gains nothing, or might change a value.
+    fn groups_of_set(&self, union: &[u8], columns: &[&Column]) -> Option<Vec<u8>> {
+        use ColumnKind::{Bit, Geometry, Json, Other, Vector};
+        let partials = self.partials.borrow();
+        let is_unusual = |it: &&Column| matches!(it.kind, Bit | Geometry | Json | Other | Vector);
+        if self.finished.is_some()
+            || self.shape.form == Form::Rows
+            || !partials.iter().any(|it| it.is_key)
+            || columns.iter().any(is_unusual)
+        {
+            return None;
+        }
+        let (mut list, mut keys) = (Vec::new(), Vec::new());
+        for (index, partial) in partials.iter().enumerate() {
+            let name = name_of(index);
+            match partial.combiner {
+                Some(combiner) if !partial.is_key => {
+                    list.push([combiner.as_bytes(), b"(", &name, b") AS ", &name].concat());
+                }
+                // A column that depends on the keys splits no group.
+                _ => {
+                    list.push(name.clone());
+                    keys.push(name);
+                }
+            }
+        }
+        let (list, keys) = (list.join(&b", "[..]), keys.join(&b", "[..]));
+        Some(
+            [
+                b"SELECT ",
+                &list[..],
+                b" FROM (",
+                union,
+                b") AS `shards` GROUP BY ",
+                &keys,
+            ]
+            .concat(),
+        )
     }
 }

@@ -30,10 +30,10 @@ impl Pushdown<'_, '_> {
                     NodeKind::Call { function, .. } => match function {
                         Function::Count => count(),
                         Function::Sum => self.sum(argument()?)?,
-                        Function::Min | Function::Max => self.named.stored(argument()?)?.1.clone(),
+                        Function::Min | Function::Max => self.stored(argument()?)?.clone(),
                         _ => return None,
                     },
-                    _ => self.named.stored(value)?.1.clone(),
+                    _ => self.stored(value)?.clone(),
                 }
             }
         };

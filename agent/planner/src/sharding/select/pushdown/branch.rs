@@ -1,0 +1,141 @@
+//! Writes the query that one shard runs for a unit.
+
+use super::{Pushdown, name_of};
+use crate::sharding::context::Statement;
+use crate::sharding::route::derived::table_name;
+use crate::sharding::table::path;
+use crate::splice::{Splices, qualified, quoted};
+use crate::syntax::{NodeId, NodeKind};
+use crate::token::Span;
+
+impl Pushdown<'_, '_> {
+    /// The UNION ALL of these shards' queries.
+    pub fn branches(&self, shards: &[usize]) -> Vec<u8> {
+        let mut tail = match &self.finished {
+            Some(finished) => self.shape.limit.map(|it| finished.first_rows(it)),
+            None => self.first_rows_of_shard(),
+        }
+        .unwrap_or_default();
+        // Outside of a derived table, FOR UPDATE would lock nothing.
+        for lock in &self.shape.locks {
+            tail.extend([b" ", self.statement.text(*lock)].concat());
+        }
+        let branches = shards.iter();
+        let branches = branches.map(|it| [b"(", &self.select(*it)[..], &tail, b")"].concat());
+        branches.collect::<Vec<_>>().join(&b" UNION ALL "[..])
+    }
+
+    /// A shard's query without ORDER BY, LIMIT and locks.
+    pub fn select(&self, shard: usize) -> Vec<u8> {
+        let splices = self.tables_in(shard);
+        let from = self.clause(NodeKind::From);
+        [
+            b"SELECT ",
+            &self.select_list(&splices)[..],
+            b" FROM ",
+            &from
+                .map(|it| self.spliced(it, &splices))
+                .unwrap_or_default(),
+            &self.where_clause(shard, &splices),
+            &self.grouping(&splices),
+        ]
+        .concat()
+    }
+
+    fn spliced(&self, node: NodeId, splices: &Splices) -> Vec<u8> {
+        let Statement { tree, sql, .. } = self.statement;
+        splices.within(sql, tree.span(node)).bytes
+    }
+
+    /// Names the shard's own tables, and writes each common table expression as a derived table where it is used.
+    fn tables_in(&self, shard: usize) -> Splices {
+        let Statement { tree, names, .. } = self.statement;
+        let mut splices = self.unqualified.clone();
+        for table in &self.unit.tables {
+            let name = qualified(&table.keyspace.shards[shard].schema, &table.name);
+            splices.replace(path(self.statement, names.table(table.id).node), name);
+        }
+        for &(table, definition) in self.unit.common_tables.iter().rev() {
+            let part = |kind| {
+                let node = tree.child(definition, |it| it == kind);
+                node.map(|it| self.spliced(it, &splices))
+                    .unwrap_or_default()
+            };
+            let alias = quoted(&table_name(self.statement, table));
+            let mut derived = [&part(NodeKind::Subquery)[..], b" AS ", &alias].concat();
+            if let Some(columns) = tree.child(definition, |it| it == NodeKind::Columns) {
+                let columns: Vec<_> = tree
+                    .children(columns)
+                    .map(|it| self.statement.text(it))
+                    .collect();
+                derived.extend([b" (", &columns.join(&b", "[..])[..], b")"].concat());
+            }
+            splices.replace(tree.span(names.table(table).node), derived);
+        }
+        splices
+    }
+
+    fn select_list(&self, splices: &Splices) -> Vec<u8> {
+        let partials = self.partials.borrow();
+        let named = |index, value: Vec<u8>| [&value[..], b" AS ", &name_of(index)].concat();
+        let Some(finished) = &self.finished else {
+            let list = partials
+                .iter()
+                .enumerate()
+                .map(|(index, it)| match it.subquery {
+                    Some(subquery) => named(index, self.spliced(subquery, splices)),
+                    None => named(index, it.text.clone()),
+                });
+            return list.collect::<Vec<_>>().join(&b", "[..]);
+        };
+        // The client's aliases stay, because GROUP BY and HAVING may use them.
+        let own = self.list().into_iter().map(|it| self.spliced(it, splices));
+        let first = partials.len() - finished.sort_columns.len();
+        let sorted = (first..).zip(&finished.sort_columns);
+        let sorted = sorted.map(|(index, it)| named(index, self.without_aliases(*it, splices)));
+        let list = own.chain(sorted).collect::<Vec<_>>().join(&b", "[..]);
+        match self.shape.is_distinct {
+            true => [b"DISTINCT ", &list[..]].concat(),
+            false => list,
+        }
+    }
+
+    /// The WHERE clause for one shard, with a space before it, or nothing.
+    fn where_clause(&self, _shard: usize, splices: &Splices) -> Vec<u8> {
+        let filter = self.clause(NodeKind::Where);
+        filter.map_or_else(Vec::new, |it| {
+            [b" ", &self.spliced(it, splices)[..]].concat()
+        })
+    }
+
+    /// What follows WHERE: the client's own clauses for finished rows, or else GROUP BY for the partial aggregates.
+    fn grouping(&self, splices: &Splices) -> Vec<u8> {
+        if self.finished.is_some() {
+            let clauses = self.grouping_clauses();
+            let text = |it| [b" ", &splices.within(self.statement.sql, it).bytes[..]].concat();
+            return clauses.map_or_else(Vec::new, text);
+        }
+        let partials = self.partials.borrow();
+        let keys = partials.iter().enumerate().filter(|(_, it)| it.is_key);
+        let keys: Vec<String> = keys.map(|(index, _)| (index + 1).to_string()).collect();
+        match keys.is_empty() {
+            true => Vec::new(),
+            false => format!(" GROUP BY {}", keys.join(", ")).into_bytes(),
+        }
+    }
+
+    /// Where the block has its GROUP BY, HAVING and WINDOW clauses, if it has any.
+    pub fn grouping_clauses(&self) -> Option<Span> {
+        let tree = self.statement.tree;
+        let first = tree.child(self.block.node, |it| {
+            matches!(
+                it,
+                NodeKind::GroupBy { .. } | NodeKind::Having | NodeKind::Windows
+            )
+        })?;
+        Some(Span::new(
+            tree.span(first).start,
+            tree.span(self.block.node).end,
+        ))
+    }
+}

@@ -1,0 +1,172 @@
+//! Lets each shard compute finished rows of the result, with the client's own select list, GROUP BY, HAVING and windows. That is possible
+//! where every group and partition is whole in one shard. The answering server only applies DISTINCT, ORDER BY and LIMIT again.
+
+use super::shape::Form;
+use super::types::has_known_members;
+use super::{Partial, Pushdown, count, name_of, order_and_limit};
+use crate::sharding::catalog::column::{Column, ColumnKind};
+use crate::sharding::route::derived::{TableColumn, select_of, star_columns};
+use crate::sharding::route::whole_groups::is_same;
+use crate::splice::quoted;
+use crate::syntax::names::{Owner, TableId, is_repeatable_with_subqueries};
+use crate::syntax::{Function, Literal, NodeId, NodeKind, Operator};
+
+#[derive(Default)]
+pub struct Finished {
+    /// Expressions of ORDER BY that the select list lacks. The shards send them as further columns.
+    pub sort_columns: Vec<NodeId>,
+    /// The columns to sort by, and whether each is descending.
+    order: Vec<(usize, bool)>,
+}
+
+impl Finished {
+    /// ORDER BY and LIMIT by positions, which are the same in a shard and in a union of shards.
+    pub fn first_rows(&self, limit: u64) -> Vec<u8> {
+        let keys = self.order.iter();
+        let keys = keys.map(|(index, it)| ((index + 1).to_string().into_bytes(), *it));
+        order_and_limit(keys.collect(), limit)
+    }
+}
+
+/// A column of the select list.
+enum Listed {
+    Item(NodeId),
+    OfStar(TableColumn),
+}
+
+impl Pushdown<'_, '_> {
+    /// Replaces the select list and ORDER BY by the shards' columns. None: a shard cannot finish the rows.
+    pub fn finish_in_shards(&mut self) -> Option<()> {
+        let (tree, sql) = (self.statement.tree, self.statement.sql);
+        let is_condition = |it: &NodeId| matches!(tree.kind(*it), NodeKind::From | NodeKind::Where);
+        let results = tree
+            .children(self.block.node)
+            .filter(|it| !is_condition(it));
+        let mut results = results.chain(self.shape.order);
+        if !results.all(|it| is_repeatable_with_subqueries(tree, sql, it))
+            || !self.has_whole_groups()
+            || self.loses_digits()
+        {
+            return None;
+        }
+        let listed = self.put_list()?;
+        let mut finished = Finished::default();
+        for (node, is_descending) in self.sorts() {
+            let key = tree.bare(node);
+            let index = match (tree.kind(key), self.owner(key)) {
+                (NodeKind::Literal(Literal::Number), _) => {
+                    self.place(key).filter(|it| *it < listed.len())?
+                }
+                (NodeKind::Literal(_), _) => continue,
+                (_, Some(Owner::Item(item))) => listed
+                    .iter()
+                    .position(|it| matches!(it, Listed::Item(own) if *own == item))?,
+                _ => {
+                    let index = match listed.iter().position(|it| self.is_listed_as(it, key)) {
+                        Some(index) => index,
+                        // A further column would make rows distinct that are not.
+                        None if self.shape.is_distinct => return None,
+                        None => {
+                            finished.sort_columns.push(key);
+                            self.add_column(self.result_type(key))?
+                        }
+                    };
+                    self.replace(node, name_of(index));
+                    index
+                }
+            };
+            finished.order.push((index, is_descending));
+        }
+        self.finished = Some(finished);
+        Some(())
+    }
+
+    fn put_list(&self) -> Option<Vec<Listed>> {
+        let tree = self.statement.tree;
+        let mut listed = Vec::new();
+        for item in self.list() {
+            if tree.kind(item) != NodeKind::Star {
+                let value = self.value(item);
+                let index = self.add_column(self.result_type(value))?;
+                // As a column, a literal would have another rank when collations meet.
+                if !matches!(tree.kind(value), NodeKind::Literal(_)) {
+                    self.replace(value, name_of(index));
+                }
+                listed.push(Listed::Item(item));
+                continue;
+            }
+            let mut items = Vec::new();
+            for column in star_columns(self.statement, self.all, self.block, item)? {
+                let index = self.add_column(column.stored(self.statement, self.all).cloned())?;
+                items.push([&name_of(index)[..], b" AS ", &quoted(&column.name)].concat());
+                listed.push(Listed::OfStar(column));
+            }
+            self.replace(item, items.join(&b", "[..]));
+        }
+        Some(listed)
+    }
+
+    fn is_listed_as(&self, listed: &Listed, node: NodeId) -> bool {
+        match listed {
+            Listed::Item(item) => is_same(self.statement, self.value(*item), node),
+            Listed::OfStar(column) => {
+                TableColumn::of(self.statement, node).as_ref() == Some(column)
+            }
+        }
+    }
+
+    fn add_column(&self, column: Option<Column>) -> Option<usize> {
+        if !column.as_ref().is_none_or(has_known_members) {
+            return None;
+        }
+        let mut partials = self.partials.borrow_mut();
+        partials.push(Partial {
+            text: Vec::new(),
+            subquery: None,
+            column,
+            is_repeatable: true,
+            is_key: false,
+            combiner: None,
+        });
+        Some(partials.len() - 1)
+    }
+
+    /// None: only a server knows it.
+    fn result_type(&self, node: NodeId) -> Option<Column> {
+        let argument = || self.arguments(node).first().copied();
+        match self.statement.tree.kind(node) {
+            NodeKind::Call { function, .. } => match function {
+                Function::Count => Some(count()),
+                Function::Sum => self.sum(argument()?),
+                // Of an ENUM they return a text.
+                Function::Min | Function::Max => {
+                    let column = self.stored(argument()?);
+                    column.filter(|it| it.kind != ColumnKind::Named).cloned()
+                }
+                _ => None,
+            },
+            _ => self.stored(node).cloned(),
+        }
+    }
+
+    /// Whether an outer query might compute with digits of an average or quotient that are not shown, and that a union drops. MySQL
+    /// drops them itself when it materializes a derived table.
+    fn loses_digits(&self) -> bool {
+        let (tree, names) = (self.statement.tree, self.statement.names);
+        let mut derived = (0..names.tables.len()).map(|it| select_of(self.statement, TableId(it)));
+        let is_materialized = (self.shape.form != Form::Rows || self.shape.has_windows)
+            && derived.any(|it| it.is_some_and(|it| it.node == self.block.node));
+        let divides = |it| {
+            matches!(
+                tree.kind(it),
+                NodeKind::Operator(Operator::Divide)
+                    | NodeKind::Call {
+                        function: Function::Avg,
+                        ..
+                    }
+            )
+        };
+        let mut listed = self.list().into_iter().flat_map(|it| tree.descendants(it));
+        self.block.query != tree.root() && !is_materialized && listed.any(divides)
+    }
+}

@@ -1,0 +1,241 @@
+//! Splits a block in two: the shards send columns or partial aggregates, and the answering server computes the result from them.
+
+use super::shape::Form;
+use super::types::has_known_members;
+use super::{Pushdown, count, is_group_by, name_of};
+use crate::sharding::catalog::column::{Column, ColumnKind};
+use crate::sharding::route::derived::{TableColumn, star_columns};
+use crate::sharding::route::whole_groups::{is_same, own_nodes};
+use crate::sharding::select::union_types::{Usage, usage};
+use crate::splice::quoted;
+use crate::syntax::names::Owner;
+use crate::syntax::{Function, Literal, NodeId, NodeKind};
+
+impl Pushdown<'_, '_> {
+    /// Replaces everything that reads the tables. None: the groups of a shard do not have it.
+    pub fn split(&mut self) -> Option<()> {
+        if !self.shape.can_be_split {
+            return None;
+        }
+        let tree = self.statement.tree;
+        let list = self.list();
+        let group = tree.child(self.block.node, is_group_by);
+        for node in group.into_iter().flat_map(|it| tree.children(it)) {
+            let key = match (tree.kind(tree.bare(node)), self.owner(tree.bare(node))) {
+                (NodeKind::Literal(Literal::Number), _) => {
+                    if list.iter().any(|it| tree.kind(*it) == NodeKind::Star) {
+                        return None;
+                    }
+                    self.value(*list.get(self.place(node)?)?)
+                }
+                (_, Some(Owner::Item(item))) => self.value(item),
+                _ => tree.bare(node),
+            };
+            if matches!(tree.kind(key), NodeKind::Literal(_)) {
+                return None;
+            }
+            let number = self.key(key);
+            self.keys.push((key, number));
+            self.replace(node, name_of(number));
+        }
+        if self.shape.form == Form::Distinct {
+            for item in &list {
+                if tree.kind(*item) == NodeKind::Star {
+                    return None;
+                }
+                let value = self.value(*item);
+                let number = self.key(value);
+                self.keys.push((value, number));
+            }
+        }
+        for item in &list {
+            match tree.kind(*item) {
+                NodeKind::Star => self.star(*item)?,
+                _ => self.put(self.value(*item))?,
+            }
+        }
+        let clauses = [NodeKind::Having, NodeKind::Windows].map(|it| self.clause(it));
+        for clause in clauses.into_iter().chain([self.shape.order]).flatten() {
+            self.put_children(clause)?;
+        }
+        if self.partials.borrow().is_empty() {
+            // `SELECT 1` needs rows, whatever is in them.
+            self.partial(list[0], b"1".to_vec(), Some(count()));
+        }
+        Some(())
+    }
+
+    fn key(&self, node: NodeId) -> usize {
+        let number = self.partial(node, self.text(node), self.column(node));
+        self.partials.borrow_mut()[number].is_key = true;
+        number
+    }
+
+    fn put_children(&self, parent: NodeId) -> Option<()> {
+        self.statement
+            .tree
+            .children(parent)
+            .try_for_each(|node| self.put(node))
+    }
+
+    /// Replaces what an expression reads, where it stands in another one or in a clause.
+    fn put(&self, node: NodeId) -> Option<()> {
+        let tree = self.statement.tree;
+        let bare = tree.bare(node);
+        // The names and places of items stay.
+        if let Some(Owner::Item(item)) = self.owner(bare) {
+            return self.put_alias_of_average(bare, self.value(item));
+        }
+        if matches!(tree.kind(bare), NodeKind::Literal(_)) {
+            return Some(());
+        }
+        if let Some(with) = self.value_of(bare) {
+            self.replace(node, with);
+            return Some(());
+        }
+        match tree.kind(bare) {
+            NodeKind::Column | NodeKind::Quantified { .. } => None,
+            NodeKind::In { .. } if tree.child(bare, |it| it == NodeKind::Subquery).is_some() => {
+                None
+            }
+            NodeKind::Subquery | NodeKind::Exists => self.subquery(bare),
+            // The answering server computes window functions, from what they read.
+            NodeKind::Over => tree.children(bare).try_for_each(|it| self.put_children(it)),
+            NodeKind::Call { function, distinct } if function != Function::Other => {
+                self.aggregate(bare, function, distinct)
+            }
+            _ => self.put_children(bare),
+        }
+    }
+
+    /// What stands for an expression that is grouped by, or for a column. None: it is neither.
+    fn value_of(&self, node: NodeId) -> Option<Vec<u8>> {
+        let known = self
+            .keys
+            .iter()
+            .find(|(key, _)| is_same(self.statement, *key, node));
+        match known {
+            Some((_, number)) => Some(name_of(*number)),
+            None => self.single(
+                node,
+                self.text(node),
+                &TableColumn::of(self.statement, node)?,
+            ),
+        }
+    }
+
+    /// A column of a single row, or one that is the same in all rows of a group. Whether it is, the shards' servers say.
+    fn single(&self, node: NodeId, text: Vec<u8>, source: &TableColumn) -> Option<Vec<u8>> {
+        let tree = self.statement.tree;
+        let stored = source.stored(self.statement, self.all);
+        if self.shape.form == Form::Rows {
+            let is_exact = stored.is_none_or(has_known_members);
+            return is_exact.then(|| name_of(self.partial(node, text, stored.cloned())));
+        }
+        let group = self.clause(NodeKind::GroupBy { rollup: false })?;
+        let column = stored.filter(|_| self.all.iter().any(|it| it.id == source.table))?;
+        let number = self.partial(node, text, Some(column.clone()));
+        let keys: Vec<NodeId> = self.keys.iter().map(|it| it.0).collect();
+        if self.named.joins_group((source.table, column), &keys) {
+            self.splices
+                .borrow_mut()
+                .insert(tree.span(group).end, [b", ", &name_of(number)[..]].concat());
+            return Some(name_of(number));
+        }
+        // ANY_VALUE makes a text of an ENUM.
+        if column.kind == ColumnKind::Named && usage(self.statement, &column.name) != Usage::Listed
+        {
+            return None;
+        }
+        Some([b"ANY_VALUE(", &name_of(number)[..], b")"].concat())
+    }
+
+    /// All columns that a star stands for.
+    fn star(&self, star: NodeId) -> Option<()> {
+        let mut items = Vec::new();
+        for column in star_columns(self.statement, self.all, self.block, star)? {
+            let is_it = |key| TableColumn::of(self.statement, key).as_ref() == Some(&column);
+            let value = match self.keys.iter().find(|it| is_it(it.0)) {
+                Some((_, number)) => name_of(*number),
+                None => self.single(star, column.text(self.statement), &column)?,
+            };
+            let name = quoted(&column.name);
+            items.push([&value[..], b" AS ", &name].concat());
+        }
+        self.replace(star, items.join(&b", "[..]));
+        Some(())
+    }
+
+    fn aggregate(&self, call: NodeId, function: Function, distinct: bool) -> Option<()> {
+        let tree = self.statement.tree;
+        let arguments = self.arguments(call);
+        let has_order = matches!(function, Function::GroupConcat | Function::OtherAggregate);
+        if has_order || !function.is_aggregate() && function != Function::AnyValue {
+            return None;
+        }
+        if needs_each_value(tree.kind(call)) && !self.counts_only_sharding_keys() {
+            // Each value makes a group of its own in the shards: here they are told apart.
+            for argument in arguments {
+                let with = name_of(self.key(argument));
+                self.replace(argument, with);
+            }
+            return Some(());
+        }
+        let argument = *arguments
+            .first()
+            .filter(|_| distinct || arguments.len() == 1)?;
+        let combine = |combiner, column| self.combined(combiner, call, self.text(call), column);
+        let with = match function {
+            Function::Count => {
+                let sum = combine("SUM", Some(count()));
+                [b"CAST(COALESCE(", &sum[..], b", 0) AS SIGNED)"].concat()
+            }
+            Function::Sum => combine("SUM", self.sum(argument)),
+            Function::Avg => self.average(call, call)?,
+            Function::Min => combine("MIN", self.column(argument)),
+            Function::Max => combine("MAX", self.column(argument)),
+            Function::AnyValue => combine("ANY_VALUE", self.column(argument)),
+            Function::BitAnd => combine("BIT_AND", None),
+            Function::BitOr => combine("BIT_OR", None),
+            Function::BitXor => combine("BIT_XOR", None),
+            _ => return None,
+        };
+        self.replace(call, with);
+        Some(())
+    }
+
+    /// Has each shard compute `text`, and returns the call of `combiner` that makes one value of theirs.
+    pub fn combined(
+        &self,
+        combiner: &'static str,
+        call: NodeId,
+        text: Vec<u8>,
+        column: Option<Column>,
+    ) -> Vec<u8> {
+        let number = self.partial(call, text, column);
+        self.partials.borrow_mut()[number].combiner = Some(combiner);
+        [combiner.as_bytes(), b"(", &name_of(number), b")"].concat()
+    }
+
+    /// Whether the shards' counts of distinct values add up, because no value is in two shards. Any other DISTINCT aggregate splits a
+    /// shard's groups, and ROLLUP joins them, so that a value would be counted twice.
+    fn counts_only_sharding_keys(&self) -> bool {
+        let tree = self.statement.tree;
+        own_nodes(tree, self.block)
+            .into_iter()
+            .all(|node| match tree.kind(node) {
+                NodeKind::GroupBy { rollup } => !rollup,
+                kind @ NodeKind::Call { function, .. } if needs_each_value(kind) => {
+                    let mut arguments = self.arguments(node).into_iter();
+                    function == Function::Count
+                        && arguments.any(|it| self.is_sharded_by(tree.bare(it)))
+                }
+                _ => true,
+            })
+    }
+}
+
+/// Whether it is an aggregate in which DISTINCT makes a difference.
+fn needs_each_value(kind: NodeKind) -> bool {
+    matches!(kind, NodeKind::Call { function, distinct: true } if !matches!(function, Function::Min | Function::Max))
+}
