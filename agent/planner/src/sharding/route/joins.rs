@@ -1,11 +1,12 @@
 //! Joins on sharding keys: carries the shards of one table over to another.
 
+use super::derived::TableColumn;
 use super::whole_groups::{group_keys, is_same};
 use crate::sharding::catalog::column::ColumnKind;
 use crate::sharding::context::Statement;
 use crate::sharding::sql::select_item::value_of;
 use crate::sharding::table::RoutedTable;
-use crate::syntax::names::{ColumnName, Owner, Place, TableId, Value, gathers};
+use crate::syntax::names::{Block, ColumnName, Owner, Place, TableId, Value, gathers};
 use crate::syntax::{NodeId, NodeKind};
 use crate::vindex::{Function, Lookup};
 
@@ -111,6 +112,46 @@ fn unique_lookup<'a>(
         .find(|it| it.is_unique && !it.write_only)
 }
 
+/// Further such pairs, from `a NOT IN (SELECT b ..)` and from IN anywhere inside WHERE. Where neither column can be NULL, only the rows
+/// of the subquery with the value of `a` decide the result.
+pub fn links_without_nulls(
+    statement: &Statement<'_>,
+    all: &[RoutedTable<'_>],
+) -> Vec<(ColumnName, ColumnName)> {
+    let Statement { tree, names, .. } = statement;
+    let not_null = |node: NodeId, block: &Block| {
+        let column = TableColumn::of(statement, node)?;
+        let stored = all.iter().find(|it| it.id == column.table)?;
+        let (table, name) = (column.table, tree.span(tree.children(node).last()?));
+        (block.tables.contains(&table)
+            && !names.table(table).null_supplied
+            && !stored.column(statement, &column.name)?.is_nullable)
+            .then_some(ColumnName { table, name })
+    };
+    let link = |node: NodeId, block: &Block| {
+        let (left, subquery) = (tree.children(node).next()?, tree.children(node).last()?);
+        let query = tree.children(subquery).next()?;
+        let select = tree.child(query, |it| matches!(it, NodeKind::Select { .. }))?;
+        let inner = names.blocks.iter().find(|it| it.node == select)?;
+        let item = tree
+            .children(tree.child(select, |it| it == NodeKind::SelectList)?)
+            .next()?;
+        let pair = (
+            not_null(value_of(tree, item), inner)?,
+            not_null(tree.bare(left), block)?,
+        );
+        (!gathers(tree, subquery) || lists_group_key(statement, subquery)).then_some(pair)
+    };
+    let mut links = Vec::new();
+    for block in &names.blocks {
+        let filter = tree.child(block.node, |it| it == NodeKind::Where);
+        let nodes = filter.into_iter().flat_map(|it| tree.descendants(it));
+        let tests = nodes.filter(|it| matches!(tree.kind(*it), NodeKind::In { .. }));
+        links.extend(tests.filter_map(|it| link(it, block)));
+    }
+    links
+}
+
 /// Whether a subquery returns a column that it groups by, and each group depends on its own rows alone.
 fn lists_group_key(statement: &Statement<'_>, subquery: NodeId) -> bool {
     let Statement { tree, names, .. } = statement;
@@ -174,7 +215,7 @@ pub fn sharding_key<'a>(
 }
 
 /// The vindex function of an integer column that alone decides in which shard a row lies.
-#[allow(dead_code)]
+#[expect(dead_code, reason = "for passing the keys of joins")]
 pub fn key<'a>(
     statement: &Statement<'_>,
     used: &RoutedTable<'a>,

@@ -2,7 +2,7 @@
 //! all their tables together. The joined rows of all shards are then the joined rows of the block.
 
 use super::derived::{TableColumn, select_of, star_columns};
-use super::joins::{ShardingKey, links, sharding_key};
+use super::joins::{ShardingKey, links, links_without_nulls, sharding_key};
 use super::whole_groups::{has_whole_groups, own_order};
 use crate::sharding::context::Statement;
 use crate::sharding::sql::select_item::value_of;
@@ -48,7 +48,7 @@ impl<'s, 'a> Unit<'s, 'a> {
         let finder = Finder {
             statement,
             all,
-            links: links(statement),
+            links: [links(statement), links_without_nulls(statement, all)].concat(),
         };
         let Rows::Sharded(anchor) = finder.joined_rows(block)? else {
             return None;

@@ -7,6 +7,7 @@
 mod average;
 mod branch;
 mod finished;
+mod ranks;
 mod shape;
 mod source;
 mod split;
@@ -55,7 +56,7 @@ struct Pushdown<'s, 'a> {
     shape: Shape,
     unit: Unit<'s, 'a>,
     named: ColumnResolver<'s, 'a>,
-    /// Names without the keyspace, which is no schema on any server.
+    /// What changes in every shard's text: names lose the keyspace, which is no schema on any server, and years keep their values.
     unqualified: Splices,
     /// Expressions by which the client's text groups.
     keys: Vec<(NodeId, usize)>,
@@ -147,6 +148,7 @@ impl<'s, 'a> Pushdown<'s, 'a> {
         }
         let mut unqualified = Splices::default();
         unqualify(statement, all, &mut unqualified);
+        types::keep_years(statement, &mut unqualified);
         Some(Pushdown {
             statement,
             all,
@@ -164,21 +166,21 @@ impl<'s, 'a> Pushdown<'s, 'a> {
 
     fn is_worthwhile(&self, set: usize) -> bool {
         let (shape, tables) = (&self.shape, &self.unit.tables);
-        let is_plain_table = match (&tables[..], &self.block.tables[..]) {
-            ([only], [own]) if only.id == *own && shape.form == Form::Rows => {
-                match shape.has_windows || shape.has_having {
-                    true => !self.has_whole_groups(),
-                    // The union of one table's shards gets its conditions, and most limits, without this. Only here does another
-                    // replica set apply the limit once more.
-                    false => {
-                        shape.limit.is_none()
-                            || limits_rows(self.statement, only) && !self.has_far_shards(set)
-                    }
-                }
+        let gains = match (&tables[..], &self.block.tables[..]) {
+            ([only], [own]) if only.id != *own || shape.form != Form::Rows => true,
+            ([_], [_]) if shape.has_windows || shape.has_having => {
+                self.has_whole_groups() || self.top_ranks().is_some()
             }
-            _ => false,
+            // The union of one table's shards gets its conditions, and most limits, without this.
+            ([only], [_]) => {
+                shape.limit.is_some()
+                    && (!limits_rows(self.statement, only)
+                        || self.has_far_shards(set)
+                        || self.order_hint().is_some())
+            }
+            _ => true,
         };
-        !is_plain_table && tables.iter().any(|it| needs_union(it, set))
+        gains && tables.iter().any(|it| needs_union(it, set))
     }
 
     /// Whether other replica sets have more than one of the unit's shards.

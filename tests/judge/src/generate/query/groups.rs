@@ -56,6 +56,27 @@ pub const GROUPS: &[&str] = &[
         ON {a.match.b} AND b.r [= 1|<= 2]{a.where}",
     "SELECT {a.key}, {b.key}, [COUNT(*)|SUM({a.number})] OVER ([{a.partition}|{b.partition}]) FROM {a} {join} {b} ON {a.on.b}",
     "SELECT {a.key}, COUNT(*), [RANK() OVER (ORDER BY COUNT(*) DESC)|SUM(COUNT(*)) OVER ()] FROM {a}{a.where} GROUP BY {a.key}",
+    "SELECT {a.key}, {a.sum} AS n, [{rank}|SUM(COUNT(*))] OVER (PARTITION BY {a.key} ORDER BY {a.group}) AS w FROM {a}{a.where} \
+        GROUP BY {a.key}, {a.group}",
+    "SELECT {a.group} AS g, SUM({a.sum}) OVER (ORDER BY {a.group}) AS w FROM {a}{a.where} GROUP BY {a.group}",
+    "WITH x AS (SELECT {a.primary}, {rank} OVER (PARTITION BY {a.group} ORDER BY {a.order}) AS r[||, COUNT(*) OVER () AS m] \
+        FROM {a}{a.where}) SELECT * FROM x WHERE r [= 1|= 2|< 3|BETWEEN 2 AND 3|<= 1 OR r > 3]",
+    "SELECT {a.group} AS g, GROUP_CONCAT([|DISTINCT ]{b.number} ORDER BY {b.number}), {b.sum} FROM {a} {onward} {b} ON {a.tie.b}{a.where} \
+        GROUP BY g",
+    // Expressions whose types only a server knows.
+    "SELECT {a.computed} AS g, [MIN|MAX|COUNT]({a.computed2}) AS m, [SUM|AVG]({a.amount}) AS n FROM {a}[| JOIN {b} ON {a.tie.b}]{a.where} \
+        GROUP BY g",
+    "SELECT {a.keys}, [MIN|MAX]({a.computed}) AS m, [MIN|MAX]({a.any}), SUM({a.amount}) AS n, BIT_OR({a.number}) FROM {a}{a.where} \
+        GROUP BY {a.keys}[| ORDER BY [n|SUM({a.amount2})|MAX({a.any2})]{direction}, {a.keys} {limit}]",
+    "SELECT DISTINCT {a.computed} AS g[|, {a.any}] FROM {a}{a.where}",
+    "SELECT DISTINCT [{a.any}|{a.computed}] AS g FROM {a}[| JOIN {b} ON {a.tie.b}]{a.where} ORDER BY [g|1]{direction} {limit}",
+    "SELECT DISTINCT a.* FROM {a} {onward} {b} ON {a.tie.b}{b.where} ORDER BY {a.order} {limit}",
+    // Counts of distinct keys add up, unless something else splits or joins the groups.
+    "SELECT {a.group} AS g, COUNT(DISTINCT {a.key}[|, {a.number}]), {a.sum} FROM {a}[| {join} {b} ON {a.tie.b}]{a.where} \
+        GROUP BY g[|| WITH ROLLUP]",
+    // An average has more digits than it shows.
+    "SELECT [{a.group}|{a.key}] AS g, [|ROUND(AVG({a.number}) * 100, 2), ]AVG({a.number})[| * 1000000| * 0.5 + 1| - COUNT(*)] AS n \
+        FROM {a} GROUP BY g[| HAVING [n|AVG({a.number}) * 3] [=|>|<=] [1|4|1.3333|2.6667]]",
     // Groups in derived tables and common table expressions.
     "SELECT [COUNT(*), AVG(x.n), MAX(x.n)|COUNT(DISTINCT x.n), SUM(x.n)] FROM (SELECT [{a.key}|{a.group}] AS g, {a.sum} AS n \
         FROM {a}[| {join} {b} ON {a.on.b}]{a.where} GROUP BY g[| HAVING n {enough}]) x",
@@ -74,6 +95,15 @@ pub const GROUPS: &[&str] = &[
         |SELECT x.n, y.n FROM x {join} x y ON [x.g = y.g|x.n = y.n] AND y.n {enough}]",
     "WITH x AS (SELECT * FROM {b}{b.where}), y (k, n) AS (SELECT {b.for.a}, {b.sum} FROM x b GROUP BY 1) \
         SELECT {a.list}, y.n FROM {a} {join} y ON y.k = {a.for.b}[{a.where}| WHERE y.n <= (SELECT COUNT(*) FROM x)]",
+    "SELECT [COUNT(*)|{a.summary}|{a.list}] FROM (SELECT [|DISTINCT ][*|a.*] FROM {a}{a.where}[|| ORDER BY {a.order}]) a[| WHERE {a.filter2}]",
+    "SELECT [*|x.*|x.n * 1000000] FROM (SELECT {a.key}, {a.any} AS v, {a.sum} AS n FROM {a}{a.where} GROUP BY 1, 2) x[| WHERE n {enough}]",
+    "SELECT x.k, x.n, COUNT(*) FROM (SELECT {a.key} AS k, {a.sum} AS n FROM {a} GROUP BY k) x JOIN {b} ON {b.number} >= x.n GROUP BY x.k",
+    "WITH x (k, n) AS (SELECT {b.key}, {b.sum} FROM {b}{b.where} GROUP BY [1|1|1 WITH ROLLUP])[|, y AS (SELECT 1)] SELECT {a.list}, x.n \
+        FROM {a} {join} x ON x.k = {a.key}[|{a.where}| ORDER BY x.n DESC, x.k, {a.order} {limit}]",
+    "WITH x AS (SELECT a.* FROM {a}{a.where}), y AS (SELECT {a.key} AS k, {a.sum} AS n FROM x a GROUP BY k) \
+        SELECT [COUNT(*), MAX(n)|*|n, COUNT(*) OVER (PARTITION BY k)] FROM y",
+    "SELECT x.k, x.n, y.n FROM (SELECT [{a.key}|{b.key}] AS k, COUNT(*) AS n FROM {a} {onward} {b} ON {a.tie.b} AND {b.filter} GROUP BY k) x \
+        {join} (SELECT {c.key} AS k, {c.sum} AS n FROM {c}{c.where} GROUP BY k) y ON y.k = x.k",
     "SELECT x.n, COUNT(*), SUM(x.m) FROM (SELECT {a.number} AS n, 1 AS m FROM {a}{a.where} UNION [ALL |ALL |]\
         SELECT {b.number}, {c.number} FROM {b} JOIN {c} ON {b.on.c}) x GROUP BY x.n[| ORDER BY 2 DESC, 1 {limit}]",
 ];

@@ -58,6 +58,14 @@ pub const JOINS: &[&str] = &[
     "SELECT {a.key}, {b.any} FROM {a}, {b} WHERE ({a.match.b} AND {a.filter} AND {b.filter}) OR ({a.match.b} AND {a.filter2}\
         [| AND {b.filter2}])[|| OR ({a.few} AND {b.few})]",
     "SELECT {a.key}, {b.any} FROM {a} {join} {b} ON {a.match.b} WHERE ({a.few} AND {b.filter}) OR [{b.filter2}|({a.filter} AND {b.few})]",
+    // Binary and exact keys tie like numbers.
+    "session/file/device session/file/device: SELECT {a.key}, COUNT(*), COUNT(DISTINCT {b.key}) FROM {a} {join} {b} ON {b.key} = {a.key} \
+        GROUP BY 1",
+    // A join inside one shard, which may be on another replica set than the rest.
+    "SELECT x.n, {c.any} FROM (SELECT {b.sum} AS n FROM {a} {onward} {b} ON {a.tie.b} WHERE {a.key} = {a.value}) x, {c}{c.where}",
+    // Locking reads.
+    "SELECT {a.list}, {b.any} FROM {a} {onward} {b} ON {a.tie.b}{a.where} ORDER BY {a.order}, {b.order} {limit} [{lock}|FOR UPDATE OF a]",
+    "SELECT {a.list} FROM {a} WHERE EXISTS (SELECT 1 FROM {b} WHERE {a.tie.b} {lock})[| {lock}]",
     // Several such blocks.
     "SELECT {a.number} AS n, {b.number} AS m FROM {a} {join} {b} ON {a.on.b}{a.where} UNION [ALL |ALL |]\
         SELECT {c.number}, {d.number} FROM {c} {join} {d} ON {c.on.d}{d.where}[| ORDER BY 1{direction}, 2 {limit}]",

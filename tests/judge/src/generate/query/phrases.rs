@@ -60,6 +60,17 @@ pub const PHRASES: &[(&str, &str)] = &[
         "[{@.any3}|{@.any3}|{@.number3}|{@.number3} % 3|DATE({@.moment})|YEAR({@.moment})|SUBSTRING({@.text}, 1, 1)\
         |CASE WHEN {@.number3} > 2 THEN 'many' WHEN {@.number3} > 0 THEN 'few' END]",
     ),
+    // Expressions of many types, in which no two different values are equal.
+    (
+        "computed",
+        "[DATE({@.moment})|DATE_FORMAT({@.moment}, '%Y-%m')|YEAR({@.moment} - INTERVAL 500 YEAR)|TIME({@.moment})|LAST_DAY({@.moment})|HEX({@.text})\
+        |CAST({@.text} AS BINARY)|CONCAT({@.number4}, 'é')|{@.number4} / 3|{@.number4} DIV 2|{@.number4} & 6|{@.number4} * 1e0|({@.filter7})\
+        |JSON_EXTRACT(JSON_OBJECT('n', {@.number4}), '$.n')|JSON_UNQUOTE(JSON_EXTRACT(JSON_OBJECT('n', {@.number4}), '$.n'))]",
+    ),
+    (
+        "amount",
+        "[IF({@.filter8}, {@.number5}, 0)|CASE WHEN {@.filter8} THEN 1.5 END|{@.number5} / 4|LENGTH({@.text})|COALESCE({@.number5}, 1)]",
+    ),
     // An aggregate that is an exact number.
     (
         "sum",

@@ -32,7 +32,12 @@ pub const SUBQUERIES: &[&str] = &[
     "orders/item: SELECT {a.list} FROM {a} WHERE {a.number} = (SELECT MAX(x.n) FROM (SELECT a.customer_id AS k, {a.number} AS n \
         FROM {a}) x WHERE x.k = a.customer_id)",
     "SELECT {a.list} FROM {a} WHERE (SELECT {b.sum} FROM {b} WHERE {a.on.b}) [{enough}|= 0]",
+    "SELECT {a.list} FROM {a} WHERE {a.number} [=|>|<=] (SELECT [3 * |1.5 * |]AVG({b.number})[| - 1] FROM {b}{b.where})",
+    "customer/account/orders orders/item: SELECT [{a.list}|{a.summary}] FROM {a} WHERE {a.key} {not}IN (SELECT [{b.key}|{b.key}|MAX({b.key})] \
+        FROM {b}{b.where}[| GROUP BY {b.key}| GROUP BY {b.key} HAVING {b.sum} {enough}| GROUP BY {b.key}, {b.group}| GROUP BY {b.key} WITH ROLLUP])",
     // In the list and in the order.
+    "SELECT {a.primary}, (SELECT [AVG({b.number})|MAX({b.computed})] FROM {b} WHERE {a.tie.b}) AS n FROM {a}{a.where}\
+        [| ORDER BY n{direction}, {a.order} {limit}]",
     "SELECT {a.list}, (SELECT {b.summary} FROM {b} WHERE {a.on.b}) AS n FROM {a}{a.where}[| ORDER BY {a.order} {limit}]",
     "SELECT {a.primary}, (SELECT {b.sum} FROM {b} WHERE {a.on.b}) AS n, {a.asks.c} AS found FROM {a}[| HAVING n {enough}] \
         ORDER BY [n|found]{direction}, {a.order} {limit}",

@@ -29,9 +29,13 @@ impl Pushdown<'_, '_> {
     pub fn select(&self, shard: usize) -> Vec<u8> {
         let splices = self.tables_in(shard);
         let from = self.clause(NodeKind::From);
-        [
+        let ranks = self.top_ranks();
+        let rank = ranks.as_ref().map(|it| it.column(self));
+        let select = [
             b"SELECT ",
+            &self.order_hint().unwrap_or_default()[..],
             &self.select_list(&splices)[..],
+            &rank.unwrap_or_default(),
             b" FROM ",
             &from
                 .map(|it| self.spliced(it, &splices))
@@ -39,7 +43,11 @@ impl Pushdown<'_, '_> {
             &self.where_clause(shard, &splices),
             &self.grouping(&splices),
         ]
-        .concat()
+        .concat();
+        match ranks {
+            Some(ranks) => ranks.filter(self, &select),
+            None => select,
+        }
     }
 
     fn spliced(&self, node: NodeId, splices: &Splices) -> Vec<u8> {

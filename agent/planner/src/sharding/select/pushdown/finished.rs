@@ -3,12 +3,12 @@
 
 use super::shape::Form;
 use super::types::has_known_members;
-use super::{Partial, Pushdown, count, name_of, order_and_limit};
+use super::{Partial, Pushdown, count, is_group_by, name_of, order_and_limit};
 use crate::sharding::catalog::column::{Column, ColumnKind};
 use crate::sharding::route::derived::{TableColumn, select_of, star_columns};
 use crate::sharding::route::whole_groups::is_same;
 use crate::splice::quoted;
-use crate::syntax::names::{Owner, TableId, is_repeatable_with_subqueries};
+use crate::syntax::names::{Block, Owner, TableId, is_repeatable_with_subqueries};
 use crate::syntax::{Function, Literal, NodeId, NodeKind, Operator};
 
 #[derive(Default)]
@@ -46,6 +46,7 @@ impl Pushdown<'_, '_> {
         if !results.all(|it| is_repeatable_with_subqueries(tree, sql, it))
             || !self.has_whole_groups()
             || self.loses_digits()
+            || self.may_lose_dependencies()
         {
             return None;
         }
@@ -68,7 +69,7 @@ impl Pushdown<'_, '_> {
                         None if self.shape.is_distinct => return None,
                         None => {
                             finished.sort_columns.push(key);
-                            self.add_column(self.result_type(key))?
+                            self.add_expression(key)?
                         }
                     };
                     self.replace(node, name_of(index));
@@ -87,7 +88,7 @@ impl Pushdown<'_, '_> {
         for item in self.list() {
             if tree.kind(item) != NodeKind::Star {
                 let value = self.value(item);
-                let index = self.add_column(self.result_type(value))?;
+                let index = self.add_expression(value)?;
                 // As a column, a literal would have another rank when collations meet.
                 if !matches!(tree.kind(value), NodeKind::Literal(_)) {
                     self.replace(value, name_of(index));
@@ -97,6 +98,7 @@ impl Pushdown<'_, '_> {
             }
             let mut items = Vec::new();
             for column in star_columns(self.statement, self.all, self.block, item)? {
+                self.is_materialized(&column).then_some(())?;
                 let index = self.add_column(column.stored(self.statement, self.all).cloned())?;
                 items.push([&name_of(index)[..], b" AS ", &quoted(&column.name)].concat());
                 listed.push(Listed::OfStar(column));
@@ -113,6 +115,24 @@ impl Pushdown<'_, '_> {
                 TableColumn::of(self.statement, node).as_ref() == Some(column)
             }
         }
+    }
+
+    /// None: a union would change how its values are shown or sorted.
+    fn add_expression(&self, node: NodeId) -> Option<usize> {
+        let is_enum = |it: &NodeId| {
+            self.stored(*it)
+                .is_some_and(|it| it.kind == ColumnKind::Named)
+        };
+        let is_kept = match self.statement.tree.kind(node) {
+            // It shows each number with the digits of its own branch.
+            NodeKind::Case => false,
+            NodeKind::Call {
+                function: Function::Min | Function::Max,
+                ..
+            } => !self.arguments(node).iter().any(is_enum),
+            _ => TableColumn::of(self.statement, node).is_none_or(|it| self.is_materialized(&it)),
+        };
+        self.add_column(is_kept.then(|| self.result_type(node))?)
     }
 
     fn add_column(&self, column: Option<Column>) -> Option<usize> {
@@ -138,24 +158,40 @@ impl Pushdown<'_, '_> {
             NodeKind::Call { function, .. } => match function {
                 Function::Count => Some(count()),
                 Function::Sum => self.sum(argument()?),
-                // Of an ENUM they return a text.
-                Function::Min | Function::Max => {
-                    let column = self.stored(argument()?);
-                    column.filter(|it| it.kind != ColumnKind::Named).cloned()
-                }
+                Function::Min | Function::Max => self.stored(argument()?).cloned(),
                 _ => None,
             },
             _ => self.stored(node).cloned(),
         }
     }
 
+    /// With `only_full_group_by`, an outer query that groups may rely on this derived table's GROUP BY to determine its other columns.
+    fn may_lose_dependencies(&self) -> bool {
+        let (tree, blocks) = (self.statement.tree, &self.statement.names.blocks);
+        let groups = |block: &&Block| tree.child(block.node, is_group_by).is_some();
+        let outer = blocks.iter().filter(groups);
+        let mut outer =
+            outer.filter(|it| !tree.span(self.block.query).contains(tree.span(it.node)));
+        let reads_derived = |it: &Block| {
+            it.tables
+                .iter()
+                .any(|it| select_of(self.statement, *it).is_some())
+        };
+        groups(&self.block) && self.is_derived() && outer.any(reads_derived)
+    }
+
+    fn is_derived(&self) -> bool {
+        let tables = (0..self.statement.names.tables.len()).map(TableId);
+        let mut blocks = tables.filter_map(|it| select_of(self.statement, it));
+        blocks.any(|it| it.node == self.block.node)
+    }
+
     /// Whether an outer query might compute with digits of an average or quotient that are not shown, and that a union drops. MySQL
     /// drops them itself when it materializes a derived table.
     fn loses_digits(&self) -> bool {
-        let (tree, names) = (self.statement.tree, self.statement.names);
-        let mut derived = (0..names.tables.len()).map(|it| select_of(self.statement, TableId(it)));
-        let is_materialized = (self.shape.form != Form::Rows || self.shape.has_windows)
-            && derived.any(|it| it.is_some_and(|it| it.node == self.block.node));
+        let tree = self.statement.tree;
+        let is_materialized =
+            (self.shape.form != Form::Rows || self.shape.has_windows) && self.is_derived();
         let divides = |it| {
             matches!(
                 tree.kind(it),

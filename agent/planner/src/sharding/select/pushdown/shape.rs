@@ -99,7 +99,10 @@ fn means_the_same_in_a_shard(statement: &Statement<'_>, node: NodeId) -> bool {
             let name = statement.tree.children(node).last().unwrap_or(node);
             !is_taken(&statement.tree.span(name).name_of(statement.sql))
         }
-        NodeKind::Column => !statement.column_name(node).is_some_and(|it| is_taken(&it)),
+        // A column may also be named after the text of its expression, which is another one in a shard.
+        NodeKind::Column => !statement
+            .column_name(node)
+            .is_some_and(|it| is_taken(&it) || it.contains(&b'(')),
         kind => !matches!(
             kind,
             NodeKind::Into

@@ -14,7 +14,11 @@ use crate::syntax::{Function, Literal, NodeId, NodeKind};
 impl Pushdown<'_, '_> {
     /// Replaces everything that reads the tables. None: the groups of a shard do not have it.
     pub fn split(&mut self) -> Option<()> {
-        if !self.shape.can_be_split {
+        // The union of one table's shards sends its rows as well.
+        let only_reads = self.unit.tables.len() == 1
+            && self.shape.form == Form::Groups
+            && self.groups_afterwards();
+        if !self.shape.can_be_split || only_reads {
             return None;
         }
         let tree = self.statement.tree;
@@ -67,7 +71,7 @@ impl Pushdown<'_, '_> {
 
     fn key(&self, node: NodeId) -> usize {
         let number = self.partial(node, self.text(node), self.column(node));
-        self.partials.borrow_mut()[number].is_key = true;
+        self.partials.borrow_mut()[number].is_key = !self.groups_afterwards();
         number
     }
 
@@ -124,14 +128,38 @@ impl Pushdown<'_, '_> {
         }
     }
 
+    /// A column that the shards send for each joined row.
+    fn of_each_row(&self, node: NodeId, text: Vec<u8>, source: &TableColumn) -> Option<Vec<u8>> {
+        let stored = source.stored(self.statement, self.all);
+        let is_exact = stored.is_none_or(has_known_members) && self.is_materialized(source);
+        is_exact.then(|| name_of(self.partial(node, text, stored.cloned())))
+    }
+
+    /// Whether the shards only join, because an aggregate like GROUP_CONCAT cannot be combined from partial results.
+    pub fn groups_afterwards(&self) -> bool {
+        use Function::{GroupConcat, OtherAggregate};
+        let tree = self.statement.tree;
+        let mut own = own_nodes(tree, self.block).into_iter();
+        own.any(|it| {
+            matches!(
+                tree.kind(it),
+                NodeKind::Call {
+                    function: GroupConcat | OtherAggregate,
+                    ..
+                }
+            )
+        })
+    }
+
     /// A column of a single row, or one that is the same in all rows of a group. Whether it is, the shards' servers say.
     fn single(&self, node: NodeId, text: Vec<u8>, source: &TableColumn) -> Option<Vec<u8>> {
         let tree = self.statement.tree;
-        let stored = source.stored(self.statement, self.all);
         if self.shape.form == Form::Rows {
-            let is_exact = stored.is_none_or(has_known_members);
-            return is_exact.then(|| name_of(self.partial(node, text, stored.cloned())));
+            return self.of_each_row(node, text, source);
         }
+        // Only a shard that groups checks that the column depends on the keys.
+        let stored = source.stored(self.statement, self.all);
+        let stored = stored.filter(|_| !self.groups_afterwards());
         let group = self.clause(NodeKind::GroupBy { rollup: false })?;
         let column = stored.filter(|_| self.all.iter().any(|it| it.id == source.table))?;
         let number = self.partial(node, text, Some(column.clone()));
@@ -169,9 +197,15 @@ impl Pushdown<'_, '_> {
     fn aggregate(&self, call: NodeId, function: Function, distinct: bool) -> Option<()> {
         let tree = self.statement.tree;
         let arguments = self.arguments(call);
-        let has_order = matches!(function, Function::GroupConcat | Function::OtherAggregate);
-        if has_order || !function.is_aggregate() && function != Function::AnyValue {
-            return None;
+        if self.groups_afterwards() {
+            let mut columns = tree
+                .descendants(call)
+                .filter(|it| tree.kind(*it) == NodeKind::Column);
+            return columns.try_for_each(|node| {
+                let source = TableColumn::of(self.statement, node)?;
+                self.replace(node, self.of_each_row(node, self.text(node), &source)?);
+                Some(())
+            });
         }
         if needs_each_value(tree.kind(call)) && !self.counts_only_sharding_keys() {
             // Each value makes a group of its own in the shards: here they are told apart.

@@ -2,9 +2,14 @@
 
 use super::shape::Form;
 use super::{Pushdown, order_and_limit};
-use crate::splice::Splices;
-use crate::syntax::names::{Owner, is_repeatable_with_subqueries};
+use crate::sharding::context::Statement;
+use crate::sharding::route::derived::{TableColumn, table_name};
+use crate::splice::{Splices, quoted};
+use crate::syntax::names::{Condition, Owner, Place, is_repeatable_with_subqueries};
 use crate::syntax::{Literal, NodeId, NodeKind};
+
+/// For more rows than these, sorting a shard may really be cheaper than reading it through an index.
+const HINTED_ROWS_MAX: u64 = 1_000;
 
 impl Pushdown<'_, '_> {
     /// ORDER BY and LIMIT in a shard. None: it has to send all rows.
@@ -15,6 +20,38 @@ impl Pushdown<'_, '_> {
     /// The same for the union of several shards, which has the columns that they send.
     pub fn first_rows_of_union(&self) -> Option<Vec<u8>> {
         self.first_rows(&self.splices.borrow())
+    }
+
+    /// MySQL sorts a whole table, and ignores an index with the right order, once LIMIT exceeds the table's number of pages. A shard has
+    /// few pages, so all shards together would read every row where the unsharded table reads LIMIT rows. This hint prevents that.
+    /// None: there is a condition, for which another index may be better, or the client has given hints.
+    pub fn order_hint(&self) -> Option<Vec<u8>> {
+        let Statement { tree, names, .. } = self.statement;
+        let has_hints = |it| matches!(tree.kind(it), NodeKind::Hints | NodeKind::IndexHints);
+        let is_filter = |it: &Condition| it.place == Place::Where && !self.is_constant(it.node);
+        if self.shape.form != Form::Rows
+            || self.shape.has_windows
+            || self.shape.has_having
+            || self.shape.limit? > HINTED_ROWS_MAX
+            || self.block.conditions.iter().any(is_filter)
+            || names
+                .filters
+                .iter()
+                .any(|it| self.block.tables.contains(&it.table))
+            || tree.descendants(self.block.node).any(has_hints)
+        {
+            return None;
+        }
+        let mut tables = self.sorts().into_iter().map(|(node, _)| {
+            let column = TableColumn::of(self.statement, self.sort_key(tree.bare(node))?)?;
+            Some(column.table)
+        });
+        let table = tables.next()??;
+        let name = quoted(&table_name(self.statement, table));
+        let is_stored = self.all.iter().any(|it| it.id == table);
+        // A `*/` in the name would end the hint.
+        (is_stored && tables.all(|it| it == Some(table)) && !name.contains(&b'*'))
+            .then(|| [b"/*+ ORDER_INDEX(", &name[..], b") */ "].concat())
     }
 
     fn first_rows(&self, splices: &Splices) -> Option<Vec<u8>> {

@@ -2,9 +2,13 @@
 
 use super::{Pushdown, count};
 use crate::sharding::catalog::column::{Column, ColumnKind};
-use crate::sharding::route::derived::TableColumn;
+use crate::sharding::context::Statement;
+use crate::sharding::route::derived::{TableColumn, select_of};
+use crate::sharding::route::whole_groups::{is_grouped, own_nodes};
+use crate::splice::Splices;
 use crate::syntax::names::Owner;
 use crate::syntax::{Literal, NodeId, NodeKind, Operator, Prefix};
+use crate::token::Span;
 
 impl<'a> Pushdown<'_, 'a> {
     /// The stored column that a node is, also through an alias or a derived table.
@@ -15,6 +19,26 @@ impl<'a> Pushdown<'_, 'a> {
             _ => node,
         };
         TableColumn::of(self.statement, node)?.stored(self.statement, self.all)
+    }
+
+    /// Whether a union leaves the values of a column as they are, because they are stored already: in a table, or in a derived table
+    /// that MySQL materializes. A merged expression may have more or fewer digits than its type.
+    pub fn is_materialized(&self, column: &TableColumn) -> bool {
+        let tree = self.statement.tree;
+        let Some(block) = select_of(self.statement, column.table) else {
+            return self.all.iter().any(|it| it.id == column.table);
+        };
+        let own = own_nodes(tree, block);
+        let prevents_merge = |it: &NodeId| {
+            matches!(
+                tree.kind(*it),
+                NodeKind::Over | NodeKind::Select { distinct: true, .. }
+            )
+        };
+        let source = || column.source(self.statement, self.all);
+        is_grouped(tree, &own)
+            || own.iter().any(prevents_merge)
+            || source().is_some_and(|it| self.is_materialized(&it))
     }
 
     /// The type of a stored column, or of a number that is exact.
@@ -80,4 +104,28 @@ pub fn has_known_members(column: &Column) -> bool {
     !column
         .definition
         .contains(['?', char::REPLACEMENT_CHARACTER])
+}
+
+/// In a union, MySQL 9 stores the result of YEAR() as type YEAR, which turns years before 1901 and after 2155 into 0.
+pub fn keep_years(statement: &Statement<'_>, splices: &mut Splices) {
+    let tree = statement.tree;
+    let mut open = vec![(tree.root(), false)];
+    while let Some((node, is_in_condition)) = open.pop() {
+        // A condition stays as it is, so that it still matches an index on the expression.
+        let is_in_condition = match tree.kind(node) {
+            NodeKind::Where | NodeKind::On => true,
+            NodeKind::Select { .. } => false,
+            _ => is_in_condition,
+        };
+        open.extend(tree.children(node).map(|it| (it, is_in_condition)));
+        if let (NodeKind::Call { .. }, Some(name)) = (tree.kind(node), tree.children(node).next())
+            && !is_in_condition
+            && statement.text(name).eq_ignore_ascii_case(b"YEAR")
+            && statement.text(node).get(4) != Some(&b'.')
+        {
+            let end = tree.span(node).end;
+            splices.replace(tree.span(name), "CAST(YEAR");
+            splices.replace(Span::new(end - 1, end), ") AS SIGNED)");
+        }
+    }
 }
