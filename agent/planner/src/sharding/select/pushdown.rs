@@ -7,6 +7,7 @@
 mod average;
 mod branch;
 mod finished;
+mod quotients;
 mod ranks;
 mod shape;
 mod source;

@@ -74,6 +74,7 @@ pub const GROUPS: &[&str] = &[
     // Counts of distinct keys add up, unless something else splits or joins the groups.
     "SELECT {a.group} AS g, COUNT(DISTINCT {a.key}[|, {a.number}]), {a.sum} FROM {a}[| {join} {b} ON {a.tie.b}]{a.where} \
         GROUP BY g[|| WITH ROLLUP]",
+    "SELECT [SUM|AVG]({a.number} / [3|7|7e0])[|| * 1000], ROUND(SUM({a.number} / 3), 4) FROM {a}[| JOIN {b} ON {a.tie.b}]{a.where}",
     // An average has more digits than it shows.
     "SELECT [{a.group}|{a.key}] AS g, [|ROUND(AVG({a.number}) * 100, 2), ]AVG({a.number})[| * 1000000| * 0.5 + 1| - COUNT(*)] AS n \
         FROM {a} GROUP BY g[| HAVING [n|AVG({a.number}) * 3] [=|>|<=] [1|4|1.3333|2.6667]]",
@@ -98,7 +99,7 @@ pub const GROUPS: &[&str] = &[
     "SELECT [COUNT(*)|{a.summary}|{a.list}] FROM (SELECT [|DISTINCT ][*|a.*] FROM {a}{a.where}[|| ORDER BY {a.order}]) a[| WHERE {a.filter2}]",
     "SELECT [*|x.*|x.n * 1000000] FROM (SELECT {a.key}, {a.any} AS v, {a.sum} AS n FROM {a}{a.where} GROUP BY 1, 2) x[| WHERE n {enough}]",
     "SELECT x.k, x.n, COUNT(*) FROM (SELECT {a.key} AS k, {a.sum} AS n FROM {a} GROUP BY k) x JOIN {b} ON {b.number} >= x.n GROUP BY x.k",
-    "WITH x (k, n) AS (SELECT {b.key}, {b.sum} FROM {b}{b.where} GROUP BY [1|1|1 WITH ROLLUP])[|, y AS (SELECT 1)] SELECT {a.list}, x.n \
+    "WITH x (k, n) AS (SELECT {b.key}, {b.sum} FROM {b}{b.where} GROUP BY 1)[|, y AS (SELECT 1)] SELECT {a.list}, x.n \
         FROM {a} {join} x ON x.k = {a.key}[|{a.where}| ORDER BY x.n DESC, x.k, {a.order} {limit}]",
     "WITH x AS (SELECT a.* FROM {a}{a.where}), y AS (SELECT {a.key} AS k, {a.sum} AS n FROM x a GROUP BY k) \
         SELECT [COUNT(*), MAX(n)|*|n, COUNT(*) OVER (PARTITION BY k)] FROM y",

@@ -103,7 +103,7 @@ impl Pushdown<'_, '_> {
     }
 
     /// Whether only the digits of its type matter: it is a sort key, or a column of the result or of a materialized derived table.
-    fn is_shown(&self, node: NodeId) -> bool {
+    pub fn is_shown(&self, node: NodeId) -> bool {
         let tree = self.statement.tree;
         let mut at = node;
         while let Some(parent) = self.parent(at) {
@@ -203,7 +203,7 @@ impl Pushdown<'_, '_> {
     }
 
     /// Whether a quotient with more digits than the average has gives the same result there.
-    fn ignores_last_digits(&self, node: NodeId) -> bool {
+    pub fn ignores_last_digits(&self, node: NodeId) -> bool {
         use Operator::{Greater, GreaterEqual, Less, LessEqual};
         let tree = self.statement.tree;
         self.parent(node)

@@ -50,6 +50,12 @@ impl Pushdown<'_, '_> {
         }
     }
 
+    /// A query of one expression over the shard's tables, which is good for nothing but its type.
+    pub fn select_of(&self, node: NodeId, shard: usize) -> Option<Vec<u8>> {
+        let from = self.spliced(self.clause(NodeKind::From)?, &self.tables_in(shard));
+        Some([b"SELECT ", &self.text(node)[..], b" FROM ", &from].concat())
+    }
+
     fn spliced(&self, node: NodeId, splices: &Splices) -> Vec<u8> {
         let Statement { tree, sql, .. } = self.statement;
         splices.within(sql, tree.span(node)).bytes

@@ -10,8 +10,8 @@ use crate::sharding::plan::{Fetch, Part};
 use crate::sharding::select::transfer::{ALL_ROWS, arrived, select_list};
 use crate::sharding::select::union_types::derived_with_names;
 use crate::splice::{Splices, Text};
-use crate::syntax::NodeKind;
 use crate::syntax::names::is_repeatable_with_subqueries;
+use crate::syntax::{NodeId, NodeKind};
 
 impl Pushdown<'_, '_> {
     /// Puts the union behind FROM, and removes the clauses that the shards have applied. None: rows of other servers cannot be written
@@ -72,6 +72,13 @@ impl Pushdown<'_, '_> {
             self.partials.borrow_mut()[index].column = Some(types.next()?.clone()?);
         }
         Some(())
+    }
+
+    /// Asks a shard for the type of one expression. None: it is unusual, or the question is still open.
+    pub fn ask_type(&self, node: NodeId) -> Option<Column> {
+        let shard = *self.unit.anchor.shards.first()?;
+        let probe = TypeProbe::new(self.part(shard, self.select_of(node, shard)?), 1, &[0]);
+        self.statement.questions.types(probe).ok()?.first()?.clone()
     }
 
     /// The columns of the union. Those of unknown type are left as MySQL unites them.

@@ -224,6 +224,7 @@ impl Pushdown<'_, '_> {
                 let sum = combine("SUM", Some(count()));
                 [b"CAST(COALESCE(", &sum[..], b", 0) AS SIGNED)"].concat()
             }
+            _ if self.adds_quotients(call, function) => self.sum_of_quotients(call, function)?,
             Function::Sum => combine("SUM", self.sum(argument)),
             Function::Avg => self.average(call, call)?,
             Function::Min => combine("MIN", self.column(argument)),
