@@ -1,7 +1,6 @@
 //! Plans queries. One server gets the client's text, with each table replaced by its shard or by a
 //! union of shards, and computes everything else, from joins to window functions.
 
-pub mod aggregate;
 pub mod columns;
 pub mod concatenate;
 mod constants;
@@ -13,6 +12,7 @@ mod lists;
 pub mod merge_sort;
 mod needed_columns;
 pub mod page_bounds;
+pub mod pushdown;
 mod reduce;
 mod scan;
 pub mod skip_locked;

@@ -61,6 +61,13 @@ fn describe(sql: &str) -> String {
                 asked = format!("{count} of {}\n", String::from_utf8_lossy(sequence));
                 Answer::Numbers(1001)
             }
+            Route::Ask(Question::Types(probe)) => {
+                asked += &format!("types from {}", show_part(&probe.part));
+                Answer::Types(vec![
+                    Some(Column::of_type("", "bigint", "bigint"));
+                    probe.count
+                ])
+            }
             // These plans are those without join keys. `join_keys` has the others.
             Route::Ask(Question::Estimates(_)) => Answer::Estimates(Vec::new()),
             Route::Ask(Question::Probe(_) | Question::Snapshot) => Answer::Nothing,

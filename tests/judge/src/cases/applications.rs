@@ -100,6 +100,7 @@ fn planned(sql: &str, world: &World) -> Result<(), String> {
             &answers,
         );
         answers.push(match plan.map_err(|it| it.to_string())?.route {
+            Route::Ask(Question::Types(_)) => Answer::Types(Vec::new()),
             Route::Ask(Question::Numbers { .. }) => Answer::Numbers(1),
             Route::Ask(
                 Question::Rows(_)

@@ -3,10 +3,13 @@
 
 use std::cell::{Cell, RefCell};
 
+use crate::sharding::catalog::column::Column;
 use crate::sharding::limits::ROWS_ASKED_MAX;
 use crate::sharding::plan::probe::{Estimate, Probe};
 use crate::sharding::plan::query::Query;
+use crate::sharding::plan::types::TypeProbe;
 use crate::sharding::plan::{Answer, Part, Question, Scatter};
+
 use crate::sharding::refusal::Refusal;
 
 pub struct QuestionLog<'a> {
@@ -57,6 +60,14 @@ impl<'a> QuestionLog<'a> {
         match self.answers.get(index) {
             Some(answer) => Ok(answer),
             None => Err(self.learn(question)),
+        }
+    }
+
+    /// The types of the expressions that a probe asks about.
+    pub fn types(&self, probe: TypeProbe) -> Result<&'a [Option<Column>], Refusal> {
+        match self.ask(Question::Types(probe), true)? {
+            Answer::Types(types) => Ok(types),
+            _ => Err(Refusal::Confused),
         }
     }
 

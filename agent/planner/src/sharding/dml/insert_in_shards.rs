@@ -8,7 +8,7 @@ use crate::sharding::catalog::column::{Column, ColumnKind};
 use crate::sharding::plan::query::{Item, Query};
 use crate::sharding::plan::{Answer, Route};
 use crate::sharding::refusal::Refusal;
-use crate::sharding::route::unit::Unit;
+use crate::sharding::route::unit::{Unit, is_sharded_by};
 use crate::sharding::select::target::Target;
 use crate::sharding::table::{self, RoutedTable};
 use crate::splice::{qualified, quoted};
@@ -120,7 +120,7 @@ fn unit<'s, 'a>(source: SourceQuery<'s, 'a>) -> Option<Unit<'s, 'a>> {
     let has_whole_groups = source.groups().is_none_or(|groups| {
         groups
             .iter()
-            .any(|it| unit.is_sharded_by(statement, source.block, *it))
+            .any(|it| is_sharded_by(statement, all, source.block, *it))
     });
     // ON DUPLICATE KEY UPDATE may read further tables.
     let has_all_tables = unit.tables.len() + 1 == all.len();

@@ -1,9 +1,12 @@
 //! Joins on sharding keys: carries the shards of one table over to another.
 
-use crate::sharding::catalog::column::ColumnKind;
+use super::derived::TableColumn;
+use super::whole_groups::{group_keys, is_same};
+use crate::sharding::catalog::column::{Column, ColumnKind};
 use crate::sharding::context::Statement;
+use crate::sharding::sql::select_item::value_of;
 use crate::sharding::table::RoutedTable;
-use crate::syntax::names::{ColumnName, Owner, Place, TableId, Value, gathers};
+use crate::syntax::names::{Block, ColumnName, Owner, Place, TableId, Value, gathers};
 use crate::syntax::{NodeId, NodeKind};
 use crate::vindex::{Function, Lookup};
 
@@ -25,8 +28,8 @@ pub fn follow_joins(statement: &Statement<'_>, all: &mut [RoutedTable<'_>]) {
                 continue;
             };
             let is_alike = match (
-                key(statement, &all[one], column),
-                key(statement, &all[two], other),
+                sharding_key(statement, &all[one], &column.name.name_of(sql)),
+                sharding_key(statement, &all[two], &other.name.name_of(sql)),
             ) {
                 (Some(one), Some(two)) => one == two,
                 _ => unique_lookup(statement, &all[one], column)
@@ -84,7 +87,7 @@ pub fn links(statement: &Statement<'_>) -> Vec<(ColumnName, ColumnName)> {
             continue;
         };
         links.push((outer, inner));
-        if !gathers(tree, *right) {
+        if !gathers(tree, *right) || lists_group_key(statement, *right) {
             links.push((inner, outer));
         }
     }
@@ -109,21 +112,108 @@ fn unique_lookup<'a>(
         .find(|it| it.is_unique && !it.write_only)
 }
 
-/// What makes a key of the column, if it alone decides where a row lies. Equal numbers have equal ids; equal texts need not.
-pub fn key<'a>(
+/// Further such pairs, from `a NOT IN (SELECT b ..)` and from IN anywhere inside WHERE. Where neither column can be NULL, only the rows
+/// of the subquery with the value of `a` decide the result.
+pub fn links_without_nulls(
+    statement: &Statement<'_>,
+    all: &[RoutedTable<'_>],
+) -> Vec<(ColumnName, ColumnName)> {
+    let Statement { tree, names, .. } = statement;
+    let not_null = |node: NodeId, block: &Block| {
+        let column = TableColumn::of(statement, node)?;
+        let stored = all.iter().find(|it| it.id == column.table)?;
+        let (table, name) = (column.table, tree.span(tree.children(node).last()?));
+        (block.tables.contains(&table)
+            && !names.table(table).null_supplied
+            && !stored.column(statement, &column.name)?.is_nullable)
+            .then_some(ColumnName { table, name })
+    };
+    let link = |node: NodeId, block: &Block| {
+        let (left, subquery) = (tree.children(node).next()?, tree.children(node).last()?);
+        let query = tree.children(subquery).next()?;
+        let select = tree.child(query, |it| matches!(it, NodeKind::Select { .. }))?;
+        let inner = names.blocks.iter().find(|it| it.node == select)?;
+        let item = tree
+            .children(tree.child(select, |it| it == NodeKind::SelectList)?)
+            .next()?;
+        let pair = (
+            not_null(value_of(tree, item), inner)?,
+            not_null(tree.bare(left), block)?,
+        );
+        (!gathers(tree, subquery) || lists_group_key(statement, subquery)).then_some(pair)
+    };
+    let mut links = Vec::new();
+    for block in &names.blocks {
+        let filter = tree.child(block.node, |it| it == NodeKind::Where);
+        let nodes = filter.into_iter().flat_map(|it| tree.descendants(it));
+        let tests = nodes.filter(|it| matches!(tree.kind(*it), NodeKind::In { .. }));
+        links.extend(tests.filter_map(|it| link(it, block)));
+    }
+    links
+}
+
+/// Whether a subquery returns a column that it groups by, and each group depends on its own rows alone.
+fn lists_group_key(statement: &Statement<'_>, subquery: NodeId) -> bool {
+    let Statement { tree, names, .. } = statement;
+    let crosses_groups = |it| {
+        matches!(
+            tree.kind(it),
+            NodeKind::Limit { .. } | NodeKind::Over | NodeKind::UserVariable
+        )
+    };
+    let is_listed = || {
+        let query = tree.children(subquery).next()?;
+        let block = names.blocks.iter().find(|it| it.query == query)?;
+        let list = tree.child(block.node, |it| it == NodeKind::SelectList)?;
+        let value = value_of(tree, tree.children(list).next()?);
+        let mut keys = group_keys(statement, block)?.into_iter();
+        Some(tree.kind(value) == NodeKind::Column && keys.any(|it| is_same(statement, it, value)))
+    };
+    !tree.descendants(subquery).any(crosses_groups) && is_listed() == Some(true)
+}
+
+/// A column that alone decides in which shard a row lies. If two such columns have equal `ShardingKey`s, then values that MySQL
+/// compares as equal lie in the same shard.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct ShardingKey<'a> {
+    pub function: &'a Function,
+    values: Values,
+}
+
+/// Types whose values are equal only if a vindex gets the same input for them.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Values {
+    Integers,
+    Bytes,
+    /// BINARY of this length.
+    PaddedBytes(usize),
+    /// VARCHAR with `utf8mb4_0900_bin`. All other collations ignore case, accents or trailing spaces. Even the `unicode_loose`
+    /// vindexes follow another version of Unicode than MySQL's collations do.
+    ExactText,
+}
+
+/// None: the column is not the table's whole sharding key, or equal values of it may lie in different shards.
+pub fn sharding_key<'a>(
     statement: &Statement<'_>,
     used: &RoutedTable<'a>,
-    column: ColumnName,
-) -> Option<&'a Function> {
+    name: &[u8],
+) -> Option<ShardingKey<'a>> {
+    sharding_key_of(used, used.column(statement, name)?)
+}
+
+/// The same for a column of the catalog.
+pub fn sharding_key_of<'a>(used: &RoutedTable<'a>, column: &Column) -> Option<ShardingKey<'a>> {
     let primary = used.table?.primary()?;
-    let name = column.name.name_of(statement.sql);
-    let [only] = &primary.columns[..] else {
+    if !matches!(&primary.columns[..], [only] if only.eq_ignore_ascii_case(&column.name)) {
         return None;
+    }
+    let values = match column.kind {
+        ColumnKind::Integer { .. } => Values::Integers,
+        ColumnKind::Binary => Values::Bytes,
+        ColumnKind::FixedBinary(length) => Values::PaddedBytes(length),
+        ColumnKind::Text if column.collation == "utf8mb4_0900_bin" => Values::ExactText,
+        _ => return None,
     };
-    let is_it = only.as_bytes().eq_ignore_ascii_case(&name);
-    let is_number = matches!(
-        used.column(statement, only.as_bytes())?.kind,
-        ColumnKind::Integer { .. }
-    );
-    primary.vindex.function().filter(|_| is_it && is_number)
+    let function = primary.vindex.function()?;
+    Some(ShardingKey { function, values })
 }

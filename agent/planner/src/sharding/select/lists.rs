@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 
 use crate::LexOptions;
 use crate::lexer::Lexer;
-use crate::sharding::catalog::column::{Column, ColumnKind};
+
 use crate::sharding::context::Statement;
 use crate::sharding::plan::Part;
+use crate::sharding::route::joins::sharding_key_of;
 use crate::sharding::sql::literal::Key;
 use crate::sharding::table::{RoutedTable, identity, owners};
 
@@ -17,20 +18,6 @@ use crate::vindex::Destination;
 
 /// A list with so many values is worth the work of this module.
 pub const LONG_LIST: usize = 8;
-
-/// Whether the column alone decides the shard of a row, and equal values are sure to lie together. Equal texts need not.
-pub fn places_rows(table: &RoutedTable<'_>, column: &Column) -> bool {
-    let primary = table
-        .table
-        .filter(|it| it.pinned.is_none())
-        .and_then(|it| it.primary());
-    let is_it =
-        |columns: &[String]| matches!(columns, [only] if only.eq_ignore_ascii_case(&column.name));
-    matches!(
-        column.kind,
-        ColumnKind::Integer { .. } | ColumnKind::Binary | ColumnKind::FixedBinary(_)
-    ) && primary.is_some_and(|it| it.vindex.function().is_some() && is_it(&it.columns))
-}
 
 /// Where rows with this sharding key lie. None: that is not known.
 pub fn shards_of(table: &RoutedTable<'_>, key: Key<'_>) -> Option<Vec<usize>> {
@@ -61,7 +48,7 @@ pub fn divide(statement: &Statement<'_>, table: &mut RoutedTable<'_>) {
             matches!(kind, NodeKind::Literal(_)) && values.iter().all(|it| tree.kind(*it) == kind);
         let mut by_shard: BTreeMap<usize, Vec<&[u8]>> = BTreeMap::new();
         let is_divided = is_uniform
-            && places_rows(table, column)
+            && sharding_key_of(table, column).is_some()
             && values.iter().all(|value| {
                 let shards = shards_of(table, statement.literals().read(*value, column.kind));
                 for shard in shards.iter().flatten() {

@@ -16,14 +16,13 @@ use self::edges::Edge;
 use self::first_rows::FirstRows;
 use self::keys::Found;
 use self::sizes::Size;
-use super::lists::places_rows;
 use super::target::pushed_down;
 use super::union_branches::limits_rows;
 use crate::sharding::catalog::column::Column;
 use crate::sharding::context::Statement;
 use crate::sharding::limits::KeyLimits;
 use crate::sharding::refusal::Refusal;
-use crate::sharding::route::joins::follow_joins;
+use crate::sharding::route::joins::{follow_joins, sharding_key_of};
 use crate::sharding::table::RoutedTable;
 use crate::syntax::NodeKind;
 use crate::syntax::names::TableId;
@@ -225,7 +224,7 @@ impl<'s, 'a> Reducer<'s, 'a> {
     /// How many keys are worth sending along an edge. Each is looked up in all the target's shards, unless it is their sharding key.
     fn keys_max(&self, edge: &Edge<'_>) -> u64 {
         let target = &self.all[edge.target.table];
-        let lookups = match places_rows(target, edge.target.column) {
+        let lookups = match sharding_key_of(target, edge.target.column).is_some() {
             true => 1,
             false => target.shards.len().max(1) as u64,
         };

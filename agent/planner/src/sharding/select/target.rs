@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use super::aggregate::put_groups;
 use super::dependent_columns::put_dependents;
+use super::pushdown::push_down;
 use super::scan::locks_table;
 use super::union_branches::UnionBranches;
+
 use super::workarounds::put_workarounds;
 use crate::sharding::catalog::Keyspace;
 use crate::sharding::context::Statement;
@@ -78,7 +79,7 @@ impl Target {
         shard: Option<usize>,
     ) -> Result<Splices, Refusal> {
         let mut splices = Splices::default();
-        let mut united = put_groups(statement, all, self.set, &mut splices);
+        let mut united = push_down(statement, all, self.set, &mut splices);
         let grouped = united.clone();
         let mut left_to_shards = Vec::new();
         for table in all.iter().filter(|it| !grouped.contains(&it.id)) {
@@ -158,7 +159,7 @@ pub fn pushed_down(
     all: &[RoutedTable<'_>],
 ) -> Result<Vec<TableId>, Refusal> {
     let set = Target::of(all).set;
-    Ok(statement.without_fetches(|| put_groups(statement, all, set, &mut Splices::default())))
+    Ok(statement.without_fetches(|| push_down(statement, all, set, &mut Splices::default())))
 }
 
 /// FOR UPDATE OF cannot name a union: there the rows are locked where they are read.

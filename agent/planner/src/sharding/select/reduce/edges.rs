@@ -4,10 +4,10 @@ use super::alternatives::common_equalities;
 
 use crate::sharding::catalog::column::{Column, ColumnKind};
 use crate::sharding::context::Statement;
-use crate::sharding::route::joins::links;
-use crate::sharding::select::lists::places_rows;
+use crate::sharding::route::joins::{links, links_without_nulls, sharding_key_of};
+
 use crate::sharding::table::RoutedTable;
-use crate::syntax::names::{Block, ColumnName, Owner, Place, Source, Value, gathers};
+use crate::syntax::names::{Block, ColumnName, Owner, Place, Source, Value};
 use crate::syntax::{NodeId, NodeKind, Operator};
 use crate::value::Form;
 
@@ -33,14 +33,14 @@ pub fn find<'a>(statement: &Statement<'a>, all: &[RoutedTable<'a>]) -> Vec<Edge<
     let Statement {
         tree, names, sql, ..
     } = statement;
-    let mut pairs = links(statement);
+    let mut pairs = [links(statement), links_without_nulls(statement, all)].concat();
     for block in &names.blocks {
         for condition in block
             .conditions
             .iter()
             .filter(|it| it.place == Place::Where)
         {
-            pairs.extend(of_subquery(statement, all, block, condition.node));
+            pairs.extend(of_subquery(statement, block, condition.node));
             pairs.extend(common_equalities(statement, block, condition.node));
         }
     }
@@ -79,13 +79,9 @@ fn end<'a>(
 
 fn is_in_shard(all: &[RoutedTable<'_>], source: End<'_>, target: End<'_>) -> bool {
     let (from, to) = (&all[source.table], &all[target.table]);
-    let function = |end: End<'_>| all[end.table].table?.primary()?.vindex.function();
-    let share_key = || {
-        places_rows(from, source.column)
-            && places_rows(to, target.column)
-            && function(source) == function(target)
-    };
-    from.keyspace.name == to.keyspace.name && (from.is_copied || share_key())
+    let key = sharding_key_of(from, source.column);
+    from.keyspace.name == to.keyspace.name
+        && (from.is_copied || key.is_some() && key == sharding_key_of(to, target.column))
 }
 
 /// Whether a literal finds exactly the rows that have the column's value.
@@ -122,9 +118,8 @@ pub fn column_of(statement: &Statement<'_>, node: NodeId) -> Option<ColumnName> 
 }
 
 /// The pairs of target and source that a condition of WHERE has through its subquery, besides those of [`links`].
-fn of_subquery<'a>(
-    statement: &Statement<'a>,
-    all: &[RoutedTable<'a>],
+fn of_subquery(
+    statement: &Statement<'_>,
     block: &Block,
     condition: NodeId,
 ) -> Vec<(ColumnName, ColumnName)> {
@@ -135,24 +130,11 @@ fn of_subquery<'a>(
             .then(|| names.listed(tree, node))
             .flatten()
     };
-    let is_never_null = |name: ColumnName| {
-        let column = end(statement, all, name).map(|it| it.column);
-        !names.table(name.table).null_supplied && column.is_some_and(|it| !it.is_nullable)
-    };
     let sides: Vec<NodeId> = tree.children(condition).collect();
     match (tree.kind(condition), &sides[..]) {
         (NodeKind::Exists, &[subquery]) => correlations(statement, block, subquery),
         (NodeKind::Operator(Operator::Equal), &[left, right]) => {
             let pair = own(left).zip(inner(right)).or(own(right).zip(inner(left)));
-            pair.into_iter().collect()
-        }
-        (NodeKind::In { negated }, &[left, right]) => {
-            let pair = inner(right).zip(own(left)).filter(|(inner, outer)| {
-                // NOT IN also depends on whether the subquery has a NULL, or any row for a NULL.
-                let has_no_nulls = is_never_null(*inner) && is_never_null(*outer);
-                (!negated || has_no_nulls)
-                    && (!gathers(tree, right) || is_group_key(statement, right, *inner))
-            });
             pair.into_iter().collect()
         }
         _ => Vec::new(),

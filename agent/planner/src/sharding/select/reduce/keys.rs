@@ -8,7 +8,8 @@ use crate::sharding::context::Statement;
 use crate::sharding::plan::Part;
 use crate::sharding::plan::probe::Probe;
 use crate::sharding::refusal::Refusal;
-use crate::sharding::select::lists::{LONG_LIST, places_rows, shards_of, skip_index_dives};
+use crate::sharding::route::joins::sharding_key_of;
+use crate::sharding::select::lists::{LONG_LIST, shards_of, skip_index_dives};
 use crate::sharding::select::scan::{Scan, alias, shards_by_set};
 use crate::sharding::select::transfer::ALL_ROWS;
 use crate::sharding::sql::literal::{Key, stored_literal};
@@ -229,7 +230,7 @@ impl<'a> Found<'a> {
             .map(|it| &it[place][..])
             .filter(|it| !is_null(it));
         let values: BTreeSet<&[u8]> = values.collect();
-        let is_placed = places_rows(target, column);
+        let is_placed = sharding_key_of(target, column).is_some();
         let copies = if is_placed { 1 } else { target.shards.len() };
         if values.len() > keys_max
             || values.iter().map(|it| it.len() + 1).sum::<usize>() * copies > SQL_BYTES_MAX

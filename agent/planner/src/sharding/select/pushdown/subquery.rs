@@ -1,12 +1,12 @@
 //! Subqueries in the select list or ORDER BY of a unit.
 
 use super::shape::Form;
-use super::{Groups, count, is_group_by, is_list, name_of};
+use super::{Pushdown, count, is_group_by, is_list, name_of};
 use crate::sharding::catalog::column::{Column, ColumnKind};
 use crate::syntax::names::Owner;
 use crate::syntax::{Function, NodeId, NodeKind};
 
-impl Groups<'_, '_> {
+impl Pushdown<'_, '_> {
     /// A subquery of the select list or of ORDER BY runs in the shards, if the type of its value is known.
     pub fn subquery(&self, node: NodeId) -> Option<()> {
         let tree = self.statement.tree;
@@ -30,10 +30,10 @@ impl Groups<'_, '_> {
                     NodeKind::Call { function, .. } => match function {
                         Function::Count => count(),
                         Function::Sum => self.sum(argument()?)?,
-                        Function::Min | Function::Max => self.named.stored(argument()?)?.1.clone(),
+                        Function::Min | Function::Max => self.stored(argument()?)?.clone(),
                         _ => return None,
                     },
-                    _ => self.named.stored(value)?.1.clone(),
+                    _ => self.stored(value)?.clone(),
                 }
             }
         };

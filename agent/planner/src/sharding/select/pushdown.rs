@@ -1,0 +1,347 @@
+//! Pushes units down: each shard joins and groups its own rows, and the answering server combines the results. Only those are
+//! transferred, and the joins use the indexes of the real tables. The shards send either finished rows (`finished`), or columns and
+//! partial aggregates (`split`).
+//!
+//! This applies only where it cannot change the result. Otherwise the answering server reads each table by itself.
+
+mod average;
+mod branch;
+mod finished;
+mod quotients;
+mod ranks;
+mod shape;
+mod source;
+mod split;
+mod subquery;
+mod tail;
+mod types;
+
+use std::cell::RefCell;
+use std::cmp::Reverse;
+
+use self::finished::Finished;
+use self::shape::{Form, Shape, can_run_in_a_shard};
+use super::columns::ColumnResolver;
+use super::union_branches::limits_rows;
+use crate::sharding::catalog::column::Column;
+use crate::sharding::context::Statement;
+use crate::sharding::route::derived::select_of;
+use crate::sharding::route::unit::{Unit, is_sharded_by};
+use crate::sharding::route::whole_groups::{has_whole_groups, own_order};
+use crate::sharding::sql::select_item::value_of;
+use crate::sharding::table::{RoutedTable, unqualify};
+use crate::splice::Splices;
+use crate::syntax::names::{Block, Owner, TableId, is_repeatable_with_subqueries};
+use crate::syntax::{NodeId, NodeKind};
+
+/// A column that each shard sends.
+struct Partial {
+    text: Vec<u8>,
+    /// Set if it is a subquery: its tables have other names in each shard.
+    subquery: Option<NodeId>,
+    /// Its type. None: only a server knows it.
+    column: Option<Column>,
+    /// It means the same on every server.
+    is_repeatable: bool,
+    /// By this the shards group.
+    is_key: bool,
+    /// The aggregate function that combines the values of several shards.
+    combiner: Option<&'static str>,
+}
+
+/// A query block that runs in the shards.
+struct Pushdown<'s, 'a> {
+    statement: &'s Statement<'a>,
+    all: &'s [RoutedTable<'a>],
+    block: &'s Block,
+    shape: Shape,
+    unit: Unit<'s, 'a>,
+    named: ColumnResolver<'s, 'a>,
+    /// What changes in every shard's text: names lose the keyspace, which is no schema on any server, and years keep their values.
+    unqualified: Splices,
+    /// Expressions by which the client's text groups.
+    keys: Vec<(NodeId, usize)>,
+    /// Set if the shards send rows of the result, and not what it is computed from.
+    finished: Option<Finished>,
+    partials: RefCell<Vec<Partial>>,
+    splices: RefCell<Splices>,
+}
+
+/// Puts the shards' results in the place of the tables of each block that allows it, and returns those tables.
+pub fn push_down(
+    statement: &Statement<'_>,
+    all: &[RoutedTable<'_>],
+    set: usize,
+    splices: &mut Splices,
+) -> Vec<TableId> {
+    let tree = statement.tree;
+    let mut done = Vec::new();
+    if tree.kind(tree.root()) != NodeKind::Query || !all.iter().any(|it| needs_union(it, set)) {
+        return done;
+    }
+    for block in outermost_first(statement) {
+        // A subquery of a unit has gone to the shards with it.
+        let is_done = |it: &TableId| done.contains(it);
+        if block.tables.iter().any(is_done) {
+            continue;
+        }
+        let Some(mut pushdown) = Pushdown::of(statement, all, block) else {
+            continue;
+        };
+        let tables: Vec<TableId> = pushdown.unit.tables.iter().map(|it| it.id).collect();
+        if tables.iter().any(is_done) || !pushdown.is_worthwhile(set) {
+            continue;
+        }
+        if let Some(made) = pushdown.plan(set) {
+            splices.extend(made);
+            done.extend(tables);
+        }
+    }
+    done
+}
+
+/// Whether the answering server cannot read the table in a single schema of its own.
+fn needs_union(table: &RoutedTable<'_>, set: usize) -> bool {
+    match table.shards[..] {
+        _ if table.is_copied => false,
+        [] => false,
+        // The plan for PREPARE puts every table into its first shard, and cannot ask for types.
+        [only] => table.is_narrowed && table.keyspace.shards[only].set != set,
+        _ => true,
+    }
+}
+
+/// The blocks, each after those that could take it along to the shards. A common table expression is used by what follows it.
+fn outermost_first<'a>(statement: &Statement<'a>) -> Vec<&'a Block> {
+    let tree = statement.tree;
+    let nodes = tree.descendants(tree.root());
+    let definitions = nodes.filter(|it| tree.kind(*it) == NodeKind::CommonTable);
+    let definitions: Vec<_> = definitions.map(|it| tree.span(it)).collect();
+    let mut blocks: Vec<&Block> = statement.names.blocks.iter().collect();
+    blocks.sort_by_key(|block| {
+        let around = definitions
+            .iter()
+            .filter(|it| it.contains(tree.span(block.node)));
+        around.map(|it| Reverse(it.start)).collect::<Vec<_>>()
+    });
+    blocks
+}
+
+impl<'s, 'a> Pushdown<'s, 'a> {
+    fn of(
+        statement: &'s Statement<'a>,
+        all: &'s [RoutedTable<'a>],
+        block: &'s Block,
+    ) -> Option<Self> {
+        let shape = Shape::of(statement, block)?;
+        let unit = Unit::of(statement, all, block, shape.order)?;
+        let mut definitions = unit.common_tables.iter();
+        let derived = block
+            .tables
+            .iter()
+            .filter_map(|it| select_of(statement, *it));
+        let mut orders = derived.map(|it| own_order(statement.tree, it));
+        // MySQL keeps the order of a derived table when the query has none of its own.
+        let inherits_order =
+            shape.order.is_none() && shape.form != Form::Groups && orders.any(|it| it.is_some());
+        if inherits_order || !definitions.all(|it| can_run_in_a_shard(statement, it.1)) {
+            return None;
+        }
+        let mut unqualified = Splices::default();
+        unqualify(statement, all, &mut unqualified);
+        types::keep_years(statement, &mut unqualified);
+        Some(Pushdown {
+            statement,
+            all,
+            block,
+            shape,
+            unit,
+            named: ColumnResolver { statement, all },
+            unqualified,
+            keys: Vec::new(),
+            finished: None,
+            partials: RefCell::default(),
+            splices: RefCell::default(),
+        })
+    }
+
+    fn is_worthwhile(&self, set: usize) -> bool {
+        let (shape, tables) = (&self.shape, &self.unit.tables);
+        let gains = match (&tables[..], &self.block.tables[..]) {
+            ([only], [own]) if only.id != *own || shape.form != Form::Rows => true,
+            ([_], [_]) if shape.has_windows || shape.has_having => {
+                self.has_whole_groups() || self.top_ranks().is_some()
+            }
+            // The union of one table's shards gets its conditions, and most limits, without this.
+            ([only], [_]) => {
+                shape.limit.is_some()
+                    && (!limits_rows(self.statement, only)
+                        || self.has_far_shards(set)
+                        || self.order_hint().is_some())
+            }
+            _ => true,
+        };
+        let keeps_reduction = |it: &&RoutedTable<'_>| {
+            let matters = it.reduction.is_required
+                || it.id == self.unit.anchor.id && it.reduction.has_added();
+            it.reduction.subqueries.is_empty()
+                && (!matters || self.takes_conditions_of(it) && !it.shards.is_empty())
+        };
+        gains && tables.iter().any(|it| needs_union(it, set)) && tables.iter().all(keeps_reduction)
+    }
+
+    /// Whether the conditions that the planner has added to a table can stand in the block's WHERE.
+    fn takes_conditions_of(&self, table: &RoutedTable<'_>) -> bool {
+        self.block.tables.contains(&table.id) && !self.statement.names.table(table.id).null_supplied
+    }
+
+    /// Whether other replica sets have more than one of the unit's shards.
+    fn has_far_shards(&self, set: usize) -> bool {
+        let anchor = self.unit.anchor;
+        let sets = anchor
+            .shards
+            .iter()
+            .map(|it| anchor.keyspace.shards[*it].set);
+        sets.filter(|it| *it != set).count() > 1
+    }
+
+    /// Tries both ways to divide the work between the shards and the answering server, the cheaper one first.
+    fn plan(&mut self, set: usize) -> Option<Splices> {
+        let shape = &self.shape;
+        let finishing_sends_less = shape.form == Form::Groups
+            || shape.has_windows
+            || shape.is_distinct && shape.limit.is_some();
+        [finishing_sends_less, !finishing_sends_less]
+            .into_iter()
+            .find_map(|finishes| {
+                (self.keys, self.finished) = Default::default();
+                (self.partials, self.splices) = Default::default();
+                match finishes {
+                    true => self.finish_in_shards()?,
+                    false => self.split()?,
+                }
+                let source = self.source(set)?;
+                let mut splices = self.splices.take();
+                splices.extend(source);
+                Some(splices)
+            })
+    }
+
+    fn is_sharded_by(&self, node: NodeId) -> bool {
+        is_sharded_by(self.statement, self.all, self.block, node)
+    }
+
+    fn has_whole_groups(&self) -> bool {
+        has_whole_groups(self.statement, self.block, |it| self.is_sharded_by(it))
+    }
+
+    /// A clause of the block.
+    fn clause(&self, kind: NodeKind) -> Option<NodeId> {
+        self.statement.tree.child(self.block.node, |it| it == kind)
+    }
+
+    /// The expressions of ORDER BY, and whether each is descending.
+    fn sorts(&self) -> Vec<(NodeId, bool)> {
+        let tree = self.statement.tree;
+        let sorts = self
+            .shape
+            .order
+            .into_iter()
+            .flat_map(|it| tree.children(it));
+        let sorts = sorts.filter_map(|sort| {
+            let is_descending = tree.kind(sort) == NodeKind::Sort { descending: true };
+            Some((tree.children(sort).next()?, is_descending))
+        });
+        sorts.collect()
+    }
+
+    fn list(&self) -> Vec<NodeId> {
+        let tree = self.statement.tree;
+        let list = tree.child(self.block.node, is_list);
+        list.into_iter().flat_map(|it| tree.children(it)).collect()
+    }
+
+    fn value(&self, item: NodeId) -> NodeId {
+        value_of(self.statement.tree, item)
+    }
+
+    fn text(&self, node: NodeId) -> Vec<u8> {
+        let span = self.statement.tree.span(node);
+        self.unqualified.within(self.statement.sql, span).bytes
+    }
+
+    fn arguments(&self, call: NodeId) -> Vec<NodeId> {
+        let tree = self.statement.tree;
+        let children = tree.children(call);
+        children
+            .filter(|it| tree.kind(*it) != NodeKind::Name)
+            .collect()
+    }
+
+    fn owner(&self, node: NodeId) -> Option<Owner> {
+        self.statement.names.column(node).map(|it| it.owner)
+    }
+
+    /// The item that a number in GROUP BY or ORDER BY means.
+    fn place(&self, node: NodeId) -> Option<usize> {
+        let text = self.statement.tree.span(node).of(self.statement.sql);
+        let number: usize = std::str::from_utf8(text).ok()?.parse().ok()?;
+        number.checked_sub(1)
+    }
+
+    fn replace(&self, node: NodeId, with: Vec<u8>) {
+        let span = self.statement.tree.span(node);
+        self.splices.borrow_mut().replace(span, with);
+    }
+
+    /// Adds a column to what shards send, unless they do. It reads this node.
+    fn partial(&self, node: NodeId, text: Vec<u8>, column: Option<Column>) -> usize {
+        let Statement { tree, sql, .. } = self.statement;
+        let mut partials = self.partials.borrow_mut();
+        if let Some(known) = partials.iter().position(|it| it.text == text) {
+            return known;
+        }
+        partials.push(Partial {
+            text,
+            subquery: matches!(tree.kind(node), NodeKind::Subquery | NodeKind::Exists)
+                .then_some(node),
+            column,
+            is_repeatable: is_repeatable_with_subqueries(tree, sql, node),
+            is_key: false,
+            combiner: None,
+        });
+        partials.len() - 1
+    }
+}
+
+fn is_list(kind: NodeKind) -> bool {
+    kind == NodeKind::SelectList
+}
+
+fn is_group_by(kind: NodeKind) -> bool {
+    matches!(kind, NodeKind::GroupBy { .. })
+}
+
+fn name_of(partial: usize) -> Vec<u8> {
+    format!("`p{partial}`").into_bytes()
+}
+
+/// ` ORDER BY .. LIMIT ..` for these expressions, each of which may be descending.
+fn order_and_limit(keys: Vec<(Vec<u8>, bool)>, limit: u64) -> Vec<u8> {
+    let mut text = Vec::new();
+    for (key, is_descending) in keys {
+        text.extend_from_slice(if text.is_empty() {
+            b" ORDER BY "
+        } else {
+            b", "
+        });
+        text.extend(key);
+        text.extend_from_slice(if is_descending { b" DESC" } else { b"" });
+    }
+    text.extend(format!(" LIMIT {limit}").into_bytes());
+    text
+}
+
+fn count() -> Column {
+    Column::of_type("", "bigint", "bigint")
+}

@@ -1,0 +1,113 @@
+//! ORDER BY and LIMIT of a block without groups, for each shard and for each other replica set. They also stay in the outer statement.
+
+use super::shape::Form;
+use super::{Pushdown, order_and_limit};
+use crate::sharding::context::Statement;
+use crate::sharding::route::derived::{TableColumn, table_name};
+use crate::splice::{Splices, quoted};
+use crate::syntax::names::{Condition, Owner, Place, is_repeatable_with_subqueries};
+use crate::syntax::{Literal, NodeId, NodeKind};
+
+/// For more rows than these, sorting a shard may really be cheaper than reading it through an index.
+const HINTED_ROWS_MAX: u64 = 1_000;
+
+impl Pushdown<'_, '_> {
+    /// ORDER BY and LIMIT in a shard. None: it has to send all rows.
+    pub fn first_rows_of_shard(&self) -> Option<Vec<u8>> {
+        self.first_rows(&self.unqualified)
+    }
+
+    /// The same for the union of several shards, which has the columns that they send.
+    pub fn first_rows_of_union(&self) -> Option<Vec<u8>> {
+        self.first_rows(&self.splices.borrow())
+    }
+
+    /// MySQL sorts a whole table, and ignores an index with the right order, once LIMIT exceeds the table's number of pages. A shard has
+    /// few pages, so all shards together would read every row where the unsharded table reads LIMIT rows. This hint prevents that.
+    /// None: there is a condition, for which another index may be better, or the client has given hints.
+    pub fn order_hint(&self) -> Option<Vec<u8>> {
+        let Statement { tree, names, .. } = self.statement;
+        let has_hints = |it| matches!(tree.kind(it), NodeKind::Hints | NodeKind::IndexHints);
+        let is_filter = |it: &Condition| it.place == Place::Where && !self.is_constant(it.node);
+        if self.shape.form != Form::Rows
+            || self.shape.has_windows
+            || self.shape.has_having
+            || self.shape.limit? > HINTED_ROWS_MAX
+            || self.block.conditions.iter().any(is_filter)
+            || names
+                .filters
+                .iter()
+                .any(|it| self.block.tables.contains(&it.table))
+            || tree.descendants(self.block.node).any(has_hints)
+        {
+            return None;
+        }
+        let mut tables = self.sorts().into_iter().map(|(node, _)| {
+            let column = TableColumn::of(self.statement, self.sort_key(tree.bare(node))?)?;
+            Some(column.table)
+        });
+        let table = tables.next()??;
+        let name = quoted(&table_name(self.statement, table));
+        let is_stored = self.all.iter().any(|it| it.id == table);
+        // A `*/` in the name would end the hint.
+        (is_stored && tables.all(|it| it == Some(table)) && !name.contains(&b'*'))
+            .then(|| [b"/*+ ORDER_INDEX(", &name[..], b") */ "].concat())
+    }
+
+    fn first_rows(&self, splices: &Splices) -> Option<Vec<u8>> {
+        let tree = self.statement.tree;
+        let is_row_by_row = self.shape.form == Form::Rows && !self.shape.has_windows;
+        let limit = self.shape.limit.filter(|_| is_row_by_row)?;
+        let keys = self.sorts().into_iter().map(|(node, is_descending)| {
+            let key = self.sort_key(tree.bare(node))?;
+            // A shard would take a number for a position in its own list.
+            let is_number = matches!(tree.kind(key), NodeKind::Literal(_) | NodeKind::Prefix(_) if self.is_constant(key));
+            (!is_number && self.is_plain(key)).then(|| (self.without_aliases(key, splices), is_descending))
+        });
+        Some(order_and_limit(keys.collect::<Option<_>>()?, limit))
+    }
+
+    /// The expression that a position or an alias in ORDER BY stands for.
+    fn sort_key(&self, node: NodeId) -> Option<NodeId> {
+        let (tree, list) = (self.statement.tree, self.list());
+        match (tree.kind(node), self.owner(node)) {
+            (NodeKind::Literal(Literal::Number), _) => {
+                let items = list.get(..=self.place(node)?)?;
+                let has_star = items.iter().any(|it| tree.kind(*it) == NodeKind::Star);
+                items.last().filter(|_| !has_star).map(|it| self.value(*it))
+            }
+            (_, Some(Owner::Item(item))) => Some(self.value(item)),
+            _ => Some(node),
+        }
+    }
+
+    fn is_constant(&self, node: NodeId) -> bool {
+        let tree = self.statement.tree;
+        !tree
+            .descendants(node)
+            .any(|it| matches!(tree.kind(it), NodeKind::Column | NodeKind::Call { .. }))
+    }
+
+    /// Whether a shard computes the same value as the answering server. A subquery would need the names of the shard's tables.
+    fn is_plain(&self, node: NodeId) -> bool {
+        let (tree, sql) = (self.statement.tree, self.statement.sql);
+        is_repeatable_with_subqueries(tree, sql, node)
+            && tree.descendants(node).all(|it| match self.owner(it) {
+                Some(Owner::Item(item)) => self.is_plain(self.value(item)),
+                _ => tree.kind(it) != NodeKind::Subquery,
+            })
+    }
+
+    /// An expression with these splices, and with each alias of the select list replaced by what it stands for.
+    pub fn without_aliases(&self, node: NodeId, splices: &Splices) -> Vec<u8> {
+        let (tree, sql) = (self.statement.tree, self.statement.sql);
+        let mut all = splices.clone();
+        for inner in tree.descendants(node) {
+            if let Some(Owner::Item(item)) = self.owner(inner) {
+                let value = splices.within(sql, tree.span(self.value(item))).bytes;
+                all.replace(tree.span(inner), [b"(", &value[..], b")"].concat());
+            }
+        }
+        all.within(sql, tree.span(node)).bytes
+    }
+}

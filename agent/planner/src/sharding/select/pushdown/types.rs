@@ -1,0 +1,131 @@
+//! The types that are known without asking a server: those of stored columns, and of arithmetic with exact numbers.
+
+use super::{Pushdown, count};
+use crate::sharding::catalog::column::{Column, ColumnKind};
+use crate::sharding::context::Statement;
+use crate::sharding::route::derived::{TableColumn, select_of};
+use crate::sharding::route::whole_groups::{is_grouped, own_nodes};
+use crate::splice::Splices;
+use crate::syntax::names::Owner;
+use crate::syntax::{Literal, NodeId, NodeKind, Operator, Prefix};
+use crate::token::Span;
+
+impl<'a> Pushdown<'_, 'a> {
+    /// The stored column that a node is, also through an alias or a derived table.
+    pub fn stored(&self, node: NodeId) -> Option<&'a Column> {
+        let node = self.statement.tree.bare(node);
+        let node = match self.owner(node)? {
+            Owner::Item(item) => self.value(item),
+            _ => node,
+        };
+        TableColumn::of(self.statement, node)?.stored(self.statement, self.all)
+    }
+
+    /// Whether a union leaves the values of a column as they are, because they are stored already: in a table, or in a derived table
+    /// that MySQL materializes. A merged expression may have more or fewer digits than its type.
+    pub fn is_materialized(&self, column: &TableColumn) -> bool {
+        let tree = self.statement.tree;
+        let Some(block) = select_of(self.statement, column.table) else {
+            return self.all.iter().any(|it| it.id == column.table);
+        };
+        let own = own_nodes(tree, block);
+        let prevents_merge = |it: &NodeId| {
+            matches!(
+                tree.kind(*it),
+                NodeKind::Over | NodeKind::Select { distinct: true, .. }
+            )
+        };
+        let source = || column.source(self.statement, self.all);
+        is_grouped(tree, &own)
+            || own.iter().any(prevents_merge)
+            || source().is_some_and(|it| self.is_materialized(&it))
+    }
+
+    /// The type of a stored column, or of a number that is exact.
+    pub fn column(&self, node: NodeId) -> Option<Column> {
+        if let Some(column) = self.stored(node) {
+            return Some(column.clone());
+        }
+        let mut inner = self
+            .statement
+            .tree
+            .descendants(node)
+            .filter_map(|it| self.stored(it));
+        match self.scale(node)? {
+            0 => inner
+                .all(|it| matches!(it.kind, ColumnKind::Integer { min: ..0, .. }))
+                .then(count),
+            _ => self.sum(node),
+        }
+    }
+
+    pub fn sum(&self, argument: NodeId) -> Option<Column> {
+        if let Some(scale) = self.scale(argument) {
+            return Some(Column::of_type(
+                "",
+                "decimal",
+                &format!("decimal(65,{})", scale.min(30)),
+            ));
+        }
+        let column = self.column(argument)?;
+        matches!(&column.definition[..], "double" | "float")
+            .then(|| Column::of_type("", "double", "double"))
+    }
+
+    /// The digits behind the point of an exact number. None: it is something else.
+    pub fn scale(&self, node: NodeId) -> Option<usize> {
+        let tree = self.statement.tree;
+        let mut parts = tree.children(node).map(|it| self.scale(it));
+        match tree.kind(node) {
+            NodeKind::Column => {
+                let column = self.stored(node)?;
+                match column.kind {
+                    ColumnKind::Integer { .. } => Some(0),
+                    ColumnKind::Decimal => column.size(1),
+                    _ => None,
+                }
+            }
+            NodeKind::Literal(Literal::Number) => {
+                let text = self.statement.text(node);
+                let is_exact = text.iter().all(|it| it.is_ascii_digit() || *it == b'.');
+                is_exact.then(|| text.iter().rev().position(|it| *it == b'.').unwrap_or(0))
+            }
+            NodeKind::Operator(Operator::Multiply) => parts.sum(),
+            NodeKind::Operator(Operator::Add | Operator::Subtract)
+            | NodeKind::Parentheses
+            | NodeKind::Prefix(Prefix::Minus) => parts.try_fold(0, |most, it| Some(it?.max(most))),
+            _ => None,
+        }
+    }
+}
+
+/// The information schema shows a `?` for some members of an ENUM, which then could not be restored.
+pub fn has_known_members(column: &Column) -> bool {
+    !column
+        .definition
+        .contains(['?', char::REPLACEMENT_CHARACTER])
+}
+
+/// In a union, MySQL 9 stores the result of YEAR() as type YEAR, which turns years before 1901 and after 2155 into 0.
+pub fn keep_years(statement: &Statement<'_>, splices: &mut Splices) {
+    let tree = statement.tree;
+    let mut open = vec![(tree.root(), false)];
+    while let Some((node, is_in_condition)) = open.pop() {
+        // A condition stays as it is, so that it still matches an index on the expression.
+        let is_in_condition = match tree.kind(node) {
+            NodeKind::Where | NodeKind::On => true,
+            NodeKind::Select { .. } => false,
+            _ => is_in_condition,
+        };
+        open.extend(tree.children(node).map(|it| (it, is_in_condition)));
+        if let (NodeKind::Call { .. }, Some(name)) = (tree.kind(node), tree.children(node).next())
+            && !is_in_condition
+            && statement.text(name).eq_ignore_ascii_case(b"YEAR")
+            && statement.text(node).get(4) != Some(&b'.')
+        {
+            let end = tree.span(node).end;
+            splices.replace(tree.span(name), "CAST(YEAR");
+            splices.replace(Span::new(end - 1, end), ") AS SIGNED)");
+        }
+    }
+}
