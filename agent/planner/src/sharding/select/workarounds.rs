@@ -20,6 +20,7 @@ pub fn put_workarounds(
     splices: &mut Splices,
 ) -> Result<(), Refusal> {
     avoid_automatic_keys(statement, all, splices);
+    put_row_subqueries(statement, all, splices);
     put_decimals(statement, all, splices);
     put_zero_dates(statement, all, splices);
     check_rollups(statement)
@@ -113,6 +114,34 @@ fn wrapper(
             kinds.any(is_text).then_some(("COALESCE(", ")"))
         }
         _ => None,
+    }
+}
+
+/// For `(a, b) NOT IN (SELECT c, d ..)`, MySQL 8.0.26 may look up `c` in an automatic index and then not compare `d`. An expression has
+/// no index.
+fn put_row_subqueries(statement: &Statement<'_>, all: &[RoutedTable<'_>], splices: &mut Splices) {
+    let tree = statement.tree;
+    let nodes = tree.descendants(tree.root());
+    for node in nodes.filter(|it| tree.kind(*it) == NodeKind::In { negated: true }) {
+        let subquery = tree
+            .children(node)
+            .last()
+            .filter(|it| tree.kind(*it) == NodeKind::Subquery);
+        let mut inner = subquery.into_iter().flat_map(|it| tree.descendants(it));
+        let list = inner.find(|it| tree.kind(*it) == NodeKind::SelectList);
+        let list = list.filter(|it| tree.children(*it).count() > 1);
+        for value in list
+            .into_iter()
+            .flat_map(|it| tree.children(it))
+            .map(|it| value_of(tree, it))
+        {
+            let stored = (ColumnResolver { statement, all }).stored(value);
+            // COALESCE would make a text of an ENUM, and a number of a BIT.
+            if stored.is_some_and(|it| !matches!(it.1.kind, ColumnKind::Named | ColumnKind::Bit)) {
+                splices.insert(tree.span(value).start, "COALESCE(");
+                splices.insert(tree.span(value).end, ")");
+            }
+        }
     }
 }
 
