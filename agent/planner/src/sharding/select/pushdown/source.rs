@@ -11,7 +11,7 @@ use crate::sharding::select::transfer::{ALL_ROWS, arrived, select_list};
 use crate::sharding::select::union_types::derived_with_names;
 use crate::splice::{Splices, Text};
 use crate::syntax::names::is_repeatable_with_subqueries;
-use crate::syntax::{NodeId, NodeKind};
+use crate::syntax::{Function, NodeId, NodeKind};
 
 impl Pushdown<'_, '_> {
     /// Puts the union behind FROM, and removes the clauses that the shards have applied. None: rows of other servers cannot be written
@@ -68,17 +68,84 @@ impl Pushdown<'_, '_> {
         }
         let probe = TypeProbe::new(self.part(shard, self.select(shard)), width, &unknown);
         let mut types = self.statement.questions.types(probe).ok()?.iter();
+        let mut yielding = Vec::new();
         for index in unknown {
-            self.partials.borrow_mut()[index].column = Some(types.next()?.clone()?);
+            let found = types.next()?.as_ref()?;
+            self.partials.borrow_mut()[index].column = Some(found.column.clone());
+            yielding.extend((!found.is_like_a_column).then_some(&found.column.collation));
         }
-        Some(())
+        (!yielding
+            .iter()
+            .any(|it| self.may_meet_another_collation(it)))
+        .then_some(())
+    }
+
+    /// Whether the answering server may compare or combine a string of the shards with one of another collation.
+    fn may_meet_another_collation(&self, collation: &str) -> bool {
+        let tree = self.statement.tree;
+        let differs = |it: &Column| {
+            (it.kind.is_string() || it.kind == ColumnKind::Named) && it.collation != collation
+        };
+        let among_partials = self
+            .partials
+            .borrow()
+            .iter()
+            .flat_map(|it| &it.column)
+            .any(differs);
+        if tree.children(tree.root()).any(|it| it == self.block.node) {
+            let sorts = self.sorts().into_iter().map(|it| it.0);
+            let mut results = self
+                .list()
+                .into_iter()
+                .chain(sorts)
+                .chain(self.clause(NodeKind::Having));
+            return among_partials
+                && self.finished.is_none()
+                && results.any(|it| self.strings_in(it) > 1);
+        }
+        let mut others = self
+            .all
+            .iter()
+            .filter(|table| self.unit.tables.iter().all(|it| it.id != table.id));
+        let is_set = |it| {
+            matches!(
+                tree.kind(it),
+                NodeKind::Collate | NodeKind::SetOperation { .. }
+            )
+        };
+        among_partials
+            || others.any(|it| it.columns(self.statement).iter().any(differs))
+            || tree.descendants(tree.root()).any(is_set)
+    }
+
+    /// How many values of the shards an expression reads that may be strings.
+    fn strings_in(&self, node: NodeId) -> usize {
+        let tree = self.statement.tree;
+        match tree.kind(node) {
+            NodeKind::Column => 1,
+            NodeKind::Call {
+                function: Function::Count | Function::Sum | Function::Avg,
+                ..
+            } => 0,
+            _ if self.keys.iter().any(|it| it.0 == node) => 1,
+            _ => tree.children(node).map(|it| self.strings_in(it)).sum(),
+        }
     }
 
     /// Asks a shard for the type of one expression. None: it is unusual, or the question is still open.
     pub fn ask_type(&self, node: NodeId) -> Option<Column> {
         let shard = *self.unit.anchor.shards.first()?;
         let probe = TypeProbe::new(self.part(shard, self.select_of(node, shard)?), 1, &[0]);
-        self.statement.questions.types(probe).ok()?.first()?.clone()
+        Some(
+            self.statement
+                .questions
+                .types(probe)
+                .ok()?
+                .first()?
+                .as_ref()?
+                .column
+                .clone(),
+        )
     }
 
     /// The columns of the union. Those of unknown type are left as MySQL unites them.
