@@ -13,7 +13,7 @@ use self::merged::Merged;
 use self::probe::{Estimate, Probe};
 use self::query::Query;
 use self::shipment::{NO_ROWS, Shipment};
-use self::types::{ExpressionType, TypeProbe};
+use self::types::TypeProbe;
 use crate::sharding::catalog::column::Column;
 use crate::splice::Text;
 
@@ -201,7 +201,7 @@ pub enum Question {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Answer {
     /// As [`TypeProbe::types`] returns them.
-    Types(Vec<Option<ExpressionType>>),
+    Types(Vec<Option<Column>>),
     /// The first of them.
     Numbers(u64),
     /// Each as [`super::Reading::literals`] writes it.

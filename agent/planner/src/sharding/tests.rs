@@ -63,12 +63,8 @@ fn describe(sql: &str) -> String {
             }
             Route::Ask(Question::Types(probe)) => {
                 asked += &format!("types from {}", show_part(&probe.part));
-                let column = Column::of_type("", "bigint", "bigint");
                 Answer::Types(vec![
-                    Some(plan::types::ExpressionType {
-                        column,
-                        is_like_a_column: true
-                    });
+                    Some(Column::of_type("", "bigint", "bigint"));
                     probe.count
                 ])
             }

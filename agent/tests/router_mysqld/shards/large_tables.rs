@@ -144,6 +144,13 @@ async fn typical_statements_read_no_whole_table() {
             "prepared: {sql}"
         );
     }
+    // A session that keeps its connection would get no snapshot either.
+    let explained: Vec<(String, String)> = bed.spread.query("VEXPLAIN SELECT 1").await.unwrap();
+    assert!(
+        explained.iter().any(|it| it.1 == "any of the pool"),
+        "{explained:?}"
+    );
+    bed.same(&["SELECT @@eq_range_index_dive_limit"]).await;
     for begin in [
         "BEGIN",
         "SET SESSION transaction_isolation = 'READ-COMMITTED'",

@@ -3,10 +3,11 @@
 
 use std::cell::{Cell, RefCell};
 
+use crate::sharding::catalog::column::Column;
 use crate::sharding::limits::ROWS_ASKED_MAX;
 use crate::sharding::plan::probe::{Estimate, Probe};
 use crate::sharding::plan::query::Query;
-use crate::sharding::plan::types::{ExpressionType, TypeProbe};
+use crate::sharding::plan::types::TypeProbe;
 use crate::sharding::plan::{Answer, Part, Question, Scatter};
 
 use crate::sharding::refusal::Refusal;
@@ -63,7 +64,7 @@ impl<'a> QuestionLog<'a> {
     }
 
     /// The types of the expressions that a probe asks about.
-    pub fn types(&self, probe: TypeProbe) -> Result<&'a [Option<ExpressionType>], Refusal> {
+    pub fn types(&self, probe: TypeProbe) -> Result<&'a [Option<Column>], Refusal> {
         match self.ask(Question::Types(probe), true)? {
             Answer::Types(types) => Ok(types),
             _ => Err(Refusal::Confused),

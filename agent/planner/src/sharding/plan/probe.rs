@@ -48,21 +48,24 @@ pub struct Estimate {
     pub examined: u64,
     /// Those of the examined rows that pass the conditions.
     pub matching: u64,
+    /// No index narrows the search, so `examined` is the size of the table.
+    pub is_scan: bool,
 }
 
 impl Estimate {
     pub fn of_row(row: &[Option<Vec<u8>>]) -> Option<Self> {
-        let number = |at: usize| {
+        let text = |at: usize| {
             // With a wide character_set_results, zero bytes stand between the digits.
             let digits = row.get(at)?.iter().flatten().filter(|it| **it != 0);
-            let text: String = digits.map(|it| char::from(*it)).collect();
-            text.parse::<f64>().ok()
+            Some(digits.map(|it| char::from(*it)).collect::<String>())
         };
+        let number = |at: usize| text(at)?.parse::<f64>().ok();
         // A server that has found the conditions impossible gives no numbers.
         let examined = number(9).unwrap_or(0.0);
         Some(Estimate {
             select: number(0)? as usize,
             examined: examined as u64,
+            is_scan: matches!(&text(4)?[..], "ALL" | "index"),
             matching: (examined * number(10).unwrap_or(100.0) / 100.0).ceil() as u64,
         })
     }

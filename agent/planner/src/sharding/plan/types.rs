@@ -5,7 +5,7 @@ use super::Part;
 use super::query::ResultColumn;
 use crate::sharding::catalog::column::Column;
 
-/// The probe has three columns for each expression: itself, its first character, and its coercibility and collation.
+/// The probe has three columns for each expression: itself, its first character and its collation.
 const COLUMNS_PER_EXPRESSION: usize = 3;
 /// The `decimals` of a FLOAT or DOUBLE that is shown with all its digits.
 const NOT_FIXED: u8 = 31;
@@ -18,20 +18,13 @@ pub struct TypeProbe {
     pub count: usize,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ExpressionType {
-    pub column: Column,
-    /// False for a string that would yield to a column's collation, as a literal does. From another server it arrives as a column.
-    pub is_like_a_column: bool,
-}
-
 impl TypeProbe {
     /// `select` has no LIMIT and `width` columns. `wanted` has the positions of those to ask about.
     pub(crate) fn new(select: Part, width: usize, wanted: &[usize]) -> Self {
         let names: Vec<_> = (0..width).map(|it| format!("p{it}")).collect();
         let list = wanted
             .iter()
-            .map(|it| format!(", p{it}, LEFT(p{it}, 1), CONCAT(CHAR(48 + COERCIBILITY(p{it})), CAST(COLLATION(p{it}) AS BINARY))"));
+            .map(|it| format!(", p{it}, LEFT(p{it}, 1), CAST(COLLATION(p{it}) AS BINARY)"));
         let list: String = list.collect();
         // The outer join gives COLLATION() a row, though the query has none.
         let head = format!("SELECT 1{list} FROM (SELECT 1) AS one LEFT JOIN (");
@@ -48,23 +41,16 @@ impl TypeProbe {
         &self,
         columns: &[ResultColumn],
         rows: &[Vec<Option<Vec<u8>>>],
-    ) -> Vec<Option<ExpressionType>> {
+    ) -> Vec<Option<Column>> {
         // With `resultset_metadata = NONE`, even the leading 1 seems to be a text.
         let has_metadata = columns.first().is_some_and(|it| it.kind == TYPE_LONGLONG);
         let row = rows.first().filter(|_| has_metadata);
         let types = (0..self.count).map(|index| {
             let at = 1 + index * COLUMNS_PER_EXPRESSION;
-            let (coercibility, collation) = std::str::from_utf8(row?.get(at + 2)?.as_deref()?)
-                .ok()?
-                .split_at_checked(1)?;
+            let collation = std::str::from_utf8(row?.get(at + 2)?.as_deref()?).ok()?;
             // Lengths are in bytes of the session's `character_set_results`.
             let character = columns.get(at + 1)?.length.max(1);
-            let column = column_of(*columns.get(at)?, character, collation)?;
-            let is_like_a_column = !column.kind.is_string() || coercibility == "2";
-            Some(ExpressionType {
-                column,
-                is_like_a_column,
-            })
+            column_of(*columns.get(at)?, character, collation)
         });
         types.collect()
     }
@@ -117,12 +103,9 @@ mod tests {
             ..ResultColumn::default()
         };
         let probe = TypeProbe::new(Part::new(0, String::new(), "SELECT LOWER(a)"), 1, &[0]);
-        let rows = [vec![None, None, None, Some(b"4latin1_bin".to_vec())]];
+        let rows = [vec![None, None, None, Some(b"latin1_bin".to_vec())]];
         let mut columns = [(8, 2), (253, 28), (253, 4), (253, 64)].map(|it| column(it.0, it.1));
-        let expected = ExpressionType {
-            column: Column::described("", "varchar", "varchar(7)", "latin1_bin", ""),
-            is_like_a_column: false,
-        };
+        let expected = Column::described("", "varchar", "varchar(7)", "latin1_bin", "");
         assert_eq!(probe.types(&columns, &rows), [Some(expected)]);
         columns[0].kind = 253;
         assert_eq!(probe.types(&columns, &rows), [None]);

@@ -28,6 +28,11 @@ pub fn with_limits<'a>(statement: &Statement<'a>, all: &[RoutedTable<'a>]) -> Op
             && Unit::of(statement, all, block, None).is_some()
         {
             splices.insert(tree.span(query).end, " LIMIT 1");
+            // No column of `SELECT *` is needed, and each would be shipped.
+            let list = tree.child(block.node, |it| it == NodeKind::SelectList);
+            if let Some(list) = list.filter(|it| statement.text(*it) == b"*") {
+                splices.replace(tree.span(list), " 1 ");
+            }
         }
     }
     if splices.is_empty() {

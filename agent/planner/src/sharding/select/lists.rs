@@ -85,7 +85,10 @@ pub fn skip_index_dives(part: &mut Part, options: &LexOptions) {
         return;
     };
     // A SELECT takes one comment of hints, and a statement one value for a variable.
-    let has_own = text.windows(3).any(|it| it == b"/*+" || it == b"/*!");
+    let has_own = text[end..].trim_ascii_start().starts_with(b"/*")
+        || text
+            .windows(7)
+            .any(|it| it.eq_ignore_ascii_case(b"SET_VAR"));
     if !has_own {
         let hint = format!(" /*+ SET_VAR(eq_range_index_dive_limit = {LONG_LIST}) */ ");
         part.text.insert(end, hint.as_bytes());

@@ -15,7 +15,7 @@ mod subqueries;
 use self::edges::Edge;
 use self::first_rows::FirstRows;
 use self::keys::Found;
-use self::sizes::Size;
+use self::sizes::{Size, Source};
 use super::target::pushed_down;
 use super::union_branches::limits_rows;
 use crate::sharding::catalog::column::Column;
@@ -43,7 +43,7 @@ pub fn reduce<'a>(
         return Ok(());
     }
     let pushed = pushed_down(statement, all)?;
-    let mut edges = edges::find(statement, all);
+    let mut edges = edges::find(statement, all)?;
     let in_unit = |index: usize| all[index].is_copied || pushed.contains(&all[index].id);
     if (0..all.len()).all(in_unit)
         && edges
@@ -132,6 +132,8 @@ fn reduce_until_enough<'a>(
             first_rows: &first_rows,
             sizes: sizes.clone(),
             is_visited: vec![false; all.len()],
+            is_probed: vec![false; all.len()],
+            passed: Vec::new(),
             has_estimates: false,
             uncertain: None,
         };
@@ -164,17 +166,24 @@ struct Reducer<'s, 'a> {
     /// None: not known without asking a server.
     sizes: Vec<Option<Size>>,
     is_visited: Vec<bool>,
+    /// A probed table takes no further conditions.
+    is_probed: Vec<bool>,
+    /// Pairs of a source and a target that it has reduced.
+    passed: Vec<(usize, usize)>,
     has_estimates: bool,
     /// The table that is cut to its first rows, although they may be too few.
     uncertain: Option<usize>,
 }
 
 impl<'s, 'a> Reducer<'s, 'a> {
-    /// The edges from a table to those that are not visited yet.
+    /// The edges from a table to those that can still be reduced, except to those that have reduced it.
     fn open_edges(&self, source: usize) -> impl Iterator<Item = &'s Edge<'a>> {
-        let is_open =
-            move |it: &&Edge<'a>| it.source.table == source && !self.is_visited[it.target.table];
-        self.edges.iter().filter(is_open)
+        self.edges.iter().filter(move |it| {
+            let target = it.target.table;
+            it.source.table == source
+                && !self.is_probed[target]
+                && !self.passed.contains(&(target, source))
+        })
     }
 
     /// The table whose keys are cheapest to find.
@@ -216,9 +225,18 @@ impl<'s, 'a> Reducer<'s, 'a> {
         if target.is_copied && !self.all[source].is_copied || target.shards.is_empty() {
             return false;
         }
+        // All rows of a parent table drop no row of its children.
+        let is_whole = !sizes::has_conditions(self.statement, &self.all[source])
+            && self.first_rows[source].is_none();
+        let is_large = self.sizes[source]
+            .is_some_and(|it| it.matching > FEW_ROWS || self.all[source].is_copied);
+        if is_whole && is_large && edge.source.is_unique && !edge.target.is_unique {
+            return false;
+        }
         let is_beside = edge.is_in_shard && !target.is_copied && target.shards.len() == 1;
         let is_costly = !target.is_copied && !is_beside;
-        is_costly || self.open_edges(index).any(|it| it.target.table != source)
+        is_costly
+            || !self.is_visited[index] && self.open_edges(index).any(|it| it.target.table != source)
     }
 
     /// How many keys are worth sending along an edge. Each is looked up in all the target's shards, unless it is their sharding key.
@@ -229,9 +247,9 @@ impl<'s, 'a> Reducer<'s, 'a> {
             false => target.shards.len().max(1) as u64,
         };
         let most = self.limits.keys_max as u64;
-        match self.sizes[edge.target.table]
-            .filter(|it| !self.limits.ignores_costs && it.is_estimated)
-        {
+        match self.sizes[edge.target.table].filter(|it| {
+            !self.limits.ignores_costs && (it.source != Source::Guess || it.total.is_some())
+        }) {
             Some(size) if size.examined <= FEW_ROWS => 0,
             Some(size) if lookups == 1 => most.min(size.examined / 2),
             Some(size) => most.min(size.examined * 2 / lookups),
@@ -253,22 +271,26 @@ impl<'s, 'a> Reducer<'s, 'a> {
                 .as_ref()
                 .and_then(|it| it.send(self.statement, edge, target, keys_max));
             let rows = match sent {
-                Some(keys) => keys as u64,
+                Some(keys) => Some(keys as u64),
                 None if edge.is_in_shard && self.join_in_shards(edge, &edges) => {
-                    self.sizes[index].map_or(u64::MAX, |it| it.matching)
+                    self.sizes[index].map(|it| it.matching)
                 }
                 None => continue,
             };
-            let size = &mut self.sizes[edge.target.table];
-            *size = sizes::after_keys(
-                self.statement,
-                &self.all[edge.target.table],
-                edge,
-                *size,
-                rows,
-            )?;
+            let target = edge.target.table;
+            self.passed.push((index, target));
+            if let Some(rows) = rows {
+                self.sizes[target] = sizes::after_join(
+                    edge,
+                    self.sizes[index],
+                    self.sizes[target],
+                    rows,
+                    sent.is_some(),
+                );
+            }
         }
         if found.is_some() {
+            self.is_probed[index] = true;
             follow_joins(self.statement, &mut self.all);
         }
         Ok(())
@@ -280,7 +302,11 @@ impl<'s, 'a> Reducer<'s, 'a> {
         if table.is_copied && edges.iter().all(|it| it.is_in_shard) {
             return Ok(None);
         }
-        if let Some(first) = &self.first_rows[index]
+        let is_small = self.sizes[index]
+            .is_some_and(|it| it.source == Source::UniqueKey && it.examined <= FEW_ROWS);
+        if let Some(first) = self.first_rows[index]
+            .as_ref()
+            .filter(|it| it.is_enough || !is_small)
             && let Some((found, is_whole)) =
                 first.probe(statement, table, source_columns(edges.iter().copied()))?
         {
@@ -302,7 +328,9 @@ impl<'s, 'a> Reducer<'s, 'a> {
         let Some(rows_max) = wanted.iter().map(|it| self.keys_max(it)).max() else {
             return Ok(None);
         };
-        let mut columns = source_columns(wanted.into_iter());
+        // Few keys are cheaper for the shards than a semi-join.
+        let sent = if rows <= FEW_ROWS { edges } else { &wanted[..] };
+        let mut columns = source_columns(sent.iter().copied());
         // Rows that were costly to find are read again by their primary keys. Very many are likely to repeat their join keys.
         let expects_repeats = rows > rows_max / 2 && rows > FEW_ROWS;
         let primary = keys::primary(statement, table)?.filter(|it| {

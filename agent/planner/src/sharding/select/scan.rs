@@ -4,8 +4,10 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use crate::sharding::context::Statement;
+use crate::sharding::route::derived::table_name;
 use crate::sharding::table::RoutedTable;
 use crate::splice::{qualified, quoted};
+use crate::syntax::names::TableId;
 use crate::syntax::{NodeId, NodeKind};
 
 pub struct Scan<'s, 'a> {
@@ -42,12 +44,17 @@ impl<'s, 'a> Scan<'s, 'a> {
         let conditions = self
             .filters(shard, inline)
             .chain(added.map(|it| Cow::from(&it[..])));
-        let mut text = self.head(list, shard, conditions);
-        text.extend([limit, &self.lock, b")"].concat());
-        text
+        [
+            b"(",
+            &self.head(list, shard, conditions)[..],
+            limit,
+            &self.lock,
+            b")",
+        ]
+        .concat()
     }
 
-    /// For EXPLAIN: without locks, and with one table only.
+    /// For EXPLAIN: without locks or other tables. It has no parentheses, which would look like the call of a function TRADITIONAL.
     pub fn for_estimate(&self, shard: usize) -> Vec<u8> {
         let own = self
             .table
@@ -55,9 +62,7 @@ impl<'s, 'a> Scan<'s, 'a> {
             .own(shard)
             .iter()
             .map(|it| Cow::from(&it[..]));
-        let mut text = self.head(b"1", shard, self.filters(shard, true).chain(own));
-        text.push(b')');
-        text
+        self.head(b"1", shard, self.filters(shard, true).chain(own))
     }
 
     fn filters(&self, shard: usize, inline: bool) -> impl Iterator<Item = Cow<'_, [u8]>> {
@@ -78,7 +83,7 @@ impl<'s, 'a> Scan<'s, 'a> {
         conditions: impl Iterator<Item = Cow<'c, [u8]>>,
     ) -> Vec<u8> {
         let name = qualified(&self.table.keyspace.shards[shard].schema, &self.table.name);
-        let mut text = [b"(SELECT ", list, b" FROM ", &name, &self.after_name].concat();
+        let mut text = [b"SELECT ", list, b" FROM ", &name, &self.after_name].concat();
         for (index, condition) in conditions.enumerate() {
             text.extend_from_slice(if index == 0 { b" WHERE (" } else { b" AND (" });
             text.extend_from_slice(&condition);
@@ -94,6 +99,22 @@ pub fn alias(statement: &Statement<'_>, table: &RoutedTable<'_>) -> Vec<u8> {
         Some(alias) => alias.of(statement.sql).to_vec(),
         None => quoted(&table.name),
     }
+}
+
+/// MySQL sorts a whole table, and ignores an index with the right order, once LIMIT exceeds the table's number of pages. A shard has few
+/// pages, so all shards together would read every row where the unsharded table reads LIMIT rows. This hint prevents that.
+pub fn order_index_hint(statement: &Statement<'_>, table: TableId, limit: u64) -> Option<Vec<u8>> {
+    /// For more rows than these, sorting a shard may really be cheaper than reading it through an index.
+    const HINTED_ROWS_MAX: u64 = 1_000;
+    let name = quoted(&table_name(statement, table));
+    let node = statement.names.table(table).node;
+    let has_own = statement
+        .tree
+        .child(node, |it| it == NodeKind::IndexHints)
+        .is_some();
+    // A `*/` in the name would end the hint.
+    (limit <= HINTED_ROWS_MAX && !has_own && !name.contains(&b'*'))
+        .then(|| [b"/*+ ORDER_INDEX(", &name[..], b") */ "].concat())
 }
 
 /// The table's shards, by their replica sets.

@@ -176,7 +176,7 @@ impl<'a> Queue<'_, 'a> {
         let count = self.shape.count;
         let (mut tried, mut locked) = (BTreeSet::new(), Vec::new());
         // Enough for a few other workers, since reading again asks every shard.
-        let mut limit = 4 * count + 12;
+        let mut limit = 2 * count + 4;
         for round in 0..ROUNDS_MAX {
             let Some(candidates) = self.candidates(limit)? else {
                 return Ok(None);

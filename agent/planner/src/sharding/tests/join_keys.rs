@@ -14,6 +14,7 @@ fn answer(question: Option<&Question>, text: &str) -> Answer {
             let estimate = |(index, row): (usize, Vec<&str>)| Estimate {
                 select: index + 1,
                 examined: row[0].parse().unwrap(),
+                is_scan: true,
                 matching: row[1].parse().unwrap(),
             };
             Answer::Estimates(rows.enumerate().map(estimate).collect())

@@ -68,11 +68,12 @@ impl Pushdown<'_, '_> {
         }
         let probe = TypeProbe::new(self.part(shard, self.select(shard)), width, &unknown);
         let mut types = self.statement.questions.types(probe).ok()?.iter();
+        // A computed string may yield to a column's collation, as a literal does. From another server it arrives as a column.
         let mut yielding = Vec::new();
         for index in unknown {
             let found = types.next()?.as_ref()?;
-            self.partials.borrow_mut()[index].column = Some(found.column.clone());
-            yielding.extend((!found.is_like_a_column).then_some(&found.column.collation));
+            self.partials.borrow_mut()[index].column = Some(found.clone());
+            yielding.extend(found.kind.is_string().then_some(&found.collation));
         }
         (!yielding
             .iter()
@@ -136,16 +137,7 @@ impl Pushdown<'_, '_> {
     pub fn ask_type(&self, node: NodeId) -> Option<Column> {
         let shard = *self.unit.anchor.shards.first()?;
         let probe = TypeProbe::new(self.part(shard, self.select_of(node, shard)?), 1, &[0]);
-        Some(
-            self.statement
-                .questions
-                .types(probe)
-                .ok()?
-                .first()?
-                .as_ref()?
-                .column
-                .clone(),
-        )
+        self.statement.questions.types(probe).ok()?.first()?.clone()
     }
 
     /// The columns of the union. Those of unknown type are left as MySQL unites them.

@@ -3,13 +3,11 @@
 use super::shape::Form;
 use super::{Pushdown, order_and_limit};
 use crate::sharding::context::Statement;
-use crate::sharding::route::derived::{TableColumn, table_name};
-use crate::splice::{Splices, quoted};
+use crate::sharding::route::derived::TableColumn;
+use crate::sharding::select::scan::order_index_hint;
+use crate::splice::Splices;
 use crate::syntax::names::{Condition, Owner, Place, is_repeatable_with_subqueries};
 use crate::syntax::{Literal, NodeId, NodeKind};
-
-/// For more rows than these, sorting a shard may really be cheaper than reading it through an index.
-const HINTED_ROWS_MAX: u64 = 1_000;
 
 impl Pushdown<'_, '_> {
     /// ORDER BY and LIMIT in a shard. None: it has to send all rows.
@@ -22,9 +20,7 @@ impl Pushdown<'_, '_> {
         self.first_rows(&self.splices.borrow())
     }
 
-    /// MySQL sorts a whole table, and ignores an index with the right order, once LIMIT exceeds the table's number of pages. A shard has
-    /// few pages, so all shards together would read every row where the unsharded table reads LIMIT rows. This hint prevents that.
-    /// None: there is a condition, for which another index may be better, or the client has given hints.
+    /// See [`order_index_hint`]. None: there is a condition, for which another index may be better, or the client has given hints.
     pub fn order_hint(&self) -> Option<Vec<u8>> {
         let Statement { tree, names, .. } = self.statement;
         let has_hints = |it| matches!(tree.kind(it), NodeKind::Hints | NodeKind::IndexHints);
@@ -32,7 +28,7 @@ impl Pushdown<'_, '_> {
         if self.shape.form != Form::Rows
             || self.shape.has_windows
             || self.shape.has_having
-            || self.shape.limit? > HINTED_ROWS_MAX
+            || self.unit.tables.iter().any(|it| it.reduction.has_added())
             || self.block.conditions.iter().any(is_filter)
             || names
                 .filters
@@ -47,11 +43,9 @@ impl Pushdown<'_, '_> {
             Some(column.table)
         });
         let table = tables.next()??;
-        let name = quoted(&table_name(self.statement, table));
         let is_stored = self.all.iter().any(|it| it.id == table);
-        // A `*/` in the name would end the hint.
-        (is_stored && tables.all(|it| it == Some(table)) && !name.contains(&b'*'))
-            .then(|| [b"/*+ ORDER_INDEX(", &name[..], b") */ "].concat())
+        (is_stored && tables.all(|it| it == Some(table)))
+            .then(|| order_index_hint(self.statement, table, self.shape.limit?))?
     }
 
     fn first_rows(&self, splices: &Splices) -> Option<Vec<u8>> {

@@ -6,7 +6,9 @@ use crate::sharding::catalog::column::{Column, ColumnKind};
 use crate::sharding::context::Statement;
 use crate::sharding::route::joins::{links, links_without_nulls, sharding_key_of};
 
-use crate::sharding::table::RoutedTable;
+use crate::sharding::catalog::keys::Keys;
+use crate::sharding::refusal::Refusal;
+use crate::sharding::table::{RoutedTable, keys};
 use crate::syntax::names::{Block, ColumnName, Owner, Place, Source, Value};
 use crate::syntax::{NodeId, NodeKind, Operator};
 use crate::value::Form;
@@ -19,6 +21,8 @@ pub struct End<'a> {
     /// An index into the statement's routed tables.
     pub table: usize,
     pub column: &'a Column,
+    /// It is a unique key by itself.
+    pub is_unique: bool,
 }
 
 #[derive(PartialEq, Eq)]
@@ -29,7 +33,10 @@ pub struct Edge<'a> {
     pub is_in_shard: bool,
 }
 
-pub fn find<'a>(statement: &Statement<'a>, all: &[RoutedTable<'a>]) -> Vec<Edge<'a>> {
+pub fn find<'a>(
+    statement: &Statement<'a>,
+    all: &[RoutedTable<'a>],
+) -> Result<Vec<Edge<'a>>, Refusal> {
     let Statement {
         tree, names, sql, ..
     } = statement;
@@ -44,10 +51,14 @@ pub fn find<'a>(statement: &Statement<'a>, all: &[RoutedTable<'a>]) -> Vec<Edge<
             pairs.extend(common_equalities(statement, block, condition.node));
         }
     }
+    let keys: Vec<&Keys> = all
+        .iter()
+        .map(|it| keys(statement, it))
+        .collect::<Result<_, _>>()?;
     let mut edges = Vec::new();
     for (target, source) in pairs {
-        let target = end(statement, all, innermost(statement, target));
-        let source = end(statement, all, names.origin(tree, sql, source));
+        let target = end(statement, all, &keys, innermost(statement, target));
+        let source = end(statement, all, &keys, names.origin(tree, sql, source));
         let Some((target, source)) = target.zip(source) else {
             continue;
         };
@@ -64,17 +75,26 @@ pub fn find<'a>(statement: &Statement<'a>, all: &[RoutedTable<'a>]) -> Vec<Edge<
             edges.push(edge);
         }
     }
-    edges
+    Ok(edges)
 }
 
 fn end<'a>(
     statement: &Statement<'a>,
     all: &[RoutedTable<'a>],
+    keys: &[&Keys],
     name: ColumnName,
 ) -> Option<End<'a>> {
     let table = all.iter().position(|it| it.id == name.table)?;
     let column = all[table].column(statement, &name.name.name_of(statement.sql))?;
-    Some(End { table, column })
+    let is_unique = keys[table]
+        .unique
+        .iter()
+        .any(|it| it.columns.len() == 1 && it.is_plain && it.has(&column.name));
+    Some(End {
+        table,
+        column,
+        is_unique,
+    })
 }
 
 fn is_in_shard(all: &[RoutedTable<'_>], source: End<'_>, target: End<'_>) -> bool {

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use super::edges::is_short;
 use super::keys::{Found, Row, primary, question, shard_of};
+use super::sizes::has_conditions;
 use crate::sharding::catalog::column::Column;
 use crate::sharding::context::Statement;
 use crate::sharding::limits::KeyLimits;
@@ -12,6 +13,7 @@ use crate::sharding::refusal::Refusal;
 use crate::sharding::select::columns::ColumnResolver;
 use crate::sharding::select::listing::page;
 use crate::sharding::select::merge_sort;
+use crate::sharding::select::scan::order_index_hint;
 use crate::sharding::table::{RoutedTable, identity};
 use crate::splice::quoted_name;
 use crate::syntax::names::{Block, Place, has_volatile};
@@ -119,11 +121,16 @@ impl<'a> FirstRows<'a> {
         let share = self.count / table.shards.len().max(1);
         for per_shard in [(share + 3 * share.isqrt() + 3).min(self.count), self.count] {
             let limit = format!("{order} LIMIT {per_shard}");
+            let reads_in_order = !self.order.is_empty() && !has_conditions(statement, table);
+            let hint = reads_in_order
+                .then(|| order_index_hint(statement, table.id, per_shard as u64))
+                .flatten()
+                .unwrap_or_default();
             let probe = question(
                 statement,
                 table,
                 &columns,
-                ("", &sort_key),
+                (&hint, &sort_key),
                 (limit.as_bytes(), None),
             );
             let Some(rows) = statement.questions.probe(probe)? else {

@@ -40,7 +40,7 @@ pub fn question<'a>(
     statement: &Statement<'a>,
     table: &RoutedTable<'a>,
     columns: &[&Column],
-    (head, sort_key): (&str, &str),
+    (head, sort_key): (&[u8], &str),
     (limit, rows_max): (&[u8], Option<usize>),
 ) -> Probe {
     let values: Vec<_> = columns
@@ -61,8 +61,8 @@ pub fn question<'a>(
         let branches = shards.iter().map(|shard| {
             // The aliases keep the names of ORDER BY for the table's columns.
             let list =
-                format!("{head}_binary'{shard}' AS `vt shard`, {sort_key} AS `vt order`, {values}");
-            scan.select(list.as_bytes(), *shard, limit, false)
+                format!("_binary'{shard}' AS `vt shard`, {sort_key} AS `vt order`, {values}");
+            scan.select(&[head, list.as_bytes()].concat(), *shard, limit, false)
         });
         let mut sql = branches.collect::<Vec<_>>().join(&b" UNION ALL "[..]);
         // A single query has its own LIMIT, and MySQL 8.0.26 takes no second one.
@@ -92,7 +92,7 @@ pub fn probe<'a>(
         statement,
         table,
         &columns,
-        (head, "x''"),
+        (head.as_bytes(), "x''"),
         (limit.as_bytes(), Some(rows_max + 1)),
     );
     let rows = statement

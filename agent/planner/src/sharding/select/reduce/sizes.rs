@@ -20,8 +20,18 @@ pub struct Size {
     pub examined: u64,
     /// Those of them that pass the table's conditions.
     pub matching: u64,
-    /// It comes from a server. A guess of the planner may be far too low.
-    pub is_estimated: bool,
+    pub source: Source,
+    /// The rows of the whole table.
+    pub total: Option<u64>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Source {
+    /// The table cannot have more.
+    UniqueKey,
+    Server,
+    /// It may be far too low.
+    Guess,
 }
 
 impl Size {
@@ -30,11 +40,12 @@ impl Size {
         self.matching.saturating_add(self.examined / 8)
     }
 
-    fn guess(rows: u64) -> Self {
+    fn of(rows: u64, source: Source) -> Self {
         Size {
             examined: rows,
             matching: rows,
-            is_estimated: false,
+            source,
+            total: None,
         }
     }
 }
@@ -51,7 +62,7 @@ pub fn has_conditions(statement: &Statement<'_>, table: &RoutedTable<'_>) -> boo
 /// The size of a table whose conditions name values of a unique key, or of its sharding key.
 pub fn known(statement: &Statement<'_>, table: &RoutedTable<'_>) -> Result<Option<Size>, Refusal> {
     if table.shards.is_empty() {
-        return Ok(Some(Size::guess(0)));
+        return Ok(Some(Size::of(0, Source::UniqueKey)));
     }
     if !has_conditions(statement, table) {
         return Ok(None);
@@ -77,32 +88,49 @@ pub fn known(statement: &Statement<'_>, table: &RoutedTable<'_>) -> Result<Optio
     let by_sharding_key = sharding
         .and_then(|it| combinations(&it.columns))
         .map(|it| it.saturating_mul(ROWS_PER_KEY));
-    let least = unique
-        .filter_map(|it| combinations(&it.columns))
-        .chain(by_sharding_key)
-        .min();
-    Ok(least.map(Size::guess))
+    let by_unique_key = unique.filter_map(|it| combinations(&it.columns)).min();
+    Ok(match (by_unique_key, by_sharding_key) {
+        (Some(rows), other) if other.is_none_or(|it| rows <= it) => {
+            Some(Size::of(rows, Source::UniqueKey))
+        }
+        (_, other) => other.map(|it| Size::of(it, Source::Guess)),
+    })
 }
 
-/// The size of an edge's target once it has got so many keys.
-pub fn after_keys(
-    statement: &Statement<'_>,
-    table: &RoutedTable<'_>,
+/// The size of an edge's target once it is joined to `count` rows of the source.
+pub fn after_join(
     edge: &Edge<'_>,
-    before: Option<Size>,
+    source: Option<Size>,
+    target: Option<Size>,
     count: u64,
-) -> Result<Option<Size>, Refusal> {
-    let mut unique = keys(statement, table)?.unique.iter();
-    let is_unique = unique.any(|it| it.columns.len() == 1 && it.has(&edge.target.column.name));
-    let rows = count.saturating_mul(if is_unique { 1 } else { ROWS_PER_KEY });
-    Ok(match before {
-        _ if count == u64::MAX => before,
-        Some(size) if size.examined <= rows => before,
-        Some(size) => Some(Size {
-            matching: rows.saturating_mul(size.matching) / size.examined.max(1),
-            ..Size::guess(rows)
-        }),
-        None => Some(Size::guess(rows)),
+    is_exact: bool,
+) -> Option<Size> {
+    let total = target.and_then(|it| it.total);
+    let rows_per_key = match source.and_then(|it| it.total).zip(total) {
+        _ if edge.target.is_unique => 1,
+        Some((source, target)) if edge.source.is_unique => target.div_ceil(source.max(1)),
+        _ => ROWS_PER_KEY,
+    };
+    let rows = count.saturating_mul(rows_per_key);
+    let kind = match edge.target.is_unique && is_exact {
+        true => Source::UniqueKey,
+        false => Source::Guess,
+    };
+    let Some(before) = target else {
+        return Some(Size::of(rows, kind));
+    };
+    // The table's conditions are taken to be independent of each other.
+    let matching =
+        rows.saturating_mul(before.matching) / total.unwrap_or(before.examined).max(rows).max(1);
+    Some(Size {
+        examined: rows.min(before.examined),
+        matching,
+        source: if rows < before.examined {
+            kind
+        } else {
+            before.source
+        },
+        total,
     })
 }
 
@@ -155,7 +183,10 @@ pub fn estimate<'a>(
             sizes[*index] = Some(Size {
                 examined: found.examined.saturating_mul(shards),
                 matching: found.matching.saturating_mul(shards) / reduced,
-                is_estimated: true,
+                source: Source::Server,
+                total: found
+                    .is_scan
+                    .then_some(found.examined.saturating_mul(shards)),
             });
         }
     }
