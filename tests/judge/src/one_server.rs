@@ -147,7 +147,7 @@ impl OneServer {
         self.world.key_limits = KEY_LIMITS[sql.len() % KEY_LIMITS.len()];
         self.found_rows = None;
         let mut plan = prepare(self, &mut (), sql, false).await?;
-        while let (Some(expected), Route::One(part)) = (plan.rows_expected, &plan.route) {
+        while let Some((part, expected)) = plan.uncertain()? {
             self.paths.insert("first rows that may be too few");
             let outcome = self.send(Some(part), &part.text.bytes).await?;
             match &outcome {
@@ -156,7 +156,11 @@ impl OneServer {
                     plan =
                         prepare_again(self, &mut (), sql, plan.answers, rows.len() as u64).await?;
                 }
-                _ => return Ok(outcome),
+                _ => {
+                    self.found_rows = matches!(plan.route, Route::Merged(_))
+                        .then(|| plan.route.found_rows(expected));
+                    return Ok(outcome);
+                }
             }
         }
         match plan.route {

@@ -15,6 +15,7 @@ use self::query::Query;
 use self::shipment::{NO_ROWS, Shipment};
 use self::types::TypeProbe;
 use crate::sharding::catalog::column::Column;
+use crate::sharding::refusal::Refusal;
 use crate::splice::Text;
 
 /// Ends a derived table. Without the limit MySQL would ask the statement's conditions inside once more, in words of its own: there a 0
@@ -114,6 +115,24 @@ pub enum Route {
 }
 
 impl Route {
+    /// The parts whose answers are the client's. A write of several steps has none.
+    pub fn parts(&self) -> &[Part] {
+        match self {
+            Route::One(part) => std::slice::from_ref(part),
+            Route::Appended(parts) => parts,
+            Route::Merged(order) => &order.parts,
+            _ => &[],
+        }
+    }
+
+    /// The value of `FOUND_ROWS()` after so many rows were read.
+    pub fn found_rows(&self, read: u64) -> u64 {
+        match self {
+            Route::Merged(order) => order.found_rows(read),
+            _ => read,
+        }
+    }
+
     /// All texts that are ready for a server.
     pub fn parts_mut(&mut self) -> Vec<&mut Part> {
         match self {
@@ -234,6 +253,20 @@ pub struct Plan {
 }
 
 impl Plan {
+    /// The only part of a plan with [`Plan::rows_expected`], and that number.
+    pub fn uncertain(&self) -> Result<Option<(&Part, u64)>, Refusal> {
+        let Some(expected) = self.rows_expected else {
+            return Ok(None);
+        };
+        match (&self.route, self.route.parts()) {
+            (Route::Merged(order), _) if order.page.is_some() || order.has_sort_key() => {
+                Err(Refusal::Confused)
+            }
+            (_, [part]) => Ok(Some((part, expected))),
+            _ => Err(Refusal::Confused),
+        }
+    }
+
     /// One that needs nothing but its route.
     pub fn of(route: Route) -> Self {
         Plan {

@@ -54,7 +54,9 @@ pub fn route(statement: &Statement<'_>) -> Result<Route, Refusal> {
     let mut route = match stream::route(statement, &all)? {
         Some(route) => route,
         None => {
-            reduce::reduce(statement, &mut all)?;
+            if let Some(text) = reduce::reduce(statement, &mut all)? {
+                return statement.again(&text, Handled::default());
+            }
             Route::One(Target::of(&all).part(statement, &all, None)?)
         }
     };

@@ -106,13 +106,15 @@ fn show(plan: &Plan) -> String {
                     merged.keys, merged.page, merged.found_rows
                 )
             }
-            Route::Ask(Question::Rows(query)) => match query.parts.is_empty() {
-                true => format!("asks {}\n", String::from_utf8_lossy(&query.sql)),
-                false => format!(
-                    "asks\n{}",
-                    query.parts.iter().map(show_part).collect::<String>()
-                ),
-            },
+            Route::Ask(Question::Rows(query) | Question::Attempt(query)) => {
+                match query.parts.is_empty() {
+                    true => format!("asks {}\n", String::from_utf8_lossy(&query.sql)),
+                    false => format!(
+                        "asks\n{}",
+                        query.parts.iter().map(show_part).collect::<String>()
+                    ),
+                }
+            }
             other => format!("{other:?}\n"),
         }
 }

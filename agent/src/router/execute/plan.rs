@@ -35,12 +35,7 @@ impl Planned {
     #[must_use]
     pub fn parts(&self) -> &[Part] {
         match self {
-            Self::Rows(plan) => match &plan.route {
-                Route::One(part) => std::slice::from_ref(part),
-                Route::Appended(parts) => parts,
-                Route::Merged(order) => &order.parts,
-                _ => &[],
-            },
+            Self::Rows(plan) => plan.route.parts(),
             Self::Metadata(query) => std::slice::from_ref(&query.part),
             Self::Ddl(_) => &[],
         }

@@ -7,6 +7,7 @@ use vt_wire::packet::put_packet;
 
 use super::{Executor, Reply};
 use crate::router::backend::Failure;
+use crate::router::backend::diagnostics::Diagnostics;
 use crate::router::backend::sink::{KEPT_LENGTH_MAX, write_within};
 use crate::router::catalog::StatementCatalog;
 use crate::router::transaction::parallel::fill;
@@ -14,8 +15,9 @@ use crate::router::transaction::parallel::fill;
 const ISOLATION: &[u8] = b"transaction_isolation";
 
 /// What became of a query whose answer is right only if it fills its page.
-enum Page {
-    Sent(Reply),
+enum Attempt {
+    /// With the sequence id of the packet that ends it.
+    Sent(Diagnostics, u8),
     /// It has only so many rows.
     Short(u64),
     /// It is full, but was too large to hold back.
@@ -72,11 +74,14 @@ impl Executor<'_> {
         is_binary: bool,
         sequence: u8,
     ) -> Result<Option<Reply>, Failure> {
-        while let (Some(expected), [part]) = (plan.rows_expected, parts(&plan.route)) {
+        while let Some((part, expected)) = plan.uncertain()? {
             match self.send_page(part, expected, is_binary, sequence).await? {
-                Page::Sent(reply) => return Ok(Some(reply)),
-                Page::Dropped => break,
-                Page::Short(rows) => {
+                Attempt::Sent(mut diagnostics, sequence) => {
+                    diagnostics.found_rows = Some(plan.route.found_rows(diagnostics.sent_rows));
+                    return Ok(Some(Reply::EndOfRows(diagnostics, sequence)));
+                }
+                Attempt::Dropped => break,
+                Attempt::Short(rows) => {
                     let answers = std::mem::take(&mut plan.answers);
                     *plan = prepare_again(self, catalog, sql, answers, rows).await?;
                     if let Route::One(part) = &plan.route {
@@ -94,7 +99,7 @@ impl Executor<'_> {
         expected: u64,
         is_binary: bool,
         mut sequence: u8,
-    ) -> Result<Page, Failure> {
+    ) -> Result<Attempt, Failure> {
         let request = self.request_in(&self.statement_of(part.clone())?, is_binary)?;
         let prepared = request.execution();
         let (mut wire, mut rows) = (Vec::new(), 0);
@@ -117,24 +122,16 @@ impl Executor<'_> {
             .for_each(|id| self.state.close_statement(id));
         let ((), mut diagnostics) = read?;
         if rows < expected {
-            return Ok(Page::Short(rows));
+            return Ok(Attempt::Short(rows));
         }
         if wire.len() > KEPT_LENGTH_MAX {
-            return Ok(Page::Dropped);
+            return Ok(Attempt::Dropped);
         }
         let limit = self.worker.client_write_time_max;
         let written = write_within(self.client, &self.state.process, limit, &wire).await;
         written.map_err(Failure::Client)?;
         self.warn_of_left_out(&mut diagnostics);
-        diagnostics.found_rows = Some(rows);
-        Ok(Page::Sent(Reply::EndOfRows(diagnostics, sequence)))
-    }
-}
-
-fn parts(route: &Route) -> &[Part] {
-    match route {
-        Route::One(part) => std::slice::from_ref(part),
-        Route::Appended(parts) => parts,
-        _ => &[],
+        diagnostics.sent_rows = rows;
+        Ok(Attempt::Sent(diagnostics, sequence))
     }
 }

@@ -1,5 +1,6 @@
 //! Statements on tables that are too large to read whole. What they cost is counted in rows that the servers read, never in time.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -162,7 +163,33 @@ async fn typical_statements_read_no_whole_table() {
         bed.same(&["COMMIT"]).await;
     }
     steps_are_listed(&mut bed).await;
+    pages_are_whole_and_disjoint(&mut bed).await;
     all_steps_see_one_snapshot(&mut bed).await;
+}
+
+async fn pages_are_whole_and_disjoint(bed: &mut Bed) {
+    let join = "FROM line l JOIN article a ON a.id = l.article_id";
+    bed.same(&[
+        &format!("SELECT SQL_CALC_FOUND_ROWS l.id {join} WHERE (l.id + a.stock) % 10 = 0 ORDER BY l.id LIMIT 10"),
+        "SELECT FOUND_ROWS()",
+        &format!("SELECT l.sale_id, COUNT(*), l._rowid {join} WHERE l.id = 143 AND l.buyer_id = 1002"),
+        "SELECT id FROM article, JSON_TABLE(IF(id % 9 = 0, '[1]', '[]'), '$[*]' COLUMNS (x INT PATH '$')) j ORDER BY id LIMIT 5",
+        "SET character_set_connection = utf16",
+        "SELECT id FROM article ORDER BY sku DESC LIMIT 5",
+        "SELECT a.id, l.id FROM article a LEFT JOIN line l ON l.id = a.id ORDER BY a.sku DESC LIMIT 30",
+        "SET NAMES utf8mb4",
+    ])
+    .await;
+    for order in ["", "ORDER BY a.stock"] {
+        let mut seen = BTreeSet::<u64>::new();
+        for offset in (0..500).step_by(100) {
+            let page = format!(
+                "SELECT a.id FROM article a JOIN line l ON l.id = a.id {order} LIMIT {offset}, 100"
+            );
+            seen.extend(bed.spread.query::<u64, _>(page).await.unwrap());
+        }
+        assert_eq!(seen.len(), 500, "{order}");
+    }
 }
 
 async fn steps_are_listed(bed: &mut Bed) {

@@ -5,6 +5,7 @@ use super::columns::ColumnResolver;
 use super::reduce::{is_spread, may_reduce};
 use crate::sharding::catalog::column::ColumnKind;
 use crate::sharding::context::Statement;
+use crate::sharding::plan::Answer;
 use crate::sharding::plan::query::{Item, Query};
 use crate::sharding::refusal::Refusal;
 use crate::sharding::select::scan::shards_by_set;
@@ -53,10 +54,11 @@ pub fn with_literals(
     let query = [b"SELECT ", &texts.join(&b", "[..])[..]].concat();
     let row = match statement
         .questions
-        .rows(Query::new(query, items.collect()))?
+        .attempt(Query::new(query, items.collect()))?
     {
-        [row] if row.len() == found.len() => row,
-        _ => return Err(Refusal::Confused),
+        Answer::Rows(rows) if matches!(&rows[..], [row] if row.len() == found.len()) => &rows[0],
+        // A zero date, for example, has no literal.
+        _ => return Ok(None),
     };
     let mut splices = Splices::default();
     for ((node, form), literal) in found.iter().zip(row) {

@@ -7,7 +7,7 @@ use crate::sharding::catalog::column::{Column, ColumnKind};
 use crate::sharding::context::Statement;
 use crate::sharding::plan::merged::{Form, Merged};
 use crate::sharding::sql::select_item::value_of;
-use crate::splice::{Splices, quoted_name};
+use crate::splice::Splices;
 use crate::syntax::names::Owner;
 use crate::syntax::{NodeId, NodeKind};
 
@@ -20,35 +20,38 @@ pub fn put_keys(listing: &Listing<'_, '_>, splices: &mut Splices) -> Option<Vec<
     let Listing { statement, all, .. } = *listing;
     let tree = statement.tree;
     let resolver = ColumnResolver { statement, all };
-    let (mut keys, mut texts) = (Vec::new(), Vec::new());
+    let mut columns = Vec::new();
     for sort in tree.children(listing.order?) {
         let value = tree.children(sort).next()?;
         let (table, column) = resolver.sorted(value, listing.block)?;
         let name = spelling(statement, value).unwrap_or_else(|| resolver.text_of(table, column));
-        let name = String::from_utf8(name).ok()?;
-        let (form, text) = key(column, &name).filter(|_| is_sorted_in_full(column))?;
-        keys.push((form, tree.kind(sort) == NodeKind::Sort { descending: true }));
-        texts.push(format!("IFNULL(CONCAT({text}), '')"));
+        let descends = tree.kind(sort) == NodeKind::Sort { descending: true };
+        columns.push((column, String::from_utf8(name).ok()?, descends));
     }
+    let (text, order) = sort_key(columns)?;
     splices.insert(
         tree.span(listing.list).end,
-        format!(
-            ", CAST(CONCAT('|', {}) AS BINARY) AS `sort key`",
-            texts.join(", ',', ")
-        ),
+        format!(", {text} AS `sort key`"),
     );
-    Some(keys)
+    Some(order.keys)
 }
 
-/// The expression for a row's sort key, and the order that compares such keys. Each column comes with whether it descends.
-pub fn sort_key(columns: &[(&Column, bool)]) -> Option<(String, Merged)> {
-    let (mut keys, mut texts) = (Vec::new(), vec!["'|'".to_owned()]);
-    for (column, descends) in columns {
-        let (form, text) = key(column, &quoted_name(&column.name))?;
-        keys.push((form, *descends));
-        texts.push(format!("IFNULL(CONCAT({text}), ''), ','"));
+/// The expression for a row's sort key, and the order that compares such keys. Each column comes with its name in the query, and with
+/// whether it descends.
+pub fn sort_key<'c>(
+    columns: impl IntoIterator<Item = (&'c Column, String, bool)>,
+) -> Option<(String, Merged)> {
+    let (mut keys, mut texts) = (Vec::new(), Vec::new());
+    for (column, name, descends) in columns {
+        let (form, text) = key(column, &name).filter(|_| is_sorted_in_full(column))?;
+        keys.push((form, descends));
+        texts.push(format!("IFNULL(CONCAT({text}), '')"));
     }
-    let text = format!("CAST(CONCAT({}) AS BINARY)", texts.join(", "));
+    // The connection's character set may have several bytes for a digit.
+    let text = format!(
+        "CAST(CONVERT(CONCAT('|', {}) USING ascii) AS BINARY)",
+        texts.join(", ',', ")
+    );
     Some((
         text,
         Merged {

@@ -25,7 +25,6 @@ use crate::sharding::refusal::Refusal;
 use crate::sharding::route::joins::{follow_joins, sharding_key_of};
 use crate::sharding::table::RoutedTable;
 use crate::syntax::NodeKind;
-use crate::syntax::names::TableId;
 
 /// Reading so few rows of a table costs less than a probe that would reduce them.
 const FEW_ROWS: u64 = 200;
@@ -34,13 +33,13 @@ const ROWS_TO_LOCATE: u64 = 32;
 /// A table that is known to cost less is visited without asking for estimates.
 const CHEAP: u64 = 500;
 
-/// Adds conditions to the tables, and narrows their shards.
+/// Adds conditions to the tables, and narrows their shards. If it returns a text, that has to be planned instead.
 pub fn reduce<'a>(
     statement: &Statement<'a>,
     all: &mut Vec<RoutedTable<'a>>,
-) -> Result<(), Refusal> {
+) -> Result<Option<Vec<u8>>, Refusal> {
     if statement.names.tables.len() < 2 || !is_spread(all) || !may_reduce(statement, all) {
-        return Ok(());
+        return Ok(None);
     }
     let pushed = pushed_down(statement, all)?;
     let mut edges = edges::find(statement, all)?;
@@ -50,25 +49,41 @@ pub fn reduce<'a>(
             .iter()
             .all(|it| it.is_in_shard || all[it.target.table].is_copied)
     {
-        return Ok(());
+        return Ok(None);
     }
     let absorbed = subqueries::absorb(statement, all, &edges, &pushed);
     edges.retain(|it| !absorbed.contains(&it.source.table) && !absorbed.contains(&it.target.table));
     alternatives::add_implied(statement, all);
-    *all = reduce_until_enough(
-        statement,
-        all,
-        &edges,
-        &[
-            &pushed[..],
-            &absorbed.iter().map(|it| all[*it].id).collect::<Vec<_>>(),
-        ]
-        .concat(),
-    )?;
+    let (mut first_rows, mut sizes) = (Vec::new(), Vec::new());
+    for (index, table) in all.iter().enumerate() {
+        let is_read_whole = table.shards.len() > 1
+            && !(pushed.contains(&table.id)
+                || absorbed.contains(&index)
+                || limits_rows(statement, table));
+        let matters = is_read_whole || edges.iter().any(|it| it.source.table == index);
+        let first = if matters {
+            FirstRows::of(statement, all, table, statement.catalog.key_limits())?
+        } else {
+            None
+        };
+        if let Some(text) = first
+            .as_ref()
+            .and_then(|it| it.without_ties(statement, table))
+        {
+            return Ok(Some(text));
+        }
+        first_rows.push(first);
+        sizes.push(if matters {
+            sizes::known(statement, table)?
+        } else {
+            None
+        });
+    }
+    *all = reduce_until_enough(statement, all, &edges, first_rows, &sizes)?;
     for index in absorbed {
         all[index].shards.clear();
     }
-    Ok(())
+    Ok(None)
 }
 
 /// Whether one server cannot run the statement on its real tables.
@@ -105,24 +120,10 @@ fn reduce_until_enough<'a>(
     statement: &Statement<'a>,
     all: &[RoutedTable<'a>],
     edges: &[Edge<'a>],
-    pushed: &[TableId],
+    mut first_rows: Vec<Option<FirstRows<'a>>>,
+    sizes: &[Option<Size>],
 ) -> Result<Vec<RoutedTable<'a>>, Refusal> {
     let limits = statement.catalog.key_limits();
-    let (mut first_rows, mut sizes) = (Vec::new(), Vec::new());
-    for (index, table) in all.iter().enumerate() {
-        let is_source = edges.iter().any(|it| it.source.table == index);
-        let reads_all_rows =
-            table.shards.len() > 1 && !pushed.contains(&table.id) && !limits_rows(statement, table);
-        first_rows.push(match is_source || reads_all_rows {
-            true => FirstRows::of(statement, all, table, limits)?,
-            false => None,
-        });
-        sizes.push(if is_source || reads_all_rows {
-            sizes::known(statement, table)?
-        } else {
-            None
-        });
-    }
     loop {
         let mut reducer = Reducer {
             statement,
@@ -130,7 +131,7 @@ fn reduce_until_enough<'a>(
             edges,
             limits,
             first_rows: &first_rows,
-            sizes: sizes.clone(),
+            sizes: sizes.to_vec(),
             is_visited: vec![false; all.len()],
             is_probed: vec![false; all.len()],
             passed: Vec::new(),
@@ -314,6 +315,7 @@ impl<'s, 'a> Reducer<'s, 'a> {
                 .uncertain
                 .or((!is_whole && !first.is_enough).then_some(index));
             found.restrict(statement, &mut self.all[index], &first.key);
+            self.all[index].reduction.is_required |= !is_whole;
             return Ok(Some(found));
         }
         let rows = self.sizes[index].map_or(0, |it| it.matching);

@@ -54,6 +54,11 @@ impl<'s, 'a> Scan<'s, 'a> {
         .concat()
     }
 
+    /// A locking read sees the latest rows, not those of the snapshot.
+    pub fn locks(&self) -> bool {
+        !self.lock.is_empty()
+    }
+
     /// For EXPLAIN: without locks or other tables. It has no parentheses, which would look like the call of a function TRADITIONAL.
     pub fn for_estimate(&self, shard: usize) -> Vec<u8> {
         let own = self

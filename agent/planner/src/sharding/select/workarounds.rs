@@ -6,6 +6,7 @@ use crate::sharding::catalog::column::ColumnKind;
 use crate::sharding::context::Statement;
 use crate::sharding::refusal::{Refusal, construct};
 use crate::sharding::route::whole_groups::key_of;
+use crate::sharding::route::whole_groups::own_order;
 use crate::sharding::sql::select_item::value_of;
 use crate::sharding::table::RoutedTable;
 use crate::splice::Splices;
@@ -23,7 +24,33 @@ pub fn put_workarounds(
     put_row_subqueries(statement, all, splices);
     put_decimals(statement, all, splices);
     put_zero_dates(statement, all, splices);
+    sort_after_lateral_joins(statement, splices);
     check_rollups(statement)
+}
+
+/// MySQL applies ORDER BY and LIMIT to a derived table before it joins a LATERAL table or JSON_TABLE to it, and so loses rows. It sorts by
+/// RAND() only after the join.
+fn sort_after_lateral_joins(statement: &Statement<'_>, splices: &mut Splices) {
+    let Statement { tree, names, .. } = statement;
+    for block in &names.blocks {
+        let mut kinds = block
+            .tables
+            .iter()
+            .map(|it| tree.kind(names.table(*it).node));
+        let has_limit = tree
+            .child(block.query, |it| matches!(it, NodeKind::Limit { .. }))
+            .is_some();
+        if let Some(order) = own_order(tree, block).filter(|_| has_limit && block.tables.len() > 1)
+            && kinds.any(|it| {
+                matches!(
+                    it,
+                    NodeKind::TableFunction | NodeKind::Derived { lateral: true }
+                )
+            })
+        {
+            splices.insert(tree.span(order).end, ", RAND() * 0");
+        }
+    }
 }
 
 /// MySQL indexes derived tables automatically. In such an index of fractional numbers it does not find a text like '1abc', though the

@@ -51,7 +51,9 @@ fn describe(case: &str) -> String {
                 .map(|it| format!("keys from {}", show_part(&it.part)))
                 .collect(),
             Some(Question::Estimates(part)) => show_part(part),
-            Some(Question::Rows(query)) => format!("? {}\n", String::from_utf8_lossy(&query.sql)),
+            Some(Question::Attempt(query)) => {
+                format!("? {}\n", String::from_utf8_lossy(&query.sql))
+            }
             Some(other) => format!("? {other:?}\n"),
         };
         match pieces.next() {

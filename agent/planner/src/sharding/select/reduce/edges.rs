@@ -115,7 +115,7 @@ pub fn is_key(column: &Column) -> bool {
     }
 }
 
-pub fn is_short(column: &Column) -> bool {
+fn is_short(column: &Column) -> bool {
     !column.kind.is_string() || column.size(0).is_some_and(|it| it <= KEY_LENGTH_MAX)
 }
 

@@ -2,8 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::edges::is_short;
-use super::keys::{Found, Row, primary, question, shard_of};
+use super::keys::{Found, Row, column_name, primary, question, shard_of};
 use super::sizes::has_conditions;
 use crate::sharding::catalog::column::Column;
 use crate::sharding::context::Statement;
@@ -11,11 +10,12 @@ use crate::sharding::limits::KeyLimits;
 use crate::sharding::plan::merged::Merged;
 use crate::sharding::refusal::Refusal;
 use crate::sharding::select::columns::ColumnResolver;
-use crate::sharding::select::listing::page;
+use crate::sharding::select::listing::{has_version_comment, page};
 use crate::sharding::select::merge_sort;
 use crate::sharding::select::scan::order_index_hint;
-use crate::sharding::table::{RoutedTable, identity};
-use crate::splice::quoted_name;
+use crate::sharding::sql::select_item::keep_names;
+use crate::sharding::table::{RoutedTable, identity, keys};
+use crate::splice::{Splices, quoted_name};
 use crate::syntax::names::{Block, Place, has_volatile};
 use crate::syntax::{NodeId, NodeKind};
 
@@ -29,6 +29,8 @@ pub struct FirstRows<'a> {
     order: Vec<(&'a Column, bool)>,
     /// How many rows of the table are taken.
     count: usize,
+    /// Rows of the table may be equal in that order.
+    has_ties: bool,
     /// Each row of the table gives at least one row of the result, so `count` rows are sure to fill the page.
     pub is_enough: bool,
     /// The rows of a full page.
@@ -66,6 +68,24 @@ impl<'a> FirstRows<'a> {
         let Some(key) = primary(statement, table)? else {
             return Ok(None);
         };
+        let is_sorted = |name: &String| {
+            order
+                .iter()
+                .any(|it| it.0.name.eq_ignore_ascii_case(name) && !it.0.is_nullable)
+        };
+        let has_ties = !keys(statement, table)?
+            .unique
+            .iter()
+            .any(|it| it.is_plain && it.columns.iter().all(is_sorted));
+        let is_distinct = matches!(
+            tree.kind(block.node),
+            NodeKind::Select { distinct: true, .. }
+        );
+        let can_sort = |it: &&Column| it.is_visible && merge_sort::is_sorted_in_full(it);
+        if has_ties && (is_distinct || !key.iter().all(can_sort) || has_version_comment(statement))
+        {
+            return Ok(None);
+        }
         let is_enough = keeps_all_rows(statement, table, block);
         let may_run_again = !statement.catalog.is_inner_query()
             && block.query == tree.root()
@@ -81,9 +101,50 @@ impl<'a> FirstRows<'a> {
             key,
             order,
             count,
+            has_ties,
             is_enough,
             rows_expected,
         }))
+    }
+
+    /// The statement with the table's primary key at the end of ORDER BY. None: its order has no ties. With ties, each OFFSET would take
+    /// other first rows, and pages would overlap.
+    pub fn without_ties(
+        &self,
+        statement: &Statement<'_>,
+        table: &RoutedTable<'_>,
+    ) -> Option<Vec<u8>> {
+        let Statement { tree, names, .. } = statement;
+        let query = names.block(names.table(table.id).block).query;
+        // An index ends with the primary key, and can be read in one direction only.
+        let direction: &[u8] = if self.order.last().is_some_and(|it| it.1) {
+            b" DESC"
+        } else {
+            b""
+        };
+        let missing = self
+            .key
+            .iter()
+            .filter(|it| self.order.iter().all(|sorted| sorted.0 != **it));
+        let sorts: Vec<_> = missing
+            .map(|it| [&column_name(statement, table, it)[..], direction].concat())
+            .collect();
+        if !self.has_ties || sorts.is_empty() {
+            return None;
+        }
+        let (sorts, mut splices) = (sorts.join(&b", "[..]), Splices::default());
+        match tree.child(query, |it| it == NodeKind::OrderBy) {
+            Some(order) => splices.insert(tree.span(order).end, [b", ", &sorts[..], b" "].concat()),
+            None => {
+                let limit = tree.child(query, |it| matches!(it, NodeKind::Limit { .. }))?;
+                splices.insert(
+                    tree.span(limit).start,
+                    [b" ORDER BY ", &sorts[..], b" "].concat(),
+                );
+            }
+        }
+        keep_names(tree, statement.sql, &mut splices);
+        Some(splices.apply(statement.sql).bytes)
     }
 
     /// What it costs, in the terms of [`super::sizes::Size::cost`].
@@ -107,21 +168,22 @@ impl<'a> FirstRows<'a> {
     ) -> Result<Option<(Found<'a>, bool)>, Refusal> {
         columns.retain(|it| !self.key.contains(it));
         columns.extend(&self.key);
-        let Some((sort_key, merged)) = merge_sort::sort_key(&self.order) else {
+        let named = self
+            .order
+            .iter()
+            .map(|(it, descends)| (*it, quoted_name(&it.name), *descends));
+        let Some((sort_key, merged)) = merge_sort::sort_key(named) else {
             return Ok(None);
         };
         let sorts = self.order.iter().map(|(column, descends)| {
             quoted_name(&column.name) + if *descends { " DESC" } else { "" }
         });
-        let order = match self.order.is_empty() {
-            true => String::new(),
-            false => format!(" ORDER BY {}", sorts.collect::<Vec<_>>().join(", ")),
-        };
+        let order = format!(" ORDER BY {}", sorts.collect::<Vec<_>>().join(", "));
         // Hashed rows are spread evenly, so a shard's share and three standard deviations nearly always do.
         let share = self.count / table.shards.len().max(1);
         for per_shard in [(share + 3 * share.isqrt() + 3).min(self.count), self.count] {
             let limit = format!("{order} LIMIT {per_shard}");
-            let reads_in_order = !self.order.is_empty() && !has_conditions(statement, table);
+            let reads_in_order = !has_conditions(statement, table);
             let hint = reads_in_order
                 .then(|| order_index_hint(statement, table.id, per_shard as u64))
                 .flatten()
@@ -186,7 +248,8 @@ fn order_of<'a>(
             let (owner, column) =
                 ColumnResolver { statement, all }.sorted(tree.children(sort).next()?, block)?;
             let descends = tree.kind(sort) == NodeKind::Sort { descending: true };
-            (owner == table.id && is_short(column)).then_some((column, descends))
+            (owner == table.id && merge_sort::is_sorted_in_full(column))
+                .then_some((column, descends))
         });
     sorts.collect()
 }
@@ -268,7 +331,7 @@ mod tests {
     #[test]
     fn rows_are_first_only_if_no_shard_may_have_earlier_ones() {
         let column = Column::of_type("id", "int", "int");
-        let (_, order) = merge_sort::sort_key(&[(&column, false)]).unwrap();
+        let (_, order) = merge_sort::sort_key([(&column, String::new(), false)]).unwrap();
         let first = |rows: &[(u8, u8)], per_shard, count| {
             let row =
                 |(shard, id): &(u8, u8)| vec![shard.to_string().into(), format!("|{id}").into()];

@@ -160,7 +160,10 @@ impl<'a> Found<'a> {
         }
         let shards = self.by_shard();
         table.shards.retain(|it| shards.contains_key(it));
-        table.reduction.is_required = true;
+        // With a snapshot, the real table of a single shard is as good, and keeps what a derived table loses.
+        table.reduction.is_required |= shards.is_empty()
+            || !statement.catalog.has_snapshot()
+            || Scan::of(statement, table).locks();
         if !primary.is_empty() {
             table.reduction.keep_only_clients_conditions();
         }
