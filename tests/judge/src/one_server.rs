@@ -9,11 +9,11 @@ use vt_interpreter::{
     Changes, Lookups, Row, Rows, Servers, into_steps, plan_orphan_deletion, prepare, prepare_again,
     run_steps,
 };
-use vt_planner::LexOptions;
 use vt_planner::sharding::{
     Catalog, Column, Fetch, KeyLimits, Keys, Leftovers, Merged, Part, Plan, Refusal, Route,
 };
 use vt_planner::syntax::Modes;
+use vt_planner::{LexOptions, Traits, classify};
 
 use crate::outcome::{Outcome, run};
 use crate::world::World;
@@ -231,6 +231,15 @@ impl OneServer {
         let first = &self.world.places[0].shards[0];
         let (set, schema) = part.map_or((first.set, &first.schema), |it| (it.set, &it.schema));
         self.sent.push((set, sql.to_vec()));
+        // The router would keep the session on its connection for good.
+        if classify(sql, &LexOptions::default())
+            .traits
+            .contains(Traits::STORED_FUNCTION)
+            && part.is_some()
+        {
+            let message = "a planned statement seems to call a stored function".to_owned();
+            return Err(End::Failed(Outcome::Failed { code: 0, message }));
+        }
         for shard in self.world.named(sql) {
             if shard.set != set {
                 let message = format!("set {set} is asked for {}", shard.schema);

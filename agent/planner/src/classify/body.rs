@@ -30,7 +30,7 @@ struct Name {
     first: Span,
     parts: u32,
     expected: Expected,
-    /// Behind AS, a closing parenthesis or the first word of a table's hint nothing is called.
+    /// Behind AS, a closing parenthesis, a quoted name or the first word of a table's hint nothing is called.
     is_alias: bool,
     /// A column may stand behind the token before it.
     may_be_column: bool,
@@ -213,7 +213,8 @@ impl<'a> Scanner<'a> {
             parts: 1,
             expected,
             is_alias: matches!(self.previous, Keyword::As | Keyword::Use | Keyword::Ignore)
-                || self.previous_symbol == b')',
+                || self.previous_symbol == b')'
+                || self.previous_kind == TokenKind::QuotedName,
             may_be_column,
         });
         if item.keyword == Keyword::None {

@@ -322,7 +322,10 @@ impl<'s, 'a> Reducer<'s, 'a> {
         let is_tiny = rows <= ROWS_TO_LOCATE && table.shards.len() > 1 && !table.is_copied;
         let is_worth = |it: &&Edge<'a>| {
             let keys_max = self.keys_max(it);
-            (is_tiny || !it.is_in_shard)
+            (is_tiny
+                || !edges
+                    .iter()
+                    .any(|other| other.is_in_shard && other.target.table == it.target.table))
                 && keys_max > 0
                 && (rows <= keys_max * 2 || self.limits.ignores_costs)
         };
