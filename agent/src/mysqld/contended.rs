@@ -50,11 +50,12 @@ pub async fn metadata_locks(conn: &mut AdminConn) -> Result<Vec<Lock>, AdminErro
 
 /// The row locks that the applier waits for: a read-only server allows FOR SHARE and SERIALIZABLE.
 ///
-/// It avoids `innodb_trx`, which is not refreshed as long as somebody reads it more than ten times a second.
+/// It avoids `innodb_trx`, which is not refreshed as long as somebody reads it more than ten times a second. Without the hint, a server
+/// may read `data_lock_waits` again for each pair of threads, which took 0.2 s on an idle replica.
 pub async fn applier_row_locks(conn: &mut AdminConn) -> Result<Vec<Lock>, AdminError> {
     let session = session_columns();
     let query = format!(
-        "SELECT '{ROW}', '{ROW}', thread_id <> requesting_thread_id, 0, {session} \
+        "SELECT /*+ JOIN_PREFIX(data_lock_waits) */ '{ROW}', '{ROW}', thread_id <> requesting_thread_id, 0, {session} \
          FROM performance_schema.data_lock_waits \
          JOIN performance_schema.threads ON thread_id IN (requesting_thread_id, blocking_thread_id) \
          WHERE requesting_thread_id IN (SELECT thread_id FROM performance_schema.threads WHERE name IN {APPLIERS}) \
