@@ -157,7 +157,7 @@ impl Executor<'_> {
                 .plan_and_run(&mut catalog, (sql, analysis), is_binary, sequence)
                 .await;
             // A write has ended its transaction by now. That of a query has nothing to commit.
-            let was_implicit = self.end_implicit(true).await;
+            let was_implicit = self.close_snapshot().await;
             let is_lost = match &reply {
                 Err(Failure::Answer(error)) => error.code() == TRANSACTION_LOST,
                 Err(Failure::AnswerAfterPart(error, next)) => {
@@ -169,6 +169,8 @@ impl Executor<'_> {
             if !(was_implicit && is_lost && std::mem::take(&mut may_repeat)) {
                 return reply;
             }
+            // Its timer has ended with the transaction.
+            self.context.limits = None;
         }
     }
 

@@ -205,7 +205,7 @@ impl Executor<'_> {
         self.complete(catalog);
         self.context.only_reads = false;
         let plan = vt_interpreter::plan(self, catalog, sql, false).await;
-        self.end_implicit(true).await;
+        self.close_snapshot().await;
         plan
     }
 

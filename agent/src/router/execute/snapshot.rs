@@ -65,6 +65,15 @@ impl Executor<'_> {
         Ok(())
     }
 
+    /// After the last row of a query. Returns whether it had a transaction of the router's own.
+    pub(super) async fn close_snapshot(&mut self) -> bool {
+        if self.transaction.is_implicit() {
+            self.state.stop_interrupts();
+            Box::pin(self.transaction.end_reading(self.worker, self.state)).await;
+        }
+        self.end_implicit(true).await
+    }
+
     /// Runs the plan, and further ones, for as long as their answers may be too short. Returns the reply if one was sent; otherwise
     /// `plan` is one whose answer is right as it comes.
     pub(super) async fn try_first_rows(

@@ -38,7 +38,7 @@ impl Executor<'_> {
         self.context.only_reads = true;
 
         let done = self.run_all_steps(catalog, analysis, sql).await;
-        self.end_implicit(true).await;
+        self.close_snapshot().await;
         let steps = self.context.steps.take().unwrap_or_default();
         done.map(|()| steps.0)
     }

@@ -15,7 +15,7 @@ use super::participants::{join, lend};
 use crate::router::backend::diagnostics::{Diagnostics, conditions};
 use crate::router::backend::sink::Sink;
 use crate::router::backend::streams::{Feed, Streams};
-use crate::router::backend::{Failure, Request, Worker, single};
+use crate::router::backend::{Failure, Request, Worker, internal, settle, single};
 use crate::router::error::{RouterError, TRANSACTION_LOST};
 use crate::router::net::socket::Channel;
 use crate::router::observe::metrics::QueryKind;
@@ -88,6 +88,27 @@ impl Transaction {
             (None, Ok(read)) => Ok((read, diagnostics)),
             (failure, _) => Err(failure.unwrap_or(RouterError::Interrupted.into())),
         }
+    }
+
+    /// Ends a transaction that has only read, at all participants at once. Their connections need no reset afterwards.
+    pub async fn end_reading(&mut self, worker: &Worker, own: &mut State) {
+        let others = self.others.iter_mut().map(|it| &mut it.state);
+        let open = [own]
+            .into_iter()
+            .chain(others)
+            .filter(|it| it.is_in_transaction());
+        let rollbacks = open.map(|state| {
+            Box::pin(async move {
+                if internal::run_here(worker, state, b"ROLLBACK")
+                    .await
+                    .is_err()
+                {
+                    settle::release(worker, state);
+                }
+            })
+        });
+        finish(rollbacks.collect(), false).await;
+        self.release_others(worker);
     }
 
     fn lanes(
