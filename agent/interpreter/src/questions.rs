@@ -18,6 +18,19 @@ const PROBE_BYTES_MAX: usize = 4 << 20;
 /// may ignore (1242, 1690), and a table in FOR UPDATE OF that the server cannot tell from another (3568, 3569).
 const ERRORS_OF_ONE_PLAN: [u16; 7] = [1142, 1143, 1235, 1242, 1690, 3568, 3569];
 
+/// The connections of [`Lookups::Uncommitted`] have given up: on a metadata lock (1205), or on a full pool (9006).
+const ERRORS_OF_WAITING: [u16; 2] = [1205, 9006];
+/// An attempt may take this fraction of [`Catalog::shipped_bytes_max`], since its plan holds further copies of the rows.
+const ATTEMPT_DIVISOR: usize = 3;
+
+/// The answer to a query of the planner.
+#[derive(Default)]
+struct Literals {
+    /// Each value as an SQL literal.
+    rows: Vec<Vec<Vec<u8>>>,
+    has_warnings: bool,
+}
+
 /// Plans a SELECT, INSERT, REPLACE, UPDATE or DELETE. The plan's parts still lack the rows of its fetches.
 pub async fn plan<S: Servers>(
     servers: &mut S,
@@ -108,6 +121,7 @@ async fn answer<S: Servers>(
     writes: bool,
     question: &Question,
 ) -> Result<Option<Answer>, S::Error> {
+    let bytes_max = servers.catalog(scope).shipped_bytes_max();
     Ok(match question {
         Question::Columns { keyspace, table } => {
             let sql = |schema: &str| Column::query(schema, table);
@@ -141,30 +155,26 @@ async fn answer<S: Servers>(
             if writes {
                 servers.begin().await?;
             }
-            Some(Answer::Rows(literals(servers, query).await?.0))
+            Some(Answer::Rows(
+                literals(servers, query, bytes_max).await?.rows,
+            ))
         }
         Question::Attempt(query) => {
             if writes {
                 servers.begin().await?;
             }
-            Some(attempt(servers, query).await?)
+            Some(attempt(servers, query, bytes_max).await?)
         }
-        Question::Uncommitted(query) => {
-            servers.begin().await?;
-            let before = servers.set_lookups(Lookups::Uncommitted);
-            let answer = attempt(servers, query).await;
-            servers.set_lookups(before);
-            Some(answer?)
-        }
+        Question::Uncommitted(query) => Some(uncommitted(servers, query, bytes_max).await?),
         Question::Lookup(query) => {
             // Without autocommit the query itself would begin the client's transaction, and hold its locks there.
             if writes || !servers.is_autocommit() {
                 servers.begin().await?;
             }
             let before = servers.set_lookups(Lookups::Inside);
-            let rows = literals(servers, query).await;
+            let found = literals(servers, query, bytes_max).await;
             servers.set_lookups(before);
-            Some(Answer::Rows(rows?.0))
+            Some(Answer::Rows(found?.rows))
         }
         Question::Snapshot => {
             servers.begin_snapshot(None).await?;
@@ -211,12 +221,31 @@ fn two_texts(row: Row) -> Option<(String, String)> {
     Some((texts.next()?, texts.next()?))
 }
 
+async fn uncommitted<S: Servers>(
+    servers: &mut S,
+    query: &Query,
+    bytes_max: usize,
+) -> Result<Answer, S::Error> {
+    servers.begin().await?;
+    let before = servers.set_lookups(Lookups::Uncommitted);
+    let answer = attempt(servers, query, bytes_max).await;
+    servers.set_lookups(before);
+    answer.or_else(|error| match S::error_code(&error) {
+        Some(code) if ERRORS_OF_WAITING.contains(&code) => Ok(Answer::Unusable),
+        _ => Err(error),
+    })
+}
+
 /// Only errors that leave the transaction as it was, and that another plan may not meet, become answers.
-async fn attempt<S: Servers>(servers: &mut S, query: &Query) -> Result<Answer, S::Error> {
-    match literals(servers, query).await {
-        Ok((rows, _)) if rows.len() > query.rows_max => Ok(Answer::TooLarge),
-        Ok((_, true)) => Ok(Answer::Unusable),
-        Ok((rows, false)) => Ok(Answer::Rows(rows)),
+async fn attempt<S: Servers>(
+    servers: &mut S,
+    query: &Query,
+    bytes_max: usize,
+) -> Result<Answer, S::Error> {
+    match literals(servers, query, bytes_max / ATTEMPT_DIVISOR).await {
+        Ok(found) if found.rows.len() > query.rows_max => Ok(Answer::TooLarge),
+        Ok(found) if found.has_warnings => Ok(Answer::Unusable),
+        Ok(found) => Ok(Answer::Rows(found.rows)),
         Err(error) => match S::error_code(&error) {
             Some(TOO_BIG_SELECT) => Ok(Answer::TooLarge),
             Some(code) if ERRORS_OF_ONE_PLAN.contains(&code) => Ok(Answer::Unusable),
@@ -225,11 +254,12 @@ async fn attempt<S: Servers>(servers: &mut S, query: &Query) -> Result<Answer, S
     }
 }
 
-/// The rows of a query, each value as an SQL literal, and whether it raised warnings.
+/// Fails with 1104 if the literals take more than `bytes_max`.
 async fn literals<S: Servers>(
     servers: &mut S,
     query: &Query,
-) -> Result<(Vec<Vec<Vec<u8>>>, bool), S::Error> {
+    bytes_max: usize,
+) -> Result<Literals, S::Error> {
     let route = match query.parts.is_empty() {
         true => servers.prepare_inner(&query.sql).await?.route,
         false => Route::Appended(query.parts.clone()),
@@ -242,18 +272,36 @@ async fn literals<S: Servers>(
             return Err(Refusal::Confused.into());
         }
     };
-    let (mut all, mut has_warnings) = (Vec::new(), false);
+    let (mut found, mut bytes) = (Literals::default(), 0);
     for part in parts.iter().map(Option::as_ref) {
         let sql = part.map_or(&query.sql, |it| &it.text.bytes);
         let reading = match query.reading() {
             Some(reading) => reading,
             None => query.described(&servers.describe(part, query.description(sql)).await?)?,
         };
-        let result = servers.query(part, reading.select(sql)).await?;
-        has_warnings |= result.warnings > 0;
-        for row in result.rows {
-            all.push(reading.literals(&row)?);
+        let mut refusal = None;
+        let take = |row: &Row| {
+            // The rest is read and dropped, so that the connection and its transaction survive.
+            if refusal.is_some() {
+                return;
+            }
+            match reading.literals(row) {
+                Ok(row) => {
+                    bytes += row.iter().map(Vec::len).sum::<usize>();
+                    found.rows.push(row);
+                    let mib = bytes_max >> 20;
+                    refusal = (bytes > bytes_max).then_some(Refusal::AnswerTooLarge { mib });
+                }
+                Err(inexact) => refusal = Some(inexact),
+            }
+        };
+        let warnings = servers
+            .stream(part, reading.select(sql), reading.width(), take)
+            .await?;
+        if let Some(refusal) = refusal {
+            return Err(refusal.into());
         }
+        found.has_warnings |= warnings > 0;
     }
-    Ok((all, has_warnings))
+    Ok(found)
 }

@@ -37,7 +37,8 @@ pub enum Lookups {
     #[default]
     Outside,
     Inside,
-    /// To neither of them, but to connections that read at READ UNCOMMITTED and are released when this ends.
+    /// To neither of them, but to connections that read at READ UNCOMMITTED and are released when this ends. The session holds a
+    /// connection and locks meanwhile, so they give up soon where they would wait for another connection or for a table's definition.
     Uncommitted,
 }
 
@@ -81,6 +82,19 @@ pub trait Servers {
 
     /// Runs `sql` on the server and in the schema of `part`.
     async fn query(&mut self, part: Option<&Part>, sql: Vec<u8>) -> Result<Rows, Self::Error>;
+
+    /// The same for an answer of any size. `take` gets each row, which has `width` values. Returns the number of warnings.
+    async fn stream(
+        &mut self,
+        part: Option<&Part>,
+        sql: Vec<u8>,
+        _width: usize,
+        take: impl FnMut(&Row),
+    ) -> Result<u16, Self::Error> {
+        let result = self.query(part, sql).await?;
+        result.rows.iter().for_each(take);
+        Ok(result.warnings)
+    }
 
     /// The same for a query that is only sent for the types of its columns.
     async fn describe(

@@ -1,5 +1,6 @@
 //! What a router's thread has cached about keyspaces: compiled vschemas, the columns and keys of tables, and plans. It asks no server.
 
+mod for_planner;
 mod names;
 pub mod rules;
 pub mod sequences;
@@ -13,7 +14,7 @@ use std::time::{Duration, Instant};
 
 use vt_planner::LexOptions;
 use vt_planner::sharding::{
-    Catalog, Column, Keys, Keyspace, Owners, Part, SHIPPED_BYTES_MAX, Shard, Skeleton, Template,
+    Column, Keys, Owners, Part, SHIPPED_BYTES_MAX, Shard, Skeleton, Template,
 };
 use vt_planner::syntax::Modes;
 use vt_planner::vschema::{self, CompiledKeyspace};
@@ -132,6 +133,8 @@ impl CatalogCache {
 
             may_scatter: true,
             may_claim_rows: false,
+            locks_sources: true,
+            has_safe_updates: false,
             is_inner_query: false,
             left_out: Vec::new(),
             chosen: None,
@@ -423,6 +426,8 @@ pub struct StatementCatalog {
 
     pub may_scatter: bool,
     pub may_claim_rows: bool,
+    pub locks_sources: bool,
+    pub has_safe_updates: bool,
     pub is_inner_query: bool,
     /// Replica sets that a query of several shards does without.
     pub left_out: Vec<usize>,
@@ -538,61 +543,4 @@ impl StatementCatalog {
 pub fn is_open(snapshot: &RoutingSnapshot, target: &Target) -> bool {
     let set = snapshot.replica_set(&target.replica_set);
     set.is_some_and(|it| it.primary.is_some() && it.state != ServingState::Moving)
-}
-
-impl Catalog for StatementCatalog {
-    fn keyspace(&self, name: Option<&[u8]>) -> Option<Keyspace<'_>> {
-        let known = match name {
-            None => self.own.as_ref(),
-            Some(name) => self.find(std::str::from_utf8(name).ok()?),
-        }?;
-        Some(Keyspace {
-            name: known.route.name.as_str(),
-            vschema: known.vschema.as_deref(),
-            shards: &known.shards,
-            owners: &*known.owners,
-        })
-    }
-
-    fn columns(&self, keyspace: &str, table: &[u8]) -> Option<&[Column]> {
-        self.find(keyspace)?.tables.get(table)?.columns.as_deref()
-    }
-
-    fn keys(&self, keyspace: &str, table: &[u8]) -> Option<&Keys> {
-        self.find(keyspace)?.tables.get(table)?.keys.as_deref()
-    }
-
-    fn range(&self, keyspace: &str, shard: usize) -> Option<(Vec<u8>, Vec<u8>)> {
-        let range = &self.find(keyspace)?.route.shards.get(shard)?.range;
-        let (from, to) = range.bounds();
-        Some((from.to_vec(), to.to_vec()))
-    }
-
-    fn may_scatter(&self, _keyspace: &str) -> bool {
-        self.may_scatter
-    }
-
-    fn has_snapshot(&self) -> bool {
-        self.has_snapshot
-    }
-
-    fn may_claim_rows(&self) -> bool {
-        self.may_claim_rows
-    }
-
-    fn is_inner_query(&self) -> bool {
-        self.is_inner_query
-    }
-
-    fn has_usual_precision(&self) -> bool {
-        self.has_usual_precision
-    }
-
-    fn is_left_out(&self, set: usize) -> bool {
-        self.left_out.contains(&set)
-    }
-
-    fn shipped_bytes_max(&self) -> usize {
-        self.shipped_bytes_max
-    }
 }

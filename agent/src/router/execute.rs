@@ -24,8 +24,8 @@ use std::rc::Rc;
 use std::time::Instant;
 
 use vt_interpreter::Changes;
-use vt_planner::Traits;
 use vt_planner::sharding::{Merged, Part, Refusal, Route, Scatter};
+use vt_planner::{Kind, Traits};
 use vt_wire::scanner::Summary;
 
 use self::limits::Limits;
@@ -219,7 +219,14 @@ impl Executor<'_> {
             Route::One(part) => return Ok(Reply::Forward(self.statement_of(part)?)),
             Route::Appended(ref parts) => (parts, None),
             Route::Merged(ref order) => (&order.parts, Some(order)),
-            route => return Ok(Reply::Changed(self.run_write(route, plan.insert_id).await?)),
+            route => {
+                let mut changes = self.run_write(route, plan.insert_id).await?;
+                if analysis.first.kind == Kind::Update {
+                    // No server has said so if planning found no row.
+                    changes.updated.get_or_insert((0, 0));
+                }
+                return Ok(Reply::Changed(changes));
+            }
         };
         let rows_max = rows_max(parts);
         self.send_rows((parts, order), rows_max, is_binary, sequence)

@@ -43,6 +43,8 @@ pub const LIFE_TIME_DEFAULT: Duration = Duration::from_secs(3600);
 const HOPELESS_FACTOR: u32 = 2;
 /// How often idle connections are looked through.
 const SWEEP_PERIOD: Duration = Duration::from_secs(5);
+/// Long enough for another session's short statement to end.
+const BRIEF_WAIT: Duration = Duration::from_millis(20);
 
 /// Bounds of a pool.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -153,8 +155,14 @@ impl Pool {
 
     /// Lends a connection, not yet aligned, once the keyspace has room in its share. Both waits together have one deadline. It is
     /// the session's own last connection, an unowned one, a new one, or the one that has been idle longest, in this order.
-    pub async fn checkout(&self, place: &Place, session: u64) -> Result<Connection, CheckoutError> {
-        let mut deadline = None;
+    /// With `is_brief` it waits for `BRIEF_WAIT` at most.
+    pub async fn checkout(
+        &self,
+        place: &Place,
+        session: u64,
+        is_brief: bool,
+    ) -> Result<Connection, CheckoutError> {
+        let mut deadline = is_brief.then(|| Instant::now() + BRIEF_WAIT);
         let share = match &place.share {
             Some(share) => Some(self.enter_share(share, &mut deadline).await?),
             None => None,

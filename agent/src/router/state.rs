@@ -177,6 +177,8 @@ pub struct State {
     pub timer: Option<Box<Timer>>,
     /// The running statement is planned again if its keyspace's routing changes while it is held.
     pub may_replan: bool,
+    /// Its session holds another connection and can do without this one. If all sessions waited for a second one, none would get it.
+    pub waits_briefly: bool,
 }
 
 impl State {
@@ -212,6 +214,7 @@ impl State {
             successor: None,
             timer: None,
             may_replan: false,
+            waits_briefly: false,
         }
     }
 

@@ -112,6 +112,24 @@ impl Transaction {
         self.characteristics.is_some()
     }
 
+    /// Whether the client's isolation level is below REPEATABLE READ.
+    #[must_use]
+    pub fn is_below_repeatable_read(&self, own: &State) -> bool {
+        let chosen = String::from_utf8_lossy(self.characteristics.as_deref().unwrap_or_default());
+        let chosen = chosen.to_ascii_uppercase();
+        if chosen.contains("REPEATABLE") || chosen.contains("SERIALIZABLE") {
+            return false;
+        }
+        let level = own.settings.get(&b"transaction_isolation"[..]);
+        chosen.contains("COMMITTED") || level.is_some_and(|it| it.ends_with(b"COMMITTED"))
+    }
+
+    /// Whether statements go to the side connections of [`Lookups::Uncommitted`] now.
+    #[must_use]
+    pub fn reads_uncommitted(&self) -> bool {
+        self.lookups == Lookups::Uncommitted
+    }
+
     #[must_use]
     pub fn is_implicit(&self) -> bool {
         self.is_implicit

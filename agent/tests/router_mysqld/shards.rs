@@ -8,6 +8,8 @@ mod large_tables;
 mod lookups;
 #[path = "shards/pages.rs"]
 mod pages;
+#[path = "shards/planned_writes.rs"]
+mod planned_writes;
 #[path = "shards/routing.rs"]
 mod routing;
 #[path = "shards/targets.rs"]

@@ -165,3 +165,41 @@ async fn a_large_copy_runs_in_batches() -> Result<()> {
     }
     Ok(())
 }
+
+#[tokio::test]
+async fn every_plan_of_a_write_reads_the_latest_rows() -> Result<()> {
+    let (server, mut writer) = start().await?;
+    let mut other = session(&server).await?;
+    let tags: Vec<_> = (0..10).map(|it| format!("('t{it}', {it}, 0)")).collect();
+    run(
+        &mut other,
+        &format!("INSERT INTO tag VALUES {}", tags.join(", ")),
+    )
+    .await?;
+    let tagged = "owner IN (SELECT owner FROM tag WHERE jobs = 5) /*!50000 AND id > 0 */";
+    for (sql, count) in [
+        (
+            format!("INSERT INTO archive SELECT id, 0 FROM job WHERE {tagged}"),
+            "archive",
+        ),
+        (
+            format!("UPDATE job SET state = 1 WHERE {tagged}"),
+            "job WHERE state = 1",
+        ),
+        // With a variable, the tags are fetched into the statement itself.
+        (
+            format!("UPDATE job SET state = 1 WHERE @@autocommit AND {tagged}"),
+            "job WHERE state = 1",
+        ),
+    ] {
+        run(&mut other, "UPDATE tag SET jobs = 0").await?;
+        writer.conn.query_drop("BEGIN").await?;
+        run(&mut writer, "SELECT COUNT(*) FROM tag").await?;
+        run(&mut other, "UPDATE tag SET jobs = 5").await?;
+        run(&mut writer, &sql).await?;
+        let count = run(&mut writer, &format!("SELECT COUNT(*) FROM {count}")).await?;
+        assert_eq!(count, "100", "{sql}");
+        writer.conn.query_drop("ROLLBACK").await?;
+    }
+    Ok(())
+}

@@ -90,6 +90,16 @@ pub trait Catalog {
         false
     }
 
+    /// Whether a write takes shared locks on the rows that its queries read. It takes none below REPEATABLE READ.
+    fn locks_sources(&self) -> bool {
+        true
+    }
+
+    /// Whether `sql_safe_updates` is on. A server checks that only if it gets the client's own conditions.
+    fn has_safe_updates(&self) -> bool {
+        false
+    }
+
     /// Whether the session has MySQL's default for `div_precision_increment`.
     fn has_usual_precision(&self) -> bool {
         true

@@ -6,6 +6,7 @@ use crate::sharding::dml::{insert, reference_tables, sequence, update_delete};
 use crate::sharding::plan::Route;
 use crate::sharding::refusal::Refusal;
 use crate::sharding::select::{skip_locked, vindex_table};
+use crate::sharding::sql::clauses::without_version_marks;
 use crate::sharding::{select, table};
 use crate::splice::Splices;
 use crate::syntax::NodeKind;
@@ -16,6 +17,11 @@ pub fn dispatch(statement: &Statement<'_>) -> Result<Route, Refusal> {
         return next;
     }
     if let Some(text) = rewritten(statement)? {
+        return statement.again(&text, Handled::default());
+    }
+    if is_cut_into_clauses(statement)
+        && let Some(text) = without_version_marks(statement)
+    {
         return statement.again(&text, Handled::default());
     }
     if let Some(answer) = vindex_table::route(statement) {
@@ -29,6 +35,16 @@ pub fn dispatch(statement: &Statement<'_>) -> Result<Route, Refusal> {
         NodeKind::Insert { .. } => insert::route(statement),
         NodeKind::Update { .. } | NodeKind::Delete { .. } => update_delete::route(statement),
         _ => skip_locked::route(statement)?.map_or_else(|| select::route(statement), Ok),
+    }
+}
+
+/// Whether it is a write whose plan may make a query of its clauses.
+fn is_cut_into_clauses(statement: &Statement<'_>) -> bool {
+    let (tree, root) = (statement.tree, statement.tree.root());
+    match tree.kind(root) {
+        NodeKind::Insert { .. } => tree.child(root, |it| it == NodeKind::Query).is_some(),
+        NodeKind::Update { .. } | NodeKind::Delete { .. } => true,
+        _ => false,
     }
 }
 

@@ -230,7 +230,7 @@ pub enum Answer {
     Nothing,
     /// See [`Plan::rows_expected`].
     Returned(u64),
-    /// An attempted query has more rows than [`Query::rows_max`], or needs too many from other replica sets.
+    /// An attempted query has more rows than [`Query::rows_max`] or too many bytes, or needs too many rows from other replica sets.
     TooLarge,
     /// An attempted query was refused, or raised warnings, which a write in strict mode would turn into errors.
     Unusable,

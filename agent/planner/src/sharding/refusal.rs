@@ -56,6 +56,10 @@ pub enum Refusal {
         "The statement has to know more than {ROWS_ASKED_MAX} rows at once; split it by narrower conditions or LIMIT"
     )]
     TooManyAnswers,
+    #[error(
+        "The statement has to know more than {mib} MiB of rows at once; split it by narrower conditions or LIMIT, or raise the router's shipped_max_mb"
+    )]
+    AnswerTooLarge { mib: usize },
     /// Planning stopped at a question. [`crate::sharding::route()`] returns that in its place.
     #[error("a question has no answer yet")]
     Unanswered,
@@ -78,7 +82,9 @@ impl Refusal {
             Refusal::ReadsTarget(_) => 1093,
             Refusal::Unrouted(_) | Refusal::UnknownTable { .. } => 1146,
             Refusal::NullKey(_) | Refusal::NullLookup { .. } => 1048,
-            Refusal::TooManyRows { .. } | Refusal::TooManyAnswers => 1104,
+            Refusal::TooManyRows { .. }
+            | Refusal::TooManyAnswers
+            | Refusal::AnswerTooLarge { .. } => 1104,
             Refusal::ColumnCount(_) => 1136,
             Refusal::Unanswered | Refusal::Confused => 1105,
         }

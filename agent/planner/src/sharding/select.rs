@@ -3,7 +3,7 @@
 
 pub mod columns;
 pub mod concatenate;
-mod constants;
+pub mod constants;
 pub mod dependent_columns;
 pub mod exists;
 pub mod found_rows;

@@ -373,7 +373,7 @@ async fn checkout(
     place: &Rc<Place>,
 ) -> Result<Result<Connection, Absent>, RouterError> {
     loop {
-        let lent = pin!(worker.pool.checkout(place, state.id)).await;
+        let lent = pin!(worker.pool.checkout(place, state.id, state.waits_briefly)).await;
         let mut connection = match lent {
             Ok(connection) => connection,
             Err(CheckoutError::Exhausted { size }) => {

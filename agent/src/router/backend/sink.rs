@@ -14,7 +14,7 @@ pub enum Sink<'a> {
     Client(&'a mut Channel),
     /// The client gets nothing of it.
     Kept(&'a mut Vec<u8>),
-    /// It is one of several that are read at once.
+    /// The router reads its rows as they come.
     Stream(&'a mut Feed),
 }
 
@@ -23,6 +23,7 @@ pub enum Sink<'a> {
 pub enum Goal<'a> {
     Client,
     Kept(&'a mut Vec<u8>),
+    Stream(&'a mut Feed),
 }
 
 impl<'a> Goal<'a> {
@@ -30,6 +31,7 @@ impl<'a> Goal<'a> {
         match self {
             Self::Client => Sink::Client(client),
             Self::Kept(kept) => Sink::Kept(kept),
+            Self::Stream(feed) => Sink::Stream(feed),
         }
     }
 }

@@ -216,6 +216,8 @@ impl Executor<'_> {
             .add_sources(catalog, &self.worker.topology.load());
         let increment = self.state.settings.get(&b"div_precision_increment"[..]);
         catalog.has_snapshot = self.has_snapshot();
+        catalog.locks_sources = !self.transaction.is_below_repeatable_read(self.state);
+        catalog.has_safe_updates = self.state.has_setting(b"sql_safe_updates", b"ON");
         catalog.has_usual_precision = increment.is_none_or(|it| it == b"4");
     }
 

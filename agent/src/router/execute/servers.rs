@@ -9,15 +9,21 @@ use vt_planner::sharding::{
 };
 use vt_planner::syntax::Modes;
 use vt_wire::result_set::{TextResult, parse_row};
+use vt_wire::scanner::Summary;
 
 use super::{Executor, ServerStatement};
 use crate::router::analysis::analyse;
-use crate::router::backend::Failure;
+use crate::router::backend::sink::Goal;
+use crate::router::backend::streams::{Feed, Streams};
+use crate::router::backend::{Failure, Request};
 use crate::router::catalog::StatementCatalog;
 use crate::router::error::RouterError;
+use crate::router::observe::metrics::QueryKind;
 use crate::router::transaction::parallel::fill;
 
 const WIDE_CHARSETS: [&[u8]; 3] = [b"ucs2", b"utf16", b"utf32"];
+/// A side connection queues behind an ALTER TABLE that waits for the session's own transaction. No server sees that as a deadlock.
+const SHORT_LOCK_WAIT: &[u8] = b"SET_VAR(lock_wait_timeout = 1)";
 
 impl Servers for Executor<'_> {
     type Scope = StatementCatalog;
@@ -99,15 +105,7 @@ impl Servers for Executor<'_> {
         let (summary, answer) = self.require(&statement).await?;
         let capabilities = self.state.shared_capabilities();
         let result = TextResult::parse(&answer, capabilities).map_err(RouterError::from)?;
-        if let Some(part) = part.filter(|_| self.context.steps.is_some()) {
-            let kind = if statement.sql.starts_with(b"EXPLAIN") {
-                "estimate"
-            } else {
-                "query"
-            };
-            let sent = Part::new(part.set, part.schema.clone(), statement.sql);
-            self.note_step(kind, &sent, result.rows.len() as u64, started.elapsed());
-        }
+        self.note_query(part, statement.sql, result.rows.len() as u64, started);
         let columns = result.columns.iter().map(|it| ResultColumn {
             kind: it.kind,
             is_binary: it.is_binary,
@@ -121,6 +119,36 @@ impl Servers for Executor<'_> {
             rows: result.rows,
             warnings: summary.warnings,
         })
+    }
+
+    async fn stream(
+        &mut self,
+        part: Option<&Part>,
+        sql: Vec<u8>,
+        width: usize,
+        mut take: impl FnMut(&Row),
+    ) -> Result<u16, Failure> {
+        let started = Instant::now();
+        self.state.check_interrupt()?;
+        let statement = self.statement_at(part, sql)?;
+        let request = self.request_for(&statement)?;
+        let mut streams = Streams::default();
+        let feed = streams.add(self.state.shared_capabilities());
+        // It owns the streams: if it fails, the rest of the answer is dropped instead of waiting for it.
+        let reading = async move {
+            while !streams.is_over() {
+                streams.fill().await?;
+                for row in streams.all[0].rows.drain(..) {
+                    take(&parse_row(&row, width).map_err(RouterError::from)?);
+                }
+            }
+            Ok::<(), RouterError>(())
+        };
+        let (summary, read) = tokio::join!(Box::pin(self.run_into(request, feed)), reading);
+        let summary = summary?;
+        read?;
+        self.note_query(part, statement.sql, summary.rows, started);
+        Ok(summary.warnings)
     }
 
     async fn describe(
@@ -252,13 +280,59 @@ impl Executor<'_> {
             Some(part) => Some(self.target_of(part)?),
             None => self.unsharded_target(&analyse(&sql, &self.state.lex)?.schemas),
         };
+        let sql = match self.transaction.reads_uncommitted() {
+            true => with_hint(sql, SHORT_LOCK_WAIT),
+            false => sql,
+        };
         Ok(ServerStatement { target, sql })
+    }
+
+    /// Runs a query whose rows go to `feed`. A server's error is a failure.
+    async fn run_into(&mut self, mut request: Request, mut feed: Feed) -> Result<Summary, Failure> {
+        let kind = match request.is_read_only {
+            true => QueryKind::read,
+            false => QueryKind::write,
+        };
+        let result = self.run(&mut request, kind, Goal::Stream(&mut feed)).await;
+        match (result, feed.error.take()) {
+            // The client has got none of its packets.
+            (Err(Failure::AnswerAfterPart(error, _)), _) | (Ok(_), Some(error)) => {
+                Err(Failure::Answer(error))
+            }
+            (result, _) => result,
+        }
+    }
+
+    /// Lists a query of the planner for VEXPLAIN QUERIES.
+    fn note_query(&mut self, part: Option<&Part>, sql: Vec<u8>, rows: u64, started: Instant) {
+        let Some(part) = part.filter(|_| self.context.steps.is_some()) else {
+            return;
+        };
+        let kind = match sql.starts_with(b"EXPLAIN") {
+            true => "estimate",
+            false => "query",
+        };
+        let sent = Part::new(part.set, part.schema.clone(), sql);
+        self.note_step(kind, &sent, rows, started.elapsed());
     }
 
     /// No query can overrule this setting.
     fn hides_columns(&self) -> bool {
         let name = b"show_gipk_in_create_table_and_information_schema";
         self.state.has_setting(name, b"OFF")
+    }
+}
+
+/// Gives the first SELECT of a text that the planner has written an optimizer hint. A server reads only one comment of hints there.
+fn with_hint(sql: Vec<u8>, hint: &[u8]) -> Vec<u8> {
+    const SELECT: &[u8] = b"SELECT";
+    let Some(at) = sql.windows(SELECT.len()).position(|it| it == SELECT) else {
+        return sql;
+    };
+    let (head, rest) = sql.split_at(at + SELECT.len());
+    match rest.trim_ascii_start().strip_prefix(b"/*+") {
+        Some(others) => [head, b" /*+ ", hint, b" ", others].concat(),
+        None => [head, b" /*+ ", hint, b" */", rest].concat(),
     }
 }
 

@@ -114,7 +114,7 @@ impl Transaction {
         worker: &Worker,
         own: &mut State,
     ) -> Result<(), RouterError> {
-        while let Some(index) = self.others.iter().position(|it| it.is_for_lookups) {
+        while let Some(index) = self.others.iter().position(|it| it.is_side_connection) {
             self.last = None;
             let mut participant = self.others.remove(index);
             let state = &mut participant.state;

@@ -29,8 +29,8 @@ const BEGIN_UNCOMMITTED: [&[u8]; 2] = [
 
 pub(super) struct Participant {
     pub replica_set: Rc<ReplicaSetName>,
-    /// It is for consistent lookups, beside whatever else is open at its replica set.
-    pub is_for_lookups: bool,
+    /// It has a transaction beside the client's at its replica set: for consistent lookups, or for uncommitted reads.
+    pub is_side_connection: bool,
     /// It is for lookups of the kind [`Lookups::Uncommitted`], and has nothing to commit.
     pub reads_uncommitted: bool,
     pub state: State,
@@ -46,10 +46,11 @@ impl Transaction {
         let Some(target) = &request.target else {
             return last.filter(|_| request.traits.intersects(Traits::ASKS_BACK));
         };
-        if self.is_in_lookups(own) {
+        if self.uses_side_connection(own) {
             return Some(self.participant_at(own, target));
         }
-        let is_it = |it: &Participant| it.replica_set == target.replica_set && !it.is_for_lookups;
+        let is_it =
+            |it: &Participant| it.replica_set == target.replica_set && !it.is_side_connection;
         let known = self.others.iter().position(is_it);
         if known.is_some_and(|index| self.others[index].state.is_in_transaction()) {
             return known;
@@ -63,25 +64,27 @@ impl Transaction {
     }
 
     /// An XA transaction belongs to one server, lookups included.
-    fn is_in_lookups(&self, own: &State) -> bool {
+    fn uses_side_connection(&self, own: &State) -> bool {
         self.lookups != Lookups::Outside && own.is_in_transaction() && own.pins.xa == Xa::None
     }
 
     /// Adds one if that replica set has none.
     pub(super) fn participant_at(&mut self, own: &State, target: &Target) -> usize {
-        let is_for_lookups = self.is_in_lookups(own);
-        let reads_uncommitted = is_for_lookups && self.lookups == Lookups::Uncommitted;
+        let is_side_connection = self.uses_side_connection(own);
+        let reads_uncommitted = is_side_connection && self.lookups == Lookups::Uncommitted;
         let is_it = |it: &Participant| {
             it.replica_set == target.replica_set
-                && it.is_for_lookups == is_for_lookups
+                && it.is_side_connection == is_side_connection
                 && it.reads_uncommitted == reads_uncommitted
         };
         self.others.iter().position(is_it).unwrap_or_else(|| {
+            let mut state = own.fork();
+            state.waits_briefly = reads_uncommitted;
             self.others.push(Participant {
                 replica_set: Rc::clone(&target.replica_set),
-                is_for_lookups,
+                is_side_connection,
                 reads_uncommitted,
-                state: own.fork(),
+                state,
             });
             self.others.len() - 1
         })
@@ -91,7 +94,7 @@ impl Transaction {
     pub(super) fn joining(&self, own: &State) -> Vec<Vec<u8>> {
         match own.is_in_transaction() {
             false => Vec::new(),
-            true if !self.is_in_lookups(own) => self.beginning(own),
+            true if !self.uses_side_connection(own) => self.beginning(own),
             true if self.lookups == Lookups::Uncommitted => {
                 BEGIN_UNCOMMITTED.map(<[u8]>::to_vec).into()
             }

@@ -3,14 +3,14 @@
 //! computes the values of subqueries, and the rows are then changed by key.
 
 use super::by_key::{Change, assigned};
-use super::locks::Locks;
+use super::locks::{Locks, may_lock_every_block};
 use crate::sharding::context::{Handled, Statement};
 use crate::sharding::plan::{Answer, Route};
 use crate::sharding::refusal::Refusal;
 use crate::sharding::sql::clauses::{aggregates_rows, has_subquery};
 use crate::sharding::table::{RoutedTable, keys};
 use crate::syntax::NodeKind;
-use crate::syntax::names::{Owner, Source, can_run_in_parts};
+use crate::syntax::names::{Owner, can_run_in_parts};
 
 /// Whether a statement at this replica set would read a table as a union of shards, or fetch it.
 pub fn reads_other_shards(all: &[RoutedTable<'_>], set: usize) -> bool {
@@ -32,7 +32,10 @@ pub fn route(
     let [table] = changed else {
         return Ok(None);
     };
-    if statement.handled.rows || !means_the_same_as_select(statement, all, table) {
+    if statement.handled.rows
+        || statement.catalog.has_safe_updates()
+        || !means_the_same_as_select(statement, all, table)
+    {
         return Ok(None);
     }
     match by_key(statement, all, table) {
@@ -100,18 +103,10 @@ fn means_the_same_as_select(
             .any(|it| it.id != table.id && it.name == table.name);
     let limits_join = block.tables.len() > 1
         && has(|it| matches!(it, NodeKind::OrderBy | NodeKind::Limit { .. }));
-    let stored = names
-        .tables
-        .iter()
-        .filter(|it| matches!(it.source, Source::Stored { .. }));
-    let reads_system_tables = stored.count() > all.len();
-    let mut nodes = tree.descendants(tree.root());
-    let is_recursive = nodes.any(|it| tree.kind(it) == NodeKind::With { recursive: true });
     let may_differ = reads_generated
         || may_read_itself
         || limits_join
-        || reads_system_tables
-        || is_recursive
+        || !may_lock_every_block(statement, all)
         || aggregates_rows(statement, block);
     sets_known_columns
         && !may_differ

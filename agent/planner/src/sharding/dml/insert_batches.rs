@@ -66,6 +66,9 @@ impl<'s, 'a> Batches<'s, 'a> {
         let statement = self.source.insert.statement;
         let (columns, is_descending) = self.columns()?;
         for column in columns {
+            if !self.keeps_rows_in_range(column)? {
+                continue;
+            }
             let bounds = self.bounds(column)?;
             if bounds.is_empty() {
                 continue;
@@ -85,6 +88,17 @@ impl<'s, 'a> Batches<'s, 'a> {
             return Ok(Some(steps.collect()));
         }
         Ok(None)
+    }
+
+    /// Without locks, another session may change a row between two batches. It would be copied twice or never if that moved it to
+    /// another range, so only the primary key divides then.
+    fn keeps_rows_in_range(&self, column: SourceColumn<'_, '_>) -> Result<bool, Refusal> {
+        let statement = self.source.insert.statement;
+        if statement.catalog.locks_sources() {
+            return Ok(true);
+        }
+        let key = table::keys(statement, column.table)?.primary();
+        Ok(key.is_some_and(|it| it.has(&column.column.name)))
     }
 
     /// The columns whose ranges keep the order of the rows and divide no group, best first, and whether that order descends.

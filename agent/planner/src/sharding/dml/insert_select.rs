@@ -5,11 +5,13 @@ use super::insert::Insert;
 use super::insert_batches::Batches;
 use super::insert_in_shards;
 use super::insert_source::target_columns;
+use super::locks::{Locks, may_lock_every_block};
 use crate::sharding::catalog::column::Column;
 use crate::sharding::context::Handled;
 use crate::sharding::plan::query::{Item, Query};
 use crate::sharding::plan::{Answer, Route};
 use crate::sharding::refusal::{Refusal, construct};
+use crate::sharding::select::constants::with_clock;
 use crate::splice::Splices;
 use crate::syntax::names::{Owner, Source, TableId};
 use crate::syntax::{NodeId, NodeKind};
@@ -18,6 +20,14 @@ use crate::vschema::CompiledTable;
 use crate::{LexOptions, Lexer};
 
 pub fn route(insert: &Insert<'_, '_>, vschema: &CompiledTable) -> Result<Route, Refusal> {
+    let Insert { statement, all, .. } = insert;
+    let mut sources = all.iter().filter(|it| it.id != insert.table.id);
+    // Each shard and each batch would have its own NOW().
+    if sources.any(|it| it.shards.len() > 1 && !it.is_copied)
+        && let Some(text) = with_clock(statement)?
+    {
+        return statement.again(&text, Handled::default());
+    }
     match insert_in_shards::route(insert, vschema)? {
         Some(route) => Ok(route),
         None => as_values(insert),
@@ -33,11 +43,7 @@ pub fn as_values(insert: &Insert<'_, '_>) -> Result<Route, Refusal> {
         return construct("INSERT without rows");
     };
     check_duplicates(insert)?;
-    let mut text = without_options(statement.text(query), statement.options);
-    if insert.all.len() > 1 && may_lock(insert, query) {
-        // As one server does: nobody changes the rows before they are copied.
-        text.extend_from_slice(b" FOR SHARE");
-    }
+    let text = without_options(&with_locks(insert, query), statement.options);
     let names = target_columns(insert);
     let targets = names.iter().map(|it| insert.table.column(statement, it));
     let items = targets.map(|it| Item::Computed(it.cloned())).collect();
@@ -140,6 +146,29 @@ fn check_duplicates(insert: &Insert<'_, '_>) -> Result<(), Refusal> {
         )),
         None => Ok(()),
     }
+}
+
+/// The query with the locks that one server would take, so that it reads the latest rows and nobody changes them before they are copied.
+fn with_locks(insert: &Insert<'_, '_>, query: NodeId) -> Vec<u8> {
+    let Insert {
+        statement,
+        all,
+        table,
+    } = insert;
+    let tree = statement.tree;
+    let has = |is_it: fn(NodeKind) -> bool| tree.child(query, is_it).is_some();
+    // A clause behind parentheses belongs to the block inside them, which takes no second one.
+    let is_locked_outside = has(|it| matches!(it, NodeKind::Lock { .. }))
+        && !has(|it| matches!(it, NodeKind::Select { .. }));
+    if may_lock_every_block(statement, all) && !is_locked_outside && !has(|it| it == NodeKind::Into)
+    {
+        return Locks::like_the_write(statement, all, table).text(statement, query);
+    }
+    let mut text = statement.text(query).to_vec();
+    if all.len() > 1 && statement.catalog.locks_sources() && may_lock(insert, query) {
+        text.extend_from_slice(b" FOR SHARE");
+    }
+    text
 }
 
 /// Whether FOR SHARE may stand behind the query.

@@ -1,4 +1,4 @@
-//! The locking clauses of the query that finds the rows of an UPDATE or DELETE. A write reads the
+//! The locking clauses of the query that finds the rows of a write. A write reads the
 //! latest committed rows of all its tables. A SELECT does that only in the blocks that have a
 //! locking clause of their own, and reads the transaction's snapshot in the others.
 
@@ -6,6 +6,7 @@ use crate::sharding::context::Statement;
 use crate::sharding::table::RoutedTable;
 use crate::sharding::table::identity::alias;
 use crate::splice::Splices;
+use crate::syntax::names::Source;
 use crate::syntax::{NodeId, NodeKind};
 
 /// The default is FOR UPDATE on the outermost block alone.
@@ -22,22 +23,9 @@ impl Locks {
         all: &[RoutedTable<'_>],
         changed: &RoutedTable<'_>,
     ) -> Self {
-        let Statement { tree, names, .. } = statement;
+        let names = statement.names;
         let own = names.block(names.table(changed.id).block);
-        let mut nested = Splices::default();
-        for block in names.blocks.iter().filter(|it| it.node != own.node) {
-            let has_lock = tree.child(block.query, |it| matches!(it, NodeKind::Lock { .. }));
-            if has_lock.is_some() || !all.iter().any(|it| block.tables.contains(&it.id)) {
-                continue;
-            }
-            if tree.children(block.query).any(|it| it == block.node) {
-                nested.insert(tree.span(block.query).end, " FOR SHARE");
-            } else {
-                // A clause behind a UNION would lock only its last part.
-                nested.insert(tree.span(block.node).start, "(");
-                nested.insert(tree.span(block.node).end, " FOR SHARE)");
-            }
-        }
+        let nested = in_queries(statement, all, changed);
         let joined = all
             .iter()
             .filter(|it| it.id != changed.id && own.tables.contains(&it.id));
@@ -59,4 +47,42 @@ impl Locks {
     pub fn clause(&self) -> &[u8] {
         self.outermost.as_deref().unwrap_or(b" FOR UPDATE")
     }
+}
+
+/// Whether any block may get a locking clause. A recursive query takes none, and neither do the server's own tables.
+pub fn may_lock_every_block(statement: &Statement<'_>, all: &[RoutedTable<'_>]) -> bool {
+    let Statement { tree, names, .. } = statement;
+    let tables = names.tables.iter();
+    let stored = tables.filter(|it| matches!(it.source, Source::Stored { .. }));
+    let mut nodes = tree.descendants(tree.root());
+    stored.count() <= all.len()
+        && !nodes.any(|it| tree.kind(it) == NodeKind::With { recursive: true })
+}
+
+/// FOR SHARE for each block that reads a table, except that of the changed one.
+fn in_queries(
+    statement: &Statement<'_>,
+    all: &[RoutedTable<'_>],
+    changed: &RoutedTable<'_>,
+) -> Splices {
+    let Statement { tree, names, .. } = statement;
+    let mut splices = Splices::default();
+    if !statement.catalog.locks_sources() {
+        return splices;
+    }
+    let own = names.block(names.table(changed.id).block);
+    for block in names.blocks.iter().filter(|it| it.node != own.node) {
+        let has_lock = tree.child(block.query, |it| matches!(it, NodeKind::Lock { .. }));
+        if has_lock.is_some() || !all.iter().any(|it| block.tables.contains(&it.id)) {
+            continue;
+        }
+        if tree.children(block.query).any(|it| it == block.node) {
+            splices.insert(tree.span(block.query).end, " FOR SHARE");
+        } else {
+            // A clause behind a UNION would lock only its last part.
+            splices.insert(tree.span(block.node).start, "(");
+            splices.insert(tree.span(block.node).end, " FOR SHARE)");
+        }
+    }
+    splices
 }

@@ -210,6 +210,11 @@ impl Reading<'_> {
         [head.as_bytes(), &self.query.derived(text), limit.as_bytes()].concat()
     }
 
+    /// How many columns the answer to that has.
+    pub fn width(&self) -> usize {
+        self.forms.len()
+    }
+
     /// A row of that as literals, for [`crate::sharding::Answer::Rows`].
     pub fn literals(&self, row: &[Option<Vec<u8>>]) -> Result<Vec<Vec<u8>>, Refusal> {
         let fields = self.query.items.iter().zip(&self.forms).zip(row);

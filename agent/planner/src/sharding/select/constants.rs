@@ -24,29 +24,42 @@ pub fn with_literals(
     if !is_spread(all) || matches!(all, [only] if shards_by_set(only).len() == 1) {
         return Ok(None);
     }
-    let Statement {
-        tree, sql, names, ..
-    } = statement;
-    let clocks = tree
-        .descendants(tree.root())
-        .filter_map(|it| Some((it, clock(statement, it)?)));
-    let mut found: Vec<(NodeId, Form)> = clocks.collect();
-    if found.is_empty() {
-        let conditions = names
-            .blocks
-            .iter()
-            .flat_map(|it| &it.conditions)
-            .filter(|it| it.place == Place::Where);
-        found.extend(
-            conditions
-                .filter_map(|it| extreme(statement, all, it.node))
-                .take(1),
-        );
-        if found.is_empty() || !may_reduce(statement, all) {
-            return Ok(None);
-        }
-        statement.questions.snapshot()?;
+    if !clocks(statement).is_empty() {
+        return with_clock(statement);
     }
+    let blocks = statement.names.blocks.iter();
+    let found = blocks
+        .flat_map(|it| &it.conditions)
+        .filter(|it| it.place == Place::Where)
+        .find_map(|it| extreme(statement, all, it.node));
+    let Some(found) = found.filter(|_| may_reduce(statement, all)) else {
+        return Ok(None);
+    };
+    statement.questions.snapshot()?;
+    with_values(statement, &[found])
+}
+
+/// The same for the current time alone.
+pub fn with_clock(statement: &Statement<'_>) -> Result<Option<Vec<u8>>, Refusal> {
+    match &clocks(statement)[..] {
+        [] => Ok(None),
+        found => with_values(statement, found),
+    }
+}
+
+fn clocks(statement: &Statement<'_>) -> Vec<(NodeId, Form)> {
+    let nodes = statement.tree.descendants(statement.tree.root());
+    nodes
+        .filter_map(|it| Some((it, clock(statement, it)?)))
+        .collect()
+}
+
+/// Asks a server for these expressions, and puts their values in their places.
+fn with_values(
+    statement: &Statement<'_>,
+    found: &[(NodeId, Form)],
+) -> Result<Option<Vec<u8>>, Refusal> {
+    let Statement { tree, sql, .. } = statement;
     let texts: Vec<&[u8]> = found.iter().map(|it| statement.text(it.0)).collect();
     let items = found
         .iter()

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use crate::sharding::context::Statement;
 use crate::sharding::route::derived::table_name;
 use crate::sharding::table::RoutedTable;
+pub use crate::sharding::table::identity::alias;
 use crate::splice::{qualified, quoted};
 use crate::syntax::names::TableId;
 use crate::syntax::{NodeId, NodeKind};
@@ -48,15 +49,28 @@ impl<'s, 'a> Scan<'s, 'a> {
             b"(",
             &self.head(list, shard, conditions)[..],
             limit,
-            &self.lock,
+            self.lock(inline),
             b")",
         ]
         .concat()
     }
 
+    /// Within a write, a server reads the latest rows and locks them. A query on another server has to ask for that.
+    fn lock(&self, inline: bool) -> &[u8] {
+        let Statement { tree, catalog, .. } = self.statement;
+        let is_write = matches!(
+            tree.kind(tree.root()),
+            NodeKind::Insert { .. } | NodeKind::Update { .. } | NodeKind::Delete { .. }
+        );
+        match self.lock.is_empty() && !inline && is_write && catalog.locks_sources() {
+            true => b" FOR SHARE",
+            false => &self.lock,
+        }
+    }
+
     /// A locking read sees the latest rows, not those of the snapshot.
     pub fn locks(&self) -> bool {
-        !self.lock.is_empty()
+        !self.lock(false).is_empty()
     }
 
     /// For EXPLAIN: without locks or other tables. It has no parentheses, which would look like the call of a function TRADITIONAL.
@@ -95,14 +109,6 @@ impl<'s, 'a> Scan<'s, 'a> {
             text.push(b')');
         }
         text
-    }
-}
-
-/// The name by which columns refer to the table.
-pub fn alias(statement: &Statement<'_>, table: &RoutedTable<'_>) -> Vec<u8> {
-    match statement.names.table(table.id).alias {
-        Some(alias) => alias.of(statement.sql).to_vec(),
-        None => quoted(&table.name),
     }
 }
 

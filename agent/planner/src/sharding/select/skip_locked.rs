@@ -15,7 +15,9 @@ use crate::sharding::plan::query::{Item, Query};
 use crate::sharding::plan::{Answer, Route};
 use crate::sharding::refusal::Refusal;
 use crate::sharding::route::used;
-use crate::sharding::sql::clauses::{add_condition, aggregates_rows, resolved};
+use crate::sharding::sql::clauses::{
+    add_condition, aggregates_rows, resolved, without_version_marks,
+};
 use crate::sharding::table::{self, RoutedTable, identity};
 use crate::splice::{Splices, quoted};
 use crate::syntax::names::{Block, can_run_in_parts};
@@ -46,6 +48,9 @@ pub fn route(statement: &Statement<'_>) -> Result<Option<Route>, Refusal> {
         || table::keys(statement, table)?.primary().is_none()
     {
         return Ok(None);
+    }
+    if let Some(text) = without_version_marks(statement) {
+        return statement.again(&text, Handled::default()).map(Some);
     }
     let queue = Queue {
         statement,

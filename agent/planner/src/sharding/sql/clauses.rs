@@ -1,10 +1,12 @@
 //! Reads and extends the clauses of a query block.
 
+use crate::Lexer;
 use crate::sharding::context::Statement;
 use crate::sharding::sql::select_item::value_of;
 use crate::splice::Splices;
 use crate::syntax::names::{Block, Owner};
 use crate::syntax::{Literal, NodeId, NodeKind, Tree};
+use crate::token::TokenKind;
 
 pub fn has_subquery(tree: &Tree, node: NodeId) -> bool {
     let mut nodes = tree.descendants(node);
@@ -65,4 +67,19 @@ pub fn add_condition(tree: &Tree, select: NodeId, condition: &[u8], splices: &mu
     } else if let Some(from) = clause(NodeKind::From) {
         splices.insert(tree.span(from).end, [b" WHERE (", condition, b")"].concat());
     }
+}
+
+/// The statement with the code of its `/*! ... */` comments in the open, because a clause that is cut out of the text might hold only
+/// one end of them. None: it has none.
+pub fn without_version_marks(statement: &Statement<'_>) -> Option<Vec<u8>> {
+    if !statement.sql.windows(3).any(|it| it == b"/*!") {
+        return None;
+    }
+    let mut splices = Splices::default();
+    for token in Lexer::new(statement.sql, statement.options) {
+        if let TokenKind::VersionCommentOpen | TokenKind::VersionCommentClose = token.kind {
+            splices.replace(token.span, " ");
+        }
+    }
+    (!splices.is_empty()).then(|| splices.apply(statement.sql).bytes)
 }

@@ -6,6 +6,8 @@ use crate::vschema::{self, CompiledKeyspace};
 
 pub struct Shop {
     pub may_scatter: bool,
+    pub locks_sources: bool,
+    pub has_safe_updates: bool,
     vschema: CompiledKeyspace,
     shards: Vec<Shard>,
     unsharded: Vec<Shard>,
@@ -23,6 +25,8 @@ impl Shop {
         Shop {
             vschema: document.compile().unwrap(),
             may_scatter: true,
+            locks_sources: true,
+            has_safe_updates: false,
             shards: (0..4).map(|it| shard(schemas[it], it / 3)).collect(),
             unsharded: vec![shard("office", 0)],
             tables: tables.iter().map(|it| table(it)).collect(),
@@ -89,6 +93,14 @@ impl Catalog for Shop {
 
     fn may_scatter(&self, _: &str) -> bool {
         self.may_scatter
+    }
+
+    fn locks_sources(&self) -> bool {
+        self.locks_sources
+    }
+
+    fn has_safe_updates(&self) -> bool {
+        self.has_safe_updates
     }
 
     fn batch_rows(&self) -> usize {

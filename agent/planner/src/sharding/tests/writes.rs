@@ -1,6 +1,6 @@
 //! Plans of writes that ask questions first. A case is a line of SQL, answers after `=`, `----`,
 //! the expected questions and steps, and an empty line. In an answer, `|` separates values and `;`
-//! rows.
+//! rows. A comment in front of the SQL names a setting of the session.
 
 use super::shop::{Shop, check_cases};
 use crate::sharding::*;
@@ -102,7 +102,9 @@ fn answer(question: &Question, text: &str) -> Answer {
 }
 
 fn describe(sql: &str, given: &[&str]) -> String {
-    let shop = Shop::new(VSCHEMA, ["s0", "s1", "s2", "s3"], &TABLES);
+    let mut shop = Shop::new(VSCHEMA, ["s0", "s1", "s2", "s3"], &TABLES);
+    shop.locks_sources = !sql.starts_with("/* READ COMMITTED */");
+    shop.has_safe_updates = sql.starts_with("/* sql_safe_updates */");
     let (options, modes) = (LexOptions::default(), Modes::default());
     let mut answers = Vec::new();
     let mut shown = String::new();
