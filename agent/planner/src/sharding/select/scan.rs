@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use crate::sharding::context::Statement;
 use crate::sharding::route::derived::table_name;
 use crate::sharding::table::RoutedTable;
-pub use crate::sharding::table::identity::alias;
+use crate::sharding::table::identity::alias;
 use crate::splice::{qualified, quoted};
 use crate::syntax::names::TableId;
 use crate::syntax::{NodeId, NodeKind};

@@ -3,13 +3,14 @@
 //! the branches where that is safe, and also stay in the outer statement.
 
 use super::needed_columns::{Needed, needed};
-use super::scan::{Scan, alias, shards_by_set};
+use super::scan::{Scan, shards_by_set};
 use super::transfer::{ALL_ROWS, arrived, select_list};
 use super::union_types;
 use crate::sharding::context::Statement;
 use crate::sharding::plan::{Fetch, Part};
 use crate::sharding::refusal::Refusal;
 use crate::sharding::table::RoutedTable;
+use crate::sharding::table::identity::alias;
 use crate::splice::{Text, quoted};
 use crate::syntax::names::Owner;
 use crate::syntax::{Literal, NodeId, NodeKind};
