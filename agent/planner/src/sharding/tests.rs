@@ -76,6 +76,11 @@ fn describe(sql: &str) -> String {
     }
 }
 
+#[test]
+fn faults_that_the_differential_test_found_stay_fixed() {
+    check_cases("sharding-differences.case", describe);
+}
+
 fn show_part(part: &Part) -> String {
     let text = with_holes(&part.text);
     format!(

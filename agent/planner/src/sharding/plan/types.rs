@@ -77,7 +77,8 @@ fn column_of(result: ResultColumn, character: u32, collation: &str) -> Option<Co
         10 => ("date", String::new()),
         13 => ("year", String::new()),
         245 => ("json", String::new()),
-        249..=252 if is_binary => ("longblob", String::new()),
+        // A computed VECTOR is reported as a BLOB, but a union cannot mix the two.
+        249..=252 if is_binary => return None,
         249..=252 => ("longtext", String::new()),
         253 if is_binary => ("varbinary", format!("({length})")),
         253 => ("varchar", format!("({length})")),
@@ -109,5 +110,15 @@ mod tests {
         assert_eq!(probe.types(&columns, &rows), [Some(expected)]);
         columns[0].kind = 253;
         assert_eq!(probe.types(&columns, &rows), [None]);
+    }
+
+    #[test]
+    fn a_computed_blob_has_no_type_because_it_may_be_a_vector() {
+        let blob = ResultColumn {
+            kind: 252,
+            length: 65_532,
+            ..ResultColumn::default()
+        };
+        assert_eq!(column_of(blob, 1, "binary"), None);
     }
 }

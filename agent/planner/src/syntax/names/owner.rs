@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use super::super::node::{JoinKind, NodeId, NodeKind};
-use super::walk::{Clause, Walker};
+use super::walk::{Clause, Joined, Walker};
 use super::{BlockId, Owner, Source, TableId};
 use crate::token::Span;
 
@@ -100,22 +100,27 @@ impl Walker<'_> {
         if self.comparisons.get() == 0 {
             return None;
         }
-        for join in &self.joins[block.0] {
-            if join.left.start < within.start || join.right.end > within.end {
-                continue;
-            }
-            let Some(using) = self.tree.child(join.node, |kind| kind == NodeKind::Using) else {
-                continue;
-            };
-            if self.tree.children(using).any(|name| self.is(name, column)) {
-                let side = match join.kind {
-                    JoinKind::Right => join.right.clone(),
-                    _ => join.left.clone(),
-                };
-                return self.only_owner(block, side, column);
-            }
-        }
-        None
+        let merges = |join: &&Joined| {
+            let using = self.tree.child(join.node, |kind| kind == NodeKind::Using);
+            let mut names = using.into_iter().flat_map(|it| self.tree.children(it));
+            join.kind == JoinKind::NaturalRight || names.any(|name| self.is(name, column))
+        };
+        // The outermost join decides: a RIGHT JOIN replaces the column that the joins on its left have made.
+        let join = self
+            .joins_within(block, within)
+            .filter(merges)
+            .max_by_key(|it| it.right.end - it.left.start)?;
+        let side = match join.kind {
+            JoinKind::NaturalRight => return None,
+            JoinKind::Right => join.right.clone(),
+            _ => join.left.clone(),
+        };
+        self.only_owner(block, side, column)
+    }
+
+    fn joins_within(&self, block: BlockId, within: Range<usize>) -> impl Iterator<Item = &Joined> {
+        let joins = self.joins[block.0].iter();
+        joins.filter(move |it| within.start <= it.left.start && it.right.end <= within.end)
     }
 
     /// The one of these tables that must have the column, because one of them has.
@@ -129,8 +134,13 @@ impl Walker<'_> {
         if let [table] = tables {
             return Some(*table);
         }
-        if let Some(table) = self.merged(block, within, column) {
+        if let Some(table) = self.merged(block, within.clone(), column) {
             return Some(table);
+        }
+        // It may take the column from a later table than the first that has it.
+        let mut joins = self.joins_within(block, within);
+        if joins.any(|it| it.kind == JoinKind::NaturalRight) {
+            return None;
         }
         let mut possible = Vec::new();
         for table in tables {

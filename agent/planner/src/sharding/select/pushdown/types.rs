@@ -46,14 +46,20 @@ impl<'a> Pushdown<'_, 'a> {
         if let Some(column) = self.stored(node) {
             return Some(column.clone());
         }
-        let mut inner = self
-            .statement
-            .tree
-            .descendants(node)
-            .filter_map(|it| self.stored(it));
+        // A larger literal is unsigned or a DECIMAL, and so is the result.
+        let is_signed = |it: NodeId| match self.statement.tree.kind(it) {
+            NodeKind::Literal(_) => std::str::from_utf8(self.statement.text(it))
+                .is_ok_and(|it| it.parse::<i64>().is_ok()),
+            _ => self
+                .stored(it)
+                .is_none_or(|it| matches!(it.kind, ColumnKind::Integer { min: ..0, .. })),
+        };
         match self.scale(node)? {
-            0 => inner
-                .all(|it| matches!(it.kind, ColumnKind::Integer { min: ..0, .. }))
+            0 => self
+                .statement
+                .tree
+                .descendants(node)
+                .all(is_signed)
                 .then(count),
             _ => self.sum(node),
         }
