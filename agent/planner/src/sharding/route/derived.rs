@@ -2,6 +2,7 @@
 
 use crate::sharding::catalog::column::Column;
 use crate::sharding::context::Statement;
+use crate::sharding::sql::clauses::only_block;
 use crate::sharding::sql::select_item::value_of;
 use crate::sharding::table::RoutedTable;
 use crate::splice::quoted;
@@ -74,11 +75,9 @@ pub fn select_of<'a>(statement: &Statement<'a>, table: TableId) -> Option<&'a Bl
     let Source::Query { definition, first } = names.table(table).source else {
         return None;
     };
-    let block = names.block(first?);
     let subquery = tree.child(definition, |it| it == NodeKind::Subquery)?;
-    let query = tree.children(subquery).next()?;
-    let select = tree.child(query, |it| matches!(it, NodeKind::Select { .. }))?;
-    (select == block.node).then_some(block)
+    only_block(statement, subquery)
+        .filter(|it| first.is_some_and(|first| names.block(first).node == it.node))
 }
 
 /// The name by which columns refer to a table.

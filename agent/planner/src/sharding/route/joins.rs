@@ -1,12 +1,13 @@
 //! Joins on sharding keys: carries the shards of one table over to another.
 
 use super::derived::TableColumn;
-use super::whole_groups::{group_keys, is_same};
+use super::whole_groups::group_keys;
 use crate::sharding::catalog::column::{Column, ColumnKind};
 use crate::sharding::context::Statement;
+use crate::sharding::sql::clauses::{column_of, only_block};
 use crate::sharding::sql::select_item::value_of;
 use crate::sharding::table::RoutedTable;
-use crate::syntax::names::{Block, ColumnName, Owner, Place, TableId, Value, gathers};
+use crate::syntax::names::{Block, ColumnName, Place, TableId, Value, gathers};
 use crate::syntax::{NodeId, NodeKind};
 use crate::vindex::{Function, Lookup};
 
@@ -61,16 +62,8 @@ pub fn links(statement: &Statement<'_>) -> Vec<(ColumnName, ColumnName)> {
         _ => None,
     });
     let own = |node: NodeId| {
-        let column = names
-            .column(tree.bare(node))
-            .filter(|it| !names.is_correlated(it))?;
-        let Owner::Table(table) = column.owner else {
-            return None;
-        };
-        Some(ColumnName {
-            table,
-            name: tree.span(tree.children(column.node).last()?),
-        })
+        let is_own = !names.is_correlated(names.column(tree.bare(node))?);
+        column_of(statement, node).filter(|_| is_own)
     };
     let mut links: Vec<_> = equal.collect();
     let conditions = names.blocks.iter().flat_map(|it| &it.conditions);
@@ -87,7 +80,7 @@ pub fn links(statement: &Statement<'_>) -> Vec<(ColumnName, ColumnName)> {
             continue;
         };
         links.push((outer, inner));
-        if !gathers(tree, *right) || lists_group_key(statement, *right) {
+        if !gathers(tree, *right) || is_group_key(statement, *right, inner) {
             links.push((inner, outer));
         }
     }
@@ -130,17 +123,15 @@ pub fn links_without_nulls(
     };
     let link = |node: NodeId, block: &Block| {
         let (left, subquery) = (tree.children(node).next()?, tree.children(node).last()?);
-        let query = tree.children(subquery).next()?;
-        let select = tree.child(query, |it| matches!(it, NodeKind::Select { .. }))?;
-        let inner = names.blocks.iter().find(|it| it.node == select)?;
+        let inner = only_block(statement, subquery)?;
         let item = tree
-            .children(tree.child(select, |it| it == NodeKind::SelectList)?)
+            .children(tree.child(inner.node, |it| it == NodeKind::SelectList)?)
             .next()?;
         let pair = (
             not_null(value_of(tree, item), inner)?,
             not_null(tree.bare(left), block)?,
         );
-        (!gathers(tree, subquery) || lists_group_key(statement, subquery)).then_some(pair)
+        (!gathers(tree, subquery) || is_group_key(statement, subquery, pair.0)).then_some(pair)
     };
     let mut links = Vec::new();
     for block in &names.blocks {
@@ -152,24 +143,23 @@ pub fn links_without_nulls(
     links
 }
 
-/// Whether a subquery returns a column that it groups by, and each group depends on its own rows alone.
-fn lists_group_key(statement: &Statement<'_>, subquery: NodeId) -> bool {
-    let Statement { tree, names, .. } = statement;
+/// Whether the subquery groups by the column, so that its other groups are the same without the rows of one value.
+pub fn is_group_key(statement: &Statement<'_>, subquery: NodeId, column: ColumnName) -> bool {
+    let Statement { tree, sql, .. } = statement;
     let crosses_groups = |it| {
         matches!(
             tree.kind(it),
             NodeKind::Limit { .. } | NodeKind::Over | NodeKind::UserVariable
         )
     };
-    let is_listed = || {
-        let query = tree.children(subquery).next()?;
-        let block = names.blocks.iter().find(|it| it.query == query)?;
-        let list = tree.child(block.node, |it| it == NodeKind::SelectList)?;
-        let value = value_of(tree, tree.children(list).next()?);
-        let mut keys = group_keys(statement, block)?.into_iter();
-        Some(tree.kind(value) == NodeKind::Column && keys.any(|it| is_same(statement, it, value)))
+    let name = column.name.name_of(sql);
+    let is_it = |it: ColumnName| {
+        it.table == column.table && it.name.name_of(sql).eq_ignore_ascii_case(&name)
     };
-    !tree.descendants(subquery).any(crosses_groups) && is_listed() == Some(true)
+    let keys = only_block(statement, subquery).and_then(|it| group_keys(statement, it));
+    let mut keys = keys.into_iter().flatten();
+    keys.any(|it| column_of(statement, it).is_some_and(is_it))
+        && !tree.descendants(subquery).any(crosses_groups)
 }
 
 /// A column that alone decides in which shard a row lies. If two such columns have equal `ShardingKey`s, then values that MySQL

@@ -42,7 +42,7 @@ struct SortColumn<'a> {
 
 /// What a probe has found, as one literal for each replica set. Conditions name them all, so that
 /// the planner never compares values.
-struct Probe {
+struct Extremes {
     /// Those that come first in the order.
     firsts: Vec<String>,
     /// Those that come last. Empty unless every shard had all the rows that it was asked for.
@@ -106,7 +106,11 @@ pub fn put_condition(listing: &Listing<'_, '_>, condition: &str, splices: &mut S
 }
 
 /// Reads the sort column of these rows of each shard.
-fn probe(listing: &Listing<'_, '_>, sort: &SortColumn<'_>, rows: Page) -> Result<Probe, Refusal> {
+fn probe(
+    listing: &Listing<'_, '_>,
+    sort: &SortColumn<'_>,
+    rows: Page,
+) -> Result<Extremes, Refusal> {
     let (direction, first, last) = match sort.descends {
         true => (" DESC", "MAX(v)", "MIN(v)"),
         false => ("", "MIN(v)", "MAX(v)"),
@@ -140,7 +144,7 @@ fn probe(listing: &Listing<'_, '_>, sort: &SortColumn<'_>, rows: Page) -> Result
     if found != rows.count * listing.anchor.shards.len() as u64 {
         lasts.clear();
     }
-    Ok(Probe { firsts, lasts })
+    Ok(Extremes { firsts, lasts })
 }
 
 /// The number of rows of the listing that satisfy a condition.

@@ -3,12 +3,31 @@
 use crate::sharding::context::Statement;
 use crate::sharding::sql::select_item::value_of;
 use crate::splice::Splices;
-use crate::syntax::names::{Block, Owner};
+use crate::syntax::names::{Block, ColumnName, Owner};
 use crate::syntax::{Literal, NodeId, NodeKind, Tree};
 
 pub fn has_subquery(tree: &Tree, node: NodeId) -> bool {
     let mut nodes = tree.descendants(node);
     nodes.any(|it| tree.kind(it) == NodeKind::Subquery)
+}
+
+/// The column that an expression is.
+pub fn column_of(statement: &Statement<'_>, node: NodeId) -> Option<ColumnName> {
+    let node = statement.tree.bare(node);
+    let Owner::Table(table) = statement.names.column(node)?.owner else {
+        return None;
+    };
+    let name = statement.tree.span(statement.tree.children(node).last()?);
+    Some(ColumnName { table, name })
+}
+
+/// The block of a subquery that is one SELECT.
+pub fn only_block<'a>(statement: &Statement<'a>, subquery: NodeId) -> Option<&'a Block> {
+    let tree = statement.tree;
+    let select = tree.child(tree.children(subquery).next()?, |it| {
+        matches!(it, NodeKind::Select { .. })
+    })?;
+    statement.names.blocks.iter().find(|it| it.node == select)
 }
 
 /// Whether an aggregate or window function may work on the rows of this block. In `(SELECT SUM(t.a))` the sum belongs to the block of `t`.

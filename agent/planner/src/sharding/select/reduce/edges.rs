@@ -4,12 +4,13 @@ use super::alternatives::common_equalities;
 
 use crate::sharding::catalog::column::{Column, ColumnKind};
 use crate::sharding::context::Statement;
-use crate::sharding::route::joins::{links, links_without_nulls, sharding_key_of};
+use crate::sharding::route::joins::{is_group_key, links, links_without_nulls, sharding_key_of};
+use crate::sharding::sql::clauses::{column_of, only_block};
 
 use crate::sharding::catalog::keys::Keys;
 use crate::sharding::refusal::Refusal;
 use crate::sharding::table::{RoutedTable, keys};
-use crate::syntax::names::{Block, ColumnName, Owner, Place, Source, Value};
+use crate::syntax::names::{Block, ColumnName, Place, Source, Value};
 use crate::syntax::{NodeId, NodeKind, Operator};
 use crate::value::Form;
 
@@ -127,16 +128,6 @@ pub fn compare_alike(source: &Column, target: &Column) -> bool {
         && source.collation == target.collation
 }
 
-/// The column that an expression is.
-pub fn column_of(statement: &Statement<'_>, node: NodeId) -> Option<ColumnName> {
-    let node = statement.tree.bare(node);
-    let Owner::Table(table) = statement.names.column(node)?.owner else {
-        return None;
-    };
-    let name = statement.tree.span(statement.tree.children(node).last()?);
-    Some(ColumnName { table, name })
-}
-
 /// The pairs of target and source that a condition of WHERE has through its subquery, besides those of [`links`].
 fn of_subquery(
     statement: &Statement<'_>,
@@ -186,39 +177,6 @@ fn correlations(
     pairs
         .filter(|it| inner.tables.contains(&it.1.table))
         .collect()
-}
-
-/// The block of a subquery that is one SELECT.
-pub fn only_block<'a>(statement: &Statement<'a>, subquery: NodeId) -> Option<&'a Block> {
-    let tree = statement.tree;
-    let select = tree.child(tree.children(subquery).next()?, |it| {
-        matches!(it, NodeKind::Select { .. })
-    })?;
-    statement.names.blocks.iter().find(|it| it.node == select)
-}
-
-/// Whether the subquery groups by the column, so that its other groups are the same without the rows of one value.
-fn is_group_key(statement: &Statement<'_>, subquery: NodeId, column: ColumnName) -> bool {
-    let Statement { tree, sql, .. } = statement;
-    let spans_groups = |it| {
-        matches!(
-            tree.kind(it),
-            NodeKind::Limit { .. } | NodeKind::Over | NodeKind::UserVariable
-        )
-    };
-    let is_it = |it: ColumnName| {
-        it.table == column.table
-            && it
-                .name
-                .name_of(sql)
-                .eq_ignore_ascii_case(&column.name.name_of(sql))
-    };
-    let block = only_block(statement, subquery);
-    let group =
-        block.and_then(|it| tree.child(it.node, |it| it == NodeKind::GroupBy { rollup: false }));
-    let mut keys = group.into_iter().flat_map(|it| tree.children(it));
-    keys.any(|it| column_of(statement, it).is_some_and(is_it))
-        && !tree.descendants(subquery).any(spans_groups)
 }
 
 /// Follows a column of a derived table inwards, as far as a condition on it may go.
