@@ -2,11 +2,13 @@
 //! rewritten to give the same result, or refused.
 
 use super::columns::ColumnResolver;
+use super::listing::combines_rows;
 use crate::sharding::catalog::column::ColumnKind;
 use crate::sharding::context::Statement;
 use crate::sharding::refusal::{Refusal, construct};
 use crate::sharding::route::whole_groups::key_of;
 use crate::sharding::route::whole_groups::own_order;
+use crate::sharding::sql::clauses::only_block;
 use crate::sharding::sql::select_item::value_of;
 use crate::sharding::table::RoutedTable;
 use crate::splice::Splices;
@@ -21,7 +23,7 @@ pub fn put_workarounds(
     splices: &mut Splices,
 ) -> Result<(), Refusal> {
     avoid_automatic_keys(statement, all, splices);
-    put_row_subqueries(statement, all, splices);
+    avoid_subquery_lookups(statement, all, splices);
     put_decimals(statement, all, splices);
     put_zero_dates(statement, all, splices);
     sort_after_lateral_joins(statement, splices);
@@ -144,19 +146,24 @@ fn wrapper(
     }
 }
 
-/// For `(a, b) NOT IN (SELECT c, d ..)`, MySQL 8.0.26 may look up `c` in an automatic index and then not compare `d`. An expression has
-/// no index.
-fn put_row_subqueries(statement: &Statement<'_>, all: &[RoutedTable<'_>], splices: &mut Splices) {
+/// MySQL 8.0.26 may answer IN or NOT IN from an automatic index alone, and forget the subquery's WHERE and its further columns. An
+/// expression has no index.
+fn avoid_subquery_lookups(
+    statement: &Statement<'_>,
+    all: &[RoutedTable<'_>],
+    splices: &mut Splices,
+) {
     let tree = statement.tree;
     let nodes = tree.descendants(tree.root());
-    for node in nodes.filter(|it| tree.kind(*it) == NodeKind::In { negated: true }) {
-        let subquery = tree
-            .children(node)
-            .last()
-            .filter(|it| tree.kind(*it) == NodeKind::Subquery);
-        let mut inner = subquery.into_iter().flat_map(|it| tree.descendants(it));
+    for (node, (subquery, is_negated)) in nodes.filter_map(|it| Some((it, membership(tree, it)?))) {
+        let mut conditions = statement.names.blocks.iter().flat_map(|it| &it.conditions);
+        let is_semi_join = !is_negated && conditions.any(|it| it.node == node);
+        let mut inner = tree.descendants(subquery);
         let list = inner.find(|it| tree.kind(*it) == NodeKind::SelectList);
-        let list = list.filter(|it| tree.children(*it).count() > 1);
+        let list = list.filter(|it| {
+            is_negated && tree.children(*it).count() > 1
+                || !is_semi_join && filters_union(statement, subquery)
+        });
         for value in list
             .into_iter()
             .flat_map(|it| tree.children(it))
@@ -172,11 +179,39 @@ fn put_row_subqueries(statement: &Statement<'_>, all: &[RoutedTable<'_>], splice
     }
 }
 
+/// The subquery of IN or NOT IN, which may also be written `= ANY` and `<> ALL`, and whether the test is negated.
+fn membership(tree: &Tree, node: NodeId) -> Option<(NodeId, bool)> {
+    let right = tree.children(node).last()?;
+    let is_negated = match (tree.kind(node), tree.kind(right)) {
+        (NodeKind::In { negated }, NodeKind::Subquery) => return Some((right, negated)),
+        (NodeKind::Operator(Operator::Equal), NodeKind::Quantified { all: false }) => false,
+        (NodeKind::Operator(Operator::NotEqual), NodeKind::Quantified { all: true }) => true,
+        _ => return None,
+    };
+    Some((tree.children(right).next()?, is_negated))
+}
+
+/// Whether a plain subquery of one table has a condition that the branches of its union may not have applied.
+fn filters_union(statement: &Statement<'_>, subquery: NodeId) -> bool {
+    let Statement { tree, names, .. } = statement;
+    let block = only_block(statement, subquery).filter(|it| {
+        it.tables.len() == 1 && own_order(tree, it).is_none() && !combines_rows(statement, it)
+    });
+    let filter = block.and_then(|it| tree.child(it.node, |it| it == NodeKind::Where));
+    let mut nodes = filter.into_iter().flat_map(|it| tree.descendants(it));
+    nodes.any(|it| {
+        tree.kind(it) == NodeKind::Subquery
+            || names.column(it).is_some_and(|it| names.is_correlated(it))
+    })
+}
+
 /// Where the column of `> ALL (..)` may be NULL, as those of a union may, MySQL takes the upper half of BIGINT UNSIGNED for negative.
 fn put_decimals(statement: &Statement<'_>, all: &[RoutedTable<'_>], splices: &mut Splices) {
     let tree = statement.tree;
     let nodes = tree.descendants(tree.root());
-    for node in nodes.filter(|it| matches!(tree.kind(*it), NodeKind::Quantified { .. })) {
+    let comparisons = nodes.filter(|it| membership(tree, *it).is_none());
+    let sides = comparisons.flat_map(|it| tree.children(it));
+    for node in sides.filter(|it| matches!(tree.kind(*it), NodeKind::Quantified { .. })) {
         let mut inner = tree.descendants(node);
         let list = inner.find(|it| tree.kind(*it) == NodeKind::SelectList);
         let Some(item) = list.and_then(|it| tree.children(it).next()) else {
