@@ -18,6 +18,7 @@ const VSCHEMA: &str = r#"{
         "session": {"column_vindexes": [{"column": "token", "name": "xxhash"}]},
         "file": {"column_vindexes": [{"column": "digest", "name": "binary"}]},
         "counter": {"column_vindexes": [{"column": "id", "name": "hash"}]},
+        "tally": {"column_vindexes": [{"column": "id", "name": "hash"}]},
         "country": {"type": "reference"},
         "visit": {
             "column_vindexes": [{"column": "id", "name": "hash"}],
@@ -35,6 +36,7 @@ fn shop() -> Shop {
         "desk owner;place",
         "file digest:binary(2);day:date is_new:tinyint(1) price:decimal(5,2)",
         "counter id;hits:bigint!",
+        "tally id:bigint!;",
     ];
     Shop::new(
         VSCHEMA,

@@ -28,7 +28,7 @@ pub fn route(insert: &Insert<'_, '_>, vschema: &CompiledTable) -> Result<Option<
     if let ([shard], [_], true, None) = (
         &keys[0].0.table.shards[..],
         &keys[..],
-        are_integers,
+        are_integers && keeps_values(keys[0].0.column, keys[0].1),
         &vschema.auto_increment,
     ) {
         return insert.whole(*shard).map(Some);
