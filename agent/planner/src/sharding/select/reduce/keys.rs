@@ -130,7 +130,12 @@ pub fn column_name(statement: &Statement<'_>, table: &RoutedTable<'_>, column: &
 
 fn in_list<'v>(name: &[u8], values: impl IntoIterator<Item = &'v [u8]>) -> Vec<u8> {
     let values: Vec<&[u8]> = values.into_iter().collect();
-    [name, b" IN (", &values.join(&b","[..]), b")"].concat()
+    let list = values.join(&b","[..]);
+    // One value makes an equality. MySQL 8.0.26 compares it with the client's literal for the same column, and fails on their collations.
+    match values.len() == 1 && list.windows(8).any(|it| it == b"_utf8mb4") {
+        true => [name, b" IN (", &list, b",", &list, b")"].concat(),
+        false => [name, b" IN (", &list, b")"].concat(),
+    }
 }
 
 impl<'a> Found<'a> {
@@ -308,5 +313,20 @@ fn key_of(statement: &Statement<'_>, column: &Column, literal: &[u8]) -> Key<'st
     match std::str::from_utf8(literal).map(str::parse) {
         Ok(Ok(number)) => Key::Integer(number),
         _ => stored_literal(literal, statement.options, column.kind),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_single_text_makes_no_equality() {
+        let list = |value: &[u8]| in_list(b"a", [value]);
+        assert_eq!(list(b"1"), b"a IN (1)");
+        assert_eq!(
+            list(b"_utf8mb4 x'61'"),
+            b"a IN (_utf8mb4 x'61',_utf8mb4 x'61')"
+        );
     }
 }
