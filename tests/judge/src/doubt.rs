@@ -18,6 +18,11 @@ const BY_CHANCE: [u16; 10] = [3024, 1690, 3140, 3141, 3143, 3146, 3156, 1292, 38
 
 /// Why nothing can be said, if one answer is such an error: the server may come to it or not, by its plan for the statement.
 pub fn by_chance(expected: &Outcome, found: &Outcome) -> Option<String> {
+    // The name of no column: a grouped AVG has overflowed the server's own temporary table.
+    if matches!(expected, Outcome::Failed { code: 1264, message } if message.contains("column '(null)'"))
+    {
+        return Some("error 1264 of a temporary table, only on one server".to_owned());
+    }
     [(expected, "on one server"), (found, "over shards")]
         .iter()
         .find_map(|(outcome, place)| {

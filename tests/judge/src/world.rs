@@ -26,6 +26,8 @@ pub struct World {
     /// The session has set `div_precision_increment`.
     pub has_own_precision: bool,
     pub key_limits: KeyLimits,
+    /// None: so few that small tables are copied in batches.
+    pub batch_rows: Option<usize>,
     /// None: as in a router.
     pub rows_worth_a_probe: Option<u64>,
     pub is_inner_query: bool,
@@ -169,7 +171,7 @@ impl Catalog for World {
     }
 
     fn batch_rows(&self) -> usize {
-        2
+        self.batch_rows.unwrap_or(2)
     }
 
     fn may_claim_rows(&self) -> bool {

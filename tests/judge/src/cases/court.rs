@@ -240,6 +240,8 @@ impl Court {
         plan: &Json,
         tables: &[Table],
     ) -> Result<(Verdict, String)> {
+        // Batches would give the numbers of a sequence to the rows in another order than the one that is compared.
+        self.sharded.world.batch_rows = Some(1_000);
         let found = self.sharded.run(sql.as_bytes()).await?;
         if self.sharded.has_refused {
             return Ok((Verdict::Refused, found.to_string()));
