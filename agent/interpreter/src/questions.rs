@@ -1,8 +1,8 @@
 //! Planning as a loop: the planner asks for columns, keys, sequence numbers or rows, and plans again with each answer.
 
 use vt_planner::sharding::{
-    Answer, Catalog, Column, Entries, Estimate, Keys, Plan, Probe, Query, Question, Refusal, Route,
-    route, shape,
+    Answer, Catalog, Column, Entries, Estimate, Keys, Part, Plan, Probe, Query, Question, Refusal,
+    Route, route, shape,
 };
 
 use crate::servers::{Lookups, Row, Servers};
@@ -181,16 +181,16 @@ async fn answer<S: Servers>(
             Some(Answer::Nothing)
         }
         Question::Probe(probe) => Some(join_keys(servers, probe).await?),
-        Question::Estimates(part) => {
-            let rows = servers
-                .query(Some(part), part.text.bytes.clone())
-                .await?
-                .rows;
-            Some(Answer::Estimates(
-                rows.iter().filter_map(|it| Estimate::of_row(it)).collect(),
-            ))
-        }
+        Question::Estimates(part) => Some(estimates(servers, part).await?),
     })
+}
+
+async fn estimates<S: Servers>(servers: &mut S, explain: &Part) -> Result<Answer, S::Error> {
+    let result = servers
+        .query(Some(explain), explain.text.bytes.clone())
+        .await?;
+    let all = result.rows.iter().filter_map(|it| Estimate::of_row(it));
+    Ok(Answer::Estimates(all.collect()))
 }
 
 async fn join_keys<S: Servers>(servers: &mut S, probe: &Probe) -> Result<Answer, S::Error> {

@@ -150,7 +150,6 @@ impl Executor<'_> {
     ) -> Result<Reply, Failure> {
         self.context.names = catalog.names();
         self.context.only_reads = analysis.is_read_only;
-
         let mut may_repeat = analysis.is_read_only;
         loop {
             let reply = self
@@ -231,7 +230,14 @@ impl Executor<'_> {
             }
         };
         let rows_max = rows_max(parts);
-        self.send_rows((parts, order), rows_max, is_binary, sequence)
-            .await
+        let sent = self
+            .send_rows((parts, order), rows_max, is_binary, sequence)
+            .await?;
+        if let Some(reply) = sent {
+            return Ok(reply);
+        }
+        // The planner merges no inner query, so this happens only once.
+        catalog.is_inner_query = true;
+        Box::pin(self.plan_and_run(catalog, (sql, analysis), is_binary, sequence)).await
     }
 }

@@ -20,6 +20,8 @@ use crate::router::transaction::parallel::fill;
 
 /// A sort key begins with it, and has no other.
 const KEY_MARK: u8 = b'|';
+/// A larger page goes to the client before its last row is known.
+const HELD_BYTES_MAX: usize = 1 << 20;
 
 struct Merge<'a> {
     order: Option<&'a Merged>,
@@ -37,6 +39,9 @@ struct Merge<'a> {
     /// Of the next packet to the client.
     sequence: u8,
     out: Vec<u8>,
+    /// Nothing has gone to the client yet, so the page can still be planned in another way.
+    is_held: bool,
+    has_zero_date: bool,
 }
 
 impl Executor<'_> {
@@ -57,14 +62,15 @@ impl Executor<'_> {
             .await
     }
 
-    /// Sends the client the rows of all parts, `rows_max` at most unless `order` has a page.
+    /// Sends the client the rows of all parts, `rows_max` at most unless `order` has a page. None: nothing was sent, because of
+    /// [`Merged::has_zero_date`].
     pub(super) async fn send_rows(
         &mut self,
         (parts, order): (&[Part], Option<&Merged>),
         rows_max: u64,
         is_binary: bool,
         sequence: u8,
-    ) -> Result<Reply, Failure> {
+    ) -> Result<Option<Reply>, Failure> {
         let mut prepared = Vec::new();
         let requests = parts.iter().map(|part| {
             let request = self.request_in(&self.statement_of(part.clone())?, is_binary)?;
@@ -87,7 +93,7 @@ impl Executor<'_> {
         order: Option<&Merged>,
         rows_max: u64,
         sequence: u8,
-    ) -> Result<Reply, Failure> {
+    ) -> Result<Option<Reply>, Failure> {
         let unpaged = Page {
             offset: 0,
             count: rows_max,
@@ -103,6 +109,8 @@ impl Executor<'_> {
             page: order.and_then(|it| it.page).unwrap_or(unpaged),
             sequence,
             out: Vec::new(),
+            is_held: order.is_some_and(|it| it.page.is_some()),
+            has_zero_date: false,
         };
         let (process, limit) = (
             Arc::clone(&self.state.process),
@@ -112,6 +120,10 @@ impl Executor<'_> {
             while !streams.is_over() {
                 fill(&mut streams, client).await?;
                 let taken = merge.take(&mut streams.all);
+                merge.is_held &= merge.out.len() < HELD_BYTES_MAX;
+                if merge.is_held && taken.is_ok() && (merge.has_zero_date || !streams.is_over()) {
+                    continue;
+                }
                 let written = write_within(client, &process, limit, &merge.out).await;
                 merge.out.clear();
                 written.map_err(Failure::Client)?;
@@ -121,15 +133,22 @@ impl Executor<'_> {
         });
         let mut diagnostics = match Box::pin(read).await {
             Ok(((), diagnostics)) => diagnostics,
+            // What is held back was never sent.
+            Err(Failure::Answer(error)) if !merge.out.is_empty() => {
+                return Err(Failure::Answer(error));
+            }
             Err(Failure::Answer(error)) => {
                 return Err(Failure::AnswerAfterPart(error, merge.sequence));
             }
             Err(failure) => return Err(failure),
         };
+        if merge.is_held && merge.has_zero_date {
+            return Ok(None);
+        }
         self.warn_of_left_out(&mut diagnostics);
         diagnostics.found_rows = Some(order.map_or(merge.rows, |it| it.found_rows(merge.rows)));
         diagnostics.sent_rows = merge.rows.saturating_sub(merge.page.offset);
-        Ok(Reply::EndOfRows(diagnostics, merge.sequence))
+        Ok(Some(Reply::EndOfRows(diagnostics, merge.sequence)))
     }
 }
 
@@ -166,6 +185,8 @@ impl Merge<'_> {
                 ));
             }
             key(&row).clone_into(&mut self.last_key);
+            self.has_zero_date |=
+                self.rows < self.page.end() && Merged::has_zero_date(&self.last_key);
             let row = self.without_key(row)?;
             self.put_row(&row);
         }

@@ -206,7 +206,7 @@ async fn steps_are_listed(bed: &mut Bed) {
         )
     };
     let steps: Vec<_> = steps.iter().map(step).collect();
-    assert_eq!(steps[0], ("keys".to_owned(), 1, 2), "{steps:?}");
+    assert_eq!(steps[0], ("keys".to_owned(), 1, 4), "{steps:?}");
     assert!(
         matches!(steps.last(), Some((kind, 1.., 2)) if kind == "result"),
         "{steps:?}"

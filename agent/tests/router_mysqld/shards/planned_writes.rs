@@ -72,7 +72,8 @@ async fn a_queue_passes_a_waiting_alter(bed: &mut Bed) {
     let mut other = session(bed).await;
     let mut admins = [bed.servers[0].admin().await, bed.servers[1].admin().await];
     run(&mut bed.spread, "BEGIN").await;
-    run(&mut bed.spread, "SELECT COUNT(*) FROM product").await;
+    // After a plain read, one server too would report a deadlock with the ALTER.
+    run(&mut bed.spread, "SELECT COUNT(*) FROM product FOR UPDATE").await;
     let work = async {
         while number(&mut admins[0], WAITING).await + number(&mut admins[1], WAITING).await == 0 {
             tokio::time::sleep(Duration::from_millis(10)).await;

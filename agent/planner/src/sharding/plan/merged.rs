@@ -17,6 +17,9 @@ pub struct Merged {
     pub(crate) found_rows: FoundRows,
 }
 
+/// Ends the sort key of a row that has a zero date.
+pub(crate) const ZERO_DATE_MARK: u8 = b'!';
+
 /// The numbers of a LIMIT clause.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Page {
@@ -58,6 +61,12 @@ impl Merged {
             page: None,
             found_rows: FoundRows::Read { skipped: 0 },
         }
+    }
+
+    /// Whether the row with this sort key has a zero date. That may have been another date in its shard, so the page has to be planned
+    /// without a merge, which refuses such dates.
+    pub fn has_zero_date(key: &[u8]) -> bool {
+        key.last() == Some(&ZERO_DATE_MARK)
     }
 
     /// Whether each row ends with a sort key.

@@ -1,15 +1,18 @@
 //! Adds a sort key to each row, by which the router merges the sorted rows of several replica sets.
 //! Servers compute the weights of strings, so the planner needs no collations.
 
+use std::collections::BTreeSet;
+
 use super::columns::ColumnResolver;
 use super::listing::Listing;
 use crate::sharding::catalog::column::{Column, ColumnKind};
 use crate::sharding::context::Statement;
-use crate::sharding::plan::merged::{Form, Merged};
+use crate::sharding::plan::merged::{Form, Merged, ZERO_DATE_MARK};
 use crate::sharding::sql::select_item::value_of;
 use crate::splice::Splices;
 use crate::syntax::names::Owner;
 use crate::syntax::{NodeId, NodeKind};
+use crate::value::Form as ValueForm;
 
 /// MySQL may sort longer strings by their beginning alone: see `max_sort_length`.
 const SORTED_LENGTH_MAX: usize = 255;
@@ -28,12 +31,57 @@ pub fn put_keys(listing: &Listing<'_, '_>, splices: &mut Splices) -> Option<Vec<
         let descends = tree.kind(sort) == NodeKind::Sort { descending: true };
         columns.push((column, String::from_utf8(name).ok()?, descends));
     }
-    let (text, order) = sort_key(columns)?;
+    let (mut text, order) = sort_key(columns)?;
+    let zeros: Vec<_> = page_dates(listing)
+        .into_iter()
+        .map(|it| it + " + 0 = 0")
+        .collect();
+    if !zeros.is_empty() {
+        text = format!(
+            "CONCAT({text}, IF({}, _binary',{}', _binary''))",
+            zeros.join(" OR "),
+            char::from(ZERO_DATE_MARK)
+        );
+    }
     splices.insert(
         tree.span(listing.list).end,
         format!(", {text} AS `sort key`"),
     );
     Some(order.keys)
+}
+
+/// The DATE and DATETIME columns that a page shows or is sorted by. A union makes 0000-00-00 of a date that `sql_mode` forbids.
+pub fn page_dates(listing: &Listing<'_, '_>) -> Vec<String> {
+    let Listing { statement, all, .. } = *listing;
+    let (tree, resolver) = (statement.tree, ColumnResolver { statement, all });
+    let mut found = BTreeSet::new();
+    let mut open: Vec<NodeId> = listing
+        .limit
+        .iter()
+        .flat_map(|_| [Some(listing.list), listing.order])
+        .flatten()
+        .collect();
+    while let Some(node) = open.pop() {
+        let columns = match tree.kind(node) {
+            NodeKind::Star => resolver
+                .columns_of(node, &listing.block.tables)
+                .unwrap_or_default(),
+            NodeKind::Column => resolver.stored(node).into_iter().collect(),
+            // The star of COUNT(*) is in a subquery too.
+            NodeKind::Subquery => continue,
+            _ => Vec::new(),
+        };
+        let dates = columns
+            .into_iter()
+            .filter(|it| matches!(it.1.form, ValueForm::Date | ValueForm::DateTime));
+        found.extend(
+            dates.filter_map(|(table, column)| {
+                String::from_utf8(resolver.text_of(table, column)).ok()
+            }),
+        );
+        open.extend(tree.children(node));
+    }
+    found.into_iter().collect()
 }
 
 /// The expression for a row's sort key, and the order that compares such keys. Each column comes with its name in the query, and with

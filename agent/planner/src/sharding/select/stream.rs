@@ -64,6 +64,10 @@ fn merged(listing: &Listing<'_, '_>) -> Result<Option<Merged>, Refusal> {
             None => return Ok(None),
         }
     }
+    // Without a sort key, nothing would tell the router of a zero date.
+    if has_several_sets && listing.order.is_none() && !merge_sort::page_dates(listing).is_empty() {
+        return Ok(None);
+    }
     let skipped = match page_bounds::find(listing)? {
         Some(Bounds { condition, skipped }) => {
             page_bounds::put_condition(listing, &condition, &mut splices);

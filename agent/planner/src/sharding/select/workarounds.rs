@@ -12,7 +12,7 @@ use crate::sharding::sql::clauses::only_block;
 use crate::sharding::sql::select_item::value_of;
 use crate::sharding::table::RoutedTable;
 use crate::splice::Splices;
-use crate::syntax::names::{ColumnName, Owner, Source};
+use crate::syntax::names::{Block, ColumnName, Owner, Source};
 use crate::syntax::{NodeId, NodeKind, Operator, Test, Tree};
 use crate::value::Form;
 
@@ -69,6 +69,14 @@ fn avoid_automatic_keys(statement: &Statement<'_>, all: &[RoutedTable<'_>], spli
             NodeKind::In { .. } if tree.kind(right) == NodeKind::Subquery => {
                 let mut inner = tree.descendants(right);
                 let list = inner.find(|it| tree.kind(*it) == NodeKind::SelectList);
+                // Groups are not looked up in an index, and GROUP BY may name the item.
+                let groups = |it: &Block| {
+                    tree.child(it.node, |it| matches!(it, NodeKind::GroupBy { .. }))
+                        .is_some()
+                };
+                if only_block(statement, right).is_some_and(groups) {
+                    continue;
+                }
                 let items = list.into_iter().flat_map(|it| tree.children(it));
                 (true, items.map(|it| value_of(tree, it)).collect())
             }
