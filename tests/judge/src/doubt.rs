@@ -5,7 +5,7 @@ use anyhow::Result;
 use mysql_async::Conn;
 use mysql_async::prelude::Queryable;
 use vt_planner::LexOptions;
-use vt_planner::syntax::{Literal, Modes, NodeId, NodeKind, parse};
+use vt_planner::syntax::{Literal, Modes, NodeId, NodeKind, Operator, parse};
 
 use crate::outcome::{Difference, Outcome, run};
 
@@ -160,7 +160,9 @@ impl Doubt {
             self.conn.query_drop("USE derived").await?;
             let other = run(&mut self.conn, text.as_bytes()).await?;
             self.conn.query_drop("USE doubt").await?;
-            return Ok(match other.is_like(found) && !other.is_like(expected) {
+            let unindexed = run(&mut self.conn, &without_index_lookups(text.as_bytes())).await?;
+            let is_ours = |it: &Outcome| it.is_like(found) && !it.is_like(expected);
+            return Ok(match is_ours(&other) || is_ours(&unindexed) {
                 true => Judgement::Fault,
                 false => Judgement::Wrong,
             });
@@ -192,6 +194,29 @@ impl Doubt {
         }
         Ok(())
     }
+}
+
+/// The same query, where no equality of two columns can use an index. MySQL's automatic indexes on derived tables miss rows whose values
+/// have another type.
+fn without_index_lookups(sql: &[u8]) -> Vec<u8> {
+    let mut text = sql.to_vec();
+    let Ok(tree) = parse(sql, &LexOptions::default(), Modes::default()) else {
+        return text;
+    };
+    let equalities = tree.descendants(tree.root()).filter(|it| {
+        tree.kind(*it) == NodeKind::Operator(Operator::Equal)
+            && tree
+                .children(*it)
+                .all(|it| tree.kind(it) == NodeKind::Column)
+    });
+    let spans: Vec<_> = equalities.map(|it| tree.span(it)).collect();
+    for span in spans.into_iter().rev() {
+        text.splice(
+            span.start..span.end,
+            [b"COALESCE(", span.of(sql), b")"].concat(),
+        );
+    }
+    text
 }
 
 /// Whether the rows themselves have an order that was asked for.
