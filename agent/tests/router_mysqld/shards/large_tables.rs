@@ -169,9 +169,17 @@ async fn typical_statements_read_no_whole_table() {
 
 async fn pages_are_whole_and_disjoint(bed: &mut Bed) {
     let join = "FROM line l JOIN article a ON a.id = l.article_id";
+    let counted = format!(
+        "SELECT SQL_CALC_FOUND_ROWS l.id {join} WHERE (l.id + a.stock) % 10 = 0 ORDER BY l.id LIMIT 10"
+    );
+    for sql in [&counted, "SELECT FOUND_ROWS()"] {
+        assert_eq!(
+            run(&mut bed.spread, sql).await,
+            run(&mut bed.whole, sql).await,
+            "{sql}"
+        );
+    }
     bed.same(&[
-        &format!("SELECT SQL_CALC_FOUND_ROWS l.id {join} WHERE (l.id + a.stock) % 10 = 0 ORDER BY l.id LIMIT 10"),
-        "SELECT FOUND_ROWS()",
         &format!("SELECT l.sale_id, COUNT(*), l._rowid {join} WHERE l.id = 143 AND l.buyer_id = 1002"),
         "SELECT id FROM article, JSON_TABLE(IF(id % 9 = 0, '[1]', '[]'), '$[*]' COLUMNS (x INT PATH '$')) j ORDER BY id LIMIT 5",
         "SET character_set_connection = utf16",
@@ -229,7 +237,7 @@ async fn all_steps_see_one_snapshot(bed: &mut Bed) {
     .await;
     let mut writer = Conn::new(bed.router.options("spread")).await.unwrap();
     let change = async {
-        let waiting = "SELECT COUNT(*) FROM performance_schema.processlist WHERE state = 'Waiting for table metadata lock'";
+        let waiting = "SELECT COUNT(*) FROM information_schema.processlist WHERE state = 'Waiting for table metadata lock'";
         while number(&mut watcher, waiting).await == 0 {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }

@@ -226,7 +226,11 @@ pub async fn are_refused_by_name_where_they_would_change(bed: &mut Bed) {
         )
         .await;
         let [mut spread, _] = sessions(bed, setting).await;
-        let query = "SELECT * FROM sample ORDER BY id LIMIT 5";
+        // The router merges a page that is sorted by columns, and its JSON goes through no other server.
+        let query = match column {
+            "doc" => "SELECT * FROM sample ORDER BY id + 0 LIMIT 5",
+            _ => "SELECT * FROM sample ORDER BY id LIMIT 5",
+        };
         // A query shows the local time of a TIMESTAMP, and that is right.
         let query = (column != "seen").then_some(query);
         for sql in [
@@ -243,6 +247,10 @@ pub async fn are_refused_by_name_where_they_would_change(bed: &mut Bed) {
             );
         }
         assert_stored(bed, "day, seen, doc", "sample", &fill).await;
+        if column == "doc" {
+            bed.same(&["SELECT id, doc FROM sample ORDER BY id LIMIT 5"])
+                .await;
+        }
     }
     each(
         bed,

@@ -399,8 +399,15 @@ impl Court {
         }
         // Of several rows that fail, one server tells of the first; shards may tell of another.
         let both_fail = is_same && expected.code().is_some() && found.code().is_some();
+        // The manual lists this: a row that is a duplicate by a lookup vindex reaches no server. 1416 is a bad geometry.
+        let is_skipped = is_same
+            && sql.starts_with("INSERT IGNORE")
+            && expected.code() == Some(1416)
+            && matches!(found, Outcome::Changed(0));
         match both_fail
             .then(|| "a change fails with another error".to_owned())
+            .or(is_skipped
+                .then(|| "IGNORE skips a duplicate before its values are checked".to_owned()))
             .or(by_chance(&expected, &found))
             .or(by_index(sql, &expected, &found))
         {

@@ -22,9 +22,12 @@ use std::cmp::Reverse;
 use self::finished::Finished;
 use self::shape::{Form, Shape, can_run_in_a_shard};
 use super::columns::ColumnResolver;
+use super::needed_columns::needed;
+use super::scan::shards_by_set;
 use super::union_branches::limits_rows;
 use crate::sharding::catalog::column::Column;
 use crate::sharding::context::Statement;
+use crate::sharding::plan::shipment::is_date;
 use crate::sharding::route::derived::select_of;
 use crate::sharding::route::unit::{Unit, is_sharded_by};
 use crate::sharding::route::whole_groups::{has_whole_groups, own_order};
@@ -176,8 +179,8 @@ impl<'s, 'a> Pushdown<'s, 'a> {
             ([only], [_]) => {
                 shape.limit.is_some()
                     && (!limits_rows(self.statement, only)
-                        || self.has_far_shards(set)
-                        || self.order_hint().is_some())
+                        || (self.has_far_shards(set) || self.order_hint().is_some())
+                            && !self.ships_dates(only, set))
             }
             _ => true,
         };
@@ -193,6 +196,12 @@ impl<'s, 'a> Pushdown<'s, 'a> {
     /// Whether the conditions that the planner has added to a table can stand in the block's WHERE.
     fn takes_conditions_of(&self, table: &RoutedTable<'_>) -> bool {
         self.block.tables.contains(&table.id) && !self.statement.names.table(table.id).null_supplied
+    }
+
+    /// A fetch of plain rows refuses a date that `sql_mode` forbids. One that first unites its shards has made it zero by then.
+    fn ships_dates(&self, table: &RoutedTable<'_>, set: usize) -> bool {
+        shards_by_set(table).keys().any(|it| *it != set)
+            && needed(self.statement, table).is_ok_and(|it| it.columns.iter().any(|it| is_date(it)))
     }
 
     /// Whether other replica sets have more than one of the unit's shards.

@@ -194,8 +194,18 @@ impl Pushdown<'_, '_> {
         ]
         .concat();
         let part = self.part(shards[0], sql);
+        // Errors name a column as the client knows it.
+        let partials = self.partials.borrow();
+        let named = partials.iter().zip(columns).map(|(partial, column)| {
+            partial
+                .column
+                .as_ref()
+                .filter(|it| !it.name.is_empty())
+                .unwrap_or(column)
+        });
+        let named: Vec<&Column> = named.collect();
         self.statement
-            .fetch(Fetch::new(&self.unit.anchor.name, columns, part))
+            .fetch(Fetch::new(&self.unit.anchor.name, &named, part))
     }
 
     /// The union with ORDER BY and LIMIT applied once more. None: there is no limit that could be.
