@@ -160,7 +160,12 @@ impl Doubt {
             self.conn.query_drop("USE derived").await?;
             let other = run(&mut self.conn, text.as_bytes()).await?;
             self.conn.query_drop("USE doubt").await?;
+            // A condition that is pushed into the parts of a UNION compares by each part's collation, not by the UNION's.
+            self.set("SET optimizer_switch = 'derived_condition_pushdown=off'")
+                .await?;
             let unindexed = run(&mut self.conn, &without_index_lookups(text.as_bytes())).await?;
+            self.set("SET optimizer_switch = 'derived_condition_pushdown=default'")
+                .await?;
             let is_ours = |it: &Outcome| it.is_like(found) && !it.is_like(expected);
             return Ok(match is_ours(&other) || is_ours(&unindexed) {
                 true => Judgement::Fault,

@@ -61,6 +61,15 @@ impl Pushdown<'_, '_> {
                 .then(|| quotient(" * 1.000000000000"));
         };
         let (top, scale, usage) = self.follow(place, scale)?;
+        // MySQL 9 rounds the result of each operation, and 8.0 does not. They agree only on what is shown of a single one.
+        let tree = self.statement.tree;
+        let around =
+            std::iter::successors(Some(place), |it| self.parent(*it).filter(|_| *it != top));
+        let operations = around.filter(|it| matches!(tree.kind(*it), NodeKind::Operator(_)));
+        let operations: usize = operations.map(|it| tree.children(it).count() - 1).sum();
+        if operations > usize::from(matches!(usage, Use::Shown)) {
+            return None;
+        }
         if let Use::Shown = usage {
             let span = self.statement.tree.span(top);
             let mut splices = self.splices.borrow_mut();
