@@ -9,9 +9,8 @@ use vt_planner::syntax::{Literal, Modes, NodeId, NodeKind, Operator, parse};
 
 use crate::outcome::{Difference, Outcome, run};
 
-/// So many orders are tried, and so many where the answers differ by nothing but which of equal texts they show.
-const ORDERS: usize = 4;
-const ORDERS_OF_EQUALS: usize = 24;
+/// So many orders are tried. One `A` among many `a` seldom comes first in its group.
+const ORDERS: usize = 24;
 
 /// Errors that depend on which rows the server looks at first, or at all: out of range, bad JSON, the time limit.
 const BY_CHANCE: [u16; 10] = [3024, 1690, 3140, 3141, 3143, 3146, 3156, 1292, 3854, 1242];
@@ -132,7 +131,7 @@ impl Doubt {
             expected.folded().difference(&found.folded()),
             Some(Difference::Rows | Difference::Error | Difference::Columns)
         );
-        let orders = if is_folded { ORDERS_OF_EQUALS } else { ORDERS };
+
         let is_ordered = has_order(sql);
         let mut is_open = false;
         let whole = String::from_utf8_lossy(sql).into_owned();
@@ -140,7 +139,7 @@ impl Doubt {
             .tables
             .iter()
             .fold(whole, |text, it| text.replace(it, bare(it)));
-        for number in 0..orders {
+        for number in 0..ORDERS {
             self.copy(&text, number).await?;
             let other = run(&mut self.conn, text.as_bytes()).await?;
             let is_like = |one: &Outcome| match one.difference(&other) {
