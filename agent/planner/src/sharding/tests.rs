@@ -19,6 +19,7 @@ const VSCHEMA: &str = r#"{
         "file": {"column_vindexes": [{"column": "digest", "name": "binary"}]},
         "counter": {"column_vindexes": [{"column": "id", "name": "hash"}]},
         "tally": {"column_vindexes": [{"column": "id", "name": "hash"}]},
+        "device": {"column_vindexes": [{"column": "id", "name": "hash"}]},
         "country": {"type": "reference"},
         "visit": {
             "column_vindexes": [{"column": "id", "name": "hash"}],
@@ -37,6 +38,7 @@ fn shop() -> Shop {
         "file digest:binary(2);day:date is_new:tinyint(1) price:decimal(5,2)",
         "counter id;hits:bigint!",
         "tally id:bigint!;",
+        "device id;flags:bit(8)",
     ];
     Shop::new(
         VSCHEMA,

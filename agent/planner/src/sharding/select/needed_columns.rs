@@ -1,6 +1,6 @@
 //! Finds the columns that a union of shards has to return. A column that only the shards' own conditions read stays in the shards.
 
-use crate::sharding::catalog::column::Column;
+use crate::sharding::catalog::column::{Column, ColumnKind};
 use crate::sharding::context::Statement;
 use crate::sharding::refusal::{Refusal, construct};
 use crate::sharding::table::RoutedTable;
@@ -54,7 +54,11 @@ pub fn needed<'a>(
     }
     let mut columns = named(tree.root(), &[&filters[..], &left_to_shards].concat());
     // The others stay, because ONLY_FULL_GROUP_BY learns from `a = 1` that `a` has one value.
-    let needs_more = |filter: &NodeId| named(*filter, &[]).iter().any(|it| !columns.contains(it));
+    // Not those on BIT columns: MySQL compares BIT with a string differently in the index that it
+    // makes for a derived table, so a second evaluation could drop rows that the shards found.
+    let keeps_filter_in_shards =
+        |column: &&Column| !columns.contains(column) || column.kind == ColumnKind::Bit;
+    let needs_more = |filter: &NodeId| named(*filter, &[]).iter().any(keeps_filter_in_shards);
     left_to_shards.extend(filters.into_iter().filter(needs_more));
     if columns.is_empty() {
         // COUNT(*) needs rows, whatever is in them.
