@@ -56,7 +56,7 @@ fn sort_after_lateral_joins(statement: &Statement<'_>, splices: &mut Splices) {
 }
 
 /// MySQL indexes derived tables automatically. In such an index of fractional numbers it does not find a text like '1abc', though the
-/// two compare as equal. An expression has no index, so the column becomes one.
+/// two compare as equal, and NOT IN loses rows when it looks up a BIT. An expression has no index, so the column becomes one.
 fn avoid_automatic_keys(statement: &Statement<'_>, all: &[RoutedTable<'_>], splices: &mut Splices) {
     let Statement { tree, names, .. } = statement;
     for condition in names.blocks.iter().flat_map(|it| &it.conditions) {
@@ -141,7 +141,7 @@ fn wrapper(
     }
     let is_text = |kind: ColumnKind| kind.is_string() || kind == Named;
     match (kind(own), kind(other)) {
-        (Some(Bit | Decimal), None) | (Some(Bit), Some(Decimal | Double | Float)) => {
+        (Some(Bit | Decimal), None) | (Some(Bit), Some(Bit | Decimal | Double | Float)) => {
             Some(("", " + 0"))
         }
         (Some(Bit | Decimal | Double | Float), Some(other)) if is_text(other) => Some(("", " + 0")),
