@@ -1,6 +1,7 @@
 //! Plans queries. One server gets the client's text, with each table replaced by its shard or by a
 //! union of shards, and computes everything else, from joins to window functions.
 
+mod automatic_keys;
 pub mod columns;
 pub mod concatenate;
 pub mod constants;
@@ -40,6 +41,11 @@ pub fn route(statement: &Statement<'_>) -> Result<Route, Refusal> {
     }
     check_named_locks(statement, &all)?;
     if let Some(text) = constants::with_literals(statement, &all)? {
+        return statement.again(&text, Handled::default());
+    }
+    if reduce::is_spread(&all)
+        && let Some(text) = automatic_keys::with_wrapped_items(statement, &all)
+    {
         return statement.again(&text, Handled::default());
     }
     if let Some(route) = found_rows::route(statement, &all)? {

@@ -4,6 +4,7 @@
 use crate::sharding::context::Statement;
 use crate::sharding::plan::merged::Page;
 use crate::sharding::route::unit::Unit;
+use crate::sharding::sql::clauses::aggregates_rows;
 use crate::sharding::table::RoutedTable;
 use crate::syntax::names::{Block, has_volatile, is_repeatable_with_subqueries};
 use crate::syntax::{NodeId, NodeKind};
@@ -68,18 +69,13 @@ pub fn outermost_block<'a>(statement: &Statement<'a>) -> Option<&'a Block> {
 /// Whether the block has groups, aggregates, HAVING or window functions of its own.
 pub fn combines_rows(statement: &Statement<'_>, block: &Block) -> bool {
     let tree = statement.tree;
-    let mut open = vec![block.query];
-    while let Some(node) = open.pop() {
-        match tree.kind(node) {
-            NodeKind::Subquery => {}
-            NodeKind::GroupBy { .. } | NodeKind::Having | NodeKind::Over | NodeKind::Windows => {
-                return true;
-            }
-            NodeKind::Call { function, .. } if function.is_aggregate() => return true,
-            _ => open.extend(tree.children(node)),
-        }
-    }
-    false
+    let is_grouping = |it| {
+        matches!(
+            it,
+            NodeKind::GroupBy { .. } | NodeKind::Having | NodeKind::Windows
+        )
+    };
+    tree.child(block.node, is_grouping).is_some() || aggregates_rows(statement, block)
 }
 
 /// Whether the statement has no side effects and, apart from the clock, depends only on its tables.

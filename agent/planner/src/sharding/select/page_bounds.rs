@@ -16,6 +16,7 @@ use crate::sharding::plan::Part;
 use crate::sharding::plan::merged::Page;
 use crate::sharding::plan::query::{Item, Query};
 use crate::sharding::refusal::Refusal;
+use crate::sharding::sql::clauses::add_condition;
 use crate::splice::Splices;
 use crate::syntax::NodeKind;
 use crate::syntax::names::is_repeatable_with_subqueries;
@@ -92,19 +93,6 @@ pub fn find(listing: &Listing<'_, '_>) -> Result<Option<Bounds>, Refusal> {
     }))
 }
 
-/// Adds a condition to the WHERE of the listing.
-pub fn put_condition(listing: &Listing<'_, '_>, condition: &str, splices: &mut Splices) {
-    let (tree, select) = (listing.statement.tree, listing.block.node);
-    let filter = tree.child(select, |it| it == NodeKind::Where);
-    match filter.and_then(|it| tree.children(it).next()) {
-        Some(own) => {
-            splices.insert(tree.span(own).start, " (");
-            splices.insert(tree.span(own).end, format!(") AND {condition} "));
-        }
-        None => splices.insert(tree.span(select).end, format!(" WHERE {condition} ")),
-    }
-}
-
 /// Reads the sort column of these rows of each shard.
 fn probe(
     listing: &Listing<'_, '_>,
@@ -174,7 +162,7 @@ fn in_each_shard(
         let own = restricted(listing.all, &[*shard]);
         let mut splices = Target::at(keyspace, *shard).splices(statement, &own, None)?;
         if let Some(condition) = condition {
-            put_condition(listing, condition, &mut splices);
+            add_condition(tree, select, condition.as_bytes(), &mut splices);
         }
         let text = splices.within(statement.sql, clauses);
         let head = format!("(SELECT {value} AS v FROM ");

@@ -9,6 +9,7 @@ use crate::sharding::context::Statement;
 use crate::sharding::plan::Route;
 use crate::sharding::plan::merged::{FoundRows, Merged, Page};
 use crate::sharding::refusal::Refusal;
+use crate::sharding::sql::clauses::add_condition;
 use crate::sharding::sql::select_item::value_of;
 use crate::sharding::table::RoutedTable;
 use crate::splice::Splices;
@@ -70,7 +71,12 @@ fn merged(listing: &Listing<'_, '_>) -> Result<Option<Merged>, Refusal> {
     }
     let skipped = match page_bounds::find(listing)? {
         Some(Bounds { condition, skipped }) => {
-            page_bounds::put_condition(listing, &condition, &mut splices);
+            add_condition(
+                listing.statement.tree,
+                listing.block.node,
+                condition.as_bytes(),
+                &mut splices,
+            );
             skipped
         }
         None if has_several_sets => 0,

@@ -1,6 +1,7 @@
 //! Constructs that MySQL evaluates differently on a derived table than on a base table. Each is
 //! rewritten to give the same result, or refused.
 
+use super::automatic_keys::avoid_automatic_keys;
 use super::columns::ColumnResolver;
 use super::listing::combines_rows;
 use crate::sharding::catalog::column::ColumnKind;
@@ -12,7 +13,7 @@ use crate::sharding::sql::clauses::only_block;
 use crate::sharding::sql::select_item::value_of;
 use crate::sharding::table::RoutedTable;
 use crate::splice::Splices;
-use crate::syntax::names::{Block, ColumnName, Owner, Source};
+use crate::syntax::names::{Block, Owner};
 use crate::syntax::{NodeId, NodeKind, Operator, Test, Tree};
 use crate::value::Form;
 
@@ -52,105 +53,6 @@ fn sort_after_lateral_joins(statement: &Statement<'_>, splices: &mut Splices) {
         {
             splices.insert(tree.span(order).end, ", RAND() * 0");
         }
-    }
-}
-
-/// MySQL indexes derived tables automatically. In such an index of fractional numbers it does not find a text like '1abc', though the
-/// two compare as equal, and NOT IN loses rows when it looks up a BIT. An expression has no index, so the column becomes one.
-fn avoid_automatic_keys(statement: &Statement<'_>, all: &[RoutedTable<'_>], splices: &mut Splices) {
-    let Statement { tree, names, .. } = statement;
-    for condition in names.blocks.iter().flat_map(|it| &it.conditions) {
-        let sides: Vec<NodeId> = tree.children(condition.node).collect();
-        let [left, right] = sides[..] else { continue };
-        let (is_subquery, right) = match tree.kind(condition.node) {
-            NodeKind::Operator(Operator::Equal | Operator::NullSafeEqual) => {
-                (false, values(tree, right))
-            }
-            NodeKind::In { .. } if tree.kind(right) == NodeKind::Subquery => {
-                let mut inner = tree.descendants(right);
-                let list = inner.find(|it| tree.kind(*it) == NodeKind::SelectList);
-                // Groups are not looked up in an index, and GROUP BY may name the item.
-                let groups = |it: &Block| {
-                    tree.child(it.node, |it| matches!(it, NodeKind::GroupBy { .. }))
-                        .is_some()
-                };
-                if only_block(statement, right).is_some_and(groups) {
-                    continue;
-                }
-                let items = list.into_iter().flat_map(|it| tree.children(it));
-                (true, items.map(|it| value_of(tree, it)).collect())
-            }
-            _ => continue,
-        };
-        for (left, right) in values(tree, left).into_iter().zip(right) {
-            for (own, other, is_item) in [(left, right, false), (right, left, is_subquery)] {
-                let (Some((before, after)), Some(name)) = (
-                    wrapper(statement, all, own, other),
-                    tree.children(own).last(),
-                ) else {
-                    continue;
-                };
-                splices.insert(tree.span(own).start, before);
-                // An insertion at the very end of a clause would remain when the clause is replaced.
-                match is_item {
-                    true => splices.insert(tree.span(own).end, after),
-                    false => splices.replace(
-                        tree.span(name),
-                        [statement.text(name), after.as_bytes()].concat(),
-                    ),
-                }
-            }
-        }
-    }
-}
-
-/// The values of a row, or the expression itself.
-fn values(tree: &Tree, node: NodeId) -> Vec<NodeId> {
-    let node = tree.bare(node);
-    match tree.kind(node) {
-        NodeKind::Row => tree.children(node).map(|it| tree.bare(it)).collect(),
-        _ => vec![node],
-    }
-}
-
-/// What goes before and after the column `own`, if an index on it might not find the value of `other`.
-fn wrapper(
-    statement: &Statement<'_>,
-    all: &[RoutedTable<'_>],
-    own: NodeId,
-    other: NodeId,
-) -> Option<(&'static str, &'static str)> {
-    use ColumnKind::{Bit, Decimal, Double, Float, Named};
-    let Statement {
-        tree, sql, names, ..
-    } = statement;
-    let table_of = |node: NodeId| match names.column(node)?.owner {
-        Owner::Table(table) => Some(table),
-        _ => None,
-    };
-    let kind = |node: NodeId| {
-        let (table, name) = (table_of(node)?, tree.span(tree.children(node).last()?));
-        let origin = names.origin(tree, sql, ColumnName { table, name });
-        let stored = all.iter().find(|it| it.id == origin.table)?;
-        Some(stored.column(statement, &origin.name.name_of(sql))?.kind)
-    };
-    let table = table_of(own)?;
-    let mut others = tree.descendants(other).filter_map(table_of);
-    if !others.any(|it| it != table) {
-        return None;
-    }
-    let is_text = |kind: ColumnKind| kind.is_string() || kind == Named;
-    match (kind(own), kind(other)) {
-        (Some(Bit | Decimal), None) | (Some(Bit), Some(Bit | Decimal | Double | Float)) => {
-            Some(("", " + 0"))
-        }
-        (Some(Bit | Decimal | Double | Float), Some(other)) if is_text(other) => Some(("", " + 0")),
-        // A computed column, or that of a UNION, may be a number or a text. COALESCE keeps either as it is.
-        (None, _) if matches!(names.table(table).source, Source::Query { .. }) => {
-            let mut kinds = tree.descendants(other).filter_map(kind);
-            kinds.any(is_text).then_some(("COALESCE(", ")"))
-        }
-        _ => None,
     }
 }
 

@@ -1,0 +1,171 @@
+//! MySQL indexes derived tables automatically, and such an index misses some values of another type: a text like '1abc' among
+//! fractional numbers, bytes among the members of an ENUM, and a BIT under NOT IN. An expression has no index, so the column becomes one.
+
+use crate::sharding::catalog::column::ColumnKind;
+use crate::sharding::context::Statement;
+use crate::sharding::sql::clauses::only_block;
+use crate::sharding::sql::select_item::{keep_names, value_of};
+use crate::sharding::table::RoutedTable;
+use crate::splice::Splices;
+use crate::syntax::names::{Block, ColumnName, Owner, Source, TableId};
+use crate::syntax::{NodeId, NodeKind, Operator, Tree};
+
+/// A column that may be looked up by the value of `other`.
+struct Lookup {
+    own: NodeId,
+    other: NodeId,
+    /// `own` is in the select list of a subquery.
+    is_item: bool,
+}
+
+/// For a statement that reads a union of shards.
+pub fn avoid_automatic_keys(
+    statement: &Statement<'_>,
+    all: &[RoutedTable<'_>],
+    splices: &mut Splices,
+) {
+    let conditions = statement.names.blocks.iter().flat_map(|it| &it.conditions);
+    for lookup in conditions.flat_map(|it| lookups(statement, it.node)) {
+        lookup.wrap(statement, all, splices);
+    }
+}
+
+/// The statement with the BIT, ENUM and SET items of its subqueries wrapped. That comes before planning, because the shards may
+/// compute a whole subquery, and its items are then replaced. None: it has no such item.
+pub fn with_wrapped_items(statement: &Statement<'_>, all: &[RoutedTable<'_>]) -> Option<Vec<u8>> {
+    let tree = statement.tree;
+    let nodes = tree.descendants(tree.root());
+    let tests = nodes.filter(|it| matches!(tree.kind(*it), NodeKind::In { .. }));
+    let mut splices = Splices::default();
+    for lookup in tests.flat_map(|it| lookups(statement, it)) {
+        let own = kind(statement, all, lookup.own);
+        if lookup.is_item && matches!(own, Some(ColumnKind::Bit | ColumnKind::Named)) {
+            lookup.wrap(statement, all, &mut splices);
+        }
+    }
+    if splices.is_empty() {
+        return None;
+    }
+    keep_names(tree, statement.sql, &mut splices);
+    Some(splices.apply(statement.sql).bytes)
+}
+
+/// Both directions of `a = b` and of `a IN (SELECT b ..)`.
+fn lookups(statement: &Statement<'_>, condition: NodeId) -> Vec<Lookup> {
+    let tree = statement.tree;
+    let sides: Vec<NodeId> = tree.children(condition).collect();
+    let [left, right] = sides[..] else {
+        return Vec::new();
+    };
+    // Groups are not looked up in an index, and GROUP BY may name the item.
+    let groups = |it: &Block| {
+        tree.child(it.node, |it| matches!(it, NodeKind::GroupBy { .. }))
+            .is_some()
+    };
+    let (is_item, right) = match tree.kind(condition) {
+        NodeKind::Operator(Operator::Equal | Operator::NullSafeEqual) => {
+            (false, values(tree, right))
+        }
+        NodeKind::In { .. }
+            if tree.kind(right) == NodeKind::Subquery
+                && !only_block(statement, right).is_some_and(groups) =>
+        {
+            let mut inner = tree.descendants(right);
+            let list = inner.find(|it| tree.kind(*it) == NodeKind::SelectList);
+            let items = list.into_iter().flat_map(|it| tree.children(it));
+            (true, items.map(|it| value_of(tree, it)).collect())
+        }
+        _ => return Vec::new(),
+    };
+    let pairs = values(tree, left).into_iter().zip(right);
+    let both = pairs.flat_map(|(left, right)| [(left, right, false), (right, left, is_item)]);
+    both.map(|(own, other, is_item)| Lookup {
+        own,
+        other,
+        is_item,
+    })
+    .collect()
+}
+
+/// The values of a row, or the expression itself.
+fn values(tree: &Tree, node: NodeId) -> Vec<NodeId> {
+    let node = tree.bare(node);
+    match tree.kind(node) {
+        NodeKind::Row => tree.children(node).map(|it| tree.bare(it)).collect(),
+        _ => vec![node],
+    }
+}
+
+fn table_of(statement: &Statement<'_>, node: NodeId) -> Option<TableId> {
+    match statement.names.column(node)?.owner {
+        Owner::Table(table) => Some(table),
+        _ => None,
+    }
+}
+
+/// None: the node is no column of a stored table.
+fn kind(statement: &Statement<'_>, all: &[RoutedTable<'_>], node: NodeId) -> Option<ColumnKind> {
+    let Statement {
+        tree, sql, names, ..
+    } = statement;
+    let table = table_of(statement, node)?;
+    let name = tree.span(tree.children(node).last()?);
+    let origin = names.origin(tree, sql, ColumnName { table, name });
+    let stored = all.iter().find(|it| it.id == origin.table)?;
+    Some(stored.column(statement, &origin.name.name_of(sql))?.kind)
+}
+
+impl Lookup {
+    fn wrap(&self, statement: &Statement<'_>, all: &[RoutedTable<'_>], splices: &mut Splices) {
+        let (tree, own) = (statement.tree, self.own);
+        let (Some((before, after)), Some(name)) =
+            (self.wrapper(statement, all), tree.children(own).last())
+        else {
+            return;
+        };
+        splices.insert(tree.span(own).start, before);
+        // An insertion at the very end of a clause would remain when the clause is replaced.
+        match self.is_item {
+            true => splices.insert(tree.span(own).end, after),
+            false => splices.replace(
+                tree.span(name),
+                [statement.text(name), after.as_bytes()].concat(),
+            ),
+        }
+    }
+
+    /// What goes before and after the column, if an index on it might not find the other value.
+    fn wrapper(
+        &self,
+        statement: &Statement<'_>,
+        all: &[RoutedTable<'_>],
+    ) -> Option<(&'static str, &'static str)> {
+        use ColumnKind::{Binary, Bit, Decimal, Double, FixedBinary, Float, Named};
+        let Statement { tree, names, .. } = statement;
+        let kind = |node| kind(statement, all, node);
+        let table = table_of(statement, self.own)?;
+        let others = tree.descendants(self.other);
+        if !others
+            .filter_map(|it| table_of(statement, it))
+            .any(|it| it != table)
+        {
+            return None;
+        }
+        let is_text = |kind: ColumnKind| kind.is_string() || kind == Named;
+        match (kind(self.own), kind(self.other)) {
+            (Some(Bit | Decimal), None) | (Some(Bit), Some(Bit | Decimal | Double | Float)) => {
+                Some(("", " + 0"))
+            }
+            (Some(Bit | Decimal | Double | Float), Some(other)) if is_text(other) => {
+                Some(("", " + 0"))
+            }
+            (Some(Named), Some(Binary | FixedBinary(_))) => Some(("CAST(", " AS BINARY)")),
+            // A computed column, or that of a UNION, may be a number or a text. COALESCE keeps either as it is.
+            (None, _) if matches!(names.table(table).source, Source::Query { .. }) => {
+                let mut kinds = tree.descendants(self.other).filter_map(kind);
+                kinds.any(is_text).then_some(("COALESCE(", ")"))
+            }
+            _ => None,
+        }
+    }
+}
