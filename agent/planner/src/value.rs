@@ -212,6 +212,18 @@ impl Value<'_> {
         }
     }
 
+    /// As SQL that is compared with a column of the value's type. In a strict session, the text '0000-00-00' finds no row or is an error.
+    pub fn key_literal(&self) -> String {
+        match self {
+            Value::Temporal("DATE" | "TIMESTAMP", text)
+                if !text.contains(|it| matches!(it, '1'..='9')) =>
+            {
+                "0".to_owned()
+            }
+            _ => self.literal(),
+        }
+    }
+
     /// The bytes that make a value long.
     pub fn payload(&self) -> Option<&[u8]> {
         match self {

@@ -34,7 +34,7 @@ impl Probe {
         let (lead, fields) = row.split_at_checked(Self::LEAD)?;
         let values = self.columns.iter().zip(fields).map(|(column, field)| {
             let value = column.form.read(field.as_deref()).ok()?;
-            Some(value.literal().into_bytes())
+            Some(value.key_literal().into_bytes())
         });
         lead.iter().cloned().chain(values).collect()
     }
@@ -74,6 +74,18 @@ impl Estimate {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_zero_date_is_passed_as_a_number() {
+        let day = Column::of_type("day", "date", "date");
+        let probe = Probe::new(b"t", &[&day], Vec::new());
+        let key = |field: &str| {
+            let row = [Some(Vec::new()), Some(Vec::new()), Some(field.into())];
+            String::from_utf8(probe.literals(&row).unwrap().remove(Probe::LEAD)).unwrap()
+        };
+        assert_eq!(key("v0000-00-00"), "0");
+        assert_eq!(key("v2020-01-02"), "DATE'2020-01-02'");
+    }
 
     #[test]
     fn estimates_are_read_in_any_character_set() {

@@ -1,5 +1,5 @@
 //! MySQL indexes derived tables automatically, and such an index misses some values of another type: a text like '1abc' among
-//! fractional numbers, bytes among the members of an ENUM, and a BIT under NOT IN. An expression has no index, so the column becomes one.
+//! fractional numbers or years, bytes among the members of an ENUM, and a BIT under NOT IN. An expression has no index, so the column becomes one.
 
 use crate::sharding::catalog::column::ColumnKind;
 use crate::sharding::context::Statement;
@@ -140,7 +140,7 @@ impl Lookup {
         statement: &Statement<'_>,
         all: &[RoutedTable<'_>],
     ) -> Option<(&'static str, &'static str)> {
-        use ColumnKind::{Binary, Bit, Decimal, Double, FixedBinary, Float, Named};
+        use ColumnKind::{Binary, Bit, Decimal, Double, FixedBinary, Float, Named, Year};
         let Statement { tree, names, .. } = statement;
         let kind = |node| kind(statement, all, node);
         let table = table_of(statement, self.own)?;
@@ -156,7 +156,7 @@ impl Lookup {
             (Some(Bit | Decimal), None) | (Some(Bit), Some(Bit | Decimal | Double | Float)) => {
                 Some(("", " + 0"))
             }
-            (Some(Bit | Decimal | Double | Float), Some(other)) if is_text(other) => {
+            (Some(Bit | Decimal | Double | Float | Year), Some(other)) if is_text(other) => {
                 Some(("", " + 0"))
             }
             (Some(Named), Some(Binary | FixedBinary(_))) => Some(("CAST(", " AS BINARY)")),
