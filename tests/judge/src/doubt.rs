@@ -165,8 +165,9 @@ impl Doubt {
             let unindexed = run(&mut self.conn, &without_index_lookups(text.as_bytes())).await?;
             self.set("SET optimizer_switch = 'derived_condition_pushdown=default'")
                 .await?;
+            let unmerged = self.run_unmerged(text.as_bytes()).await?;
             let is_ours = |it: &Outcome| it.is_like(found) && !it.is_like(expected);
-            return Ok(match is_ours(&other) || is_ours(&unindexed) {
+            return Ok(match [other, unindexed, unmerged].iter().any(is_ours) {
                 true => Judgement::Fault,
                 false => Judgement::Wrong,
             });
@@ -177,6 +178,16 @@ impl Doubt {
                 Judgement::Open("the answer depends on the order of rows or on indexes".to_owned())
             }
         })
+    }
+
+    /// When MySQL merges a derived table into the query around it, it may lose or confuse the names of its columns.
+    async fn run_unmerged(&mut self, sql: &[u8]) -> Result<Outcome> {
+        self.set("SET optimizer_switch = 'derived_merge=off'")
+            .await?;
+        let outcome = run(&mut self.conn, sql).await?;
+        self.set("SET optimizer_switch = 'derived_merge=default'")
+            .await?;
+        Ok(outcome)
     }
 
     /// Fills the copies that a text names.
