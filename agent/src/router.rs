@@ -9,6 +9,7 @@ mod account;
 mod analysis;
 mod backend;
 mod catalog;
+mod definitions;
 pub mod error;
 mod execute;
 mod listener;
@@ -37,7 +38,7 @@ use vt_proto::ids::{CellName, ReplicaSetName};
 use vt_proto::wire::{SessionAnswer, SessionQuestion};
 
 use crate::tasks::replay::Archives;
-use crate::uplink::sessions::Elsewhere;
+use crate::uplink::sessions::{self, Checker, Elsewhere};
 
 pub use self::backend::hold::HoldLimits;
 pub use self::observe::spans::Tracing;
@@ -260,16 +261,19 @@ impl Router {
             next_session: AtomicU64::new(first_session()),
             session_ended: Notify::new(),
         });
+        let (checker, checks) = sessions::checking();
+        let mut checks = Some(checks);
         let mut handle = RouterHandle {
             local_address,
+            checker,
             shared,
             threads: Vec::with_capacity(threads),
         };
         for (index, listener) in listeners.into_iter().enumerate() {
             let shared = Arc::clone(&handle.shared);
-            let name = format!("router-{index}");
+            let (name, checks) = (format!("router-{index}"), checks.take());
             let thread = std::thread::Builder::new().name(name).spawn(move || {
-                if let Err(error) = listener::run(listener, shared, index == 0) {
+                if let Err(error) = listener::run(listener, shared, checks) {
                     tracing::error!(%error, "a thread of the router stopped");
                 }
             })?;
@@ -287,6 +291,7 @@ fn first_session() -> u64 {
 /// A running router. Dropping it stops the router at once.
 pub struct RouterHandle {
     local_address: SocketAddr,
+    checker: Checker,
     shared: Arc<Shared>,
     threads: Vec<JoinHandle<()>>,
 }
@@ -308,6 +313,12 @@ impl RouterHandle {
     pub fn answering(&self) -> impl Fn(&SessionQuestion) -> SessionAnswer + Send + use<> {
         let processlist = Arc::clone(&self.shared.processlist);
         move |question| observe::other_routers::answer(&processlist, question)
+    }
+
+    /// What checks definitions for the leading coordinator.
+    #[must_use]
+    pub fn checker(&self) -> Checker {
+        self.checker.clone()
     }
 
     /// What tells the leading coordinator about its work.

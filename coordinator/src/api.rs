@@ -24,6 +24,7 @@ pub mod admin;
 pub mod agent;
 pub mod backups;
 pub mod caller;
+mod definitions;
 pub mod error;
 pub mod guard;
 pub mod maintenance;
@@ -69,7 +70,11 @@ pub fn routes(
     stop: &CancellationToken,
 ) -> anyhow::Result<Routes> {
     let streams = Arc::<Streams>::default();
-    let admin = AdminServer::new(admin::Admin::new(node.clone(), streams.clone()));
+    let admin = AdminServer::new(admin::Admin::new(
+        node.clone(),
+        streams.clone(),
+        routers.clone(),
+    ));
     let maintenance = MaintenanceServer::new(maintenance::Maintenance::new(node.clone(), restores));
     let records = RecordsServer::new(records::Records::new(node.clone(), stop.clone()));
     let backups = BackupsServer::new(backups::Backups::new(node.clone(), stores));

@@ -40,6 +40,8 @@ mod lost_rows;
 mod missing_data;
 #[path = "cluster/on_call.rs"]
 mod on_call;
+#[path = "cluster/one_database.rs"]
+mod one_database;
 #[path = "cluster/policy.rs"]
 mod policy;
 #[path = "cluster/sessions.rs"]
@@ -189,7 +191,11 @@ async fn come_up(cluster: &LocalCluster) -> anyhow::Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_sharded_keyspace_lies_on_two_replica_sets() -> anyhow::Result<()> {
     let cluster = LocalCluster::up_with_two_sets().await?;
-    let result = sharding::lies_on_two_sets(&cluster).await;
+    let result = async {
+        sharding::lies_on_two_sets(&cluster).await?;
+        one_database::behaves_as_one_database(&cluster).await
+    }
+    .await;
     if let Err(error) = &result {
         cluster.show_failure(error).await;
     }

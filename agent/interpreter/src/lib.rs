@@ -4,12 +4,13 @@
 //! A statement takes two calls. [`prepare`] plans it, answers the planner's questions and fetches the rows that one server needs
 //! from another. The caller then sends a query's parts and passes their rows on, or gives a write to [`run_steps`].
 
+mod details;
 mod prepare;
 mod questions;
 mod servers;
 mod steps;
 
 pub use prepare::{prepare, prepare_again};
-pub use questions::{describe, plan, plan_orphan_deletion};
+pub use questions::{describe, plan, plan_orphan_deletion, values_of};
 pub use servers::{Changes, Lookups, Row, Rows, Servers};
-pub use steps::{into_steps, run_steps};
+pub use steps::run_steps;

@@ -2,10 +2,12 @@
 
 use vt_planner::sharding::{
     Answer, Catalog, Column, Entries, Estimate, Keys, Part, Plan, Probe, Query, Question, Refusal,
-    Route, route, shape,
+    Route, Step, StepKind, route, shape, variable_values, variables_query,
 };
 
-use crate::servers::{Lookups, Row, Servers};
+use crate::details;
+use crate::servers::{ERRORS_OF_WAITING, Lookups, Row, Servers};
+use crate::steps::run_steps;
 
 /// Most questions of a statement are for the columns of its tables.
 const QUESTIONS_MAX: usize = 1_024;
@@ -18,8 +20,6 @@ const PROBE_BYTES_MAX: usize = 4 << 20;
 /// may ignore (1242, 1690), and a table in FOR UPDATE OF that the server cannot tell from another (3568, 3569).
 const ERRORS_OF_ONE_PLAN: [u16; 7] = [1142, 1143, 1235, 1242, 1690, 3568, 3569];
 
-/// The connections of [`Lookups::Uncommitted`] have given up: on a metadata lock (1205), or on a full pool (9006).
-const ERRORS_OF_WAITING: [u16; 2] = [1205, 9006];
 /// An attempt may take this fraction of [`Catalog::shipped_bytes_max`], since its plan holds further copies of the rows.
 const ATTEMPT_DIVISOR: usize = 3;
 
@@ -67,7 +67,7 @@ pub async fn describe<S: Servers>(
         match &mut plan.route {
             // A table of another replica set stands there without rows.
             Route::One(part) => part.text = part.sql(&[]).into(),
-            Route::Ask(Question::Columns { .. }) => {}
+            Route::Ask(Question::Columns { .. } | Question::Details { .. }) => {}
             other => *other = Route::Anywhere,
         }
         Ok(plan)
@@ -89,6 +89,16 @@ pub async fn plan_orphan_deletion<S: Servers>(
     Ok(answer_all(servers, scope, true, Vec::new(), planner)
         .await?
         .route)
+}
+
+/// The values of user variables, as SQL.
+pub async fn values_of<S: Servers>(
+    servers: &mut S,
+    variables: &[&[u8]],
+    bytes_max: usize,
+) -> Result<Vec<Vec<u8>>, S::Error> {
+    let found = literals(servers, &variables_query(variables), bytes_max).await?;
+    Ok(variable_values(&found.rows))
 }
 
 async fn answer_all<S: Servers>(
@@ -122,17 +132,25 @@ async fn answer<S: Servers>(
     question: &Question,
 ) -> Result<Option<Answer>, S::Error> {
     let bytes_max = servers.catalog(scope).shipped_bytes_max();
+    // The rows must stay locked until the write is done.
+    if writes && matches!(question, Question::Rows(_) | Question::Attempt(_)) {
+        servers.begin().await?;
+    }
     Ok(match question {
         Question::Columns { keyspace, table } => {
-            let sql = |schema: &str| Column::query(schema, table);
-            let rows = servers.query_any_shard(scope, keyspace, sql).await?;
+            let shard = servers.any_shard(scope, keyspace)?;
+            let rows = servers
+                .query_catalog(&shard, Column::query(&shard.schema, table))
+                .await?;
             let columns = rows.into_iter().filter_map(Column::of_row).collect();
             servers.add_columns(scope, (keyspace, table), columns);
             None
         }
         Question::Keys { keyspace, table } => {
-            let sql = |schema: &str| Keys::query(schema, table);
-            let rows = servers.query_any_shard(scope, keyspace, sql).await?;
+            let shard = servers.any_shard(scope, keyspace)?;
+            let rows = servers
+                .query_catalog(&shard, Keys::query(&shard.schema, table))
+                .await?;
             let keys = Keys::of_rows(rows.into_iter().filter_map(two_texts));
             servers.add_keys(scope, (keyspace, table), keys);
             None
@@ -142,39 +160,34 @@ async fn answer<S: Servers>(
             let result = servers.query(Some(&probe.part), sql).await?;
             Some(Answer::Types(probe.types(&result.columns, &result.rows)))
         }
-        Question::Numbers {
-            keyspace,
-            sequence,
-            count,
-        } => {
-            let first = servers.next_numbers(scope, (keyspace, sequence), *count);
+        Question::Details { keyspace, table } => {
+            let details = details::read(servers, scope, keyspace, table).await?;
+            servers.add_details(scope, (keyspace, table), details);
+            None
+        }
+        Question::RaiseSequence { sequence, id } => {
+            servers.raise_sequence(scope, sequence, *id).await?;
+            None
+        }
+        Question::Numbers { sequence, count } => {
+            let first = servers.next_numbers(sequence, *count);
             Some(Answer::Numbers(first.await?))
         }
-        Question::Rows(query) => {
-            // The rows must stay locked until the write is done.
-            if writes {
-                servers.begin().await?;
-            }
-            Some(Answer::Rows(
-                literals(servers, query, bytes_max).await?.rows,
-            ))
-        }
-        Question::Attempt(query) => {
-            if writes {
-                servers.begin().await?;
-            }
-            Some(attempt(servers, query, bytes_max).await?)
-        }
+        Question::Rows(query) => Some(Answer::Rows(
+            literals(servers, query, bytes_max).await?.rows,
+        )),
+        Question::Attempt(query) => Some(attempt(servers, query, bytes_max).await?),
         Question::Uncommitted(query) => Some(uncommitted(servers, query, bytes_max).await?),
-        Question::Lookup(query) => {
-            // Without autocommit the query itself would begin the client's transaction, and hold its locks there.
-            if writes || !servers.is_autocommit() {
-                servers.begin().await?;
-            }
-            let before = servers.set_lookups(Lookups::Inside);
-            let found = literals(servers, query, bytes_max).await;
-            servers.set_lookups(before);
-            Some(Answer::Rows(found?.rows))
+        Question::Lookup(query) => Some(lookup_rows(servers, query, writes, bytes_max).await?),
+        Question::LockLookup(statements) => {
+            servers.begin().await?;
+            let step = |it: &Vec<u8>| Step {
+                what: StepKind::Lookup(it.clone()),
+                counts: false,
+                twice: false,
+            };
+            run_steps(servers, &Vec::from_iter(statements.iter().map(step)), None).await?;
+            Some(Answer::Nothing)
         }
         Question::Snapshot => {
             servers.begin_snapshot(None).await?;
@@ -183,6 +196,22 @@ async fn answer<S: Servers>(
         Question::Probe(probe) => Some(join_keys(servers, probe).await?),
         Question::Estimates(part) => Some(estimates(servers, part).await?),
     })
+}
+
+async fn lookup_rows<S: Servers>(
+    servers: &mut S,
+    query: &Query,
+    writes: bool,
+    bytes_max: usize,
+) -> Result<Answer, S::Error> {
+    // Without autocommit the query itself would begin the client's transaction, and hold its locks there.
+    if writes || !servers.is_autocommit() {
+        servers.begin().await?;
+    }
+    let before = servers.set_lookups(Lookups::Inside);
+    let found = literals(servers, query, bytes_max).await;
+    servers.set_lookups(before);
+    Ok(Answer::Rows(found?.rows))
 }
 
 async fn estimates<S: Servers>(servers: &mut S, explain: &Part) -> Result<Answer, S::Error> {

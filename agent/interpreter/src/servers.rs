@@ -2,9 +2,13 @@
 
 use vt_planner::LexOptions;
 use vt_planner::sharding::{
-    Catalog, Column, Fetch, Keys, Leftovers, Part, Plan, Refusal, ResultColumn,
+    Catalog, Column, Details, Fetch, Keys, Leftovers, Part, Plan, Refusal, ResultColumn, Sequence,
+    Shard,
 };
 use vt_planner::syntax::Modes;
+
+/// The connections of [`Lookups::Uncommitted`] have given up: on a metadata lock (1205), or on a full pool (9006).
+pub(crate) const ERRORS_OF_WAITING: [u16; 2] = [1205, 9006];
 
 /// The values of a row in the text protocol.
 pub type Row = Vec<Option<Vec<u8>>>;
@@ -22,7 +26,7 @@ pub struct Rows {
 pub struct Changes {
     pub affected_rows: u64,
     pub last_insert_id: u64,
-    /// The first number that a sequence gave for a step. [`Plan::insert_id`] has it if the numbers were taken before the steps.
+    /// The first number of a sequence whose row was inserted.
     pub first_number: Option<u64>,
     /// The rows that an UPDATE matched and changed. Drivers read them from the text of the OK packet.
     pub updated: Option<(u64, u64)>,
@@ -57,25 +61,38 @@ pub trait Servers {
 
     fn catalog<'a>(&'a self, scope: &'a Self::Scope) -> &'a dyn Catalog;
 
-    /// Runs the query that `sql` makes for a shard's schema, in any shard of the keyspace: all have the same tables.
-    async fn query_any_shard(
-        &mut self,
-        scope: &Self::Scope,
-        keyspace: &str,
-        sql: impl FnOnce(&str) -> String,
-    ) -> Result<Vec<Row>, Self::Error>;
+    /// A shard to ask about the keyspace's tables: all have the same.
+    fn any_shard(&self, scope: &Self::Scope, keyspace: &str) -> Result<Shard, Self::Error>;
+
+    /// Runs a query of `information_schema` on the server of a shard.
+    async fn query_catalog(&mut self, shard: &Shard, sql: String) -> Result<Vec<Row>, Self::Error>;
+
+    /// Runs a query with the router's own account, outside the session's transaction.
+    async fn query_as_router(&mut self, part: &Part) -> Result<Vec<Row>, Self::Error>;
 
     fn add_columns(&mut self, scope: &mut Self::Scope, table: (&str, &[u8]), columns: Vec<Column>);
 
     fn add_keys(&mut self, scope: &mut Self::Scope, table: (&str, &[u8]), keys: Keys);
 
+    fn add_details(&mut self, scope: &mut Self::Scope, table: (&str, &[u8]), details: Details);
+
     /// Takes `count` consecutive numbers from a sequence, and returns the first.
-    async fn next_numbers(
+    async fn next_numbers(&mut self, sequence: &Sequence, count: u64) -> Result<u64, Self::Error>;
+
+    /// Afterwards [`Catalog::is_past`] holds for this id.
+    async fn raise_sequence(
         &mut self,
-        scope: &Self::Scope,
-        sequence: (&str, &[u8]),
-        count: u64,
-    ) -> Result<u64, Self::Error>;
+        scope: &mut Self::Scope,
+        sequence: &Sequence,
+        id: u64,
+    ) -> Result<(), Self::Error>;
+
+    /// Raises a sequence above the ids that a table has now.
+    async fn raise_to_rows(
+        &mut self,
+        sequence: &Sequence,
+        table: (&str, &[u8]),
+    ) -> Result<(), Self::Error>;
 
     /// Finds the scope of a statement that the planner has written, and calls [`crate::prepare`] with it.
     async fn prepare_inner(&mut self, sql: &[u8]) -> Result<Plan, Self::Error>;

@@ -1,62 +1,87 @@
 //! Runs the steps of a write one after the other, and adds up their results. Each kind of step has its one arm in [`run_step`].
 
-use vt_planner::sharding::{Refusal, Route, Step, StepKind};
+use vt_planner::sharding::{NewIds, Part, Route, Step, StepKind, qualified, quoted};
 
-use crate::servers::{Changes, Lookups, Servers};
+use crate::servers::{Changes, ERRORS_OF_WAITING, Lookups, Row, Servers};
 
 /// As a server's `max_error_count`: further warnings are counted and not kept.
 const CONDITIONS_MAX: usize = 1_024;
 
-/// The steps of a prepared write. Fails for a route that returns rows or names no server.
-pub fn into_steps(route: Route) -> Result<Vec<Step>, Refusal> {
-    let parts = match route {
-        Route::Steps(steps) => return Ok(steps),
-        Route::One(part) => vec![part],
-        Route::Each(parts) => parts,
-        Route::Anywhere | Route::Appended(_) | Route::Merged(_) | Route::Ask(_) => {
-            return Err(Refusal::Confused);
+impl Changes {
+    /// `conditions` are rows of SHOW WARNINGS.
+    pub fn of_warnings(conditions: Vec<Row>) -> Self {
+        Changes {
+            warnings: u16::try_from(conditions.len()).unwrap_or(u16::MAX),
+            conditions,
+            ..Changes::default()
         }
-    };
-    let step = |part| Step {
-        what: StepKind::Part(part),
-        counts: true,
-        twice: false,
-    };
-    Ok(parts.into_iter().map(step).collect())
+    }
+
+    /// Adds those of a later part of the same statement.
+    pub fn add(&mut self, later: Changes) {
+        self.first_number = self.first_number.or(later.first_number);
+        add(self, later, 1);
+    }
 }
 
 /// Stops at the first error. The caller has begun a transaction, and undoes the earlier steps then.
-pub async fn run_steps<S: Servers>(servers: &mut S, steps: &[Step]) -> Result<Changes, S::Error> {
+pub async fn run_steps<S: Servers>(
+    servers: &mut S,
+    steps: &[Step],
+    new_ids: Option<&NewIds>,
+) -> Result<Changes, S::Error> {
     let mut total = Changes::default();
     for step in steps {
-        run_step(servers, step, 1, &mut total).await?;
+        run_step(servers, step, Counting { weight: 1, new_ids }, &mut total).await?;
     }
     Ok(total)
 }
 
-/// Each row that it changes counts `weight` times for the client.
+/// What the rows of a step mean for the client.
+#[derive(Clone, Copy)]
+struct Counting<'a> {
+    /// Each row that it changes counts so many times.
+    weight: u64,
+    new_ids: Option<&'a NewIds>,
+}
+
 async fn run_step<S: Servers>(
     servers: &mut S,
     step: &Step,
-    weight: u64,
+    mut counting: Counting<'_>,
     total: &mut Changes,
 ) -> Result<(), S::Error> {
     servers.check_interrupt()?;
-    let weight = weight * u64::from(step.counts) * (1 + u64::from(step.twice));
+    counting.weight *= u64::from(step.counts) * (1 + u64::from(step.twice));
     match &step.what {
         StepKind::Part(part) => {
             let changes = servers.write(Some(part), part.text.bytes.clone()).await?;
-            add(total, changes, weight);
+            if let Some(new) = counting
+                .new_ids
+                .filter(|_| counting.weight == 1 && changes.affected_rows > 0)
+                && total.first_number.is_none_or(|it| it > *new.ids.start())
+            {
+                let first = first_inserted(servers, part, new, &changes).await?;
+                total.first_number = total.first_number.into_iter().chain(first).min();
+            }
+            add(total, changes, counting.weight);
         }
-        StepKind::Statement(sql) => Box::pin(run_inner(servers, sql, weight, total)).await?,
+        StepKind::Statement(sql) => Box::pin(run_inner(servers, sql, counting, total)).await?,
         StepKind::Lookup(sql) => {
             let before = servers.set_lookups(Lookups::Inside);
-            let done = Box::pin(run_inner(servers, sql, weight, total)).await;
+            let done = Box::pin(run_inner(servers, sql, counting, total)).await;
             servers.set_lookups(before);
             done?;
         }
         StepKind::Leave(entries) => servers.leftovers().add(entries)?,
         StepKind::TakeOver(entries) => servers.leftovers().check(entries)?,
+        StepKind::RaiseSequence {
+            sequence,
+            keyspace,
+            table,
+        } => {
+            Box::pin(servers.raise_to_rows(sequence, (keyspace, table))).await?;
+        }
     }
     Ok(())
 }
@@ -65,22 +90,71 @@ async fn run_step<S: Servers>(
 async fn run_inner<S: Servers>(
     servers: &mut S,
     sql: &[u8],
-    weight: u64,
+    counting: Counting<'_>,
     total: &mut Changes,
 ) -> Result<(), S::Error> {
     let plan = servers.prepare_inner(sql).await?;
-    if weight > 0 {
-        total.first_number = total.first_number.or(plan.insert_id);
-    }
+    let counting = Counting {
+        new_ids: plan.new_ids.as_ref().or(counting.new_ids),
+        ..counting
+    };
     match plan.route {
-        Route::Anywhere => add(total, servers.write(None, sql.to_vec()).await?, weight),
+        Route::Anywhere => add(
+            total,
+            servers.write(None, sql.to_vec()).await?,
+            counting.weight,
+        ),
         route => {
-            for step in &into_steps(route)? {
-                run_step(servers, step, weight, total).await?;
+            for step in &route.into_steps()? {
+                run_step(servers, step, counting, total).await?;
             }
         }
     }
     Ok(())
+}
+
+/// The smallest of the new ids that has a row now, after a part of the INSERT has changed rows.
+async fn first_inserted<S: Servers>(
+    servers: &mut S,
+    part: &Part,
+    new: &NewIds,
+    changes: &Changes,
+) -> Result<Option<u64>, S::Error> {
+    let (first, last) = (*new.ids.start(), *new.ids.end());
+    // A server reports the id of the last row that it has inserted or updated.
+    if !new.may_skip_rows || changes.last_insert_id == first {
+        return Ok(Some(first));
+    }
+    if first == last && changes.affected_rows == 1 {
+        return Ok(None);
+    }
+    let (column, table) = (
+        quoted(new.column.as_bytes()),
+        qualified(&part.schema, &new.table),
+    );
+    let range = format!(" BETWEEN {first} AND {last} LIMIT 1");
+    let sql = [
+        b"SELECT CAST(MIN(",
+        &column[..],
+        b") AS BINARY) FROM ",
+        &table,
+        b" WHERE ",
+        &column,
+        range.as_bytes(),
+    ]
+    .concat();
+    // On the client's own connection, the query would start its snapshot early.
+    let before = servers.set_lookups(Lookups::Uncommitted);
+    let mut found = servers.query(Some(part), sql.clone()).await;
+    servers.set_lookups(before);
+    if found
+        .as_ref()
+        .is_err_and(|it| S::error_code(it).is_some_and(|it| ERRORS_OF_WAITING.contains(&it)))
+    {
+        found = servers.query(Some(part), sql).await;
+    }
+    let value = found?.rows.into_iter().flatten().flatten().next();
+    Ok(value.and_then(|it| String::from_utf8(it).ok()?.parse().ok()))
 }
 
 fn add(total: &mut Changes, changes: Changes, weight: u64) {

@@ -79,6 +79,26 @@ pub(crate) fn is_builtin(word: &[u8]) -> bool {
         .is_ok()
 }
 
+/// The first function in the text that has another value in each shard, even at the same time.
+pub(crate) fn varying_function(sql: &[u8], options: &crate::LexOptions) -> Option<&'static str> {
+    const VARYING: [&str; 6] = [
+        "UUID",
+        "UUID_SHORT",
+        "RAND",
+        "RANDOM_BYTES",
+        "SYSDATE",
+        "CONNECTION_ID",
+    ];
+    let items: Vec<_> = crate::cursor::Cursor::new(sql, 0, options).collect();
+    let mut calls = items.windows(2).filter(|it| it[1].symbol == b'(');
+    calls.find_map(|call| {
+        let name = call[0].span.of(sql);
+        VARYING
+            .into_iter()
+            .find(|it| it.as_bytes().eq_ignore_ascii_case(name))
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -15,10 +15,13 @@
 //! # Ok::<(), vt_planner::sharding::Refusal>(())
 //! ```
 
+mod changes;
+mod check;
 mod definition;
 mod edits;
 mod foreign;
 mod hide;
+mod proof;
 mod query;
 mod renames;
 mod session;
@@ -27,6 +30,7 @@ mod subject;
 mod tables;
 #[cfg(test)]
 mod tests;
+mod words;
 
 use std::borrow::Cow;
 
@@ -38,7 +42,12 @@ use crate::statement::{Kind, Statement};
 use crate::syntax::Modes;
 use crate::token::{Span, TokenKind};
 
+pub use changes::{Cascade, Changes, KeyPart, Verb};
+pub use check::{
+    TableFacts, check_entry, check_statement, lookup_table, newly_numbered, unenforced_keys,
+};
 pub use definition::{Definition, defined_table};
+pub use proof::Proof;
 pub use renames::Renames;
 pub use session::{Fact, with_facts};
 pub use subject::{Question, Subject};

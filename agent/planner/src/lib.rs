@@ -60,6 +60,7 @@ mod engine;
 mod key;
 mod keyword;
 mod lexer;
+pub mod load_data;
 mod options;
 mod plan;
 mod rows;

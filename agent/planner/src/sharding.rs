@@ -9,6 +9,7 @@
 //!
 //! - `prepare`, `template`, `rules`: prepared statements, reusable plans, routing rules
 //! - `dispatch`: chooses the planner for a statement
+//! - `views`, `variables`: put the queries of views and the values of user variables into the text
 //! - `dml`: INSERT, REPLACE, UPDATE, DELETE
 //! - `select`: queries, and the text that one server gets
 //! - `route`: which shards a statement needs
@@ -34,14 +35,18 @@ mod table;
 mod template;
 #[cfg(test)]
 mod tests;
+mod variables;
+mod views;
 
 use self::context::with_context;
 use crate::LexOptions;
 use crate::syntax::Modes;
 
-pub use crate::splice::{Hole, Text, quoted};
+pub use crate::splice::{Hole, Text, qualified, quoted};
 pub use catalog::column::{Column, ColumnKind};
+pub use catalog::details::{Details, NEUTRAL_SCHEMA, View};
 pub use catalog::keys::{Keys, UniqueKey};
+pub use catalog::sequence::{IdSpacing, Sequence, SequenceKind};
 pub use catalog::{Catalog, Keyspace, Owners, Shard};
 pub use limits::{KeyLimits, ROWS_ASKED_MAX, ROWS_WORTH_A_PROBE, SHIPPED_BYTES_MAX};
 pub use plan::entries::{Entries, Leftovers};
@@ -50,12 +55,13 @@ pub use plan::probe::{Estimate, Probe};
 pub use plan::query::{Query, Reading, ResultColumn};
 pub use plan::shipment::Shipment;
 pub use plan::types::TypeProbe;
-pub use plan::{Answer, Fetch, Part, Plan, Question, Route, Scatter, Step, StepKind};
+pub use plan::{Answer, Fetch, NewIds, Part, Plan, Question, Route, Scatter, Step, StepKind};
 pub use prepare::shape;
 pub use refusal::Refusal;
 pub use rules::Rules;
 pub use select::vindex_query::{ShardRange, VindexQuery};
 pub use template::{Skeleton, Template};
+pub use variables::{variable_values, variables_query};
 
 /// Plans a SELECT, INSERT, REPLACE, UPDATE or DELETE.
 pub fn route(

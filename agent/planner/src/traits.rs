@@ -121,6 +121,10 @@ impl Traits {
     /// It asks what a server knows of the statement before it alone: any other in between takes its place, one of the router's own too.
     pub const ASKS_BACK: Traits = Traits(Self::COUNTS.0 | Self::DIAGNOSTICS.0);
 
+    /// It reads or assigns one.
+    pub const USER_VARIABLES: Traits =
+        Traits(Self::READS_USER_VARIABLE.0 | Self::ASSIGNS_USER_VARIABLE.0);
+
     /// It asks who the client is, which only the router knows.
     pub const IDENTITY: Traits = Traits(Self::CONNECTION_ID.0 | Self::USER_NAME.0);
 
@@ -136,6 +140,10 @@ impl Traits {
     #[inline]
     pub fn intersects(self, any: Traits) -> bool {
         self.0 & any.0 != 0
+    }
+
+    pub fn without(self, other: Traits) -> Traits {
+        Traits(self.0 & !other.0)
     }
 
     pub fn is_empty(self) -> bool {

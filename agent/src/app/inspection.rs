@@ -94,6 +94,7 @@ impl Inspector {
             cluster_id: line.cluster_id.subscribe(),
             questions,
             answer: router.map(RouterHandle::answering),
+            checker: router.map(RouterHandle::checker),
             inspect: Arc::new(move |wanted| self.inspect(wanted)),
         }
     }

@@ -12,6 +12,7 @@ pub mod hold;
 pub mod internal;
 mod keyspaces;
 mod not_run;
+pub mod own_account;
 mod preparation;
 pub mod reads;
 pub mod relay;
@@ -89,9 +90,17 @@ pub struct Worker {
     pub strangers: RefCell<BTreeMap<(Endpoint, String), Instant>>,
     pub catalog: CatalogCache,
     pub statements: StatementCache,
+    /// The same with a small pool of its own. Sessions that fill the main pool with their transactions could not otherwise get a
+    /// connection to take an id.
+    pub side: Option<Box<Worker>>,
 }
 
 impl Worker {
+    #[must_use]
+    pub fn side(&self) -> &Worker {
+        self.side.as_deref().unwrap_or(self)
+    }
+
     /// Which limit it was, in place of a server's word that the statement was interrupted.
     #[must_use]
     pub fn too_long(&self) -> RouterError {
@@ -163,6 +172,8 @@ pub struct Request {
     pub uploads: bool,
     /// It is a query of `information_schema` that runs in the keyspace it asks about.
     pub is_detour: bool,
+    /// The id in its OK packet is one that it has stored, so LAST_INSERT_ID() stays as it is.
+    pub keeps_insert_id: bool,
     /// Under what it is counted.
     pub digest: Option<DigestId>,
     /// What it has to do with a prepared statement.
@@ -194,6 +205,7 @@ impl Request {
             lock: None,
             uploads: false,
             is_detour: false,
+            keeps_insert_id: false,
             digest: None,
             prepared: None,
             span: None,

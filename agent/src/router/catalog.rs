@@ -1,6 +1,7 @@
 //! What a router's thread has cached about keyspaces: compiled vschemas, the columns and keys of tables, and plans. It asks no server.
 
 mod for_planner;
+mod keyspaces;
 mod names;
 pub mod rules;
 pub mod sequences;
@@ -14,7 +15,8 @@ use std::time::{Duration, Instant};
 
 use vt_planner::LexOptions;
 use vt_planner::sharding::{
-    Column, Keys, Owners, Part, SHIPPED_BYTES_MAX, Shard, Skeleton, Template,
+    Column, Details, IdSpacing, Keys, Owners, Part, SHIPPED_BYTES_MAX, Sequence, Shard, Skeleton,
+    Template,
 };
 use vt_planner::syntax::Modes;
 use vt_planner::vschema::{self, CompiledKeyspace};
@@ -22,10 +24,12 @@ use vt_proto::epoch::Revision;
 use vt_proto::ids::ReplicaSetName;
 use vt_proto::routing::{KeyspaceRoute, RoutingSnapshot, ServingState};
 
+pub use self::keyspaces::Home;
 pub use self::names::Names;
-use self::sequences::Block;
+use self::sequences::Counters;
 use super::error::RouterError;
 use super::pool::place::Target;
+use super::state::TemporaryTable;
 
 type HashMap<K, V> = std::collections::HashMap<K, V, foldhash::fast::RandomState>;
 
@@ -41,8 +45,7 @@ pub struct CatalogCache {
     /// The statement that was lexed last, for all caches of the thread.
     pub skeleton: RefCell<Skeleton>,
     pub rules: rules::Cache,
-    /// Numbers that were taken of sequences and not given yet, by keyspace and table.
-    pub(super) sequences: RefCell<BTreeMap<(String, Vec<u8>), Block>>,
+    pub(super) sequences: Rc<Counters>,
     /// The keyspaces of sequences that were named without one.
     pub(super) sequence_homes: RefCell<BTreeMap<Vec<u8>, String>>,
 }
@@ -102,6 +105,7 @@ const TEMPLATES_MAX: usize = 2_000;
 struct Table {
     columns: Option<Rc<[Column]>>,
     keys: Option<Rc<Keys>>,
+    details: Option<Rc<Details>>,
 }
 
 /// How long a table counts as it was told.
@@ -139,6 +143,13 @@ impl CatalogCache {
             left_out: Vec::new(),
             chosen: None,
             shipped_bytes_max: SHIPPED_BYTES_MAX,
+            sequences: Rc::clone(&self.sequences),
+            raised: Vec::new(),
+            is_explained: false,
+            id_spacing: IdSpacing::NONE,
+            is_strict: true,
+            variables_set: None,
+            temporary_tables: Vec::new(),
         }
     }
 
@@ -168,7 +179,7 @@ impl CatalogCache {
             }
             Some(found) => Known {
                 revision,
-                tables: BTreeMap::new(),
+                tables: found.lasting_tables(),
                 origins: Rc::default(),
                 since: Instant::now(),
                 names: Rc::new(Names::of(snapshot, route)),
@@ -237,7 +248,8 @@ impl CatalogCache {
         }
     }
 
-    fn number(&self, set: &ReplicaSetName) -> usize {
+    /// The number that plans know a replica set by.
+    pub fn number(&self, set: &ReplicaSetName) -> usize {
         let mut sets = self.sets.borrow_mut();
         if let Some(number) = sets.iter().position(|it| **it == *set) {
             return number;
@@ -281,6 +293,11 @@ impl CatalogCache {
             return None;
         }
         let id = template.id(sql, &skeleton, options)?;
+        if let Some((sequence, id)) = template.explicit_id(sql, &skeleton)
+            && !self.sequences.is_past(sequence, id)
+        {
+            return None;
+        }
         let shards = &known.route.shards;
         let index = shards.iter().position(|it| it.range.contains(&id))?;
         template.write(sql, &skeleton, &shards[index].schema, out);
@@ -374,6 +391,17 @@ impl CatalogCache {
         self.learn_table(catalog, keyspace, table, |known| known.keys = keys);
     }
 
+    pub fn learn_details(
+        &self,
+        catalog: &mut StatementCatalog,
+        keyspace: &str,
+        table: &[u8],
+        details: Details,
+    ) {
+        let details = Some(Rc::new(details));
+        self.learn_table(catalog, keyspace, table, |known| known.details = details);
+    }
+
     /// Somebody has changed it.
     pub fn forget(&self, keyspace: &str) {
         self.known.borrow_mut().remove(keyspace);
@@ -434,9 +462,42 @@ pub struct StatementCatalog {
     /// The shards of its own keyspace that the session's database names.
     pub chosen: Option<Range<usize>>,
     pub shipped_bytes_max: usize,
+    sequences: Rc<Counters>,
+    /// The sequences that were raised for this statement, and above which ids.
+    pub raised: Vec<(Sequence, u64)>,
+    /// The plan is only shown, so no sequence is raised for it.
+    pub is_explained: bool,
+    pub id_spacing: IdSpacing,
+    pub is_strict: bool,
+    pub variables_set: Option<usize>,
+    pub temporary_tables: Vec<Rc<TemporaryTable>>,
 }
 
 impl Known {
+    /// What need not be read again: that an unlisted table has no rows outside the first shard. Only a new vschema would put any there,
+    /// and reading it again would take all replica sets.
+    fn lasting_tables(&self) -> BTreeMap<Vec<u8>, Table> {
+        let is_unlisted = |name: &[u8]| {
+            self.vschema
+                .as_ref()
+                .is_some_and(|it| it.table(name).is_none())
+        };
+        let lasting = self.tables.iter().filter_map(|(name, table)| {
+            let details = table
+                .details
+                .clone()
+                .filter(|it| **it == *Details::NONE && is_unlisted(name))?;
+            Some((
+                name.clone(),
+                Table {
+                    details: Some(details),
+                    ..Table::default()
+                },
+            ))
+        });
+        lasting.collect()
+    }
+
     /// Whether all that a cached plan relies on was read lately.
     fn is_checked(&self, template: &Template) -> bool {
         let table = self.tables.get(template.table());
@@ -460,81 +521,6 @@ impl Known {
 impl ReadSo {
     fn is(&self, options: &LexOptions, modes: Modes) -> bool {
         self.options == *options && self.modes == modes
-    }
-}
-
-/// A sharded keyspace as its clients name it, and the shard that answers for it.
-pub struct Home<'a> {
-    pub keyspace: &'a str,
-    pub vschema: &'a CompiledKeyspace,
-    pub shards: &'a [Shard],
-    pub names: &'a Rc<Names>,
-}
-
-impl StatementCatalog {
-    /// The keyspace that keeps the statement's plan, if it concerns no other.
-    fn only(&self) -> Option<&Known> {
-        let first = self.own.as_ref().or(self.named.first())?;
-        self.named
-            .iter()
-            .all(|it| it.route.name == first.route.name)
-            .then_some(&**first)
-            .filter(|_| self.chosen.is_none())
-    }
-
-    fn find(&self, keyspace: &str) -> Option<&Rc<Known>> {
-        let mut all = self.own.iter().chain(&self.named).chain(&self.sources);
-        all.find(|it| it.route.name.as_str() == keyspace)
-    }
-
-    #[must_use]
-    pub fn has(&self, keyspace: &str) -> bool {
-        self.find(keyspace).is_some()
-    }
-
-    /// Where the shards of sharded keyspaces are, with the numbers of their replica sets.
-    #[must_use]
-    pub fn targets(&self) -> Vec<(usize, Target)> {
-        let all = self.own.iter().chain(&self.named);
-        let sharded = all.filter(|it| it.vschema.is_some());
-        let shards = sharded.flat_map(|it| it.shards.iter().zip(&*it.targets));
-        shards.map(|(shard, it)| (shard.set, it.clone())).collect()
-    }
-
-    /// What to rename in answers, if a keyspace is sharded.
-    #[must_use]
-    pub fn names(&self) -> Option<Rc<Names>> {
-        let mut all = self.named.iter().chain(&self.own);
-        all.find(|it| it.vschema.is_some())
-            .map(|it| Rc::clone(&it.names))
-    }
-
-    /// The session's own keyspace, or the only one that is named, if it is sharded.
-    #[must_use]
-    pub fn home(&self) -> Option<Home<'_>> {
-        let own = self.own.as_ref().filter(|it| it.vschema.is_some());
-        let known = match &self.named[..] {
-            [only] if self.chosen.is_none() => Some(only),
-            _ => own,
-        };
-        let known = known.filter(|it| it.vschema.is_some()).or(own)?;
-        Some(Home {
-            keyspace: known.route.name.as_str(),
-            vschema: known.vschema.as_deref()?,
-            shards: match &self.chosen {
-                Some(chosen) => known.shards.get(chosen.clone())?,
-                None => &known.shards,
-            },
-            names: &known.names,
-        })
-    }
-
-    /// A shard for what all of them know, such as the columns of a table. One replica set without a primary must not hold up the others.
-    #[must_use]
-    pub fn any_shard(&self, keyspace: &str, snapshot: &RoutingSnapshot) -> Option<&Shard> {
-        let known = self.find(keyspace)?;
-        let open = known.targets.iter().position(|it| is_open(snapshot, it));
-        known.shards.get(open.unwrap_or(0))
     }
 }
 

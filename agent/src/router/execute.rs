@@ -6,6 +6,8 @@ mod commit;
 mod ddl;
 mod describe;
 mod limits;
+mod load_data;
+mod locks;
 mod merge;
 mod metadata;
 mod plan;
@@ -17,6 +19,7 @@ mod snapshot;
 mod steps;
 mod sums;
 mod targeted;
+mod variables;
 mod writes;
 
 use std::pin::pin;
@@ -24,10 +27,11 @@ use std::rc::Rc;
 use std::time::Instant;
 
 use vt_interpreter::Changes;
-use vt_planner::sharding::{Merged, Part, Refusal, Route, Scatter};
+use vt_planner::sharding::{Merged, Part, Route, Scatter};
 use vt_planner::{Kind, Traits};
 use vt_wire::scanner::Summary;
 
+pub use self::ddl::warning;
 use self::limits::Limits;
 pub use self::plan::Planned;
 pub use self::record::record_digest;
@@ -70,6 +74,10 @@ pub struct Context {
     steps: Option<Box<steps::Steps>>,
     /// The client's statement neither writes nor locks rows.
     only_reads: bool,
+    /// Its rows come with their ids; see [`Request::keeps_insert_id`].
+    pub keeps_insert_id: bool,
+    /// LOCK TABLES has run, so UNLOCK TABLES commits.
+    has_dump_locks: bool,
     /// What the statement's plan asks, and the rows that it has fetched from one server for another.
     pub scatter: Option<Box<Scatter>>,
     pub rows_shipped: u64,
@@ -83,7 +91,8 @@ pub enum Reply {
     Forward(ServerStatement),
     /// The whole answer.
     Packets(Vec<u8>),
-    Changed(Changes),
+    /// The OK packet has this sequence id.
+    Changed(Changes, u8),
     /// The rows are sent. The packet that ends them has this sequence id.
     EndOfRows(Diagnostics, u8),
 }
@@ -93,6 +102,7 @@ impl Context {
         self.names = None;
         self.origins = None;
         self.limits = None;
+        self.keeps_insert_id = false;
         (self.scatter, self.rows_shipped) = (None, 0);
     }
 
@@ -136,6 +146,7 @@ impl Executor<'_> {
             request.target.get_or_insert(target.clone()?);
             request.is_detour = true;
         }
+        request.keeps_insert_id = self.context.keeps_insert_id;
         self.context.diagnostics = None;
         Ok(Instant::now())
     }
@@ -180,6 +191,15 @@ impl Executor<'_> {
         is_binary: bool,
         sequence: u8,
     ) -> Result<Reply, Failure> {
+        if catalog.chosen.is_none() && analysis.first.rest.is_none() {
+            let kind = &analysis.first.kind;
+            if matches!(kind, Kind::LoadData { .. }) {
+                return Box::pin(self.load_data(catalog, sql, sequence)).await;
+            } else if locks::is_lock_or_snapshot(kind) {
+                let changes = Box::pin(self.lock_or_snapshot(catalog, kind, sql)).await?;
+                return Ok(Reply::Changed(changes, sequence));
+            }
+        }
         let planned = match self.plan_with_origins(catalog, analysis, sql).await {
             Ok(planned) => planned,
             // `SELECT next value FROM t` is plain SQL, too, for a table that is no sequence.
@@ -190,7 +210,7 @@ impl Executor<'_> {
                 let (target, sql) = (self.unsharded_target(&analysis.schemas), sql.to_vec());
                 return Ok(Reply::Forward(ServerStatement { target, sql }));
             }
-            Err(Failure::Answer(error @ RouterError::OverShards(Refusal::Syntax(_)))) => {
+            Err(Failure::Answer(error @ RouterError::OverShards(_))) => {
                 return Err(self.explain_refusal(error, analysis, sql).await.into());
             }
             Err(failure) => return Err(failure),
@@ -200,8 +220,9 @@ impl Executor<'_> {
             Planned::Metadata(query) => {
                 return Ok(Reply::Packets(self.run_metadata(&query, is_binary).await?));
             }
-            Planned::Ddl(ddl) => return Ok(Reply::Packets(self.run_ddl(&ddl).await?)),
+            Planned::Ddl(ddl) => return Box::pin(self.run_ddl(&ddl, sequence)).await,
         };
+        self.context.keeps_insert_id = plan.has_sequence;
         self.context.scatter = Some(Box::new(std::mem::take(&mut plan.scatter)));
         let tried = self.try_first_rows((catalog, sql), &mut plan, is_binary, sequence);
         if let Some(reply) = Box::pin(tried).await? {
@@ -220,13 +241,13 @@ impl Executor<'_> {
             Route::One(part) => return Ok(Reply::Forward(self.statement_of(part)?)),
             Route::Appended(ref parts) => (parts, None),
             Route::Merged(ref order) => (&order.parts, Some(order)),
-            route => {
-                let mut changes = self.run_write(route, plan.insert_id).await?;
+            _ => {
+                let mut changes = self.run_write(plan).await?;
                 if analysis.first.kind == Kind::Update {
                     // No server has said so if planning found no row.
                     changes.updated.get_or_insert((0, 0));
                 }
-                return Ok(Reply::Changed(changes));
+                return Ok(Reply::Changed(changes, sequence));
             }
         };
         let rows_max = rows_max(parts);

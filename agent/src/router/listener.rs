@@ -12,17 +12,19 @@ use std::time::Duration;
 
 use socket2::{Domain, Protocol, SockRef, Socket as RawSocket, TcpKeepalive, Type};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::task::LocalSet;
+use tokio::task::{JoinHandle, LocalSet};
 
 use super::Phase;
 use super::Shared;
 use super::backend::Worker;
+use super::definitions::{self, Checks};
 use super::error::RouterError;
 use super::net::socket::{Channel, Socket};
+use super::observe::digests::ThreadDigests;
 use super::observe::processlist::Kill;
 use super::observe::spans::Sampler;
 use super::observe::statement_log::StatementLog;
-use super::pool::Pool;
+use super::pool::{Pool, PoolLimits};
 use super::session::{End, Session};
 
 /// Connections that wait to be accepted: a burst of an application that starts.
@@ -31,6 +33,9 @@ const BACKLOG: i32 = 1024;
 const KEEPALIVE_TIME: Duration = Duration::from_secs(60);
 /// Pause after a failed accept (out of file descriptors): sessions that end make room meanwhile.
 const ACCEPT_RETRY_PAUSE: Duration = Duration::from_millis(100);
+
+/// For each thread and server: the connections for sequences and for checks of tables.
+const SIDE_CONNECTIONS_MAX: usize = 4;
 
 /// Opens `count` listeners on one address, between which the kernel spreads connections.
 pub fn listen(address: SocketAddr, count: usize) -> io::Result<Vec<std::net::TcpListener>> {
@@ -57,16 +62,20 @@ fn listen_one(address: SocketAddr) -> io::Result<std::net::TcpListener> {
     Ok(socket.into())
 }
 
-/// Runs one thread of the router until it is stopped and its sessions have ended.
-pub fn run(listener: std::net::TcpListener, shared: Arc<Shared>, is_first: bool) -> io::Result<()> {
+/// Runs one thread of the router until it is stopped and its sessions have ended. The first thread gets the `checks`.
+pub fn run(
+    listener: std::net::TcpListener,
+    shared: Arc<Shared>,
+    checks: Option<Checks>,
+) -> io::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()?;
     let local = LocalSet::new();
-    if is_first {
+    if checks.is_some() {
         local.spawn_local(follow_routing(Arc::clone(&shared)));
     }
-    let result = local.block_on(&runtime, serve(listener, shared));
+    let result = local.block_on(&runtime, serve(listener, shared, checks));
     // Sessions that are still there are dropped with the set; their clients see the end of the stream.
     drop(local);
     result
@@ -96,27 +105,30 @@ async fn follow_routing(shared: Arc<Shared>) {
     }
 }
 
-async fn serve(listener: std::net::TcpListener, shared: Arc<Shared>) -> io::Result<()> {
+async fn serve(
+    listener: std::net::TcpListener,
+    shared: Arc<Shared>,
+    checks: Option<Checks>,
+) -> io::Result<()> {
     let listener = TcpListener::from_std(listener)?;
+    let digests = shared.digests.join();
+    let side_limits = PoolLimits {
+        connections: SIDE_CONNECTIONS_MAX.min(shared.pool.connections),
+        ..shared.pool
+    };
     let worker = Rc::new(Worker {
-        topology: shared.topology.clone(),
-        pool: Pool::new(shared.pool, shared.access.clone(), shared.metrics.clone()),
-        hold: Arc::clone(&shared.hold),
-        metrics: shared.metrics.clone(),
-        cell: shared.cell.clone(),
-        statement_time_max: shared.statement_time_max,
-        client_write_time_max: shared.client_write_time_max,
-        reads: shared.reads,
-        applied: Default::default(),
-        digests: shared.digests.join(),
-        statement_log: StatementLog::new(shared.logged),
-        sampler: shared.tracing.clone().map(Sampler::new),
-        shunned: Default::default(),
-        strangers: Default::default(),
-        catalog: Default::default(),
-        statements: Default::default(),
+        side: Some(Box::new(new_worker(&shared, side_limits, &digests))),
+        ..new_worker(&shared, shared.pool, &digests)
     });
-    let sweeper = tokio::task::spawn_local(Rc::clone(&worker.pool).sweep());
+    let sweepers =
+        [&*worker, worker.side()].map(|it| tokio::task::spawn_local(Rc::clone(&it.pool).sweep()));
+    if let Some(checks) = checks {
+        tokio::task::spawn_local(definitions::serve(
+            Rc::clone(&worker),
+            Arc::clone(&shared),
+            checks,
+        ));
+    }
     let mut phase = shared.phase.subscribe();
     while *phase.borrow_and_update() == Phase::Serving {
         tokio::select! {
@@ -136,8 +148,30 @@ async fn serve(listener: std::net::TcpListener, shared: Arc<Shared>) -> io::Resu
             break;
         }
     }
-    sweeper.abort();
+    sweepers.iter().for_each(JoinHandle::abort);
     Ok(())
+}
+
+fn new_worker(shared: &Shared, limits: PoolLimits, digests: &Arc<ThreadDigests>) -> Worker {
+    Worker {
+        topology: shared.topology.clone(),
+        pool: Pool::new(limits, shared.access.clone(), shared.metrics.clone()),
+        hold: Arc::clone(&shared.hold),
+        metrics: shared.metrics.clone(),
+        cell: shared.cell.clone(),
+        statement_time_max: shared.statement_time_max,
+        client_write_time_max: shared.client_write_time_max,
+        reads: shared.reads,
+        applied: Default::default(),
+        digests: Arc::clone(digests),
+        statement_log: StatementLog::new(shared.logged),
+        sampler: shared.tracing.clone().map(Sampler::new),
+        shunned: Default::default(),
+        strangers: Default::default(),
+        catalog: Default::default(),
+        statements: Default::default(),
+        side: None,
+    }
 }
 
 fn accept(worker: &Rc<Worker>, shared: &Arc<Shared>, stream: TcpStream, peer: SocketAddr) {

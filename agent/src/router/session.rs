@@ -9,6 +9,7 @@ mod information_schema;
 mod literal;
 mod local;
 mod memory;
+mod named_statements;
 mod prepared;
 mod query;
 mod replies;
@@ -135,21 +136,27 @@ impl Session {
                 Ok(incoming) => incoming,
                 Err(end) => return end,
             };
-            self.replans = 0;
-            let result = loop {
-                let result = pin!(self.dispatch(&mut incoming)).await;
-                match (result, self.unsent.take()) {
-                    (Ok(()), Some(unsent)) => incoming.restore(unsent),
-                    (result, _) => break result,
-                }
-                self.replans += 1;
-            };
-            self.end_command();
+            let result = pin!(self.run_command(&mut incoming)).await;
             incoming.finish();
             if let Err(end) = result {
                 return end;
             }
         }
+    }
+
+    /// Runs a command, and again if it has to be planned anew.
+    async fn run_command(&mut self, incoming: &mut Incoming) -> Result<(), End> {
+        self.replans = 0;
+        let result = loop {
+            let result = pin!(self.dispatch(incoming)).await;
+            match (result, self.unsent.take()) {
+                (Ok(()), Some(unsent)) => incoming.restore(unsent),
+                (result, _) => break result,
+            }
+            self.replans += 1;
+        };
+        self.end_command();
+        result
     }
 
     /// Waits for a whole command. A router that drains ends sessions that have nothing open.

@@ -14,6 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
 
+use vt_planner::sharding::Column;
 use vt_planner::syntax::Modes;
 use vt_planner::{ClientCharset, LexOptions};
 use vt_proto::routing::RoutingSnapshot;
@@ -100,6 +101,26 @@ pub struct Pins {
     /// These statements have open cursors.
     pub cursors: BTreeSet<u32>,
     pub xa: Xa,
+    /// It has run `SET timestamp`.
+    pub has_own_clock: bool,
+    /// Those in sharded keyspaces, which `information_schema` does not list for the planner.
+    pub temporary_tables: Vec<Rc<TemporaryTable>>,
+}
+
+/// It is in the keyspace's first shard.
+#[derive(Debug, PartialEq, Eq)]
+pub struct TemporaryTable {
+    pub keyspace: String,
+    pub name: Vec<u8>,
+    pub columns: Vec<Column>,
+}
+
+/// A statement of PREPARE that is planned over shards each time it runs.
+#[derive(Debug)]
+pub struct NamedStatement {
+    /// The session's database when it was prepared.
+    pub database: String,
+    pub sql: Vec<u8>,
 }
 
 impl Pins {
@@ -162,6 +183,8 @@ pub struct State {
     /// The transaction is gone: every statement gets an error until ROLLBACK.
     pub broken: Option<Broken>,
     pub statements: BTreeMap<u32, Prepared>,
+    /// By their names in lower case.
+    pub named_statements: BTreeMap<Vec<u8>, NamedStatement>,
     /// Its database has changed since it prepared one of them, or may have.
     pub has_moved: bool,
     pub next_statement_id: u32,
@@ -205,6 +228,7 @@ impl State {
             written: Writes::default(),
             broken: None,
             statements: BTreeMap::new(),
+            named_statements: BTreeMap::new(),
             has_moved: false,
             next_statement_id: 1,
             lease: None,
@@ -269,6 +293,7 @@ impl State {
         self.forget_places();
         self.broken = None;
         self.statements.clear();
+        self.named_statements.clear();
         self.set_collation(collation::OF_SERVER);
     }
 
@@ -363,12 +388,19 @@ impl State {
         self.settings.get(name).is_some_and(|it| it == value)
     }
 
+    /// The value of a numeric system variable, if the session has set it.
+    #[must_use]
+    pub fn number_setting(&self, name: &[u8]) -> Option<u64> {
+        std::str::from_utf8(self.settings.get(name)?)
+            .ok()?
+            .parse()
+            .ok()
+    }
+
     /// So many rows a query without LIMIT gives at most.
     #[must_use]
     pub fn select_limit(&self) -> u64 {
-        let digits = self.settings.get(&b"sql_select_limit"[..]);
-        let limit = digits.and_then(|it| std::str::from_utf8(it).ok()?.parse().ok());
-        limit.unwrap_or(u64::MAX)
+        self.number_setting(b"sql_select_limit").unwrap_or(u64::MAX)
     }
 
     /// What `end` is in this session: it may have set that another transaction follows each.

@@ -15,8 +15,9 @@ use tonic::{Status, transport::Channel};
 use vt_proto::{
     topology::Endpoint,
     wire::{
-        Inspect, Inspection, RouterMessage, SessionAnswer, SessionAnswers, SessionQuestion,
-        router_link_client::RouterLinkClient, router_message, router_order, session_question::What,
+        DefinitionCheck, Inspect, Inspection, RouterMessage, SessionAnswer, SessionAnswers,
+        SessionQuestion, Verdict, router_link_client::RouterLinkClient, router_message,
+        router_order, session_question::What,
     },
 };
 use vt_tls::files::TlsFiles;
@@ -109,6 +110,28 @@ impl Elsewhere {
     }
 }
 
+/// Hands the leader's checks of definitions to the router, which can ask the servers.
+#[derive(Clone, Debug)]
+pub struct Checker(mpsc::Sender<(DefinitionCheck, oneshot::Sender<Verdict>)>);
+
+/// The router's end of a [`Checker`].
+pub type Checks = mpsc::Receiver<(DefinitionCheck, oneshot::Sender<Verdict>)>;
+
+#[must_use]
+pub fn checking() -> (Checker, Checks) {
+    let (sender, checks) = mpsc::channel(QUESTIONS_MAX);
+    (Checker(sender), checks)
+}
+
+impl Checker {
+    /// None: the router is too busy, or has stopped.
+    pub async fn check(self, check: DefinitionCheck) -> Option<Verdict> {
+        let (verdict, answered) = oneshot::channel();
+        self.0.try_send((check, verdict)).ok()?;
+        answered.await.ok()
+    }
+}
+
 /// How the leader is reached.
 pub enum Leader {
     /// Over the connection of this host's tablet.
@@ -130,6 +153,8 @@ pub struct SessionLink<A> {
     pub answer: Option<A>,
     /// What this agent says to the leader. It may block.
     pub inspect: Inspector,
+    /// None: this agent has no router.
+    pub checker: Option<Checker>,
 }
 
 pub type Inspector = Arc<dyn Fn(&Inspect) -> Inspection + Send + Sync>;
@@ -229,6 +254,20 @@ impl<A: Fn(&SessionQuestion) -> SessionAnswer + Send> SessionLink<A> {
         question: &SessionQuestion,
     ) -> Result<(), Status> {
         let id = question.id;
+        if let (Some(What::Check(check)), Some(checker)) = (&question.what, &self.checker) {
+            let (checked, outbox) = (checker.clone().check(check.clone()), outbox.clone());
+            let cluster_id = self.cluster_id.borrow().clone();
+            tokio::spawn(async move {
+                let answer = SessionAnswer {
+                    id,
+                    verdict: checked.await,
+                    ..SessionAnswer::default()
+                };
+                let what = Some(router_message::What::Answer(answer));
+                drop(outbox.try_send(RouterMessage { cluster_id, what }));
+            });
+            return Ok(());
+        }
         let Some(What::Inspect(wanted)) = question.what else {
             let answer = self.answer.as_ref().map(|answer| answer(question));
             let answer = SessionAnswer {

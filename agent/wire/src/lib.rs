@@ -13,6 +13,7 @@ pub mod command;
 pub mod compression;
 pub mod error_code;
 pub mod handshake;
+pub mod joiner;
 pub mod login;
 pub mod packet;
 pub mod prepared;

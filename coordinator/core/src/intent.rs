@@ -63,7 +63,7 @@ pub use rules::apply_routing_rules;
 pub use sharded::create_sharded_keyspace;
 pub use tablets::delete_tablet;
 pub use users::{Alteration, alter_user, create_user, drop_user};
-pub use vschema::{alter_vschema, apply_vschema, replace_vschema};
+pub use vschema::{alter_vschema, apply_vschema, replace_vschema, vschema_change};
 
 /// Statements of one schema change.
 pub const STATEMENTS_MAX: usize = 4_096;

@@ -21,7 +21,10 @@ use vt_proto::{
 };
 
 use super::{
-    caller, coordinators, error, lost, prepared,
+    caller, coordinators,
+    definitions::{self, Change},
+    error, lost, prepared,
+    routers::Routers,
     streams::Streams,
     users, views,
     write::{CONFLICTS_MAX, Written, write},
@@ -32,12 +35,17 @@ use crate::node::{Handle, NodeStatus};
 pub struct Admin {
     node: Handle,
     streams: Arc<Streams>,
+    routers: Arc<Routers>,
 }
 
 impl Admin {
     /// The service of this node; agents are asked over `streams`.
-    pub fn new(node: Handle, streams: Arc<Streams>) -> Self {
-        Self { node, streams }
+    pub fn new(node: Handle, streams: Arc<Streams>, routers: Arc<Routers>) -> Self {
+        Self {
+            node,
+            streams,
+            routers,
+        }
     }
 
     async fn read<T: Send + 'static>(
@@ -70,7 +78,10 @@ fn alias(field: &str, text: &str) -> Result<Option<TabletAlias>, Status> {
 
 pub(super) fn answer(written: Written) -> Result<Response<wire::WriteResponse>, Status> {
     let revision = written.revision;
-    Ok(Response::new(wire::WriteResponse { revision }))
+    Ok(Response::new(wire::WriteResponse {
+        revision,
+        warnings: Vec::new(),
+    }))
 }
 
 /// The schema change that a request made: by its command, or, where an earlier try of the request did it, by its contents.
@@ -316,6 +327,16 @@ impl wire::admin_server::Admin for Admin {
         let request = caller::take(request);
         let keyspace = keyspace_name(&request.keyspace)?;
         let statements = request.statements;
+        let change = Change::Schema(statements.clone());
+        let verdict = definitions::check(&self.node, &self.routers, &keyspace, change).await?;
+        for statement in verdict.unwrap_or_default().vschema_changes {
+            let of = keyspace.clone();
+            let make = move |core: &Core, id: &str, now| {
+                intent::alter_vschema(core.state(), &of, (&statement, "a schema change"), id, now)
+            };
+            let written = self.write(String::new(), make).await?;
+            definitions::await_routers(&self.routers, written.revision).await;
+        }
         let (of, asked) = (keyspace.clone(), statements.clone());
         let make = move |core: &Core, id: &str, now| {
             intent::apply_schema(core.state(), core.health(), &of, asked.clone(), id, now)
@@ -369,6 +390,11 @@ impl wire::admin_server::Admin for Admin {
         let mut tables: Vec<_> = request.tables.into_iter().collect();
         // The log entry must not depend on the order of a hash map.
         tables.sort_unstable();
+        let change = Change::Vschema {
+            tables: tables.clone(),
+            replace,
+        };
+        let verdict = definitions::check(&self.node, &self.routers, &keyspace, change).await?;
         let make = move |core: &Core, id: &str, now| {
             let state = core.state();
             let build = if replace {
@@ -378,7 +404,12 @@ impl wire::admin_server::Admin for Admin {
             };
             build(state, &keyspace, tables.clone(), id, now)
         };
-        answer(self.write(request.request_id, make).await?)
+        let revision = self.write(request.request_id, make).await?.revision;
+        if verdict.is_some() {
+            definitions::await_routers(&self.routers, revision).await;
+        }
+        let warnings = verdict.unwrap_or_default().warnings;
+        Ok(Response::new(wire::WriteResponse { revision, warnings }))
     }
 
     async fn get_routing_rules(

@@ -63,7 +63,10 @@ pub(super) async fn forget(
     });
     ask(streams, &alias, request.directory, what).await?;
     let revision = written.revision;
-    Ok(Response::new(wire::WriteResponse { revision }))
+    Ok(Response::new(wire::WriteResponse {
+        revision,
+        warnings: Vec::new(),
+    }))
 }
 
 fn alias(text: &str) -> Result<TabletAlias, Status> {

@@ -55,7 +55,10 @@ pub(super) async fn end(
     });
     ask(streams, &primary, String::new(), what).await?;
     let revision = written.revision;
-    Ok(Response::new(wire::WriteResponse { revision }))
+    Ok(Response::new(wire::WriteResponse {
+        revision,
+        warnings: Vec::new(),
+    }))
 }
 
 fn name(text: &str) -> Result<ReplicaSetName, Status> {

@@ -25,6 +25,7 @@ use vt_proto::wire::{
 };
 
 use super::{
+    definitions::await_routers,
     error,
     leadership::Leadership,
     outgoing::{Item, outgoing},
@@ -172,11 +173,11 @@ impl Link {
     fn spread(&self, own: u64, question: SessionQuestion) {
         let (id, outgoing) = (question.id, self.outgoing.clone());
         if let Some(what @ (What::AlterVschema(_) | What::ChangeKeyspace(_))) = question.what {
-            let (node, user) = (self.node.clone(), question.user);
+            let (node, routers, user) = (self.node.clone(), self.routers.clone(), question.user);
             tokio::spawn(async move {
                 let answers = SessionAnswers {
                     id,
-                    ..change(&node, what, user).await
+                    ..change(&node, &routers, what, user).await
                 };
                 let order = order(router_order::What::Answers(answers));
                 drop(timeout(TAKE_TIME_MAX, outgoing.send(order)).await);
@@ -184,7 +185,9 @@ impl Link {
             return;
         }
         // The leader alone may see logs and everybody's statements.
-        let what = question.what.filter(|it| !matches!(it, What::Inspect(_)));
+        let what = question
+            .what
+            .filter(|it| !matches!(it, What::Inspect(_) | What::Check(_)));
         let question = SessionQuestion { what, ..question };
         let room = Arc::clone(&self.asked).try_acquire_owned();
         let asked = room.map(|room| (self.routers.ask_others(own, question), room));
@@ -202,11 +205,12 @@ impl Link {
 }
 
 /// Changes a vschema or a keyspace as a router's client asked; its router has checked that the user may.
-async fn change(node: &Handle, what: What, user: String) -> SessionAnswers {
+async fn change(node: &Handle, routers: &Routers, what: What, user: String) -> SessionAnswers {
     let refused = |reason: String| SessionAnswers {
         refused: Some(reason),
         ..SessionAnswers::default()
     };
+    let is_vschema = matches!(what, What::AlterVschema(_));
     let make = move |core: &Core, id: &str, now| match &what {
         What::AlterVschema(change) => {
             let asked = (change.statement.as_str(), user.as_str());
@@ -223,10 +227,20 @@ async fn change(node: &Handle, what: What, user: String) -> SessionAnswers {
         }),
     };
     match write(node, String::new(), CONFLICTS_MAX, make).await {
-        Ok(_) => SessionAnswers {
-            is_done: true,
-            ..SessionAnswers::default()
-        },
+        Ok(written) => {
+            if is_vschema {
+                // The router that asks waits only a little longer than a second in all.
+                let _ = timeout(
+                    ANSWER_TIME_MAX / 2,
+                    await_routers(routers, written.revision),
+                )
+                .await;
+            }
+            SessionAnswers {
+                is_done: true,
+                ..SessionAnswers::default()
+            }
+        }
         Err(status) => refused(status.message().to_owned()),
     }
 }
@@ -319,6 +333,15 @@ impl Routers {
             What::Inspect(wanted) if wanted.logs => LOGS_TIME_MAX,
             _ => ANSWER_TIME_MAX,
         };
+        self.ask_within(what, is_wanted, limit).await
+    }
+
+    pub async fn ask_within(
+        &self,
+        what: What,
+        is_wanted: impl Fn(&str) -> bool,
+        limit: Duration,
+    ) -> SessionAnswers {
         let question = SessionQuestion {
             is_administrator: true,
             what: Some(what),

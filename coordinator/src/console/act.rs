@@ -77,7 +77,7 @@ async fn call(api: &OnCall, action: &str, form: &PageRequest) -> Result<(), Stat
     };
     let (of, request_id) = (text("of"), text("request_id"));
     // No form asks an agent, so this one needs none of their streams.
-    let admin = Admin::new(api.node.clone(), Arc::default());
+    let admin = Admin::new(api.node.clone(), Arc::default(), Arc::default());
     match action {
         "switchover" => {
             let request = wire::SwitchoverRequest {

@@ -6,11 +6,11 @@ use anyhow::{Context, Result, anyhow};
 use mysql_async::Conn;
 use mysql_async::prelude::Queryable;
 use vt_interpreter::{
-    Changes, Lookups, Row, Rows, Servers, into_steps, plan_orphan_deletion, prepare, prepare_again,
-    run_steps,
+    Changes, Lookups, Row, Rows, Servers, plan_orphan_deletion, prepare, prepare_again, run_steps,
 };
 use vt_planner::sharding::{
-    Catalog, Column, Fetch, KeyLimits, Keys, Leftovers, Merged, Part, Plan, Refusal, Route,
+    Catalog, Column, Details, Fetch, KeyLimits, Keys, Leftovers, Merged, Part, Plan, Refusal,
+    Route, Sequence, Shard,
 };
 use vt_planner::syntax::Modes;
 use vt_planner::{LexOptions, Traits, classify};
@@ -76,7 +76,10 @@ impl From<Refusal> for End {
 impl OneServer {
     pub fn new(world: World, conn: Conn) -> Self {
         OneServer {
-            world,
+            world: World {
+                has_server: true,
+                ..world
+            },
             conn,
             schema: String::new(),
             numbers: FIRST_NUMBER,
@@ -135,7 +138,7 @@ impl OneServer {
         let reached = self.reached.clone();
         for entries in std::mem::take(&mut self.leftovers).into_entries() {
             let route = plan_orphan_deletion(self, &mut (), &entries).await?;
-            run_steps(self, &into_steps(route)?).await?;
+            run_steps(self, &route.into_steps()?, None).await?;
         }
         self.reached = reached;
         Ok(())
@@ -176,7 +179,7 @@ impl OneServer {
                 self.merge(&order).await
             }
             route => {
-                let changes = run_steps(self, &into_steps(route)?).await?;
+                let changes = run_steps(self, &route.into_steps()?, None).await?;
                 Ok(Outcome::Changed(changes.affected_rows))
             }
         }
@@ -282,16 +285,18 @@ impl Servers for OneServer {
         &self.world
     }
 
-    async fn query_any_shard(
-        &mut self,
-        (): &(),
-        keyspace: &str,
-        sql: impl FnOnce(&str) -> String,
-    ) -> Result<Vec<Row>, End> {
+    fn any_shard(&self, (): &(), keyspace: &str) -> Result<Shard, End> {
         let place = self.world.place(keyspace);
         let place = place.context("the planner asks about an unknown keyspace")?;
-        let sql = sql(&place.shards[0].schema);
+        Ok(place.shards[0].clone())
+    }
+
+    async fn query_catalog(&mut self, _: &Shard, sql: String) -> Result<Vec<Row>, End> {
         Ok(run(&mut self.conn, sql.as_bytes()).await?.into_rows())
+    }
+
+    async fn query_as_router(&mut self, part: &Part) -> Result<Vec<Row>, End> {
+        Ok(self.send(Some(part), &part.text.bytes).await?.into_rows())
     }
 
     fn add_columns(&mut self, (): &mut (), (keyspace, table): (&str, &[u8]), all: Vec<Column>) {
@@ -302,7 +307,20 @@ impl Servers for OneServer {
         self.world.learn_keys(keyspace, table.to_vec(), keys);
     }
 
-    async fn next_numbers(&mut self, (): &(), _: (&str, &[u8]), count: u64) -> Result<u64, End> {
+    fn add_details(&mut self, (): &mut (), (keyspace, table): (&str, &[u8]), details: Details) {
+        self.world.learn_details(keyspace, table.to_vec(), details);
+    }
+
+    /// The sequence begins anew for each statement, as that of the reference does.
+    async fn raise_sequence(&mut self, (): &mut (), _: &Sequence, _: u64) -> Result<(), End> {
+        Err(anyhow!("the planner raises a sequence that is past all ids").into())
+    }
+
+    async fn raise_to_rows(&mut self, _: &Sequence, _: (&str, &[u8])) -> Result<(), End> {
+        Ok(())
+    }
+
+    async fn next_numbers(&mut self, _: &Sequence, count: u64) -> Result<u64, End> {
         self.numbers += count;
         Ok(self.numbers - count)
     }

@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use vt_planner::sharding::{Catalog, Column, KeyLimits, Keys, Keyspace, ROWS_WORTH_A_PROBE, Shard};
+use vt_planner::sharding::{
+    Catalog, Column, Details, KeyLimits, Keys, Keyspace, ROWS_WORTH_A_PROBE, Shard,
+};
 use vt_planner::vschema::CompiledKeyspace;
 
 type Owners = Box<dyn Fn(&[u8], &[u8]) -> Vec<usize> + Send>;
@@ -15,6 +17,7 @@ pub struct Place {
     owners: Owners,
     columns: BTreeMap<Vec<u8>, Vec<Column>>,
     keys: BTreeMap<Vec<u8>, Keys>,
+    details: BTreeMap<Vec<u8>, Details>,
 }
 
 #[derive(Default)]
@@ -31,6 +34,8 @@ pub struct World {
     /// None: as in a router.
     pub rows_worth_a_probe: Option<u64>,
     pub is_inner_query: bool,
+    /// A server tells of views and triggers. Without one, there are none.
+    pub has_server: bool,
 }
 
 impl Place {
@@ -85,6 +90,7 @@ impl World {
             }),
             columns: BTreeMap::new(),
             keys: BTreeMap::new(),
+            details: BTreeMap::new(),
         });
     }
 
@@ -119,12 +125,20 @@ impl World {
         }
     }
 
+    pub fn learn_details(&mut self, keyspace: &str, table: Vec<u8>, details: Details) {
+        let place = self.places.iter_mut().find(|it| it.name == keyspace);
+        if let Some(place) = place {
+            place.details.insert(table, details);
+        }
+    }
+
     /// The table has other columns now.
     pub fn forget(&mut self, keyspace: &str, table: &[u8]) {
         let place = self.places.iter_mut().find(|it| it.name == keyspace);
         if let Some(place) = place {
             place.columns.remove(table);
             place.keys.remove(table);
+            place.details.remove(table);
         }
     }
 
@@ -152,6 +166,11 @@ impl Catalog for World {
 
     fn columns(&self, keyspace: &str, table: &[u8]) -> Option<&[Column]> {
         self.place(keyspace)?.columns.get(table).map(|it| &it[..])
+    }
+
+    fn details(&self, keyspace: &str, table: &[u8]) -> Option<&Details> {
+        let known = self.place(keyspace)?.details.get(table);
+        known.or((!self.has_server).then_some(Details::NONE))
     }
 
     fn key_limits(&self) -> KeyLimits {

@@ -95,7 +95,7 @@ pub const LAYERS: &[Layers] = &[
             &["listener"],
             &["session"],
             &["execute", "stream"],
-            &["transaction", "account"],
+            &["transaction", "account", "definitions"],
             &["backend"],
             &["analysis", "catalog"],
             &["rights"],
@@ -110,6 +110,7 @@ pub const LAYERS: &[Layers] = &[
         groups: &[
             &["prepare", "template", "rules"],
             &["dispatch"],
+            &["views", "variables"],
             &["dml"],
             &["select"],
             &["route"],

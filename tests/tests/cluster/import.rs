@@ -140,7 +140,7 @@ async fn sharded(cluster: &LocalCluster) -> anyhow::Result<()> {
             "apply",
             "--keyspace",
             "Far-Apart",
-            &example("shop/vschema.json"),
+            &example("shop/vschema-with-sequences.json"),
         ])
         .await?;
     let import = [

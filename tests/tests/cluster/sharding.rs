@@ -124,7 +124,7 @@ async fn generated_statements(cluster: &LocalCluster, router: &Login) -> anyhow:
     Ok(())
 }
 
-async fn create(
+pub async fn create(
     cluster: &LocalCluster,
     name: &str,
     sets: &[&str],

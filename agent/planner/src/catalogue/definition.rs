@@ -6,12 +6,14 @@ use crate::keyword::Keyword;
 use crate::options::LexOptions;
 use crate::sharding::Refusal;
 use crate::statement::{Kind, Statement};
-use crate::token::{Span, TokenKind};
+use crate::token::Span;
 use crate::traits::Traits;
 use crate::vschema::CompiledKeyspace;
 
+use super::changes::Changes;
 use super::edits::{Edits, quoted};
 use super::foreign;
+use super::words::Words;
 
 /// One statement that is the same in every shard, but for the schema's name.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -25,6 +27,18 @@ pub struct Definition<'a> {
     pub has_rows: bool,
     /// One of these tables is named without a keyspace, so it is one of the session's own.
     pub has_unqualified_table: bool,
+    /// It says TEMPORARY.
+    pub is_temporary: bool,
+    pub changes: Changes,
+    pub source: Option<Source>,
+}
+
+/// The query of CREATE TABLE .. SELECT.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Source {
+    pub query: Span,
+    /// The statement that stores its rows, up to the table's name: INSERT, INSERT IGNORE or REPLACE.
+    pub verb: &'static str,
 }
 
 impl<'a> Definition<'a> {
@@ -36,8 +50,10 @@ impl<'a> Definition<'a> {
         vschema: &CompiledKeyspace,
     ) -> Result<Self, Refusal> {
         let statement = classify(sql, options);
-        let items: Vec<_> = Cursor::new(sql, statement.span.start, options)
-            .of_one_statement()
+        // The body of a trigger has semicolons of its own.
+        let items = Cursor::new(sql, statement.span.start, options);
+        let items: Vec<_> = items
+            .take_while(|it| it.span.end <= statement.span.end)
             .collect();
         let text = Words { sql, items: &items };
         let thing = text.thing();
@@ -57,8 +73,28 @@ impl<'a> Definition<'a> {
         {
             foreign::check(&text, child, vschema)?;
         }
+        let start = text
+            .query_start()
+            .filter(|_| thing == Keyword::Table && text.is(0, "create"));
+        let source = start.map(|at| {
+            let before = at - 1 - usize::from(text.is(at - 1, "as"));
+            let verbs = [
+                ("ignore", "INSERT IGNORE INTO"),
+                ("replace", "REPLACE INTO"),
+            ];
+            Source {
+                query: Span::new(items[at].span.start, statement.span.end),
+                verb: verbs
+                    .iter()
+                    .find(|it| text.is(before, it.0))
+                    .map_or("INSERT INTO", |it| it.1),
+            }
+        });
         Ok(Definition {
             sql,
+            is_temporary: statement.traits.contains(Traits::TEMPORARY_TABLE),
+            changes: Changes::read(sql, options),
+            source,
             done: text.done(thing),
             qualifiers: statement.schemas,
             tables,
@@ -67,13 +103,30 @@ impl<'a> Definition<'a> {
         })
     }
 
-    /// The text for the shard with that schema, in which the connection is.
+    /// The text for the shard with that schema, in which the connection is. A table that a query fills is created empty.
     pub fn text(&self, schema: &str) -> Vec<u8> {
+        self.edits(schema).apply(self.sql)
+    }
+
+    /// The query of CREATE TABLE .. SELECT for one shard, without rows. It tells the names of its columns.
+    pub fn source_text(&self, schema: &str) -> Option<Vec<u8>> {
+        Some(
+            self.edits(schema)
+                .within(self.sql, self.source.as_ref()?.query)
+                .bytes,
+        )
+    }
+
+    fn edits(&self, schema: &str) -> Edits {
         let mut edits = Edits::default();
+        if let Some(Source { query, .. }) = &self.source {
+            edits.insert(query.start, " (");
+            edits.insert(query.end, "\n) LIMIT 0");
+        }
         for span in &self.qualifiers {
             edits.replace(*span, quoted(schema.as_bytes()));
         }
-        edits.apply(self.sql)
+        edits
     }
 
     /// Errors of a server that say that the shard has been changed before.
@@ -111,20 +164,16 @@ fn refused(statement: &Statement, text: &Words<'_>, thing: Keyword) -> Option<&'
     if statement.rest.is_some() {
         return Some("several statements in one text");
     }
-    if statement.traits.contains(Traits::TEMPORARY_TABLE) {
-        return Some("temporary tables, which one connection has");
-    }
+
     match (&statement.kind, thing) {
         (Kind::Maintenance, _) if !text.is_table_at(1) => {
             Some("this statement about tables, which has another answer in each shard")
         }
         (Kind::Maintenance, _) => None,
-        (Kind::Ddl, K::Table) if text.is(0, "create") && text.selects() => {
-            Some("CREATE TABLE with rows of a query; create it first and fill it by INSERT")
-        }
-        (Kind::Ddl, K::Trigger) if text.reaches_other_rows() => {
-            Some("triggers that read or write other rows: these may lie in other shards")
-        }
+
+        (Kind::Ddl, K::Trigger) if text.reaches_other_rows() => Some(
+            "triggers that read or write other rows, which may lie in other shards; do that in the application's transaction",
+        ),
         (Kind::Ddl, K::Table | K::View | K::Index | K::Trigger) => None,
         // A session that has chosen shards may have made them.
         (Kind::Ddl, K::Procedure | K::Function) if text.is(0, "drop") => None,
@@ -133,31 +182,9 @@ fn refused(statement: &Statement, text: &Words<'_>, thing: Keyword) -> Option<&'
     }
 }
 
-/// The tokens of a statement.
-pub struct Words<'a> {
-    pub sql: &'a [u8],
-    pub items: &'a [Item],
-}
-
 impl Words<'_> {
-    pub fn is(&self, at: usize, word: &str) -> bool {
-        let item = self.items.get(at);
-        item.is_some_and(|it| {
-            it.kind == TokenKind::Word && it.span.of(self.sql).eq_ignore_ascii_case(word.as_bytes())
-        })
-    }
-
-    pub fn symbol(&self, at: usize) -> u8 {
-        self.items.get(at).map_or(0, |it| it.symbol)
-    }
-
-    pub fn name(&self, at: usize) -> Vec<u8> {
-        let item = self.items.get(at);
-        item.map_or(Vec::new(), |it| it.span.name_of(self.sql).into_owned())
-    }
-
     /// What is defined. Nothing that may stand before the word is one of these, but for a definer behind a `=`.
-    fn thing(&self) -> Keyword {
+    pub(super) fn thing(&self) -> Keyword {
         use Keyword as K;
         if self.is(0, "truncate") {
             return K::Table;
@@ -187,19 +214,19 @@ impl Words<'_> {
         (from..from + 2).any(|at| self.is(at, "table") || self.is(at, "tables"))
     }
 
-    /// Whether a query stands behind a new table: anywhere SELECT, or else `TABLE t` and `VALUES ROW(..)` outside of parentheses.
-    fn selects(&self) -> bool {
-        let mut depth = 0_usize;
-        let mut tables = 0;
-        self.items.iter().any(|item| {
-            match item.symbol {
-                b'(' => depth += 1,
-                b')' => depth = depth.saturating_sub(1),
-                _ => {}
-            }
-            tables += usize::from(item.keyword == Keyword::Table);
-            let is_outside = depth == 0 && (tables > 1 || item.keyword == Keyword::Values);
-            item.keyword == Keyword::Select || is_outside
+    /// Where the query of CREATE TABLE begins, if it has one.
+    fn query_start(&self) -> Option<usize> {
+        let table = self
+            .items
+            .iter()
+            .position(|it| it.keyword == Keyword::Table)?;
+        self.outermost(table + 1..self.items.len()).find(|at| {
+            let first = (*at..self.items.len()).find(|it| self.symbol(*it) != b'(');
+            let word = first.map_or(Keyword::None, |it| self.items[it].keyword);
+            matches!(
+                word,
+                Keyword::Select | Keyword::With | Keyword::Table | Keyword::Values
+            ) && !first.is_some_and(|it| self.is(it + 1, "parser"))
         })
     }
 
@@ -218,7 +245,7 @@ impl Words<'_> {
     }
 
     /// The tables that it names first, without their schema; and whether one of them is written without a schema.
-    fn tables(&self, thing: Keyword) -> (Vec<Vec<u8>>, bool) {
+    pub(super) fn tables(&self, thing: Keyword) -> (Vec<Vec<u8>>, bool) {
         let word = match thing {
             Keyword::Index => Keyword::On,
             Keyword::Trigger => return (Vec::new(), false),

@@ -5,7 +5,7 @@ use crate::keyword::Keyword;
 use crate::sharding::Refusal;
 use crate::vschema::{CompiledKeyspace, CompiledTable, ForeignKeyMode, TableKind};
 
-use super::definition::Words;
+use super::words::Words;
 
 /// `FOREIGN KEY (columns) REFERENCES parent (parent_columns)`, or a column with REFERENCES behind it.
 struct ForeignKey {

@@ -378,6 +378,18 @@ impl<'a> Scanner<'a> {
     }
 
     fn user_variable(&mut self, item: Item) {
+        // `name`@`host` is an account, as in DEFINER.
+        let before = self.cursor.text_of(Span::new(
+            item.span.start.saturating_sub(1),
+            item.span.start,
+        ));
+        let follows_word = self.previous_kind == TokenKind::Word
+            && self.previous == Keyword::None
+            && before.iter().all(u8::is_ascii_alphanumeric);
+        if self.head.kind == Kind::Ddl && (follows_word || matches!(before, b"`" | b"'")) {
+            return;
+        }
+
         let name = self.cursor.text_of(item.span).get(1..).unwrap_or_default();
         if crate::unsupported::is_acker_variable(&crate::token::unquote(name)) {
             self.traits |= Traits::ACKER_VARIABLE;

@@ -1,10 +1,14 @@
 //! What the caller tells the planner about keyspaces, shards and tables.
 
 pub mod column;
+pub mod details;
 pub mod keys;
+pub mod sequence;
 
 use self::column::Column;
+use self::details::Details;
 use self::keys::Keys;
+use self::sequence::{IdSpacing, Sequence};
 use crate::sharding::limits::{BATCH_ROWS, KeyLimits, ROWS_WORTH_A_PROBE, SHIPPED_BYTES_MAX};
 use crate::target::Target;
 use crate::vschema::CompiledKeyspace;
@@ -41,6 +45,30 @@ pub trait Catalog {
 
     /// What tells the rows of a sharded table apart. None: not known yet.
     fn keys(&self, _keyspace: &str, _table: &[u8]) -> Option<&Keys> {
+        None
+    }
+
+    /// None: not known yet.
+    fn details(&self, _keyspace: &str, _table: &[u8]) -> Option<&Details> {
+        Some(Details::NONE)
+    }
+
+    /// Whether it is known that the sequence gives no number up to this one any more.
+    fn is_past(&self, _sequence: &Sequence, _id: u64) -> bool {
+        true
+    }
+
+    fn id_spacing(&self) -> IdSpacing {
+        IdSpacing::NONE
+    }
+
+    /// Whether `sql_mode` makes an error of a value that does not fit its column.
+    fn is_strict(&self) -> bool {
+        true
+    }
+
+    /// The replica set whose server keeps the session's user variables. None: the session has none.
+    fn variables_set(&self) -> Option<usize> {
         None
     }
 

@@ -39,10 +39,16 @@ pub fn with_context(
     if let Some(question) = questions.open() {
         return Ok(Plan::of(Route::Ask(question)));
     }
+    let route = match (found?, questions.last_steps.take()) {
+        (route, last) if last.is_empty() => route,
+        (route, last) => Route::Steps([route.into_steps()?, last].concat()),
+    };
     Ok(Plan {
-        route: found?,
+        route,
         fetches: fetches.into_inner(),
-        insert_id: questions.insert_id.get(),
+        new_ids: questions.new_ids.take(),
+        has_sequence: questions.has_sequence.get(),
+        reads_clock: questions.reads_clock.get(),
         scatter: questions.scatter.take().unwrap_or_default(),
         rows_expected: questions.rows_expected.get(),
         answers: Vec::new(),

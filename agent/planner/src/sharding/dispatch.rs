@@ -5,11 +5,12 @@ use crate::sharding::context::{Handled, Statement};
 use crate::sharding::dml::{insert, reference_tables, sequence, update_delete};
 use crate::sharding::plan::Route;
 use crate::sharding::refusal::Refusal;
-use crate::sharding::select::{skip_locked, vindex_table};
+use crate::sharding::select::{constants, skip_locked, vindex_table};
 use crate::sharding::sql::clauses::without_version_marks;
-use crate::sharding::{select, table};
+use crate::sharding::{select, table, variables, views};
 use crate::splice::Splices;
 use crate::syntax::NodeKind;
+use crate::{Lexer, Span, TokenKind};
 
 /// Chooses the planner for the kind of statement.
 pub fn dispatch(statement: &Statement<'_>) -> Result<Route, Refusal> {
@@ -30,10 +31,21 @@ pub fn dispatch(statement: &Statement<'_>) -> Result<Route, Refusal> {
     if let Some(question) = table::unknown(statement) {
         return Err(statement.questions.learn(question));
     }
+    let all = table::stored(statement)?;
+    if let Some(text) = views::expanded(statement, &all)? {
+        return statement.again(&text, Handled::default());
+    }
+    if let Some(text) = variables::with_values(statement, &all)? {
+        return statement.again(&text, Handled::default());
+    }
+    if constants::stores_time(statement, &all) {
+        statement.questions.reads_clock.set(true);
+    }
     update_delete::check_targets(statement)?;
     match statement.tree.kind(statement.tree.root()) {
         NodeKind::Insert { .. } => insert::route(statement),
         NodeKind::Update { .. } | NodeKind::Delete { .. } => update_delete::route(statement),
+        _ if let Some(route) = variables::assignment(statement)? => Ok(route),
         _ => skip_locked::route(statement)?.map_or_else(|| select::route(statement), Ok),
     }
 }
@@ -56,6 +68,30 @@ pub fn rewritten(statement: &Statement<'_>) -> Result<Option<Vec<u8>>, Refusal> 
     for node in tree.descendants(tree.root()) {
         if tree.kind(node) == NodeKind::VindexHints {
             splices.replace(tree.span(node), Vec::new());
+        }
+    }
+    // `TABLE t` has no place for a union of shards.
+    if splices.is_empty()
+        && statement
+            .names
+            .blocks
+            .iter()
+            .any(|it| tree.kind(it.node) == NodeKind::Table)
+    {
+        let words =
+            Lexer::new(statement.sql, statement.options).filter(|it| it.kind == TokenKind::Word);
+        let mut words: Vec<Span> = words.map(|it| it.span).collect();
+        words.retain(|it| it.of(statement.sql).eq_ignore_ascii_case(b"TABLE"));
+        for block in statement
+            .names
+            .blocks
+            .iter()
+            .filter(|it| tree.kind(it.node) == NodeKind::Table)
+        {
+            let name = table::path(statement, block.node);
+            if let Some(word) = words.iter().rfind(|it| it.end <= name.start) {
+                splices.replace(*word, "SELECT * FROM");
+            }
         }
     }
     match splices.is_empty() {

@@ -2,6 +2,7 @@
 //! cases that need more than one statement for each shard.
 
 pub mod by_key;
+pub mod column_values;
 pub mod computed_values;
 pub mod duplicate_key;
 pub mod find_first;

@@ -8,6 +8,8 @@ pub mod query;
 pub mod shipment;
 pub mod types;
 
+use std::ops::RangeInclusive;
+
 use self::entries::Entries;
 use self::merged::Merged;
 use self::probe::{Estimate, Probe};
@@ -15,6 +17,7 @@ use self::query::Query;
 use self::shipment::{NO_ROWS, Shipment};
 use self::types::TypeProbe;
 use crate::sharding::catalog::column::Column;
+use crate::sharding::catalog::sequence::Sequence;
 use crate::sharding::refusal::Refusal;
 use crate::splice::Text;
 
@@ -133,6 +136,20 @@ impl Route {
         }
     }
 
+    /// The steps of a write. Fails for a route that returns rows or names no server.
+    pub fn into_steps(self) -> Result<Vec<Step>, Refusal> {
+        let parts = match self {
+            Route::Steps(steps) => return Ok(steps),
+            Route::One(part) => vec![part],
+            Route::Each(parts) => parts,
+            Route::Anywhere | Route::Appended(_) | Route::Merged(_) | Route::Ask(_) => {
+                return Err(Refusal::Confused);
+            }
+        };
+        let step = |part| Step::new(StepKind::Part(part), true);
+        Ok(parts.into_iter().map(step).collect())
+    }
+
     /// All texts that are ready for a server.
     pub fn parts_mut(&mut self) -> Vec<&mut Part> {
         match self {
@@ -183,6 +200,12 @@ pub enum StepKind {
     Leave(Entries),
     /// These will lead to other places.
     TakeOver(Entries),
+    /// The steps before have stored ids in this table that the planner does not know. The sequence has to pass them.
+    RaiseSequence {
+        sequence: Sequence,
+        keyspace: String,
+        table: Vec<u8>,
+    },
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -191,18 +214,20 @@ pub enum Question {
     Columns { keyspace: String, table: Vec<u8> },
     /// The keys of a table, for the catalog: [`super::Keys::query`] asks for them.
     Keys { keyspace: String, table: Vec<u8> },
+    /// The [`super::Details`] of a table, for the catalog.
+    Details { keyspace: String, table: Vec<u8> },
+    /// The sequence has to pass an id that the client has chosen. Then the catalog knows that it has.
+    RaiseSequence { sequence: Sequence, id: u64 },
     /// The types of expressions whose values go to another server.
     Types(TypeProbe),
     /// So many numbers of a sequence, without a gap.
-    Numbers {
-        keyspace: String,
-        sequence: Vec<u8>,
-        count: u64,
-    },
+    Numbers { sequence: Sequence, count: u64 },
     /// The rows of a query, in the statement's own transaction; [`super::ROWS_ASKED_MAX`] at most.
     Rows(Query),
     /// The same in the transaction of [`StepKind::Lookup`].
     Lookup(Query),
+    /// Statements for that transaction which lock a value of a lookup table, and together change nothing.
+    LockLookup(Vec<Vec<u8>>),
     /// All that the statement reads from now on has to come from one snapshot of each replica set.
     Snapshot,
     /// Join keys. It implies [`Question::Snapshot`].
@@ -226,7 +251,7 @@ pub enum Answer {
     /// Each as [`super::Reading::literals`] writes it.
     Rows(Vec<Vec<Vec<u8>>>),
     Estimates(Vec<Estimate>),
-    /// The answer to [`Question::Snapshot`], and to a probe whose rows are too large or have no exact literals.
+    /// The answer to [`Question::Snapshot`] and [`Question::LockLookup`], and to a probe whose rows are too large or have no exact literals.
     Nothing,
     /// See [`Plan::rows_expected`].
     Returned(u64),
@@ -236,14 +261,27 @@ pub enum Answer {
     Unusable,
 }
 
+/// The numbers that a sequence gave for the rows of an INSERT. LAST_INSERT_ID() is the first of them whose row is inserted.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct NewIds {
+    pub ids: RangeInclusive<u64>,
+    pub table: Vec<u8>,
+    pub column: String,
+    /// It has IGNORE or ON DUPLICATE KEY UPDATE.
+    pub may_skip_rows: bool,
+}
+
 /// A statement's way, with what has to be read before.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Plan {
     /// For the texts of all parts, be they steps or not; read before the first of them is carried out.
     pub fetches: Vec<Fetch>,
     pub route: Route,
-    /// The first number that a sequence gave for the rows of an INSERT: LAST_INSERT_ID() is that.
-    pub insert_id: Option<u64>,
+    pub new_ids: Option<NewIds>,
+    /// It is an INSERT whose rows all come with their ids, so a server generates none.
+    pub has_sequence: bool,
+    /// It is a write that may store the current time.
+    pub reads_clock: bool,
     pub scatter: Scatter,
     /// The query joins only the first rows of a table, and its answer is right only if it has so many rows. Otherwise it is
     /// planned again, with [`Answer::Returned`] as one more answer.
@@ -272,7 +310,9 @@ impl Plan {
         Plan {
             fetches: Vec::new(),
             route,
-            insert_id: None,
+            new_ids: None,
+            has_sequence: false,
+            reads_clock: false,
             scatter: Scatter::default(),
             rows_expected: None,
             answers: Vec::new(),

@@ -35,6 +35,7 @@ fn in_first_shard(statement: &Statement<'_>) -> Result<Route, Refusal> {
     if let Some(question) = table::unknown(statement) {
         return Ok(Route::Ask(question));
     }
+    // The first shard has the views, too.
     let mut all = table::stored(statement)?;
     for table in &mut all {
         table.shards = vec![0];

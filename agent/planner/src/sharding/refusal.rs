@@ -15,10 +15,17 @@ pub enum Refusal {
     Syntax(usize),
     #[error("This is not supported in a sharded keyspace yet: {0}")]
     Construct(String),
-    #[error(
-        "Table '{keyspace}.{table}' doesn't exist, or nothing says how its rows are spread; say it: ALTER VSCHEMA ON {table} ADD VINDEX hash(id) USING hash"
-    )]
+    /// A table's definition and its vschema entry would not fit together.
+    #[error("{0}")]
+    Definition(String),
+    #[error("Table '{keyspace}.{table}' doesn't exist")]
     UnknownTable { keyspace: String, table: String },
+    #[error(
+        "Table '{keyspace}.{table}' has rows in several shards, but no entry in the vschema; add the entry that it had when the rows were written: ALTER VSCHEMA ON {table} ADD VINDEX name(column) USING type"
+    )]
+    StrayRows { keyspace: String, table: String },
+    #[error("Out of range value for column '{column}' at row {row}")]
+    OutOfRange { column: String, row: usize },
     #[error("Column '{0}' cannot be null: it says in which shard the row lies")]
     NullKey(String),
     #[error(
@@ -73,14 +80,16 @@ impl Refusal {
         match self {
             Refusal::Syntax(_)
             | Refusal::Construct(_)
+            | Refusal::Definition(_)
             | Refusal::Inexact(..)
             | Refusal::NoKey(_)
             | Refusal::NoPlace { .. }
             | Refusal::Scatter(_)
             | Refusal::KeyChange(_) => 1235,
             Refusal::KeyTooLong(_) => 1406,
+            Refusal::OutOfRange { .. } => 1264,
             Refusal::ReadsTarget(_) => 1093,
-            Refusal::Unrouted(_) | Refusal::UnknownTable { .. } => 1146,
+            Refusal::Unrouted(_) | Refusal::UnknownTable { .. } | Refusal::StrayRows { .. } => 1146,
             Refusal::NullKey(_) | Refusal::NullLookup { .. } => 1048,
             Refusal::TooManyRows { .. }
             | Refusal::TooManyAnswers
@@ -92,10 +101,13 @@ impl Refusal {
 
     pub fn sql_state(&self) -> &'static [u8; 5] {
         match self {
-            Refusal::Unrouted(_) | Refusal::UnknownTable { .. } => b"42S02",
+            Refusal::Unrouted(_) | Refusal::UnknownTable { .. } | Refusal::StrayRows { .. } => {
+                b"42S02"
+            }
             Refusal::NullKey(_) | Refusal::NullLookup { .. } => b"23000",
             Refusal::ColumnCount(_) => b"21S01",
             Refusal::KeyTooLong(_) => b"22001",
+            Refusal::OutOfRange { .. } => b"22003",
             Refusal::ReadsTarget(_) | Refusal::Unanswered | Refusal::Confused => b"HY000",
             _ => b"42000",
         }

@@ -6,7 +6,9 @@ pub mod reduction;
 
 use self::reduction::Reduction;
 use crate::sharding::catalog::column::Column;
+use crate::sharding::catalog::details::Details;
 use crate::sharding::catalog::keys::Keys;
+use crate::sharding::catalog::sequence::{Sequence, SequenceKind};
 use crate::sharding::catalog::{Keyspace, home};
 use crate::sharding::context::Statement;
 use crate::sharding::plan::Question;
@@ -48,28 +50,80 @@ impl RoutedTable<'_> {
             .iter()
             .find(|it| it.name.as_bytes().eq_ignore_ascii_case(name))
     }
+
+    /// Whether its keyspace has a vschema that does not name it.
+    pub fn is_unlisted(&self) -> bool {
+        let vschema = self.keyspace.vschema;
+        vschema.is_some_and(|it| it.table(&self.name).is_none())
+    }
+
+    pub fn is_view(&self, statement: &Statement<'_>) -> bool {
+        self.table.is_some() && self.columns(statement).iter().any(|it| it.is_of_view)
+    }
+
+    /// What gives its rows their ids, and the column. None: it has no such column, or all its rows are in one shard, which counts them.
+    pub fn sequence(&self, statement: &Statement<'_>) -> Option<(Sequence, String)> {
+        let table = self.table?;
+        let own = self.keyspace.name.to_owned();
+        if let Some(explicit) = &table.auto_increment {
+            let sequence = Sequence {
+                keyspace: explicit.sequence.keyspace.clone().unwrap_or(own),
+                table: explicit.sequence.table.clone().into_bytes(),
+                kind: SequenceKind::Explicit,
+            };
+            return Some((sequence, explicit.column.clone()));
+        }
+        let is_spread = table.pinned.is_none() && self.keyspace.shards.len() > 1;
+        let mut columns = self.columns(statement).iter();
+        let column = columns.find(|it| is_spread && it.is_numbered)?;
+        let sequence = Sequence {
+            keyspace: own,
+            table: self.name.clone(),
+            kind: SequenceKind::Automatic,
+        };
+        Some((sequence, column.name.to_lowercase()))
+    }
 }
 
-/// The first table whose columns are needed and not known yet. Those of unsharded keyspaces are needed beside other keyspaces.
+/// The first thing that the catalog lacks of the statement's tables. The columns of unsharded keyspaces are needed beside other keyspaces.
 pub fn unknown(statement: &Statement<'_>) -> Option<Question> {
     let all = stored(statement).ok()?;
     let is_mixed = all
         .iter()
         .any(|it| it.keyspace.name != all[0].keyspace.name);
     let mut needed = all.iter().filter(|it| is_mixed || it.table.is_some());
-    let found = needed.find(|it| {
-        statement
-            .catalog
-            .columns(it.keyspace.name, &it.name)
-            .is_none()
-    })?;
-    Some(Question::Columns {
-        keyspace: found.keyspace.name.to_owned(),
-        table: found.name.clone(),
+    needed.find_map(|it| {
+        let (catalog, keyspace) = (statement.catalog, it.keyspace.name);
+        let Some(columns) = catalog.columns(keyspace, &it.name) else {
+            let (keyspace, table) = (keyspace.to_owned(), it.name.clone());
+            return Some(Question::Columns { keyspace, table });
+        };
+        let known = catalog.details(keyspace, &it.name);
+        let lacks_details = match it.is_view(statement) {
+            true => known.is_none_or(|it| it.view.is_none()),
+            false => it.is_unlisted() && !columns.is_empty() && known.is_none(),
+        };
+        lacks_details.then(|| details_question(it))
     })
 }
 
-/// The same with all their shards. The server's own schemas are left out.
+fn details_question(table: &RoutedTable<'_>) -> Question {
+    Question::Details {
+        keyspace: table.keyspace.name.to_owned(),
+        table: table.name.clone(),
+    }
+}
+
+/// The details of a table, once they are known.
+pub fn details<'a>(
+    statement: &Statement<'a>,
+    table: &RoutedTable<'_>,
+) -> Result<&'a Details, Refusal> {
+    let known = statement.catalog.details(table.keyspace.name, &table.name);
+    known.ok_or_else(|| statement.questions.learn(details_question(table)))
+}
+
+/// The statement's tables, each with all its shards. The server's own schemas are left out.
 pub fn stored<'a>(statement: &Statement<'a>) -> Result<Vec<RoutedTable<'a>>, Refusal> {
     let mut all = Vec::new();
     for (index, table) in statement.names.tables.iter().enumerate() {
@@ -81,13 +135,16 @@ pub fn stored<'a>(statement: &Statement<'a>) -> Result<Vec<RoutedTable<'a>>, Ref
             continue;
         };
         let name = name.name_of(statement.sql).into_owned();
-        let table = match keyspace.vschema {
-            None => None,
-            Some(vschema) => Some(vschema.table(&name).ok_or_else(|| Refusal::UnknownTable {
+        let table = keyspace
+            .vschema
+            .map(|it| it.table(&name).unwrap_or(CompiledTable::unlisted()));
+        let details = statement.catalog.details(keyspace.name, &name);
+        if details.is_some_and(|it| it.has_stray_rows) {
+            return Err(Refusal::StrayRows {
                 keyspace: keyspace.name.to_owned(),
                 table: String::from_utf8_lossy(&name).into_owned(),
-            })?),
-        };
+            });
+        }
         let mut used = RoutedTable {
             is_narrowed: false,
             reduction: Reduction::default(),

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use crate::LexOptions;
 use crate::lexer::Lexer;
 use crate::sharding::catalog::column::{Column, ColumnKind};
+use crate::sharding::catalog::sequence::Sequence;
 use crate::sharding::catalog::{Catalog, Keyspace};
 use crate::sharding::context::{Statement, inspect};
 use crate::sharding::dml::insert_rows::{self, InsertRows};
@@ -16,6 +17,7 @@ use crate::syntax::names::Value as Told;
 use crate::syntax::{Literal, Modes, NodeId, NodeKind, Tree};
 use crate::token::{Span, TokenKind, string_value};
 use crate::vindex::{Destination, KeyspaceId, Value, Vindex};
+use crate::vschema::CompiledTable;
 
 /// Longer texts are planned each time.
 const LENGTH_MAX: usize = 4_096;
@@ -89,8 +91,8 @@ pub struct Template {
     /// The literal that says where the rows lie.
     decides: usize,
     column: Column,
-    /// A 0 there asks for a number of a sequence.
-    is_numbered: bool,
+    /// It is an INSERT, and this fills the column. A 0 there asks for a number.
+    sequence: Option<Sequence>,
     /// It is an INSERT whose plan may depend on the table's unique keys.
     needs_keys: bool,
     vindex: Arc<Vindex>,
@@ -131,7 +133,7 @@ impl Template {
         let [column] = &primary.columns[..] else {
             return None;
         };
-        if names.tables.len() != 1 || table.is_narrowed || changes_keys(statement, table.table?) {
+        if names.tables.len() != 1 || table.is_narrowed || changes_keys(statement, table, vschema) {
             return None;
         }
         let decides = literal(tree, deciding(statement, table, column)?, skeleton)?;
@@ -146,7 +148,10 @@ impl Template {
         let template = Template {
             decides,
             column: table.column(statement, column.as_bytes())?.clone(),
-            is_numbered: is_insert && vschema.auto_increment.is_some(),
+            sequence: table
+                .sequence(statement)
+                .filter(|_| is_insert)
+                .map(|it| it.0),
             needs_keys: is_insert
                 && statement
                     .catalog
@@ -168,6 +173,16 @@ impl Template {
 
     pub fn needs_keys(&self) -> bool {
         self.needs_keys
+    }
+
+    /// The id that an INSERT with the same key stores, and the sequence that must be past it before this plan may be used.
+    pub fn explicit_id(&self, sql: &[u8], skeleton: &Skeleton) -> Option<(&Sequence, u64)> {
+        let sequence = self.sequence.as_ref()?;
+        let (span, _) = skeleton.literals.get(self.decides)?;
+        Some((
+            sequence,
+            std::str::from_utf8(span.of(sql)).ok()?.parse().ok()?,
+        ))
     }
 
     /// The shard for a text with the same key, and the text there. None: its value is none that says so by itself.
@@ -197,7 +212,7 @@ impl Template {
                 let is_plain = text.len() < 19 && text.iter().all(u8::is_ascii_digit);
                 let digits = std::str::from_utf8(text).ok().filter(|_| is_plain)?;
                 let number: i64 = digits.parse().ok()?;
-                let min = if self.is_numbered { 1 } else { min };
+                let min = if self.sequence.is_some() { 1 } else { min };
                 (min..=max)
                     .contains(&i128::from(number))
                     .then_some(number)?;
@@ -207,7 +222,7 @@ impl Template {
                 string = string_value(text, options);
                 if !string.is_ascii()
                     || string.ends_with(b" ")
-                    || self.is_numbered
+                    || self.sequence.is_some()
                     || !self.column.holds(&string)
                 {
                     return None;
@@ -266,7 +281,7 @@ fn literal(tree: &Tree, node: NodeId, skeleton: &Skeleton) -> Option<usize> {
 }
 
 /// Whether the statement writes what decides where rows lie, or where they are looked up: then its other values matter.
-fn changes_keys(statement: &Statement<'_>, table: &crate::vschema::CompiledTable) -> bool {
+fn changes_keys(statement: &Statement<'_>, used: &RoutedTable<'_>, table: &CompiledTable) -> bool {
     let Statement { tree, sql, .. } = statement;
     let root = tree.root();
     match tree.kind(root) {
@@ -285,10 +300,9 @@ fn changes_keys(statement: &Statement<'_>, table: &crate::vschema::CompiledTable
         NodeKind::Delete { .. } => table.vindexes.len() > 1,
         // REPLACE may have to look into other shards.
         NodeKind::Insert { replace: false, .. } => match &table.vindexes[..] {
-            [only] => table
-                .auto_increment
-                .as_ref()
-                .is_some_and(|it| !only.columns.contains(&it.column)),
+            [only] => used
+                .sequence(statement)
+                .is_some_and(|(_, column)| !only.columns.contains(&column)),
             _ => true,
         },
         _ => true,

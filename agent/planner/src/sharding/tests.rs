@@ -62,7 +62,7 @@ fn describe(sql: &str) -> String {
             Route::Ask(Question::Numbers {
                 sequence, count, ..
             }) => {
-                asked = format!("{count} of {}\n", String::from_utf8_lossy(sequence));
+                asked = format!("{count} of {}\n", String::from_utf8_lossy(&sequence.table));
                 Answer::Numbers(1001)
             }
             Route::Ask(Question::Types(probe)) => {
@@ -74,7 +74,9 @@ fn describe(sql: &str) -> String {
             }
             // These plans are those without join keys. `join_keys` has the others.
             Route::Ask(Question::Estimates(_)) => Answer::Estimates(Vec::new()),
-            Route::Ask(Question::Probe(_) | Question::Snapshot) => Answer::Nothing,
+            Route::Ask(Question::Probe(_) | Question::Snapshot | Question::LockLookup(_)) => {
+                Answer::Nothing
+            }
             _ => return asked + &show(&plan),
         });
     }

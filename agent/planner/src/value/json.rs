@@ -26,7 +26,7 @@ pub(super) fn select(column: &str) -> String {
     let types = |path: &str| {
         format!(
             "IFNULL((SELECT CAST(JSON_OBJECTAGG(vt_n, JSON_TYPE(vt_v)) AS BINARY) \
-             FROM JSON_TABLE(JSON_ARRAY({column}), '{path}' COLUMNS (vt_n FOR ORDINALITY, vt_v JSON PATH '$')) AS vt_scalars \
+             FROM JSON_TABLE(JSON_ARRAY({column}), _ascii'{path}' COLUMNS (vt_n FOR ORDINALITY, vt_v JSON PATH _ascii'$')) AS vt_scalars \
              WHERE JSON_TYPE(vt_v) NOT IN ('OBJECT', 'ARRAY', 'STRING', 'INTEGER', 'DOUBLE', 'BOOLEAN', 'NULL')), x'7b7d')"
         )
     };

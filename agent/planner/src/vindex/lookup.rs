@@ -100,6 +100,12 @@ impl Lookup {
         Some(self.table.split_once('.')?.0.trim_matches('`'))
     }
 
+    /// Without its keyspace.
+    pub fn table_name(&self) -> &str {
+        let name = self.table.split_once('.').map_or(&*self.table, |it| it.1);
+        name.trim_matches('`')
+    }
+
     /// What the first column of `from` holds for a value. `None`: it can hold none for it.
     pub fn key<'a>(&self, value: Value<'a>) -> Option<Value<'a>> {
         if !self.is_of_loose_text {

@@ -73,6 +73,9 @@ fn route(sql: &[u8], plan: &Plan, sets: &dyn Fn(usize) -> String) -> Operator {
                 StepKind::Lookup(sql) => asking("LookupAhead", sql),
                 StepKind::Leave(it) => asking("DeleteAfterCommit", it.vindex.as_bytes()),
                 StepKind::TakeOver(it) => asking("TakeOver", it.vindex.as_bytes()),
+                StepKind::RaiseSequence { sequence, .. } => {
+                    asking("RaiseSequence", &sequence.table)
+                }
             };
             Operator {
                 inputs: steps.iter().map(|it| step(&it.what)).collect(),
@@ -85,11 +88,15 @@ fn route(sql: &[u8], plan: &Plan, sets: &dyn Fn(usize) -> String) -> Operator {
                 Question::Columns { table, .. } => ("ColumnsFirst", table),
                 Question::Keys { table, .. } => ("KeysFirst", table),
                 Question::Types(probe) => ("TypesFirst", &probe.part.text.bytes),
-                Question::Numbers { sequence, .. } => ("NumbersFirst", sequence),
+                Question::Details { table, .. } => ("DetailsFirst", table),
+                Question::Numbers { sequence, .. } | Question::RaiseSequence { sequence, .. } => {
+                    ("NumbersFirst", &sequence.table)
+                }
                 Question::Rows(query)
                 | Question::Attempt(query)
                 | Question::Uncommitted(query)
                 | Question::Lookup(query) => ("RowsFirst", &query.sql),
+                Question::LockLookup(_) => return Operator::new("LocksFirst"),
                 Question::Estimates(part) => ("EstimatesFirst", &part.text.bytes),
                 Question::Snapshot | Question::Probe(_) => return Operator::new("JoinKeysFirst"),
             };

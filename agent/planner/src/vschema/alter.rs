@@ -6,6 +6,9 @@ mod parse;
 
 use super::document::{AutoIncrement, ColumnVindex, VindexDefinition};
 
+/// Ends the name of a lookup table that the router creates.
+const OWN_LOOKUP_SUFFIX: &str = "_vitrail_lookup";
+
 /// One statement, read.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AlterVschema {
@@ -28,6 +31,17 @@ pub enum VschemaChange {
     },
     DropTable {
         name: String,
+    },
+    /// `to` gets the entry of `from`, which keeps its own and its lookup vindexes.
+    CopyTable {
+        from: String,
+        to: String,
+        with_lookups: bool,
+    },
+    /// The entry gets another name, and still owns its lookup vindexes.
+    RenameTable {
+        from: String,
+        to: String,
     },
     AddSequence {
         name: String,
@@ -52,6 +66,22 @@ pub enum VschemaChange {
     DropAutoIncrement {
         table: String,
     },
+}
+
+impl VschemaChange {
+    /// The table and the vindex, if it adds a lookup vindex whose table the router has to create.
+    pub fn own_lookup(&self) -> Option<(&str, &str)> {
+        let VschemaChange::AddColumnVindex {
+            table,
+            vindex,
+            definition,
+        } = self
+        else {
+            return None;
+        };
+        let name = definition.as_ref()?.params.get("table")?;
+        (name.strip_suffix(OWN_LOOKUP_SUFFIX)? == vindex.name).then_some((table, &vindex.name))
+    }
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

@@ -5,13 +5,13 @@ mod table;
 mod types;
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use super::document::{ForeignKeyMode, Keyspace};
 use super::finding::{Finding, Findings, Item};
 use super::name::TableName;
 use super::read::Parsed;
-use crate::vindex::{KeyspaceId, Vindex};
+use crate::vindex::{KeyspaceId, Lookup, Vindex};
 
 /// A keyspace that has no mistakes.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -106,6 +106,24 @@ impl CompiledKeyspace {
 }
 
 impl CompiledTable {
+    /// For a table that the vschema does not name: all its rows are in the first shard.
+    pub fn unlisted() -> &'static Self {
+        static UNLISTED: LazyLock<CompiledTable> = LazyLock::new(|| CompiledTable {
+            kind: TableKind::Ordinary,
+            pinned: Some(KeyspaceId::from(&[0][..])),
+            vindexes: Vec::new(),
+            candidates: Vec::new(),
+            auto_increment: None,
+        });
+        &UNLISTED
+    }
+
+    /// The lookup vindexes whose rows are written with those of this table.
+    pub fn owned_lookups(&self) -> impl Iterator<Item = (&TableVindex, &Lookup)> {
+        let owned = self.vindexes.iter().filter(|it| it.is_owned);
+        owned.filter_map(|it| Some((it, it.vindex.lookup()?)))
+    }
+
     /// What decides where a row lies. `None`: the table is pinned, a reference, or in an unsharded keyspace.
     pub fn primary(&self) -> Option<&TableVindex> {
         self.vindexes.first()

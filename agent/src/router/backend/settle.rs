@@ -134,7 +134,9 @@ pub fn settle(
         state.may_have_ended = true;
         connection.note_error(code);
     }
-    if summary.last_insert_id != 0 || request.traits.intersects(Traits::SETS_LAST_INSERT_ID) {
+    if summary.last_insert_id != 0 && !request.keeps_insert_id
+        || request.traits.intersects(Traits::SETS_LAST_INSERT_ID)
+    {
         connection.insert_id = state.insert_id.change(summary.last_insert_id);
     }
     pin(state, request, summary);

@@ -1,8 +1,24 @@
 //! What the planner may ask about the keyspaces and the session of one statement.
 
-use vt_planner::sharding::{Catalog, Column, Keys, Keyspace};
+use vt_planner::sharding::{Catalog, Column, Details, IdSpacing, Keys, Keyspace, Sequence};
 
 use super::StatementCatalog;
+
+/// Those of a temporary table are not read: no plan needs them for a table in one shard.
+const NO_KEYS: &Keys = &Keys {
+    unique: Vec::new(),
+    is_referenced: false,
+};
+
+impl StatementCatalog {
+    fn temporary(&self, keyspace: &str, table: &[u8]) -> Option<&[Column]> {
+        let mut all = self.temporary_tables.iter();
+        Some(
+            &all.find(|it| it.keyspace == keyspace && it.name == table)?
+                .columns,
+        )
+    }
+}
 
 impl Catalog for StatementCatalog {
     fn keyspace(&self, name: Option<&[u8]>) -> Option<Keyspace<'_>> {
@@ -19,11 +35,40 @@ impl Catalog for StatementCatalog {
     }
 
     fn columns(&self, keyspace: &str, table: &[u8]) -> Option<&[Column]> {
-        self.find(keyspace)?.tables.get(table)?.columns.as_deref()
+        let stored = || self.find(keyspace)?.tables.get(table)?.columns.as_deref();
+        self.temporary(keyspace, table).or_else(stored)
     }
 
     fn keys(&self, keyspace: &str, table: &[u8]) -> Option<&Keys> {
-        self.find(keyspace)?.tables.get(table)?.keys.as_deref()
+        let stored = || self.find(keyspace)?.tables.get(table)?.keys.as_deref();
+        self.temporary(keyspace, table)
+            .map(|_| NO_KEYS)
+            .or_else(stored)
+    }
+
+    fn details(&self, keyspace: &str, table: &[u8]) -> Option<&Details> {
+        let stored = || self.find(keyspace)?.tables.get(table)?.details.as_deref();
+        self.temporary(keyspace, table)
+            .map(|_| Details::NONE)
+            .or_else(stored)
+    }
+
+    fn is_past(&self, sequence: &Sequence, id: u64) -> bool {
+        self.is_explained
+            || self.raised.iter().any(|it| it.0 == *sequence && it.1 >= id)
+            || self.sequences.is_past(sequence, id)
+    }
+
+    fn id_spacing(&self) -> IdSpacing {
+        self.id_spacing
+    }
+
+    fn is_strict(&self) -> bool {
+        self.is_strict
+    }
+
+    fn variables_set(&self) -> Option<usize> {
+        self.variables_set
     }
 
     fn range(&self, keyspace: &str, shard: usize) -> Option<(Vec<u8>, Vec<u8>)> {

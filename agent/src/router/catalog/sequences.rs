@@ -1,59 +1,155 @@
-//! The numbers that a router's thread has taken from a sequence and not given out yet.
+//! What a router's thread knows of each sequence: the numbers that it has taken and not given out yet, and which ids the sequence is past.
+//!
+//! Both hold only for a short *lease*. Whoever raises or resets a sequence waits that long, and then all routers have seen the change.
 
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::rc::Rc;
 use std::time::{Duration, Instant};
 
+use tokio::sync::Mutex;
+use vt_planner::sharding::{Sequence, SequenceKind};
+use vt_proto::epoch::Revision;
 use vt_proto::routing::RoutingSnapshot;
 
-/// While fewer are made in a second than this, a router takes no more numbers than it needs: so they rise in time over all routers.
+/// With fewer statements in a second, a thread takes no more numbers than it needs, so ids rise in time over all routers and have no gaps.
 const CALM_RATE: u64 = 200;
 const RATE_TIME: Duration = Duration::from_secs(1);
+/// The most numbers that a thread takes in advance for a table's own counter.
+const AHEAD_MAX: u64 = 10_000;
 
-/// What a router has taken of a sequence and not given yet.
-#[derive(Debug, Clone, Copy)]
+pub fn lease(kind: SequenceKind) -> Duration {
+    match kind {
+        SequenceKind::Automatic => Duration::from_millis(50),
+        // Its table says how many numbers a router takes at once, and they should last.
+        SequenceKind::Explicit => Duration::from_secs(1),
+    }
+}
+
+#[derive(Default)]
+pub struct Counters(RefCell<BTreeMap<Sequence, Rc<Counter>>>);
+
+#[derive(Default)]
+pub struct Counter {
+    /// One session at a time asks the server, also for those that wait here.
+    pub turn: Mutex<()>,
+    /// The numbers that those need.
+    waiting: Cell<u64>,
+    block: RefCell<Option<Block>>,
+    /// No id below this is given any more, until that time.
+    past: Cell<Option<(u64, Instant)>>,
+    rate: Cell<Option<Rate>>,
+    /// The `cache` of an explicit sequence.
+    pub cache: Cell<Option<u64>>,
+    /// The routing with which the counter was last compared with the rows.
+    pub checked: Cell<Option<(Revision, History)>>,
+}
+
 pub struct Block {
-    pub next: u64,
-    pub end: u64,
-    /// The most that its table lets a router take at once.
-    cache: u64,
-    since: Instant,
-    /// Numbers given since then.
-    given: u64,
-    /// As it was before the numbers were taken.
+    pub numbers: Range<u64>,
+    /// They are for statements that have asked by then.
+    pub until: Instant,
+    /// As it was before they were taken.
     pub history: History,
 }
 
-impl Block {
-    pub fn new(cache: u64) -> Self {
-        Self {
-            next: 0,
-            end: 0,
-            cache,
-            since: Instant::now(),
-            given: 0,
-            history: History::default(),
+/// Statements in this second and in the one before.
+#[derive(Clone, Copy)]
+struct Rate {
+    since: Instant,
+    current: u64,
+    previous: u64,
+}
+
+/// Counts a session's numbers among those that are waited for, for as long as it lives.
+pub struct Waiting<'a>(&'a Counter, u64);
+
+impl Drop for Waiting<'_> {
+    fn drop(&mut self) {
+        self.0.waiting.update(|it| it.wrapping_sub(self.1));
+    }
+}
+
+impl Counters {
+    pub fn of(&self, sequence: &Sequence) -> Rc<Counter> {
+        Rc::clone(self.0.borrow_mut().entry(sequence.clone()).or_default())
+    }
+
+    /// Also counts the statement that asks.
+    pub fn is_past(&self, sequence: &Sequence, id: u64) -> bool {
+        let (all, now) = (self.0.borrow(), Instant::now());
+        let counter = all.get(sequence).filter(|it| it.is_past(id, now));
+        counter.inspect(|it| it.count_statement(now)).is_some()
+    }
+}
+
+impl Counter {
+    pub fn count_statement(&self, now: Instant) {
+        let (since, current, previous) = match self.rate.get() {
+            Some(rate) if now - rate.since < RATE_TIME => (rate.since, rate.current, rate.previous),
+            Some(rate) if now - rate.since < 2 * RATE_TIME => (now, 0, rate.current),
+            _ => (now, 0, 0),
+        };
+        self.rate.set(Some(Rate {
+            since,
+            current: current + 1,
+            previous,
+        }));
+    }
+
+    pub fn wait_for(&self, count: u64) -> Waiting<'_> {
+        self.waiting.update(|it| it.wrapping_add(count));
+        Waiting(self, count)
+    }
+
+    pub fn waiting(&self) -> u64 {
+        self.waiting.get()
+    }
+
+    /// How many numbers to take in advance, if each statement needs `count`. Few of them should be left when the lease ends.
+    pub fn ahead(&self, kind: SequenceKind, count: u64) -> u64 {
+        let rate = self.rate.get().map_or(0, |it| it.current.max(it.previous));
+        let in_half_a_lease = rate * lease(kind).as_millis() as u64 / 2_000;
+        match self.cache.get() {
+            _ if rate <= CALM_RATE => 0,
+            Some(cache) => cache.saturating_sub(count),
+            None => in_half_a_lease.saturating_mul(count).min(AHEAD_MAX),
         }
     }
 
-    /// Gives so many, if they are there.
-    pub fn give(&mut self, count: u64) -> Option<u64> {
-        let first = self.next;
-        if self.end - first < count {
-            return None;
-        }
-        self.next += count;
+    /// The first of so many numbers for a statement that has asked at that time, if the thread has them.
+    pub fn give(&self, count: u64, asked: Instant, history: History) -> Option<u64> {
+        let mut block = self.block.borrow_mut();
+        let block = block
+            .as_mut()
+            .filter(|it| asked <= it.until && it.history == history)?;
+        let first = block.numbers.start;
+        block.numbers.start = first
+            .checked_add(count)
+            .filter(|it| *it <= block.numbers.end)?;
         Some(first)
     }
 
-    /// How many to take for the next that asks for `count`.
-    pub fn wanted(&mut self, count: u64, now: Instant) -> u64 {
-        if now - self.since >= RATE_TIME {
-            (self.since, self.given) = (now, 0);
-        }
-        self.given += count;
-        match self.given > CALM_RATE {
-            true => count.max(self.cache),
-            false => count,
-        }
+    pub fn keep(&self, block: Block) {
+        self.block.replace(Some(block));
+    }
+
+    pub fn is_past(&self, id: u64, now: Instant) -> bool {
+        self.past
+            .get()
+            .is_some_and(|(next, until)| id < next && now <= until)
+    }
+
+    /// The thread's own numbers may be lower, and are dropped.
+    pub fn note_raised(&self, next: u64, until: Instant) {
+        self.past.set(Some((next, until)));
+        self.block.take();
+    }
+
+    pub fn forget(&self) {
+        self.past.take();
+        self.block.take();
     }
 }
 
@@ -80,5 +176,58 @@ impl History {
             history.restores = snapshot.replica_sets.iter().map(|it| it.lineage).sum();
         }
         history
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn numbers_are_only_for_statements_within_their_lease_and_epoch() {
+        let (counter, until, history) = (Counter::default(), Instant::now(), History::default());
+        counter.keep(Block {
+            numbers: 10..15,
+            until,
+            history,
+        });
+        assert_eq!(
+            counter.give(1, until + Duration::from_micros(1), history),
+            None
+        );
+        assert_eq!(
+            counter.give(
+                1,
+                until,
+                History {
+                    epochs: 1,
+                    restores: 0
+                }
+            ),
+            None
+        );
+        assert_eq!(
+            [3, 3, 2, 1].map(|it| counter.give(it, until, history)),
+            [Some(10), None, Some(13), None]
+        );
+    }
+
+    #[test]
+    fn only_a_busy_thread_takes_numbers_in_advance() {
+        let (counter, now) = (Counter::default(), Instant::now());
+        let ahead_after = |statements: u64, seconds: u64| {
+            (0..statements)
+                .for_each(|_| counter.count_statement(now + Duration::from_secs(seconds)));
+            counter.ahead(SequenceKind::Automatic, 2)
+        };
+        assert_eq!(
+            [
+                ahead_after(CALM_RATE, 0),
+                ahead_after(800, 0),
+                ahead_after(1, 1),
+                ahead_after(1, 5)
+            ],
+            [0, 50, 50, 0]
+        );
     }
 }

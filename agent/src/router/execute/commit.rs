@@ -1,6 +1,6 @@
 //! COMMIT, ROLLBACK and savepoints of a transaction that spans replica sets, and the deletion of lookup rows that follows a commit.
 
-use vt_interpreter::{into_steps, plan_orphan_deletion};
+use vt_interpreter::plan_orphan_deletion;
 use vt_planner::sharding::{Entries, Refusal};
 
 use super::Executor;
@@ -107,6 +107,8 @@ impl Executor<'_> {
             .await?;
         self.complete(&mut catalog);
         let route = plan_orphan_deletion(self, &mut catalog, entries).await?;
-        self.run_and_commit(&into_steps(route)?).await.map(drop)
+        self.run_and_commit(&route.into_steps()?, None)
+            .await
+            .map(drop)
     }
 }

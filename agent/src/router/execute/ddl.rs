@@ -1,19 +1,27 @@
 //! DDL, SHOW TABLE STATUS and table maintenance in a sharded keyspace: each shard runs the statement for its own tables.
 
+mod tables;
+mod temporary;
+
 use std::rc::Rc;
 
+use vt_interpreter::Changes;
 use vt_planner::catalogue::Definition;
 use vt_planner::sharding::Refusal;
 use vt_planner::vschema::TableKind;
 use vt_planner::{Kind, Lexer, Show, Traits};
-use vt_wire::error_code::ErrorCode;
+use vt_wire::error_code::{ErrorCode, UNKNOWN_ERROR};
 use vt_wire::packet::HEADER_LENGTH;
 use vt_wire::response::ErrPacket;
 use vt_wire::result_set::TextResult;
 
-use super::{Executor, ServerStatement, sums};
-use crate::router::analysis::Analysis;
+use self::tables::TableDdl;
+use super::sequences::COUNTER_TABLE;
+use super::variables::has_variable_in_trigger;
+use super::{Executor, Reply, ServerStatement, sums};
+use crate::router::analysis::{Analysis, analyse};
 use crate::router::backend::Failure;
+use crate::router::backend::internal::server_error;
 use crate::router::backend::renamed::renamed;
 use crate::router::catalog::{Home, Names, StatementCatalog};
 use crate::router::error::RouterError;
@@ -31,6 +39,15 @@ pub struct Ddl {
     /// The reference tables.
     copied: Vec<Vec<u8>>,
     names: Rc<Names>,
+    /// None: it changes no table, or the session has chosen shards.
+    tables: Option<TableDdl>,
+}
+
+/// What the first shard that had something to do has answered.
+struct Defined {
+    answer: Vec<u8>,
+    /// Its warnings. None: the answer is an error, and no shard has changed.
+    changes: Option<Changes>,
 }
 
 impl Executor<'_> {
@@ -81,6 +98,7 @@ impl Executor<'_> {
             done: Vec::new(),
             has_rows: true,
             commits: false,
+            tables: None,
             copied: copied(&home),
             names: Rc::clone(home.names),
         }))
@@ -108,7 +126,24 @@ impl Executor<'_> {
                 None => RouterError::NoDatabase,
             });
         }
-        let statements = home.shards.iter().map(|shard| {
+        if catalog.chosen.is_some() && (definition.is_temporary || definition.source.is_some()) {
+            let what = "temporary tables and CREATE TABLE ... SELECT in a session that has chosen several shards; choose one, or the keyspace";
+            return Err(RouterError::OverShards(Refusal::Construct(what.to_owned())));
+        }
+        let is_temporary = self.is_of_temporary_tables(&home, &definition)?;
+        let shards = &home.shards[..if is_temporary { 1 } else { home.shards.len() }];
+        if shards.iter().any(|it| it.set != shards[0].set)
+            && (traits.contains(Traits::READS_USER_VARIABLE)
+                || has_variable_in_trigger(sql, &self.state.lex))
+        {
+            let what = "user variables in a definition, because only one replica set has them; write their values into it";
+            return Err(RouterError::OverShards(Refusal::Construct(what.to_owned())));
+        }
+        if !is_temporary {
+            self.check_sources(&definition, sql)?;
+        }
+        let is_checked = catalog.chosen.is_none() && !definition.has_rows;
+        let statements = shards.iter().map(|shard| {
             Ok(ServerStatement {
                 target: Some(self.worker.catalog.target(shard)?),
                 sql: definition.text(&shard.schema),
@@ -119,51 +154,104 @@ impl Executor<'_> {
             statements: statements.collect::<Result<_, RouterError>>()?,
             done: definition.done().to_vec(),
             has_rows: definition.has_rows,
+            tables: is_checked.then(|| TableDdl::of(&home, &definition, sql, is_temporary)),
             copied: copied(&home),
             commits: traits.intersects(Traits::IMPLICIT_COMMIT),
             names: Rc::clone(home.names),
         })
     }
 
-    /// Returns the answer for the client. What some shards have already is no error, so that sending it again finishes a broken run.
-    pub(super) async fn run_ddl(&mut self, ddl: &Ddl) -> Result<Vec<u8>, Failure> {
-        let result = self.define_in_turn(ddl).await;
-        if !ddl.has_rows {
-            self.worker.catalog.forget(&ddl.keyspace);
-        }
-        Ok(renamed(&result?, &ddl.names.renames, false).map_err(RouterError::from)?)
-    }
-
-    /// The answer for the client: that of the first shard that had something to do.
-    async fn define_in_turn(&mut self, ddl: &Ddl) -> Result<Vec<u8>, Failure> {
+    /// What some shards have already is no error, so that sending it again finishes a broken run.
+    pub(super) async fn run_ddl(&mut self, ddl: &Ddl, sequence: u8) -> Result<Reply, Failure> {
         if ddl.commits && self.state.is_in_transaction() {
             // As on a server, a definition commits what is open.
             self.commit_silently().await?;
         }
-        if ddl.has_rows {
-            return self.sum_in_turn(ddl).await;
+        let result = match &ddl.tables {
+            _ if ddl.has_rows => self.sum_in_turn(ddl).await.map(|it| (it, None)),
+            Some(tables) => self.change_tables(ddl, tables).await,
+            None => self
+                .define_in_turn(ddl, (0..ddl.statements.len()).collect())
+                .await
+                .map(|it| (it.answer, None)),
+        };
+        if !ddl.has_rows {
+            self.worker.catalog.forget(&ddl.keyspace);
         }
-        let (mut answered, mut known) = (None, None);
-        let mut count = 0;
-        for text in &ddl.statements {
-            let (summary, answer) = self.ask(text).await?;
+        Ok(match result? {
+            (_, Some(changes)) => Reply::Changed(changes, sequence),
+            (answer, None) => Reply::Packets(
+                renamed(&answer, &ddl.names.renames, false).map_err(RouterError::from)?,
+            ),
+        })
+    }
+
+    /// Runs DDL that the router has written as a client would.
+    pub async fn run_own_ddl(&mut self, sql: &[u8]) -> Result<(), Failure> {
+        let analysis = analyse(sql, &self.state.lex)?;
+        let catalog = self.worker.catalog_for(self.state, &analysis.schemas, true);
+        let ddl = self.define(&catalog.ok_or(Refusal::Confused)?, analysis.traits, sql)?;
+        match self.run_ddl(&ddl, 1).await? {
+            Reply::Packets(answer) => Err(server_error(&answer, UNKNOWN_ERROR).into()),
+            _ => Ok(()),
+        }
+    }
+
+    /// Runs it in the shards with these indexes.
+    async fn define_in_turn(&mut self, ddl: &Ddl, order: Vec<usize>) -> Result<Defined, Failure> {
+        let (mut defined, mut known) = (None, None);
+        let mut count = ddl.statements.len() - order.len();
+        for index in order {
+            let (summary, answer) = self.ask(&ddl.statements[index]).await?;
             match summary.error {
                 Some(code) if ddl.done.contains(&code) => known = known.or(Some(answer)),
-                Some(_) if count == 0 => return Ok(answer),
+                Some(_) if count == 0 => {
+                    return Ok(Defined {
+                        answer,
+                        changes: None,
+                    });
+                }
                 Some(code) => return Err(partly(&answer, code, count, ddl).into()),
                 None => {
                     count += 1;
-                    answered = answered.or(Some(answer));
+                    if defined.is_none() {
+                        let changes = Some(
+                            self.warnings_of(&ddl.statements[index], summary.warnings)
+                                .await?,
+                        );
+                        defined = Some(Defined { answer, changes });
+                    }
                 }
             }
         }
-        Ok(answered.or(known).unwrap_or_default())
+        Ok(defined.unwrap_or(Defined {
+            answer: known.unwrap_or_default(),
+            changes: None,
+        }))
+    }
+
+    async fn warnings_of(
+        &mut self,
+        statement: &ServerStatement,
+        count: u16,
+    ) -> Result<Changes, Failure> {
+        if count == 0 {
+            return Ok(Changes::default());
+        }
+        let show = ServerStatement {
+            target: statement.target.clone(),
+            sql: b"SHOW WARNINGS".to_vec(),
+        };
+        Ok(Changes::of_warnings(self.result_of(&show).await?.rows))
     }
 
     async fn sum_in_turn(&mut self, ddl: &Ddl) -> Result<Vec<u8>, Failure> {
         let mut sum = TextResult::default();
         for text in &ddl.statements {
             let mut result = self.result_of(text).await?;
+            result
+                .rows
+                .retain(|it| it.first().and_then(Option::as_deref) != Some(COUNTER_TABLE));
             for field in result.rows.iter_mut().flatten().flatten() {
                 if let Some(renamed) = ddl.names.renames.apply(field) {
                     *field = renamed;
@@ -181,6 +269,16 @@ impl Executor<'_> {
         sum.put(&mut answer, 1, self.state.status, self.state.capabilities);
         Ok(answer)
     }
+}
+
+/// A warning of the router's own.
+pub fn warning(text: &str) -> Changes {
+    let row = [
+        "Warning",
+        &UNKNOWN_ERROR.to_string(),
+        &format!("vitrail: {text}"),
+    ];
+    Changes::of_warnings(vec![row.map(|it| Some(it.into())).to_vec()])
 }
 
 fn copied(home: &Home<'_>) -> Vec<Vec<u8>> {

@@ -1,12 +1,12 @@
 //! Has one shard describe a statement without running it. Prepared statements need that for their parameters and columns. So do queries
 //! over a union of shards, whose columns would have no database, table or keys, and might seem nullable: frameworks read all of these.
 
-use vt_planner::sharding::{Part, Route};
+use vt_planner::sharding::{Part, Refusal, Route};
 use vt_planner::{Kind, Traits};
 use vt_wire::error_code::{LOCK_DEADLOCK, QUERY_INTERRUPTED};
 use vt_wire::scanner::Answer;
 
-use super::{Executor, Planned, ServerStatement};
+use super::{Executor, Planned, ServerStatement, variables};
 use crate::router::analysis::{Analysis, is_query};
 use crate::router::backend::head::CATALOG;
 use crate::router::backend::internal::server_error;
@@ -16,6 +16,7 @@ use crate::router::backend::{Failure, PreparedUse, Savepoint};
 use crate::router::catalog::{Origins, StatementCatalog, is_open};
 use crate::router::error::RouterError;
 use crate::router::observe::metrics::QueryKind;
+use crate::router::state::Sight;
 
 impl Executor<'_> {
     /// The statement as one shard can prepare it. `None`: it names no table of a shard.
@@ -41,7 +42,12 @@ impl Executor<'_> {
         let needs_router = analysis.traits.intersects(Traits::ASKS_BACK)
             || Savepoint::of(&analysis.first.kind).is_some();
         let plain = needs_router.then(|| self.here(sql));
-        if !is_query(&analysis.first.kind) || analysis.traits.contains(Traits::STORED_FUNCTION) {
+        let assignment =
+            variables::as_query(&analysis.first, sql).filter(|_| analysis.sight != Sight::Nothing);
+        let sql = assignment.as_deref().unwrap_or(sql);
+        if !is_query(&analysis.first.kind) && assignment.is_none()
+            || analysis.traits.contains(Traits::STORED_FUNCTION)
+        {
             return match self.plan(catalog, analysis, sql).await? {
                 Planned::Rows(plan) => match plan.route {
                     Route::Anywhere => Ok(plain),
@@ -61,6 +67,24 @@ impl Executor<'_> {
         match vt_interpreter::describe(self, catalog, sql).await? {
             Route::One(part) => Ok(Some(self.statement_of(part)?)),
             _ => Ok(plain),
+        }
+    }
+
+    /// Has a server prepare a statement, which is closed again. Returns its answer, unless that is an error.
+    pub async fn prepare_only(&mut self, text: &ServerStatement) -> Result<Vec<u8>, Failure> {
+        let mut request = self.request_in(text, true)?;
+        let id = request.execution().ok_or(Refusal::Confused)?;
+        request.wire = self.state.statements[&id].prepare_wire.to_vec();
+        (request.answer, request.prepared) = (Answer::Prepare, Some(PreparedUse::Prepare(id)));
+        (request.traits, request.is_read_only) = (Traits::NONE, true);
+        let mut answer = Vec::new();
+        let result = self
+            .run(&mut request, QueryKind::prepare, Goal::Kept(&mut answer))
+            .await;
+        self.state.close_statement(id);
+        match result?.error {
+            None => Ok(answer),
+            Some(code) => Err(server_error(&answer, code).into()),
         }
     }
 
@@ -91,7 +115,7 @@ impl Executor<'_> {
         if analysis.first.kind != Kind::Select
             || analysis
                 .traits
-                .intersects(Traits::ASKS_BACK | Traits::READS_USER_VARIABLE | Traits::PLACEHOLDER)
+                .intersects(Traits::ASKS_BACK | Traits::USER_VARIABLES | Traits::PLACEHOLDER)
             || !parts.iter().any(Part::has_derived_tables)
         {
             return Ok(None);
@@ -116,29 +140,16 @@ impl Executor<'_> {
         {
             return Ok(None);
         }
-        let mut request = self.request_in(&text, true)?;
-        let Some((&id, statement)) = request
-            .execution()
-            .and_then(|id| self.state.statements.get_key_value(&id))
-        else {
-            return Ok(None);
-        };
-        request.wire = statement.prepare_wire.to_vec();
-        (request.answer, request.prepared) = (Answer::Prepare, Some(PreparedUse::Prepare(id)));
-        (request.traits, request.is_read_only) = (Traits::NONE, true);
-        let mut answer = Vec::new();
-        let result = self
-            .run(&mut request, QueryKind::prepare, Goal::Kept(&mut answer))
-            .await;
-        self.state.close_statement(id);
-        match result?.error {
-            None => {}
-            Some(code @ (LOCK_DEADLOCK | QUERY_INTERRUPTED)) => {
-                return Err(server_error(&answer, code).into());
-            }
+        let answer = match self.prepare_only(&text).await {
+            Ok(answer) => answer,
             // The query itself tells what is wrong with it.
-            Some(_) => return Ok(None),
-        }
+            Err(Failure::Answer(RouterError::OfServer { code, .. }))
+                if ![LOCK_DEADLOCK, QUERY_INTERRUPTED].contains(&code) =>
+            {
+                return Ok(None);
+            }
+            Err(failure) => return Err(failure),
+        };
         let definitions = packets(&answer).filter(|(_, it)| it.starts_with(CATALOG));
         let origins: Origins = definitions.map(|(_, it)| it.to_vec()).collect();
         self.worker

@@ -1,12 +1,12 @@
 //! Decides what kind of statement a sharded keyspace has got, and has the interpreter plan those that read or change rows.
 
 use vt_interpreter::prepare;
-use vt_planner::sharding::{Part, Plan, Refusal, Route};
-use vt_planner::{Kind, Statement, Traits};
+use vt_planner::sharding::{IdSpacing, Part, Plan, Refusal, Route};
+use vt_planner::{Kind, Statement, Traits, classify};
 
-use super::Executor;
 use super::ddl::Ddl;
 use super::metadata::MetadataQuery;
+use super::{Executor, variables};
 use crate::router::analysis::{Analysis, analyse, is_query};
 use crate::router::backend::{Failure, Target};
 use crate::router::catalog::StatementCatalog;
@@ -23,7 +23,7 @@ pub enum Planned {
     /// It asks about the keyspace, not for what is in it.
     Metadata(MetadataQuery),
     /// Each shard runs it for its own tables.
-    Ddl(Ddl),
+    Ddl(Box<Ddl>),
 }
 
 impl Planned {
@@ -58,7 +58,31 @@ pub(super) fn is_of_session(kind: &Kind) -> bool {
             | Kind::Show(_)
             | Kind::Do
             | Kind::GetDiagnostics
+            | Kind::UnlockTables
     )
+}
+
+/// Names a statement that is not planned over shards, and what works instead.
+fn unsupported(kind: &Kind) -> &'static str {
+    match kind {
+        Kind::Call => {
+            "CALL, because a procedure sees only one shard; send its statements from the application"
+        }
+        Kind::Xa => "XA transactions; use START TRANSACTION",
+        Kind::Handler => "HANDLER; use SELECT",
+        Kind::Do => "DO with a subquery; use SELECT",
+        Kind::Set(_) => "a subquery for a system variable; SET a user variable to it first",
+        Kind::LoadData { .. }
+        | Kind::LockTables
+        | Kind::Prepare { .. }
+        | Kind::Execute { .. }
+        | Kind::Deallocate { .. } => {
+            "LOAD DATA, LOCK TABLES, PREPARE and EXECUTE as prepared statements; send them as text"
+        }
+        _ => {
+            "this statement, which would reach only one shard; choose a shard with USE `keyspace:-80`, and send it there"
+        }
+    }
 }
 
 impl Executor<'_> {
@@ -75,15 +99,21 @@ impl Executor<'_> {
         let statement = &analysis.first;
         let refuse = |what: &str| Err(Refusal::Construct(what.to_owned()).into());
         if analysis.traits.contains(Traits::STORED_FUNCTION) {
-            return refuse("stored functions, which would read one shard alone");
+            return refuse(
+                "stored functions, which would see only one shard; put the function's expression into the statement",
+            );
         }
         if matches!(statement.kind, Kind::Ddl | Kind::Maintenance) && statement.rest.is_none() {
-            return Ok(Planned::Ddl(self.define(catalog, analysis.traits, sql)?));
+            return Ok(Planned::Ddl(Box::new(self.define(
+                catalog,
+                analysis.traits,
+                sql,
+            )?)));
         }
         if statement.rest.is_none()
             && let Some(status) = self.table_status(catalog, analysis, sql)?
         {
-            return Ok(Planned::Ddl(status));
+            return Ok(Planned::Ddl(Box::new(status)));
         }
         if statement.rest.is_none()
             && let Some(named) = self.ask_about(catalog, analysis, sql)?
@@ -96,19 +126,25 @@ impl Executor<'_> {
             Kind::Do => analysis.needs == Needs::NONE,
             _ => true,
         };
-        if is_of_session(&statement.kind) && is_plain && statement.rest.is_none() {
-            return Ok(Planned::of(Route::Anywhere));
-        }
-        if statement.kind == Kind::LockTables {
+        if statement.rest.is_some() {
             return refuse(
-                "LOCK TABLES; use a transaction, or load a dump with: vtctl keyspace import NAME FILE",
+                "several statements in one query, unless the client has enabled multi-statements; send them one by one",
             );
         }
-        if !is_query(&statement.kind) {
-            return refuse("this statement; it would concern one shard alone");
+        if is_of_session(&statement.kind) && is_plain {
+            if let Some(is_own) = variables::sets_clock(statement, sql) {
+                self.state.pins.has_own_clock = is_own;
+            }
+            return Ok(Planned::of(Route::Anywhere));
         }
-        if statement.rest.is_some() {
-            return refuse("several statements in one text");
+        if let Some(query) = variables::as_query(statement, sql) {
+            let statement = classify(&query, &self.state.lex);
+            return Ok(Planned::Rows(
+                self.plan_rows(catalog, &statement, &query).await?,
+            ));
+        }
+        if !is_query(&statement.kind) {
+            return refuse(unsupported(&statement.kind));
         }
         Ok(Planned::Rows(
             self.plan_rows(catalog, statement, sql).await?,
@@ -128,12 +164,16 @@ impl Executor<'_> {
         if is_read_only {
             self.leave_out(catalog);
         }
+        if statement.traits.intersects(Traits::USER_VARIABLES) {
+            Box::pin(self.bind_variables(catalog, statement.traits)).await?;
+        }
         self.complete(catalog);
         catalog.may_claim_rows = self.state.pins.xa == Xa::None;
         let mut plan = prepare(self, catalog, sql, writes).await?;
 
+        variables::check_assignments(catalog, statement.traits, &mut plan)?;
         // The router has a transaction to end, or a sequence's number to report.
-        let needs_router = writes && self.transaction.is_implicit() || plan.insert_id.is_some();
+        let needs_router = writes && self.transaction.is_implicit() || plan.new_ids.is_some();
         plan.route = match plan.route {
             // The answer needs a warning of the router's.
             Route::One(part) if !catalog.left_out.is_empty() => Route::Appended(vec![part]),
@@ -204,6 +244,7 @@ impl Executor<'_> {
     ) -> Result<Plan, Failure> {
         self.complete(catalog);
         self.context.only_reads = false;
+        catalog.is_explained = true;
         let plan = vt_interpreter::plan(self, catalog, sql, false).await;
         self.close_snapshot().await;
         plan
@@ -219,6 +260,21 @@ impl Executor<'_> {
         catalog.locks_sources = !self.transaction.is_below_repeatable_read(self.state);
         catalog.has_safe_updates = self.state.has_setting(b"sql_safe_updates", b"ON");
         catalog.has_usual_precision = increment.is_none_or(|it| it == b"4");
+        catalog.id_spacing = IdSpacing {
+            increment: self
+                .state
+                .number_setting(b"auto_increment_increment")
+                .unwrap_or(1),
+            offset: self
+                .state
+                .number_setting(b"auto_increment_offset")
+                .unwrap_or(1),
+        };
+        let mode = self.state.settings.get(&b"sql_mode"[..]);
+        catalog.is_strict = mode.is_none_or(|it| it.windows(7).any(|it| it == b"STRICT_"));
+        catalog
+            .temporary_tables
+            .clone_from(&self.state.pins.temporary_tables);
     }
 
     /// Where a statement without tables goes.
@@ -246,9 +302,19 @@ impl Executor<'_> {
         analysis: &Analysis,
         sql: &[u8],
     ) -> RouterError {
-        let is_unread = matches!(error, RouterError::OverShards(Refusal::Syntax(_)));
-        if !is_unread || !is_query(&analysis.first.kind) || analysis.first.rest.is_some() {
+        let is_unread = match &error {
+            RouterError::OverShards(Refusal::Syntax(_)) => is_query(&analysis.first.kind),
+            RouterError::OverShards(_) => analysis.first.kind == Kind::Other,
+            _ => false,
+        };
+        if !is_unread || analysis.first.rest.is_some() {
             return error;
+        }
+        if analysis.first.kind == Kind::Other {
+            return match self.prepare_only(&self.here(sql)).await {
+                Err(Failure::Answer(said)) if said.code() == SYNTAX_ERROR => said,
+                _ => error,
+            };
         }
         match self
             .result_of(&self.here([b"EXPLAIN ", sql].concat()))

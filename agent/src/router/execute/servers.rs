@@ -5,7 +5,8 @@ use std::time::{Duration, Instant};
 use vt_interpreter::{Changes, Lookups, Row, Rows, Servers};
 use vt_planner::LexOptions;
 use vt_planner::sharding::{
-    Catalog, Column, Fetch, Keys, Leftovers, Part, Plan, Refusal, ResultColumn,
+    Catalog, Column, Details, Fetch, Keys, Leftovers, Part, Plan, Refusal, ResultColumn, Sequence,
+    Shard,
 };
 use vt_planner::syntax::Modes;
 use vt_wire::result_set::{TextResult, parse_row};
@@ -13,6 +14,7 @@ use vt_wire::scanner::Summary;
 
 use super::{Executor, ServerStatement};
 use crate::router::analysis::analyse;
+use crate::router::backend::own_account::OwnAccount;
 use crate::router::backend::sink::Goal;
 use crate::router::backend::streams::{Feed, Streams};
 use crate::router::backend::{Failure, Request};
@@ -44,19 +46,23 @@ impl Servers for Executor<'_> {
         catalog
     }
 
-    async fn query_any_shard(
-        &mut self,
-        catalog: &StatementCatalog,
-        keyspace: &str,
-        sql: impl FnOnce(&str) -> String,
-    ) -> Result<Vec<Row>, Failure> {
+    fn any_shard(&self, catalog: &StatementCatalog, keyspace: &str) -> Result<Shard, Failure> {
         let shard = catalog.any_shard(keyspace, &self.worker.topology.load());
-        let shard = shard.ok_or_else(|| RouterError::UnknownDatabase(keyspace.to_owned()))?;
+        Ok(shard
+            .ok_or_else(|| RouterError::UnknownDatabase(keyspace.to_owned()))?
+            .clone())
+    }
+
+    async fn query_catalog(&mut self, shard: &Shard, sql: String) -> Result<Vec<Row>, Failure> {
         let statement = ServerStatement {
             target: Some(self.worker.catalog.target(shard)?),
-            sql: sql(&shard.schema).into_bytes(),
+            sql: sql.into_bytes(),
         };
         Ok(self.result_of(&statement).await?.rows)
+    }
+
+    async fn query_as_router(&mut self, part: &Part) -> Result<Vec<Row>, Failure> {
+        self.own_account().rows(part).await
     }
 
     fn add_columns(
@@ -84,14 +90,38 @@ impl Servers for Executor<'_> {
             .learn_keys(catalog, keyspace, table, keys);
     }
 
-    async fn next_numbers(
+    fn add_details(
         &mut self,
-        catalog: &StatementCatalog,
-        (keyspace, sequence): (&str, &[u8]),
-        count: u64,
-    ) -> Result<u64, Failure> {
-        let home = Box::pin(self.sequence_home(catalog, keyspace, sequence)).await?;
-        Box::pin(self.numbers(&home, sequence, count)).await
+        catalog: &mut StatementCatalog,
+        (keyspace, table): (&str, &[u8]),
+        details: Details,
+    ) {
+        self.worker
+            .catalog
+            .learn_details(catalog, keyspace, table, details);
+    }
+
+    async fn next_numbers(&mut self, sequence: &Sequence, count: u64) -> Result<u64, Failure> {
+        Box::pin(self.numbers(sequence, count)).await
+    }
+
+    async fn raise_sequence(
+        &mut self,
+        catalog: &mut StatementCatalog,
+        sequence: &Sequence,
+        id: u64,
+    ) -> Result<(), Failure> {
+        Box::pin(self.raise_above(sequence, id)).await?;
+        catalog.raised.push((sequence.clone(), id));
+        Ok(())
+    }
+
+    async fn raise_to_rows(
+        &mut self,
+        sequence: &Sequence,
+        table: (&str, &[u8]),
+    ) -> Result<(), Failure> {
+        Box::pin(self.raise_above_rows(sequence, table)).await
     }
 
     async fn prepare_inner(&mut self, sql: &[u8]) -> Result<Plan, Failure> {
@@ -271,6 +301,13 @@ impl Servers for Executor<'_> {
 }
 
 impl Executor<'_> {
+    pub fn own_account(&self) -> OwnAccount<'_> {
+        OwnAccount {
+            worker: self.worker,
+            process: &self.state.process,
+        }
+    }
+
     pub(super) fn statement_at(
         &self,
         part: Option<&Part>,
@@ -278,7 +315,11 @@ impl Executor<'_> {
     ) -> Result<ServerStatement, RouterError> {
         let target = match part {
             Some(part) => Some(self.target_of(part)?),
-            None => self.unsharded_target(&analyse(&sql, &self.state.lex)?.schemas),
+            None => {
+                let named = self.unsharded_target(&analyse(&sql, &self.state.lex)?.schemas);
+                // It may read the session's variables.
+                named.or_else(|| self.state.lease_target().filter(|_| self.state.pins.state))
+            }
         };
         let sql = match self.transaction.reads_uncommitted() {
             true => with_hint(sql, SHORT_LOCK_WAIT),

@@ -59,7 +59,7 @@ impl Executor<'_> {
             Kind::Select => Planned::of(Route::Appended(parts)),
             Kind::Update | Kind::Delete => Planned::of(Route::Each(parts)),
             Kind::Ddl | Kind::Maintenance => {
-                Planned::Ddl(self.define(catalog, analysis.traits, sql)?)
+                Planned::Ddl(Box::new(self.define(catalog, analysis.traits, sql)?))
             }
             _ => {
                 return refuse(

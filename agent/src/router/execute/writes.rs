@@ -1,12 +1,16 @@
 //! Makes a write of several steps atomic: by a transaction of the router's own, or by a savepoint within the client's.
 
-use vt_interpreter::{Changes, into_steps, run_steps};
-use vt_planner::sharding::{Route, Step, StepKind};
+use std::rc::Rc;
+use std::time::SystemTime;
+
+use vt_interpreter::{Changes, run_steps};
+use vt_planner::sharding::{NewIds, Plan, Step, StepKind};
 use vt_wire::error_code::LOCK_DEADLOCK;
 
 use super::Executor;
 use crate::router::backend::{Failure, Savepoint, Target};
 use crate::router::error::RouterError;
+use crate::router::pool::settings::CLOCK;
 
 /// A statement that fails in one of its shards is rolled back to this.
 const SAVEPOINT: &str = "`vitrail statement`";
@@ -14,13 +18,45 @@ const SAVEPOINT: &str = "`vitrail statement`";
 const ATTEMPTS: usize = 2;
 
 impl Executor<'_> {
-    /// `insert_id` is the first number that a sequence gave for its rows.
-    pub(super) async fn run_write(
+    pub(super) async fn run_write(&mut self, plan: Plan) -> Result<Changes, Failure> {
+        let steps = plan.route.into_steps()?;
+        let is_single = matches!(
+            &steps[..],
+            [] | [Step {
+                what: StepKind::Part(_),
+                ..
+            }]
+        );
+        let write =
+            async |this: &mut Self| this.run_atomically(&steps, plan.new_ids.as_ref()).await;
+        match plan.reads_clock && !is_single {
+            true => self.at_one_time(write).await,
+            false => write(self).await,
+        }
+    }
+
+    /// Gives all statements of `write` the same NOW(), that of the router's clock.
+    pub(super) async fn at_one_time<T>(&mut self, write: impl AsyncFnOnce(&mut Self) -> T) -> T {
+        if self.state.pins.has_own_clock {
+            return write(self).await;
+        }
+        let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
+        let now = format!("{}.{:06}", now.as_secs(), now.subsec_micros());
+        let before = Rc::clone(&self.state.settings);
+        Rc::make_mut(&mut self.state.settings).insert(CLOCK.to_vec(), now.into_bytes());
+        // A connection that the session keeps gets the settings only when its place is looked up again.
+        self.state.forget_places();
+        let done = write(self).await;
+        self.state.settings = before;
+        self.state.forget_places();
+        done
+    }
+
+    async fn run_atomically(
         &mut self,
-        route: Route,
-        insert_id: Option<u64>,
+        steps: &[Step],
+        new_ids: Option<&NewIds>,
     ) -> Result<Changes, Failure> {
-        let steps = into_steps(route)?;
         let first = match steps.first().map(|it| &it.what) {
             Some(StepKind::Part(part)) => Some(self.target_of(part)?),
             _ => None,
@@ -30,8 +66,8 @@ impl Executor<'_> {
         let mut attempt = 1;
         loop {
             let done = match self.begin_implicit(first.as_ref()).await {
-                Ok(true) => self.run_and_commit(&steps).await,
-                Ok(false) => self.run_in_clients_transaction(&steps).await,
+                Ok(true) => self.run_and_commit(steps, new_ids).await,
+                Ok(false) => self.run_in_clients_transaction(steps, new_ids).await,
                 Err(failure) => Err(failure),
             };
             let is_lost = matches!(
@@ -43,18 +79,27 @@ impl Executor<'_> {
                 attempt += 1;
                 continue;
             }
-            if was_implicit && done.is_ok() {
-                self.delete_leftovers().await;
-            }
-            // ROW_COUNT() of the connection is now that of COMMIT, not that of the client's statement.
-            self.state.answered += 1;
-            let mut changes = done?;
-            if let Some(first) = insert_id.or(changes.first_number) {
-                changes.last_insert_id = first;
-                self.state.insert_id.change(first);
-            }
-            return Ok(changes);
+            return self.finish_write(done, was_implicit).await;
         }
+    }
+
+    /// After the transaction of a write has ended, or stays open as the client's.
+    pub(super) async fn finish_write(
+        &mut self,
+        done: Result<Changes, Failure>,
+        was_implicit: bool,
+    ) -> Result<Changes, Failure> {
+        if was_implicit && done.is_ok() {
+            self.delete_leftovers().await;
+        }
+        // ROW_COUNT() of the connection is now that of COMMIT, not that of the client's statement.
+        self.state.answered += 1;
+        let mut changes = done?;
+        if let Some(first) = changes.first_number {
+            changes.last_insert_id = first;
+            self.state.insert_id.change(first);
+        }
+        Ok(changes)
     }
 
     /// Begins a transaction for one statement, unless one is open. Returns whether the open one is the router's own.
@@ -94,23 +139,40 @@ impl Executor<'_> {
     }
 
     /// The caller rolls the transaction back if this fails.
-    pub(super) async fn run_and_commit(&mut self, steps: &[Step]) -> Result<Changes, Failure> {
-        let changes = run_steps(self, steps).await?;
+    pub(super) async fn run_and_commit(
+        &mut self,
+        steps: &[Step],
+        new_ids: Option<&NewIds>,
+    ) -> Result<Changes, Failure> {
+        let changes = run_steps(self, steps, new_ids).await?;
         self.state.stop_interrupts();
         self.commit_silently().await?;
         Ok(changes)
     }
 
     /// If a step fails, only this statement is undone.
-    async fn run_in_clients_transaction(&mut self, steps: &[Step]) -> Result<Changes, Failure> {
+    async fn run_in_clients_transaction(
+        &mut self,
+        steps: &[Step],
+        new_ids: Option<&NewIds>,
+    ) -> Result<Changes, Failure> {
         if steps.len() < 2 && steps.iter().all(|it| matches!(it.what, StepKind::Part(_))) {
             // A server undoes a single statement itself.
-            return run_steps(self, steps).await;
+            return run_steps(self, steps, new_ids).await;
         }
+        self.undone_on_failure(async |this| run_steps(this, steps, new_ids).await)
+            .await
+    }
+
+    /// Within the client's transaction.
+    pub(super) async fn undone_on_failure(
+        &mut self,
+        write: impl AsyncFnOnce(&mut Self) -> Result<Changes, Failure>,
+    ) -> Result<Changes, Failure> {
         // It replaces that of the statement before, so none is ever released.
         self.own_savepoint("SAVEPOINT", Savepoint::Mark).await?;
         let before = self.transaction.before_statement();
-        let failure = match run_steps(self, steps).await {
+        let failure = match write(self).await {
             Ok(changes) => return Ok(changes),
             Err(failure) => failure,
         };

@@ -15,6 +15,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
 use tokio::net::TcpStream;
 use tokio_rustls::{client, server};
 use vt_wire::compression::Algorithm;
+use vt_wire::joiner::Joiner;
 
 use self::packed::Packed;
 use super::memory::Share;
@@ -145,6 +146,8 @@ pub struct Channel {
     used: usize,
     /// The last read filled all the room there was.
     was_filled: bool,
+    /// While the statements of one query are answered one by one.
+    pub joiner: Option<Box<Joiner>>,
 }
 
 impl Channel {
@@ -155,6 +158,7 @@ impl Channel {
             input: Vec::new(),
             used: 0,
             was_filled: false,
+            joiner: None,
         }
     }
 
@@ -267,7 +271,11 @@ impl Channel {
     }
 
     pub async fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
-        self.socket.write_all(bytes).await?;
+        let joined = self.joiner.as_mut().map(|it| it.feed(bytes)).transpose();
+        let joined = joined.map_err(|it| io::Error::other(it.0))?;
+        self.socket
+            .write_all(joined.as_deref().unwrap_or(bytes))
+            .await?;
         if matches!(self.socket, Socket::Plain(_)) {
             return Ok(());
         }

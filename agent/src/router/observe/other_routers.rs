@@ -64,9 +64,10 @@ pub fn answer(list: &Processlist, question: &SessionQuestion) -> SessionAnswer {
             })
         }
         // Of a newer router, for the leader, or of the leader.
-        None | Some(What::AlterVschema(_) | What::ChangeKeyspace(_) | What::Inspect(_)) => {
-            SessionAnswer::default()
-        }
+        None
+        | Some(
+            What::AlterVschema(_) | What::ChangeKeyspace(_) | What::Inspect(_) | What::Check(_),
+        ) => SessionAnswer::default(),
     }
 }
 

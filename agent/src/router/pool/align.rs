@@ -15,7 +15,7 @@ use vt_wire::scanner::Answer;
 
 use super::connection::{ConnectError, Connection};
 use super::insert_id::{InsertId, LastInsertId};
-use super::settings::{Settings, put_assignments, track_assignment};
+use super::settings::{CLOCK, Settings, put_assignments, track_assignment};
 
 /// Time for an alignment: a few commands that touch no table.
 const ALIGN_TIME_MAX: Duration = Duration::from_secs(3);
@@ -110,7 +110,7 @@ async fn change(connection: &mut Connection, wanted: Wanted<'_>) -> Result<(), A
     let covered = connection
         .settings
         .keys()
-        .all(|name| wanted.settings.contains_key(name));
+        .all(|name| name == CLOCK || wanted.settings.contains_key(name));
     let reset = connection.needs_reset || !covered;
     if reset {
         add_reset(&mut batch, wanted.collation)?;
@@ -204,6 +204,9 @@ fn add_settings(
     }
     if !assignments.is_empty() {
         parts.push(assignments);
+    }
+    if connection.settings.contains_key(CLOCK) && !wanted.settings.contains_key(CLOCK) {
+        parts.push(b"@@SESSION.timestamp=DEFAULT".to_vec());
     }
     if let Some(insert_id) = insert_id {
         parts.push(format!("@@SESSION.last_insert_id={insert_id}").into_bytes());

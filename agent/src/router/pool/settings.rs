@@ -7,6 +7,9 @@ use std::collections::BTreeMap;
 /// Name and value of every system variable that the session changed.
 pub type Settings = BTreeMap<Vec<u8>, Vec<u8>>;
 
+/// The router sets this for the steps of one write. Unlike other variables it is taken back without a reset, also within a transaction.
+pub const CLOCK: &[u8] = b"timestamp";
+
 /// Variables that the server is asked to report when a statement sets them, in order. Not `*`: that
 /// reports the number of every statement as well. A session that sets any other keeps its connection.
 const TRACKED: [&str; 89] = [

@@ -1,10 +1,11 @@
 //! COM_QUERY: what the router answers itself, what a cut transaction refuses, and the rest, which is sent on.
 
 mod engine;
+mod several;
 
 use std::pin::pin;
 
-use vt_planner::{Kind, Plan, Statement, Traits, Unsupported, WAS_MYISAM, with_innodb};
+use vt_planner::{Kind, Plan, Statement, Traits, Unsupported, WAS_MYISAM, classify, with_innodb};
 use vt_wire::scanner::Answer;
 
 use super::local::keyspaces;
@@ -48,13 +49,13 @@ impl Session {
         if let Err(error) = checked.and_then(|()| self.check_shard(&analysis.first.kind)) {
             return self.reply_error(&error, sequence).await;
         }
-        if is_rare(&analysis.first.kind) {
-            let sql = sql.to_vec();
-            if Box::pin(self.show_log(&sql, sequence)).await?
-                || Box::pin(self.answer_command(&sql, sequence)).await?
-            {
-                return Ok(());
-            }
+        if analysis.first.rest.is_some() && self.runs_one_by_one(&analysis) {
+            return Box::pin(self.query_one_by_one(incoming, length)).await;
+        }
+        if is_rare(&analysis.first.kind)
+            && Box::pin(self.answer_rare(sql.to_vec(), sequence)).await?
+        {
+            return Ok(());
         }
         let payload = incoming.payload();
         let sql = &payload[payload.len() - length..];
@@ -74,6 +75,14 @@ impl Session {
             Ok(true) => return self.reply_ok(sequence).await,
             Err(error) => return self.reply_error(&error, sequence).await,
         }
+        if is_alone
+            && is_named_statement(&analysis.first.kind)
+            && Box::pin(self.named_statement(incoming, length, &analysis)).await?
+        {
+            return Ok(());
+        }
+        let payload = incoming.payload();
+        let sql = &payload[payload.len() - length..];
         if let Some(here) = here(&analysis, sql, &self.state) {
             return Box::pin(self.answer_here(here, analysis.first.span.of(sql), sequence)).await;
         }
@@ -83,15 +92,29 @@ impl Session {
             match self.adjust(incoming, length, &mut analysis) {
                 Ok(new) => length = new,
                 Err(error) => {
-                    let payload = incoming.payload();
-                    let sql = &payload[payload.len() - length..];
-                    let error =
-                        Box::pin(self.executor().explain_refusal(error, &analysis, sql)).await;
-                    return self.reply_error(&error, sequence).await;
+                    return Box::pin(self.reply_refusal(incoming, length, &analysis, error)).await;
                 }
             }
         }
         pin!(self.send_query(incoming, length, analysis, digest)).await
+    }
+
+    async fn reply_refusal(
+        &mut self,
+        incoming: &Incoming,
+        length: usize,
+        analysis: &Analysis,
+        error: RouterError,
+    ) -> Result<(), End> {
+        let payload = incoming.payload();
+        let sql = &payload[payload.len() - length..];
+        let error = self.executor().explain_refusal(error, analysis, sql).await;
+        self.reply_error(&error, incoming.reply_sequence).await
+    }
+
+    /// Whether the statement was one that the router answers itself.
+    async fn answer_rare(&mut self, sql: Vec<u8>, sequence: u8) -> Result<bool, End> {
+        Ok(self.show_log(&sql, sequence).await? || self.answer_command(&sql, sequence).await?)
     }
 
     /// Answers a statement that the planner refuses as it is written.
@@ -157,7 +180,7 @@ impl Session {
         &mut self,
         incoming: &mut Incoming,
         mut length: usize,
-        analysis: Analysis,
+        mut analysis: Analysis,
         digest: DigestId,
     ) -> Result<(), End> {
         let sequence = incoming.reply_sequence;
@@ -202,6 +225,9 @@ impl Session {
                     }
                 }
             };
+            if analysis.traits.contains(Traits::READS_USER_VARIABLE) {
+                self.check_for_variables(&text, &mut analysis);
+            }
             incoming.replace_text(length, &text);
             length = text.len();
             give_back(text);
@@ -223,6 +249,16 @@ impl Session {
             return Box::pin(self.run_as_innodb(request, sequence, kind)).await;
         }
         pin!(self.carry_out(request, sequence, kind)).await
+    }
+
+    /// Once the planner has written their values into the text, the statement need not run where the user variables are.
+    fn check_for_variables(&self, text: &[u8], analysis: &mut Analysis) {
+        if !classify(text, &self.state.lex)
+            .traits
+            .intersects(Traits::USER_VARIABLES)
+        {
+            analysis.traits = analysis.traits.without(Traits::READS_USER_VARIABLE);
+        }
     }
 
     /// The length of the text that keeps the server's reports and takes the place of this one.
@@ -283,6 +319,13 @@ fn is_rare(kind: &Kind) -> bool {
     matches!(
         kind,
         Kind::Ddl | Kind::Other | Kind::Show(_) | Kind::Vexplain { .. }
+    )
+}
+
+fn is_named_statement(kind: &Kind) -> bool {
+    matches!(
+        kind,
+        Kind::Prepare { .. } | Kind::Execute { .. } | Kind::Deallocate { .. }
     )
 }
 

@@ -32,7 +32,7 @@ impl Session {
 
     /// The text for one shard by a cached plan, in a buffer that is to be given back.
     pub(super) fn cached_text(
-        &self,
+        &mut self,
         catalog: &StatementCatalog,
         sql: &[u8],
     ) -> Option<(Target, Vec<u8>)> {
@@ -47,6 +47,8 @@ impl Session {
             return None;
         };
         self.worker.metrics.plans_reused.inc();
+        // With several shards, a table with a vindex has a sequence for its AUTO_INCREMENT column.
+        self.context.keeps_insert_id = catalog.home().is_some_and(|it| it.shards.len() > 1);
         Some((target, text))
     }
 
@@ -75,7 +77,7 @@ impl Session {
         let answered = match reply {
             Ok(Reply::Forward(statement)) => return Ok(Some(statement)),
             Ok(Reply::Packets(answer)) => self.write(&answer).await.map_err(End::from),
-            Ok(Reply::Changed(changes)) => self.reply_changes(changes, sequence).await,
+            Ok(Reply::Changed(changes, sequence)) => self.reply_changes(changes, sequence).await,
             Ok(Reply::EndOfRows(diagnostics, sequence)) => {
                 self.end_rows(diagnostics, sequence).await
             }
@@ -99,7 +101,11 @@ impl Session {
         self.send(&end, sequence).await
     }
 
-    async fn reply_changes(&mut self, changes: Changes, sequence: u8) -> Result<(), End> {
+    pub(super) async fn reply_changes(
+        &mut self,
+        changes: Changes,
+        sequence: u8,
+    ) -> Result<(), End> {
         let warnings = changes.warnings;
         let info = changes.updated.map(|(matched, changed)| {
             format!("Rows matched: {matched}  Changed: {changed}  Warnings: {warnings}")

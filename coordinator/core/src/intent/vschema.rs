@@ -59,6 +59,24 @@ pub fn replace_vschema(
     whole(command)
 }
 
+/// The vschema of a keyspace now, and with these tables applied. None: it has one shard, so no row can be in the wrong one.
+pub fn vschema_change(
+    state: &State,
+    keyspace: &KeyspaceName,
+    tables: &[(String, String)],
+    replace: bool,
+) -> Option<(String, String)> {
+    state.shards_in(keyspace).nth(1)?;
+    let kept = parts(state, keyspace).filter(|(name, _)| !replace || *name == BESIDES);
+    let mut after: BTreeMap<&str, &str> = kept.collect();
+    after.extend(
+        tables
+            .iter()
+            .map(|(name, spec)| (name.as_str(), spec.as_str())),
+    );
+    Some((join(parts(state, keyspace)), join(after)))
+}
+
 /// Carries out an ALTER VSCHEMA of a user of the routers: `asked` is its text, and who sent it.
 pub fn alter_vschema(
     state: &State,

@@ -76,6 +76,9 @@ pub async fn run(command: Command, global: &Global) -> anyhow::Result<()> {
                     admin.apply_vschema(request).await
                 })
                 .await?;
+            for warning in &answer.warnings {
+                output::note(&format!("warning: {warning}"));
+            }
             let outcome = super::Written {
                 revision: answer.revision,
             };

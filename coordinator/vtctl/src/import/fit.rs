@@ -6,7 +6,7 @@ use vt_planner::{Plan, catalogue, classify, vschema::CompiledKeyspace};
 
 use crate::dump::{Definition, Severity, Survey, Thing};
 
-/// A router can neither read nor write such a table, so an empty one is refused as well.
+/// All its rows would go to the first shard, and could not be spread later. So an empty one is refused as well.
 const NOT_IN_VSCHEMA: &str =
     "is not in the vschema: say with `vtctl vschema apply` how it is sharded";
 
@@ -124,9 +124,6 @@ pub(super) fn refusal(
     let options = definition.settings.options();
     if let Plan::Refuse(why) = Plan::unsharded(&classify(&definition.sql, &options)) {
         return Some(why.to_string());
-    }
-    if definition.thing == Thing::View && vschema.is_some() {
-        return Some("routers do not read views of a sharded keyspace yet; put its query into the application".to_owned());
     }
     let read = catalogue::Definition::read(&definition.sql, &options, keyspace, vschema?);
     read.err().map(|why| why.to_string())

@@ -102,7 +102,9 @@ fn planned(sql: &str, world: &World) -> Result<(), String> {
         answers.push(match plan.map_err(|it| it.to_string())?.route {
             Route::Ask(Question::Types(_)) => Answer::Types(Vec::new()),
             Route::Ask(Question::Estimates(_)) => Answer::Estimates(Vec::new()),
-            Route::Ask(Question::Probe(_) | Question::Snapshot) => Answer::Nothing,
+            Route::Ask(Question::Probe(_) | Question::Snapshot | Question::LockLookup(_)) => {
+                Answer::Nothing
+            }
             Route::Ask(Question::Numbers { .. }) => Answer::Numbers(1),
             Route::Ask(
                 Question::Rows(_)

@@ -35,6 +35,9 @@ pub struct Column {
     pub is_updated: bool,
     /// What a row has that does not name it, as a literal. None: not known, or computed for each row.
     pub default: Option<String>,
+    /// The default that the server computes for each row, such as `uuid()`.
+    pub default_expression: Option<String>,
+    pub is_of_view: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -70,6 +73,12 @@ pub enum ColumnKind {
 }
 
 impl ColumnKind {
+    /// Holds the values of every integer type.
+    pub(crate) const ANY_INTEGER: Self = Self::Integer {
+        min: i64::MIN as i128,
+        max: u64::MAX as i128,
+    };
+
     /// Characters or bytes.
     pub(crate) fn is_string(self) -> bool {
         matches!(
@@ -143,11 +152,18 @@ impl Column {
             is_numbered: extra.contains("AUTO_INCREMENT"),
             is_updated: extra.contains("ON UPDATE"),
             default: None,
+            default_expression: None,
+            is_of_view: false,
         }
     }
 
     /// Asks a server for the columns of a table: rows for [`Column::of_row`].
     pub fn query(schema: &str, table: &[u8]) -> String {
+        let filter = format!(
+            "WHERE table_schema = 0x{} AND table_name = 0x{}",
+            hex(schema.as_bytes()),
+            hex(table)
+        );
         let fields = [
             "column_name",
             "data_type",
@@ -156,13 +172,31 @@ impl Column {
             "extra",
             "is_nullable",
             "column_default",
+            &format!("(SELECT table_type FROM information_schema.tables {filter})"),
         ];
-        let from = format!(
-            "information_schema.columns WHERE table_schema = 0x{} AND table_name = 0x{} ORDER BY ordinal_position",
-            hex(schema.as_bytes()),
-            hex(table)
-        );
+        let from = format!("information_schema.columns {filter} ORDER BY ordinal_position");
         catalog_query(&fields, &from)
+    }
+
+    /// Reads a row of SHOW FULL COLUMNS, which also knows temporary tables.
+    pub fn of_shown(row: Vec<Option<Vec<u8>>>) -> Option<Self> {
+        let [
+            name,
+            whole,
+            collation,
+            is_nullable,
+            _key,
+            default,
+            extra,
+            ..,
+        ] = &row[..]
+        else {
+            return None;
+        };
+        let kind = whole.as_ref()?.split(|it| b"( ".contains(it)).next();
+        let kind = &kind.map(<[u8]>::to_vec);
+        let fields = [name, kind, whole, collation, extra, is_nullable, default];
+        Self::of_row(fields.into_iter().cloned().collect())
     }
 
     pub fn of_row(row: Vec<Option<Vec<u8>>>) -> Option<Self> {
@@ -170,7 +204,17 @@ impl Column {
             .iter()
             .map(|it| it.as_deref().map(String::from_utf8_lossy))
             .collect();
-        let [name, kind, whole, collation, extra, is_nullable, default] = &texts[..] else {
+        let [
+            name,
+            kind,
+            whole,
+            collation,
+            extra,
+            is_nullable,
+            default,
+            table_type @ ..,
+        ] = &texts[..]
+        else {
             return None;
         };
         let [name, kind, whole, collation, extra, is_nullable] =
@@ -178,6 +222,14 @@ impl Column {
                 .map(|it| it.as_deref().unwrap_or_default());
         let column = Column::described(name, kind, whole, collation, extra);
         let is_nullable = is_nullable == "YES";
+        // The server shows it with a backslash before each quote and backslash.
+        let default_expression = default
+            .as_deref()
+            .filter(|_| extra.contains("DEFAULT_GENERATED"));
+        let default_expression = default_expression.map(|it| {
+            let parts = it.split(r"\\").map(|it| it.replace(r"\'", "'"));
+            parts.collect::<Vec<_>>().join(r"\")
+        });
         let default = match default.as_deref() {
             _ if extra.contains("DEFAULT_GENERATED") => None,
             None => is_nullable.then(|| "NULL".to_owned()),
@@ -185,6 +237,8 @@ impl Column {
         };
         Some(Column {
             default,
+            default_expression,
+            is_of_view: table_type.iter().flatten().any(|it| it == "VIEW"),
             is_nullable,
             ..column
         })

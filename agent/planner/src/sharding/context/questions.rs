@@ -4,11 +4,12 @@
 use std::cell::{Cell, RefCell};
 
 use crate::sharding::catalog::column::Column;
+use crate::sharding::catalog::sequence::Sequence;
 use crate::sharding::limits::ROWS_ASKED_MAX;
 use crate::sharding::plan::probe::{Estimate, Probe};
 use crate::sharding::plan::query::Query;
 use crate::sharding::plan::types::TypeProbe;
-use crate::sharding::plan::{Answer, Part, Question, Scatter};
+use crate::sharding::plan::{Answer, NewIds, Part, Question, Scatter, Step};
 
 use crate::sharding::refusal::Refusal;
 
@@ -18,8 +19,12 @@ pub struct QuestionLog<'a> {
     asked: RefCell<Vec<Option<Question>>>,
     /// The first that has no answer.
     open: RefCell<Option<Question>>,
-    /// See [`crate::sharding::Plan::insert_id`].
-    pub insert_id: Cell<Option<u64>>,
+    /// This and the next two become the fields of [`crate::sharding::Plan`] with the same names.
+    pub new_ids: RefCell<Option<NewIds>>,
+    pub has_sequence: Cell<bool>,
+    pub reads_clock: Cell<bool>,
+    /// Steps that follow those of the write, whichever these are.
+    pub last_steps: RefCell<Vec<Step>>,
     /// See [`crate::sharding::Plan::rows_expected`].
     pub rows_expected: Cell<Option<u64>>,
     /// Of the client's own text, which is routed first.
@@ -32,7 +37,10 @@ impl<'a> QuestionLog<'a> {
             answers,
             asked: RefCell::default(),
             open: RefCell::default(),
-            insert_id: Cell::default(),
+            new_ids: RefCell::default(),
+            has_sequence: Cell::default(),
+            reads_clock: Cell::default(),
+            last_steps: RefCell::default(),
             rows_expected: Cell::default(),
             scatter: RefCell::default(),
         }
@@ -81,7 +89,11 @@ impl<'a> QuestionLog<'a> {
         self.rows_of(self.ask(Question::Lookup(query), true)?)
     }
 
-    /// The same of a query that answers otherwise each time, as `SELECT UUID()` does.
+    pub fn lock_lookup(&self, statements: Vec<Vec<u8>>) -> Result<(), Refusal> {
+        self.ask(Question::LockLookup(statements), true).map(drop)
+    }
+
+    /// The rows of a query that answers otherwise each time, as `SELECT UUID()` does.
     pub fn new_rows(&self, query: Query) -> Result<&'a [Vec<Vec<u8>>], Refusal> {
         self.rows_of(self.ask(Question::Rows(query), false)?)
     }
@@ -145,12 +157,8 @@ impl<'a> QuestionLog<'a> {
     }
 
     /// The first of so many numbers.
-    pub fn numbers(&self, keyspace: &str, sequence: &[u8], count: u64) -> Result<u64, Refusal> {
-        let question = Question::Numbers {
-            keyspace: keyspace.to_owned(),
-            sequence: sequence.to_vec(),
-            count,
-        };
+    pub fn numbers(&self, sequence: Sequence, count: u64) -> Result<u64, Refusal> {
+        let question = Question::Numbers { sequence, count };
         match self.ask(question, false)? {
             Answer::Numbers(first) => Ok(*first),
             _ => Err(Refusal::Confused),

@@ -21,6 +21,20 @@ pub fn again(
     given: &InsertRows<'_>,
     values: &[NodeId],
 ) -> Result<Route, Refusal> {
+    let handled = Handled {
+        values: true,
+        ..Handled::default()
+    };
+    insert
+        .statement
+        .again(&with_literals(insert, given, values)?, handled)
+}
+
+pub fn with_literals(
+    insert: &Insert<'_, '_>,
+    given: &InsertRows<'_>,
+    values: &[NodeId],
+) -> Result<Vec<u8>, Refusal> {
     let statement = insert.statement;
     let rows = given.rows.iter();
     let targets: BTreeMap<_, _> = rows
@@ -53,12 +67,7 @@ pub fn again(
             splices.replace(statement.tree.span(*value), literal.clone());
         }
     }
-    let text = splices.apply(statement.sql).bytes;
-    let handled = Handled {
-        values: true,
-        ..Handled::default()
-    };
-    statement.again(&text, handled)
+    Ok(splices.apply(statement.sql).bytes)
 }
 
 /// Whether it can be computed alone: not if it reads other columns of the row.

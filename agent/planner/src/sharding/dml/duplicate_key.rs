@@ -7,9 +7,9 @@ use std::collections::BTreeMap;
 use super::computed_values;
 use super::insert::Insert;
 use super::insert_rows::InsertRows;
-use super::lookup_writes::owned;
 use crate::sharding::catalog::column::ColumnKind;
 use crate::sharding::context::Handled;
+use crate::sharding::lookup::consistent::ConsistentLookup;
 use crate::sharding::plan::query::{Item, Query};
 use crate::sharding::plan::{Route, Step, StepKind};
 use crate::sharding::refusal::{Refusal, construct};
@@ -52,7 +52,7 @@ fn kind(insert: &Insert<'_, '_>) -> Kind {
 /// Whether the shard of a new row cannot see to it alone.
 pub fn may_be_elsewhere(insert: &Insert<'_, '_>, vschema: &CompiledTable) -> Result<bool, Refusal> {
     let kind = kind(insert);
-    if kind == Kind::Fails || owned(vschema).next().is_some() {
+    if kind == Kind::Fails || vschema.owned_lookups().next().is_some() {
         return Ok(kind != Kind::Fails);
     }
     if kind != Kind::Takes || insert.table.keyspace.shards.len() < 2 {
@@ -89,6 +89,7 @@ pub fn route(
     if !computed.is_empty() {
         return computed_values::again(insert, given, &computed);
     }
+    lock_lookups(insert, vschema, given)?;
     let conflicts = Conflicts::of(insert, given, &keys)?;
     let handled = Handled {
         conflicts: true,
@@ -136,6 +137,26 @@ pub fn route(
     }
 }
 
+/// Makes upserts of one value take turns. Otherwise each would lock a gap of the owner table and wait for the other's entry, on another
+/// connection, where no server sees the deadlock.
+fn lock_lookups(
+    insert: &Insert<'_, '_>,
+    vschema: &CompiledTable,
+    given: &InsertRows<'_>,
+) -> Result<(), Refusal> {
+    for (vindex, lookup) in vschema.owned_lookups() {
+        let consistent = ConsistentLookup::of(insert.statement, insert.table, vindex)
+            .filter(|_| lookup.is_unique);
+        if let (Some(consistent), Some(primary)) = (consistent, vschema.primary())
+            && let Some(values) = values(insert, given, &vindex.columns)?
+            && let Ok([id]) = insert.ids(vschema, primary, given).as_deref()
+        {
+            consistent.lock(&Vec::from_iter(values.iter().map(Vec::as_slice)), id)?;
+        }
+    }
+    Ok(())
+}
+
 /// The statement with one of its rows.
 fn alone(insert: &Insert<'_, '_>, row: NodeId) -> Vec<u8> {
     let statement = insert.statement;
@@ -162,7 +183,7 @@ fn keys(insert: &Insert<'_, '_>, vschema: &CompiledTable) -> Result<Vec<Vec<Stri
         ));
     }
     let mut keys: Vec<Vec<String>> = known.unique.iter().map(|it| it.columns.clone()).collect();
-    for (vindex, lookup) in owned(vschema) {
+    for (vindex, lookup) in vschema.owned_lookups() {
         let is_known = known.unique.iter().any(|key| {
             let mut columns = vindex.columns.iter();
             key.columns.len() == vindex.columns.len() && columns.all(|it| key.has(it))
@@ -355,7 +376,9 @@ fn sets_lookups(insert: &Insert<'_, '_>, vschema: &CompiledTable, changes: NodeI
         Some(name.name_of(statement.sql))
     });
     assigned.any(|name| {
-        let mut columns = owned(vschema).flat_map(|(vindex, _)| &vindex.columns);
+        let mut columns = vschema
+            .owned_lookups()
+            .flat_map(|(vindex, _)| &vindex.columns);
         columns.any(|it| it.as_bytes().eq_ignore_ascii_case(&name))
     })
 }

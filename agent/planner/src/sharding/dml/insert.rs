@@ -3,17 +3,18 @@
 use std::collections::BTreeMap;
 
 use super::insert_lookup::disagreement;
-use super::insert_rows::{InsertRows, Row};
+use super::insert_rows::{InsertRows, Row, Value};
 use super::{
     computed_values, duplicate_key, insert_lookup, insert_select, lookup_writes, reference_tables,
     sequence,
 };
+use crate::sharding::catalog::column::ColumnKind;
 use crate::sharding::context::{Handled, Statement};
 use crate::sharding::plan::{Part, Route, Step, StepKind};
 use crate::sharding::refusal::{Refusal, construct};
 use crate::sharding::route::used;
 use crate::sharding::select::target::Target;
-use crate::sharding::sql::literal::is_literal;
+use crate::sharding::sql::literal::{Key, is_literal};
 use crate::sharding::table::{RoutedTable, owners, path};
 use crate::splice::{Splices, qualified, quoted};
 use crate::syntax::{Function, NodeId, NodeKind};
@@ -35,9 +36,7 @@ pub fn route(statement: &Statement<'_>) -> Result<Route, Refusal> {
     if let Some(text) = with_empty_list(statement) {
         return statement.again(&text, Handled::default());
     }
-    if let Some(text) = sequence::numbered(statement)? {
-        return statement.again(&text, Handled::default());
-    }
+
     let all = used(statement)?;
     let changed = |it: &&RoutedTable<'_>| statement.names.table(it.id).changes;
     let Some(table) = all.iter().find(changed) else {
@@ -52,6 +51,11 @@ pub fn route(statement: &Statement<'_>) -> Result<Route, Refusal> {
         return insert.whole(0);
     };
     let given = InsertRows::of(statement, table)?;
+    if let Some(given) = &given
+        && let Some(text) = sequence::numbered(&insert, given)?
+    {
+        return statement.again(&text, Handled::default());
+    }
     if table.is_copied {
         return reference_tables::insert(&insert, vschema, given.as_ref());
     }
@@ -69,17 +73,20 @@ pub fn route(statement: &Statement<'_>) -> Result<Route, Refusal> {
     }
 }
 
-/// `INSERT INTO t VALUES ()` as `INSERT INTO t () VALUES ()`: without the list it would seem to give all columns.
+/// `INSERT INTO t VALUES ()` and `INSERT INTO t () VALUES (1)` as `INSERT INTO t () VALUES ()` and `INSERT INTO t VALUES (1)`: a missing
+/// list means all columns, and an empty one none. None: the list is as the rows need it.
 fn with_empty_list(statement: &Statement<'_>) -> Option<Vec<u8>> {
     let tree = statement.tree;
     let child = |kind| tree.child(tree.root(), |it| it == kind);
-    let is_empty = tree
-        .children(child(NodeKind::Values)?)
-        .all(|it| tree.children(it).next().is_none());
-    let (before, after) = statement
-        .sql
-        .split_at(tree.span(child(NodeKind::Table)?).end);
-    (is_empty && child(NodeKind::Columns).is_none()).then(|| [before, b" ()", after].concat())
+    let is_empty = |node| tree.children(node).next().is_none();
+    let are_empty = tree.children(child(NodeKind::Values)?).all(is_empty);
+    let mut splices = Splices::default();
+    match child(NodeKind::Columns) {
+        None if are_empty => splices.insert(tree.span(child(NodeKind::Table)?).end, " ()"),
+        Some(list) if !are_empty && is_empty(list) => splices.replace(tree.span(list), " "),
+        _ => return None,
+    }
+    Some(splices.apply(statement.sql).bytes)
 }
 
 /// The shard of a table that lies in one.
@@ -94,6 +101,45 @@ impl Insert<'_, '_> {
         let target = Target::at(&self.table.keyspace, shard);
         let part = target.part(self.statement, self.all, Some(shard))?;
         Ok(Route::One(part))
+    }
+
+    pub fn ignores(&self) -> bool {
+        let tree = self.statement.tree;
+        matches!(
+            tree.kind(tree.root()),
+            NodeKind::Insert { ignore: true, .. }
+        )
+    }
+
+    /// Whether a value that does not fit its column is an error.
+    pub fn is_strict(&self) -> bool {
+        self.statement.catalog.is_strict() && !self.ignores()
+    }
+
+    /// The server's own error for a key that is too large for its column, in place of the planner's.
+    fn explain(&self, given: &InsertRows<'_>, index: usize, refusal: Refusal) -> Refusal {
+        let Refusal::NoKey(name) = &refusal else {
+            return refusal;
+        };
+        let column = self.table.column(self.statement, name.as_bytes());
+        let read = |value| {
+            self.statement
+                .literals()
+                .read(value, ColumnKind::ANY_INTEGER)
+        };
+        match (column, given.value(&given.rows[index], name)) {
+            (Some(column), Value::Given(value))
+                if self.is_strict()
+                    && matches!(column.kind, ColumnKind::Integer { .. })
+                    && matches!(read(value), Key::Integer(_)) =>
+            {
+                Refusal::OutOfRange {
+                    column: column.name.clone(),
+                    row: index + 1,
+                }
+            }
+            _ => refusal,
+        }
     }
 
     pub fn name(&self) -> String {
@@ -161,8 +207,11 @@ impl Insert<'_, '_> {
         let ids: Vec<KeyspaceId> = match primary.vindex.lookup() {
             Some(_) => insert_lookup::places(self, primary, given)?,
             None => {
-                let rows = given.rows.iter();
-                let ids = rows.map(|row| given.id(self.statement, row, primary));
+                let rows = given.rows.iter().enumerate();
+                let ids = rows.map(|(index, row)| {
+                    let id = given.id(self.statement, row, primary);
+                    id.map_err(|it| self.explain(given, index, it))
+                });
                 ids.collect::<Result<_, _>>()?
             }
         };
@@ -316,7 +365,11 @@ impl Insert<'_, '_> {
                     is_values && tree.children(value).nth(1).map(name) == Some(column.clone());
                 is_values || self.is_of_new_row(value, &column)
             };
-            if !sides.next().is_some_and(is_new) || others.count() > 1 {
+            let value = sides.next();
+            if value.is_some_and(|it| sequence::keeps_value(self.statement, &column, it)) {
+                continue;
+            }
+            if !value.is_some_and(is_new) || others.count() > 1 {
                 return Err(Refusal::KeyChange(key.clone()));
             }
         }

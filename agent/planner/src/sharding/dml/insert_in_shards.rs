@@ -4,6 +4,7 @@
 use super::duplicate_key::may_be_elsewhere;
 use super::insert::{Insert, with_steps};
 use super::insert_source::{SourceColumn, SourceQuery};
+use super::sequence;
 use crate::sharding::catalog::column::{Column, ColumnKind};
 use crate::sharding::plan::query::{Item, Query};
 use crate::sharding::plan::{Answer, Route};
@@ -29,7 +30,7 @@ pub fn route(insert: &Insert<'_, '_>, vschema: &CompiledTable) -> Result<Option<
         &keys[0].0.table.shards[..],
         &keys[..],
         are_integers && keeps_values(keys[0].0.column, keys[0].1),
-        &vschema.auto_increment,
+        insert.table.sequence(insert.statement),
     ) {
         return insert.whole(*shard).map(Some);
     }
@@ -44,10 +45,11 @@ pub fn route(insert: &Insert<'_, '_>, vschema: &CompiledTable) -> Result<Option<
     };
     if insert.check_duplicates(vschema).is_err()
         || may_be_elsewhere(insert, vschema)?
-        || may_need_numbers(source, vschema, primary)?
+        || may_need_numbers(source, primary)?
     {
         return Ok(None);
     }
+    sequence::raise_afterwards(insert.statement, insert.table);
     let parts = unit.anchor.shards.iter().map(|shard| {
         let mut here: Vec<RoutedTable<'_>> = insert.all.to_vec();
         for table in here.iter_mut().filter(|it| !it.is_copied) {
@@ -128,21 +130,16 @@ fn unit<'s, 'a>(source: SourceQuery<'s, 'a>) -> Option<Unit<'s, 'a>> {
 }
 
 /// Whether a row may have NULL or 0 where that asks for a number: of the sequence, or of a shard for its sharding key.
-fn may_need_numbers(
-    source: SourceQuery<'_, '_>,
-    vschema: &CompiledTable,
-    primary: &TableVindex,
-) -> Result<bool, Refusal> {
+fn may_need_numbers(source: SourceQuery<'_, '_>, primary: &TableVindex) -> Result<bool, Refusal> {
     let Insert {
         statement, table, ..
     } = source.insert;
     let is_numbered = |column: &&Column| {
         let is_it = |name: &String| name.eq_ignore_ascii_case(&column.name);
         column.is_numbered && primary.columns.iter().any(is_it)
-            || vschema
-                .auto_increment
-                .as_ref()
-                .is_some_and(|it| is_it(&it.column))
+            || table
+                .sequence(statement)
+                .is_some_and(|(_, column)| is_it(&column))
     };
     for target in table.columns(statement).iter().filter(is_numbered) {
         let Some(from) = source.copied_into(&target.name) else {

@@ -20,11 +20,6 @@ use crate::syntax::NodeKind;
 use crate::vindex::{KeyspaceId, Lookup};
 use crate::vschema::{CompiledTable, TableVindex};
 
-pub fn owned(vschema: &CompiledTable) -> impl Iterator<Item = (&TableVindex, &Lookup)> {
-    let owned = vschema.vindexes.iter().filter(|it| it.is_owned);
-    owned.filter_map(|it| Some((it, it.vindex.lookup()?)))
-}
-
 /// What leads to new rows.
 pub fn inserted(
     insert: &Insert<'_, '_>,
@@ -34,7 +29,7 @@ pub fn inserted(
 ) -> Result<Vec<Step>, Refusal> {
     let statement = insert.statement;
     let mut steps = Vec::new();
-    for (vindex, lookup) in owned(vschema) {
+    for (vindex, lookup) in vschema.owned_lookups() {
         let mut entries = Vec::new();
         for (row, id) in given.rows.iter().zip(ids) {
             let values = vindex.columns.iter().map(|column| {
@@ -110,7 +105,7 @@ pub fn is_affected(statement: &Statement<'_>, used: &RoutedTable<'_>) -> bool {
     let moves = vschema
         .primary()
         .is_some_and(|it| it.columns.iter().any(is_assigned));
-    let mut vindexes = owned(vschema);
+    let mut vindexes = vschema.owned_lookups();
     vindexes.any(|(vindex, _)| is_delete || moves || vindex.columns.iter().any(is_assigned))
 }
 
@@ -133,7 +128,10 @@ pub fn change(
         ));
     }
     let mut columns: Vec<String> = Vec::new();
-    for column in owned(vschema).flat_map(|(vindex, _)| &vindex.columns) {
+    for column in vschema
+        .owned_lookups()
+        .flat_map(|(vindex, _)| &vindex.columns)
+    {
         if !columns.contains(column) {
             columns.push(column.clone());
         }
@@ -146,7 +144,7 @@ pub fn change(
     let change = Change::of(statement, all, used, &is_owned)?;
     let rows = change.rows(&columns)?;
     let (mut steps, mut insertions) = (Vec::new(), Vec::new());
-    for (vindex, lookup) in owned(vschema) {
+    for (vindex, lookup) in vschema.owned_lookups() {
         let update = LookupUpdate {
             change: &change,
             vindex,

@@ -62,6 +62,13 @@ pub fn change(
             primary.join(", ")
         ));
     }
+    if table::details(statement, used)?.has_triggers {
+        return construct(format!(
+            "UPDATE of {}, by which rows of {name} would move to other shards: that would fire its DELETE and INSERT triggers, and no \
+             UPDATE trigger; delete the rows and insert them again",
+            primary.join(", ")
+        ));
+    }
     check_values(&change, &stored, &moving)?;
     let table = qualified(used.keyspace.name, &used.name);
     let mut steps = Vec::new();

@@ -3,9 +3,12 @@
 //! copies stay equal.
 
 use super::by_key::{Change, is_joined};
+use super::column_values::ColumnValues;
 use super::insert::Insert;
 use super::insert_rows::InsertRows;
 use super::{computed_values, insert_select};
+use crate::LexOptions;
+use crate::builtin::varying_function;
 use crate::sharding::context::{Handled, Statement};
 use crate::sharding::plan::{Route, Step, StepKind};
 use crate::sharding::refusal::{Refusal, construct};
@@ -29,6 +32,18 @@ pub fn insert(
         return insert_select::as_values(insert);
     };
     let tree = statement.tree;
+    if let Some(text) = with_varying_default(insert, given) {
+        return statement.again(&text, Handled::default());
+    }
+    let changes = tree.child(tree.root(), |it| it == NodeKind::OnDuplicate);
+    if let Some(name) =
+        changes.and_then(|it| varying_function(statement.text(it), statement.options))
+    {
+        return construct(format!(
+            "{name}() in ON DUPLICATE KEY UPDATE of {}, whose copies would differ; put it into the new row, and use VALUES()",
+            insert.name()
+        ));
+    }
     let values = given.rows.iter().flat_map(|it| &it.values).copied();
     let is_computed =
         |it: &NodeId| !is_literal(statement, *it) && tree.kind(*it) != NodeKind::Default;
@@ -51,6 +66,23 @@ pub fn insert(
         }
     }
     each(statement, insert.all, insert.table)
+}
+
+/// The statement with the expression of a default such as UUID() in its rows, so that it is computed once for all copies.
+fn with_varying_default(insert: &Insert<'_, '_>, given: &InsertRows<'_>) -> Option<Vec<u8>> {
+    let statement = insert.statement;
+    insert.table.columns(statement).iter().find_map(|column| {
+        let expression = column.default_expression.as_ref()?;
+        varying_function(expression.as_bytes(), &LexOptions::default())?;
+        let values = ColumnValues::of(given, &column.name);
+        let is_default =
+            |it: Option<NodeId>| it.is_none_or(|it| statement.tree.kind(it) == NodeKind::Default);
+        let defaults: Vec<bool> = values.rows().map(is_default).collect();
+        let value = |row: usize| defaults[row].then(|| format!("({expression})"));
+        defaults
+            .contains(&true)
+            .then(|| values.filled(statement, value))
+    })
 }
 
 pub fn change(

@@ -1,29 +1,221 @@
-//! Sequences: fills in the missing auto-increment values of an INSERT before the rest is planned,
-//! and plans `SELECT NEXT VALUE`.
+//! Sequences: fills in the missing auto-increment values of an INSERT before the rest is planned, keeps a sequence above the ids that
+//! clients choose, and plans `SELECT NEXT VALUE`.
 
-use crate::sharding::catalog::column::{Column, ColumnKind};
+use super::by_key::assigned;
+use super::column_values::ColumnValues;
+use super::computed_values;
+use super::insert::Insert;
+use super::insert_rows::InsertRows;
+use crate::sharding::catalog::column::ColumnKind;
+use crate::sharding::catalog::sequence::{IdSpacing, Sequence, SequenceKind};
 use crate::sharding::context::Statement;
-use crate::sharding::plan::{Part, Route};
+use crate::sharding::plan::{NewIds, Part, Question, Route, Step, StepKind};
 use crate::sharding::refusal::{Refusal, construct};
-use crate::sharding::sql::literal::Key;
-use crate::splice::{Splices, quoted};
-use crate::syntax::names::Source;
-use crate::syntax::{Literal, NodeId, NodeKind};
+use crate::sharding::sql::literal::{Key, is_literal};
+use crate::sharding::table::RoutedTable;
+use crate::syntax::names::{Owner, Source};
+use crate::syntax::{Function, Literal, NodeId, NodeKind};
+use crate::token::string_value;
 use crate::vschema::TableKind;
 
-/// The text of an INSERT with the numbers in it. None: it lacks none.
-pub fn numbered(statement: &Statement<'_>) -> Result<Option<Vec<u8>>, Refusal> {
-    let Some(wanted) = Wanted::of(statement) else {
+/// What a row of an INSERT says about its id.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Id {
+    /// NULL, DEFAULT or 0.
+    Missing,
+    Given(i128),
+    Computed,
+    /// A literal that the server converts or refuses, such as 1.5.
+    Unknown,
+}
+
+/// The text of an INSERT whose ids are one step closer to literals. None: all rows have theirs.
+pub fn numbered(
+    insert: &Insert<'_, '_>,
+    given: &InsertRows<'_>,
+) -> Result<Option<Vec<u8>>, Refusal> {
+    let statement = insert.statement;
+    let Some((sequence, column)) = insert.table.sequence(statement) else {
         return Ok(None);
     };
-    let count = wanted.rows.iter().filter(|it| it.is_missing()).count() as u64;
+    let questions = statement.questions;
+    questions.has_sequence.set(true);
+    let values = ColumnValues::of(given, &column);
+    let kind = insert
+        .table
+        .column(statement, column.as_bytes())
+        .map(|it| it.kind);
+    let ids: Vec<Id> = values
+        .rows()
+        .map(|it| it.map_or(Id::Missing, |it| id_of(insert, it, kind)))
+        .collect();
+    let computed = values
+        .rows()
+        .zip(&ids)
+        .filter(|(_, id)| **id == Id::Computed);
+    let computed: Vec<NodeId> = computed.filter_map(|(value, _)| value).collect();
+    if !computed.is_empty() {
+        return computed_values::with_literals(insert, given, &computed).map(Some);
+    }
+    let largest = ids.iter().filter_map(|it| match it {
+        Id::Given(id) => u64::try_from(*id).ok().filter(|it| *it > 0),
+        _ => None,
+    });
+    // Once the numbers are in the text, the sequence is past all its ids.
+    let is_numbered = questions.new_ids.borrow().is_some();
+    if let Some(id) = largest
+        .max()
+        .filter(|it| !is_numbered && !statement.catalog.is_past(&sequence, *it))
+    {
+        return Err(questions.learn(Question::RaiseSequence { sequence, id }));
+    }
+    if ids.contains(&Id::Unknown) || updates_id(insert, &column) {
+        raise_afterwards(statement, insert.table);
+    }
+    let count = ids.iter().filter(|it| **it == Id::Missing).count() as u64;
     if count == 0 {
         return Ok(None);
     }
-    let questions = statement.questions;
-    let first = questions.numbers(&wanted.keyspace, &wanted.sequence, count)?;
-    questions.insert_id.set(Some(first));
-    Ok(Some(wanted.fill(statement, first)))
+    let spacing = match sequence.kind {
+        SequenceKind::Automatic => statement.catalog.id_spacing(),
+        SequenceKind::Explicit => IdSpacing::NONE,
+    };
+    let first = spacing.first_from(questions.numbers(sequence, count * spacing.increment)?);
+    let mut next = (0..count).map(|it| first.saturating_add(it * spacing.increment));
+    let last = next.clone().next_back().unwrap_or(first);
+    // With IGNORE or without strict mode, each shard would store the largest id again.
+    if matches!(kind, Some(ColumnKind::Integer { max, .. }) if i128::from(last) > max) {
+        return Err(Refusal::OutOfRange {
+            column,
+            row: ids.len(),
+        });
+    }
+    let tree = statement.tree;
+    questions.new_ids.replace(Some(NewIds {
+        ids: first..=last,
+        table: insert.table.name.clone(),
+        column: column.clone(),
+        may_skip_rows: insert.ignores()
+            || tree
+                .child(tree.root(), |it| it == NodeKind::OnDuplicate)
+                .is_some(),
+    }));
+    let number = |row: usize| (ids[row] == Id::Missing).then(|| Some(next.next()?.to_string()))?;
+    Ok(Some(values.filled(statement, number)))
+}
+
+fn id_of(insert: &Insert<'_, '_>, value: NodeId, kind: Option<ColumnKind>) -> Id {
+    let statement = insert.statement;
+    let (tree, value) = (statement.tree, statement.tree.bare(value));
+    if tree.kind(value) == NodeKind::Default {
+        return Id::Missing;
+    }
+    if !is_literal(statement, value) {
+        return Id::Computed;
+    }
+    let is_word = tree.kind(value) == NodeKind::Literal(Literal::Text)
+        && !string_value(statement.text(value), statement.options)
+            .iter()
+            .any(u8::is_ascii_digit);
+    // A sequence may also fill a DECIMAL or a text.
+    let kind = kind.filter(|it| matches!(it, ColumnKind::Integer { .. }));
+    if is_word && (kind.is_none() || insert.is_strict()) {
+        // It is no number: the server stores it as a text, or answers with error 1366.
+        return Id::Given(0);
+    }
+    let key = match is_word {
+        true => Key::Integer(0),
+        false => statement
+            .literals()
+            .read(value, kind.unwrap_or(ColumnKind::ANY_INTEGER)),
+    };
+    match key {
+        Key::Null => Id::Missing,
+        Key::Integer(0) if !statement.modes.zero_is_a_value => Id::Missing,
+        Key::Integer(id) => Id::Given(id),
+        _ => Id::Unknown,
+    }
+}
+
+/// Whether ON DUPLICATE KEY UPDATE may give a row another id than one of the statement's rows has.
+fn updates_id(insert: &Insert<'_, '_>, column: &str) -> bool {
+    let (statement, tree) = (insert.statement, insert.statement.tree);
+    let changes = tree.child(tree.root(), |it| it == NodeKind::OnDuplicate);
+    let is_it = |node| {
+        statement
+            .column_name(node)
+            .is_some_and(|it| it.eq_ignore_ascii_case(column.as_bytes()))
+    };
+    changes
+        .into_iter()
+        .flat_map(|it| tree.children(it))
+        .any(|change| {
+            let [target, value] = tree.children(change).collect::<Vec<_>>()[..] else {
+                return false;
+            };
+            let is_copied = matches!(
+                tree.kind(value),
+                NodeKind::Call {
+                    function: Function::Values,
+                    ..
+                }
+            ) && tree.children(value).last().is_some_and(is_it);
+            is_it(target)
+                && !(is_copied || is_it(value) || keeps_value(statement, column.as_bytes(), value))
+        })
+}
+
+/// Whether the expression is the column itself, or `LAST_INSERT_ID(column)`, by which an upsert reports the id of the row that it met.
+pub fn keeps_value(statement: &Statement<'_>, column: &[u8], value: NodeId) -> bool {
+    let tree = statement.tree;
+    let value = match tree.children(value).collect::<Vec<_>>()[..] {
+        [name, argument]
+            if matches!(tree.kind(value), NodeKind::Call { .. })
+                && statement.text(name).eq_ignore_ascii_case(b"LAST_INSERT_ID") =>
+        {
+            argument
+        }
+        _ => value,
+    };
+    let owner = statement.names.column(tree.bare(value)).map(|it| it.owner);
+    matches!(owner, Some(Owner::Table(table)) if statement.names.table(table).changes)
+        && statement
+            .column_name(value)
+            .is_some_and(|it| it.eq_ignore_ascii_case(column))
+}
+
+/// For an UPDATE: has the sequence follow the ids that it sets.
+pub fn follow_update(statement: &Statement<'_>, table: &RoutedTable<'_>) {
+    let Some((_, column)) = table.sequence(statement) else {
+        return;
+    };
+    let is_new = |(name, value): &(Vec<u8>, NodeId)| {
+        name.eq_ignore_ascii_case(column.as_bytes()) && !keeps_value(statement, name, *value)
+    };
+    if assigned(statement, table).iter().any(is_new) {
+        raise_afterwards(statement, table);
+    }
+}
+
+/// Ends the write with a step that raises the table's sequence above the ids that it has stored.
+pub fn raise_afterwards(statement: &Statement<'_>, table: &RoutedTable<'_>) {
+    // The step reads the shards' own AUTO_INCREMENT counters.
+    let has_counter = table.columns(statement).iter().any(|it| it.is_numbered);
+    let Some((sequence, _)) = table.sequence(statement).filter(|_| has_counter) else {
+        return;
+    };
+    let raise = StepKind::RaiseSequence {
+        sequence,
+        keyspace: table.keyspace.name.to_owned(),
+        table: table.name.clone(),
+    };
+    let (step, mut steps) = (
+        Step::new(raise, false),
+        statement.questions.last_steps.borrow_mut(),
+    );
+    if !steps.contains(&step) {
+        steps.push(step);
+    }
 }
 
 /// `SELECT NEXT 5 VALUES FROM seq`, `SELECT NEXT VALUE FROM seq`: any server tells the client the first number. None: it is another query.
@@ -78,7 +270,12 @@ pub fn next(statement: &Statement<'_>) -> Option<Result<Route, Refusal>> {
             "NEXT .. VALUES with another count than a number above 0",
         ));
     }
-    let first = match statement.questions.numbers(keyspace.name, &name, count) {
+    let sequence = Sequence {
+        keyspace: keyspace.name.to_owned(),
+        table: name.into_owned(),
+        kind: SequenceKind::Explicit,
+    };
+    let first = match statement.questions.numbers(sequence, count) {
         Ok(first) => first,
         Err(refusal) => return Some(Err(refusal)),
     };
@@ -89,176 +286,4 @@ pub fn next(statement: &Statement<'_>) -> Option<Result<Route, Refusal>> {
         home.schema.clone(),
         sql,
     ))))
-}
-
-struct Wanted {
-    keyspace: String,
-    sequence: Vec<u8>,
-    column: String,
-    /// Where a column is to be added to the list, and what its text begins with.
-    list: Option<(usize, Vec<u8>)>,
-    rows: Vec<Row>,
-}
-
-/// Where the number of a row belongs.
-enum Row {
-    Has,
-    /// In place of NULL, DEFAULT or 0.
-    Replace(NodeId),
-    /// There, behind this.
-    Insert(usize, Vec<u8>),
-}
-
-impl Row {
-    fn is_missing(&self) -> bool {
-        !matches!(self, Row::Has)
-    }
-}
-
-impl Wanted {
-    fn of(statement: &Statement<'_>) -> Option<Self> {
-        let Statement {
-            tree,
-            sql,
-            names,
-            catalog,
-            ..
-        } = statement;
-        let root = tree.root();
-        let NodeKind::Insert { .. } = tree.kind(root) else {
-            return None;
-        };
-        let target = names.tables.iter().find(|it| it.changes)?;
-        let Source::Stored { schema, name } = target.source else {
-            return None;
-        };
-        let schema = schema.map(|it| it.name_of(sql));
-        let keyspace = catalog.keyspace(schema.as_deref())?;
-        let table = name.name_of(sql);
-        let sequence = keyspace.vschema?.table(&table)?.auto_increment.as_ref()?;
-        let columns = catalog.columns(keyspace.name, &table)?;
-        let own = || keyspace.name.to_owned();
-        let mut wanted = Wanted {
-            keyspace: sequence.sequence.keyspace.clone().unwrap_or_else(own),
-            sequence: sequence.sequence.table.clone().into_bytes(),
-            column: sequence.column.clone(),
-            list: None,
-            rows: Vec::new(),
-        };
-        match tree.child(root, |it| it == NodeKind::Assignments) {
-            Some(changes) => wanted.find_in_assignments(statement, changes),
-            None => {
-                let values = tree.child(root, |it| it == NodeKind::Values)?;
-                wanted.find_in_rows(statement, columns, values)?;
-            }
-        }
-        Some(wanted)
-    }
-
-    fn is_it(&self, name: &[u8]) -> bool {
-        name.eq_ignore_ascii_case(self.column.as_bytes())
-    }
-
-    /// `INSERT .. SET a = 1`
-    fn find_in_assignments(&mut self, statement: &Statement<'_>, changes: NodeId) {
-        let Statement { tree, sql, .. } = statement;
-        let own = tree.children(changes).find_map(|change| {
-            let mut sides = tree.children(change);
-            let name = tree.children(sides.next()?).last()?;
-            self.is_it(&tree.span(name).name_of(sql))
-                .then(|| sides.next())?
-        });
-        let row = match own {
-            Some(value) => self.row(statement, value),
-            None => {
-                let column = quoted(self.column.as_bytes());
-                Row::Insert(
-                    tree.span(changes).end,
-                    [b", ", &column[..], b" = "].concat(),
-                )
-            }
-        };
-        self.rows.push(row);
-    }
-
-    fn find_in_rows(
-        &mut self,
-        statement: &Statement<'_>,
-        columns: &[Column],
-        values: NodeId,
-    ) -> Option<()> {
-        let Statement { tree, sql, .. } = statement;
-        let list = tree.child(tree.root(), |it| it == NodeKind::Columns);
-        let place = match list {
-            Some(list) => tree.children(list).position(|column| {
-                let name = tree.children(column).last().unwrap_or(column);
-                self.is_it(&tree.span(name).name_of(sql))
-            }),
-            None => {
-                let mut visible = columns.iter().filter(|it| it.is_visible);
-                visible.position(|it| self.is_it(it.name.as_bytes()))
-            }
-        };
-        if place.is_none() {
-            let list = list?;
-            let last = tree.children(list).last();
-            let at = last.map_or(tree.span(list).end - 1, |it| tree.span(it).end);
-            self.list = Some((at, separator(last.is_none()).to_vec()));
-        }
-        for row in tree.children(values) {
-            let given: Vec<NodeId> = tree.children(row).collect();
-            let row = match place {
-                Some(place) => self.row(statement, *given.get(place)?),
-                None => {
-                    let end = tree.span(row).end - 1;
-                    let at = given.last().map_or(end, |it| tree.span(*it).end);
-                    Row::Insert(at, separator(given.is_empty()).to_vec())
-                }
-            };
-            self.rows.push(row);
-        }
-        Some(())
-    }
-
-    /// A value of the column: no number is one that is to be made.
-    fn row(&self, statement: &Statement<'_>, value: NodeId) -> Row {
-        let tree = statement.tree;
-        let kind = ColumnKind::Integer {
-            min: i128::from(i64::MIN),
-            max: i128::from(u64::MAX),
-        };
-        let is_missing = tree.kind(tree.bare(value)) == NodeKind::Default
-            || match statement.literals().read(value, kind) {
-                Key::Null => true,
-                Key::Integer(0) => !statement.modes.zero_is_a_value,
-                _ => false,
-            };
-        match is_missing {
-            true => Row::Replace(value),
-            false => Row::Has,
-        }
-    }
-
-    fn fill(&self, statement: &Statement<'_>, first: u64) -> Vec<u8> {
-        let mut splices = Splices::default();
-        if let Some((at, separator)) = &self.list {
-            let column = quoted(self.column.as_bytes());
-            splices.insert(*at, [&separator[..], &column].concat());
-        }
-        let mut number = first;
-        for row in &self.rows {
-            let text = number.to_string().into_bytes();
-            match row {
-                Row::Has => continue,
-                Row::Replace(value) => splices.replace(statement.tree.span(*value), text),
-                Row::Insert(at, before) => splices.insert(*at, [&before[..], &text].concat()),
-            }
-            number += 1;
-        }
-        splices.apply(statement.sql).bytes
-    }
-}
-
-fn separator(is_first: bool) -> &'static [u8] {
-    if is_first { b"" } else { b", " }
 }

@@ -1,9 +1,9 @@
 //! UPDATE and DELETE: one statement if one server has all affected rows, one for each shard if the
 //! shards are independent, and otherwise by primary key.
 
-use super::by_key::assigned;
+use super::by_key::{assigned, is_joined};
 use super::find_first::reads_other_shards;
-use super::{by_key, find_first, lookup_writes, move_rows, reference_tables};
+use super::{by_key, find_first, lookup_writes, move_rows, reference_tables, sequence};
 use crate::sharding::context::Statement;
 use crate::sharding::plan::{Part, Route};
 use crate::sharding::refusal::Refusal;
@@ -25,6 +25,9 @@ pub fn route(statement: &Statement<'_>) -> Result<Route, Refusal> {
     }
     let changed = |it: &&RoutedTable<'_>| statement.names.table(it.id).changes;
     let changed: Vec<&RoutedTable<'_>> = all.iter().filter(changed).collect();
+    for table in &changed {
+        sequence::follow_update(statement, table);
+    }
     if let Some(copied) = changed.iter().find(|it| it.is_copied) {
         return reference_tables::change(statement, &all, &changed, copied);
     }
@@ -274,6 +277,9 @@ fn is_same(statement: &Statement<'_>, used: &RoutedTable<'_>, column: &str, valu
     let Some(kind) = columns.find(|it| it.name.eq_ignore_ascii_case(column)) else {
         return false;
     };
+    if sequence::keeps_value(statement, column.as_bytes(), value) && !is_joined(statement, used) {
+        return true;
+    }
     let new = statement.literals().stored(value, kind.kind);
     let mut facts = facts(statement, used.id, column);
     matches!(new, Key::Integer(_) | Key::Text(_))

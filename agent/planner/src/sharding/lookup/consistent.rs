@@ -22,8 +22,11 @@ use crate::sharding::table::identity::condition;
 use crate::sharding::table::{RoutedTable, identity, stored, unknown};
 use crate::splice::{qualified, quoted};
 use crate::syntax::Modes;
-use crate::vindex::Lookup;
+use crate::vindex::{KeyspaceId, Lookup};
 use crate::vschema::TableVindex;
+
+/// The keyspace id of an entry that exists only to be locked. These are arbitrary bytes, which are no text and no likely number.
+const NO_ROW: [u8; 8] = [0xf7, 0xa1, 0xc3, 0xe5, 0x9b, 0x2d, 0x4c, 0x68];
 
 impl Entries {
     /// Plans their deletion, as far as they are orphans, for a transaction of its own. It waits for nobody: an orphan may stay.
@@ -116,6 +119,41 @@ impl<'s, 'a> ConsistentLookup<'s, 'a> {
             steps.extend(deletion(self.lookup, self.used, &orphans).map(ahead));
         }
         Ok(steps)
+    }
+
+    /// Locks a unique value until the transaction ends, whether the lookup has it or not. A locking read cannot do that for a value that is
+    /// missing, so an entry is inserted and deleted again. `id` is that of the new row.
+    pub fn lock(&self, values: &[&[u8]], id: &KeyspaceId) -> Result<(), Refusal> {
+        // Where ids are shorter than the placeholder, the lookup's column may be too.
+        if !self.lookup.is_unique || id.as_bytes().len() < NO_ROW.len() {
+            return Ok(());
+        }
+        let Some(entry) = lookup::entry(
+            self.statement,
+            self.vindex,
+            values,
+            &KeyspaceId::from(&NO_ROW[..]),
+        )?
+        else {
+            return Ok(());
+        };
+        let names: Vec<String> = columns(self.lookup).map(str::to_owned).collect();
+        let to = quoted(self.lookup.to.as_bytes());
+        let insertion = [
+            b"INSERT INTO ",
+            &table(self.lookup, self.used)[..],
+            b" (",
+            &list(&names),
+            b") VALUES (",
+            &entry.join(&b", "[..]),
+            b") ON DUPLICATE KEY UPDATE ",
+            &to,
+            b" = ",
+            &to,
+        ];
+        let mut statements = vec![insertion.concat()];
+        statements.extend(deletion(self.lookup, self.used, &[entry]));
+        self.statement.questions.lock_lookup(statements)
     }
 
     /// Columns with values.

@@ -88,6 +88,12 @@ impl Query {
         }
     }
 
+    /// For the values of expressions that read no table, such as user variables.
+    pub fn of_values(expressions: &[&[u8]]) -> Self {
+        let sql = [b"SELECT ", &expressions.join(&b", "[..])[..]].concat();
+        Query::new(sql, vec![Item::Computed(None); expressions.len()])
+    }
+
     /// One that no client could write, because it treats each shard by itself.
     pub(crate) fn of_parts(parts: Vec<Part>, items: Vec<Item>) -> Self {
         let sql = parts.first().map(|it| it.text.bytes.clone());

@@ -6,7 +6,7 @@ use crate::sharding::refusal::Refusal;
 use crate::value::{Document, Form, Inexact, Value, hex};
 
 /// In the place of rows that nobody has.
-pub const NO_ROWS: &[u8] = b"'[]'";
+pub const NO_ROWS: &[u8] = b"_utf8mb4'[]'";
 
 pub fn is_date(column: &Column) -> bool {
     matches!(column.kind, ColumnKind::Date | ColumnKind::DateTime)

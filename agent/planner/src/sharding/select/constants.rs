@@ -3,7 +3,7 @@
 
 use super::columns::ColumnResolver;
 use super::reduce::{is_spread, may_reduce};
-use crate::sharding::catalog::column::ColumnKind;
+use crate::sharding::catalog::column::{Column, ColumnKind};
 use crate::sharding::context::Statement;
 use crate::sharding::plan::Answer;
 use crate::sharding::plan::query::{Item, Query};
@@ -45,6 +45,18 @@ pub fn with_clock(statement: &Statement<'_>) -> Result<Option<Vec<u8>>, Refusal>
         [] => Ok(None),
         found => with_values(statement, found),
     }
+}
+
+/// Whether it is a write whose shards have to agree on the time: for NOW(), for a column's default, or for a trigger of a reference table.
+pub fn stores_time(statement: &Statement<'_>, all: &[RoutedTable<'_>]) -> bool {
+    let mut changed = all
+        .iter()
+        .filter(|it| statement.names.table(it.id).changes)
+        .peekable();
+    let has_clock = |it: &Column| it.is_updated || it.default_expression.is_some();
+    changed.peek().is_some()
+        && (changed.any(|it| it.is_copied || it.columns(statement).iter().any(has_clock))
+            || !clocks(statement).is_empty())
 }
 
 fn clocks(statement: &Statement<'_>) -> Vec<(NodeId, Form)> {

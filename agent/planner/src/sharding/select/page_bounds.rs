@@ -17,7 +17,7 @@ use crate::sharding::plan::merged::Page;
 use crate::sharding::plan::query::{Item, Query};
 use crate::sharding::refusal::Refusal;
 use crate::sharding::sql::clauses::add_condition;
-use crate::splice::Splices;
+
 use crate::syntax::NodeKind;
 use crate::syntax::names::is_repeatable_with_subqueries;
 use crate::token::Span;

@@ -38,28 +38,28 @@ pub fn arrived(columns: &[&Column], fetch: Option<usize>) -> Text {
     let mut fixed = Vec::new();
     for (at, column) in columns.iter().enumerate() {
         let kind = type_of(column);
-        types.push(format!("c{at} {kind} PATH '$[{at}]' ERROR ON ERROR"));
+        types.push(format!("c{at} {kind} PATH _ascii'$[{at}]' ERROR ON ERROR"));
         let value = match (column.kind, &column.form) {
-            (ColumnKind::Json, _) => format!("JSON_EXTRACT(c{at}, '$[0]')"),
+            (ColumnKind::Json, _) => format!("JSON_EXTRACT(c{at}, _ascii'$[0]')"),
             (ColumnKind::Vector, _) => format!("STRING_TO_VECTOR(c{at})"),
             // It sets the SRID that the value has, and so gives the bytes the type of a geometry.
             (ColumnKind::Geometry, _) => format!("ST_SRID(UNHEX(c{at}), ST_SRID(UNHEX(c{at})))"),
             // No function gives a BINARY. A second table does, but it would make base64 of a BLOB.
             (ColumnKind::FixedBinary(_), _) => {
                 fixed.push(format!(
-                    ", JSON_TABLE(JSON_ARRAY(UNHEX(sent.c{at})), '$' COLUMNS (b{at} {} PATH '$[0]' ERROR ON ERROR)) AS bytes{at}",
+                    ", JSON_TABLE(JSON_ARRAY(UNHEX(sent.c{at})), _ascii'$' COLUMNS (b{at} {} PATH _ascii'$[0]' ERROR ON ERROR)) AS bytes{at}",
                     column.definition
                 ));
                 format!("b{at}")
             }
             // The value takes the place of a column's one character, and so has a column's rank when collations meet.
             (_, Form::Bytes) => {
-                types.push(format!("k{at} varbinary(1) EXISTS PATH '$'"));
+                types.push(format!("k{at} varbinary(1) EXISTS PATH _ascii'$'"));
                 format!("INSERT(k{at}, 1, 1, UNHEX(c{at}))")
             }
             (_, Form::TextFor(charset)) => {
                 types.push(format!(
-                    "k{at} {} EXISTS PATH '$'",
+                    "k{at} {} EXISTS PATH _ascii'$'",
                     collated("varchar(1)", column)
                 ));
                 format!("INSERT(k{at}, 1, 1, CONVERT(UNHEX(c{at}) USING {charset}))")
@@ -68,7 +68,7 @@ pub fn arrived(columns: &[&Column], fetch: Option<usize>) -> Text {
             _ if is_date(column) => {
                 let place = zeros.len();
                 zeros.push(format!(
-                    "f{at} INT PATH '$[{place}]', z{at} {kind} EXISTS PATH '$.z'"
+                    "f{at} INT PATH _ascii'$[{place}]', z{at} {kind} EXISTS PATH _ascii'$.z'"
                 ));
                 format!("IF(f{at}, z{at}, c{at})")
             }
@@ -78,7 +78,7 @@ pub fn arrived(columns: &[&Column], fetch: Option<usize>) -> Text {
     }
     if !zeros.is_empty() {
         types.push(format!(
-            "NESTED PATH '$[{}][*]' COLUMNS ({})",
+            "NESTED PATH _ascii'$[{}][*]' COLUMNS ({})",
             columns.len(),
             zeros.join(", ")
         ));
@@ -90,7 +90,7 @@ pub fn arrived(columns: &[&Column], fetch: Option<usize>) -> Text {
     }
     text.push(
         format!(
-            ", '$[*]' COLUMNS ({})) AS sent{})",
+            ", _ascii'$[*]' COLUMNS ({})) AS sent{})",
             types.join(", "),
             fixed.concat()
         )

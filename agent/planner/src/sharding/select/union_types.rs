@@ -33,7 +33,7 @@ pub fn derived_with_names(
             continue;
         };
         list.push(format!("t.{name}"));
-        types.push(format!("{name} {kind} PATH '$[{}]'", values.len()));
+        types.push(format!("{name} {kind} PATH _ascii'$[{}]'", values.len()));
         values.push(format!("CONVERT(u.{name} USING utf8mb4)"));
         checks.push(format!("t.{name} <=> u.{name}"));
     }
@@ -48,7 +48,7 @@ pub fn derived_with_names(
         "a value does not fit the type that the router knows; after ALTER TABLE, try again in 5 s";
     let (all, types, checks) = (values.join(", "), types.join(", "), checks.join(" AND "));
     let rest = format!(
-        " AS u{names}, JSON_TABLE(JSON_ARRAY({all}), '$' COLUMNS ({types})) AS t \
+        " AS u{names}, JSON_TABLE(JSON_ARRAY({all}), _ascii'$' COLUMNS ({types})) AS t \
          WHERE IF({checks}, 1, LENGTH(UUID_TO_BIN(CONCAT_WS('', '{message}', LEFT({first}, 0)))))"
     );
     text.push(rest.as_bytes());

@@ -13,7 +13,7 @@ use crate::sharding::sql::clauses::only_block;
 use crate::sharding::sql::select_item::value_of;
 use crate::sharding::table::RoutedTable;
 use crate::splice::Splices;
-use crate::syntax::names::{Block, Owner};
+
 use crate::syntax::{NodeId, NodeKind, Operator, Test, Tree};
 use crate::value::Form;
 

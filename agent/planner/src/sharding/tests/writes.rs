@@ -107,6 +107,7 @@ fn describe(sql: &str, given: &[&str]) -> String {
     shop.has_safe_updates = sql.starts_with("/* sql_safe_updates */");
     let (options, modes) = (LexOptions::default(), Modes::default());
     let mut answers = Vec::new();
+    let mut given = given.iter();
     let mut shown = String::new();
     loop {
         let plan = match route(sql.as_bytes(), &options, modes, &shop, &answers) {
@@ -116,24 +117,30 @@ fn describe(sql: &str, given: &[&str]) -> String {
         let Route::Ask(question) = &plan.route else {
             return shown + &show(&plan);
         };
-        shown += &match question {
+        let line = match question {
             Question::Rows(it) => format!("? {}\n", String::from_utf8_lossy(&it.sql)),
             Question::Attempt(it) => format!("? attempt: {}\n", String::from_utf8_lossy(&it.sql)),
             Question::Uncommitted(it) => {
                 format!("? uncommitted: {}\n", String::from_utf8_lossy(&it.sql))
             }
             Question::Lookup(it) => format!("? ahead: {}\n", String::from_utf8_lossy(&it.sql)),
-            Question::Numbers {
-                keyspace,
-                sequence,
-                count,
-            } => {
-                let sequence = String::from_utf8_lossy(sequence);
+            Question::LockLookup(all) => {
+                shown += &format!(
+                    "? lock: {}\n",
+                    String::from_utf8_lossy(&all.join(&b"; "[..]))
+                );
+                answers.push(Answer::Nothing);
+                continue;
+            }
+            Question::Numbers { sequence, count } => {
+                let (keyspace, sequence) =
+                    (&sequence.keyspace, String::from_utf8_lossy(&sequence.table));
                 format!("? {count} of {keyspace}.{sequence}\n")
             }
             other => return format!("{shown}? {other:?}\n"),
         };
-        match given.get(answers.len()) {
+        shown += &line;
+        match given.next() {
             Some(text) => answers.push(answer(question, text)),
             None => return shown,
         }
@@ -146,7 +153,7 @@ fn show(plan: &Plan) -> String {
         format!("{}: {text}\n", part.schema)
     };
     let mut shown: String = plan.fetches.iter().map(|it| part(&it.part)).collect();
-    if let Some(id) = plan.insert_id {
+    if let Some(id) = plan.new_ids.as_ref().map(|it| it.ids.start()) {
         shown += &format!("insert id {id}\n");
     }
     shown
@@ -174,6 +181,9 @@ fn show(plan: &Plan) -> String {
                         }
                         StepKind::Leave(it) => format!("after the commit: {}\n", it.vindex),
                         StepKind::TakeOver(it) => format!("takes over: {}\n", it.vindex),
+                        StepKind::RaiseSequence { sequence, .. } => {
+                            format!("raises {}\n", String::from_utf8_lossy(&sequence.table))
+                        }
                     };
                     format!("{counts}{what}")
                 })

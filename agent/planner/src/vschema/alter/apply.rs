@@ -34,6 +34,12 @@ impl VschemaChange {
                 let what = ("table", "add vschema table");
                 add_table(own, keyspace, name, what, Table::default())
             }
+            VschemaChange::CopyTable {
+                from,
+                to,
+                with_lookups,
+            } => copy_table(own, keyspace, from, to, *with_lookups),
+            VschemaChange::RenameTable { from, to } => rename_table(own, keyspace, from, to),
             VschemaChange::AddSequence { name } => {
                 let what = ("sequence", "add sequence table");
                 let table = Table {
@@ -78,6 +84,60 @@ impl VschemaChange {
             }
         }
     }
+}
+
+fn copy_table(
+    own: &str,
+    keyspace: &mut Keyspace,
+    from: &str,
+    to: &str,
+    with_lookups: bool,
+) -> Result<()> {
+    let mut entry = keyspace
+        .tables
+        .get(from)
+        .ok_or_else(|| no_table("table", from, own))?
+        .clone();
+    if keyspace.tables.contains_key(to) {
+        return Err(format!(
+            "vschema already contains table {to} in keyspace {own}"
+        ));
+    }
+    let is_owned = |name: &String| {
+        keyspace
+            .vindexes
+            .get(name)
+            .is_some_and(|it| it.owner == *from && it.params.contains_key("table"))
+    };
+    entry
+        .column_vindexes
+        .retain(|it| with_lookups || !is_owned(&it.name));
+    keyspace.tables.insert(to.to_owned(), entry);
+    Ok(())
+}
+
+fn rename_table(own: &str, keyspace: &mut Keyspace, from: &str, to: &str) -> Result<()> {
+    let entry = keyspace
+        .tables
+        .remove(from)
+        .ok_or_else(|| no_table("table", from, own))?;
+    if keyspace
+        .tables
+        .insert(to.to_owned(), entry.clone())
+        .is_some_and(|it| it != entry)
+    {
+        return Err(format!(
+            "vschema already contains another table {to} in keyspace {own}"
+        ));
+    }
+    for vindex in keyspace
+        .vindexes
+        .values_mut()
+        .filter(|it| it.owner == *from)
+    {
+        to.clone_into(&mut vindex.owner);
+    }
+    Ok(())
 }
 
 fn no_table(what: &str, name: &str, own: &str) -> String {

@@ -1,6 +1,6 @@
 //! The grammar of `ALTER VSCHEMA`.
 
-use super::{AlterVschema, AlterVschemaError, VschemaChange};
+use super::{AlterVschema, AlterVschemaError, OWN_LOOKUP_SUFFIX, VschemaChange};
 use crate::cursor::{Cursor, Item};
 use crate::keyword::Keyword;
 use crate::options::LexOptions;
@@ -28,6 +28,30 @@ impl AlterVschema {
     }
 }
 
+/// A lookup vindex without WITH belongs to its table, and gets a lookup table in the same keyspace.
+fn with_own_table(
+    mut definition: VindexDefinition,
+    table: &str,
+    vindex: &ColumnVindex,
+) -> VindexDefinition {
+    let is_lookup = ["lookup", "lookup_unique"]
+        .contains(&definition.type_name.trim_start_matches("consistent_"));
+    if is_lookup && definition.params.is_empty() && definition.owner.is_empty() {
+        definition.owner = table.to_owned();
+        let params = [
+            ("table", format!("{}{OWN_LOOKUP_SUFFIX}", vindex.name)),
+            ("from", vindex.columns.join(",")),
+            ("to", "keyspace_id".to_owned()),
+            ("ignore_nulls", "true".to_owned()),
+        ];
+        definition.params = params
+            .into_iter()
+            .map(|(name, value)| (name.to_owned(), value))
+            .collect();
+    }
+    definition
+}
+
 struct Parser<'a> {
     cursor: Cursor<'a>,
     options: &'a LexOptions,
@@ -42,10 +66,33 @@ impl Parser<'_> {
                 change: self.change_of_table(table.table)?,
             });
         }
+        let renames = self.accept("RENAME");
+        if renames || self.accept("COPY") {
+            self.need("TABLE", "TABLE")?;
+            let TableName {
+                keyspace,
+                table: from,
+            } = self.table()?;
+            self.need("TO", "TO and the new name")?;
+            let to = self.name("the name of a table")?;
+            let with_lookups = renames || !self.accept("WITHOUT");
+            if !with_lookups {
+                self.need("LOOKUPS", "LOOKUPS")?;
+            }
+            let change = match renames {
+                true => VschemaChange::RenameTable { from, to },
+                false => VschemaChange::CopyTable {
+                    from,
+                    to,
+                    with_lookups,
+                },
+            };
+            return Ok(AlterVschema { keyspace, change });
+        }
         let is_new = self.accept("CREATE");
         let (adds, drops) = (self.accept("ADD"), self.accept("DROP"));
         if !(is_new || adds || drops) {
-            return Err(self.expected("ON, CREATE, ADD or DROP"));
+            return Err(self.expected("ON, CREATE, ADD, DROP, COPY or RENAME"));
         }
         let what = if is_new || drops && self.is_next("VINDEX") {
             self.need("VINDEX", "VINDEX")?;
@@ -88,10 +135,14 @@ impl Parser<'_> {
                 });
             }
             let columns = self.columns()?;
+            let vindex = ColumnVindex { name, columns };
+            let definition = self
+                .definition()?
+                .map(|it| with_own_table(it, &table, &vindex));
             return Ok(VschemaChange::AddColumnVindex {
                 table,
-                vindex: ColumnVindex { name, columns },
-                definition: self.definition()?,
+                vindex,
+                definition,
             });
         }
         self.need("AUTO_INCREMENT", "VINDEX or AUTO_INCREMENT")?;

@@ -12,7 +12,7 @@ use vt_proto::routing::RoutingSnapshot;
 use vt_wire::collation;
 use vt_wire::result_set::TextResult;
 
-use super::NO_SUCH_TABLE;
+use super::explicit::NO_SUCH_TABLE;
 use crate::router::backend::internal::run_at;
 use crate::router::backend::{Failure, Target, settle};
 use crate::router::error::RouterError;

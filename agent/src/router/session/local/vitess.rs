@@ -31,8 +31,8 @@ impl Session {
             }
             Ok(Some(Command::AlterVschema(change))) => {
                 match self.alter_vschema(&change, sql).await {
-                    Ok(()) => self.reply_ok(sequence).await?,
-                    Err(error) => self.reply_error(&error, sequence).await?,
+                    Ok(warnings) => self.reply_changes(warnings, sequence).await?,
+                    Err(failure) => self.answer_failure(failure, sequence).await?,
                 }
                 return Ok(true);
             }

@@ -1,30 +1,29 @@
 //! ALTER VSCHEMA: the leading coordinator changes the vschema, and the session goes on when this router knows of it.
 
-use std::time::Duration;
-
-use tokio::time::timeout;
+use vt_interpreter::Changes;
 use vt_planner::LexOptions;
-use vt_planner::vschema::{AlterVschema, TableName, VschemaChange};
+use vt_planner::catalogue::lookup_table;
+use vt_planner::sharding::Refusal;
+use vt_planner::vschema::{AlterVschema, CompiledKeyspace, Keyspace, TableName, VschemaChange};
 use vt_proto::routing::RoutingSnapshot;
-use vt_proto::wire::AlterVschema as Change;
-use vt_proto::wire::session_question::What;
 
+use crate::router::backend::Failure;
 use crate::router::catalog::is_sharded;
+use crate::router::definitions::{Inspector, send_change};
 use crate::router::error::RouterError;
+use crate::router::execute::warning;
 use crate::router::rights;
 use crate::router::session::Session;
 use crate::router::state::Database;
 use crate::router::users::Needs;
 
-/// Until this router has heard of what it has had changed. Later statements may find it unchanged for a moment longer.
-const NEWS_TIME_MAX: Duration = Duration::from_secs(2);
-
 impl Session {
+    /// Returns warnings.
     pub(in crate::router::session) async fn alter_vschema(
-        &self,
+        &mut self,
         change: &AlterVschema,
         sql: &[u8],
-    ) -> Result<(), RouterError> {
+    ) -> Result<Changes, Failure> {
         let own = match &self.state.database {
             Some(Database::Keyspace { name, .. }) => Some(name.clone()),
             _ => None,
@@ -34,29 +33,54 @@ impl Session {
         self.check_rights(Needs::DDL, std::slice::from_ref(&keyspace), sql)?;
         let statement = String::from_utf8_lossy(sql).into_owned();
         self.check_targets(&statement, &keyspace)?;
-        let mut news = self.worker.topology.subscribe();
-        let vschema = |session: &Self| {
-            let snapshot = session.worker.topology.load();
-            snapshot.keyspace(&keyspace).map(|it| it.vschema.clone())
-        };
-        let before = vschema(self);
-        let refused = |reason: String| RouterError::VschemaUnchanged {
-            keyspace: keyspace.clone(),
-            reason,
-        };
-        let what = What::AlterVschema(Change {
-            keyspace: keyspace.clone(),
-            statement,
-        });
-        let told = self.ask_others(what).await;
-        if !told.map_err(|why| refused(why.to_string()))?.is_done {
-            let reason = "the leading coordinator is of an older version: upgrade it";
-            return Err(refused(reason.to_owned()));
+        let mut warnings = Changes::default();
+        if let Some((before, after)) = self.vschemas(change, &keyspace) {
+            let executor = self.executor();
+            let inspector = Inspector::new(executor.own_account(), &keyspace)?;
+            for text in inspector.check_vschema(&before, &after).await? {
+                warnings.add(warning(&text));
+            }
+            if let Some((table, vindex)) = change.change.own_lookup() {
+                let owner = inspector.facts(table.as_bytes()).await?;
+                let mut vindexes = after
+                    .table(table.as_bytes())
+                    .into_iter()
+                    .flat_map(|it| &it.vindexes);
+                let Some(create) = vindexes
+                    .find(|it| it.name == vindex)
+                    .and_then(|it| lookup_table(&keyspace, &owner, it))
+                else {
+                    let reason = format!(
+                        "the lookup table of {vindex} gets the types of the columns of {table}; create {table} first"
+                    );
+                    return Err(Refusal::Definition(reason).into());
+                };
+                self.executor().run_own_ddl(&create).await?;
+            }
         }
-        let heard = async { while vschema(self) == before && news.changed().await.is_ok() {} };
-        // It is changed, whether this router has heard of it or not.
-        let _ = timeout(NEWS_TIME_MAX, heard).await;
-        Ok(())
+        send_change(
+            &self.worker,
+            &self.shared,
+            &self.state.user,
+            &keyspace,
+            &statement,
+        )
+        .await?;
+        Ok(warnings)
+    }
+
+    /// The vschema before and after the change. None: the keyspace is not sharded, or the coordinator will refuse the change.
+    fn vschemas(
+        &self,
+        change: &AlterVschema,
+        keyspace: &str,
+    ) -> Option<(CompiledKeyspace, CompiledKeyspace)> {
+        let snapshot = self.worker.topology.load();
+        let before = Keyspace::parse(snapshot.keyspace(keyspace)?.vschema.as_deref()?)
+            .ok()?
+            .document;
+        let after = change.apply(keyspace, &before).ok()?;
+        Some((before.compile().ok()?, after.compile().ok()?))
     }
 
     /// A lookup vindex or a sequence opens its table to all users of the keyspace. Only who may read and write there can pass that on.

@@ -1,0 +1,58 @@
+//! Reads what [`Details`] holds of a table.
+
+use vt_planner::sharding::{Details, Refusal, View};
+
+use crate::servers::Servers;
+
+/// MySQL's ER_NO_SUCH_TABLE.
+const NO_SUCH_TABLE: u16 = 1146;
+
+/// Asks only for what applies: the query of a view, the rows of a table that the vschema does not name, or the triggers of another.
+pub async fn read<S: Servers>(
+    servers: &mut S,
+    scope: &S::Scope,
+    keyspace: &str,
+    table: &[u8],
+) -> Result<Details, S::Error> {
+    let catalog = servers.catalog(scope);
+    let found = catalog
+        .keyspace(Some(keyspace.as_bytes()))
+        .ok_or(Refusal::Confused)?;
+    let columns = catalog.columns(keyspace, table).unwrap_or_default();
+    let is_view = columns.iter().any(|it| it.is_of_view);
+    let is_listed = found.vschema.is_some_and(|it| it.table(table).is_some());
+    let others = Details::filled_shards(found.shards, 1, table);
+    let shard = servers.any_shard(scope, keyspace)?;
+    let mut details = Details::default();
+    if is_view {
+        let rows = servers.query_as_router(&View::query(&shard, table)).await?;
+        let shown = rows
+            .into_iter()
+            .flatten()
+            .nth(1)
+            .flatten()
+            .unwrap_or_default();
+        let unread = || {
+            let name = String::from_utf8_lossy(table);
+            Refusal::Construct(format!(
+                "the view {name}, whose definition the router cannot read; use its query"
+            ))
+        };
+        details.view = Some(View::read(&shown, &shard.schema, keyspace).ok_or_else(unread)?);
+    } else if is_listed {
+        let triggers = servers
+            .query_as_router(&Details::triggers(&shard, table))
+            .await?;
+        details.has_triggers = !triggers.is_empty();
+    } else {
+        for part in others {
+            details.has_stray_rows |= match servers.query_as_router(&part).await {
+                Ok(rows) => !rows.is_empty(),
+                // CREATE TABLE has not reached those shards yet.
+                Err(error) if S::error_code(&error) == Some(NO_SUCH_TABLE) => false,
+                Err(error) => return Err(error),
+            };
+        }
+    }
+    Ok(details)
+}

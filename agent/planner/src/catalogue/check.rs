@@ -1,0 +1,550 @@
+//! Whether a table's definition and its vschema entry fit together, so that every row is found by each of its keys. DDL is checked
+//! against the entry, and a new entry against the table. Each refusal says what works instead.
+
+use super::changes::{Cascade, Changes, ColumnDefinition, Verb, assigned_by_trigger};
+use super::proof::Proof;
+use crate::builtin::varying_function;
+use crate::options::LexOptions;
+use crate::sharding::{Column, ColumnKind, Keys, UniqueKey, qualified, quoted};
+use crate::vschema::{CompiledKeyspace, CompiledTable, TableKind, TableVindex};
+
+/// A table as the servers have it now.
+#[derive(Debug, Clone, Default)]
+pub struct TableFacts {
+    pub name: Vec<u8>,
+    /// Empty: there is no such table.
+    pub columns: Vec<Column>,
+    /// The default of its columns.
+    pub collation: String,
+    /// The indexes of the shards in which it has rows.
+    pub filled_shards: Vec<usize>,
+    /// Their bodies.
+    pub triggers: Vec<Vec<u8>>,
+    pub cascades: Vec<Cascade>,
+}
+
+pub(super) const COPY_ADVICE: &str =
+    "create a new table, give it its vschema entry, and fill it with INSERT ... SELECT";
+
+impl TableFacts {
+    pub fn name(&self) -> String {
+        String::from_utf8_lossy(&self.name).into_owned()
+    }
+
+    pub fn column(&self, name: &str) -> Option<&Column> {
+        self.columns
+            .iter()
+            .find(|it| it.name.to_lowercase() == name)
+    }
+
+    pub fn is_table(&self) -> bool {
+        self.columns.first().is_some_and(|it| !it.is_of_view)
+    }
+}
+
+/// Checks DDL for the table of `facts`.
+pub fn check_statement(
+    changes: &Changes,
+    vschema: &CompiledKeyspace,
+    facts: &TableFacts,
+) -> Result<(), String> {
+    let table = facts.name();
+    if let Some(other) = &changes.exchanges_with {
+        let (own, other) = (vschema.table(&facts.name), vschema.table(other));
+        if own.map(placement) != other.map(placement)
+            || own.iter().chain(&other).any(|it| it.vindexes.len() > 1)
+        {
+            return Err(format!(
+                "EXCHANGE PARTITION of {table} would put rows where their vindexes do not look; give both tables the same single vindex, or use INSERT ... SELECT"
+            ));
+        }
+    }
+    // The server refuses it, or does nothing.
+    let exists = changes.verb == Verb::CreateTable && !facts.columns.is_empty();
+    let Some(entry) = vschema.table(&facts.name).filter(|_| !exists) else {
+        return Ok(());
+    };
+    check_trigger(facts, entry, &changes.trigger_sets, changes.trigger_varies)?;
+    let is_added = |it: &&ColumnDefinition| {
+        it.is_numbered
+            && facts.column(&it.name).is_none()
+            && !facts.columns.iter().any(|it| it.is_numbered)
+    };
+    if let Some(column) = changes
+        .columns
+        .iter()
+        .find(is_added)
+        .filter(|_| entry.primary().is_some() && !facts.filled_shards.is_empty())
+    {
+        return Err(format!(
+            "each shard would number its rows of {table} from 1 in the new column {}; {COPY_ADVICE}",
+            column.name
+        ));
+    }
+    let owned = entry.owned_lookups().next().map(|it| &it.0.name);
+    if let Some(vindex) = owned
+        .filter(|_| changes.drops_partition || changes.cascades.iter().any(|it| it.deletes_rows))
+    {
+        return Err(format!(
+            "MySQL would delete rows of {table} without their rows in the lookup vindex {vindex}; use DELETE in place of ON DELETE CASCADE, DROP PARTITION or TRUNCATE PARTITION"
+        ));
+    }
+    check_key_columns(changes, vschema, facts, entry)
+}
+
+/// The columns of a table's vindexes must stay, and keep their values.
+fn check_key_columns(
+    changes: &Changes,
+    vschema: &CompiledKeyspace,
+    facts: &TableFacts,
+    entry: &CompiledTable,
+) -> Result<(), String> {
+    let table = facts.name();
+    for (vindex, column) in key_columns(entry) {
+        let subject = format!(
+            "column {column} of {table} belongs to vindex {}",
+            vindex.name
+        );
+        let defined = changes.columns.iter().find(|it| it.name == *column);
+        if changes.has_all_columns && defined.is_none() {
+            return Err(format!(
+                "{subject}, but the table would not have it; add the column, or first run: ALTER VSCHEMA DROP TABLE {table}"
+            ));
+        }
+        if changes.gone_columns.contains(column) {
+            return Err(format!(
+                "{subject}, and cannot be dropped or renamed; first run ALTER VSCHEMA ON {table} DROP VINDEX {}, and add it again afterwards",
+                vindex.name
+            ));
+        }
+        let is_cascaded = is_cascaded(
+            &changes.cascades,
+            vschema,
+            column,
+            Some(vindex) == entry.primary(),
+        );
+        if is_cascaded || defined.is_some_and(|it| it.is_updated) {
+            return Err(format!(
+                "{subject}, so MySQL must not generate it, or change it by ON UPDATE or SET NULL; set it in your statements"
+            ));
+        }
+        let Some(old) = facts
+            .column(column)
+            .filter(|_| !facts.filled_shards.is_empty())
+        else {
+            continue;
+        };
+        let is_converted = changes
+            .converts_to
+            .as_ref()
+            .is_some_and(|it| !old.collation.is_empty() && old.collation != *it);
+        let collation = changes.collation.as_ref().unwrap_or(&facts.collation);
+        if is_converted || defined.is_some_and(|it| !keeps_values(old, it, collation)) {
+            return Err(format!(
+                "{subject}, and the table's rows might not be found with another type or collation. You can widen it and keep its collation; otherwise {COPY_ADVICE}"
+            ));
+        }
+    }
+    Ok(())
+}
+
+/// Whether a foreign key changes a column of a vindex.
+fn is_cascaded(
+    cascades: &[Cascade],
+    vschema: &CompiledKeyspace,
+    column: &String,
+    is_primary: bool,
+) -> bool {
+    // A parent whose sharding key changes stays in its shard, or the UPDATE is refused.
+    let is_spread = |parent: &[u8]| {
+        vschema
+            .table(parent)
+            .is_none_or(|it| it.kind == TableKind::Ordinary)
+    };
+    let mut own = cascades.iter().filter(|it| it.columns.contains(column));
+    own.any(|it| it.sets_null || it.copies_updates && !(is_primary && is_spread(&it.parent)))
+}
+
+/// A column that becomes AUTO_INCREMENT in a sharded table. Each shard would number its rows that have NULL or 0 there.
+pub fn newly_numbered<'a>(
+    changes: &'a Changes,
+    entry: &CompiledTable,
+    facts: &TableFacts,
+) -> Option<&'a str> {
+    let is_new = |it: &&ColumnDefinition| {
+        it.is_numbered && facts.column(&it.name).is_some_and(|it| !it.is_numbered)
+    };
+    let found = changes.columns.iter().find(is_new)?;
+    (changes.verb == Verb::AlterTable && entry.primary().is_some()).then_some(&found.name)
+}
+
+fn key_columns(entry: &CompiledTable) -> impl Iterator<Item = (&TableVindex, &String)> {
+    entry
+        .vindexes
+        .iter()
+        .flat_map(|vindex| vindex.columns.iter().map(move |it| (vindex, it)))
+}
+
+fn placement(entry: &CompiledTable) -> impl PartialEq {
+    let primary = entry.primary().map(|it| (&it.columns, &it.vindex));
+    (&entry.kind, &entry.pinned, primary)
+}
+
+/// `sets` are the columns that the trigger assigns.
+fn check_trigger(
+    facts: &TableFacts,
+    entry: &CompiledTable,
+    sets: &[String],
+    varies: Option<&str>,
+) -> Result<(), String> {
+    let table = facts.name();
+    if let Some((vindex, column)) = key_columns(entry).find(|it| sets.contains(it.1)) {
+        return Err(format!(
+            "a trigger of {table} cannot set column {column}: vindex {} gets the value before the trigger runs. Set it in the INSERT or UPDATE",
+            vindex.name
+        ));
+    }
+    let is_numbered = |name: &&String| {
+        entry.pinned.is_none() && facts.column(name).is_some_and(|it| it.is_numbered)
+    };
+    if let Some(column) = sets.iter().find(is_numbered) {
+        return Err(format!(
+            "a trigger of {table} cannot set the AUTO_INCREMENT column {column}: its sequence would give that id again. Set it in the INSERT"
+        ));
+    }
+    match varies.filter(|_| matches!(entry.kind, TableKind::Reference { .. })) {
+        Some(function) => Err(format!(
+            "a trigger of the reference table {table} cannot call {function}(): its copies would differ. Use a column default, or call it in the INSERT"
+        )),
+        None => Ok(()),
+    }
+}
+
+/// Whether each value stays the same, and equal to the same others.
+fn keeps_values(old: &Column, new: &ColumnDefinition, table_collation: &str) -> bool {
+    let (type_name, is_unsigned) = match new.type_name.as_str() {
+        "integer" => ("int", new.is_unsigned),
+        "serial" => ("bigint", true),
+        "bool" | "boolean" => ("tinyint", false),
+        other => (other, new.is_unsigned),
+    };
+    let kind = Column::of_type("", type_name, if is_unsigned { "unsigned" } else { "" }).kind;
+    let is_same_type = old.definition.split(['(', ' ']).next() == Some(type_name);
+    let is_no_shorter = match (old.size(0), new.size) {
+        (Some(old), Some(new)) => old <= new,
+        (Some(_), None) => [
+            "text",
+            "mediumtext",
+            "longtext",
+            "blob",
+            "mediumblob",
+            "longblob",
+        ]
+        .contains(&type_name),
+        (None, size) => is_same_type && size.is_none(),
+    };
+    let collation = new.collation.as_deref().unwrap_or(table_collation);
+    match (old.kind, kind) {
+        (
+            ColumnKind::Integer {
+                min: low,
+                max: high,
+            },
+            ColumnKind::Integer { min, max },
+        ) => min <= low && high <= max,
+        (ColumnKind::Text | ColumnKind::FixedText, ColumnKind::Text)
+        | (ColumnKind::FixedText, ColumnKind::FixedText) => {
+            is_no_shorter && old.collation == collation
+        }
+        (ColumnKind::Binary, ColumnKind::Binary) => is_no_shorter,
+        (ColumnKind::Decimal | ColumnKind::Named, _) => false,
+        _ => is_same_type && old.size(0) == new.size,
+    }
+}
+
+/// Checks a table that gets another vschema entry; `before` is None if it had none. Returns what its rows have to prove.
+pub fn check_entry<'a>(
+    vschema: &CompiledKeyspace,
+    facts: &TableFacts,
+    before: Option<&CompiledTable>,
+    after: &'a CompiledTable,
+) -> Result<Vec<Proof<'a>>, String> {
+    if !facts.is_table() {
+        return Ok(Vec::new());
+    }
+    let table = facts.name();
+    let is_new = |vindex: &TableVindex| {
+        let mut known = before.into_iter().flat_map(|it| &it.vindexes);
+        !known.any(|it| {
+            (&it.columns, &it.vindex, it.is_owned)
+                == (&vindex.columns, &vindex.vindex, vindex.is_owned)
+        })
+    };
+    for (vindex, name) in key_columns(after).filter(|it| is_new(it.0)) {
+        let subject = format!("vindex {} cannot use column {name} of {table}", vindex.name);
+        let Some(column) = facts.column(name) else {
+            let names: Vec<_> = facts.columns.iter().map(|it| it.name.as_str()).collect();
+            return Err(format!(
+                "{subject}: there is no such column. The table has {}",
+                names.join(", ")
+            ));
+        };
+        let is_cascaded = is_cascaded(
+            &facts.cascades,
+            vschema,
+            name,
+            Some(vindex) == after.primary(),
+        );
+        if column.is_updated || column.is_generated || is_cascaded {
+            return Err(format!(
+                "{subject}: MySQL sets it by itself. Choose a column that the application sets"
+            ));
+        }
+        if vindex.is_owned
+            && facts
+                .cascades
+                .iter()
+                .any(|it| it.deletes_rows || it.sets_null)
+        {
+            return Err(format!(
+                "{subject}: a foreign key deletes or changes its rows without the lookup's. Remove ON DELETE CASCADE and SET NULL first"
+            ));
+        }
+    }
+    let moves = before.is_none_or(|it| placement(it) != placement(after));
+    let options = LexOptions::default();
+    for body in facts
+        .triggers
+        .iter()
+        .filter(|_| moves || after.vindexes.iter().any(is_new))
+    {
+        let sets = assigned_by_trigger(&[b"DO ", &body[..]].concat(), &options);
+        check_trigger(facts, after, &sets, varying_function(body, &options))?;
+    }
+    let mut proofs = Vec::new();
+    if facts.filled_shards.is_empty() {
+        return Ok(proofs);
+    }
+    match (&after.kind, &after.pinned) {
+        (_, Some(id)) if moves => proofs.push(Proof::InShard(id)),
+        (TableKind::Reference { source: None }, None) if moves => proofs.push(Proof::Copied),
+        _ => {}
+    }
+    for (index, vindex) in after.vindexes.iter().enumerate() {
+        match vindex.vindex.lookup() {
+            _ if !(is_new(vindex) || moves && index == 0) => {}
+            None => proofs.push(Proof::Placed(vindex)),
+            Some(lookup) if !lookup.write_only => proofs.push(Proof::LookedUp(vindex)),
+            Some(_) => {}
+        }
+    }
+    Ok(proofs)
+}
+
+/// A warning for each unique key that holds only within a shard.
+pub fn unenforced_keys(facts: &TableFacts, entry: &CompiledTable, keys: &Keys) -> Vec<String> {
+    let (table, Some(primary)) = (facts.name(), entry.primary()) else {
+        return Vec::new();
+    };
+    let unenforced = keys.unique.iter().filter(|key| {
+        let is_part = |vindex: &TableVindex| vindex.columns.iter().all(|it| key.has(it));
+        let has_new_id = facts
+            .columns
+            .iter()
+            .any(|it| it.is_numbered && key.has(&it.name))
+            || entry
+                .auto_increment
+                .as_ref()
+                .is_some_and(|it| key.has(&it.column));
+        let mut others = entry.vindexes.iter().filter(|it| it.vindex.is_unique());
+        !(has_new_id || is_part(primary) || others.any(is_part))
+    });
+    let warning = |key: &UniqueKey| {
+        let head = format!(
+            "unique key {} of {table} holds only within each shard, because it lacks {}",
+            key.name,
+            primary.columns.join(", ")
+        );
+        match key.is_plain {
+            true => format!(
+                "{head}. To enforce it, run while the table is empty: ALTER VSCHEMA ON {table} ADD VINDEX {table}_{}({}) USING consistent_lookup_unique",
+                key.columns.join("_"),
+                key.columns.join(", ")
+            ),
+            false => head,
+        }
+    };
+    unenforced.map(warning).collect()
+}
+
+/// The statement that creates the table of a lookup vindex, with the types of its owner's columns. None: a column is missing.
+pub fn lookup_table(keyspace: &str, owner: &TableFacts, vindex: &TableVindex) -> Option<Vec<u8>> {
+    let lookup = vindex.vindex.lookup()?;
+    let (mut definitions, mut key) = (Vec::new(), Vec::new());
+    for name in &vindex.columns {
+        let (column, name) = (owner.column(name)?, quoted(name.as_bytes()));
+        let collation = match column.collation.as_str() {
+            "" => String::new(),
+            collation => format!(" COLLATE {collation}"),
+        };
+        definitions.push(
+            [
+                &name[..],
+                format!(" {}{collation} NOT NULL", column.definition).as_bytes(),
+            ]
+            .concat(),
+        );
+        key.push(name);
+    }
+    let to = quoted(lookup.to.as_bytes());
+    definitions.push([&to[..], b" VARBINARY(128) NOT NULL"].concat());
+    key.extend((!lookup.is_unique).then_some(to));
+    definitions.push([b"PRIMARY KEY (", &key.join(&b", "[..])[..], b")"].concat());
+    let table = qualified(keyspace, lookup.table.as_bytes());
+    Some(
+        [
+            b"CREATE TABLE IF NOT EXISTS ",
+            &table[..],
+            b" (",
+            &definitions.join(&b", "[..]),
+            b")",
+        ]
+        .concat(),
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::vschema::Keyspace;
+
+    const VSCHEMA: &str = r#"{"sharded": true,
+        "vindexes": {"hash": {"type": "hash"}, "xxhash": {"type": "xxhash"},
+            "by_mail": {"type": "lookup_unique", "owner": "member", "params": {"table": "m", "from": "mail", "to": "place"}}},
+        "tables": {
+            "member": {"column_vindexes": [{"column": "id", "name": "hash"}, {"column": "mail", "name": "by_mail"}]},
+            "plain": {"column_vindexes": [{"column": "id", "name": "hash"}]},
+            "other": {"column_vindexes": [{"column": "id", "name": "xxhash"}]},
+            "land": {"type": "reference"}}}"#;
+
+    fn vschema() -> CompiledKeyspace {
+        Keyspace::parse(VSCHEMA)
+            .unwrap()
+            .document
+            .compile()
+            .unwrap()
+    }
+
+    fn facts(name: &[u8], is_filled: bool) -> TableFacts {
+        TableFacts {
+            name: name.to_vec(),
+            columns: vec![
+                Column::of_type("Id", "int", "int"),
+                Column::described("mail", "varchar", "varchar(40)", "utf8mb4_bin", ""),
+                Column::described("serial", "int", "int", "", "auto_increment"),
+            ],
+            collation: "utf8mb4_0900_ai_ci".to_owned(),
+            filled_shards: Vec::from_iter(is_filled.then_some(3)),
+            ..TableFacts::default()
+        }
+    }
+
+    fn is_accepted(sql: &str, is_filled: bool) -> bool {
+        let changes = Changes::read(sql.as_bytes(), &LexOptions::default());
+        let mut facts = facts(&changes.tables[0], is_filled);
+        if changes.verb == Verb::CreateTable {
+            facts.columns.clear();
+        }
+        check_statement(&changes, &vschema(), &facts).is_ok()
+    }
+
+    #[test]
+    fn ddl_that_keeps_every_key_is_accepted() {
+        for sql in [
+            "ALTER TABLE member MODIFY id BIGINT NOT NULL AUTO_INCREMENT",
+            "ALTER TABLE member CHANGE COLUMN mail Mail VARCHAR(99) CHARACTER SET utf8mb4 COLLATE utf8mb4_bin",
+            "ALTER TABLE member DROP serial, DROP INDEX id, ADD KEY mail (mail), ADD note TEXT AFTER id",
+            "ALTER TABLE plain CONVERT TO CHARACTER SET latin1",
+            "ALTER TABLE plain ADD FOREIGN KEY (id) REFERENCES member (id) ON DELETE CASCADE ON UPDATE CASCADE",
+            "ALTER TABLE unlisted DROP id",
+            "CREATE TABLE plain (a INT, `ID` INT, PRIMARY KEY (id))",
+            "CREATE TABLE plain LIKE other",
+            "CREATE TRIGGER g BEFORE INSERT ON plain FOR EACH ROW SET NEW.mail = NEW.id",
+        ] {
+            assert!(is_accepted(sql, true), "{sql}");
+        }
+    }
+
+    #[test]
+    fn types_of_keys_change_only_in_empty_tables() {
+        for sql in [
+            "ALTER TABLE member MODIFY id VARCHAR(20)",
+            "ALTER TABLE member MODIFY id INT UNSIGNED",
+            "ALTER TABLE member MODIFY mail VARCHAR(99)",
+            "ALTER TABLE member MODIFY mail VARCHAR(9) COLLATE utf8mb4_bin",
+            "ALTER TABLE member CONVERT TO CHARACTER SET utf8mb4",
+        ] {
+            assert!(!is_accepted(sql, true) && is_accepted(sql, false), "{sql}");
+        }
+    }
+
+    #[test]
+    fn ddl_that_would_hide_later_rows_is_always_refused() {
+        for sql in [
+            "CREATE TABLE plain (meta_id INT, KEY id (meta_id))",
+            "ALTER TABLE plain RENAME COLUMN id TO key_id",
+            "ALTER TABLE plain CHANGE id key_id INT",
+            "ALTER TABLE member DROP COLUMN mail",
+            "ALTER TABLE member MODIFY mail TIMESTAMP ON UPDATE CURRENT_TIMESTAMP",
+            "ALTER TABLE member ADD FOREIGN KEY (id) REFERENCES plain (id) ON DELETE CASCADE",
+            "ALTER TABLE plain ADD FOREIGN KEY (id) REFERENCES land (id) ON UPDATE CASCADE",
+            "ALTER TABLE member TRUNCATE PARTITION p",
+            "ALTER TABLE plain EXCHANGE PARTITION p WITH TABLE other",
+            "CREATE TRIGGER g BEFORE UPDATE ON member FOR EACH ROW BEGIN DO 1; SET NEW.mail = TRIM(NEW.mail); END",
+            "CREATE TRIGGER g BEFORE INSERT ON plain FOR EACH ROW SET NEW.serial = 7",
+            "CREATE TRIGGER g BEFORE INSERT ON land FOR EACH ROW SET NEW.mail = UUID()",
+        ] {
+            assert!(!is_accepted(sql, false), "{sql}");
+        }
+    }
+
+    #[test]
+    fn rows_have_to_prove_what_is_new_in_an_entry() {
+        let vschema = vschema();
+        let [member, plain, land] =
+            [&b"member"[..], b"plain", b"land"].map(|it| vschema.table(it).unwrap());
+        let (filled, empty) = (facts(b"t", true), facts(b"t", false));
+        assert_eq!(
+            check_entry(&vschema, &filled, None, plain),
+            Ok(vec![Proof::Placed(&plain.vindexes[0])])
+        );
+        assert_eq!(
+            check_entry(&vschema, &filled, Some(plain), member),
+            Ok(vec![Proof::LookedUp(&member.vindexes[1])])
+        );
+        assert_eq!(
+            check_entry(&vschema, &filled, Some(plain), land),
+            Ok(vec![Proof::Copied])
+        );
+        assert_eq!(
+            check_entry(&vschema, &filled, Some(member), plain),
+            Ok(Vec::new())
+        );
+        assert_eq!(check_entry(&vschema, &empty, None, member), Ok(Vec::new()));
+        let triggers = vec![b"SET NEW.id = 1".to_vec()];
+        assert!(
+            check_entry(
+                &vschema,
+                &TableFacts {
+                    triggers,
+                    ..empty.clone()
+                },
+                None,
+                plain
+            )
+            .is_err()
+        );
+        let columns = empty.columns[1..].to_vec();
+        assert!(check_entry(&vschema, &TableFacts { columns, ..empty }, None, plain).is_err());
+    }
+}

@@ -1,0 +1,104 @@
+//! Cuts the file of LOAD DATA into lines and fields, by the rules of a MySQL server.
+
+/// None is NULL.
+pub type Field = Option<Vec<u8>>;
+
+/// The clauses FIELDS and LINES. Neither end is empty.
+#[derive(Debug)]
+pub struct Format {
+    pub field_end: Vec<u8>,
+    pub quote: Option<u8>,
+    pub escape: Option<u8>,
+    pub line_start: Vec<u8>,
+    pub line_end: Vec<u8>,
+}
+
+impl Format {
+    pub fn new(has_escapes: bool) -> Self {
+        Format {
+            field_end: b"\t".to_vec(),
+            quote: None,
+            escape: has_escapes.then_some(b'\\'),
+            line_start: Vec::new(),
+            line_end: b"\n".to_vec(),
+        }
+    }
+
+    /// The length of a line of IGNORE n LINES, in which quotes mean nothing. None: it is not complete yet.
+    pub fn skip_line(&self, bytes: &[u8], is_end: bool) -> Option<usize> {
+        let mut at = 0;
+        while at < bytes.len() {
+            if Some(bytes[at]) != self.escape && bytes[at..].starts_with(&self.line_end) {
+                return Some(at + self.line_end.len());
+            }
+            at += 1 + usize::from(Some(bytes[at]) == self.escape);
+        }
+        (is_end && !bytes.is_empty()).then_some(bytes.len())
+    }
+
+    /// Reads one line into `fields`, and returns its length. None: there is no complete one.
+    pub fn read_line(&self, bytes: &[u8], is_end: bool, fields: &mut Vec<Field>) -> Option<usize> {
+        let start = (0..bytes.len()).find(|it| bytes[*it..].starts_with(&self.line_start))?;
+        let mut at = start + self.line_start.len();
+        fields.clear();
+        loop {
+            let (field, length) = self.read_field(&bytes[at..]);
+            fields.push(field);
+            at += length;
+            let rest = &bytes[at..];
+            // What seems to be a separator may be the start of a longer line end.
+            if !is_end && rest.len() < self.line_end.len() {
+                return None;
+            }
+            if rest.is_empty() || rest.starts_with(&self.line_end) {
+                return Some((at + self.line_end.len()).min(bytes.len()));
+            }
+            at += self.field_end.len();
+        }
+    }
+
+    /// The field, and its length up to a separator or the last byte.
+    fn read_field(&self, bytes: &[u8]) -> (Field, usize) {
+        let ends = |at: usize| {
+            let rest = &bytes[at..];
+            rest.is_empty() || rest.starts_with(&self.field_end) || rest.starts_with(&self.line_end)
+        };
+        let is_quoted = self.quote.is_some() && bytes.first().copied() == self.quote;
+        let (mut value, mut at, mut has_null) = (Vec::new(), usize::from(is_quoted), false);
+        while at < bytes.len() && (is_quoted || !ends(at)) {
+            let (byte, next) = (bytes[at], bytes.get(at + 1).copied());
+            at += 1;
+            // A quote that is also the escape character only escapes itself.
+            if let Some(next) = next.filter(|it| {
+                Some(byte) == self.escape && (self.escape != self.quote || *it == byte)
+            }) {
+                has_null |= next == b'N';
+                value.push(unescaped(next));
+                at += 1;
+            } else if is_quoted && Some(byte) == self.quote && next != self.quote && ends(at) {
+                return ((!(has_null && value.len() == 1)).then_some(value), at);
+            } else {
+                value.push(byte);
+                at += usize::from(is_quoted && Some(byte) == self.quote && next == self.quote);
+            }
+        }
+        if let Some(quote) = self.quote.filter(|_| is_quoted) {
+            // It was never closed.
+            value.insert(0, quote);
+        }
+        let is_null = has_null && value.len() == 1 || self.quote.is_some() && value == b"NULL";
+        ((!is_null).then_some(value), at)
+    }
+}
+
+fn unescaped(byte: u8) -> u8 {
+    match byte {
+        b'0' => 0,
+        b'b' => 8,
+        b'n' => b'\n',
+        b'r' => b'\r',
+        b't' => b'\t',
+        b'Z' => 26,
+        other => other,
+    }
+}

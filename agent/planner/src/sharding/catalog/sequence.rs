@@ -1,0 +1,61 @@
+//! Where the ids of an AUTO_INCREMENT column come from.
+
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Sequence {
+    pub keyspace: String,
+    pub table: Vec<u8>,
+    pub kind: SequenceKind,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum SequenceKind {
+    /// `table` is a sequence table, as in Vitess.
+    Explicit,
+    /// `table` has an AUTO_INCREMENT column, and the router keeps its counter.
+    Automatic,
+}
+
+/// `auto_increment_increment` and `auto_increment_offset`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct IdSpacing {
+    pub increment: u64,
+    pub offset: u64,
+}
+
+impl IdSpacing {
+    pub const NONE: IdSpacing = IdSpacing {
+        increment: 1,
+        offset: 1,
+    };
+
+    /// The first id from this number on.
+    pub fn first_from(self, number: u64) -> u64 {
+        let increment = self.increment.max(1);
+        // A server ignores an offset above the increment.
+        let offset = if self.offset > increment {
+            1
+        } else {
+            self.offset
+        };
+        number.saturating_add((offset + increment - number % increment) % increment)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn ids_keep_the_sessions_spacing() {
+        for (increment, offset, from, expected) in [
+            (1, 1, 7, 7),
+            (10, 5, 1, 5),
+            (10, 5, 5, 5),
+            (10, 5, 6, 15),
+            (2, 9, 4, 5),
+            (3, 3, 1, 3),
+        ] {
+            assert_eq!(IdSpacing { increment, offset }.first_from(from), expected);
+        }
+    }
+}

@@ -1,0 +1,82 @@
+//! The values that the rows of an INSERT have for one column, and the INSERT with others in their places.
+
+use super::insert_rows::{InsertRows, Value};
+use crate::sharding::context::Statement;
+use crate::splice::{Splices, quoted_name};
+use crate::syntax::{NodeId, NodeKind};
+
+pub struct ColumnValues<'s, 'a> {
+    given: &'s InsertRows<'a>,
+    column: &'s str,
+}
+
+impl<'s, 'a> ColumnValues<'s, 'a> {
+    pub fn of(given: &'s InsertRows<'a>, column: &'s str) -> Self {
+        ColumnValues { given, column }
+    }
+
+    /// None for a row that does not name the column.
+    pub fn rows(&self) -> impl Iterator<Item = Option<NodeId>> {
+        self.given
+            .rows
+            .iter()
+            .map(|row| match self.given.value(row, self.column) {
+                Value::Given(node) => Some(node),
+                Value::Default(_) => None,
+            })
+    }
+
+    /// The statement with the text that `value` has for a row, by its index. It must have one for each row without the column.
+    pub fn filled(
+        &self,
+        statement: &Statement<'_>,
+        mut value: impl FnMut(usize) -> Option<String>,
+    ) -> Vec<u8> {
+        let tree = statement.tree;
+        let child = |kind| tree.child(tree.root(), |it| it == kind);
+        let (name, mut splices) = (quoted_name(self.column), Splices::default());
+        let append =
+            |splices: &mut Splices, list: NodeId, text: &str| match tree.children(list).last() {
+                Some(_) => splices.insert(tree.span(list).end - 1, format!(", {text}")),
+                None => splices.insert(tree.span(list).end - 1, text),
+            };
+        let is_named = self
+            .given
+            .names
+            .iter()
+            .any(|it| it.eq_ignore_ascii_case(self.column.as_bytes()));
+        if !is_named
+            && let (Some(table), Some(_)) = (child(NodeKind::Table), child(NodeKind::Values))
+        {
+            match child(NodeKind::Columns) {
+                Some(list) => append(&mut splices, list, &name),
+                // An invisible column is not among those that the rows have by default.
+                None => {
+                    let names = self
+                        .given
+                        .names
+                        .iter()
+                        .map(|it| quoted_name(&String::from_utf8_lossy(it)));
+                    let names: Vec<_> = names.chain([name.clone()]).collect();
+                    splices.insert(tree.span(table).end, format!(" ({})", names.join(", ")));
+                }
+            }
+            if let Some(list) = child(NodeKind::RowAlias)
+                .and_then(|it| tree.child(it, |it| it == NodeKind::Columns))
+            {
+                append(&mut splices, list, "`vitrail added`");
+            }
+        }
+        for (index, (row, old)) in self.given.rows.iter().zip(self.rows()).enumerate() {
+            match (value(index), old) {
+                (None, _) => {}
+                (Some(text), Some(old)) => splices.replace(tree.span(old), text),
+                (Some(text), None) if tree.kind(row.node) == NodeKind::Assignments => {
+                    splices.insert(tree.span(row.node).end, format!(", {name} = {text}"));
+                }
+                (Some(text), None) => append(&mut splices, row.node, &text),
+            }
+        }
+        splices.apply(statement.sql).bytes
+    }
+}

@@ -1,0 +1,184 @@
+//! User variables live on one connection of the session. A statement that reads them gets their values as literals, so it can run on
+//! any server and find its shard by them. A query that assigns them runs on their server.
+
+use crate::sharding::context::Statement;
+use crate::sharding::plan::Route;
+use crate::sharding::plan::query::Query;
+use crate::sharding::refusal::{Refusal, construct};
+use crate::sharding::route::used;
+use crate::sharding::select::target::Target;
+use crate::sharding::sql::select_item::keep_names;
+use crate::sharding::table::RoutedTable;
+use crate::splice::Splices;
+use crate::syntax::{NodeId, NodeKind, Operator, Tree};
+use crate::token::unquote;
+
+/// One query asks for at most so many; see `computed_values`.
+const VALUES_PER_QUERY: usize = 80;
+
+/// Asks for the values of variables, each with its length and with its collation unless that is the connection's.
+pub fn variables_query(variables: &[&[u8]]) -> Query {
+    let items = variables.iter().flat_map(|name| {
+        let collation = [b"NULLIF(COLLATION(", *name, b"), @@collation_connection)"].concat();
+        [name.to_vec(), [b"LENGTH(", *name, b")"].concat(), collation]
+    });
+    let items: Vec<Vec<u8>> = items.collect();
+    Query::of_values(&Vec::from_iter(items.iter().map(Vec::as_slice)))
+}
+
+/// An expression for each variable, from the answer to [`variables_query`].
+pub fn variable_values(rows: &[Vec<Vec<u8>>]) -> Vec<Vec<u8>> {
+    let triples = rows.iter().flat_map(|it| it.chunks_exact(3));
+    triples.map(|it| exact(&it[0], &it[1], &it[2])).collect()
+}
+
+/// All three are literals.
+fn exact(value: &[u8], length: &[u8], collation: &[u8]) -> Vec<u8> {
+    if value.contains(&b'.') && value.iter().all(|it| b"-.0123456789".contains(it)) {
+        // A server pads a variable's DECIMAL to 30 places when it reads it through a derived table.
+        let length = String::from_utf8_lossy(length)
+            .parse()
+            .unwrap_or(usize::MAX);
+        return value.get(..length).unwrap_or(value).to_vec();
+    }
+    let digits = collation
+        .split(|it| *it == b'\'')
+        .nth(1)
+        .unwrap_or_default();
+    let letter = |pair| {
+        u8::from_str_radix(std::str::from_utf8(pair).ok()?, 16)
+            .ok()
+            .map(char::from)
+    };
+    let collation: String = digits
+        .chunks(2)
+        .filter_map(letter)
+        .filter(|it| it.is_ascii_alphanumeric() || *it == '_')
+        .collect();
+    let Some((charset, rest)) = collation
+        .split_once('_')
+        .filter(|_| value.starts_with(b"_"))
+    else {
+        return value.to_vec();
+    };
+    // CONVERT ranks as a variable does when collations meet, and COLLATE higher.
+    let is_default = matches!(
+        (charset, rest),
+        ("utf8mb4", "0900_ai_ci")
+            | ("latin1", "swedish_ci")
+            | ("utf8" | "utf8mb3" | "ascii", "general_ci")
+    );
+    let collate = if is_default {
+        String::new()
+    } else {
+        format!(" COLLATE {collation}")
+    };
+    [
+        b"CONVERT(",
+        value,
+        format!(" USING {charset}){collate}").as_bytes(),
+    ]
+    .concat()
+}
+
+/// The variables that get a value while the statement runs, and those that get one at its end.
+fn targets(tree: &Tree) -> (Vec<NodeId>, Vec<NodeId>) {
+    let (mut running, mut last) = (Vec::new(), Vec::new());
+    for node in tree.descendants(tree.root()) {
+        match tree.kind(node) {
+            NodeKind::Operator(Operator::Assign) => running.extend(tree.children(node).next()),
+            NodeKind::Into => last.extend(tree.children(node)),
+            _ => {}
+        }
+    }
+    (running, last)
+}
+
+/// The statement with literals for the variables that keep their values while it runs. None: it has none.
+pub fn with_values(
+    statement: &Statement<'_>,
+    all: &[RoutedTable<'_>],
+) -> Result<Option<Vec<u8>>, Refusal> {
+    let tree = statement.tree;
+    if all.is_empty() || statement.catalog.variables_set().is_none() {
+        return Ok(None);
+    }
+    let name = |node: NodeId| unquote(&statement.text(node)[1..]).to_ascii_lowercase();
+    let (running, last) = targets(tree);
+    let running: Vec<_> = running.into_iter().map(name).collect();
+    let nodes = || tree.descendants(tree.root());
+    let is_constant = |it: &NodeId| {
+        tree.kind(*it) == NodeKind::UserVariable
+            && !last.contains(it)
+            && !running.contains(&name(*it))
+    };
+    let constants: Vec<NodeId> = nodes().filter(is_constant).collect();
+    if constants.is_empty() {
+        return Ok(None);
+    }
+    let mut texts: Vec<&[u8]> = constants.iter().map(|it| statement.text(*it)).collect();
+    texts.sort_unstable();
+    texts.dedup();
+    let mut values = Vec::new();
+    for texts in texts.chunks(VALUES_PER_QUERY) {
+        values.extend(variable_values(
+            statement.questions.rows(variables_query(texts))?,
+        ));
+    }
+    // A number there would be the position of a column.
+    let lists = nodes().filter(|it| {
+        matches!(
+            tree.kind(*it),
+            NodeKind::Sort { .. } | NodeKind::GroupBy { .. }
+        )
+    });
+    let keys: Vec<NodeId> = lists
+        .flat_map(|it| tree.children(it))
+        .map(|it| tree.bare(it))
+        .collect();
+    let mut splices = Splices::default();
+    for node in constants {
+        let index = texts.binary_search(&statement.text(node)).ok();
+        let value = index
+            .and_then(|it| values.get(it))
+            .ok_or(Refusal::Confused)?;
+        let (head, tail) = match keys.contains(&node) {
+            true => (" COALESCE(", ")"),
+            // The count of LAG() or NTILE() takes no parentheses.
+            false if value.iter().all(u8::is_ascii_digit) => (" ", " "),
+            false => (" (", ")"),
+        };
+        splices.replace(
+            tree.span(node),
+            [head.as_bytes(), value, tail.as_bytes()].concat(),
+        );
+    }
+    keep_names(tree, statement.sql, &mut splices);
+    Ok(Some(splices.apply(statement.sql).bytes))
+}
+
+/// The plan of a query that assigns variables. None: it assigns none.
+pub fn assignment(statement: &Statement<'_>) -> Result<Option<Route>, Refusal> {
+    let Some(set) = statement.catalog.variables_set() else {
+        return Ok(None);
+    };
+    if targets(statement.tree) == (Vec::new(), Vec::new()) {
+        return Ok(None);
+    }
+    let all = used(statement)?;
+    if all.is_empty() {
+        return Ok(Some(Route::Anywhere));
+    }
+    let own = statement.catalog.keyspace(None);
+    let keyspaces = all.iter().map(|it| it.keyspace).chain(own);
+    let mut shards = keyspaces.flat_map(|it| it.shards);
+    let Some(shard) = shards.find(|it| it.set == set) else {
+        return construct(
+            "assigning user variables in a query of a keyspace that has no shard on the session's replica set; select the values, and SET them",
+        );
+    };
+    let schema = shard.schema.clone();
+    Ok(Some(Route::One(
+        Target { set, schema }.part(statement, &all, None)?,
+    )))
+}

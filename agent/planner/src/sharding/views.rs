@@ -1,0 +1,366 @@
+//! Views. Each shard has the view over its own rows, which is wrong for groups, limits and joins. So a statement gets the view's query
+//! in the place of its name, and a write through a view goes to the view's table.
+
+use crate::sharding::catalog::details::View;
+use crate::sharding::context::Statement;
+use crate::sharding::refusal::{Refusal, construct};
+use crate::sharding::select::listing::{combines_rows, outermost_block};
+use crate::sharding::sql::clauses::has_subquery;
+use crate::sharding::sql::select_item::{keep_names, value_of};
+use crate::sharding::table::{RoutedTable, details, path, unqualify};
+use crate::splice::{Splices, quoted};
+use crate::syntax::names::{Owner, Source};
+use crate::syntax::{NodeId, NodeKind};
+use crate::{ClientCharset, LexOptions, Lexer, Span, TokenKind};
+
+/// The statement with one level of views replaced. None: it names no view.
+pub fn expanded(
+    statement: &Statement<'_>,
+    all: &[RoutedTable<'_>],
+) -> Result<Option<Vec<u8>>, Refusal> {
+    let (mut splices, mut views) = (Splices::default(), Vec::new());
+    for table in all.iter().filter(|it| it.is_view(statement)) {
+        let view = details(statement, table)?
+            .view
+            .as_ref()
+            .ok_or(Refusal::Confused)?;
+        if !statement.names.table(table.id).changes {
+            check_strings(statement, table, view)?;
+            splices.replace(
+                statement.tree.span(statement.names.table(table.id).node),
+                derived(statement, table, view),
+            );
+            carry_order(statement, table, view, &mut splices)?;
+            views.push(table.clone());
+        } else if table.is_unlisted() {
+            // With a vschema entry of its own, the write goes to the views of the shards.
+            check_strings(statement, table, view)?;
+            return written_through(statement, table, view).map(Some);
+        }
+    }
+    if views.is_empty() {
+        return Ok(None);
+    }
+    unqualify(statement, &views, &mut splices);
+    keep_names(statement.tree, statement.sql, &mut splices);
+    Ok(Some(splices.apply(statement.sql).bytes))
+}
+
+/// A server shows a view's strings in UTF-8 and with backslashes, whatever the session's settings are.
+fn check_strings(
+    statement: &Statement<'_>,
+    table: &RoutedTable<'_>,
+    view: &View,
+) -> Result<(), Refusal> {
+    let (options, usual) = (statement.options, LexOptions::default());
+    let is_misread = |text: &[u8]| {
+        options.no_backslash_escapes && text.contains(&b'\\')
+            || options.charset != ClientCharset::AsciiSafe && !text.is_ascii()
+    };
+    let mut strings = Lexer::new(&view.query, &usual).filter(|it| it.kind == TokenKind::Text);
+    match strings.any(|it| is_misread(it.span.of(&view.query))) {
+        true => construct(format!(
+            "the strings of view {} in this session; use the character set utf8mb4, without NO_BACKSLASH_ESCAPES",
+            String::from_utf8_lossy(&table.name)
+        )),
+        false => Ok(()),
+    }
+}
+
+/// What the statement calls the view.
+fn alias(statement: &Statement<'_>, table: &RoutedTable<'_>) -> Vec<u8> {
+    let own = statement.names.table(table.id).alias;
+    own.map_or_else(|| quoted(&table.name), |it| it.of(statement.sql).to_vec())
+}
+
+fn derived(statement: &Statement<'_>, table: &RoutedTable<'_>, view: &View) -> Vec<u8> {
+    let Statement { tree, names, .. } = statement;
+    let mut text = [b"(", &view.query[..]].concat();
+    // The lock of a query does not reach into its derived tables.
+    let query = names.block(names.table(table.id).block).query;
+    if let Some(lock) = tree.child(query, |it| matches!(it, NodeKind::Lock { .. })) {
+        let is_whole = tree.children(lock).next().is_none();
+        text.push(b' ');
+        text.extend_from_slice(match tree.kind(lock) {
+            _ if is_whole => statement.text(lock),
+            NodeKind::Lock {
+                exclusive: true, ..
+            } => b"FOR UPDATE",
+            _ => b"FOR SHARE",
+        });
+    }
+    text.extend([b") AS ", &alias(statement, table)[..]].concat());
+    if view.renames_columns {
+        let columns = table.columns(statement).iter();
+        let columns: Vec<_> = columns.map(|it| quoted(it.name.as_bytes())).collect();
+        text.extend([b" (", &columns.join(&b", "[..])[..], b")"].concat());
+    }
+    text
+}
+
+/// A query of nothing but a view has the view's order, unless it has one itself or combines rows.
+fn carry_order(
+    statement: &Statement<'_>,
+    table: &RoutedTable<'_>,
+    view: &View,
+    splices: &mut Splices,
+) -> Result<(), Refusal> {
+    let tree = statement.tree;
+    let Some(block) = outermost_block(statement).filter(|it| {
+        it.tables == [table.id]
+            && matches!(
+                tree.kind(it.node),
+                NodeKind::Select {
+                    distinct: false,
+                    ..
+                }
+            )
+            && tree.child(it.node, |it| it == NodeKind::Into).is_none()
+            && !combines_rows(statement, it)
+            && tree.child(it.query, |it| it == NodeKind::OrderBy).is_none()
+    }) else {
+        return Ok(());
+    };
+    let Some(keys) = statement.reparse(&view.query, |query| Ok(sort_keys(query)))? else {
+        let name = String::from_utf8_lossy(&table.name);
+        return construct(format!(
+            "the order of view {name}, which sorts by a value that it does not show; add an ORDER BY"
+        ));
+    };
+    let (alias, columns) = (alias(statement, table), table.columns(statement));
+    let mut order = Vec::new();
+    for (index, direction) in keys {
+        let column = columns.get(index).ok_or(Refusal::Confused)?;
+        order.push(
+            [
+                &alias[..],
+                b".",
+                &quoted(column.name.as_bytes()),
+                &direction,
+            ]
+            .concat(),
+        );
+    }
+    if !order.is_empty() {
+        splices.insert(
+            tree.span(block.node).end,
+            [b" ORDER BY ", &order.join(&b", "[..])[..], b" "].concat(),
+        );
+    }
+    Ok(())
+}
+
+/// For each key of a view's ORDER BY, the index of its column and the words behind it. None: a key is no column of the view.
+fn sort_keys(query: &Statement<'_>) -> Option<Vec<(usize, Vec<u8>)>> {
+    let tree = query.tree;
+    let order = tree.child(tree.root(), |it| it == NodeKind::OrderBy);
+    let list = tree
+        .descendants(tree.root())
+        .find(|it| tree.kind(*it) == NodeKind::SelectList);
+    let key = |sort: NodeId| {
+        let value = tree.children(sort).next()?;
+        // A server shows each item with its name.
+        let index = tree.children(list?).position(|item| {
+            query.text(value_of(tree, item)) == query.text(value)
+                || query
+                    .text(item)
+                    .ends_with(&[b" AS ", query.text(value)].concat())
+        })?;
+        Some((
+            index,
+            query.sql[tree.span(value).end..tree.span(sort).end].to_vec(),
+        ))
+    };
+    order
+        .into_iter()
+        .flat_map(|it| tree.children(it))
+        .map(key)
+        .collect()
+}
+
+/// A view that shows rows of one table.
+struct Updatable {
+    /// With its keyspace.
+    table: Vec<u8>,
+    /// For each column of the view, that of the table. None: it is computed.
+    columns: Vec<Option<Vec<u8>>>,
+    /// Its WHERE, with `alias` as the table's name.
+    condition: Option<Vec<u8>>,
+}
+
+impl Updatable {
+    fn of(query: &Statement<'_>, alias: &[u8]) -> Option<Self> {
+        let tree = query.tree;
+        let (block, [table]) = (outermost_block(query)?, &query.names.tables[..]) else {
+            return None;
+        };
+        let is_plain = matches!(
+            tree.kind(block.node),
+            NodeKind::Select {
+                distinct: false,
+                ..
+            }
+        ) && matches!(table.source, Source::Stored { .. })
+            && tree
+                .child(block.query, |it| matches!(it, NodeKind::Limit { .. }))
+                .is_none()
+            && !has_subquery(tree, tree.root())
+            && !combines_rows(query, block);
+        let items = tree.children(tree.child(block.node, |it| it == NodeKind::SelectList)?);
+        let condition = tree
+            .child(block.node, |it| it == NodeKind::Where)
+            .and_then(|it| tree.children(it).next());
+        let condition = condition.map(|condition| {
+            let mut splices = Splices::default();
+            for node in tree
+                .descendants(condition)
+                .filter(|it| tree.kind(*it) == NodeKind::Column)
+            {
+                let name = query.column_name(node).unwrap_or_default();
+                splices.replace(tree.span(node), [alias, b".", &quoted(&name)].concat());
+            }
+            splices.within(query.sql, tree.span(condition)).bytes
+        });
+        is_plain.then(|| Updatable {
+            table: path(query, table.node).of(query.sql).to_vec(),
+            columns: items
+                .map(|it| Some(quoted(&query.column_name(value_of(tree, it))?)))
+                .collect(),
+            condition,
+        })
+    }
+}
+
+/// Why a write cannot go through the view.
+fn obstacle(
+    statement: &Statement<'_>,
+    table: &RoutedTable<'_>,
+    view: &View,
+) -> Result<Option<&'static str>, Refusal> {
+    let Statement { tree, names, .. } = statement;
+    let child = |kind| tree.child(tree.root(), |it| it == kind);
+    let is_joined = names.block(names.table(table.id).block).tables.len() > 1
+        || child(NodeKind::Targets).is_some();
+    let is_insert = matches!(tree.kind(tree.root()), NodeKind::Insert { .. });
+    let assigned = child(NodeKind::Assignments)
+        .into_iter()
+        .flat_map(|it| tree.children(it));
+    let values = assigned
+        .filter_map(|it| tree.children(it).last())
+        .chain(child(NodeKind::Values));
+    let is_limited = tree
+        .child(tree.root(), |it| matches!(it, NodeKind::Limit { .. }))
+        .is_some()
+        && child(NodeKind::OrderBy).is_none();
+    Ok(if view.has_check_option || view.is_read_only {
+        Some("which has a CHECK OPTION or ALGORITHM=TEMPTABLE")
+    } else if is_joined || child(NodeKind::OnDuplicate).is_some() {
+        Some("with a join or ON DUPLICATE KEY UPDATE")
+    } else if is_insert
+        && values
+            .flat_map(|it| tree.descendants(it))
+            .any(|it| tree.kind(it) == NodeKind::Column)
+    {
+        Some("with a column in a new value")
+    } else if is_limited
+        && statement.reparse(&view.query, |it| Ok(sort_keys(it)))? != Some(Vec::new())
+    {
+        Some("with a LIMIT that relies on the view's order")
+    } else {
+        None
+    })
+}
+
+/// An INSERT, UPDATE or DELETE of a view, as one of its table.
+fn written_through(
+    statement: &Statement<'_>,
+    table: &RoutedTable<'_>,
+    view: &View,
+) -> Result<Vec<u8>, Refusal> {
+    let Statement { tree, names, .. } = statement;
+    let (root, used) = (tree.root(), names.table(table.id));
+    let child = |kind| tree.child(root, |it| it == kind);
+    let refuse = |why: &str| {
+        let name = String::from_utf8_lossy(&table.name);
+        Refusal::Construct(format!(
+            "a write through the view {name}, {why}; write to its table"
+        ))
+    };
+    if let Some(why) = obstacle(statement, table, view)? {
+        return Err(refuse(why));
+    }
+    let alias = alias(statement, table);
+    let base = statement.reparse(&view.query, |query| Ok(Updatable::of(query, &alias)))?;
+    let base = base.ok_or_else(|| refuse("which joins, groups or limits rows"))?;
+    let shown = table.columns(statement);
+    let column = |index: Option<usize>| {
+        let found = index.and_then(|it| base.columns.get(it)?.as_deref());
+        found.ok_or_else(|| refuse("with a column that the view computes or does not have"))
+    };
+    let renamed = |node: NodeId| {
+        let name = statement.column_name(node).unwrap_or_default();
+        column(
+            shown
+                .iter()
+                .position(|it| it.name.as_bytes().eq_ignore_ascii_case(&name)),
+        )
+    };
+    let mut splices = Splices::default();
+    if matches!(tree.kind(root), NodeKind::Insert { .. }) {
+        let items = |kind| child(kind).into_iter().flat_map(|it| tree.children(it));
+        let (listed, assigned) = (items(NodeKind::Columns), items(NodeKind::Assignments));
+        for node in listed.chain(assigned.filter_map(|it| tree.children(it).next())) {
+            splices.replace(tree.span(node), renamed(node)?);
+        }
+        let mut target = base.table.clone();
+        if splices.is_empty() && child(NodeKind::Columns).is_none() {
+            let all = (0..shown.len())
+                .map(|it| column(Some(it)))
+                .collect::<Result<Vec<_>, _>>()?;
+            target.extend([b" (", &all.join(&b", "[..])[..], b")"].concat());
+        }
+        splices.replace(path(statement, used.node), target);
+        return Ok(splices.apply(statement.sql).bytes);
+    }
+    for found in &names.columns {
+        // A name that the view lacks must not find a column of its table.
+        if found.owner == Owner::Table(table.id)
+            || found.owner == Owner::Unknown && found.block == used.block
+        {
+            splices.replace(
+                tree.span(found.node),
+                [&alias[..], b".", renamed(found.node)?].concat(),
+            );
+        }
+    }
+    splices.replace(
+        tree.span(used.node),
+        [&base.table[..], b" AS ", &alias].concat(),
+    );
+    if let Some(condition) = &base.condition {
+        add_condition(statement, condition, &mut splices)?;
+    }
+    Ok(splices.apply(statement.sql).bytes)
+}
+
+/// Adds a view's WHERE to that of an UPDATE or DELETE.
+fn add_condition(
+    statement: &Statement<'_>,
+    condition: &[u8],
+    splices: &mut Splices,
+) -> Result<(), Refusal> {
+    let tree = statement.tree;
+    let child = |kind| tree.child(tree.root(), |it| it == kind);
+    if let Some(own) = child(NodeKind::Where).and_then(|it| tree.children(it).next()) {
+        let Span { start, end } = tree.span(own);
+        splices.insert(start, [b" (", condition, b") AND ("].concat());
+        splices.insert(end, ")");
+    } else {
+        let last = child(NodeKind::Assignments).or(child(NodeKind::From));
+        splices.insert(
+            tree.span(last.ok_or(Refusal::Confused)?).end,
+            [b" WHERE ", condition].concat(),
+        );
+    }
+    Ok(())
+}

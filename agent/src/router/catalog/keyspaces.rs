@@ -1,0 +1,85 @@
+//! What the router itself asks about the keyspaces of a statement: their shards, and which one is its home.
+
+use std::rc::Rc;
+
+use vt_planner::sharding::Shard;
+use vt_planner::vschema::CompiledKeyspace;
+use vt_proto::routing::RoutingSnapshot;
+
+use super::{Known, Names, StatementCatalog, is_open};
+use crate::router::pool::place::Target;
+
+/// A sharded keyspace as its clients name it, and the shard that answers for it.
+pub struct Home<'a> {
+    pub keyspace: &'a str,
+    pub vschema: &'a Rc<CompiledKeyspace>,
+    pub shards: &'a [Shard],
+    pub names: &'a Rc<Names>,
+}
+
+impl StatementCatalog {
+    /// The keyspace that keeps the statement's plan, if it concerns no other.
+    pub(super) fn only(&self) -> Option<&Known> {
+        let first = self.own.as_ref().or(self.named.first())?;
+        self.named
+            .iter()
+            .all(|it| it.route.name == first.route.name)
+            .then_some(&**first)
+            .filter(|_| self.chosen.is_none() && self.temporary_tables.is_empty())
+    }
+
+    pub(super) fn find(&self, keyspace: &str) -> Option<&Rc<Known>> {
+        let mut all = self.own.iter().chain(&self.named).chain(&self.sources);
+        all.find(|it| it.route.name.as_str() == keyspace)
+    }
+
+    #[must_use]
+    pub fn has(&self, keyspace: &str) -> bool {
+        self.find(keyspace).is_some()
+    }
+
+    /// Where the shards of sharded keyspaces are, with the numbers of their replica sets.
+    #[must_use]
+    pub fn targets(&self) -> Vec<(usize, Target)> {
+        let all = self.own.iter().chain(&self.named);
+        let sharded = all.filter(|it| it.vschema.is_some());
+        let shards = sharded.flat_map(|it| it.shards.iter().zip(&*it.targets));
+        shards.map(|(shard, it)| (shard.set, it.clone())).collect()
+    }
+
+    /// What to rename in answers, if a keyspace is sharded.
+    #[must_use]
+    pub fn names(&self) -> Option<Rc<Names>> {
+        let mut all = self.named.iter().chain(&self.own);
+        all.find(|it| it.vschema.is_some())
+            .map(|it| Rc::clone(&it.names))
+    }
+
+    /// The session's own keyspace, or the only one that is named, if it is sharded.
+    #[must_use]
+    pub fn home(&self) -> Option<Home<'_>> {
+        let own = self.own.as_ref().filter(|it| it.vschema.is_some());
+        let known = match &self.named[..] {
+            [only] if self.chosen.is_none() => Some(only),
+            _ => own,
+        };
+        let known = known.filter(|it| it.vschema.is_some()).or(own)?;
+        Some(Home {
+            keyspace: known.route.name.as_str(),
+            vschema: known.vschema.as_ref()?,
+            shards: match &self.chosen {
+                Some(chosen) => known.shards.get(chosen.clone())?,
+                None => &known.shards,
+            },
+            names: &known.names,
+        })
+    }
+
+    /// A shard for what all of them know, such as the columns of a table. One replica set without a primary must not hold up the others.
+    #[must_use]
+    pub fn any_shard(&self, keyspace: &str, snapshot: &RoutingSnapshot) -> Option<&Shard> {
+        let known = self.find(keyspace)?;
+        let open = known.targets.iter().position(|it| is_open(snapshot, it));
+        known.shards.get(open.unwrap_or(0))
+    }
+}

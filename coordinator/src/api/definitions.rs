@@ -1,0 +1,120 @@
+//! Checks a new vschema, or DDL for a sharded keyspace, before it is written. The coordinator cannot see tables and rows, so it asks a
+//! router, which runs the same check for its own clients.
+
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
+use tonic::Status;
+use vt_coordinator_core::{Core, intent, log::refusal::Refusal};
+use vt_proto::{
+    ids::KeyspaceName,
+    wire::{DefinitionCheck, SessionAnswers, Verdict, session_question::What},
+};
+
+use super::{error, routers::Routers};
+use crate::node::{Handle, NodeStatus};
+
+/// Routers connect to a new leader within about a second.
+const JOIN_TIME_MAX: Duration = Duration::from_secs(2);
+const JOIN_PAUSE: Duration = Duration::from_millis(100);
+/// `vtctl` waits 10 s for an answer.
+const CHECK_TIME_MAX: Duration = Duration::from_secs(6);
+
+/// What is to change.
+pub enum Change {
+    Vschema {
+        tables: Vec<(String, String)>,
+        replace: bool,
+    },
+    Schema(Vec<String>),
+}
+
+/// Fails if the change would hide rows. None: there was nothing to check.
+pub async fn check(
+    node: &Handle,
+    routers: &Routers,
+    keyspace: &KeyspaceName,
+    change: Change,
+) -> Result<Option<Verdict>, Status> {
+    let name = keyspace.clone();
+    let look = move |core: &Core, _: &NodeStatus| {
+        let state = core.state();
+        let (tables, replace, statements) = match change {
+            Change::Vschema { tables, replace } => (tables, replace, Vec::new()),
+            Change::Schema(statements) => (Vec::new(), false, statements),
+        };
+        let (vschema, after) = intent::vschema_change(state, &name, &tables, replace)?;
+        let mut sets = state
+            .shards_in(&name)
+            .filter_map(|it| state.replica_sets.get(&it.value.replica_set));
+        // Before a replica set has had a primary, the keyspace has no table.
+        let has_servers = sets.all(|it| it.value.primary.is_some() || it.value.epoch.0 > 0);
+        (has_servers && (after != vschema || !statements.is_empty())).then(|| DefinitionCheck {
+            keyspace: name.to_string(),
+            new_vschema: if after == vschema {
+                String::new()
+            } else {
+                after
+            },
+            vschema,
+            statements,
+            revision: 0,
+        })
+    };
+    let Some(check) = node.read(true, look).await.map_err(error::of_read)? else {
+        return Ok(None);
+    };
+    let Some(router) = able_router(routers).await else {
+        let warning = "no router could check this against the tables: none is connected, or all are of an older version";
+        tracing::warn!(%keyspace, "{warning}");
+        return Ok(Some(Verdict {
+            warnings: vec![warning.to_owned()],
+            ..Verdict::default()
+        }));
+    };
+    let answers = routers
+        .ask_within(What::Check(check), |it| it == router, CHECK_TIME_MAX)
+        .await;
+    let reason = match verdicts(answers).next() {
+        Some((
+            _,
+            Verdict {
+                refusal: Some(reason),
+                ..
+            },
+        )) => reason,
+        Some((_, verdict)) => return Ok(Some(verdict)),
+        None => format!(
+            "router {router} could not check the tables of {keyspace} within {} s; see that their primaries serve, or send the change \
+             to a router as SQL, where the check has no time limit",
+            CHECK_TIME_MAX.as_secs()
+        ),
+    };
+    Err(error::of_refusal(&Refusal::Invalid { reason }))
+}
+
+/// Returns when the connected routers have this revision, or after a second. One with an older vschema would put the rows of a new
+/// table into the first shard.
+pub async fn await_routers(routers: &Routers, revision: u64) -> SessionAnswers {
+    let check = DefinitionCheck {
+        revision,
+        ..DefinitionCheck::default()
+    };
+    routers.ask(What::Check(check), |_| true).await
+}
+
+async fn able_router(routers: &Routers) -> Option<String> {
+    let deadline = Instant::now() + JOIN_TIME_MAX;
+    while routers.count() == 0 && Instant::now() < deadline {
+        sleep(JOIN_PAUSE).await;
+    }
+    verdicts(await_routers(routers, 0).await)
+        .next()
+        .map(|it| it.0)
+}
+
+fn verdicts(all: SessionAnswers) -> impl Iterator<Item = (String, Verdict)> {
+    all.answers
+        .into_iter()
+        .filter_map(|it| Some((it.router, it.answer?.verdict?)))
+}

@@ -1,0 +1,156 @@
+//! A sharded keyspace behaves as one database. `one_database.txt` has the statements, and says how they are read.
+
+use std::sync::Arc;
+
+use anyhow::{Context as _, bail, ensure};
+
+use mysql_async::{Conn, InfileData, Row, Value, prelude::Queryable as _};
+use tokio::{sync::Barrier, task::JoinSet};
+use vt_tests::{
+    cluster::{
+        local::{LocalCluster, REPLICA_SET, SECOND_SET},
+        login::Login,
+    },
+    tidy::root,
+};
+
+use super::sharding::create;
+
+const SHARDED: &str = "as_one";
+const WHOLE: &str = "as_one_whole";
+const VSCHEMA: &str = r#"{"sharded": true, "tables": {"coin": {"type": "reference"}}}"#;
+
+/// What a client sees of one statement.
+#[derive(Debug, PartialEq)]
+struct Outcome {
+    rows: Vec<Vec<Value>>,
+    affected_rows: u64,
+    has_insert_id: bool,
+}
+
+pub async fn behaves_as_one_database(cluster: &LocalCluster) -> anyhow::Result<()> {
+    create(cluster, SHARDED, &[REPLICA_SET, SECOND_SET], VSCHEMA).await?;
+    let whole = ["keyspace", "create", WHOLE, "--replica-set", REPLICA_SET];
+    cluster.vtctl(&whole).await?;
+    let script = std::fs::read_to_string(root().join("tests/tests/cluster/one_database.txt"))?;
+    let routers = cluster.routers().await?;
+    for (part, router) in script.split("\nreconnect\n").zip(routers.iter().cycle()) {
+        let mut sharded = router.connect(Some(SHARDED)).await?;
+        let mut whole = router.connect(Some(WHOLE)).await?;
+        for line in part
+            .lines()
+            .filter(|it| !it.is_empty() && !it.starts_with('#'))
+        {
+            let played = play(&mut sharded, &mut whole, line).await;
+            played.with_context(|| line.to_owned())?;
+        }
+    }
+    upserts_of_one_value_take_turns(&routers).await
+}
+
+/// The script has left the table `person`, whose name has a consistent lookup.
+async fn upserts_of_one_value_take_turns(routers: &[Login]) -> anyhow::Result<()> {
+    const SESSIONS: usize = 6;
+    const NAMES: usize = 20;
+    let mut session = routers[0].connect(Some(SHARDED)).await?;
+    let (barrier, mut tasks) = (Arc::new(Barrier::new(SESSIONS)), JoinSet::new());
+    for (number, router) in routers.iter().cycle().take(SESSIONS).enumerate() {
+        let (mut session, barrier) = (router.connect(Some(SHARDED)).await?, Arc::clone(&barrier));
+        tasks.spawn(async move {
+            for name in 0..NAMES {
+                barrier.wait().await;
+                let id = 100 * (number + 1) + name;
+                let sql = format!("INSERT INTO person VALUES ({id}, 'n{name}', 1) ON DUPLICATE KEY UPDATE visits = visits + 1");
+                session.query_drop(sql).await?;
+            }
+            anyhow::Ok(())
+        });
+    }
+    while let Some(done) = tasks.join_next().await {
+        done??;
+    }
+    let counts = "SELECT COUNT(*), SUM(visits), (SELECT COUNT(*) - 1 FROM by_name_vitrail_lookup) FROM person WHERE id >= 100";
+    let found: Option<(usize, usize, usize)> = session.query_first(counts).await?;
+    ensure!(found == Some((NAMES, NAMES * SESSIONS, NAMES)), "{found:?}");
+    Ok(())
+}
+
+async fn play(sharded: &mut Conn, whole: &mut Conn, line: &str) -> anyhow::Result<()> {
+    let is_directive = line.starts_with(char::is_lowercase);
+    let (directive, sql) = line
+        .split_once(": ")
+        .filter(|_| is_directive)
+        .unwrap_or(("", line));
+    let found = outcomes(sharded, sql).await?;
+    match directive.split_once(' ').unwrap_or((directive, "")) {
+        ("", _) => {
+            let expected = outcomes(whole, sql).await?;
+            let codes = |it: &Outcomes| it.as_ref().err().map(|it| it.code);
+            let is_same =
+                codes(&found) == codes(&expected) && found.as_ref().ok() == expected.as_ref().ok();
+            ensure!(is_same, "{found:?}, not {expected:?}");
+        }
+        ("shards", _) => ensure!(found.is_ok(), "{found:?}"),
+        ("error", code) => ensure!(
+            found.as_ref().is_err_and(|it| it.code.to_string() == code),
+            "{found:?}"
+        ),
+        ("warns", text) => {
+            whole.query_drop(sql).await?;
+            let warnings: Vec<(String, u16, String)> = sharded.query("SHOW WARNINGS").await?;
+            ensure!(
+                found.is_ok() && warnings.iter().any(|it| it.2.contains(text)),
+                "{found:?} {warnings:?}"
+            );
+        }
+        _ => bail!("unknown directive {directive}"),
+    }
+    Ok(())
+}
+
+type Outcomes = Result<Vec<Outcome>, mysql_async::ServerError>;
+
+async fn outcomes(session: &mut Conn, sql: &str) -> anyhow::Result<Outcomes> {
+    if let Some(name) = sql
+        .strip_prefix("LOAD DATA LOCAL INFILE '")
+        .and_then(|it| it.split('\'').next())
+    {
+        let content = name.replace(r"\\", r"\");
+        session.set_infile_handler(async move {
+            Ok(Box::pin(tokio_stream::iter([Ok(content.into())])) as InfileData)
+        });
+    }
+    let read = async {
+        let mut result = session.query_iter(sql).await?;
+        let mut all = Vec::new();
+        loop {
+            // The count of ALTER depends on how the server runs it, and SET with a subquery runs as SELECT ... INTO.
+            let has_count = result.columns_ref().is_empty()
+                && !sql.starts_with("ALTER")
+                && !sql.starts_with("SET");
+            let (affected_rows, has_insert_id) = match has_count {
+                true => (result.affected_rows(), result.last_insert_id().is_some()),
+                false => (0, false),
+            };
+            let rows = result
+                .collect::<Row>()
+                .await?
+                .into_iter()
+                .map(Row::unwrap)
+                .collect();
+            all.push(Outcome {
+                rows,
+                affected_rows,
+                has_insert_id,
+            });
+            if result.is_empty() {
+                return Ok(all);
+            }
+        }
+    };
+    match read.await {
+        Ok(all) => Ok(Ok(all)),
+        Err(mysql_async::Error::Server(error)) => Ok(Err(error)),
+        Err(error) => Err(error.into()),
+    }
+}
