@@ -8,12 +8,13 @@ mod restored;
 use std::time::{Duration, Instant};
 
 use tokio::time::{sleep, timeout};
-use vt_planner::sharding::{Sequence, SequenceKind};
+use vt_planner::sharding::{Refusal, Sequence, SequenceKind};
 
 pub(super) use self::automatic::COUNTER_TABLE;
 use super::Executor;
 use crate::router::backend::Failure;
 use crate::router::catalog::sequences::{Block, Counter, History, lease};
+use crate::router::error::RouterError;
 
 /// After so long a session asks the server itself, and does not wait for the one before it.
 const TURN_TIME_MAX: Duration = Duration::from_secs(1);
@@ -113,7 +114,11 @@ impl Executor<'_> {
         if counter.is_past(id, asked) {
             return Ok(());
         }
-        let sequence = &self.resolve_sequence(sequence).await?;
+        let sequence = &match self.resolve_sequence(sequence).await {
+            // No router takes ids from a sequence that it cannot find, and rows may be loaded before it exists.
+            Err(Failure::Answer(RouterError::OverShards(Refusal::Construct(_)))) => return Ok(()),
+            found => found?,
+        };
         // A client that inserts ascending ids one by one would otherwise need a commit for each.
         let next = id
             .saturating_add(1)
