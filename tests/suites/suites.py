@@ -239,8 +239,9 @@ class Sharded:
         ".java": "java -cp /usr/share/java/mariadb-java-client.jar",
     }
 
-    def __init__(self, program, version, is_whole=False, **more):
+    def __init__(self, program, version, is_whole=False, shards=4, **more):
         self.is_whole = is_whole
+        self.shards = shards
         self.program = HERE / "sharded" / program
         self.version = version
         self.more = more
@@ -288,7 +289,7 @@ class Sharded:
                 cursor.execute(f"CREATE TABLE {lookup['table']} ({lookup['from']} VARCHAR(200) PRIMARY KEY, {lookup['to']} VARBINARY(16))")
             connection.commit()
         sets = [word for name in REPLICA_SETS for word in ("--replica-set", name)]
-        places.vtctl(cluster, "keyspace", "create", keyspace, "--sharded", "--shards", "4", *sets)
+        places.vtctl(cluster, "keyspace", "create", keyspace, "--sharded", "--shards", str(self.shards), *sets)
         places.vtctl(cluster, "vschema", "apply", "--keyspace", keyspace, str(vschema))
 
 
@@ -323,6 +324,11 @@ def debian(name):
     return said_by("dpkg-query", "--show", "--showformat=${source:Upstream-Version}", name)
 
 
+def unpacked(name):
+    """The version of a Debian package that `run` has unpacked."""
+    return lambda: re.search(r"_(?:\d+%3a)?([\d.]+)", next((HOME / "debian").glob(f"{name}_*.deb")).name)[1]
+
+
 SUITES = {
     "pymysql": Pytest("pymysql", pymysql_itself),
     "mysqlclient": Pytest("mysqlclient", mysqlclient),
@@ -350,6 +356,8 @@ SUITES = {
     "sharded-tpcc-prepared": Sharded("tpcc.py", package("mysql-connector-python"), VT_PREPARED="1"),
     "sharded-sysbench": Sharded("sysbench.py", said_by("sysbench", "--version")),
     "sharded-sysbench-prepared": Sharded("sysbench.py", said_by("sysbench", "--version"), VT_PREPARED="1"),
+    "sharded-wordpress": Sharded("wordpress.py", unpacked("wordpress"), shards=16),
+    "sharded-mediawiki": Sharded("mediawiki.py", unpacked("mediawiki"), shards=16),
 }
 
 
