@@ -27,7 +27,7 @@ use std::rc::Rc;
 use std::time::Instant;
 
 use vt_interpreter::Changes;
-use vt_planner::sharding::{Merged, Part, Route, Scatter};
+use vt_planner::sharding::{Merged, Part, Plan, Route, Scatter};
 use vt_planner::{Kind, Traits};
 use vt_wire::scanner::Summary;
 
@@ -184,6 +184,20 @@ impl Executor<'_> {
         }
     }
 
+    async fn reply_to_write(
+        &mut self,
+        plan: Plan,
+        analysis: &Analysis,
+        sequence: u8,
+    ) -> Result<Reply, Failure> {
+        let mut changes = self.run_write(plan).await?;
+        if analysis.first.kind == Kind::Update {
+            // No server has said so if planning found no row.
+            changes.updated.get_or_insert((0, 0));
+        }
+        Ok(Reply::Changed(changes, sequence))
+    }
+
     async fn plan_and_run(
         &mut self,
         catalog: &mut StatementCatalog,
@@ -241,14 +255,7 @@ impl Executor<'_> {
             Route::One(part) => return Ok(Reply::Forward(self.statement_of(part)?)),
             Route::Appended(ref parts) => (parts, None),
             Route::Merged(ref order) => (&order.parts, Some(order)),
-            _ => {
-                let mut changes = self.run_write(plan).await?;
-                if analysis.first.kind == Kind::Update {
-                    // No server has said so if planning found no row.
-                    changes.updated.get_or_insert((0, 0));
-                }
-                return Ok(Reply::Changed(changes, sequence));
-            }
+            _ => return self.reply_to_write(plan, analysis, sequence).await,
         };
         let rows_max = rows_max(parts);
         let sent = self

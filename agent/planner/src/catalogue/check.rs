@@ -262,6 +262,47 @@ fn keeps_values(old: &Column, new: &ColumnDefinition, table_collation: &str) -> 
     }
 }
 
+/// Checks a column of a vindex that the entry `after` adds.
+fn check_new_column(
+    vschema: &CompiledKeyspace,
+    facts: &TableFacts,
+    after: &CompiledTable,
+    vindex: &TableVindex,
+    name: &String,
+) -> Result<(), String> {
+    let table = facts.name();
+    let subject = format!("vindex {} cannot use column {name} of {table}", vindex.name);
+    let Some(column) = facts.column(name) else {
+        let names: Vec<_> = facts.columns.iter().map(|it| it.name.as_str()).collect();
+        return Err(format!(
+            "{subject}: there is no such column. The table has {}",
+            names.join(", ")
+        ));
+    };
+    let is_cascaded = is_cascaded(
+        &facts.cascades,
+        vschema,
+        name,
+        Some(vindex) == after.primary(),
+    );
+    if column.is_updated || column.is_generated || is_cascaded {
+        return Err(format!(
+            "{subject}: MySQL sets it by itself. Choose a column that the application sets"
+        ));
+    }
+    if vindex.is_owned
+        && facts
+            .cascades
+            .iter()
+            .any(|it| it.deletes_rows || it.sets_null)
+    {
+        return Err(format!(
+            "{subject}: a foreign key deletes or changes its rows without the lookup's. Remove ON DELETE CASCADE and SET NULL first"
+        ));
+    }
+    Ok(())
+}
+
 /// Checks a table that gets another vschema entry; `before` is None if it had none. Returns what its rows have to prove.
 pub fn check_entry<'a>(
     vschema: &CompiledKeyspace,
@@ -272,7 +313,6 @@ pub fn check_entry<'a>(
     if !facts.is_table() {
         return Ok(Vec::new());
     }
-    let table = facts.name();
     let is_new = |vindex: &TableVindex| {
         let mut known = before.into_iter().flat_map(|it| &it.vindexes);
         !known.any(|it| {
@@ -281,35 +321,7 @@ pub fn check_entry<'a>(
         })
     };
     for (vindex, name) in key_columns(after).filter(|it| is_new(it.0)) {
-        let subject = format!("vindex {} cannot use column {name} of {table}", vindex.name);
-        let Some(column) = facts.column(name) else {
-            let names: Vec<_> = facts.columns.iter().map(|it| it.name.as_str()).collect();
-            return Err(format!(
-                "{subject}: there is no such column. The table has {}",
-                names.join(", ")
-            ));
-        };
-        let is_cascaded = is_cascaded(
-            &facts.cascades,
-            vschema,
-            name,
-            Some(vindex) == after.primary(),
-        );
-        if column.is_updated || column.is_generated || is_cascaded {
-            return Err(format!(
-                "{subject}: MySQL sets it by itself. Choose a column that the application sets"
-            ));
-        }
-        if vindex.is_owned
-            && facts
-                .cascades
-                .iter()
-                .any(|it| it.deletes_rows || it.sets_null)
-        {
-            return Err(format!(
-                "{subject}: a foreign key deletes or changes its rows without the lookup's. Remove ON DELETE CASCADE and SET NULL first"
-            ));
-        }
+        check_new_column(vschema, facts, after, vindex, name)?;
     }
     let moves = before.is_none_or(|it| placement(it) != placement(after));
     let options = LexOptions::default();

@@ -1,6 +1,7 @@
 //! The planner's output: texts for servers, the steps that order them, and the questions that must
 //! be answered first.
 
+mod details;
 pub mod entries;
 pub mod merged;
 pub mod probe;

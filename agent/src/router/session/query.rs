@@ -225,9 +225,7 @@ impl Session {
                     }
                 }
             };
-            if analysis.traits.contains(Traits::READS_USER_VARIABLE) {
-                self.check_for_variables(&text, &mut analysis);
-            }
+            self.check_for_variables(&text, &mut analysis);
             incoming.replace_text(length, &text);
             length = text.len();
             give_back(text);
@@ -253,9 +251,10 @@ impl Session {
 
     /// Once the planner has written their values into the text, the statement need not run where the user variables are.
     fn check_for_variables(&self, text: &[u8], analysis: &mut Analysis) {
-        if !classify(text, &self.state.lex)
-            .traits
-            .intersects(Traits::USER_VARIABLES)
+        if analysis.traits.contains(Traits::READS_USER_VARIABLE)
+            && !classify(text, &self.state.lex)
+                .traits
+                .intersects(Traits::USER_VARIABLES)
         {
             analysis.traits = analysis.traits.without(Traits::READS_USER_VARIABLE);
         }

@@ -3,11 +3,8 @@
 
 use crate::LexOptions;
 use crate::cursor::{Cursor, Item};
-use crate::sharding::catalog::Shard;
-use crate::sharding::plan::Part;
-use crate::splice::{Splices, qualified, quoted};
+use crate::splice::{Splices, quoted};
 use crate::token::{Span, TokenKind};
-use crate::value::hex;
 
 /// Queries run in this schema, so that SHOW CREATE VIEW writes each table with its own.
 pub const NEUTRAL_SCHEMA: &str = "information_schema";
@@ -37,44 +34,9 @@ impl Details {
         has_stray_rows: false,
         has_triggers: false,
     };
-
-    /// One query for each replica set. Together they return the index of each of these shards in which the table has a row.
-    pub fn filled_shards(shards: &[Shard], from: usize, table: &[u8]) -> Vec<Part> {
-        let mut parts: Vec<Part> = Vec::new();
-        for (index, shard) in shards.iter().enumerate().skip(from) {
-            let head = format!("(SELECT {index} FROM ");
-            let branch = [
-                head.as_bytes(),
-                &qualified(&shard.schema, table),
-                b" LIMIT 1)",
-            ]
-            .concat();
-            match parts.iter_mut().find(|it| it.set == shard.set) {
-                Some(part) => part.text.unite(&branch.into()),
-                None => parts.push(Part::new(shard.set, NEUTRAL_SCHEMA.to_owned(), branch)),
-            }
-        }
-        parts
-    }
-
-    /// Returns the body of each trigger of the table.
-    pub fn triggers(shard: &Shard, table: &[u8]) -> Part {
-        let sql = format!(
-            "SELECT action_statement FROM information_schema.triggers WHERE event_object_schema = 0x{} AND event_object_table = 0x{}",
-            hex(shard.schema.as_bytes()),
-            hex(table)
-        );
-        Part::new(shard.set, NEUTRAL_SCHEMA.to_owned(), sql)
-    }
 }
 
 impl View {
-    /// The second column of its answer is for [`View::read`].
-    pub fn query(shard: &Shard, name: &[u8]) -> Part {
-        let sql = [b"SHOW CREATE VIEW ", &qualified(&shard.schema, name)[..]].concat();
-        Part::new(shard.set, NEUTRAL_SCHEMA.to_owned(), sql)
-    }
-
     /// Reads the CREATE VIEW statement that the shard with this schema shows.
     pub fn read(sql: &[u8], schema: &str, keyspace: &str) -> Option<Self> {
         let items: Vec<Item> = Cursor::new(sql, 0, &LexOptions::default()).collect();

@@ -1,0 +1,46 @@
+//! The queries that read the [`Details`] of a table.
+
+use super::Part;
+use crate::sharding::catalog::Shard;
+use crate::sharding::catalog::details::{Details, NEUTRAL_SCHEMA, View};
+use crate::splice::qualified;
+use crate::value::hex;
+
+impl Details {
+    /// One query for each replica set. Together they return the index of each of these shards in which the table has a row.
+    pub fn filled_shards(shards: &[Shard], from: usize, table: &[u8]) -> Vec<Part> {
+        let mut parts: Vec<Part> = Vec::new();
+        for (index, shard) in shards.iter().enumerate().skip(from) {
+            let head = format!("(SELECT {index} FROM ");
+            let branch = [
+                head.as_bytes(),
+                &qualified(&shard.schema, table),
+                b" LIMIT 1)",
+            ]
+            .concat();
+            match parts.iter_mut().find(|it| it.set == shard.set) {
+                Some(part) => part.text.unite(&branch.into()),
+                None => parts.push(Part::new(shard.set, NEUTRAL_SCHEMA.to_owned(), branch)),
+            }
+        }
+        parts
+    }
+
+    /// Returns the body of each trigger of the table.
+    pub fn triggers(shard: &Shard, table: &[u8]) -> Part {
+        let sql = format!(
+            "SELECT action_statement FROM information_schema.triggers WHERE event_object_schema = 0x{} AND event_object_table = 0x{}",
+            hex(shard.schema.as_bytes()),
+            hex(table)
+        );
+        Part::new(shard.set, NEUTRAL_SCHEMA.to_owned(), sql)
+    }
+}
+
+impl View {
+    /// The second column of its answer is for [`View::read`].
+    pub fn query(shard: &Shard, name: &[u8]) -> Part {
+        let sql = [b"SHOW CREATE VIEW ", &qualified(&shard.schema, name)[..]].concat();
+        Part::new(shard.set, NEUTRAL_SCHEMA.to_owned(), sql)
+    }
+}
