@@ -243,6 +243,9 @@ impl LoadData {
         let has_charset = parser.accept("CHARACTER SET") || parser.accept("CHARSET");
         let charset = has_charset.then(|| parser.name()).transpose()?;
         let format = parser.format()?;
+        if format.field_end == format.line_end {
+            return refuse("with the same terminator for fields and lines; end lines with another");
+        }
         let mut lines_to_skip = 0;
         if parser.accept("IGNORE") {
             let count = parser.next(|it| it == TokenKind::Number)?.span;
