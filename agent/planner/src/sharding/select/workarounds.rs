@@ -70,6 +70,21 @@ fn avoid_subquery_lookups(
         let is_semi_join = !is_negated && conditions.any(|it| it.node == node);
         let mut inner = tree.descendants(subquery);
         let list = inner.find(|it| tree.kind(*it) == NodeKind::SelectList);
+        for value in list
+            .iter()
+            .flat_map(|it| tree.children(*it))
+            .map(|it| value_of(tree, it))
+        {
+            // Any release looks a string up in such an index of a BIT column by its bytes, and not as a number.
+            if !is_semi_join
+                && (ColumnResolver { statement, all })
+                    .stored(value)
+                    .is_some_and(|it| it.1.kind == ColumnKind::Bit)
+            {
+                splices.insert(tree.span(value).start, "(0 + ");
+                splices.insert(tree.span(value).end, ")");
+            }
+        }
         let list = list.filter(|it| {
             is_negated && tree.children(*it).count() > 1
                 || !is_semi_join && filters_union(statement, subquery)

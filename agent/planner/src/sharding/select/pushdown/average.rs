@@ -51,7 +51,9 @@ impl Pushdown<'_, '_> {
         if is_double || self.is_shown(place) {
             return Some(quotient(""));
         }
-        if !self.statement.catalog.has_usual_precision() {
+        // With ROLLUP, MySQL may round an average before it computes with it.
+        let has_rollup = self.clause(NodeKind::GroupBy { rollup: true }).is_some();
+        if has_rollup || !self.statement.catalog.has_usual_precision() {
             return None;
         }
         let scale = self.scale(argument).map(|it| it + ADDED_DIGITS);

@@ -227,6 +227,8 @@ impl Pushdown<'_, '_> {
             _ if self.adds_quotients(call, function) => self.sum_of_quotients(call, function)?,
             Function::Sum => combine("SUM", self.sum(argument)),
             Function::Avg => self.average(call, call)?,
+            // In a derived table, the result would have a weaker collation than on one server.
+            Function::Min | Function::Max if self.is_constant_text(argument) => return None,
             Function::Min => combine("MIN", self.column(argument)),
             Function::Max => combine("MAX", self.column(argument)),
             Function::AnyValue => combine("ANY_VALUE", self.column(argument)),
@@ -237,6 +239,12 @@ impl Pushdown<'_, '_> {
         };
         self.replace(call, with);
         Some(())
+    }
+
+    fn is_constant_text(&self, node: NodeId) -> bool {
+        let tree = self.statement.tree;
+        let has = |kind: NodeKind| tree.descendants(node).any(|it| tree.kind(it) == kind);
+        has(NodeKind::Literal(Literal::Text)) && !has(NodeKind::Column)
     }
 
     /// Has each shard compute `text`, and returns the call of `combiner` that makes one value of theirs.
