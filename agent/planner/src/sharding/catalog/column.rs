@@ -80,7 +80,7 @@ impl ColumnKind {
     };
 
     /// Characters or bytes.
-    pub(crate) fn is_string(self) -> bool {
+    pub fn is_string(self) -> bool {
         matches!(
             self,
             Self::Text | Self::FixedText | Self::Binary | Self::FixedBinary(_)
@@ -89,6 +89,15 @@ impl ColumnKind {
 }
 
 impl Column {
+    /// Whether IGNORE or a lenient `sql_mode` would store NULL as a value with another hash. Vindexes take NULL for the empty string.
+    pub(crate) fn converts_null(&self) -> bool {
+        !self.is_nullable
+            && !matches!(
+                self.kind,
+                ColumnKind::Text | ColumnKind::FixedText | ColumnKind::Binary
+            )
+    }
+
     /// Reads `DATA_TYPE` and `COLUMN_TYPE` of the information schema.
     pub fn of_type(name: &str, data_type: &str, column_type: &str) -> Self {
         Self::described(name, data_type, column_type, "", "")

@@ -148,6 +148,9 @@ impl<'a> InsertRows<'a> {
                 Key::Text(text) if self.column(name).is_some_and(|it| !it.holds(&text)) => {
                     return Err(Refusal::KeyTooLong(name.clone()));
                 }
+                Key::Null if self.column(name).is_some_and(Column::converts_null) => {
+                    return Err(Refusal::NullKey(name.clone()));
+                }
                 key => found.push(key),
             }
         }

@@ -55,6 +55,7 @@ pub fn id<'v>(
             Key::Text(text) if !column.holds(&text) => {
                 return Err(Refusal::KeyTooLong(name.clone()));
             }
+            Key::Null if column.converts_null() => return Err(Refusal::NullKey(name.clone())),
             key => found.push(key),
         }
     }
