@@ -9,11 +9,16 @@ use vt_planner::syntax::{Literal, Modes, NodeId, NodeKind, Operator, parse};
 
 use crate::outcome::{Difference, Outcome, run};
 
-/// So many orders are tried. One `A` among many `a` seldom comes first in its group.
+/// So many orders are tried.
 const ORDERS: usize = 24;
+/// One `A` among many `a` seldom comes first in its group.
+const ORDERS_FOR_EQUAL_TEXTS: usize = 240;
 
 /// Errors that depend on which rows the server looks at first, or at all: out of range, bad JSON, the time limit.
 const BY_CHANCE: [u16; 10] = [3024, 1690, 3140, 3141, 3143, 3146, 3156, 1292, 3854, 1242];
+
+/// A string that is no time is compared with one.
+const BAD_TIME: u16 = 1525;
 
 /// Why nothing can be said, if one answer is such an error: the server may come to it or not, by its plan for the statement.
 pub fn by_chance(expected: &Outcome, found: &Outcome) -> Option<String> {
@@ -119,6 +124,14 @@ impl Doubt {
         if let Some(reason) = by_chance(expected, found) {
             return Ok(Judgement::Open(reason));
         }
+        if found.code() == Some(BAD_TIME)
+            && self.run_unfiltered(sql).await?.code() == Some(BAD_TIME)
+        {
+            return Ok(Judgement::Open(
+                "error 1525, which one server also gives if no WHERE spares it the comparison"
+                    .to_owned(),
+            ));
+        }
         if expected.difference(found) == Some(Difference::Order)
             && let Some(is_right) = is_sorted_alike(sql, expected, found)
         {
@@ -134,12 +147,12 @@ impl Doubt {
 
         let is_ordered = has_order(sql);
         let mut is_open = false;
-        let whole = String::from_utf8_lossy(sql).into_owned();
-        let text = self
-            .tables
-            .iter()
-            .fold(whole, |text, it| text.replace(it, bare(it)));
-        for number in 0..ORDERS {
+        let text = self.for_copies(sql);
+        for number in 0..if is_folded {
+            ORDERS_FOR_EQUAL_TEXTS
+        } else {
+            ORDERS
+        } {
             self.copy(&text, number).await?;
             let other = run(&mut self.conn, text.as_bytes()).await?;
             let is_like = |one: &Outcome| match one.difference(&other) {
@@ -156,21 +169,7 @@ impl Doubt {
             }
         }
         if !is_open {
-            self.conn.query_drop("USE derived").await?;
-            let other = run(&mut self.conn, text.as_bytes()).await?;
-            self.conn.query_drop("USE doubt").await?;
-            // A condition that is pushed into the parts of a UNION compares by each part's collation, not by the UNION's.
-            self.set("SET optimizer_switch = 'derived_condition_pushdown=off'")
-                .await?;
-            let unindexed = run(&mut self.conn, &without_index_lookups(text.as_bytes())).await?;
-            self.set("SET optimizer_switch = 'derived_condition_pushdown=default'")
-                .await?;
-            let unmerged = self.run_unmerged(text.as_bytes()).await?;
-            let is_ours = |it: &Outcome| it.is_like(found) && !it.is_like(expected);
-            return Ok(match [other, unindexed, unmerged].iter().any(is_ours) {
-                true => Judgement::Fault,
-                false => Judgement::Wrong,
-            });
+            return self.judge_by_other_plans(&text, expected, found).await;
         }
         Ok(match is_folded {
             true => Judgement::Right,
@@ -178,6 +177,62 @@ impl Doubt {
                 Judgement::Open("the answer depends on the order of rows or on indexes".to_owned())
             }
         })
+    }
+
+    async fn judge_by_other_plans(
+        &mut self,
+        text: &str,
+        expected: &Outcome,
+        found: &Outcome,
+    ) -> Result<Judgement> {
+        self.conn.query_drop("USE derived").await?;
+        let other = run(&mut self.conn, text.as_bytes()).await?;
+        self.conn.query_drop("USE doubt").await?;
+        // A condition that is pushed into the parts of a UNION compares by each part's collation, not by the UNION's.
+        self.set("SET optimizer_switch = 'derived_condition_pushdown=off'")
+            .await?;
+        let unindexed = run(&mut self.conn, &without_index_lookups(text.as_bytes())).await?;
+        self.set("SET optimizer_switch = 'derived_condition_pushdown=default'")
+            .await?;
+        let unmerged = self.run_unmerged(text.as_bytes()).await?;
+        let is_ours = |it: &Outcome| it.is_like(found) && !it.is_like(expected);
+        Ok(match [other, unindexed, unmerged].iter().any(is_ours) {
+            true => Judgement::Fault,
+            false => Judgement::Wrong,
+        })
+    }
+
+    /// For an answer whose columns have other names than the expected ones.
+    pub async fn judge_names(&mut self, sql: &[u8], found: &Outcome) -> Result<Judgement> {
+        let text = self.for_copies(sql);
+        self.copy(&text, 0).await?;
+        Ok(
+            match self.run_unmerged(text.as_bytes()).await?.is_like(found) {
+                true => Judgement::Fault,
+                false => Judgement::Wrong,
+            },
+        )
+    }
+
+    fn for_copies(&self, sql: &[u8]) -> String {
+        let whole = String::from_utf8_lossy(sql).into_owned();
+        self.tables
+            .iter()
+            .fold(whole, |text, it| text.replace(it, bare(it)))
+    }
+
+    async fn run_unfiltered(&mut self, sql: &[u8]) -> Result<Outcome> {
+        let mut text = self.for_copies(sql).into_bytes();
+        self.copy(&String::from_utf8_lossy(&text), 0).await?;
+        while let Ok(tree) = parse(&text, &LexOptions::default(), Modes::default())
+            && let Some(filter) = tree
+                .descendants(tree.root())
+                .find(|it| tree.kind(*it) == NodeKind::Where)
+        {
+            let span = tree.span(filter);
+            text.drain(span.start..span.end);
+        }
+        run(&mut self.conn, &text).await
     }
 
     /// When MySQL merges a derived table into the query around it, it may lose or confuse the names of its columns.

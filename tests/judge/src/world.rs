@@ -28,6 +28,8 @@ pub struct World {
     pub default: Option<String>,
     /// The session has set `div_precision_increment`.
     pub has_own_precision: bool,
+    /// The session has an `sql_mode` without strict mode.
+    pub is_lenient: bool,
     pub key_limits: KeyLimits,
     /// None: so few that small tables are copied in batches.
     pub batch_rows: Option<usize>,
@@ -183,6 +185,10 @@ impl Catalog for World {
 
     fn is_inner_query(&self) -> bool {
         self.is_inner_query
+    }
+
+    fn is_strict(&self) -> bool {
+        !self.is_lenient
     }
 
     fn has_usual_precision(&self) -> bool {

@@ -167,6 +167,7 @@ impl Court {
             self.session = setting;
             if let Side::OneServer(sharded) = &mut self.side {
                 sharded.world.has_own_precision = !setting.ends_with("increment = DEFAULT");
+                sharded.world.is_lenient = setting.contains("sql_mode = 'ONLY_FULL_GROUP_BY'");
             }
         }
         // Only a router takes parameters.
@@ -332,7 +333,7 @@ impl Court {
         match expected.difference(found) {
             None => Ok(Judgement::Right),
             Some(Difference::Order) if !has_order(sql.as_bytes()) => Ok(Judgement::Right),
-            Some(Difference::Columns) => Ok(Judgement::Wrong),
+            Some(Difference::Columns) => self.doubt.judge_names(sql.as_bytes(), found).await,
             _ => Ok(
                 match self.doubt.judge(sql.as_bytes(), expected, found).await? {
                     Judgement::Wrong if self.agree_untransformed(sql).await? => Judgement::Fault,
