@@ -42,6 +42,14 @@ enum Command {
         #[arg(long)]
         router: bool,
     },
+    /// Generated DDL, vschema changes, triggers, views and writes of two sessions, through the router at VT_JUDGE_ROUTER
+    /// (mysql://USER:PASSWORD@HOST:PORT). It needs a sharded keyspace `changing`, whose tables are dropped. Ends with 1 if an answer is wrong.
+    Schema {
+        #[arg(long, default_value_t = 1)]
+        seed: u64,
+        #[arg(long, default_value_t = 600)]
+        steps: usize,
+    },
     /// Prints the vschema of the generated tables.
     Vschema,
     /// Statements that Vitess is tested with: whose plan is the same, whose answer is right all the same, and which are refused.
@@ -117,6 +125,13 @@ async fn judge(command: Command) -> Result<bool> {
             let report = generate(&wish).await?;
             print!("{report}");
             report.wrong == 0 && report.refused() * 10 <= report.compared + report.refused()
+        }
+        Command::Schema { seed, steps } => {
+            let url = std::env::var("VT_JUDGE_ROUTER").context("VT_JUDGE_ROUTER")?;
+            let report =
+                crate::schema::compare(&mysql_async::Opts::from_url(&url)?, seed, steps).await?;
+            print!("{report}");
+            report.wrong == 0
         }
         Command::Vschema => {
             println!("{}", vschema());

@@ -2,7 +2,7 @@
 
 mod change;
 mod court;
-mod dice;
+pub(crate) mod dice;
 mod expression;
 mod prepared;
 mod query;

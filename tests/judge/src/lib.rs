@@ -9,6 +9,7 @@ pub mod one_server;
 pub mod outcome;
 pub mod report;
 pub mod samples;
+pub mod schema;
 pub mod server;
 pub mod shrink;
 pub mod world;
