@@ -8,6 +8,7 @@ import os
 import pathlib
 import re
 import statistics
+import subprocess
 import time
 import tomllib
 import urllib.request
@@ -25,6 +26,7 @@ TABLES = (
     "CREATE TABLE bulk (id BIGINT PRIMARY KEY, k INT, c VARCHAR(60), KEY (k));"
     "CREATE TABLE account (owner INT, n INT, balance INT, PRIMARY KEY (owner, n), KEY (balance))"
 )
+LOADED_ROWS = 300_000
 # Replicas apply, and servers purge, for a while after a round of writes.
 CALM_SECONDS_MAX = 2
 
@@ -134,6 +136,30 @@ class Bench:
 
         self.pair("bulk INSERT, 4 shards / mysqld directly", "1000 rows/s", rate(self.path("four")), rate(self.direct))
 
+    def load_data(self):
+        file = self.folder / "rows.tsv"
+        file.write_text("".join(f"{row}\t{row * 7919 % 10007}\tthe text of row {row}, which is not very long\n" for row in range(LOADED_ROWS)))
+
+        def send(path, sql):
+            options = self.folder / "load.cnf"
+            options.touch(0o600)
+            options.write_text(f"[client]\nhost={places.HOST}\nport={path.port}\nuser={path.user}\npassword={path.password}\n")
+            client = pathlib.Path(os.environ["VT_MYSQL_PREFIX"], "bin", "mysql")
+            subprocess.run([client, f"--defaults-file={options}", "--local-infile", path.database, "-e", sql], check=True, timeout=120)
+
+        def rate(path):
+            def once():
+                send(path, "TRUNCATE bulk")
+                self.calm()
+                started = time.monotonic()
+                send(path, f"LOAD DATA LOCAL INFILE '{file}' INTO TABLE bulk")
+                return LOADED_ROWS / 1000 / (time.monotonic() - started)
+
+            return once
+
+        for name, keyspace in (("4 shards", "four"), ("two sets", "apart")):
+            self.pair(f"LOAD DATA, {name} / mysqld directly", "1000 rows/s", rate(self.path(keyspace)), rate(self.direct), "0.7", lambda a, b: a >= 0.7 * b)
+
     def two_sets(self):
         """Each replica set gets one processor, as if it had a host of its own. Router and clients share them."""
         processors = dict(zip(SETS, itertools.cycle(sorted(os.sched_getaffinity(0)))))
@@ -155,7 +181,7 @@ def main():
     with places.Place() as place:
         bench = Bench(place)
         print(f"{'ours / peer':<44}{'unit':<14}{'ours':>9}{'peer':>9}{'ratio':>7}  goal")
-        for part in (bench.points, bench.scatters, bench.cache, bench.bulk, bench.two_sets):
+        for part in (bench.points, bench.scatters, bench.cache, bench.bulk, bench.load_data, bench.two_sets):
             part()
     output = pathlib.Path(os.environ["BENCH_OUTPUT"])
     output.parent.mkdir(parents=True, exist_ok=True)
