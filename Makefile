@@ -68,8 +68,8 @@ sim: ## SEEDS=N FIRST_SEED=M: simulated coordinator groups and failovers, a seed
 judge: ## SEED=1 STATEMENTS=2000 CASES="": answers over shards compared with those of one server; CASES is a folder with Vitess' cases
 	$(scripts)/judge $(or $(SEED),1) $(or $(STATEMENTS),2000) $(CASES)
 
-judge-router: ## STATEMENTS=20000: the same through a real router on two replica sets, also as prepared statements
-	VT_JUDGE_STATEMENTS=$(or $(STATEMENTS),20000) $(scripts)/run-tests --profile judge
+judge-router: ## STATEMENTS=20000 STEPS=3000: the same through a real router on two replica sets, also prepared; then DDL and two sessions
+	VT_JUDGE_STATEMENTS=$(or $(STATEMENTS),20000) VT_JUDGE_STEPS=$(or $(STEPS),3000) $(scripts)/run-tests --profile judge
 
 bench: build-tools ## side by side with HAProxy and MySQL Router; figures into target/bench
 	tests/bench/run

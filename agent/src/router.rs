@@ -35,6 +35,7 @@ use std::time::Duration;
 use prometheus_client::registry::Registry;
 use tokio::sync::{Notify, watch};
 use vt_proto::ids::{CellName, ReplicaSetName};
+use vt_proto::wire::session_question::What;
 use vt_proto::wire::{SessionAnswer, SessionQuestion};
 
 use crate::tasks::replay::Archives;
@@ -197,6 +198,8 @@ pub(crate) struct Shared {
     phase: watch::Sender<Phase>,
     connections: AtomicUsize,
     processlist: Arc<Processlist>,
+    /// Counts DDL in sharded keyspaces. Threads drop what they know of tables when it changes.
+    ddl_count: Arc<AtomicU64>,
     elsewhere: Option<Elsewhere>,
     archives: Option<Archives>,
     digests: Digests,
@@ -255,6 +258,7 @@ impl Router {
             phase: watch::Sender::new(Phase::Serving),
             connections: AtomicUsize::new(0),
             processlist: Arc::default(),
+            ddl_count: Arc::default(),
             elsewhere: config.elsewhere,
             archives: config.archives,
             digests: Digests::default(),
@@ -312,7 +316,13 @@ impl RouterHandle {
     /// What it says to questions of other routers.
     pub fn answering(&self) -> impl Fn(&SessionQuestion) -> SessionAnswer + Send + use<> {
         let processlist = Arc::clone(&self.shared.processlist);
-        move |question| observe::other_routers::answer(&processlist, question)
+        let ddl_count = Arc::clone(&self.shared.ddl_count);
+        move |question| {
+            if matches!(question.what, Some(What::TablesChanged(_))) {
+                ddl_count.fetch_add(1, Ordering::Release);
+            }
+            observe::other_routers::answer(&processlist, question)
+        }
     }
 
     /// What checks definitions for the leading coordinator.

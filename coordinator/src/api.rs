@@ -35,6 +35,7 @@ pub mod roles;
 pub mod routers;
 pub mod routing;
 pub mod survey;
+mod table_audit;
 
 mod admission;
 mod coordinators;

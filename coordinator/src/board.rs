@@ -7,7 +7,7 @@ use std::{
 };
 
 use vt_coordinator_core::{
-    findings::{Finding, Hosts, Sight, findings},
+    findings::{Finding, Hosts, Sight, TableProblems, findings, table_findings},
     log::command::RecordKey,
 };
 use vt_proto::audit::FindingId;
@@ -57,6 +57,7 @@ pub struct Board {
     pub tls: Option<Live>,
     last: Mutex<Arc<Found>>,
     hosts: Mutex<Hosts>,
+    table_problems: Mutex<TableProblems>,
     history: Mutex<History>,
 }
 
@@ -67,6 +68,7 @@ impl Board {
             tls,
             last: Mutex::default(),
             hosts: Mutex::default(),
+            table_problems: Mutex::default(),
             history: Mutex::default(),
         }
     }
@@ -77,6 +79,12 @@ impl Board {
 
     pub fn hosts(&self) -> MutexGuard<'_, Hosts> {
         self.hosts.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub fn table_problems(&self) -> MutexGuard<'_, TableProblems> {
+        self.table_problems
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
     }
 
     pub fn history(&self) -> MutexGuard<'_, History> {
@@ -95,7 +103,7 @@ impl Board {
                 .unwrap_or(0)
                 .saturating_mul(1_000)
         };
-        let all = match sight.status.is_leader {
+        let mut all = match sight.status.is_leader {
             true => findings(
                 sight,
                 &|set| self.stores.stock(set),
@@ -104,6 +112,10 @@ impl Board {
             ),
             false => Vec::new(),
         };
+        if sight.status.is_leader {
+            all.extend(table_findings(sight.core.state(), &self.table_problems()));
+            all.sort();
+        }
         let mut kept = self.kept();
         *kept = Arc::new(kept.followed_by(all, sight.status.now.monotonic_ms));
         kept.clone()

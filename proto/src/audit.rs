@@ -172,6 +172,8 @@ words! {
         DiskSoonFull = "disk-soon-full",
         TransactionsLost = "transactions-lost",
         TablesNotCopied = "tables-not-copied",
+        RowsHidden = "rows-hidden",
+        IdsDoubled = "ids-doubled",
         SharedAccount = "shared-account",
         CoordinatorMissing = "coordinator-missing",
         CertificateSoon = "certificate-soon",

@@ -46,6 +46,8 @@ mod one_database;
 mod policy;
 #[path = "cluster/sessions.rs"]
 mod sessions;
+#[path = "cluster/sharded_changes.rs"]
+mod sharded_changes;
 #[path = "cluster/sharding.rs"]
 mod sharding;
 #[path = "cluster/streams.rs"]
@@ -196,6 +198,16 @@ async fn a_sharded_keyspace_lies_on_two_replica_sets() -> anyhow::Result<()> {
         one_database::behaves_as_one_database(&cluster).await
     }
     .await;
+    if let Err(error) = &result {
+        cluster.show_failure(error).await;
+    }
+    result
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_sharded_keyspace_stays_right_through_changes() -> anyhow::Result<()> {
+    let cluster = LocalCluster::up_with_two_sets().await?;
+    let result = sharded_changes::stays_right(&cluster).await;
     if let Err(error) = &result {
         cluster.show_failure(error).await;
     }

@@ -181,11 +181,7 @@ async fn answer<S: Servers>(
         Question::Lookup(query) => Some(lookup_rows(servers, query, writes, bytes_max).await?),
         Question::LockLookup(statements) => {
             servers.begin().await?;
-            let step = |it: &Vec<u8>| Step {
-                what: StepKind::Lookup(it.clone()),
-                counts: false,
-                twice: false,
-            };
+            let step = |it: &Vec<u8>| Step::new(StepKind::Lookup(it.clone()), false);
             run_steps(servers, &Vec::from_iter(statements.iter().map(step)), None).await?;
             Some(Answer::Nothing)
         }

@@ -1,6 +1,6 @@
 //! Runs the steps of a write one after the other, and adds up their results. Each kind of step has its one arm in [`run_step`].
 
-use vt_planner::sharding::{NewIds, Part, Route, Step, StepKind, qualified, quoted};
+use vt_planner::sharding::{NewIds, Part, Refusal, Route, Step, StepKind, qualified, quoted};
 
 use crate::servers::{Changes, ERRORS_OF_WAITING, Lookups, Row, Servers};
 
@@ -56,6 +56,9 @@ async fn run_step<S: Servers>(
     match &step.what {
         StepKind::Part(part) => {
             let changes = servers.write(Some(part), part.text.bytes.clone()).await?;
+            if step.inserts_one && changes.affected_rows != 1 {
+                return Err(Refusal::Overtaken.into());
+            }
             if let Some(new) = counting
                 .new_ids
                 .filter(|_| counting.weight == 1 && changes.affected_rows > 0)
@@ -67,14 +70,13 @@ async fn run_step<S: Servers>(
             add(total, changes, counting.weight);
         }
         StepKind::Statement(sql) => Box::pin(run_inner(servers, sql, counting, total)).await?,
-        StepKind::Lookup(sql) => {
-            let before = servers.set_lookups(Lookups::Inside);
-            let done = Box::pin(run_inner(servers, sql, counting, total)).await;
-            servers.set_lookups(before);
-            done?;
-        }
+        StepKind::Lookup(sql) => Box::pin(run_in_lookups(servers, sql, counting, total)).await?,
         StepKind::Leave(entries) => servers.leftovers().add(entries)?,
-        StepKind::TakeOver(entries) => servers.leftovers().check(entries)?,
+        StepKind::TakeOver { old, marking } => {
+            if let Some(sql) = servers.leftovers().take_over(old, marking.as_deref())? {
+                Box::pin(run_in_lookups(servers, sql, counting, total)).await?;
+            }
+        }
         StepKind::RaiseSequence {
             sequence,
             keyspace,
@@ -84,6 +86,18 @@ async fn run_step<S: Servers>(
         }
     }
     Ok(())
+}
+
+async fn run_in_lookups<S: Servers>(
+    servers: &mut S,
+    sql: &[u8],
+    counting: Counting<'_>,
+    total: &mut Changes,
+) -> Result<(), S::Error> {
+    let before = servers.set_lookups(Lookups::Inside);
+    let done = run_inner(servers, sql, counting, total).await;
+    servers.set_lookups(before);
+    done
 }
 
 /// A statement that the planner has written is planned only now, because it may depend on the steps before it.

@@ -20,7 +20,9 @@ mod check;
 mod definition;
 mod edits;
 mod foreign;
+mod functions;
 mod hide;
+mod lookup_table;
 mod proof;
 mod query;
 mod renames;
@@ -43,10 +45,10 @@ use crate::syntax::Modes;
 use crate::token::{Span, TokenKind};
 
 pub use changes::{Cascade, Changes, KeyPart, Verb};
-pub use check::{
-    TableFacts, check_entry, check_statement, lookup_table, newly_numbered, unenforced_keys,
-};
+pub use check::{TableFacts, check_entry, check_statement, newly_numbered, unenforced_keys};
 pub use definition::{Definition, defined_table};
+pub use functions::{called_functions, unusable_functions};
+pub use lookup_table::{altered_lookup_table, lookup_table};
 pub use proof::Proof;
 pub use renames::Renames;
 pub use session::{Fact, with_facts};

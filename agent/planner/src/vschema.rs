@@ -28,7 +28,7 @@ mod read;
 mod tests;
 mod whole;
 
-pub use alter::{AlterVschema, AlterVschemaError, VschemaChange};
+pub use alter::{AlterVschema, AlterVschemaError, OWN_LOOKUP_SUFFIX, VschemaChange};
 pub use compile::{Candidate, CompiledKeyspace, CompiledTable, Sequence, TableKind, TableVindex};
 pub use document::{
     AutoIncrement, Column, ColumnVindex, ForeignKeyMode, Keyspace, KeyspaceRoutingRule, MirrorRule,

@@ -6,17 +6,18 @@ mod names;
 pub mod rules;
 pub mod sequences;
 
-use std::cell::RefCell;
+use std::cell::{OnceCell, RefCell};
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use vt_planner::LexOptions;
 use vt_planner::sharding::{
-    Column, Details, IdSpacing, Keys, Owners, Part, SHIPPED_BYTES_MAX, Sequence, Shard, Skeleton,
-    Template,
+    Column, Details, IdSpacing, Keys, NewIds, Owners, Part, SHIPPED_BYTES_MAX, Sequence, Shard,
+    Skeleton, Template,
 };
 use vt_planner::syntax::Modes;
 use vt_planner::vschema::{self, CompiledKeyspace};
@@ -24,6 +25,7 @@ use vt_proto::epoch::Revision;
 use vt_proto::ids::ReplicaSetName;
 use vt_proto::routing::{KeyspaceRoute, RoutingSnapshot, ServingState};
 
+use self::keyspaces::FunctionNames;
 pub use self::keyspaces::Home;
 pub use self::names::Names;
 use self::sequences::Counters;
@@ -44,6 +46,8 @@ pub struct CatalogCache {
     homes: RefCell<BTreeMap<String, Rc<str>>>,
     /// The statement that was lexed last, for all caches of the thread.
     pub skeleton: RefCell<Skeleton>,
+    /// Counts DDL in sharded keyspaces, through any thread of any router.
+    ddl_count: Arc<AtomicU64>,
     pub rules: rules::Cache,
     pub(super) sequences: Rc<Counters>,
     /// The keyspaces of sequences that were named without one.
@@ -58,12 +62,13 @@ impl std::fmt::Debug for CatalogCache {
 
 /// One keyspace with its present shards and vschema.
 ///
-/// DDL through another router changes no routing. So a table's definition is read again after [`TABLE_TIME_MAX`], and with each new
+/// DDL changes no routing, and news of it may get lost. So a table's definition is read again after [`TABLE_TIME_MAX`], and with each new
 /// revision. Cached plans stay unless it has changed.
 #[derive(Clone)]
 struct Known {
     route: Arc<KeyspaceRoute>,
     revision: Revision,
+    ddl_count: u64,
     vschema: Option<Rc<CompiledKeyspace>>,
     shards: Rc<[Shard]>,
     owners: Rc<Owners>,
@@ -79,6 +84,8 @@ struct Known {
     templates: Rc<Templates>,
     /// They show indexes, too, so they are as old as `tables` at most.
     origins: Rc<RefCell<HashMap<Box<[u8]>, Origins>>>,
+    /// They are as old as `tables` at most, too.
+    unusable_functions: Rc<OnceCell<FunctionNames>>,
 }
 
 /// Plans that hold for texts with other values, by how texts are read and by what they are without their values.
@@ -118,6 +125,14 @@ pub fn is_sharded(route: &KeyspaceRoute) -> bool {
 }
 
 impl CatalogCache {
+    #[must_use]
+    pub fn new(ddl_count: Arc<AtomicU64>) -> Self {
+        Self {
+            ddl_count,
+            ..Self::default()
+        }
+    }
+
     /// The keyspaces of one statement: the session's own first, if it has one.
     #[must_use]
     pub fn for_statement(
@@ -134,9 +149,12 @@ impl CatalogCache {
             is_private: false,
             has_usual_precision: true,
             has_snapshot: true,
+            has_older_snapshot: false,
 
             may_scatter: true,
             may_claim_rows: false,
+            repeats_upserts: false,
+            outer_new_ids: None,
             locks_sources: true,
             has_safe_updates: false,
             is_inner_query: false,
@@ -171,7 +189,11 @@ impl CatalogCache {
             .ok()?;
         let (route, revision) = (&keyspaces[index], snapshot.version.revision);
         let mut known = self.known.borrow_mut();
-        let made = match known.get(name).filter(|found| found.route == *route) {
+        let ddl_count = self.ddl_count.load(Ordering::Acquire);
+        let made = match known
+            .get(name)
+            .filter(|found| found.route == *route && found.ddl_count == ddl_count)
+        {
             Some(found)
                 if found.revision == revision && found.since.elapsed() <= TABLE_TIME_MAX =>
             {
@@ -180,6 +202,7 @@ impl CatalogCache {
             Some(found) => Known {
                 revision,
                 tables: found.lasting_tables(),
+                unusable_functions: Rc::default(),
                 origins: Rc::default(),
                 since: Instant::now(),
                 names: Rc::new(Names::of(snapshot, route)),
@@ -226,6 +249,8 @@ impl CatalogCache {
         let ranges: Vec<_> = route.shards.iter().map(|it| it.range.clone()).collect();
         Known {
             revision,
+            ddl_count: self.ddl_count.load(Ordering::Acquire),
+            unusable_functions: Rc::default(),
             vschema: match is_sharded(route) {
                 // One that says nothing has no tables.
                 true => Some(Rc::new(compiled.unwrap_or_default())),
@@ -451,9 +476,12 @@ pub struct StatementCatalog {
     pub is_private: bool,
     pub has_usual_precision: bool,
     pub has_snapshot: bool,
+    pub has_older_snapshot: bool,
 
     pub may_scatter: bool,
     pub may_claim_rows: bool,
+    pub repeats_upserts: bool,
+    pub outer_new_ids: Option<Rc<NewIds>>,
     pub locks_sources: bool,
     pub has_safe_updates: bool,
     pub is_inner_query: bool,

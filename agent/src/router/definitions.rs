@@ -2,6 +2,7 @@
 //! what they need from the servers. DDL and ALTER VSCHEMA of clients are checked here, and so is what the leading coordinator is asked
 //! to apply.
 
+mod audit;
 mod facts;
 mod proofs;
 mod renames;
@@ -17,10 +18,10 @@ use vt_planner::catalogue::{
     Changes, TableFacts, Verb, check_entry, check_statement, newly_numbered,
 };
 use vt_planner::sharding::{Refusal, quoted};
-use vt_planner::vschema::{CompiledKeyspace, CompiledTable, Keyspace};
+use vt_planner::vschema::{CompiledKeyspace, CompiledTable, Keyspace, OWN_LOOKUP_SUFFIX};
 use vt_proto::routing::RoutingSnapshot;
 use vt_proto::wire::session_question::What;
-use vt_proto::wire::{AlterVschema, DefinitionCheck, SessionQuestion, Verdict};
+use vt_proto::wire::{AlterVschema, DefinitionCheck, SessionQuestion, TablesChanged, Verdict};
 
 pub use self::facts::Inspector;
 pub use self::renames::Renaming;
@@ -166,7 +167,19 @@ impl Inspector<'_> {
         let leaves_lookup_rows = |it: &TableFacts| {
             !it.filled_shards.is_empty() && vschema.table(&it.name).is_some_and(has_unique_lookup)
         };
-        let needs_router = changes.verb == Verb::RemoveRows && all.iter().any(leaves_lookup_rows)
+        let has_own_lookup = |it: &TableFacts| {
+            let mut lookups = vschema
+                .table(&it.name)
+                .into_iter()
+                .flat_map(CompiledTable::owned_lookups);
+            lookups.any(|(vindex, lookup)| {
+                lookup.table.ends_with(OWN_LOOKUP_SUFFIX)
+                    && it.is_table()
+                    && vindex.columns.iter().any(|it| changes.retypes(it))
+            })
+        };
+        let needs_router = changes.verb == Verb::AlterTable && all.iter().any(has_own_lookup)
+            || changes.verb == Verb::RemoveRows && all.iter().any(leaves_lookup_rows)
             || !renaming.after.is_empty()
             || !renaming.emptied.is_empty();
         match needs_router {
@@ -218,6 +231,20 @@ pub async fn send_change(
     // It is changed, whether this router has heard of it or not.
     await_routing(worker, |it| vschema(it) != before).await;
     Ok(())
+}
+
+/// After DDL: has all threads of all routers read the definitions of tables again. A router that misses this does so within seconds.
+pub async fn announce_ddl(shared: &Shared) {
+    shared.ddl_count.fetch_add(1, Ordering::Release);
+    let question = SessionQuestion {
+        what: Some(What::TablesChanged(TablesChanged {})),
+        ..SessionQuestion::default()
+    };
+    if let Some(others) = &shared.elsewhere
+        && let Err(reason) = others.ask(question).await
+    {
+        tracing::debug!(%reason, "other routers were not told of DDL");
+    }
 }
 
 /// Returns whether the routing has become as wanted in time.
@@ -280,6 +307,9 @@ async fn verdict(
         },
         &check.keyspace,
     )?;
+    if check.is_audit {
+        verdict.problems = inspector.audit(&vschema).await?;
+    }
     if let Some(after) = compile(&check.new_vschema) {
         verdict.warnings = inspector.check_vschema(&vschema, &after).await?;
     }

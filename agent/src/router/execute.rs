@@ -5,6 +5,7 @@
 mod commit;
 mod ddl;
 mod describe;
+mod functions;
 mod limits;
 mod load_data;
 mod locks;
@@ -27,7 +28,7 @@ use std::rc::Rc;
 use std::time::Instant;
 
 use vt_interpreter::Changes;
-use vt_planner::sharding::{Merged, Part, Plan, Route, Scatter};
+use vt_planner::sharding::{Merged, NewIds, Part, Plan, Route, Scatter};
 use vt_planner::{Kind, Traits};
 use vt_wire::scanner::Summary;
 
@@ -49,6 +50,9 @@ use super::state::State;
 use super::transaction::Transaction;
 
 const UNKNOWN_COLUMN: u16 = 1054;
+const DUPLICATE_ENTRY: u16 = 1062;
+/// The last run of an upsert also locks the keys that it does not find, so nobody can overtake it.
+const UPSERT_REPEATS_MAX: u8 = 2;
 
 /// The parts of a session that running a statement needs.
 pub struct Executor<'a> {
@@ -76,6 +80,13 @@ pub struct Context {
     only_reads: bool,
     /// Its rows come with their ids; see [`Request::keeps_insert_id`].
     pub keeps_insert_id: bool,
+    /// Its stored functions leave nothing on a connection.
+    has_checked_functions: bool,
+    /// How often it may still be run again because another session has overtaken it, and whether its plans allow for that.
+    upsert_repeats: u8,
+    may_be_overtaken: bool,
+    /// For the statements that its steps consist of.
+    new_ids: Option<Rc<NewIds>>,
     /// LOCK TABLES has run, so UNLOCK TABLES commits.
     has_dump_locks: bool,
     /// What the statement's plan asks, and the rows that it has fetched from one server for another.
@@ -102,8 +113,15 @@ impl Context {
         self.names = None;
         self.origins = None;
         self.limits = None;
-        self.keeps_insert_id = false;
+        (self.keeps_insert_id, self.has_checked_functions) = (false, false);
         (self.scatter, self.rows_shipped) = (None, 0);
+    }
+
+    /// A call of a stored function would keep the session at its connection.
+    fn spare_connection(&self, request: &mut Request) {
+        if self.has_checked_functions {
+            request.traits = request.traits.without(Traits::STORED_FUNCTION);
+        }
     }
 
     /// Keeps them for the next statement, with the keyspace's name in place of a shard's.
@@ -147,6 +165,7 @@ impl Executor<'_> {
             request.is_detour = true;
         }
         request.keeps_insert_id = self.context.keeps_insert_id;
+        self.context.spare_connection(request);
         self.context.diagnostics = None;
         Ok(Instant::now())
     }
@@ -162,12 +181,24 @@ impl Executor<'_> {
         self.context.names = catalog.names();
         self.context.only_reads = analysis.is_read_only;
         let mut may_repeat = analysis.is_read_only;
+        // A file is read only once, and a variable would be assigned twice.
+        let runs_once = matches!(analysis.first.kind, Kind::LoadData { .. })
+            || analysis.traits.contains(Traits::ASSIGNS_USER_VARIABLE);
+        self.context.upsert_repeats = if runs_once { 0 } else { UPSERT_REPEATS_MAX };
         loop {
             let reply = self
                 .plan_and_run(&mut catalog, (sql, analysis), is_binary, sequence)
                 .await;
             // A write has ended its transaction by now. That of a query has nothing to commit.
             let was_implicit = self.close_snapshot().await;
+            self.context.new_ids = None;
+            if std::mem::take(&mut self.context.may_be_overtaken)
+                && matches!(&reply, Err(Failure::Answer(error)) if error.code() == DUPLICATE_ENTRY)
+            {
+                self.context.upsert_repeats -= 1;
+                self.context.limits = None;
+                continue;
+            }
             let is_lost = match &reply {
                 Err(Failure::Answer(error)) => error.code() == TRANSACTION_LOST,
                 Err(Failure::AnswerAfterPart(error, next)) => {
@@ -177,6 +208,7 @@ impl Executor<'_> {
             };
             // Like any read with autocommit, it waits for the next primary.
             if !(was_implicit && is_lost && std::mem::take(&mut may_repeat)) {
+                self.context.upsert_repeats = 0;
                 return reply;
             }
             // Its timer has ended with the transaction.

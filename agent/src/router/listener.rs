@@ -168,7 +168,7 @@ fn new_worker(shared: &Shared, limits: PoolLimits, digests: &Arc<ThreadDigests>)
         sampler: shared.tracing.clone().map(Sampler::new),
         shunned: Default::default(),
         strangers: Default::default(),
-        catalog: Default::default(),
+        catalog: super::catalog::CatalogCache::new(Arc::clone(&shared.ddl_count)),
         statements: Default::default(),
         side: None,
     }

@@ -20,10 +20,12 @@ use crate::{
 mod host;
 mod set;
 mod stop;
+mod tables;
 mod tablet;
 
 pub use host::{Host, Hosts};
 pub use stop::objections_to_stop;
+pub use tables::{TableProblems, table_findings};
 
 /// An agent or a coordinator restarts within this time, and a new leader has heard everybody.
 const SILENT_MS: u64 = 3_000;

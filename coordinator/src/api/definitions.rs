@@ -58,7 +58,7 @@ pub async fn check(
             },
             vschema,
             statements,
-            revision: 0,
+            ..DefinitionCheck::default()
         })
     };
     let Some(check) = node.read(true, look).await.map_err(error::of_read)? else {
@@ -103,7 +103,7 @@ pub async fn await_routers(routers: &Routers, revision: u64) -> SessionAnswers {
     routers.ask(What::Check(check), |_| true).await
 }
 
-async fn able_router(routers: &Routers) -> Option<String> {
+pub(super) async fn able_router(routers: &Routers) -> Option<String> {
     let deadline = Instant::now() + JOIN_TIME_MAX;
     while routers.count() == 0 && Instant::now() < deadline {
         sleep(JOIN_PAUSE).await;
@@ -113,7 +113,7 @@ async fn able_router(routers: &Routers) -> Option<String> {
         .map(|it| it.0)
 }
 
-fn verdicts(all: SessionAnswers) -> impl Iterator<Item = (String, Verdict)> {
+pub(super) fn verdicts(all: SessionAnswers) -> impl Iterator<Item = (String, Verdict)> {
     all.answers
         .into_iter()
         .filter_map(|it| Some((it.router, it.answer?.verdict?)))

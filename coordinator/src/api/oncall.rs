@@ -16,6 +16,7 @@ use super::{
     admin::answer,
     caller, error, require_leader,
     survey::Survey,
+    table_audit::TableAudit,
     write::{CONFLICTS_MAX, write},
 };
 use crate::{
@@ -31,6 +32,7 @@ pub struct OnCall {
     pub node: Handle,
     pub board: Arc<Board>,
     pub survey: Arc<Survey>,
+    audit: Arc<TableAudit>,
     pub metrics: Arc<Metrics>,
     pub http_listen: SocketAddr,
 }
@@ -94,7 +96,10 @@ impl OnCall {
         let mut keepers = JoinSet::new();
         keepers.spawn(board.clone().keep(node.clone(), metrics.clone()));
         keepers.spawn(survey.clone().keep(node.clone(), board.clone()));
+        let audit = TableAudit::new(node.clone(), survey.routers.clone(), board.clone());
+        keepers.spawn(audit.clone().keep());
         let service = Self {
+            audit,
             node,
             board,
             survey,
@@ -162,7 +167,7 @@ impl wire::on_call_server::OnCall for OnCall {
         let (this, wire::GetStatusRequest { about, ask_hosts }) =
             (self.clone(), request.into_inner());
         if ask_hosts {
-            self.survey.ask_hosts(&self.board).await;
+            tokio::join!(self.survey.ask_hosts(&self.board), self.audit.refresh());
         }
         let look =
             move |core: &Core, status: &NodeStatus| this.status(Sight { core, status }, &about);

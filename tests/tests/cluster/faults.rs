@@ -86,8 +86,16 @@ const FAULTS: &[Fault] = faults! {
     backups::segments_removed: "restore-gap", "ArchiveBroken";
 };
 
-/// Findings that take hours or another release of MySQL or of the agent, and the tests that cause them.
-const ELSEWHERE: [(FindingId, &str); 3] = [
+/// Findings that take hours, shards, or another release of MySQL or of the agent, and the tests that cause them.
+const ELSEWHERE: [(FindingId, &str); 5] = [
+    (
+        FindingId::RowsHidden,
+        "tests/tests/cluster/sharded_changes.rs",
+    ),
+    (
+        FindingId::IdsDoubled,
+        "tests/tests/cluster/sharded_changes.rs",
+    ),
     (
         FindingId::SharedAccount,
         "coordinator/core/src/tests/findings.rs",

@@ -20,7 +20,12 @@ use vt_tests::{
 
 use super::{ASK_AGAIN, CLIENTS_TIMEOUT, KEYSPACE, databases::until, primary};
 
-async fn until_doctor_says(cluster: &LocalCluster, about: &str, words: &str) -> anyhow::Result<()> {
+/// `about` is empty for all findings.
+pub async fn until_doctor_says(
+    cluster: &LocalCluster,
+    about: &str,
+    words: &str,
+) -> anyhow::Result<()> {
     let began = Instant::now();
     loop {
         let said = cluster.vtctl(&["doctor", about]).await;

@@ -18,6 +18,8 @@ use super::sharding::create;
 
 const SHARDED: &str = "as_one";
 const WHOLE: &str = "as_one_whole";
+const SESSIONS: usize = 6;
+const NAMES: usize = 20;
 const VSCHEMA: &str = r#"{"sharded": true, "tables": {"coin": {"type": "reference"}}}"#;
 
 /// What a client sees of one statement.
@@ -45,13 +47,13 @@ pub async fn behaves_as_one_database(cluster: &LocalCluster) -> anyhow::Result<(
             played.with_context(|| line.to_owned())?;
         }
     }
-    upserts_of_one_value_take_turns(&routers).await
+    upserts_of_one_value_take_turns(&routers).await?;
+    snapshots_find_rows_by_old_values(&routers).await?;
+    upserts_of_new_values_do_not_deadlock(&routers).await
 }
 
 /// The script has left the table `person`, whose name has a consistent lookup.
 async fn upserts_of_one_value_take_turns(routers: &[Login]) -> anyhow::Result<()> {
-    const SESSIONS: usize = 6;
-    const NAMES: usize = 20;
     let mut session = routers[0].connect(Some(SHARDED)).await?;
     let (barrier, mut tasks) = (Arc::new(Barrier::new(SESSIONS)), JoinSet::new());
     for (number, router) in routers.iter().cycle().take(SESSIONS).enumerate() {
@@ -72,6 +74,61 @@ async fn upserts_of_one_value_take_turns(routers: &[Login]) -> anyhow::Result<()
     let counts = "SELECT COUNT(*), SUM(visits), (SELECT COUNT(*) - 1 FROM by_name_vitrail_lookup) FROM person WHERE id >= 100";
     let found: Option<(usize, usize, usize)> = session.query_first(counts).await?;
     ensure!(found == Some((NAMES, NAMES * SESSIONS, NAMES)), "{found:?}");
+    Ok(())
+}
+
+async fn snapshots_find_rows_by_old_values(routers: &[Login]) -> anyhow::Result<()> {
+    let (mut reader, mut writer) = (
+        routers[0].connect(Some(SHARDED)).await?,
+        routers[1].connect(Some(SHARDED)).await?,
+    );
+    writer
+        .query_drop("INSERT INTO person VALUES (4, 'old', 0)")
+        .await?;
+    reader
+        .query_drop("BEGIN; SELECT COUNT(*) FROM person")
+        .await?;
+    writer
+        .query_drop("UPDATE person SET name = 'new' WHERE id = 4")
+        .await?;
+    for sql in [
+        "SELECT id FROM person WHERE name = 'old'",
+        "SELECT p.id FROM person p JOIN pair q USING (id) WHERE name = 'old' FOR UPDATE OF q",
+        "SELECT id FROM person WHERE name = 'old' UNION SELECT id FROM pair WHERE id = 99 FOR UPDATE",
+        "SELECT id FROM person WHERE name = 'new' FOR UPDATE",
+    ] {
+        let found: Vec<u32> = reader.query(sql).await?;
+        ensure!(found == [4], "{sql}: {found:?}");
+    }
+    Ok(reader.query_drop("COMMIT").await?)
+}
+
+/// New rows at the end of the table, which would deadlock on gap locks. Two sessions at a time have the same id and different names.
+async fn upserts_of_new_values_do_not_deadlock(routers: &[Login]) -> anyhow::Result<()> {
+    let (barrier, mut tasks) = (Arc::new(Barrier::new(SESSIONS)), JoinSet::new());
+    for (number, router) in routers.iter().cycle().take(SESSIONS).enumerate() {
+        let (mut session, barrier) = (router.connect(Some(SHARDED)).await?, Arc::clone(&barrier));
+        tasks.spawn(async move {
+            for round in 0..NAMES {
+                barrier.wait().await;
+                let id = 10_000 + SESSIONS * round + number / 2;
+                let sql = format!("INSERT INTO person VALUES ({id}, 'z{round:02}{number}', 1) ON DUPLICATE KEY UPDATE visits = visits + 1");
+                session.query_drop(sql).await?;
+            }
+            anyhow::Ok(())
+        });
+    }
+    while let Some(done) = tasks.join_next().await {
+        done??;
+    }
+    let counts = "SELECT COUNT(*), SUM(visits), (SELECT COUNT(*) FROM by_name_vitrail_lookup WHERE name LIKE 'z%') FROM person WHERE id >= 10000";
+    let found: Option<(usize, usize, usize)> = routers[0]
+        .connect(Some(SHARDED))
+        .await?
+        .query_first(counts)
+        .await?;
+    let rows = NAMES * SESSIONS / 2;
+    ensure!(found == Some((rows, 2 * rows, rows)), "{found:?}");
     Ok(())
 }
 

@@ -2,8 +2,8 @@
 
 use std::ops::Range;
 
+use super::functions::varying_call;
 use super::words::Words;
-use crate::builtin::varying_function;
 use crate::cursor::Cursor;
 use crate::keyword::Keyword;
 use crate::options::LexOptions;
@@ -52,7 +52,7 @@ pub struct Changes {
     /// The columns that a new trigger assigns.
     pub(super) trigger_sets: Vec<String>,
     /// A function of that trigger which has another value in each shard.
-    pub(super) trigger_varies: Option<&'static str>,
+    pub(super) trigger_varies: Option<String>,
     /// What a server's own names for its new indexes and constraints contain, where it gives them none.
     unnamed: Vec<String>,
 }
@@ -87,6 +87,15 @@ pub struct Cascade {
 }
 
 impl Changes {
+    pub fn retypes(&self, column: &str) -> bool {
+        self.converts_to.is_some() || self.columns.iter().any(|it| it.name == column)
+    }
+
+    /// Whether it may give columns of its table a type or a collation.
+    pub fn sets_types(&self) -> bool {
+        self.verb == Verb::CreateTable || !self.columns.is_empty() || self.converts_to.is_some()
+    }
+
     pub fn read(sql: &[u8], options: &LexOptions) -> Self {
         let mut items: Vec<_> = Cursor::new(sql, 0, options).collect();
         while items
@@ -123,7 +132,7 @@ impl Changes {
                     .tables
                     .extend(find("on").map(|it| text.name(text.table_name(it + 1))));
                 changes.trigger_sets = assigned_by_trigger(sql, options);
-                changes.trigger_varies = varying_function(sql, options);
+                changes.trigger_varies = varying_call(sql, options);
             }
             ("drop" | "truncate", Keyword::Table) => changes.verb = Verb::RemoveRows,
             ("rename", Keyword::Table) => {

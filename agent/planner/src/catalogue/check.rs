@@ -2,10 +2,10 @@
 //! against the entry, and a new entry against the table. Each refusal says what works instead.
 
 use super::changes::{Cascade, Changes, ColumnDefinition, Verb, assigned_by_trigger};
+use super::functions::varying_call;
 use super::proof::Proof;
-use crate::builtin::varying_function;
 use crate::options::LexOptions;
-use crate::sharding::{Column, ColumnKind, Keys, UniqueKey, qualified, quoted};
+use crate::sharding::{Column, ColumnKind, Keys, UniqueKey};
 use crate::vschema::{CompiledKeyspace, CompiledTable, TableKind, TableVindex};
 
 /// A table as the servers have it now.
@@ -64,7 +64,12 @@ pub fn check_statement(
     let Some(entry) = vschema.table(&facts.name).filter(|_| !exists) else {
         return Ok(());
     };
-    check_trigger(facts, entry, &changes.trigger_sets, changes.trigger_varies)?;
+    check_trigger(
+        facts,
+        entry,
+        &changes.trigger_sets,
+        changes.trigger_varies.as_deref(),
+    )?;
     let is_added = |it: &&ColumnDefinition| {
         it.is_numbered
             && facts.column(&it.name).is_none()
@@ -331,7 +336,7 @@ pub fn check_entry<'a>(
         .filter(|_| moves || after.vindexes.iter().any(is_new))
     {
         let sets = assigned_by_trigger(&[b"DO ", &body[..]].concat(), &options);
-        check_trigger(facts, after, &sets, varying_function(body, &options))?;
+        check_trigger(facts, after, &sets, varying_call(body, &options).as_deref())?;
     }
     let mut proofs = Vec::new();
     if facts.filled_shards.is_empty() {
@@ -387,42 +392,6 @@ pub fn unenforced_keys(facts: &TableFacts, entry: &CompiledTable, keys: &Keys) -
         }
     };
     unenforced.map(warning).collect()
-}
-
-/// The statement that creates the table of a lookup vindex, with the types of its owner's columns. None: a column is missing.
-pub fn lookup_table(keyspace: &str, owner: &TableFacts, vindex: &TableVindex) -> Option<Vec<u8>> {
-    let lookup = vindex.vindex.lookup()?;
-    let (mut definitions, mut key) = (Vec::new(), Vec::new());
-    for name in &vindex.columns {
-        let (column, name) = (owner.column(name)?, quoted(name.as_bytes()));
-        let collation = match column.collation.as_str() {
-            "" => String::new(),
-            collation => format!(" COLLATE {collation}"),
-        };
-        definitions.push(
-            [
-                &name[..],
-                format!(" {}{collation} NOT NULL", column.definition).as_bytes(),
-            ]
-            .concat(),
-        );
-        key.push(name);
-    }
-    let to = quoted(lookup.to.as_bytes());
-    definitions.push([&to[..], b" VARBINARY(128) NOT NULL"].concat());
-    key.extend((!lookup.is_unique).then_some(to));
-    definitions.push([b"PRIMARY KEY (", &key.join(&b", "[..])[..], b")"].concat());
-    let table = qualified(keyspace, lookup.table.as_bytes());
-    Some(
-        [
-            b"CREATE TABLE IF NOT EXISTS ",
-            &table[..],
-            b" (",
-            &definitions.join(&b", "[..]),
-            b")",
-        ]
-        .concat(),
-    )
 }
 
 #[cfg(test)]

@@ -177,7 +177,14 @@ fn refused(statement: &Statement, text: &Words<'_>, thing: Keyword) -> Option<&'
         (Kind::Ddl, K::Table | K::View | K::Index | K::Trigger) => None,
         // A session that has chosen shards may have made them.
         (Kind::Ddl, K::Procedure | K::Function) if text.is(0, "drop") => None,
-        (Kind::Ddl, _) => Some("stored procedures, functions and events"),
+        (Kind::Ddl, K::Function) if text.creates_unusable_function() => Some(
+            "stored functions that use tables, variables of the session, its state, or a name with a keyspace, because they would see \
+             only one shard; put the function's query into your statements",
+        ),
+        (Kind::Ddl, K::Function) => None,
+        (Kind::Ddl, _) => Some(
+            "stored procedures and events, which would see only one shard; send their statements from the application",
+        ),
         _ => Some("this statement, which changes no table"),
     }
 }
@@ -287,6 +294,7 @@ impl Words<'_> {
             (K::Create, K::Table | K::View) => vec![1050],
             (K::Create, K::Index) => vec![1061],
             (K::Create, K::Trigger) => vec![1359],
+            (K::Create, K::Function) => vec![1304],
             (K::Drop, K::Table | K::View) => vec![1051],
             (K::Drop, K::Index) => vec![1091],
             (K::Drop, K::Trigger) => vec![1360],

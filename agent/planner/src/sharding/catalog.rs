@@ -8,7 +8,7 @@ pub mod sequence;
 use self::column::Column;
 use self::details::Details;
 use self::keys::Keys;
-use self::sequence::{IdSpacing, Sequence};
+use self::sequence::{IdSpacing, NewIds, Sequence};
 use crate::sharding::limits::{BATCH_ROWS, KeyLimits, ROWS_WORTH_A_PROBE, SHIPPED_BYTES_MAX};
 use crate::target::Target;
 use crate::vschema::CompiledKeyspace;
@@ -91,6 +91,11 @@ pub trait Catalog {
         true
     }
 
+    /// Whether an earlier statement of the client's transaction may have started the snapshot that queries read.
+    fn has_older_snapshot(&self) -> bool {
+        false
+    }
+
     /// The rows that a sorted page must be about to read for nothing, before it asks the shards for bounds.
     fn rows_worth_a_probe(&self) -> u64 {
         ROWS_WORTH_A_PROBE
@@ -116,6 +121,16 @@ pub trait Catalog {
     /// explained, or if its transaction has to stay on one connection.
     fn may_claim_rows(&self) -> bool {
         false
+    }
+
+    /// Whether the caller undoes an upsert that fails with a duplicate key or [`super::Refusal::Overtaken`], and plans it again.
+    fn repeats_upserts(&self) -> bool {
+        false
+    }
+
+    /// For an INSERT that the planner has written: the ids that the client's statement has got.
+    fn outer_new_ids(&self) -> Option<&NewIds> {
+        None
     }
 
     /// Whether a write takes shared locks on the rows that its queries read. It takes none below REPEATABLE READ.

@@ -7,15 +7,15 @@ use std::collections::BTreeSet;
 
 use crate::sharding::catalog::column::ColumnKind;
 use crate::sharding::context::Statement;
-use crate::sharding::plan::entries::Entry;
+use crate::sharding::plan::entries::{ANY_SHARD, Entry};
 use crate::sharding::plan::query::{Item, Query};
 use crate::sharding::refusal::Refusal;
-use crate::sharding::sql::literal::{Key, stored_literal};
+use crate::sharding::sql::literal::{Key, is_literal, stored_literal};
 use crate::sharding::table::identity::condition;
 use crate::sharding::table::{RoutedTable, facts, owners};
 use crate::splice::{qualified, quoted};
 use crate::syntax::names::Value;
-use crate::syntax::{NodeId, NodeKind};
+use crate::syntax::{Literal, NodeId, NodeKind};
 use crate::value::{Form, string};
 use crate::vindex::{Destination, KeyspaceId, Lookup, ReadLock};
 use crate::vschema::{TableName, TableVindex};
@@ -46,6 +46,10 @@ pub fn shards(
     };
     let found = facts(statement, used.id, column).filter_map(|fact| texts(fact.value));
     let found = found.min_by_key(Vec::len)?;
+    if is_of_another_time(statement, used, lookup) || may_lack_rows(statement, used, vindex, lookup)
+    {
+        return Some(used.shards.clone());
+    }
     let sql = [
         b"SELECT ",
         &quoted(lookup.to.as_bytes())[..],
@@ -61,11 +65,60 @@ pub fn shards(
     let mut shards: Vec<usize> = rows
         .iter()
         .filter_map(|row| id(statement, lookup, row.first()?))
-        .flat_map(|id| owners(used, Destination::One(id)))
+        .flat_map(|id| match is_any_shard(&id) {
+            true => used.shards.clone(),
+            false => owners(used, Destination::One(id)),
+        })
         .collect();
     shards.sort_unstable();
     shards.dedup();
     Some(shards)
+}
+
+/// Whether the rows are read from an older snapshot than the lookup could be. Each replica set has a snapshot of its own, and a consistent
+/// lookup is read without any.
+fn is_of_another_time(statement: &Statement<'_>, used: &RoutedTable<'_>, lookup: &Lookup) -> bool {
+    let (tree, root) = (statement.tree, statement.tree.root());
+    if !statement.catalog.has_older_snapshot()
+        || tree.kind(root) != NodeKind::Query
+        || !spans_sets(statement, used, lookup)
+    {
+        return false;
+    }
+    // A lock reads the newest rows, but only of its own SELECT, and with OF only of some tables.
+    let lock = tree.child(root, |it| matches!(it, NodeKind::Lock { .. }));
+    let is_locked = statement.names.blocks.len() == 1
+        && lock.is_some_and(|it| tree.children(it).next().is_none());
+    // A full-text index has no snapshots either, and works only within one shard.
+    let is_match =
+        |it| tree.kind(it) == NodeKind::Name && statement.text(it).eq_ignore_ascii_case(b"MATCH");
+    !is_locked && !tree.descendants(root).any(is_match)
+}
+
+/// Whether the statement may want rows that have no entry, because a further column of the vindex is NULL.
+fn may_lack_rows(
+    statement: &Statement<'_>,
+    used: &RoutedTable<'_>,
+    vindex: &TableVindex,
+    lookup: &Lookup,
+) -> bool {
+    let is_set = |column: &String| {
+        let is_value = |it: Value| matches!(it, Value::Constant(node) if statement.tree.kind(node) != NodeKind::Literal(Literal::Null) && is_literal(statement, node));
+        used.column(statement, column.as_bytes())
+            .is_some_and(|it| !it.is_nullable)
+            || facts(statement, used.id, column)
+                .any(|it| is_value(it.value) || matches!(it.value, Value::OneOf(_)))
+    };
+    lookup.ignore_nulls && !vindex.columns.iter().skip(1).all(is_set)
+}
+
+pub fn is_any_shard(id: &[u8]) -> bool {
+    trimmed(id) == ANY_SHARD
+}
+
+/// A BINARY column fills an id up with zeros.
+fn trimmed(id: &[u8]) -> &[u8] {
+    &id[..id.iter().rposition(|it| *it != 0).map_or(0, |it| it + 1)]
 }
 
 /// A constant as the vindex's table has it.
@@ -183,17 +236,51 @@ pub fn entry(
     Ok(Some(entry))
 }
 
-/// Whether a vindex is kept in this way.
+/// Whether the lookup has a transaction of its own; see [`consistent`].
 pub fn is_apart(statement: &Statement<'_>, used: &RoutedTable<'_>, lookup: &Lookup) -> bool {
-    if !lookup.is_consistent {
-        return false;
-    }
+    lookup.is_consistent && spans_sets(statement, used, lookup)
+}
+
+fn spans_sets(statement: &Statement<'_>, used: &RoutedTable<'_>, lookup: &Lookup) -> bool {
     let home = lookup.keyspace().unwrap_or(used.keyspace.name);
     let Some(home) = statement.catalog.keyspace(Some(home.as_bytes())) else {
         return true;
     };
     let shards = used.keyspace.shards.iter().chain(home.shards);
     shards.map(|it| it.set).collect::<BTreeSet<_>>().len() > 1
+}
+
+pub fn insertion(
+    lookup: &Lookup,
+    used: &RoutedTable<'_>,
+    mut entries: Vec<Entry>,
+) -> impl Iterator<Item = Vec<u8>> {
+    let mut texts = Vec::new();
+    // Two that insert the same rows do not wait for each other in a circle.
+    entries.sort();
+    let columns: Vec<_> = columns(lookup).map(|it| quoted(it.as_bytes())).collect();
+    for entries in entries.chunks(ENTRIES_PER_STATEMENT) {
+        let rows = entries
+            .iter()
+            .map(|row| [b"(", &row.join(&b", "[..])[..], b")"].concat());
+        let rows: Vec<_> = rows.collect();
+        let mut sql = [
+            b"INSERT INTO ",
+            &table(lookup, used)[..],
+            b" (",
+            &columns.join(&b", "[..]),
+            b") VALUES ",
+            &rows.join(&b", "[..]),
+        ]
+        .concat();
+        if !lookup.is_unique {
+            // Rows with the same value at one id share what leads to them.
+            let to = quoted(lookup.to.as_bytes());
+            sql.extend([b" ON DUPLICATE KEY UPDATE ", &to[..], b" = ", &to].concat());
+        }
+        texts.push(sql);
+    }
+    texts.into_iter()
 }
 
 pub fn deletion(

@@ -9,8 +9,6 @@ pub mod query;
 pub mod shipment;
 pub mod types;
 
-use std::ops::RangeInclusive;
-
 use self::entries::Entries;
 use self::merged::Merged;
 use self::probe::{Estimate, Probe};
@@ -18,6 +16,7 @@ use self::query::Query;
 use self::shipment::{NO_ROWS, Shipment};
 use self::types::TypeProbe;
 use crate::sharding::catalog::column::Column;
+pub use crate::sharding::catalog::sequence::NewIds;
 use crate::sharding::catalog::sequence::Sequence;
 use crate::sharding::refusal::Refusal;
 use crate::splice::Text;
@@ -129,6 +128,11 @@ impl Route {
         }
     }
 
+    /// Whether it may fail with [`Refusal::Overtaken`], or with a duplicate key for the same reason.
+    pub fn may_be_overtaken(&self) -> bool {
+        matches!(self, Route::Steps(steps) if steps.iter().any(|it| it.inserts_one))
+    }
+
     /// The value of `FOUND_ROWS()` after so many rows were read.
     pub fn found_rows(&self, read: u64) -> u64 {
         match self {
@@ -177,14 +181,17 @@ pub struct Step {
     pub counts: bool,
     /// Each of them counts as two: it is an UPDATE in the place of ON DUPLICATE KEY UPDATE.
     pub twice: bool,
+    /// It inserts one row, and its plan is right only if no other row is in the way. See [`Refusal::Overtaken`].
+    pub inserts_one: bool,
 }
 
 impl Step {
-    pub(crate) fn new(what: StepKind, counts: bool) -> Self {
+    pub fn new(what: StepKind, counts: bool) -> Self {
         Step {
             what,
             counts,
             twice: false,
+            inserts_one: false,
         }
     }
 }
@@ -199,8 +206,12 @@ pub enum StepKind {
     Lookup(Vec<u8>),
     /// These are to be deleted after the commit: see [`super::Leftovers`].
     Leave(Entries),
-    /// These will lead to other places.
-    TakeOver(Entries),
+    /// The values of these entries lead to other rows now. `marking` is a [`StepKind::Lookup`] for the case that they have passed there
+    /// within the transaction.
+    TakeOver {
+        old: Entries,
+        marking: Option<Vec<u8>>,
+    },
     /// The steps before have stored ids in this table that the planner does not know. The sequence has to pass them.
     RaiseSequence {
         sequence: Sequence,
@@ -260,16 +271,6 @@ pub enum Answer {
     TooLarge,
     /// An attempted query was refused, or raised warnings, which a write in strict mode would turn into errors.
     Unusable,
-}
-
-/// The numbers that a sequence gave for the rows of an INSERT. LAST_INSERT_ID() is the first of them whose row is inserted.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct NewIds {
-    pub ids: RangeInclusive<u64>,
-    pub table: Vec<u8>,
-    pub column: String,
-    /// It has IGNORE or ON DUPLICATE KEY UPDATE.
-    pub may_skip_rows: bool,
 }
 
 /// A statement's way, with what has to be read before.

@@ -67,6 +67,11 @@ pub enum Refusal {
         "The statement has to know more than {mib} MiB of rows at once; split it by narrower conditions or LIMIT, or raise the router's shipped_max_mb"
     )]
     AnswerTooLarge { mib: usize },
+    /// An upsert has met a row that came after the planner had looked for one. The caller undoes the statement and plans it again.
+    #[error(
+        "Duplicate entry, inserted by another session at the same time; run the statement again"
+    )]
+    Overtaken,
     /// Planning stopped at a question. [`crate::sharding::route()`] returns that in its place.
     #[error("a question has no answer yet")]
     Unanswered,
@@ -86,6 +91,7 @@ impl Refusal {
             | Refusal::NoPlace { .. }
             | Refusal::Scatter(_)
             | Refusal::KeyChange(_) => 1235,
+            Refusal::Overtaken => 1062,
             Refusal::KeyTooLong(_) => 1406,
             Refusal::OutOfRange { .. } => 1264,
             Refusal::ReadsTarget(_) => 1093,
@@ -104,7 +110,7 @@ impl Refusal {
             Refusal::Unrouted(_) | Refusal::UnknownTable { .. } | Refusal::StrayRows { .. } => {
                 b"42S02"
             }
-            Refusal::NullKey(_) | Refusal::NullLookup { .. } => b"23000",
+            Refusal::NullKey(_) | Refusal::NullLookup { .. } | Refusal::Overtaken => b"23000",
             Refusal::ColumnCount(_) => b"21S01",
             Refusal::KeyTooLong(_) => b"22001",
             Refusal::OutOfRange { .. } => b"22003",

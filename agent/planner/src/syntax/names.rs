@@ -23,7 +23,7 @@ mod owner;
 mod walk;
 
 pub(crate) use filters::{
-    can_run_in_parts, has_volatile, is_repeatable, is_repeatable_with_subqueries,
+    can_run_in_parts, has_volatile, is_repeatable, is_repeatable_with_subqueries, stored_function,
 };
 pub(crate) use origin::gathers;
 

@@ -72,7 +72,7 @@ fn route(sql: &[u8], plan: &Plan, sets: &dyn Fn(usize) -> String) -> Operator {
                 StepKind::Statement(sql) => asking("Statement", sql),
                 StepKind::Lookup(sql) => asking("LookupAhead", sql),
                 StepKind::Leave(it) => asking("DeleteAfterCommit", it.vindex.as_bytes()),
-                StepKind::TakeOver(it) => asking("TakeOver", it.vindex.as_bytes()),
+                StepKind::TakeOver { old: it, .. } => asking("TakeOver", it.vindex.as_bytes()),
                 StepKind::RaiseSequence { sequence, .. } => {
                     asking("RaiseSequence", &sequence.table)
                 }

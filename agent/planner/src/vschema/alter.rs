@@ -7,7 +7,7 @@ mod parse;
 use super::document::{AutoIncrement, ColumnVindex, VindexDefinition};
 
 /// Ends the name of a lookup table that the router creates.
-const OWN_LOOKUP_SUFFIX: &str = "_vitrail_lookup";
+pub const OWN_LOOKUP_SUFFIX: &str = "_vitrail_lookup";
 
 /// One statement, read.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -1,6 +1,6 @@
 //! What the planner may ask about the keyspaces and the session of one statement.
 
-use vt_planner::sharding::{Catalog, Column, Details, IdSpacing, Keys, Keyspace, Sequence};
+use vt_planner::sharding::{Catalog, Column, Details, IdSpacing, Keys, Keyspace, NewIds, Sequence};
 
 use super::StatementCatalog;
 
@@ -85,8 +85,20 @@ impl Catalog for StatementCatalog {
         self.has_snapshot
     }
 
+    fn has_older_snapshot(&self) -> bool {
+        self.has_older_snapshot
+    }
+
     fn may_claim_rows(&self) -> bool {
         self.may_claim_rows
+    }
+
+    fn repeats_upserts(&self) -> bool {
+        self.repeats_upserts && self.may_claim_rows
+    }
+
+    fn outer_new_ids(&self) -> Option<&NewIds> {
+        self.outer_new_ids.as_deref()
     }
 
     fn locks_sources(&self) -> bool {

@@ -1,5 +1,7 @@
 //! What the router itself asks about the keyspaces of a statement: their shards, and which one is its home.
 
+use std::cell::OnceCell;
+use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use vt_planner::sharding::Shard;
@@ -17,7 +19,14 @@ pub struct Home<'a> {
     pub names: &'a Rc<Names>,
 }
 
+pub type FunctionNames = Rc<BTreeSet<String>>;
+
 impl StatementCatalog {
+    /// The place for those stored functions of the session's keyspace that cannot run in just any shard.
+    pub fn unusable_functions(&self) -> Option<&OnceCell<FunctionNames>> {
+        Some(&self.own.as_ref()?.unusable_functions)
+    }
+
     /// The keyspace that keeps the statement's plan, if it concerns no other.
     pub(super) fn only(&self) -> Option<&Known> {
         let first = self.own.as_ref().or(self.named.first())?;

@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 
 use vt_interpreter::Row;
-use vt_planner::catalogue::{Cascade, Changes, TableFacts, unenforced_keys};
+use vt_planner::catalogue::{Cascade, Changes, TableFacts, altered_lookup_table, unenforced_keys};
 use vt_planner::sharding::{Catalog, Column, Details, Keys, Keyspace, NEUTRAL_SCHEMA, Part, Shard};
 use vt_planner::value::hex;
-use vt_planner::vschema::CompiledTable;
+use vt_planner::vschema::{CompiledTable, OWN_LOOKUP_SUFFIX};
 
 use crate::router::backend::Failure;
 use crate::router::backend::own_account::{OwnAccount, if_table_exists, number};
@@ -159,6 +159,26 @@ impl<'a> Inspector<'a> {
         Ok(facts)
     }
 
+    /// ALTER TABLE for each lookup table that lacks the types of this table's columns, and whether a router has made that one.
+    pub async fn lookup_changes(&self, table: &[u8]) -> Result<Vec<(Vec<u8>, bool)>, Failure> {
+        let (keyspace, mut all) = (self.keyspace(), Vec::new());
+        let entry = keyspace.vschema.and_then(|it| it.table(table));
+        for (vindex, lookup) in entry.into_iter().flat_map(CompiledTable::owned_lookups) {
+            let name = lookup.keyspace().unwrap_or(keyspace.name);
+            // The vschema may name a keyspace that is yet to be created.
+            let Ok(home) = Inspector::new(self.account, name) else {
+                continue;
+            };
+            let (own, owner) = (
+                home.columns(lookup.table_name().as_bytes()).await?,
+                self.columns(table).await?,
+            );
+            let sql = altered_lookup_table(name, &own, &owner, vindex);
+            all.extend(sql.map(|it| (it, lookup.table.ends_with(OWN_LOOKUP_SUFFIX))));
+        }
+        Ok(all)
+    }
+
     /// A warning for each unique key of the table that holds only within a shard.
     pub async fn unenforced_keys(
         &self,
@@ -168,14 +188,20 @@ impl<'a> Inspector<'a> {
         if !self.has_several_shards() {
             return Ok(Vec::new());
         }
+        let keys = self.keys(table).await?;
+        Ok(unenforced_keys(&self.columns(table).await?, entry, &keys))
+    }
+
+    pub(super) async fn keys(&self, table: &[u8]) -> Result<Keys, Failure> {
         let rows = self
             .rows_at(&self.first, Keys::query(&self.first.schema, table))
             .await?;
         let pairs = rows
             .into_iter()
             .filter_map(|row| <[_; 2]>::try_from(row).ok());
-        let keys = Keys::of_rows(pairs.map(|[name, column]| (text(name), text(column))));
-        Ok(unenforced_keys(&self.columns(table).await?, entry, &keys))
+        Ok(Keys::of_rows(
+            pairs.map(|[name, column]| (text(name), text(column))),
+        ))
     }
 
     /// Takes the shards out of `order` that have run the statement before. They would add its unnamed keys a second time.

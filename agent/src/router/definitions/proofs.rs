@@ -10,7 +10,7 @@ use crate::router::backend::Failure;
 use crate::router::backend::own_account::{if_table_exists, number};
 
 /// The rows of each shard whose keys are read. With another hash function than they were written by, nearly all are in the wrong shard.
-const SAMPLE_ROWS: usize = 1_000;
+pub(super) const SAMPLE_ROWS: usize = 1_000;
 
 impl Inspector<'_> {
     pub(super) async fn holds(
@@ -22,7 +22,7 @@ impl Inspector<'_> {
         match proof {
             Proof::InShard(id) => Ok(facts.filled_shards == self.owners(id)),
             Proof::Placed(vindex) => {
-                self.are_placed(facts, vindex, entry.primary() == Some(vindex))
+                self.are_placed(facts, vindex, entry.primary() == Some(vindex), true)
                     .await
             }
             Proof::Copied => self.are_copied(facts).await,
@@ -34,11 +34,13 @@ impl Inspector<'_> {
         (self.keyspace().owners)(id, &id.next())
     }
 
-    async fn are_placed(
+    /// `reads_last`: also the row with the largest key, which may take a scan of the table.
+    pub(super) async fn are_placed(
         &self,
         facts: &TableFacts,
         vindex: &TableVindex,
         is_primary: bool,
+        reads_last: bool,
     ) -> Result<bool, Failure> {
         // A function that keeps the order of keys may agree with all of the first rows, and not with the last.
         let first = String::from_utf8_lossy(&quoted(vindex.columns[0].as_bytes())).into_owned();
@@ -64,7 +66,7 @@ impl Inspector<'_> {
                 }) {
                     return Ok(false);
                 }
-                if rows.len() < SAMPLE_ROWS {
+                if rows.len() < SAMPLE_ROWS || !reads_last {
                     break;
                 }
             }
@@ -154,11 +156,23 @@ impl Inspector<'_> {
         facts: &TableFacts,
         condition: &str,
     ) -> Result<bool, Failure> {
-        for index in &facts.filled_shards {
-            let shard = &self.keyspace().shards[*index];
+        let shards = facts
+            .filled_shards
+            .iter()
+            .map(|it| &self.keyspace().shards[*it]);
+        self.is_in_any(shards, &facts.name, condition).await
+    }
+
+    pub(super) async fn is_in_any(
+        &self,
+        shards: impl IntoIterator<Item = &Shard>,
+        table: &[u8],
+        condition: &str,
+    ) -> Result<bool, Failure> {
+        for shard in shards {
             let sql = [
                 b"SELECT 1 FROM ",
-                &qualified(&shard.schema, &facts.name)[..],
+                &qualified(&shard.schema, table)[..],
                 b" WHERE ",
                 condition.as_bytes(),
                 b" LIMIT 1",

@@ -1,5 +1,6 @@
 //! DDL, SHOW TABLE STATUS and table maintenance in a sharded keyspace: each shard runs the statement for its own tables.
 
+mod lookups;
 mod tables;
 mod temporary;
 
@@ -24,6 +25,7 @@ use crate::router::backend::Failure;
 use crate::router::backend::internal::server_error;
 use crate::router::backend::renamed::renamed;
 use crate::router::catalog::{Home, Names, StatementCatalog};
+use crate::router::definitions::announce_ddl;
 use crate::router::error::RouterError;
 
 /// A definition, as each shard takes it.
@@ -177,6 +179,10 @@ impl Executor<'_> {
         };
         if !ddl.has_rows {
             self.worker.catalog.forget(&ddl.keyspace);
+        }
+        // Temporary tables commit nothing.
+        if ddl.commits && !ddl.has_rows {
+            announce_ddl(self.shared).await;
         }
         Ok(match result? {
             (_, Some(changes)) => Reply::Changed(changes, sequence),

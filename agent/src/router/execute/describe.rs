@@ -45,9 +45,10 @@ impl Executor<'_> {
         let assignment =
             variables::as_query(&analysis.first, sql).filter(|_| analysis.sight != Sight::Nothing);
         let sql = assignment.as_deref().unwrap_or(sql);
-        if !is_query(&analysis.first.kind) && assignment.is_none()
-            || analysis.traits.contains(Traits::STORED_FUNCTION)
-        {
+        if analysis.traits.contains(Traits::STORED_FUNCTION) && catalog.chosen.is_none() {
+            Box::pin(self.check_functions(catalog, analysis, sql)).await?;
+        }
+        if !is_query(&analysis.first.kind) && assignment.is_none() {
             return match self.plan(catalog, analysis, sql).await? {
                 Planned::Rows(plan) => match plan.route {
                     Route::Anywhere => Ok(plain),

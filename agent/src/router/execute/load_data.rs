@@ -168,6 +168,7 @@ impl Executor<'_> {
                 what: StepKind::Statement(std::mem::take(&mut batch.sql)),
                 counts: true,
                 twice: false,
+                inserts_one: false,
             };
             total.add(warnings(&batch, rows_before));
             total.add(run_steps(self, &[step], None).await?);

@@ -99,9 +99,7 @@ impl Executor<'_> {
         let statement = &analysis.first;
         let refuse = |what: &str| Err(Refusal::Construct(what.to_owned()).into());
         if analysis.traits.contains(Traits::STORED_FUNCTION) {
-            return refuse(
-                "stored functions, which would see only one shard; put the function's expression into the statement",
-            );
+            Box::pin(self.check_functions(catalog, analysis, sql)).await?;
         }
         if matches!(statement.kind, Kind::Ddl | Kind::Maintenance) && statement.rest.is_none() {
             return Ok(Planned::Ddl(Box::new(self.define(
@@ -169,7 +167,13 @@ impl Executor<'_> {
         }
         self.complete(catalog);
         catalog.may_claim_rows = self.state.pins.xa == Xa::None;
+        catalog.repeats_upserts = self.context.upsert_repeats > 0;
+        catalog.outer_new_ids.clone_from(&self.context.new_ids);
         let mut plan = prepare(self, catalog, sql, writes).await?;
+        self.context.may_be_overtaken |= plan.route.may_be_overtaken();
+        if let (Some(new), Route::Steps(_)) = (&plan.new_ids, &plan.route) {
+            self.context.new_ids = Some(new.clone().into());
+        }
 
         variables::check_assignments(catalog, statement.traits, &mut plan)?;
         // The router has a transaction to end, or a sequence's number to report.
@@ -182,6 +186,8 @@ impl Executor<'_> {
                 Route::Appended(vec![part])
             }
             Route::One(part) if needs_router => Route::Each(vec![part]),
+            // Its functions are checked each time.
+            route if self.context.has_checked_functions => route,
             Route::One(part) if plan.fetches.is_empty() && plan.rows_expected.is_none() => {
                 let dialect = (&self.state.lex, self.state.modes());
                 self.worker.catalog.keep(catalog, sql, dialect, &part);
@@ -257,6 +263,7 @@ impl Executor<'_> {
             .add_sources(catalog, &self.worker.topology.load());
         let increment = self.state.settings.get(&b"div_precision_increment"[..]);
         catalog.has_snapshot = self.has_snapshot();
+        catalog.has_older_snapshot = self.transaction.may_have_snapshot(self.state);
         catalog.locks_sources = !self.transaction.is_below_repeatable_read(self.state);
         catalog.has_safe_updates = self.state.has_setting(b"sql_safe_updates", b"ON");
         catalog.has_usual_precision = increment.is_none_or(|it| it == b"4");

@@ -64,6 +64,7 @@ impl Executor<'_> {
         request.target.clone_from(&statement.target);
         request.names.clone_from(&self.context.names);
         request.origins.clone_from(&self.context.origins);
+        self.context.spare_connection(&mut request);
         Ok(request)
     }
 

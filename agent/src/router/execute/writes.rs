@@ -156,7 +156,11 @@ impl Executor<'_> {
         steps: &[Step],
         new_ids: Option<&NewIds>,
     ) -> Result<Changes, Failure> {
-        if steps.len() < 2 && steps.iter().all(|it| matches!(it.what, StepKind::Part(_))) {
+        if steps.len() < 2
+            && steps
+                .iter()
+                .all(|it| matches!(it.what, StepKind::Part(_)) && !it.inserts_one)
+        {
             // A server undoes a single statement itself.
             return run_steps(self, steps, new_ids).await;
         }

@@ -63,10 +63,14 @@ pub fn answer(list: &Processlist, question: &SessionQuestion) -> SessionAnswer {
                 process.kill(what);
             })
         }
-        // Of a newer router, for the leader, or of the leader.
+        // These are not about sessions.
         None
         | Some(
-            What::AlterVschema(_) | What::ChangeKeyspace(_) | What::Inspect(_) | What::Check(_),
+            What::AlterVschema(_)
+            | What::ChangeKeyspace(_)
+            | What::Inspect(_)
+            | What::Check(_)
+            | What::TablesChanged(_),
         ) => SessionAnswer::default(),
     }
 }

@@ -21,6 +21,8 @@ pub(super) struct Start {
     savepoints: Vec<(Vec<u8>, Vec<u8>)>,
     /// The transaction had used no keyspace when the session's own state had answered so many statements.
     unused_at: Option<u64>,
+    /// The same count right after BEGIN.
+    begun_at: Option<u64>,
 }
 
 impl Start {
@@ -81,6 +83,14 @@ impl Transaction {
             && self.others.is_empty()
     }
 
+    /// Whether queries may read a snapshot that an earlier statement of the client has started.
+    #[must_use]
+    pub fn may_have_snapshot(&self, own: &State) -> bool {
+        let is_new = self.start.begun_at == Some(own.answered) && !self.start.has_snapshot;
+        own.is_in_transaction()
+            && !(self.is_implicit || is_new || self.is_below_repeatable_read(own))
+    }
+
     /// After each request. `was_unused`: before it there was no transaction, or an unused one.
     pub(super) fn note_start(
         &mut self,
@@ -108,8 +118,10 @@ impl Transaction {
         {
             let statement = classify(sql, &own.lex);
             if statement.rest.is_none() {
-                is_unused |= matches!(statement.kind, Kind::Begin(_));
                 is_harmless |= self.start.follow(&statement.kind, sql);
+                if matches!(statement.kind, Kind::Begin(_)) {
+                    (is_unused, self.start.begun_at) = (true, Some(own.answered));
+                }
             }
         }
         is_unused = is_unused

@@ -1,5 +1,7 @@
 //! Where the ids of an AUTO_INCREMENT column come from.
 
+use std::ops::RangeInclusive;
+
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Sequence {
     pub keyspace: String,
@@ -39,6 +41,16 @@ impl IdSpacing {
         };
         number.saturating_add((offset + increment - number % increment) % increment)
     }
+}
+
+/// The numbers that a sequence gave for the rows of an INSERT. LAST_INSERT_ID() is the first of them whose row is inserted.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct NewIds {
+    pub ids: RangeInclusive<u64>,
+    pub table: Vec<u8>,
+    pub column: String,
+    /// It has IGNORE or ON DUPLICATE KEY UPDATE.
+    pub may_skip_rows: bool,
 }
 
 #[cfg(test)]

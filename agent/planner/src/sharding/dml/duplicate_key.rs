@@ -8,10 +8,11 @@ use super::computed_values;
 use super::insert::Insert;
 use super::insert_rows::InsertRows;
 use crate::sharding::catalog::column::ColumnKind;
+use crate::sharding::catalog::sequence::NewIds;
 use crate::sharding::context::Handled;
 use crate::sharding::lookup::consistent::ConsistentLookup;
 use crate::sharding::plan::query::{Item, Query};
-use crate::sharding::plan::{Route, Step, StepKind};
+use crate::sharding::plan::{Answer, Route, Step, StepKind};
 use crate::sharding::refusal::{Refusal, construct};
 use crate::sharding::select::target::Target;
 use crate::sharding::sql::literal::{Key, is_literal, stored_literal};
@@ -90,12 +91,21 @@ pub fn route(
         return computed_values::again(insert, given, &computed);
     }
     lock_lookups(insert, vschema, given)?;
-    let conflicts = Conflicts::of(insert, given, &keys)?;
+    let is_optimistic =
+        statement.catalog.repeats_upserts() && vschema.owned_lookups().next().is_some();
+    let conflicts = Conflicts::of(insert, given, &keys, is_optimistic)?;
     let handled = Handled {
         conflicts: true,
         ..Handled::default()
     };
     match kind(insert) {
+        _ if conflicts.rows.is_empty() && is_optimistic => {
+            let mut steps = statement.again(statement.sql, handled)?.into_steps()?;
+            for step in &mut steps {
+                step.inserts_one = step.counts;
+            }
+            Ok(Route::Steps(steps))
+        }
         _ if conflicts.rows.is_empty() => statement.again(statement.sql, handled),
         Kind::Fails | Kind::Yields => Ok(Route::Steps(Vec::new())),
         Kind::Takes => {
@@ -106,38 +116,49 @@ pub fn route(
             let steps = steps.map(|it| Step::new(StepKind::Statement(it), true));
             Ok(Route::Steps(steps.into()))
         }
-        Kind::Updates(changes) => {
-            let ids = match vschema.primary() {
-                Some(primary) => insert.ids(vschema, primary, given)?,
-                None => Vec::new(),
-            };
-            let place = |id| owners(insert.table, Destination::One(id));
-            let new = ids.into_iter().next().map(place);
-            let is_here = conflicts.shards.iter().all(|it| Some(it) == new.as_ref());
-            if is_here && !sets_lookups(insert, vschema, changes) {
-                // The server does the rest, and nothing new is to be led to.
-                let handled = Handled {
-                    lookups: true,
-                    ..handled
-                };
-                return statement.again(statement.sql, handled);
-            }
-            if conflicts.rows.len() > 1 {
-                return construct(format!(
-                    "ON DUPLICATE KEY UPDATE with several rows of {} in the way; UPDATE them by their keys",
-                    insert.name()
-                ));
-            }
-            let text = update(insert, given, changes, &conflicts.condition(insert))?;
-            let mut step = Step::new(StepKind::Statement(text), true);
-            step.twice = true;
-            let trial = trial(insert, &conflicts, changes)?;
-            Ok(Route::Steps(trial.into_iter().chain([step]).collect()))
-        }
+        Kind::Updates(changes) => update_conflict(insert, vschema, given, &conflicts, changes),
     }
 }
 
-/// Makes upserts of one value take turns. Otherwise each would lock a gap of the owner table and wait for the other's entry, on another
+/// ON DUPLICATE KEY UPDATE with a row in the way.
+fn update_conflict(
+    insert: &Insert<'_, '_>,
+    vschema: &CompiledTable,
+    given: &InsertRows<'_>,
+    conflicts: &Conflicts<'_>,
+    changes: NodeId,
+) -> Result<Route, Refusal> {
+    let statement = insert.statement;
+    let ids = match vschema.primary() {
+        Some(primary) => insert.ids(vschema, primary, given)?,
+        None => Vec::new(),
+    };
+    let place = |id| owners(insert.table, Destination::One(id));
+    let new = ids.into_iter().next().map(place);
+    let is_here = conflicts.shards.iter().all(|it| Some(it) == new.as_ref());
+    if is_here && conflicts.is_by_own_key && !sets_lookups(insert, vschema, changes) {
+        // The server does the rest, and nothing new is to be led to.
+        let handled = Handled {
+            lookups: true,
+            conflicts: true,
+            ..Handled::default()
+        };
+        return statement.again(statement.sql, handled);
+    }
+    if conflicts.rows.len() > 1 {
+        return construct(format!(
+            "ON DUPLICATE KEY UPDATE with several rows of {} in the way; UPDATE them by their keys",
+            insert.name()
+        ));
+    }
+    let text = update(insert, given, changes, &conflicts.condition(insert))?;
+    let mut step = Step::new(StepKind::Statement(text), true);
+    step.twice = true;
+    let trial = trial(insert, conflicts, changes)?;
+    Ok(Route::Steps(trial.into_iter().chain([step]).collect()))
+}
+
+/// Makes upserts of one value take turns. Otherwise each could lock a gap of the owner table and wait for the other's entry, on another
 /// connection, where no server sees the deadlock.
 fn lock_lookups(
     insert: &Insert<'_, '_>,
@@ -195,6 +216,33 @@ fn keys(insert: &Insert<'_, '_>, vschema: &CompiledTable) -> Result<Vec<Vec<Stri
     Ok(keys)
 }
 
+/// Whether the INSERT would notice a row with this key that another session stores meanwhile, in whatever shard.
+fn is_guarded(insert: &Insert<'_, '_>, key: &[String], values: &[Vec<u8>]) -> bool {
+    let (Some(vschema), statement) = (insert.table.table, insert.statement) else {
+        return false;
+    };
+    let place = |column: &str| key.iter().position(|it| it.eq_ignore_ascii_case(column));
+    let lookups = vschema
+        .owned_lookups()
+        .filter(|it| it.1.is_unique)
+        .map(|it| it.0);
+    let mut vindexes = vschema.primary().into_iter().chain(lookups);
+    // No other session gets the same new id.
+    let is_new = |new: &NewIds| {
+        let id =
+            place(&new.column).and_then(|at| std::str::from_utf8(&values[at]).ok()?.parse().ok());
+        new.table == insert.table.name && id.is_some_and(|it| new.ids.contains(&it))
+    };
+    vindexes.any(|it| it.columns.iter().all(|it| place(it).is_some()))
+        || statement
+            .questions
+            .new_ids
+            .borrow()
+            .iter()
+            .chain(statement.catalog.outer_new_ids())
+            .any(is_new)
+}
+
 /// The rows that are in the way of a new one.
 struct Conflicts<'a> {
     identity: Vec<String>,
@@ -206,10 +254,13 @@ struct Conflicts<'a> {
 }
 
 impl<'a> Conflicts<'a> {
+    /// `is_optimistic`: it locks only rows that exist. A locking read of a missing key would lock a gap, and two upserts that then insert
+    /// into the same gap deadlock.
     fn of(
         insert: &Insert<'_, 'a>,
         given: &InsertRows<'_>,
         keys: &[Vec<String>],
+        is_optimistic: bool,
     ) -> Result<Self, Refusal> {
         let statement = insert.statement;
         let identity = identity::columns(statement, insert.table)?;
@@ -229,13 +280,18 @@ impl<'a> Conflicts<'a> {
                 &qualified(insert.table.keyspace.name, &insert.table.name),
                 b" WHERE ",
                 &condition,
-                b" FOR UPDATE",
-            ];
+            ]
+            .concat();
             let items = Item::all(insert.table.columns(statement), &identity);
-            for row in statement
-                .questions
-                .rows(Query::new(query.concat(), items))?
+            let questions = statement.questions;
+            if is_optimistic
+                && is_guarded(insert, key, &values)
+                && *questions.uncommitted(Query::new(query.clone(), items.clone()))?
+                    == Answer::Rows(Vec::new())
             {
+                continue;
+            }
+            for row in questions.rows(Query::new([&query[..], b" FOR UPDATE"].concat(), items))? {
                 let value = |column: &str| {
                     let place = identity
                         .iter()

@@ -4,7 +4,8 @@
 use super::insert::Insert;
 use super::insert_rows::InsertRows;
 use crate::sharding::catalog::column::ColumnKind;
-use crate::sharding::lookup::{ask, first_value, id, table};
+use crate::sharding::lookup::consistent::ids_in_owner;
+use crate::sharding::lookup::{ask, first_value, id, is_any_shard, table};
 use crate::sharding::plan::query::Item;
 use crate::sharding::refusal::{Refusal, construct};
 use crate::sharding::sql::literal::stored_literal;
@@ -54,12 +55,20 @@ fn found(
         let [index, to] = &row[..] else {
             return Err(Refusal::Confused);
         };
-        let index = std::str::from_utf8(index)
+        let index: Option<usize> = std::str::from_utf8(index)
             .ok()
             .and_then(|it| it.parse().ok());
-        let of_row = index.and_then(|it: usize| ids.get_mut(it));
-        if let (Some(of_row), Some(id)) = (of_row, id(statement, lookup, to)) {
-            of_row.push(id);
+        let (Some(index), Some(id)) = (
+            index.filter(|it| *it < ids.len()),
+            id(statement, lookup, to),
+        ) else {
+            continue;
+        };
+        match given.literal(statement, &given.rows[index], column) {
+            Some(value) if is_any_shard(&id) => {
+                ids[index].extend(ids_in_owner(statement, insert.table, vindex, value)?)
+            }
+            _ => ids[index].push(id),
         }
     }
     Ok(ids)

@@ -9,15 +9,15 @@ use super::by_key::{Change, MatchedRow, assigned};
 use super::insert::Insert;
 use super::insert_rows::InsertRows;
 use crate::sharding::context::{Handled, Statement};
-use crate::sharding::lookup::consistent::{ConsistentLookup, ahead};
-use crate::sharding::lookup::{ENTRIES_PER_STATEMENT, columns, deletion, entry, table};
+use crate::sharding::lookup::consistent::ConsistentLookup;
+use crate::sharding::lookup::{deletion, entry, insertion};
 use crate::sharding::plan::entries::Entry;
 use crate::sharding::plan::{Route, Step, StepKind};
 use crate::sharding::refusal::{Refusal, construct};
 use crate::sharding::table::RoutedTable;
-use crate::splice::quoted;
+
 use crate::syntax::NodeKind;
-use crate::vindex::{KeyspaceId, Lookup};
+use crate::vindex::KeyspaceId;
 use crate::vschema::{CompiledTable, TableVindex};
 
 /// What leads to new rows.
@@ -40,47 +40,11 @@ pub fn inserted(
             entries.extend(entry(statement, vindex, &values, id)?);
         }
         match ConsistentLookup::of(statement, insert.table, vindex) {
-            Some(consistent) => {
-                steps.extend(consistent.make_room(&entries, b"")?);
-                steps.extend(insertion(lookup, insert.table, entries).map(ahead));
-            }
+            Some(consistent) => steps.extend(consistent.insert(entries, b"")?),
             None => steps.extend(insertion(lookup, insert.table, entries).map(uncounted)),
         }
     }
     Ok(steps)
-}
-
-fn insertion(
-    lookup: &Lookup,
-    used: &RoutedTable<'_>,
-    mut entries: Vec<Entry>,
-) -> impl Iterator<Item = Vec<u8>> {
-    let mut texts = Vec::new();
-    // Two that insert the same rows do not wait for each other in a circle.
-    entries.sort();
-    let columns: Vec<_> = columns(lookup).map(|it| quoted(it.as_bytes())).collect();
-    for entries in entries.chunks(ENTRIES_PER_STATEMENT) {
-        let rows = entries
-            .iter()
-            .map(|row| [b"(", &row.join(&b", "[..])[..], b")"].concat());
-        let rows: Vec<_> = rows.collect();
-        let mut sql = [
-            b"INSERT INTO ",
-            &table(lookup, used)[..],
-            b" (",
-            &columns.join(&b", "[..]),
-            b") VALUES ",
-            &rows.join(&b", "[..]),
-        ]
-        .concat();
-        if !lookup.is_unique {
-            // Rows with the same value at one id share what leads to them.
-            let to = quoted(lookup.to.as_bytes());
-            sql.extend([b" ON DUPLICATE KEY UPDATE ", &to[..], b" = ", &to].concat());
-        }
-        texts.push(sql);
-    }
-    texts.into_iter()
 }
 
 pub fn uncounted(sql: Vec<u8>) -> Step {
@@ -158,8 +122,7 @@ pub fn change(
                 rows => change.condition(rows),
             };
             steps.extend(consistent.leave(&changes.gone));
-            insertions.extend(consistent.make_room(&changes.new, &leaving)?);
-            insertions.extend(insertion(lookup, used, changes.new).map(ahead));
+            insertions.extend(consistent.insert(changes.new, &leaving)?);
             continue;
         }
         if !lookup.is_unique && !changes.gone.is_empty() {

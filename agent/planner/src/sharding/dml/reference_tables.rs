@@ -16,6 +16,7 @@ use crate::sharding::select::target::Target;
 use crate::sharding::sql::literal::is_literal;
 use crate::sharding::sql::rename::{Rename, renamed};
 use crate::sharding::table::{RoutedTable, stored};
+use crate::syntax::names::stored_function;
 use crate::syntax::{NodeId, NodeKind};
 use crate::vschema::{CompiledTable, TableKind, TableName};
 
@@ -36,9 +37,12 @@ pub fn insert(
         return statement.again(&text, Handled::default());
     }
     let changes = tree.child(tree.root(), |it| it == NodeKind::OnDuplicate);
-    if let Some(name) =
-        changes.and_then(|it| varying_function(statement.text(it), statement.options))
-    {
+    let stored = |it: NodeId| stored_function(tree, statement.sql, it).map(String::from_utf8_lossy);
+    if let Some(name) = changes.and_then(|it| {
+        varying_function(statement.text(it), statement.options)
+            .map(Into::into)
+            .or_else(|| stored(it))
+    }) {
         return construct(format!(
             "{name}() in ON DUPLICATE KEY UPDATE of {}, whose copies would differ; put it into the new row, and use VALUES()",
             insert.name()

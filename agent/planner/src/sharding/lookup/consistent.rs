@@ -6,15 +6,19 @@
 //!    client's.
 //! 2. They are deleted after the client's commit, and only if a locking read finds no owner row.
 //! 3. An INSERT deletes the orphans that conflict with it.
+//! 4. A unique value that passes from one row to another within a transaction is committed with [`ANY_SHARD`], because either row may
+//!    be left after a failure. After the client's commit it gets the id of the row that has it.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use super::{ENTRIES_PER_STATEMENT, columns, deletion, is_apart, table};
+use super::{
+    ENTRIES_PER_STATEMENT, columns, deletion, insertion, is_apart, table, trimmed, written,
+};
 use crate::LexOptions;
 use crate::sharding::catalog::Catalog;
 use crate::sharding::context::{Statement, with_context};
 use crate::sharding::lookup;
-use crate::sharding::plan::entries::{Entries, Entry};
+use crate::sharding::plan::entries::{ANY_SHARD, Entries, Entry};
 use crate::sharding::plan::query::{Item, Query};
 use crate::sharding::plan::{Answer, Plan, Route, Step, StepKind};
 use crate::sharding::refusal::Refusal;
@@ -22,11 +26,15 @@ use crate::sharding::table::identity::condition;
 use crate::sharding::table::{RoutedTable, identity, stored, unknown};
 use crate::splice::{qualified, quoted};
 use crate::syntax::Modes;
+use crate::value::Form;
 use crate::vindex::{KeyspaceId, Lookup};
 use crate::vschema::TableVindex;
 
 /// The keyspace id of an entry that exists only to be locked. These are arbitrary bytes, which are no text and no likely number.
 const NO_ROW: [u8; 8] = [0xf7, 0xa1, 0xc3, 0xe5, 0x9b, 0x2d, 0x4c, 0x68];
+
+/// An entry, and the one that is to take its place.
+type Replacement = (Entry, Entry);
 
 impl Entries {
     /// Plans their deletion, as far as they are orphans, for a transaction of its own. It waits for nobody: an orphan may stay.
@@ -39,31 +47,57 @@ impl Entries {
     ) -> Result<Plan, Refusal> {
         with_context(options, modes, catalog, answers, |context| {
             context.with(&self.owner_query(), |statement| {
-                if let Some(question) = unknown(statement) {
-                    return Err(statement.questions.learn(question));
-                }
-                let all = stored(statement)?;
-                let consistent = all.first().and_then(|used| {
-                    let mut vindexes = used.table?.vindexes.iter();
-                    ConsistentLookup::of(
-                        statement,
-                        used,
-                        vindexes.find(|it| it.name == self.vindex)?,
-                    )
-                });
-                let mut steps = Vec::new();
-                if let Some(consistent) = consistent {
-                    let found = consistent.read(&self.rows, consistent.width() + 1, b" NOWAIT")?;
-                    let orphans = consistent.orphans(found, b"", b" NOWAIT")?;
-                    steps.extend(deletion(consistent.lookup, consistent.used, &orphans).map(ahead));
-                }
-                Ok(Route::Steps(steps))
+                with_lookup(statement, &self.vindex, |it| it.tidy(&self.rows)).map(Route::Steps)
             })
         })
     }
 }
 
-pub fn ahead(sql: Vec<u8>) -> Step {
+/// `statement` names only the vindex's owner. Gives nothing if the vschema has changed so that there is no such lookup.
+fn with_lookup<T>(
+    statement: &Statement<'_>,
+    vindex: &str,
+    then: impl FnOnce(&ConsistentLookup<'_, '_>) -> Result<Vec<T>, Refusal>,
+) -> Result<Vec<T>, Refusal> {
+    if let Some(question) = unknown(statement) {
+        return Err(statement.questions.learn(question));
+    }
+    let all = stored(statement)?;
+    let consistent = all.first().and_then(|used| {
+        let mut vindexes = used.table?.vindexes.iter();
+        ConsistentLookup::of(statement, used, vindexes.find(|it| it.name == vindex)?)
+    });
+    consistent.map_or(Ok(Vec::new()), |it| then(&it))
+}
+
+/// For a table that shares a lookup, where the entry for `value` has [`ANY_SHARD`]: the ids of the owner's rows with that value.
+pub fn ids_in_owner(
+    statement: &Statement<'_>,
+    used: &RoutedTable<'_>,
+    vindex: &TableVindex,
+    value: &[u8],
+) -> Result<Vec<KeyspaceId>, Refusal> {
+    let mut tables = used.keyspace.vschema.into_iter().flat_map(|it| it.tables());
+    let Some((owner, _)) = tables.find(|it| {
+        it.1.owned_lookups()
+            .any(|it| it.0.name == vindex.name && it.0.columns.len() == 1)
+    }) else {
+        return Ok(Vec::new());
+    };
+    let query = [b"TABLE ", &qualified(used.keyspace.name, owner)[..]].concat();
+    let ids = |it: &ConsistentLookup<'_, '_>| {
+        Ok(it
+            .owners(&[vec![value.to_vec()]], false, b"", b"")?
+            .into_values()
+            .flatten()
+            .collect())
+    };
+    statement.reparse(&query, |statement| {
+        with_lookup(statement, &vindex.name, ids)
+    })
+}
+
+fn ahead(sql: Vec<u8>) -> Step {
     Step::new(StepKind::Lookup(sql), false)
 }
 
@@ -98,27 +132,66 @@ impl<'s, 'a> ConsistentLookup<'s, 'a> {
         steps.collect()
     }
 
-    /// Deletes the orphans that have the values of new entries. `leaving` is a condition for rows that give their value up, or empty.
-    pub fn make_room(&self, new: &[Entry], leaving: &[u8]) -> Result<Vec<Step>, Refusal> {
-        let mut steps = Vec::new();
-        if !self.lookup.is_unique {
-            return Ok(steps);
-        }
-        for new in new.chunks(ENTRIES_PER_STATEMENT) {
-            let orphans = self.orphans(self.read(new, self.width(), b"")?, leaving, b"")?;
+    /// Inserts new entries, in the place of orphans with the same values. `leaving` is a condition for rows that give their value up, or empty.
+    pub fn insert(&self, new: Vec<Entry>, leaving: &[u8]) -> Result<Vec<Step>, Refusal> {
+        let (mut steps, mut afterwards) = (Vec::new(), Vec::new());
+        for new in new
+            .chunks(ENTRIES_PER_STATEMENT)
+            .filter(|_| self.lookup.is_unique)
+        {
+            let (orphans, _) = self.orphans(self.read(new, self.width(), b"")?, leaving, b"")?;
             if orphans.is_empty() {
                 continue;
             }
             // The server compares, by its collation.
             let same = self.read(new, self.width() + 1, b"")?;
             let taken = orphans.iter().filter(|it| !same.contains(it));
-            let taken = self.entries(taken.cloned().collect());
-            if !taken.rows.is_empty() {
-                steps.push(Step::new(StepKind::TakeOver(taken), false));
+            let old = self.entries(taken.cloned().collect());
+            if !old.rows.is_empty() {
+                let marking = self.marking(&old.rows, new);
+                afterwards.push(Step::new(StepKind::TakeOver { old, marking }, false));
             }
             steps.extend(deletion(self.lookup, self.used, &orphans).map(ahead));
         }
+        steps.extend(insertion(self.lookup, self.used, new).map(ahead));
+        steps.extend(afterwards);
         Ok(steps)
+    }
+
+    /// The UPDATE that points these values to [`ANY_SHARD`]. None: the new ids are shorter than that, so the lookup's column may be too.
+    fn marking(&self, old: &[Entry], new: &[Entry]) -> Option<Vec<u8>> {
+        let is_long = |entry: &Entry| {
+            let id = entry
+                .last()
+                .and_then(|it| lookup::id(self.statement, self.lookup, it));
+            id.is_some_and(|it| it.len() >= ANY_SHARD.len())
+        };
+        new.iter().all(is_long).then_some(())?;
+        let (names, values) = (&self.lookup.from, self.values(old.iter()));
+        let sql = [
+            b"UPDATE ",
+            &table(self.lookup, self.used)[..],
+            b" SET ",
+            &quoted(self.lookup.to.as_bytes()),
+            b" = ",
+            &self.id_literal(&ANY_SHARD)?[..],
+            b" WHERE ",
+            &condition(names, &names[..1], &values),
+        ];
+        Some(sql.concat())
+    }
+
+    /// After the client's commit.
+    fn tidy(&self, gone: &[Entry]) -> Result<Vec<Step>, Refusal> {
+        // A unique value may have another id by now.
+        let width = self.width() + usize::from(!self.lookup.is_unique);
+        let (mut old, settled) =
+            self.orphans(self.read(gone, width, b" NOWAIT")?, b"", b" NOWAIT")?;
+        let (marked, new): (Vec<_>, Vec<_>) = settled.into_iter().unzip();
+        old.extend(marked);
+        let steps =
+            deletion(self.lookup, self.used, &old).chain(insertion(self.lookup, self.used, new));
+        Ok(steps.map(ahead).collect())
     }
 
     /// Locks a unique value until the transaction ends, whether the lookup has it or not. A locking read cannot do that for a value that is
@@ -184,32 +257,102 @@ impl<'s, 'a> ConsistentLookup<'s, 'a> {
             .lookup_rows(Query::new(query.concat(), items))
     }
 
-    /// Those that lead to no row. The read locks, so that it meets a row whose lookup is committed and which is not yet itself.
-    fn orphans(&self, found: &[Entry], leaving: &[u8], wait: &[u8]) -> Result<Vec<Entry>, Refusal> {
+    /// Those that lead to no row. Also each one with [`ANY_SHARD`] whose value exactly one row has, with the entry that leads there.
+    fn orphans(
+        &self,
+        found: &[Entry],
+        leaving: &[u8],
+        wait: &[u8],
+    ) -> Result<(Vec<Entry>, Vec<Replacement>), Refusal> {
+        let is_marked = |entry: &Entry| self.place(entry).is_some_and(|it| it == ANY_SHARD);
+        let tells_apart = self.lookup.is_unique && (found.len() > 1 || found.iter().any(is_marked));
+        let owners = self.owners(found, tells_apart, leaving, wait)?;
+        // A row that belongs to one entry keeps no other one that points to the same id.
+        let only_row = |index: usize| match owners.get(&Some(index)).map(Vec::as_slice) {
+            Some([id])
+                if is_marked(&found[index])
+                    || self.place(&found[index]).as_deref() == Some(trimmed(id)) =>
+            {
+                Some(id)
+            }
+            _ => None,
+        };
+        let others = owners.iter().filter(|it| it.0.and_then(only_row).is_none());
+        let places: BTreeSet<&[u8]> = others.flat_map(|it| it.1).map(|it| trimmed(it)).collect();
+        let (mut orphans, mut settled) = (Vec::new(), Vec::new());
+        for (index, entry) in found.iter().enumerate() {
+            match (is_marked(entry), only_row(index)) {
+                (true, Some(id)) => {
+                    let exact = self
+                        .id_literal(id)
+                        .map(|id| [&entry[..self.width()], &[id]].concat());
+                    settled.extend(exact.map(|it| (entry.clone(), it)));
+                }
+                (true, None) if tells_apart && !owners.contains_key(&Some(index)) => {
+                    orphans.push(entry.clone())
+                }
+                (false, None)
+                    if self
+                        .place(entry)
+                        .is_some_and(|it| !places.contains(&it[..])) =>
+                {
+                    orphans.push(entry.clone())
+                }
+                _ => {}
+            }
+        }
+        Ok((orphans, settled))
+    }
+
+    /// The ids of the rows with these values, by the index of their entry if `tells_apart`. The read locks, so that it meets a row whose
+    /// lookup is committed and which is not yet itself.
+    fn owners(
+        &self,
+        found: &[Entry],
+        tells_apart: bool,
+        leaving: &[u8],
+        wait: &[u8],
+    ) -> Result<BTreeMap<Option<usize>, Vec<KeyspaceId>>, Refusal> {
+        let mut owners: BTreeMap<_, Vec<_>> = BTreeMap::new();
         let primary = self.used.table.and_then(|it| it.primary());
         let (Some(primary), false) = (primary, found.is_empty()) else {
-            return Ok(Vec::new());
+            return Ok(owners);
         };
         let names = &self.vindex.columns;
-        let values = found.iter().filter_map(|it| it.get(..names.len()));
-        let values: Vec<&[Vec<u8>]> = values.collect();
+        let (mut selected, mut items) = (
+            list(&primary.columns),
+            Item::all(self.used.columns(self.statement), &primary.columns),
+        );
+        if tells_apart {
+            selected.extend(b", CASE");
+            for (index, values) in self.values(found.iter()).into_iter().enumerate() {
+                selected.extend(
+                    [
+                        b" WHEN ",
+                        &condition(names, &[], &[values])[..],
+                        format!(" THEN {index}").as_bytes(),
+                    ]
+                    .concat(),
+                );
+            }
+            selected.extend(b" END AS vt_value");
+            items.push(Item::Stored("vt_value".to_owned(), Form::Number));
+        }
         let staying = match leaving {
             [] => Vec::new(),
             _ => [b" AND NOT (", leaving, b")"].concat(),
         };
         let query = [
             b"SELECT ",
-            &list(&primary.columns)[..],
+            &selected[..],
             b" FROM ",
             &qualified(self.used.keyspace.name, &self.used.name),
             b" WHERE ",
-            &condition(names, &names[..1], &values),
+            &condition(names, &names[..1], &self.values(found.iter())),
             &staying,
             b" FOR SHARE",
             wait,
         ];
-        let mut places = BTreeSet::new();
-        let items = Item::all(self.used.columns(self.statement), &primary.columns);
         for row in self
             .statement
             .questions
@@ -219,14 +362,31 @@ impl<'s, 'a> ConsistentLookup<'s, 'a> {
                 let place = primary.columns.iter().position(|it| it == column);
                 row.get(place?).map(Vec::as_slice)
             };
-            places.insert(trimmed(&identity::id(self.statement, self.used, value)?));
+            let index = row
+                .get(primary.columns.len())
+                .and_then(|it| std::str::from_utf8(it).ok()?.parse().ok())
+                .filter(|it| *it < found.len());
+            owners
+                .entry(index)
+                .or_default()
+                .push(identity::id(self.statement, self.used, value)?);
         }
-        let is_orphan = |it: &&Entry| self.place(it).is_some_and(|it| !places.contains(&it));
-        Ok(found.iter().filter(is_orphan).cloned().collect())
+        Ok(owners)
+    }
+
+    /// The entries without their ids.
+    fn values<'e>(&self, entries: impl Iterator<Item = &'e Entry>) -> Vec<&'e [Vec<u8>]> {
+        entries.filter_map(|it| it.get(..self.width())).collect()
+    }
+
+    fn id_literal(&self, id: &[u8]) -> Option<Vec<u8>> {
+        self.lookup
+            .to_value(&KeyspaceId::from(id))
+            .and_then(written)
     }
 
     fn place(&self, entry: &Entry) -> Option<Vec<u8>> {
-        lookup::id(self.statement, self.lookup, entry.last()?).map(|it| trimmed(&it))
+        lookup::id(self.statement, self.lookup, entry.last()?).map(|it| trimmed(&it).to_vec())
     }
 
     fn entries(&self, rows: Vec<Entry>) -> Entries {
@@ -238,11 +398,6 @@ impl<'s, 'a> ConsistentLookup<'s, 'a> {
             rows,
         }
     }
-}
-
-/// A BINARY column fills an id up with zeros.
-fn trimmed(id: &[u8]) -> Vec<u8> {
-    id[..id.iter().rposition(|it| *it != 0).map_or(0, |it| it + 1)].to_vec()
 }
 
 fn list(columns: &[String]) -> Vec<u8> {

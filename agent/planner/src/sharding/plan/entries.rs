@@ -10,6 +10,9 @@ use crate::splice::qualified;
 /// A row of a vindex's table, as literals: the values, then what stands for the id.
 pub type Entry = Vec<Vec<u8>>;
 
+/// In place of a keyspace id: the row with this value may be in any shard. These are arbitrary bytes, which are no text and no likely number.
+pub const ANY_SHARD: [u8; 8] = [0xf7, 0xa1, 0xc3, 0xe5, 0x9b, 0x2d, 0x4c, 0x69];
+
 /// Rows of the table of one vindex.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Entries {
@@ -55,17 +58,30 @@ impl Leftovers {
         Ok(())
     }
 
-    /// Carries out [`super::StepKind::TakeOver`]. Were the lookup committed and the rows not, nothing would lead to the old row any more.
-    pub fn check(&self, taken: &Entries) -> Result<(), Refusal> {
-        let name = (taken.keyspace.clone(), taken.vindex.clone());
-        match self.places.get(&name) {
-            Some(places) if !places.is_disjoint(&taken.places) => construct(format!(
-                "a value of vindex {} that passes to a row with another sharding key within one transaction, over several replica sets; \
-                 delete the old row, commit, and insert the new one",
-                taken.vindex
-            )),
-            _ => Ok(()),
+    /// For [`super::StepKind::TakeOver`]: returns `marking` if it has to run, because other sessions still see a row with one of the old
+    /// entries' values. Were the lookup committed and the rows not, nothing would lead to that row any more.
+    pub fn take_over<'m>(
+        &mut self,
+        old: &Entries,
+        marking: Option<&'m [u8]>,
+    ) -> Result<Option<&'m [u8]>, Refusal> {
+        let left = self.places.get(&(old.keyspace.clone(), old.vindex.clone()));
+        if !left
+            .is_some_and(|it| !it.is_disjoint(&old.places) || old.places.contains(&ANY_SHARD[..]))
+        {
+            return Ok(None);
         }
+        if marking.is_none() {
+            return construct(format!(
+                "a value of vindex {} that passes to a row with a keyspace id of under 8 bytes within one transaction, over several \
+                 replica sets; delete the old row, commit, and insert the new one",
+                old.vindex
+            ));
+        }
+        // Some may be orphans of other transactions, and are marked too.
+        self.all
+            .extend((!self.all.contains(old)).then(|| old.clone()));
+        Ok(marking)
     }
 
     /// The transaction has committed: its rows are gone for everybody.

@@ -12,7 +12,7 @@ use crate::sharding::select::scan::shards_by_set;
 use crate::sharding::sql::select_item::{keep_names, value_of};
 use crate::sharding::table::RoutedTable;
 use crate::splice::Splices;
-use crate::syntax::names::{Owner, Place, Source, is_repeatable_with_subqueries};
+use crate::syntax::names::{Owner, Place, Source, is_repeatable_with_subqueries, stored_function};
 use crate::syntax::{Function, NodeId, NodeKind, Operator};
 use crate::value::Form;
 
@@ -47,7 +47,8 @@ pub fn with_clock(statement: &Statement<'_>) -> Result<Option<Vec<u8>>, Refusal>
     }
 }
 
-/// Whether it is a write whose shards have to agree on the time: for NOW(), for a column's default, or for a trigger of a reference table.
+/// Whether it is a write whose shards have to agree on the time: for NOW(), a stored function, a column's default, or a trigger of a
+/// reference table.
 pub fn stores_time(statement: &Statement<'_>, all: &[RoutedTable<'_>]) -> bool {
     let mut changed = all
         .iter()
@@ -56,7 +57,8 @@ pub fn stores_time(statement: &Statement<'_>, all: &[RoutedTable<'_>]) -> bool {
     let has_clock = |it: &Column| it.is_updated || it.default_expression.is_some();
     changed.peek().is_some()
         && (changed.any(|it| it.is_copied || it.columns(statement).iter().any(has_clock))
-            || !clocks(statement).is_empty())
+            || !clocks(statement).is_empty()
+            || stored_function(statement.tree, statement.sql, statement.tree.root()).is_some())
 }
 
 fn clocks(statement: &Statement<'_>) -> Vec<(NodeId, Form)> {

@@ -180,7 +180,9 @@ fn show(plan: &Plan) -> String {
                             format!("ahead: {}\n", String::from_utf8_lossy(sql))
                         }
                         StepKind::Leave(it) => format!("after the commit: {}\n", it.vindex),
-                        StepKind::TakeOver(it) => format!("takes over: {}\n", it.vindex),
+                        StepKind::TakeOver { old: it, .. } => {
+                            format!("takes over: {}\n", it.vindex)
+                        }
                         StepKind::RaiseSequence { sequence, .. } => {
                             format!("raises {}\n", String::from_utf8_lossy(&sequence.table))
                         }

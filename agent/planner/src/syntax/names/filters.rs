@@ -222,6 +222,21 @@ pub fn can_run_in_parts(tree: &Tree, sql: &[u8]) -> bool {
         })
 }
 
+/// The name of the first function in this part that is not MySQL's own.
+pub fn stored_function<'a>(tree: &Tree, sql: &'a [u8], node: NodeId) -> Option<&'a [u8]> {
+    let calls = tree.descendants(node).filter(|it| {
+        matches!(
+            tree.kind(*it),
+            NodeKind::Call {
+                function: Function::Other,
+                ..
+            }
+        )
+    });
+    let mut names = calls.filter_map(|it| Some(tree.span(tree.children(it).next()?).of(sql)));
+    names.find(|it| !is_builtin(it) && !it.eq_ignore_ascii_case(b"INSERT"))
+}
+
 fn function_name<'a>(tree: &Tree, sql: &'a [u8], call: NodeId) -> &'a [u8] {
     let text = tree.span(call).of(sql);
     let is_name = |byte: &&u8| byte.is_ascii_alphanumeric() || **byte == b'_';

@@ -4,23 +4,22 @@
 use std::rc::Rc;
 
 use tokio::time::sleep;
-use vt_interpreter::{Changes, Servers, run_steps};
+use vt_interpreter::{Changes, Servers};
 use vt_planner::catalogue::{self, Definition, KeyPart, TableFacts, Verb};
 use vt_planner::sharding::{
     Plan, Refusal, Route, Sequence, SequenceKind, Shard, Step, StepKind, qualified, quoted,
 };
-use vt_planner::vschema::{CompiledKeyspace, CompiledTable};
+use vt_planner::vschema::CompiledKeyspace;
 
 use super::{Ddl, Defined, warning};
 use crate::router::backend::Failure;
-use crate::router::backend::own_account::if_table_exists;
+
 use crate::router::catalog::Home;
 use crate::router::catalog::sequences::lease;
 use crate::router::definitions::{Inspector, Renaming, send_change};
 use crate::router::error::RouterError;
-use crate::router::execute::{Executor, ServerStatement};
+use crate::router::execute::{DUPLICATE_ENTRY, Executor, ServerStatement};
 
-const DUPLICATE_ENTRY: u16 = 1062;
 /// Errors of the planner for a query that is too large, or that it cannot run.
 const UNCHECKABLE: [u16; 2] = [1104, 1235];
 
@@ -66,12 +65,8 @@ impl TableDdl {
     }
 }
 
-fn inner_step(sql: Vec<u8>) -> Step {
-    Step {
-        what: StepKind::Statement(sql),
-        counts: true,
-        twice: false,
-    }
+pub(super) fn inner_step(sql: Vec<u8>) -> Step {
+    Step::new(StepKind::Statement(sql), true)
 }
 
 impl Executor<'_> {
@@ -233,7 +228,10 @@ impl Executor<'_> {
         }
     }
 
-    async fn first_row(&mut self, sql: &[u8]) -> Result<Option<Vec<Option<Vec<u8>>>>, Failure> {
+    pub(super) async fn first_row(
+        &mut self,
+        sql: &[u8],
+    ) -> Result<Option<Vec<Option<Vec<u8>>>>, Failure> {
         let route = self.prepare_inner(sql).await?.route;
         if route == Route::Anywhere {
             return Err(Refusal::Confused.into());
@@ -274,6 +272,15 @@ impl Executor<'_> {
                 total.add(self.clear_lookups(keyspace, name, entry).await?);
             }
         }
+        let renamed = changes.renames.iter().map(|it| &it.1);
+        for name in changes
+            .tables
+            .iter()
+            .filter(|_| changes.sets_types())
+            .chain(renamed)
+        {
+            total.add(self.retype_lookups(keyspace, name).await?);
+        }
         for facts in all {
             let Some(entry) = tables.vschema.table(&facts.name) else {
                 continue;
@@ -310,54 +317,6 @@ impl Executor<'_> {
         }
         for (_, to) in changes.renames.iter().filter(|_| tables.shards.len() > 1) {
             self.follow_renamed(&counter(to)).await?;
-        }
-        Ok(total)
-    }
-
-    /// Deletes the rows of the lookups that an emptied table owns, unless somebody has inserted into it meanwhile.
-    async fn clear_lookups(
-        &mut self,
-        keyspace: &str,
-        table: &[u8],
-        entry: &CompiledTable,
-    ) -> Result<Changes, Failure> {
-        let mut total = Changes::default();
-        for (vindex, lookup) in entry.owned_lookups() {
-            let path = qualified(
-                lookup.keyspace().unwrap_or(keyspace),
-                lookup.table_name().as_bytes(),
-            );
-            let delete = [b"DELETE FROM ", &path[..], b" WHERE TRUE"].concat();
-            let owner = [
-                b"SELECT 1 FROM ",
-                &qualified(keyspace, table)[..],
-                b" LIMIT 1 FOR SHARE",
-            ]
-            .concat();
-            self.begin_at(None).await?;
-            self.transaction.set_implicit(true);
-            let cleared = async {
-                if_table_exists(run_steps(self, &[inner_step(delete)], None).await)?;
-                if if_table_exists(self.first_row(&owner).await)?
-                    .flatten()
-                    .is_some()
-                {
-                    return Ok(false);
-                }
-                self.commit_silently().await.map(|()| true)
-            };
-            let cleared = cleared.await;
-            self.end_implicit(!matches!(cleared, Ok(true))).await;
-            let reason = match cleared {
-                Ok(true) => continue,
-                Ok(false) => "the table has new rows already".to_owned(),
-                Err(Failure::Answer(error)) => error.to_string(),
-                Err(failure) => return Err(failure),
-            };
-            total.add(warning(&format!(
-                "the old rows of lookup vindex {} stay in {}: {reason}",
-                vindex.name, lookup.table
-            )));
         }
         Ok(total)
     }

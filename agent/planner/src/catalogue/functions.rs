@@ -1,0 +1,166 @@
+//! Stored functions in a sharded keyspace. Each shard has a copy, and any of them may be the one that runs. So a function may use
+//! neither tables nor the session's state.
+
+use std::collections::BTreeSet;
+
+use super::words::Words;
+use crate::builtin::{is_builtin, varying_function};
+use crate::cursor::{Cursor, Item};
+use crate::options::LexOptions;
+use crate::token::TokenKind;
+
+/// The statements that read or change tables, or run others. SELECT counts only together with FROM.
+const STATEMENTS: &str = "update delete call table create drop alter";
+/// Their values are those of one connection or schema.
+const OF_CONNECTION: &str = "last_insert_id row_count found_rows connection_id database schema user session_user system_user get_lock \
+                             release_lock release_all_locks is_free_lock is_used_lock";
+/// In a trigger or function, a parenthesis may also follow these.
+const OF_PROGRAMS: &str = "return elseif while until do set insert enum text blob";
+
+/// A name in lower case, and whether a schema stands before it.
+pub type Call = (String, bool);
+
+fn with_words<T>(sql: &[u8], options: &LexOptions, read: impl FnOnce(&Words<'_>) -> T) -> T {
+    let items: Vec<Item> = Cursor::new(sql, 0, options).collect();
+    read(&Words { sql, items: &items })
+}
+
+/// The names before parentheses that MySQL itself does not know. Some may be those of tables.
+pub fn called_functions(sql: &[u8], options: &LexOptions) -> Vec<Call> {
+    with_words(sql, options, |text| {
+        let is_call = |at: &usize| {
+            let item = text.items[*at];
+            let is_known = item.kind == TokenKind::Word
+                && (is_builtin(item.span.of(sql)) || text.is_any(*at, OF_PROGRAMS));
+            item.kind.is_name()
+                && text.symbol(at + 1) == b'('
+                && (!is_known || text.is_qualified(*at))
+        };
+        let calls = (0..text.items.len()).filter(is_call);
+        calls
+            .map(|at| (text.lowercase(at), text.is_qualified(at)))
+            .collect()
+    })
+}
+
+/// The first function in the text that may have another value in each shard: UUID() and the like, or any stored one.
+pub(crate) fn varying_call(sql: &[u8], options: &LexOptions) -> Option<String> {
+    let builtin = varying_function(sql, options).map(str::to_owned);
+    builtin.or_else(|| Some(called_functions(sql, options).into_iter().next()?.0))
+}
+
+/// The names of those functions that cannot run in just any shard. `all` has each name with its body, if that can be read.
+pub fn unusable_functions(all: &[(String, Option<Vec<u8>>)]) -> BTreeSet<String> {
+    let options = LexOptions::default();
+    let mut unusable = BTreeSet::new();
+    loop {
+        let calls_one = |body: &[u8]| {
+            called_functions(body, &options)
+                .iter()
+                .any(|it| it.1 || unusable.contains(&it.0))
+        };
+        let is_unusable = |body: &Vec<u8>| {
+            with_words(body, &options, |it| it.depends_on_shard(0)) || calls_one(body)
+        };
+        let found = all
+            .iter()
+            .filter(|it| it.1.as_ref().is_none_or(is_unusable));
+        let found: BTreeSet<String> = found.map(|it| it.0.to_lowercase()).collect();
+        if found == unusable {
+            return unusable;
+        }
+        unusable = found;
+    }
+}
+
+impl Words<'_> {
+    fn is_qualified(&self, at: usize) -> bool {
+        at > 0 && self.symbol(at - 1) == b'.'
+    }
+
+    /// The same for a whole CREATE FUNCTION, where more can be seen: a name behind SET that was not declared is a system variable.
+    pub(super) fn creates_unusable_function(&self) -> bool {
+        let parameters = (0..self.items.len())
+            .skip_while(|at| !self.is(*at, "function"))
+            .find(|at| self.symbol(*at) == b'(');
+        let is_declared = |at: usize| {
+            (0..at)
+                .any(|it| self.items[it].kind.is_name() && self.lowercase(it) == self.lowercase(at))
+        };
+        let sets_variable = |at: usize| {
+            self.is(at, "set")
+                && !self.is_any(at - 1, "character char")
+                && self.symbol(at + 1) != b'('
+                && at + 1 < self.items.len()
+                && !is_declared(at + 1)
+        };
+        let calls_elsewhere = |at: usize| self.is_qualified(at) && self.symbol(at + 1) == b'(';
+        self.depends_on_shard(1)
+            || parameters.is_some_and(|from| {
+                (from..self.items.len()).any(|at| sets_variable(at) || calls_elsewhere(at))
+            })
+    }
+
+    /// Whether the body of a function, which begins here, uses a table or the session's state.
+    fn depends_on_shard(&self, from: usize) -> bool {
+        let all = || from..self.items.len();
+        let arguments = all().filter(|at| {
+            self.is_any(*at, "extract trim substring substr mid") && self.symbol(at + 1) == b'('
+        });
+        let arguments: Vec<usize> = arguments
+            .flat_map(|at| self.outermost(self.inside(at + 1)))
+            .collect();
+        all().any(|at| self.is(at, "select"))
+            && all().any(|at| self.is(at, "from") && !arguments.contains(&at))
+            || (from..self.items.len()).any(|at| match self.symbol(at + 1) == b'(' {
+                _ if self.items[at].kind == TokenKind::UserVariable
+                    || self.is_any(at, STATEMENTS) =>
+                {
+                    true
+                }
+                true => self.is_any(at, OF_CONNECTION),
+                // They are functions, too.
+                false => self.is_any(at, "insert replace"),
+            })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn functions_that_use_tables_or_the_session_are_unusable_and_so_are_their_callers() {
+        let all = [
+            ("Net", Some("RETURN (ROUND(x / 1.19, 2))")),
+            (
+                "slug",
+                Some(
+                    "BEGIN DECLARE s TEXT(9); SELECT REPLACE(x, ' ', '-') INTO s; RETURN net(s); END",
+                ),
+            ),
+            (
+                "year_of",
+                Some(
+                    "BEGIN DECLARE CONTINUE HANDLER FOR 1292 DO 1; SELECT EXTRACT(YEAR FROM x) INTO x; RETURN INSERT(x, 1, 1, ''); END",
+                ),
+            ),
+            ("outer", Some("RETURN `Middle`(x)")),
+            ("middle", Some("RETURN total(x)")),
+            ("Total", Some("RETURN (SELECT SUM(n) FROM t)")),
+            (
+                "logs",
+                Some("BEGIN INSERT INTO t VALUES (x); RETURN x; END"),
+            ),
+            ("counts", Some("RETURN @n")),
+            ("last_id", Some("RETURN LAST_INSERT_ID()")),
+            ("foreign", Some("RETURN other.net(x)")),
+            ("hidden", None),
+        ];
+        let all = all.map(|(name, body)| (name.to_owned(), body.map(|it| it.as_bytes().to_vec())));
+        assert_eq!(
+            Vec::from_iter(unusable_functions(&all)).join(" "),
+            "counts foreign hidden last_id logs middle outer total"
+        );
+    }
+}

@@ -1,0 +1,70 @@
+//! The table of a lookup vindex has the types of its owner's columns. With others it would refuse or confuse the owner's values.
+
+use super::check::TableFacts;
+use crate::sharding::{Column, qualified, quoted};
+use crate::vschema::TableVindex;
+
+fn definition(name: &str, like: &Column) -> Vec<u8> {
+    let collation = match like.collation.as_str() {
+        "" => String::new(),
+        collation => format!(" COLLATE {collation}"),
+    };
+    [
+        quoted(name.as_bytes()),
+        format!(" {}{collation} NOT NULL", like.definition).into_bytes(),
+    ]
+    .concat()
+}
+
+/// The statement that creates it. None: a column is missing.
+pub fn lookup_table(keyspace: &str, owner: &TableFacts, vindex: &TableVindex) -> Option<Vec<u8>> {
+    let lookup = vindex.vindex.lookup()?;
+    let (mut definitions, mut key) = (Vec::new(), Vec::new());
+    for name in &vindex.columns {
+        definitions.push(definition(name, owner.column(name)?));
+        key.push(quoted(name.as_bytes()));
+    }
+    let to = quoted(lookup.to.as_bytes());
+    definitions.push([&to[..], b" VARBINARY(128) NOT NULL"].concat());
+    key.extend((!lookup.is_unique).then_some(to));
+    definitions.push([b"PRIMARY KEY (", &key.join(&b", "[..])[..], b")"].concat());
+    let table = qualified(keyspace, lookup.table.as_bytes());
+    Some(
+        [
+            b"CREATE TABLE IF NOT EXISTS ",
+            &table[..],
+            b" (",
+            &definitions.join(&b", "[..]),
+            b")",
+        ]
+        .concat(),
+    )
+}
+
+/// The statement that gives `table`, in this keyspace, the types that its owner has now. None: it has them.
+pub fn altered_lookup_table(
+    keyspace: &str,
+    table: &TableFacts,
+    owner: &TableFacts,
+    vindex: &TableVindex,
+) -> Option<Vec<u8>> {
+    let lookup = vindex.vindex.lookup().filter(|it| !it.is_of_loose_text)?;
+    let changes = lookup
+        .from
+        .iter()
+        .zip(&vindex.columns)
+        .filter_map(|(name, owners)| {
+            let (old, new) = (table.column(&name.to_lowercase())?, owner.column(owners)?);
+            let differs = (&old.definition, &old.collation) != (&new.definition, &new.collation);
+            differs.then(|| [b" MODIFY ", &definition(name, new)[..]].concat())
+        });
+    let changes = Vec::from_iter(changes).join(&b',');
+    (!changes.is_empty()).then(|| {
+        [
+            b"ALTER TABLE ",
+            &qualified(keyspace, &table.name)[..],
+            &changes,
+        ]
+        .concat()
+    })
+}

@@ -1,0 +1,52 @@
+//! Findings about the tables of sharded keyspaces, from what a router saw when the leader asked last.
+
+use std::collections::BTreeMap;
+
+use vt_proto::{
+    audit::{FindingId, Severity},
+    ids::KeyspaceName,
+    wire::TableProblem,
+};
+
+use super::Finding;
+use crate::log::{command::RecordKey, state::State};
+
+pub type TableProblems = BTreeMap<KeyspaceName, Vec<TableProblem>>;
+
+/// Those of keyspaces that are deleted meanwhile are left out.
+pub fn table_findings(state: &State, problems: &TableProblems) -> Vec<Finding> {
+    let mut all = Vec::new();
+    for (keyspace, problems) in problems
+        .iter()
+        .filter(|it| state.keyspaces.contains_key(it.0))
+    {
+        for TableProblem {
+            table,
+            message,
+            has_doubled_ids,
+        } in problems
+        {
+            let (id, sentence, next_step) = match has_doubled_ids {
+                true => (
+                    FindingId::IdsDoubled,
+                    format!("{keyspace}.{table} has doubled ids: {message}"),
+                    "Give all but one of these rows a new id; `vtctl doctor --explain ids-doubled` has a query that lists them",
+                ),
+                false => (
+                    FindingId::RowsHidden,
+                    format!("queries may miss rows of {keyspace}.{table}: {message}"),
+                    "Change the table or its vschema entry as described, then run `vtctl doctor`",
+                ),
+            };
+            all.push(Finding {
+                severity: Severity::Warning,
+                id,
+                subject: RecordKey::Keyspace(keyspace.clone()),
+                set: None,
+                sentence,
+                next_step: next_step.to_owned(),
+            });
+        }
+    }
+    all
+}

@@ -1,0 +1,129 @@
+//! Has a router look for doubled ids and hidden rows in each sharded keyspace, and gives the board what it finds.
+
+use std::{sync::Arc, time::Duration};
+
+use tokio::{
+    sync::Mutex,
+    time::{Instant, sleep, timeout},
+};
+use vt_coordinator_core::{Core, intent};
+use vt_proto::{
+    ids::KeyspaceName,
+    wire::{DefinitionCheck, session_question::What},
+};
+
+use super::{
+    definitions::{able_router, verdicts},
+    routers::Routers,
+};
+use crate::{
+    board::Board,
+    node::{Handle, NodeStatus},
+};
+
+const INTERVAL: Duration = Duration::from_secs(3_600);
+/// A new leader has more urgent work at first.
+const STEP: Duration = Duration::from_secs(60);
+const KEYSPACE_TIME_MAX: Duration = Duration::from_secs(600);
+/// `vtctl doctor` shows the result of an earlier audit if this one takes longer.
+const WAIT_TIME_MAX: Duration = Duration::from_secs(3);
+
+pub struct TableAudit {
+    node: Handle,
+    routers: Arc<Routers>,
+    board: Arc<Board>,
+    /// Held while an audit runs.
+    turn: Arc<Mutex<()>>,
+}
+
+/// The keyspaces with several shards whose replica sets all have a primary.
+fn checks(core: &Core, status: &NodeStatus) -> Vec<(KeyspaceName, DefinitionCheck)> {
+    let state = core.state();
+    let check = |name: &KeyspaceName| {
+        let (vschema, _) = intent::vschema_change(state, name, &[], false)?;
+        let mut sets = state
+            .shards_in(name)
+            .map(|it| state.replica_sets.get(&it.value.replica_set));
+        sets.all(|it| it.is_some_and(|it| it.value.primary.is_some()))
+            .then_some(())?;
+        let check = DefinitionCheck {
+            keyspace: name.to_string(),
+            vschema,
+            is_audit: true,
+            ..DefinitionCheck::default()
+        };
+        Some((name.clone(), check))
+    };
+    state
+        .keyspaces
+        .keys()
+        .filter(|_| status.is_leader)
+        .filter_map(check)
+        .collect()
+}
+
+impl TableAudit {
+    pub fn new(node: Handle, routers: Arc<Routers>, board: Arc<Board>) -> Arc<Self> {
+        Arc::new(Self {
+            node,
+            routers,
+            board,
+            turn: Arc::default(),
+        })
+    }
+
+    /// Runs as long as the coordinator does.
+    pub async fn keep(self: Arc<Self>) {
+        let mut last: Option<Instant> = None;
+        loop {
+            sleep(STEP).await;
+            if !self.node.status().borrow().is_leader {
+                last = None;
+                self.board.table_problems().clear();
+            } else if last.is_none_or(|it| it.elapsed() >= INTERVAL) {
+                last = Some(Instant::now());
+                let _turn = self.turn.lock().await;
+                self.run().await;
+            }
+        }
+    }
+
+    /// Starts an audit unless one is running, and waits a little for its end.
+    pub async fn refresh(self: &Arc<Self>) {
+        if let Ok(turn) = Arc::clone(&self.turn).try_lock_owned() {
+            let this = Arc::clone(self);
+            tokio::spawn(async move {
+                this.run().await;
+                drop(turn);
+            });
+        }
+        drop(timeout(WAIT_TIME_MAX, self.turn.lock()).await);
+    }
+
+    async fn run(&self) {
+        let checks = self.node.read(false, checks).await.unwrap_or_default();
+        if checks.is_empty() {
+            return;
+        }
+        let Some(router) = able_router(&self.routers).await else {
+            return;
+        };
+        for (keyspace, check) in checks {
+            let answers = self
+                .routers
+                .ask_within(What::Check(check), |it| it == router, KEYSPACE_TIME_MAX)
+                .await;
+            // Otherwise the earlier findings stay.
+            match verdicts(answers).next().map(|it| it.1) {
+                Some(verdict) if verdict.refusal.is_none() => drop(
+                    self.board
+                        .table_problems()
+                        .insert(keyspace, verdict.problems),
+                ),
+                other => {
+                    tracing::warn!(%keyspace, router, reason = other.and_then(|it| it.refusal), "the tables could not be checked")
+                }
+            }
+        }
+    }
+}

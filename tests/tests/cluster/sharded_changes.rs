@@ -1,0 +1,168 @@
+//! A sharded keyspace while its definitions change and its primaries fail, and the findings for what earlier versions have left.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+
+use anyhow::{Context as _, ensure};
+use mysql_async::prelude::Queryable as _;
+use tokio::{
+    task::JoinSet,
+    time::{sleep, timeout},
+};
+use vt_judge::schema;
+use vt_tests::cluster::{
+    local::{LocalCluster, PATIENCE, REPLICA_SET, SECOND_SET, kill_now},
+    login::Login,
+};
+
+use super::{ASK_AGAIN, on_call::until_doctor_says, primary, sharding::create};
+
+const OLD: &str = "old_tables";
+const VSCHEMA: &str = r#"{"sharded": true,
+    "vindexes": {"hash": {"type": "hash"},
+        "by_name": {"type": "lookup_unique", "owner": "member", "params": {"table": "names", "from": "name", "to": "place"}}},
+    "tables": {
+        "visit": {"column_vindexes": [{"column": "tenant", "name": "hash"}]},
+        "healthy": {"column_vindexes": [{"column": "tenant", "name": "hash"}]},
+        "misplaced": {"column_vindexes": [{"column": "tenant", "name": "hash"}]},
+        "triggered": {"column_vindexes": [{"column": "tenant", "name": "hash"}]},
+        "member": {"column_vindexes": [{"column": "tenant", "name": "hash"}, {"column": "name", "name": "by_name"}]}}}"#;
+const COLUMNS: &str = "(id BIGINT AUTO_INCREMENT PRIMARY KEY, tenant INT, name VARCHAR(20))";
+
+pub async fn stays_right(cluster: &LocalCluster) -> anyhow::Result<()> {
+    // The last shard has the counters, so they are on the set whose primary is killed.
+    create(cluster, OLD, &[SECOND_SET, REPLICA_SET], VSCHEMA).await?;
+    create(
+        cluster,
+        schema::KEYSPACE,
+        &[REPLICA_SET, SECOND_SET],
+        r#"{"sharded": true}"#,
+    )
+    .await?;
+    let routers = cluster.routers().await?;
+    let router = routers.first().context("a router")?;
+    // `make judge-router` asks for more.
+    let steps = std::env::var("VT_JUDGE_STEPS").map_or(Ok(180), |it| it.parse())?;
+    let report = schema::compare(&router.options(None), 1, steps).await?;
+    println!("{report}");
+    ensure!(
+        report.wrong == 0 && report.refused() < report.changes / 4,
+        "{report}"
+    );
+    old_tables_are_findings(cluster, router).await?;
+    no_id_is_given_twice(cluster, &routers).await
+}
+
+/// Statements in chosen shards are not checked, as none were in earlier versions.
+async fn old_tables_are_findings(cluster: &LocalCluster, router: &Login) -> anyhow::Result<()> {
+    let mut session = router.connect(Some(OLD)).await?;
+    session
+        .query_drop("CREATE TABLE names (name VARCHAR(20) PRIMARY KEY, place VARBINARY(8))")
+        .await?;
+    for table in ["visit", "healthy", "misplaced", "triggered", "member"] {
+        session
+            .query_drop(format!("CREATE TABLE {table} {COLUMNS}"))
+            .await?;
+    }
+    for table in ["healthy", "member"] {
+        session
+            .query_drop(format!(
+                "INSERT INTO {table} (tenant, name) VALUES (1, 'ann'), (4, 'bob')"
+            ))
+            .await?;
+    }
+    let said = cluster.vtctl(&["doctor"]).await?;
+    ensure!(!said.contains(OLD), "{said}");
+    for sql in [
+        "DELETE FROM names WHERE name = 'bob'",
+        "USE `old_tables:-40`",
+        "SET vitrail_targeted_writes = 1",
+        "INSERT INTO visit (tenant) VALUES (1)",
+        "INSERT INTO misplaced (tenant) VALUES (4)",
+        "CREATE TRIGGER moves BEFORE INSERT ON triggered FOR EACH ROW SET NEW.tenant = 7",
+        "USE `old_tables:c0-`",
+        "INSERT INTO visit (tenant) VALUES (4)",
+    ] {
+        session.query_drop(sql).await.context(sql)?;
+    }
+    until_doctor_says(cluster, "", "old_tables.visit has doubled ids").await?;
+    let said = cluster.vtctl(&["doctor"]).await?;
+    for words in [
+        "ids-doubled",
+        "rows-hidden",
+        "old_tables.misplaced",
+        "old_tables.triggered",
+        "old_tables.member",
+    ] {
+        ensure!(said.contains(words), "no {words} in {said}");
+    }
+    ensure!(!said.contains("healthy"), "{said}");
+    Ok(())
+}
+
+/// Sessions take ids from all routers while the primary with the counter is killed.
+async fn no_id_is_given_twice(cluster: &LocalCluster, routers: &[Login]) -> anyhow::Result<()> {
+    let (count, is_over) = (
+        Arc::new(AtomicUsize::new(0)),
+        Arc::new(AtomicBool::new(false)),
+    );
+    let mut tasks = JoinSet::new();
+    for (tenant, router) in routers.iter().cycle().take(8).enumerate() {
+        let (mut session, count, is_over) = (
+            router.connect(Some(OLD)).await?,
+            Arc::clone(&count),
+            Arc::clone(&is_over),
+        );
+        tasks.spawn(async move {
+            let mut ids = Vec::new();
+            while !is_over.load(Ordering::Relaxed) {
+                match session
+                    .query_drop(format!("INSERT INTO healthy (tenant) VALUES ({tenant})"))
+                    .await
+                {
+                    Ok(()) => ids.push(session.last_insert_id().context("an id")?),
+                    Err(mysql_async::Error::Server(error)) if error.code >= 9000 => continue,
+                    Err(error) => return Err(error.into()),
+                }
+                count.fetch_add(1, Ordering::Relaxed);
+            }
+            anyhow::Ok(ids)
+        });
+    }
+    let more_rows = async || {
+        let goal = count.load(Ordering::Relaxed) + 1_000;
+        let grown = async {
+            while count.load(Ordering::Relaxed) < goal {
+                sleep(ASK_AGAIN).await;
+            }
+        };
+        timeout(PATIENCE, grown)
+            .await
+            .context("inserts do not go on")
+    };
+    more_rows().await?;
+    let overview = cluster.overview().await?;
+    let (alias, epoch) = primary(&overview);
+    kill_now(overview.agent(&alias).mysqld_pid)?;
+    super::failed_over(cluster, epoch).await?;
+    more_rows().await?;
+    is_over.store(true, Ordering::Relaxed);
+    let mut given = BTreeSet::new();
+    while let Some(ids) = tasks.join_next().await {
+        for id in ids?? {
+            ensure!(given.insert(id), "id {id} was given twice");
+        }
+    }
+    let stored: Vec<u64> = routers[0]
+        .connect(Some(OLD))
+        .await?
+        .query("SELECT id FROM healthy")
+        .await?;
+    let distinct = BTreeSet::from_iter(stored.iter().copied());
+    ensure!(
+        distinct.len() == stored.len() && distinct.is_superset(&given),
+        "ids are doubled or missing"
+    );
+    Ok(())
+}
