@@ -49,6 +49,7 @@ pub async fn behaves_as_one_database(cluster: &LocalCluster) -> anyhow::Result<(
     }
     upserts_of_one_value_take_turns(&routers).await?;
     snapshots_find_rows_by_old_values(&routers).await?;
+    locks_reach_the_same_tables(&routers).await?;
     upserts_of_new_values_do_not_deadlock(&routers).await
 }
 
@@ -101,6 +102,63 @@ async fn snapshots_find_rows_by_old_values(routers: &[Login]) -> anyhow::Result<
         ensure!(found == [4], "{sql}: {found:?}");
     }
     Ok(reader.query_drop("COMMIT").await?)
+}
+
+/// A locked table has its newest rows, and any other those of the snapshot: so the answers show which tables a clause locks.
+async fn locks_reach_the_same_tables(routers: &[Login]) -> anyhow::Result<()> {
+    const FORMS: [&str; 12] = [
+        "{a} UNION {b} FOR UPDATE",
+        "{a} UNION ALL {b} ORDER BY 1 LIMIT 9 FOR SHARE",
+        "{a} UNION {b} FOR UPDATE OF b SKIP LOCKED",
+        "{a} UNION ({b}) FOR UPDATE",
+        "({a} UNION {b}) FOR UPDATE",
+        "({a} FOR UPDATE) UNION {b}",
+        "({a}) FOR UPDATE",
+        "({a}) FOR UPDATE OF a",
+        "({a} LIMIT 4) LIMIT 5 LOCK IN SHARE MODE",
+        "SELECT * FROM ({a} FOR UPDATE) AS x",
+        "SELECT * FROM ({a} UNION {b} FOR UPDATE) AS x",
+        "SELECT x.* FROM ({a}) AS x JOIN person USING (id) FOR UPDATE",
+    ];
+    let mut readers = Vec::new();
+    for keyspace in [SHARDED, WHOLE] {
+        let mut reader = routers[0].connect(Some(keyspace)).await?;
+        let mut writer = routers[1].connect(Some(keyspace)).await?;
+        let rows = "DELETE FROM person; INSERT INTO person VALUES (1, 'old1', 0), (4, 'old4', 0)";
+        writer.query_drop(rows).await?;
+        reader
+            .query_drop("BEGIN; SELECT COUNT(*) FROM person")
+            .await?;
+        writer
+            .query_drop("UPDATE person SET name = CONCAT('new', id)")
+            .await?;
+        readers.push(reader);
+    }
+    for condition in ["id > 0", "id = 4", "name = 'old4'", "name = 'new4'"] {
+        let select = |alias: &str| {
+            format!("SELECT '{alias}', id, name FROM person {alias} WHERE {condition}")
+        };
+        for form in FORMS {
+            let sql = form
+                .replace("{a}", &select("a"))
+                .replace("{b}", &select("b"));
+            let mut answers = Vec::new();
+            for reader in &mut readers {
+                let rows = reader.query::<(String, u32, String), _>(&sql).await;
+                let mut rows = rows.with_context(|| sql.clone())?;
+                rows.sort();
+                answers.push(rows);
+            }
+            ensure!(answers[0] == answers[1], "{sql}: {answers:?}");
+        }
+    }
+    let explained: Vec<(String, String)> =
+        readers[0].query("VEXPLAIN SELECT id FROM person").await?;
+    ensure!(explained.iter().all(|it| it.0 != "server"), "{explained:?}");
+    for reader in &mut readers {
+        reader.query_drop("COMMIT").await?;
+    }
+    Ok(())
 }
 
 /// New rows at the end of the table, which would deadlock on gap locks. Two sessions at a time have the same id and different names.

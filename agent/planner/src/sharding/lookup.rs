@@ -85,14 +85,10 @@ fn is_of_another_time(statement: &Statement<'_>, used: &RoutedTable<'_>, lookup:
     {
         return false;
     }
-    // A lock reads the newest rows, but only of its own SELECT, and with OF only of some tables.
-    let lock = tree.child(root, |it| matches!(it, NodeKind::Lock { .. }));
-    let is_locked = statement.names.blocks.len() == 1
-        && lock.is_some_and(|it| tree.children(it).next().is_none());
     // A full-text index has no snapshots either, and works only within one shard.
     let is_match =
         |it| tree.kind(it) == NodeKind::Name && statement.text(it).eq_ignore_ascii_case(b"MATCH");
-    !is_locked && !tree.descendants(root).any(is_match)
+    used.lock(statement).is_none() && !tree.descendants(root).any(is_match)
 }
 
 /// Whether the statement may want rows that have no entry, because a further column of the vindex is NULL.
@@ -160,8 +156,10 @@ pub fn ask<'a>(
     let is_apart = is_apart(statement, used, lookup);
     // NOWAIT and SKIP LOCKED need no lock to see the newest rows where those are read apart.
     let is_lock = |it| matches!(it, NodeKind::Lock { waits, .. } if waits || !is_apart);
-    let holds =
-        tree.kind(tree.root()) != NodeKind::Query || tree.child(tree.root(), is_lock).is_some();
+    let holds = tree.kind(tree.root()) != NodeKind::Query
+        || used
+            .lock(statement)
+            .is_some_and(|it| is_lock(tree.kind(it)));
     sql.extend_from_slice(match lookup.read_lock {
         ReadLock::Exclusive if holds => b" FOR UPDATE",
         ReadLock::Shared if holds => b" FOR SHARE",

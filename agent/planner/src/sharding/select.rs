@@ -15,7 +15,7 @@ mod needed_columns;
 pub mod page_bounds;
 pub mod pushdown;
 mod reduce;
-mod scan;
+pub mod scan;
 pub mod skip_locked;
 pub mod stream;
 pub mod target;

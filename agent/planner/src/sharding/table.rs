@@ -51,6 +51,21 @@ impl RoutedTable<'_> {
             .find(|it| it.name.as_bytes().eq_ignore_ascii_case(name))
     }
 
+    /// The FOR UPDATE or FOR SHARE that locks its rows. It then has its newest rows, and not those of the snapshot.
+    pub fn lock(&self, statement: &Statement<'_>) -> Option<NodeId> {
+        let Statement {
+            tree, sql, names, ..
+        } = statement;
+        let used = names.table(self.id);
+        let alias = used.alias.map(|it| it.name_of(sql));
+        let name = alias.as_deref().unwrap_or(&self.name);
+        let mut locks = names.block(used.block).locks.iter().copied();
+        locks.find(|lock| {
+            let mut named = tree.children(*lock).peekable();
+            named.peek().is_none() || named.any(|it| *tree.span(it).name_of(sql) == *name)
+        })
+    }
+
     /// Whether its keyspace has a vschema that does not name it.
     pub fn is_unlisted(&self) -> bool {
         let vschema = self.keyspace.vschema;

@@ -5,6 +5,7 @@ use crate::sharding::catalog::details::View;
 use crate::sharding::context::Statement;
 use crate::sharding::refusal::{Refusal, construct};
 use crate::sharding::select::listing::{combines_rows, outermost_block};
+use crate::sharding::select::scan::lock;
 use crate::sharding::sql::clauses::has_subquery;
 use crate::sharding::sql::select_item::{keep_names, value_of};
 use crate::sharding::table::{RoutedTable, details, path, unqualify};
@@ -74,21 +75,8 @@ fn alias(statement: &Statement<'_>, table: &RoutedTable<'_>) -> Vec<u8> {
 }
 
 fn derived(statement: &Statement<'_>, table: &RoutedTable<'_>, view: &View) -> Vec<u8> {
-    let Statement { tree, names, .. } = statement;
-    let mut text = [b"(", &view.query[..]].concat();
     // The lock of a query does not reach into its derived tables.
-    let query = names.block(names.table(table.id).block).query;
-    if let Some(lock) = tree.child(query, |it| matches!(it, NodeKind::Lock { .. })) {
-        let is_whole = tree.children(lock).next().is_none();
-        text.push(b' ');
-        text.extend_from_slice(match tree.kind(lock) {
-            _ if is_whole => statement.text(lock),
-            NodeKind::Lock {
-                exclusive: true, ..
-            } => b"FOR UPDATE",
-            _ => b"FOR SHARE",
-        });
-    }
+    let mut text = [b"(", &view.query[..], &lock(statement, table)].concat();
     text.extend([b") AS ", &alias(statement, table)[..]].concat());
     if view.renames_columns {
         let columns = table.columns(statement).iter();

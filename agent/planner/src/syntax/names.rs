@@ -71,6 +71,8 @@ pub struct Block {
     pub tables: Vec<TableId>,
     /// What AND connects at the top of WHERE and of each ON.
     pub conditions: Vec<Condition>,
+    /// FOR UPDATE and FOR SHARE. Behind a UNION or parentheses, MySQL gives them to the last SELECT alone.
+    pub locks: Vec<NodeId>,
 }
 
 /// A table where it is used: named twice, it is two.

@@ -59,11 +59,12 @@ pub async fn follow_their_rows(bed: &mut Bed) {
         "COMMIT",
         "BEGIN",
         "DELETE FROM member WHERE id = 1",
+        "INSERT INTO member VALUES (6, 4)",
+        "SELECT id FROM member WHERE login = 4",
+        "ROLLBACK",
+        "SELECT id FROM member WHERE login = 4",
     ])
     .await;
-    bed.fails("INSERT INTO member VALUES (6, 4)", 1235).await;
-    bed.same(&["ROLLBACK", "SELECT id FROM member WHERE login = 4"])
-        .await;
     assert_eq!(logins(bed).await, [4]);
 }
 

@@ -72,8 +72,7 @@ fn in_queries(
     }
     let own = names.block(names.table(changed.id).block);
     for block in names.blocks.iter().filter(|it| it.node != own.node) {
-        let has_lock = tree.child(block.query, |it| matches!(it, NodeKind::Lock { .. }));
-        if has_lock.is_some() || !all.iter().any(|it| block.tables.contains(&it.id)) {
+        if !block.locks.is_empty() || !all.iter().any(|it| block.tables.contains(&it.id)) {
             continue;
         }
         if tree.children(block.query).any(|it| it == block.node) {

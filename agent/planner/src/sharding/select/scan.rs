@@ -8,8 +8,8 @@ use crate::sharding::route::derived::table_name;
 use crate::sharding::table::RoutedTable;
 use crate::sharding::table::identity::alias;
 use crate::splice::{qualified, quoted};
+use crate::syntax::NodeKind;
 use crate::syntax::names::TableId;
-use crate::syntax::{NodeId, NodeKind};
 
 pub struct Scan<'s, 'a> {
     statement: &'s Statement<'a>,
@@ -139,47 +139,20 @@ pub fn shards_by_set(table: &RoutedTable<'_>) -> BTreeMap<usize, Vec<usize>> {
     sets
 }
 
-/// FOR UPDATE and its kin: outside of a derived table it would lock nothing.
-fn lock(statement: &Statement<'_>, table: &RoutedTable<'_>) -> Vec<u8> {
-    let Statement {
-        tree, sql, names, ..
-    } = statement;
-    let query = names.block(names.table(table.id).block).query;
-    let locks = tree.children(query);
-    let locks = locks.filter(|it| matches!(tree.kind(*it), NodeKind::Lock { .. }));
-    let mut text = Vec::new();
-    for lock in locks {
-        let whole = tree.span(lock);
-        let mut tables = tree.children(lock).map(|it| tree.span(it));
-        let Some(first) = tables.next() else {
-            text.extend([b" ", whole.of(sql)].concat());
-            continue;
-        };
-        let last = tables.last().unwrap_or(first);
-        if !locks_table(statement, lock, table) {
-            continue;
-        }
-        let kind: &[u8] = match tree.kind(lock) {
-            NodeKind::Lock {
-                exclusive: true, ..
-            } => b" FOR UPDATE",
-            _ => b" FOR SHARE",
-        };
-        text.extend([kind, &sql[last.end..whole.end]].concat());
-    }
-    text
-}
-
-/// Whether FOR UPDATE OF and its kin name the table.
-pub fn locks_table(statement: &Statement<'_>, lock: NodeId, table: &RoutedTable<'_>) -> bool {
-    let Statement {
-        tree, sql, names, ..
-    } = statement;
-    let alias = names
-        .table(table.id)
-        .alias
-        .map(|it| it.name_of(sql).into_owned());
-    let name = alias.unwrap_or_else(|| table.name.clone());
-    let mut tables = tree.children(lock);
-    tables.any(|it| *tree.span(it).name_of(sql) == *name)
+/// The table's locking clause without OF. Outside of a derived table it would lock nothing.
+pub fn lock(statement: &Statement<'_>, table: &RoutedTable<'_>) -> Vec<u8> {
+    let Statement { tree, sql, .. } = statement;
+    let Some(lock) = table.lock(statement) else {
+        return Vec::new();
+    };
+    let Some(last) = tree.children(lock).last() else {
+        return [b" ", statement.text(lock)].concat();
+    };
+    let kind: &[u8] = match tree.kind(lock) {
+        NodeKind::Lock {
+            exclusive: true, ..
+        } => b" FOR UPDATE",
+        _ => b" FOR SHARE",
+    };
+    [kind, &sql[tree.span(last).end..tree.span(lock).end]].concat()
 }

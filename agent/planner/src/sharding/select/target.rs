@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::dependent_columns::put_dependents;
 use super::pushdown::push_down;
-use super::scan::locks_table;
+
 use super::union_branches::UnionBranches;
 
 use super::workarounds::put_workarounds;
@@ -177,7 +177,7 @@ fn put_locks(
             continue;
         };
         let is_kept =
-            |it: &&RoutedTable<'_>| !united.contains(&it.id) && locks_table(statement, lock, it);
+            |it: &&RoutedTable<'_>| !united.contains(&it.id) && it.lock(statement) == Some(lock);
         let kept: Vec<_> = all.iter().filter(is_kept).map(|it| it.id).collect();
         if kept.len() == named.len() {
             continue;

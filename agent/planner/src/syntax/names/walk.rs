@@ -104,6 +104,7 @@ impl<'a> Walker<'a> {
             outer,
             tables: Vec::new(),
             conditions: Vec::new(),
+            locks: Vec::new(),
         });
         self.joins.push(Vec::new());
         BlockId(self.names.blocks.len() - 1)
@@ -121,7 +122,8 @@ impl<'a> Walker<'a> {
                         self.expression(part, block, Clause::Order);
                     }
                 }
-                NodeKind::Limit { .. } | NodeKind::Lock { .. } | NodeKind::Into => {}
+                NodeKind::Lock { .. } => self.add_lock(query, part),
+                NodeKind::Limit { .. } | NodeKind::Into => {}
                 _ => first = self.body(part, query, outer),
             }
         }
@@ -131,6 +133,28 @@ impl<'a> Walker<'a> {
             }
         }
         first
+    }
+
+    fn add_lock(&mut self, query: NodeId, lock: NodeId) {
+        let last = self.last_select(query);
+        let mut blocks = self.names.blocks.iter_mut();
+        if let Some(block) = blocks.rfind(|it| Some(it.node) == last) {
+            block.locks.push(lock);
+        }
+    }
+
+    fn last_select(&self, mut node: NodeId) -> Option<NodeId> {
+        loop {
+            node = match self.tree.kind(node) {
+                NodeKind::Query => self
+                    .tree
+                    .child(node, |it| !matches!(it, NodeKind::With { .. }))?,
+                NodeKind::Subquery | NodeKind::SetOperation { .. } => {
+                    self.tree.children(node).last()?
+                }
+                _ => return Some(node),
+            };
+        }
     }
 
     /// Returns the names that it defines.

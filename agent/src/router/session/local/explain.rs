@@ -36,6 +36,7 @@ impl Session {
             facts.push(("answered by", "this router".to_owned()));
             return facts;
         }
+        let is_sharded = self.catalog_for(&analysis).is_some();
         let mut request = Request::new(Vec::new(), vt_wire::scanner::Answer::Results);
         request.is_read_only = analysis.is_read_only;
         request.traits = analysis.traits;
@@ -47,6 +48,12 @@ impl Session {
         facts.push(("target", target(declared, role)));
         let mut written = None;
         match resolve(&self.worker, &mut self.state, &request, false) {
+            // The session's own place says nothing about the shards that the planner chooses.
+            Resolution::Ready(_) if is_sharded => {
+                let advice =
+                    "use VEXPLAIN PLAN for their SQL, or VEXPLAIN QUERIES for their rows and times";
+                facts.push(("shards", advice.to_owned()));
+            }
             Resolution::Ready(place) => {
                 written = awaited(&self.state, &request, &place);
                 facts.push(("replica set", place.replica_set.to_string()));

@@ -52,9 +52,7 @@ impl Shape {
             false if distinct => Form::Distinct,
             false => Form::Rows,
         };
-        let locks = tree.children(block.query);
-        let locks = locks.filter(|it| matches!(tree.kind(*it), NodeKind::Lock { .. }));
-        let locks: Vec<NodeId> = locks.collect();
+        let locks = block.locks.clone();
         let mut parts = [block.node].into_iter().chain(order);
         if !is_whole && !locks.is_empty()
             || !parts.all(|it| can_run_in_a_shard(statement, it))
