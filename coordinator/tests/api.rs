@@ -6,7 +6,6 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    net::TcpListener,
     time::Duration,
 };
 
@@ -33,6 +32,8 @@ use vt_proto::{
 };
 use vt_tls::listen::Limits;
 
+#[path = "support/ports.rs"]
+mod ports;
 #[path = "api/records.rs"]
 mod records;
 #[path = "api/refusals.rs"]
@@ -52,13 +53,7 @@ struct Group {
 impl Group {
     async fn start() -> Self {
         let directory = tempfile::tempdir().unwrap();
-        let bind = |_| TcpListener::bind("127.0.0.1:0").unwrap();
-        let listeners: Vec<_> = (0..6).map(bind).collect();
-        let ports: Vec<_> = listeners
-            .iter()
-            .map(|it| it.local_addr().unwrap())
-            .collect();
-        drop(listeners);
+        let ports = ports::free_ports(6);
         let addresses: BTreeMap<u64, String> =
             (1..=3).zip(ports.iter().map(ToString::to_string)).collect();
         let stop = CancellationToken::new();

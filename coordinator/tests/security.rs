@@ -8,7 +8,7 @@ use std::{
     collections::BTreeMap,
     future::poll_fn,
     io::Write,
-    net::{SocketAddr, TcpListener},
+    net::SocketAddr,
     path::PathBuf,
     sync::{Mutex, OnceLock, PoisonError},
     time::Duration,
@@ -42,6 +42,8 @@ mod files {
 #[expect(dead_code, reason = "its own crate needs more of it")]
 #[path = "../../proto/tls/src/tests.rs"]
 mod pki;
+#[path = "support/ports.rs"]
+mod ports;
 
 /// Longer than anything here may take on a busy machine.
 const DEADLINE: Duration = Duration::from_secs(60);
@@ -58,11 +60,7 @@ impl Group {
     async fn start() -> Self {
         let directory = tempfile::tempdir().unwrap();
         let ca = Ca::new();
-        let bind = |_| TcpListener::bind("127.0.0.1:0").unwrap();
-        let listeners: Vec<_> = (0..6).map(bind).collect();
-        let local = |listener: &TcpListener| listener.local_addr().unwrap();
-        let ports: Vec<_> = listeners.iter().map(local).collect();
-        drop(listeners);
+        let ports = ports::free_ports(6);
         let addresses = (1..=3).zip(ports.iter().map(ToString::to_string));
         let addresses: BTreeMap<u64, String> = addresses.collect();
         let stop = CancellationToken::new();

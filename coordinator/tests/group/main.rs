@@ -6,14 +6,11 @@
 
 mod damaged;
 mod membership;
+#[path = "../support/ports.rs"]
+mod ports;
 mod processes;
 
-use std::{
-    collections::BTreeMap,
-    net::{SocketAddr, TcpListener},
-    path::Path,
-    time::Duration,
-};
+use std::{collections::BTreeMap, net::SocketAddr, path::Path, time::Duration};
 
 use tempfile::TempDir;
 use tokio::{
@@ -33,6 +30,8 @@ use vt_proto::{
 };
 use vt_tls::listen::Limits;
 
+use ports::free_ports;
+
 /// Longer than anything here may take on a busy machine.
 const DEADLINE: Duration = Duration::from_secs(60);
 const STEP: Duration = Duration::from_millis(10);
@@ -48,12 +47,6 @@ struct Group {
     configs: BTreeMap<u64, Config>,
     running: BTreeMap<u64, Running>,
     _directory: TempDir,
-}
-
-fn free_ports(count: usize) -> Vec<SocketAddr> {
-    let bind = |_| TcpListener::bind("127.0.0.1:0").unwrap();
-    let listeners: Vec<_> = (0..count).map(bind).collect();
-    listeners.iter().map(|l| l.local_addr().unwrap()).collect()
 }
 
 fn config(id: u64, directory: &Path, grpc: &[SocketAddr], http: &[SocketAddr]) -> Config {
