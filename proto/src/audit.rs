@@ -1,5 +1,5 @@
-//! The words of the audit and of findings that programs read. An event stores them as text, so a member keeps the events of a newer version too.
-//! Scripts and alerts depend on these words: add new ones, change none.
+//! The stable names of event kinds, evidence and findings. An event stores them as text, so a coordinator can also
+//! store the events of a newer version. Scripts and alerts depend on these names: add new ones, but never change one.
 
 use std::fmt;
 

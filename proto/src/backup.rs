@@ -1,5 +1,5 @@
-//! The file of a topology's backup: magic, version, header, state, and a SHA-256 over all of it, so that every damaged byte is found.
-//! It does not know what a state means: that is the coordinators' business.
+//! The file format of a topology backup: magic, version, header, state, and a SHA-256 of all of these, so that any
+//! damage is detected. The state is opaque here; only the coordinators interpret it.
 
 use prost::Message;
 use sha2::{Digest, Sha256};
@@ -32,11 +32,9 @@ pub struct Backup {
 /// Why bytes are not used as a backup.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BackupError {
-    #[error(
-        "this is no backup of a topology: name a file that `vtctl coordinator backup` has made"
-    )]
+    #[error("the file is not a topology backup: use a file written by `vtctl coordinator backup`")]
     Foreign,
-    #[error("the backup is damaged or not whole (its checksum is wrong): take another copy of it")]
+    #[error("the backup is damaged or incomplete (its checksum is wrong): use another copy of it")]
     Damaged,
     #[error(
         "the backup has format {found} and this version reads format {VERSION}: use the version that made it, or a newer one"

@@ -1,4 +1,4 @@
-//! The records of backups of rows: stores, policies, base copies, restores. Times are unix milliseconds.
+//! The topology records for data backups: stores, policies, backups and restores. Times are Unix milliseconds.
 
 use crate::{
     epoch::Epoch,

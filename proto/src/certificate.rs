@@ -1,5 +1,5 @@
-//! The client certificate that a user must show besides its password: any, or that of one subject, and how subjects are written.
-//! Reads no certificate, and never says whether one is genuine.
+//! The client certificate that a user must present in addition to the password (any, or one with a given subject), and
+//! the syntax of subjects. This module neither parses nor verifies certificates.
 
 use std::{fmt, str::CharIndices, str::FromStr};
 
@@ -127,7 +127,7 @@ fn oid(name: &str) -> Option<&str> {
 }
 
 const FORM: &str = "write it as in CN=app,O=Shop, the way `openssl x509 -noout -subject -nameopt RFC2253 -in FILE` shows it";
-const ESCAPES: &str = "a backslash stands before one of , + \" \\ < > ; # = and blank, or before two hexadecimal digits";
+const ESCAPES: &str = "a backslash must be followed by one of , + \" \\ < > ; # =, a space, or two hexadecimal digits";
 
 /// The levels in the order of the text.
 fn read(text: &str) -> Result<Vec<Level>, &'static str> {
@@ -250,8 +250,8 @@ mod tests {
             ("CN=app,", "openssl x509"),
             ("nobody=app", "openssl x509"),
             ("O=\"Shop, Inc.\"", "for a comma"),
-            (r"O=a\", "a backslash stands"),
-            (r"O=a\xy", "a backslash stands"),
+            (r"O=a\", "a backslash must be followed"),
+            (r"O=a\xy", "a backslash must be followed"),
             (r"O=\FF", "not UTF-8"),
             ("1.2.3=#0C0161", "not in hexadecimal"),
             (&long, "longer than 1024"),

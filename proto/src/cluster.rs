@@ -1,5 +1,5 @@
-//! Names of clusters that are unlike any other: `NAME-HEX` for the group that a cluster began with, and `NAME-HEX.NUMBER` for one that
-//! went on from a copy of its topology. The number only grows, so that everybody can tell which of two groups is the one before.
+//! Unique cluster ids: `NAME-HEX` for a cluster's original coordinator group, and `NAME-HEX.NUMBER` for a group that
+//! was restored from a topology backup. The number only increases, so any program can tell which group is older.
 
 /// How the id that was given compares with one's own.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

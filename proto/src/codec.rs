@@ -1,5 +1,5 @@
-//! How messages become gRPC frames: as tonic does it, with small buffers. A stream keeps its buffers for as long as it lives, and
-//! thousands of agents and routers have one that is idle most of the time; a large message makes its buffer grow.
+//! The gRPC codec: tonic's encoding, with small buffers. A stream keeps its buffers until it closes, and thousands of
+//! agents and routers each have a stream that is mostly idle. A buffer grows when a large message needs it.
 
 use std::marker::PhantomData;
 

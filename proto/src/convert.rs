@@ -1,6 +1,8 @@
-//! Wire <-> domain. The only place that knows both; nothing here decides or does I/O.
+//! Conversions between protobuf messages and domain types. Only this module knows both. It makes no decisions and does
+//! no I/O.
 //!
-//! Towards the wire nothing can fail (`From`); from the wire everything is checked (`TryFrom`) and a mistake names its field.
+//! Conversion to protobuf cannot fail (`From`). Conversion from protobuf validates everything (`TryFrom`), and an error
+//! names the invalid field.
 
 use std::{fmt::Display, str::FromStr};
 

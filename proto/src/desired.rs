@@ -1,4 +1,5 @@
-//! What the coordinator wants to be true on one host. A pure function of replicated records, so that every coordinator computes the same.
+//! The desired state of one tablet. It is a pure function of the replicated records, so every coordinator computes the
+//! same one.
 
 use crate::{
     epoch::{Epoch, Generation, Incarnation},

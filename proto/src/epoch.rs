@@ -1,4 +1,4 @@
-//! Numbers that only ever grow, and the only comparisons that make sense for them.
+//! Counters that only increase (epoch, generation, incarnation), as separate types so that they cannot be mixed up.
 
 use std::fmt;
 

@@ -1,4 +1,5 @@
-//! A replica set that follows the old server of an application: a MySQL outside the cluster. It has no primary until it opens.
+//! A replica set that follows an application's old server, a MySQL server outside the cluster. The replica set accepts
+//! no writes from applications until it is opened.
 
 use std::fmt;
 

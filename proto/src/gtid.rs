@@ -1,4 +1,4 @@
-//! GTID sets as algebra: parse, print, union, subtract, contain. Tags (`uuid:tag:1-5`) are part of the source's name.
+//! GTID sets: parsing, printing, union, subtraction and containment. A tag (`uuid:tag:1-5`) is part of the source name.
 
 use std::{collections::BTreeMap, fmt, str::FromStr};
 
@@ -31,12 +31,15 @@ impl GtidSource {
     /// A source from a uuid and a tag; an empty tag means none.
     pub fn new(uuid: &str, tag: &str) -> Result<Self, GtidError> {
         if !is_uuid(uuid) {
-            return Err(GtidError::new(uuid, "a source starts with a server uuid"));
+            return Err(GtidError::new(
+                uuid,
+                "a source must start with a server UUID",
+            ));
         }
         if !tag.is_empty() && !is_tag(tag) {
             return Err(GtidError::new(
                 tag,
-                "a tag is a letter or _ and up to 31 more of a-z, 0-9, _",
+                "a tag must be a letter or _ followed by up to 31 of a-z, 0-9, _",
             ));
         }
         let uuid = uuid.to_ascii_lowercase();
@@ -106,7 +109,7 @@ impl GtidSet {
     pub fn add(&mut self, source: GtidSource, from: u64, to: u64) {
         assert!(
             from >= 1 && from <= to,
-            "GTID interval {from}-{to} is not one"
+            "GTID interval {from}-{to} is not valid"
         );
         let intervals = self.sources.entry(source).or_default();
         intervals.push((from, to));
@@ -230,7 +233,7 @@ fn is_tag(text: &str) -> bool {
 }
 
 fn parse_interval(part: &str) -> Result<(u64, u64), GtidError> {
-    let refuse = || GtidError::new(part, "an interval is n or n-m with 1 <= n <= m");
+    let refuse = || GtidError::new(part, "an interval must be n or n-m with 1 <= n <= m");
     let (from, to) = part.split_once('-').unwrap_or((part, part));
     let number = |text: &str| text.trim().parse::<u64>().ok();
     match (number(from), number(to)) {
@@ -271,7 +274,7 @@ impl FromStr for GtidSet {
             if !intervals_seen {
                 return Err(GtidError::new(
                     group,
-                    "a source is followed by at least one interval",
+                    "a source must be followed by at least one interval",
                 ));
             }
         }

@@ -1,4 +1,4 @@
-//! Names: what they may contain, and types that keep them apart.
+//! Names of cells, keyspaces, replica sets, tablets and users: their validation, and a separate type for each.
 
 use std::{fmt, str::FromStr};
 
@@ -149,7 +149,7 @@ impl FromStr for UserName {
         } else if text.chars().any(char::is_control) {
             "it has control characters"
         } else if text.trim() != text {
-            "it begins or ends with a blank"
+            "it begins or ends with whitespace"
         } else {
             return Ok(Self(text.to_owned()));
         };
@@ -211,7 +211,7 @@ impl FromStr for TabletAlias {
             .ok_or_else(|| refuse("write cell-uid, as in zone1-100"))?;
         let uid = uid.parse().ok().filter(|uid| *uid > 0);
         let uid = uid.ok_or_else(|| {
-            refuse("what follows the last - must be a number from 1 to 4294967295")
+            refuse("the part after the last - must be a number from 1 to 4294967295")
         })?;
         Ok(Self {
             cell: cell.parse()?,

@@ -1,4 +1,4 @@
-//! How sessions and statements are ranked and described, alike in the console and in `vtctl top`.
+//! Sorts and describes sessions and statements, in the same way for the console and for `vtctl top`.
 
 use crate::{
     text::duration_text,
@@ -26,7 +26,7 @@ impl BusySession {
         let doing = match self.state.as_str() {
             _ if self.is_idle() => format!("idle for {time}"),
             _ if !self.waits_for.is_empty() => {
-                format!("waits for a lock of {}, {time}", self.waits_for)
+                format!("waits for a lock held by {}, {time}", self.waits_for)
             }
             "" => format!("runs for {time}"),
             state => format!("{state}, {time}"),

@@ -90,7 +90,10 @@ pub fn check_cover<'a>(ranges: impl IntoIterator<Item = &'a KeyRange>) -> Result
         return Err("there is no shard".to_owned());
     };
     if !first.from.is_empty() {
-        return Err(format!("nothing owns the ids below {}", hex(&first.from)));
+        return Err(format!(
+            "no shard covers the keyspace ids below {}",
+            hex(&first.from)
+        ));
     }
     let mut before = first;
     for next in rest {
@@ -99,12 +102,17 @@ pub fn check_cover<'a>(ranges: impl IntoIterator<Item = &'a KeyRange>) -> Result
         }
         if next.from > before.to {
             let (from, to) = (hex(&before.to), hex(&next.from));
-            return Err(format!("nothing owns the ids from {from} to {to}"));
+            return Err(format!(
+                "no shard covers the keyspace ids from {from} to {to}"
+            ));
         }
         before = next;
     }
     if !before.to.is_empty() {
-        return Err(format!("nothing owns the ids from {}", hex(&before.to)));
+        return Err(format!(
+            "no shard covers the keyspace ids from {} up",
+            hex(&before.to)
+        ));
     }
     Ok(())
 }

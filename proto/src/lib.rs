@@ -1,12 +1,12 @@
-//! The vocabulary that both programs share: names, epochs, GTID sets, key ranges, records, and what travels between them.
+//! The types that all programs share: names, epochs, GTID sets, key ranges, records and messages.
 //!
-//! Who sends what to whom:
+//! How the programs communicate:
 //! - an agent sends [`report::Report`]s to the coordinator and receives [`desired::Desired`] states;
 //! - routers receive [`routing::RoutingSnapshot`]s;
-//! - coordinators replicate commands over [`topology`] records (see the crate `vt-coordinator-core`);
-//! - `vtctl` speaks the admin API of [`wire`].
+//! - coordinators replicate commands that change [`topology`] records (see the crate `vt-coordinator-core`);
+//! - `vtctl` calls the admin API in [`wire`].
 //!
-//! Nothing here does I/O, reads a clock or draws a random number.
+//! Nothing here does I/O, reads a clock or generates random numbers.
 
 pub mod audit;
 pub mod backup;

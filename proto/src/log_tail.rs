@@ -1,4 +1,4 @@
-//! The end of a program's own log, kept in memory for the support bundle: a service cannot read its journal.
+//! Keeps the last lines of a program's log in memory for the support bundle, because a service cannot read its journal.
 
 use std::{
     collections::VecDeque,

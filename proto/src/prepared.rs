@@ -1,4 +1,4 @@
-//! Names of transactions that XA PREPARE has left, as people write and read them.
+//! Parses and prints the ids (XIDs) of prepared XA transactions.
 
 use std::fmt;
 

@@ -1,4 +1,4 @@
-//! What an agent says is true on its host. Health never enters the raft log; only decisions do.
+//! An agent's report on the state of its host. Health data is never written to the Raft log; only decisions are.
 
 use crate::{
     epoch::{Epoch, Generation, Incarnation},

@@ -1,6 +1,7 @@
-//! What routers need, and no more. Versioned, swapped whole, also kept on disk by every agent.
+//! The routing snapshot, which contains only what routers need. It is versioned, replaced atomically, and saved on disk
+//! by every agent.
 //!
-//! Snapshots share what did not change between them: taking a delta over copies pointers, not routes.
+//! Snapshots share their unchanged parts: applying a delta copies pointers, not routes.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! What an agent does beside its goal, and what it reports of that. A replica set without backups has no tasks.
+//! An agent's backup, archive and restore tasks, and its reports on them. A replica set without backups has no tasks.
 
 use crate::{
     backups::{CopyFacts, Origin, RestoreFacts, RestorePoint, Store},

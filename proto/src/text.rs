@@ -1,4 +1,4 @@
-//! Text as people save it, and numbers as they say them.
+//! Helpers for reading text files that people edit, and for printing numbers and durations in readable form.
 
 /// What editors on Windows put in front of a text.
 pub const BYTE_ORDER_MARK: &str = "\u{feff}";

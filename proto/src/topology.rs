@@ -1,4 +1,4 @@
-//! The records of the topology: what the coordinators replicate. Every record carries, beside it, the revision that last changed it.
+//! The topology records, which the coordinators replicate. Each is stored with the revision of its last change.
 
 use std::{collections::BTreeSet, fmt};
 

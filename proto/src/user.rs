@@ -1,4 +1,4 @@
-//! Users of applications: who they are, and what they may do in which keyspace. Never a password, and no hash in any text.
+//! Application users and their rights in each keyspace. Passwords are never stored, and hashes are never printed.
 
 use std::{collections::BTreeMap, fmt, str::FromStr};
 
@@ -159,7 +159,7 @@ impl FromStr for Rights {
             let (_, right) = found.ok_or_else(|| NameError {
                 kind: "right",
                 given: word.to_owned(),
-                reason: "there is read, write, ddl, stream and admin; several with commas between them",
+                reason: "use read, write, ddl, stream or admin; separate several rights with commas",
             })?;
             rights = rights.with(*right);
         }

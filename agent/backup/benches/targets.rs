@@ -1,4 +1,5 @@
-//! Backups beside MySQL's own tools, in turns on one server: `tests/scripts/bench-backup`. It prints figures and asserts no time.
+//! Compares backups with MySQL's own tools, alternating on one server. Run it with `tests/scripts/bench-backup`. It
+//! prints figures and asserts no timings.
 #![allow(clippy::unwrap_used, reason = "a benchmark")]
 
 #[path = "../tests/mysqld/bed.rs"]

@@ -1,5 +1,5 @@
-//! Keeps the archive up with a primary: a follower seals segments into a spool, from which they are uploaded in order. It never
-//! acknowledges a transaction, so it never takes a replica's place.
+//! Archives a primary's binary log continuously: a follower writes sealed segments to a local spool, from which they
+//! are uploaded in order. The archiver never acknowledges a transaction, so it never counts as a semi-sync replica.
 
 mod follower;
 mod spool;
@@ -54,7 +54,7 @@ type Status = watch::Sender<ArchiveStatus>;
 fn complain(status: &Status, error: &dyn std::fmt::Display) {
     let text = Some(error.to_string());
     if status.borrow().problem != text {
-        tracing::warn!(%error, "the archive is held up");
+        tracing::warn!(%error, "archiving of the binary log is stalled");
         status.send_modify(|status| status.problem = text);
     }
 }

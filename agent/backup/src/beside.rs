@@ -1,5 +1,6 @@
-//! Copies tables of an earlier moment into other schemas of a live primary, as ordinary logged statements. It never writes into a table
-//! that it has not made. Views, triggers, routines and foreign keys are left out: they would point at the live tables.
+//! Copies tables from an earlier point in time into other schemas of a live primary, with ordinary logged statements.
+//! It writes only to tables that it created. Views, triggers, routines and foreign keys are skipped, because they would
+//! refer to the live tables.
 
 use std::path::PathBuf;
 
@@ -77,7 +78,7 @@ pub async fn restore_beside(
 
 fn taken(table: &Table) -> BackupError {
     BackupError::Copy(format!(
-        "the table {table} exists, and a restore never writes over data: choose another name"
+        "the table {table} already exists, and a restore never overwrites data: choose another name"
     ))
 }
 
@@ -89,7 +90,7 @@ impl Beside {
     async fn moves(&self, scratch: &mut Connection) -> Result<Vec<Move>> {
         let absent = |what, name| {
             BackupError::Copy(format!(
-                "there was no {what} {name} at that moment: check the name, or choose another moment"
+                "there was no {what} {name} at that point in time: check the name, or choose another time"
             ))
         };
         let (schemas, mut tables) = (
@@ -181,7 +182,7 @@ async fn copy_all(
         )?;
         if expected != found {
             return Err(from.finding(format!(
-                "the backup has {expected}, and its copy on the primary {found}"
+                "the backup has {expected}, but its copy on the primary has {found}"
             )));
         }
         rows += found.rows;

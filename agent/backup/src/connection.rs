@@ -1,4 +1,5 @@
-//! A connection to a server for what no client library does: CLONE and binary log streams. It pools nothing and knows no session.
+//! A minimal MySQL client for what client libraries lack: the CLONE protocol and binary log streams. It has no pool and
+//! tracks no session state.
 
 use std::{fmt, io, path::PathBuf, sync::Arc, time::Duration};
 
@@ -62,9 +63,9 @@ impl fmt::Debug for Account {
 /// Why a server cannot be talked to.
 #[derive(Debug, Error)]
 pub enum ConnectionError {
-    #[error("the connection broke: {0}")]
+    #[error("the connection failed: {0}")]
     Io(#[from] io::Error),
-    #[error("no answer within {} s", .0.as_secs())]
+    #[error("timed out after {} s", .0.as_secs())]
     TimedOut(Duration),
     #[error("error {code}: {message}")]
     Refused { code: u16, message: String },
@@ -283,13 +284,14 @@ async fn enter(address: &Address, account: &Account) -> Result<Connection, Conne
     if let Address::Tcp(endpoint, config) = address {
         if !greeting.capabilities.contains(Capabilities::SSL) {
             return Err(ConnectionError::Protocol(
-                "the server offers no TLS, without which nothing leaves this host: switch it on there",
+                "the server does not offer TLS, which is required for TCP connections: enable TLS on that server",
             ));
         }
         answer.capabilities = answer.capabilities | Capabilities::SSL;
         connection.send(&answer.encode_ssl_request()).await?;
-        let name = ServerName::try_from(endpoint.host.clone())
-            .map_err(|_| ConnectionError::Protocol("no certificate can name this host"))?;
+        let name = ServerName::try_from(endpoint.host.clone()).map_err(|_| {
+            ConnectionError::Protocol("the server's host name is not a valid TLS server name")
+        })?;
         let connector = TlsConnector::from(Arc::clone(config));
         let plain = std::mem::replace(&mut connection.stream, Box::new(tokio::io::empty()));
         connection.stream = Box::new(connector.connect(name, plain).await?);
@@ -305,7 +307,7 @@ async fn enter(address: &Address, account: &Account) -> Result<Connection, Conne
             Ok(Next::Send(reply)) => connection.send(&reply).await?,
             Ok(Next::SendEncrypted { .. }) => {
                 return Err(ConnectionError::Protocol(
-                    "the server sends a key that nobody asked for",
+                    "the server sent a public key that was not requested",
                 ));
             }
             Err(LoginError::Refused) => return Err(ConnectionError::refused(&payload)),

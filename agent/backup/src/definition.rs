@@ -1,4 +1,4 @@
-//! The definition of a table, as another server needs it to make a copy.
+//! Prepares a table's definition for creating a copy of the table on another server.
 
 use vt_planner::value::hex;
 

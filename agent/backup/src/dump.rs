@@ -1,4 +1,4 @@
-//! Asks a server for its binary log. The session never says that it is a semi-synchronous replica, so it acknowledges nothing.
+//! Requests a server's binary log. The session never registers as a semi-sync replica, so it acknowledges nothing.
 
 use std::time::Duration;
 

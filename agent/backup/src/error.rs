@@ -1,4 +1,4 @@
-//! Why a backup, the archive, a restore or a proof has failed. No text here holds a secret.
+//! Errors of backups, archiving, restores and test restores. No message contains a secret.
 
 use std::{
     io,
@@ -31,46 +31,46 @@ pub enum BackupError {
     )]
     Engine(String),
     #[error(
-        "{0} lies outside the data directory, where a backup cannot restore it: create the table without DATA DIRECTORY"
+        "{0} is outside the data directory, where a backup cannot restore it: create the table without DATA DIRECTORY"
     )]
     Outside(String),
     #[error(
-        "backups cannot hold what mysqld encrypts ({0}): switch that encryption off; the store has its own"
+        "backups do not support data that mysqld encrypts ({0}): turn that encryption off; the store has its own encryption"
     )]
     Encrypted(String),
-    #[error("mysqld is giving another copy: try again when that has ended")]
+    #[error("mysqld is already the donor of another CLONE: try again when that has finished")]
     Busy,
     #[error(
-        "page {page} of {file} has a wrong checksum on this tablet: take the backup from another tablet, and check this one's disk"
+        "page {page} of {file} has a wrong checksum on this tablet: take the backup from another tablet, and check this tablet's disk"
     )]
     PageDamaged { file: String, page: u64 },
     #[error(
-        "the primary and the archive hold different transactions under the GTID {0}: take a backup now, because older ones cannot be restored to later moments"
+        "the primary and the archive have different transactions with the GTID {0}: take a backup now, because older backups cannot be rolled forward past that point"
     )]
     Diverged(GtidSet),
-    #[error("{} is not empty, and a restore never writes over data: move its content away first", .0.display())]
+    #[error("{} is not empty, and a restore never overwrites data: move its contents elsewhere first", .0.display())]
     NotEmpty(PathBuf),
     #[error(
         "the backup is from MySQL {backup} and this host has {found}: restore it with {backup}, then upgrade"
     )]
     Version { backup: String, found: String },
-    #[error("the restore needs {} MiB in {}, and {} MiB are free: make room, or use another host", needed >> 20, path.display(), free >> 20)]
+    #[error("the restore needs {} MiB in {}, but only {} MiB are free: free up disk space, or use another host", needed >> 20, path.display(), free >> 20)]
     Room {
         path: PathBuf,
         needed: u64,
         free: u64,
     },
-    #[error("a test restore in {} would leave the tablet too little of the {} MiB that are free: make room, or add an rdonly tablet with a larger disk", path.display(), free >> 20)]
+    #[error("a test restore in {} would leave the tablet too little of the {} MiB of free disk space: free up more, or add an rdonly tablet with a larger disk", path.display(), free >> 20)]
     Reserve { path: PathBuf, free: u64 },
     #[error("mysqld cannot apply the archive: {0}")]
     Apply(String),
     #[error("{0}")]
     Copy(String),
-    #[error("mysqld does not run on the restored copy: {0}")]
+    #[error("mysqld failed on the restored copy: {0}")]
     Start(String),
     #[error("the restore's mysqld {0}: free memory on this host, or give it a smaller buffer pool")]
     Memory(&'static str),
-    #[error("the restored copy has the transactions {found}, and should have {expected}")]
+    #[error("the restored copy has the transactions {found}, but should have {expected}")]
     Position { found: GtidSet, expected: String },
     #[error("table {table}: {finding}")]
     Content { table: String, finding: String },

@@ -1,5 +1,5 @@
-//! Rolls a scratch server forward by playing its replication source. It sends the planned transactions and no other, so the server needs
-//! no condition to stop at.
+//! Rolls a scratch server forward by acting as its replication source. It sends only the planned transactions, so the
+//! server needs no stop condition.
 
 mod door;
 
@@ -78,7 +78,7 @@ async fn wait_until_applied(
             return Err(BackupError::Apply(failure));
         } else if moved.elapsed() > SCAN_TIME_MAX {
             return Err(BackupError::Apply(format!(
-                "it has applied nothing for a day, and lacks {}",
+                "it has applied nothing for a day, and still lacks {}",
                 target.subtract(&executed)
             )));
         }

@@ -1,4 +1,4 @@
-//! A working folder that is gone when the work has ended, however it ended.
+//! A working folder that is removed when the work succeeds, fails or is cancelled.
 
 use std::{
     fs, io,

@@ -1,4 +1,4 @@
-//! Copies, archive and restores of one server's rows. It does not decide when, or on which tablet.
+//! Backs up, archives and restores the data of one server. The caller decides when, and on which tablet.
 //!
 //! To cancel a call, drop its future: connections close, a scratch server is killed and the working folder is removed.
 

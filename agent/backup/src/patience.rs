@@ -1,4 +1,5 @@
-//! Keeps work of hours from ending at an outage of the store of seconds. A missing or damaged object is never asked for again.
+//! Retries store requests, so that an outage of seconds does not fail a job that takes hours. A missing or damaged
+//! object is never retried.
 
 use std::time::Duration;
 
@@ -19,7 +20,7 @@ pub(crate) async fn patiently<T, F: Future<Output = Result<T, StoreError>>>(
                 | StoreError::Absent(_)
                 | StoreError::Refused { .. }),
             ) if since.get_or_insert_with(Instant::now).elapsed() < OUTAGE_MAX => {
-                tracing::warn!(%error, "trying the store again")
+                tracing::warn!(%error, "retrying a failed store request")
             }
             outcome => return outcome,
         }

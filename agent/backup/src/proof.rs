@@ -1,5 +1,5 @@
-//! A test restore: a scratch server starts on a backup, rolls forward, and has every table checked. It repairs nothing, and stops nothing
-//! on the live server that it compares with.
+//! A test restore: starts a scratch server on a backup, rolls it forward and checks every table. It repairs nothing,
+//! and stops nothing on the live server that it compares with.
 
 use std::{collections::BTreeMap, path::PathBuf, time::Duration};
 
@@ -140,7 +140,7 @@ async fn snapshot(live: &mut Connection) -> Result<GtidSet> {
         sleep(Duration::from_millis(2)).await;
     }
     Err(BackupError::Copy(
-        "it had no moment without a commit".into(),
+        "cannot take a snapshot of the live tablet at a known GTID set, because commits never paused".into(),
     ))
 }
 
@@ -177,7 +177,7 @@ async fn witness(server: &Server, progress: &Progress) -> Result<(GtidSet, Diges
     live.run("ROLLBACK").await?;
     if live.column(DICTIONARY).await? != dictionary {
         return Err(BackupError::Copy(
-            "its tables were altered meanwhile".into(),
+            "the live tablet's tables were altered while they were being read".into(),
         ));
     }
     Ok((gtid, digests))
@@ -207,7 +207,7 @@ async fn check(
         if let Some((_, theirs)) = live.remove(&table).filter(|(theirs, _)| *theirs == columns) {
             if theirs != digest {
                 return Err(table.finding(format!(
-                    "the restored copy has {digest} and the live tablet {theirs}, both at {}",
+                    "the restored copy has {digest} but the live tablet has {theirs}, both at {}",
                     restored.gtid
                 )));
             }
@@ -217,7 +217,9 @@ async fn check(
         progress.advance(1);
     }
     if let Some((table, _)) = live.pop_first() {
-        return Err(table.finding("the live tablet has it, and the restored copy does not".into()));
+        return Err(
+            table.finding("it exists on the live tablet, but not in the restored copy".into())
+        );
     }
     restored.check_ms = lap(&mut clock);
     scratch.require_clean_log().await

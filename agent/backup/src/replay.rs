@@ -1,4 +1,4 @@
-//! Archived transactions as the events that a replication source would send.
+//! Turns archived transactions into the binary log events that a replication source would send.
 
 use futures_util::{Stream, StreamExt, TryStreamExt, stream};
 use vt_proto::gtid::GtidSet;
@@ -38,7 +38,9 @@ pub async fn replay<F: Future<Output = std::io::Result<()>>>(
     }
     match player.sent.contains(wanted) {
         true => Ok(()),
-        false => Err(Malformed("segments that lack what their heads name").into()),
+        false => {
+            Err(Malformed("archive segments lack transactions that their headers list").into())
+        }
     }
 }
 
@@ -86,9 +88,9 @@ impl Player {
     ) -> std::result::Result<(), Malformed> {
         let (mut rest, mut whole) = (&segment.events[..], GtidSet::new());
         for entry in &segment.entries {
-            let mut events = rest
-                .split_off(..entry.length)
-                .ok_or(Malformed("a segment shorter than its index"))?;
+            let mut events = rest.split_off(..entry.length).ok_or(Malformed(
+                "an archive segment is shorter than its index says",
+            ))?;
             if !take.contains(&entry.transaction.gtid) {
                 continue;
             }
@@ -102,7 +104,7 @@ impl Player {
             while !events.is_empty() {
                 let length = EventHeader::parse(events)?.length as usize;
                 let event = events.split_off(..length);
-                put(event.ok_or(Malformed("an event that is cut short"))?);
+                put(event.ok_or(Malformed("an archived event is truncated"))?);
             }
             self.is_inside = !entry.ends;
             if entry.ends {

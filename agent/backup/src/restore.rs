@@ -1,4 +1,5 @@
-//! Carries out a plan: fetches the base copy, starts a scratch server on it and rolls it forward. It never writes into a folder that holds data.
+//! Runs a restore plan: downloads the backup, starts a scratch server on it and rolls it forward. It never writes to a
+//! folder that contains data.
 
 use std::{
     fmt,
@@ -131,7 +132,7 @@ pub async fn restore(store: &Store, order: &Restore, progress: &Progress) -> Res
                         // The server's text may repeat a password.
                         BackupError::Server(ConnectionError::Refused { code, .. }) => {
                             BackupError::Start(format!(
-                                "it refuses closing statement {number} with error {code}"
+                                "statement {number} of the restore's final setup failed with error {code}"
                             ))
                         }
                         other => other,
@@ -166,7 +167,7 @@ fn vacant(path: &Path) -> Result<PathBuf> {
     let device = |path: &Path| path.metadata().map(|found| found.dev()).map_err(at(path));
     if device(&real)? != device(&real.join(".."))? {
         return Err(at(path)(io::Error::other(
-            "a restore cannot replace a mount point: make a folder below it the data directory",
+            "a restore cannot replace a mount point: use a folder below it as the data directory",
         )));
     }
     match fs::read_dir(&real).map_err(at(path))?.next() {

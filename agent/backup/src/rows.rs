@@ -1,4 +1,5 @@
-//! Copies the rows of a table into one of the same definition on another server, each value as `vt_planner::value` carries it.
+//! Copies a table's rows into a table with the same definition on another server. `vt_planner::value` encodes the
+//! values.
 
 use std::time::Duration;
 
@@ -73,7 +74,7 @@ pub(crate) async fn copy(
 fn not_carried(table: &Table, column: &str, reason: &dyn std::fmt::Display) -> BackupError {
     BackupError::Copy(format!(
         "column {column} of {table} cannot be copied unchanged: it has {reason}. \
-         `vtctl restore replica-set` brings every value back, because it copies files"
+         `vtctl restore replica-set` restores every value, because it copies files"
     ))
 }
 
@@ -130,7 +131,7 @@ impl Writer<'_> {
 
     fn too_long(&self, column: &str, length: usize) -> BackupError {
         let reason = format!(
-            "a value of {length} bytes, and the primary's max_allowed_packet is {}; raise that",
+            "a value of {length} bytes, but the primary's max_allowed_packet is {}; increase that setting",
             self.packet_length_max
         );
         not_carried(self.source, column, &reason)

@@ -1,4 +1,5 @@
-//! A private mysqld on a restored folder. It listens on no port, writes no binary log, and never outlives the process that started it.
+//! The scratch server: a private mysqld on a restored folder. It listens on no port, writes no binary log, and never
+//! outlives the process that started it.
 
 use std::{
     fs::{self, File},
@@ -107,7 +108,7 @@ impl Mysqld {
             .split_whitespace()
             .skip_while(|word| *word != "Ver")
             .nth(1)
-            .unwrap_or("a mysqld that does not tell its version");
+            .unwrap_or("a mysqld of unknown version");
         let (ours, theirs) = (release(found), release(&manifest.server_version));
         if ours[..2] == theirs[..2]
             && ours >= theirs
@@ -210,7 +211,7 @@ impl Scratch {
                 Err(error) if begun.elapsed() > START_OR_STOP_TIME_MAX => Some(error.to_string()),
                 Err(_) => match child.try_wait().map_err(at(&mysqld.program))? {
                     Some(status) if was_killed(status) => return Err(KILLED),
-                    ended => ended.map(|status| format!("it ended with {status}")),
+                    ended => ended.map(|status| format!("it exited ({status})")),
                 },
             };
             if let Some(reason) = reason {

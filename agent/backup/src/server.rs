@@ -1,4 +1,4 @@
-//! A server with the account to use there, and the small questions that every part of this crate asks it.
+//! A server's address and account, and the small queries that the rest of this crate runs on it.
 
 use std::time::Duration;
 
@@ -79,7 +79,7 @@ impl Connection {
 pub(crate) fn parse_set(text: &str) -> Result<GtidSet> {
     Ok(text
         .parse()
-        .map_err(|_| Malformed("a GTID set that cannot be read"))?)
+        .map_err(|_| Malformed("received an invalid GTID set"))?)
 }
 
 /// `gtid_owned` has `#thread` behind each number, and no comma between two sources.

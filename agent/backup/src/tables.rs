@@ -1,4 +1,5 @@
-//! The tables of a server, their stored columns, and a checksum of their rows that two servers can compare. It changes nothing.
+//! Lists a server's tables and their stored columns, and computes row checksums that can be compared between servers.
+//! It changes nothing.
 
 use std::fmt;
 

@@ -1,4 +1,5 @@
-//! Takes a base copy of a running server: receives, packs and uploads at once, and writes the manifest last. It changes nothing on the server.
+//! Takes a backup of a running server. It receives, packs and uploads pages concurrently, and writes the manifest last.
+//! It changes nothing on the server.
 
 mod assembly;
 mod donor;
@@ -146,7 +147,7 @@ pub async fn take(store: &Store, order: &Take, progress: &Progress) -> Result<Ma
         Err(BackupError::Server(ConnectionError::Protocol(what))) if !local => {
             tracing::warn!(
                 what,
-                "the server's CLONE protocol is not the known one; copying into a folder instead"
+                "unexpected CLONE protocol from the server; using CLONE LOCAL into a folder instead"
             );
             attempt(true).await
         }

@@ -1,4 +1,5 @@
-//! Writes a base copy into a new folder, pack by pack, so that each is fetched once. It never opens a file that it has not made.
+//! Writes a backup into a new folder, pack by pack, so that each pack is downloaded once. It opens only files that it
+//! created.
 
 use std::{
     fs::{self, DirBuilder, File},

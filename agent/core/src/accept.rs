@@ -1,4 +1,4 @@
-//! Whether a desired state that arrived may be followed. Never acts on it.
+//! Decides whether the agent may accept a desired state, received or saved on disk. It never acts on one.
 
 use vt_proto::{
     cluster::{Kinship, kinship},
@@ -17,24 +17,30 @@ use crate::{
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
     #[error(
-        "the coordinator speaks for cluster {theirs}, this tablet belongs to {ours}: check `coordinators`, or empty the agent's data directory to move it"
+        "the coordinator belongs to cluster {theirs}, but this tablet belongs to {ours}: check the `coordinators` setting, or empty the agent's data directory to move the tablet to that cluster"
     )]
     ForeignCluster { ours: String, theirs: String },
     #[error(
-        "the coordinator speaks for {theirs}, and the group {ours} has taken its place: stop that coordinator for good"
+        "the coordinator belongs to the group {theirs}, which the group {ours} has replaced: stop that coordinator permanently"
     )]
     OlderGroup { ours: String, theirs: String },
-    #[error("the desired state is for {theirs}, this is {ours}: two agents use one alias")]
+    #[error(
+        "the desired state is for tablet {theirs}, but this tablet is {ours}: two agents use the same alias"
+    )]
     OtherTablet {
         ours: TabletAlias,
         theirs: TabletAlias,
     },
-    #[error("the desired state has generation {theirs}, generation {ours} is known already")]
+    #[error(
+        "the desired state has generation {theirs}, but this tablet has already seen generation {ours}"
+    )]
     OlderGeneration {
         ours: Generation,
         theirs: Generation,
     },
-    #[error("the desired state has epoch {theirs}, epoch {ours} is promised already")]
+    #[error(
+        "the desired state has epoch {theirs}, but this tablet has already promised epoch {ours}"
+    )]
     OlderEpoch { ours: Epoch, theirs: Epoch },
 }
 
@@ -80,13 +86,13 @@ pub fn accept(
 /// Why a kept desired state is not gone on with.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum OutOfDate {
-    #[error("it is of cluster {kept}, this tablet belongs to {}", ours.as_deref().unwrap_or("none"))]
+    #[error("it is for cluster {kept}, but this tablet belongs to {}", ours.as_deref().unwrap_or("none"))]
     Cluster { kept: String, ours: Option<String> },
-    #[error("it is for {kept}, this is {ours}")]
+    #[error("it is for {kept}, but this tablet is {ours}")]
     Tablet { kept: String, ours: String },
-    #[error("it is of epoch {kept}, epoch {promised} is promised")]
+    #[error("it is for epoch {kept}, but this tablet has promised epoch {promised}")]
     Epoch { kept: Epoch, promised: Epoch },
-    #[error("it has generation {kept}, generation {known} was acted on")]
+    #[error("it has generation {kept}, but this tablet has acted on generation {known}")]
     Generation { kept: Generation, known: Generation },
 }
 

@@ -1,4 +1,4 @@
-//! The closed list of what the core may ask the shell to do, each with its time limit. Nothing here is done here.
+//! All actions that the core can ask the agent to run, each with its timeout. This module only defines them.
 
 use vt_proto::{
     desired::SchemaTask,

@@ -1,4 +1,5 @@
-//! What may be claimed towards the coordinator. Every claim is a proof obligation: see each field of `Report`.
+//! Decides which claims (fenced, revoked, serving and so on) the agent may report. The coordinator relies on them for
+//! safety, so each must be proven: see the fields of `Report`.
 
 use vt_proto::{
     desired::{Candidacy, Desired, Goal},

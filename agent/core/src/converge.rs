@@ -1,6 +1,8 @@
-//! The comparison: from what is observed and what is desired, the one next safe action, or why there is none.
+//! Compares the observed state with the desired state, and returns the next safe action or the reason why there is
+//! none.
 //!
-//! Order of every goal: promise, then act; what cannot be undone comes after the proof that it is safe.
+//! For every goal, the agent persists its promise before it acts, and takes an irreversible step only after proving
+//! that the step is safe.
 
 use vt_proto::{
     desired::{Desired, Goal},
@@ -124,7 +126,7 @@ pub fn converge(
     };
     assert!(
         desired.epoch >= persisted.promised && desired.generation >= persisted.generation,
-        "an older desired state is refused where it arrives"
+        "an outdated desired state must be refused on arrival"
     );
     let view = View {
         observed,
@@ -274,7 +276,7 @@ fn start(view: &View<'_>) -> Step {
                 _ => String::new(),
             };
             Step::blocked(format!(
-                "mysqld has ended soon after its start, {times} times in a row{how}: look into its log; it is started again in a while"
+                "mysqld exited soon after starting, {times} times in a row{how}: check its error log; the agent will restart it after a delay"
             ))
         }
         None => view.attempt(Action::StartMysqld),
@@ -284,7 +286,7 @@ fn start(view: &View<'_>) -> Step {
 /// Without a number: the text is told again whenever it changes.
 fn answering(view: &View<'_>) -> Step {
     Step::blocked(match view.observed.unresponsive_ms {
-        Some(_) => "mysqld does not answer",
+        Some(_) => "mysqld does not respond",
         None => "mysqld is starting",
     })
 }
@@ -299,7 +301,7 @@ fn keep_applying(view: &View<'_>, server: &Server) -> Option<Step> {
         // Tried again, slowly: some errors heal, and a stopped applier has no other owner.
         Some((code, text)) if view.goal_age_ms() % APPLIER_RETRY_MS >= APPLIER_RETRY_WINDOW_MS => {
             Some(Step::blocked(format!(
-                "applying has stopped: {text} (error {code})"
+                "the replication SQL thread has stopped: {text} (error {code})"
             )))
         }
         _ => Some(view.attempt(Action::StartSqlThread)),

@@ -1,7 +1,7 @@
-//! Which of MySQL's events an open primary runs.
+//! Decides which of MySQL's scheduled events an open primary runs.
 //!
-//! A replica marks every event that it receives as disabled there, and so forgets whether it was enabled. The primary therefore notes
-//! the state of each event in a replicated table, and the next primary puts its events back into that state.
+//! A replica marks every replicated event as disabled on the replica, which loses whether it was enabled. So the
+//! primary records each event's status in a replicated table, and the next primary restores that status.
 
 use std::collections::BTreeMap;
 

@@ -1,9 +1,11 @@
-//! What one host does next: what is observed and what is desired, compared; the answer is the next safe action.
+//! The agent's decision logic: compares a host's observed state with its desired state, and returns the next safe
+//! action.
 //!
-//! Pure: no clock (time is an argument), no I/O, no randomness, no hash maps, no tokio. The shell in `vt-agent` observes,
-//! carries out one [`action::Action`] at a time, and calls again. The simulator does the same with a modelled mysqld.
+//! This crate is pure: no clock (time is an argument), I/O, randomness, hash maps or tokio. `vt-agent` observes the
+//! host, runs one [`action::Action`] at a time, and calls again. The simulator does the same with a model of mysqld.
 //!
-//! Layers, each importing only from those before it: `observed`, `persisted` -> `action` -> `memory` -> `accept`, `claims` -> `converge`, `report`.
+//! Each layer imports only from earlier ones:
+//! `observed`, `persisted` -> `action` -> `memory` -> `accept`, `claims` -> `converge`, `report`.
 
 pub mod accept;
 pub mod action;

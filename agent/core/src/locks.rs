@@ -1,6 +1,7 @@
-//! Who waits for whose lock in mysqld, and which clients are ended because the applier waits for them. It runs no query.
+//! Analyses lock waits in mysqld, and picks the client connections to kill because they block the applier. It runs no
+//! queries.
 //!
-//! MySQL lets an applier wait a year for a metadata lock, and a failover waits for the applier.
+//! MySQL lets the applier wait a year for a metadata lock, and a failover waits for the applier.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,4 @@
-//! What this life of the agent has seen happen. Lost with the agent, and everything follows again from what is observed.
+//! What the agent has seen since it started. It is not persisted: after a restart it is rebuilt from observations.
 
 use vt_proto::{
     desired::Desired,

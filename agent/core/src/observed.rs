@@ -1,4 +1,4 @@
-//! What is true on this host at one moment, as plain data. Never an opinion: opinions are in `claims` and `converge`.
+//! The observed state of the host at one moment, as plain data. Conclusions are drawn in `claims` and `converge`.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,4 @@
-//! What must survive the agent: written and fsynced by the shell before the action that depends on it is taken.
+//! State that must survive a restart of the agent. It is written and fsynced before any action that depends on it.
 
 use vt_proto::{
     cluster::{Kinship, kinship},

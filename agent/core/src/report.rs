@@ -1,4 +1,4 @@
-//! The report that an agent sends, made of what is observed and what may be claimed.
+//! Builds the agent's report from the observed state and the claims that it may make.
 
 use std::collections::BTreeMap;
 
@@ -121,8 +121,7 @@ fn lost_primary(
         }
         Process::Held { .. } | Process::Up => false,
     };
-    (is_blank && desired.is_some_and(is_primary))
-        .then_some("the data that it was primary with are gone")
+    (is_blank && desired.is_some_and(is_primary)).then_some("the data it had as primary is gone")
 }
 
 fn replication(channel: &Channel, memory: &Memory) -> Replication {
@@ -186,7 +185,7 @@ fn outcome(server: &Server, memory: &Memory, task: &SchemaTask) -> Option<Option
         SchemaChangeState::Failed { error } => Some(Some(format!("{}: {error}", task.schema))),
         SchemaChangeState::Started if running => None,
         SchemaChangeState::Started => Some(Some(format!(
-            "{}: the outcome is unknown, because mysqld or its agent ended while the statements ran; look at the tables, then apply what is missing",
+            "{}: the outcome is unknown, because mysqld or its agent stopped while the statements ran; check the tables, then apply what is missing",
             task.schema
         ))),
     }

@@ -1,4 +1,5 @@
-//! Decisions about a tablet's tasks: when a job may start, how fast a copy reads, when data may be replaced, which binary logs go.
+//! Decides when a tablet's job may start, how fast a backup reads, when data may be replaced, and which binary logs to
+//! purge.
 
 use vt_proto::{
     desired::{Desired, Goal},

@@ -1,4 +1,4 @@
-//! Reports and desired states between their domain forms and the wire.
+//! Converts reports and desired states to and from protobuf.
 
 use super::{ConvertError, list, optional, parse, required};
 use crate::{
@@ -118,7 +118,7 @@ impl TryFrom<wire::Report> for Report {
 /// Coordinators go on above what was promised: a damaged number must not bring a replica set to the end of all epochs.
 fn promise(epoch: u64) -> Result<Epoch, ConvertError> {
     if epoch > EPOCH_MAX {
-        let reason = format!("{epoch} is higher than any epoch, which end at {EPOCH_MAX}");
+        let reason = format!("{epoch} exceeds the maximum epoch, {EPOCH_MAX}");
         return Err(ConvertError::new("promised", reason));
     }
     Ok(Epoch(epoch))
@@ -428,7 +428,7 @@ fn accounts(field: &'static str, names: Vec<String>) -> Result<Vec<String>, Conv
     match names.iter().find(|name| !is_account(name)) {
         Some(name) => Err(ConvertError::new(
             field,
-            format!("'{name}' is no account of a replica"),
+            format!("'{name}' is not a replication account"),
         )),
         None => Ok(names),
     }

@@ -1,4 +1,4 @@
-//! Records of backups and tasks between their domain forms and the wire. Both forms have the same fields, so a list of them is enough.
+//! Converts backup records and tasks to and from protobuf. Both forms have the same fields, so a macro only lists them.
 
 use super::{ConvertError, parse, required};
 use crate::{

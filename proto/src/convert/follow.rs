@@ -1,4 +1,4 @@
-//! What concerns a followed server, as it travels and is stored.
+//! Converts the settings and progress of following an external MySQL server to and from protobuf.
 
 use std::fmt;
 

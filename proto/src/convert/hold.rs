@@ -1,4 +1,4 @@
-//! Holds as they travel and are stored.
+//! Converts holds (pauses of failovers) to and from protobuf.
 
 use super::{ConvertError, parse};
 use crate::{topology::Hold, wire};

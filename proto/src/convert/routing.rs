@@ -1,4 +1,4 @@
-//! Routing snapshots between their domain form and the wire; agents also keep the wire form on disk.
+//! Converts routing snapshots to and from protobuf. Agents also save the protobuf form on disk.
 
 use std::sync::Arc;
 
@@ -23,7 +23,7 @@ pub enum UpdateError {
     Unreadable(String),
     #[error(transparent)]
     NotValid(#[from] ConvertError),
-    #[error("changes came before the whole state")]
+    #[error("a routing delta arrived before the first full snapshot")]
     NothingKnown,
     #[error(transparent)]
     LeadsOnFromElsewhere(#[from] DeltaError),
@@ -87,7 +87,7 @@ where
     if !routes.is_sorted_by(|one, next| name(one) < name(next)) {
         return Err(ConvertError::new(
             field,
-            "they are not in order of their names",
+            "the entries are not sorted by name",
         ));
     }
     Ok(routes.into_iter().map(Arc::new).collect())

@@ -1,4 +1,4 @@
-//! The records of the topology and the audit: wire <-> domain.
+//! Converts topology records and audit events to and from protobuf.
 
 use super::{ConvertError, list, optional, parse, parse_unless_empty, required};
 use crate::{

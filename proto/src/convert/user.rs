@@ -1,4 +1,4 @@
-//! Users between their domain form and the wire. Hashes are bytes there, and shown by nobody.
+//! Converts users to and from protobuf. Password hashes are bytes there, and are never printed.
 
 use std::{collections::BTreeMap, fmt};
 
@@ -44,10 +44,10 @@ pub fn grants(messages: Vec<wire::Grant>) -> Result<BTreeMap<Place, Rights>, Con
         let (place, rights) = <(Place, Rights)>::try_from(grant)
             .map_err(|error: ConvertError| error.within(&field))?;
         if rights == Rights::NONE {
-            return Err(ConvertError::new(&field, "it names no right"));
+            return Err(ConvertError::new(&field, "it contains no rights"));
         }
         if grants.insert(place, rights).is_some() {
-            return Err(ConvertError::new(&field, "its keyspace is there twice"));
+            return Err(ConvertError::new(&field, "its keyspace is listed twice"));
         }
     }
     Ok(grants)

@@ -1,4 +1,4 @@
-//! What changed between two snapshots. Never applied to another version than the one that it was made from.
+//! The difference between two routing snapshots. A delta applies only to the version that it was computed from.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -36,9 +36,9 @@ pub struct RoutingUpdate {
 /// Why a delta cannot be taken over; then the whole state is needed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DeltaError {
-    #[error("the changes are of cluster {theirs}, the snapshot is of {ours}")]
+    #[error("the routing delta is for cluster {theirs}, but the snapshot is for {ours}")]
     ForeignCluster { ours: String, theirs: String },
-    #[error("the changes lead on from {from:?}, the snapshot is at {ours:?}")]
+    #[error("the routing delta applies to {from:?}, but the snapshot is at {ours:?}")]
     OtherVersion {
         ours: RoutingVersion,
         from: RoutingVersion,

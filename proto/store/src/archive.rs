@@ -1,4 +1,4 @@
-//! Reads the archive's shape from the store. It reads heads and indexes, never events.
+//! Finds out which segments and transactions the archive contains. It reads segment heads and indexes, never events.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,5 +1,5 @@
-//! What a long-running reader remembers of a store, so that it need not list the whole archive at every look. No restore is planned
-//! from it, and nothing is deleted without a new listing.
+//! A cache of a store's contents, so that a long-running reader does not list the entire archive at every poll. Restore
+//! plans never use it, and nothing is deleted without a fresh listing.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -1,4 +1,4 @@
-//! Finds missing and damaged objects and gaps in the archive, without a server. It repairs nothing.
+//! Finds missing and damaged objects and gaps in the archive, without a MySQL server. It repairs nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -73,7 +73,7 @@ impl Store {
             &self.objects.list(&shelf.name("packs")?).await?,
             &self.damaged_packs(shelf).await?,
         );
-        progress.begin("checking base copies", present.values().sum());
+        progress.begin("checking backups", present.values().sum());
         let check = |pack: PackName| async move {
             let (size, is_noted) = (present.get(&pack.id).copied(), damaged.contains(&pack.id));
             let outcome = Box::pin(self.check_pack(shelf, &pack, size, is_noted, read_all)).await;

@@ -1,4 +1,5 @@
-//! Deletes what no backup and no promised moment needs: first it is marked, and only a later run deletes it. It never deletes a manifest.
+//! Garbage collection: deletes objects that neither a backup nor the point-in-time recovery window needs. One run marks
+//! an object and only a later run deletes it. Manifests are never deleted here.
 
 use std::collections::{BTreeMap, BTreeSet};
 

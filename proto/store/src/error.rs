@@ -1,4 +1,4 @@
-//! Why a store does not do what was asked. No text here holds a secret.
+//! Errors of store operations. No message contains a secret.
 
 pub(crate) type Result<T> = std::result::Result<T, StoreError>;
 
@@ -15,7 +15,7 @@ pub enum StoreError {
     #[error("the store {url} belongs to the cluster {owner}: choose another folder or prefix")]
     Foreign { url: String, owner: String },
     #[error(
-        "{0} holds no store (store.json is missing): check the address and that the file system is mounted, or add the store first"
+        "there is no store at {0} (store.json is missing): check the address and that the file system is mounted, or add the store first"
     )]
     Absent(String),
     #[error("{0} is missing from the store: run `vtctl store check` to see what depends on it")]
@@ -25,7 +25,9 @@ pub enum StoreError {
         "{0} in the store is damaged: run `vtctl store check --read-all` to see what depends on it"
     )]
     Damaged(String),
-    #[error("{0} is already in the store with other content, and objects are never overwritten")]
+    #[error(
+        "{0} is already in the store with different content, and objects are never overwritten"
+    )]
     Conflict(String),
     #[error("{0}")]
     Unreachable(String),

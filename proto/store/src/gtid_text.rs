@@ -1,4 +1,4 @@
-//! A GTID set as MySQL's text, for `#[serde(with = "gtid_text")]`.
+//! Serializes a GTID set in MySQL's text form, for `#[serde(with = "gtid_text")]`.
 
 use serde::{Deserialize, Deserializer, Serializer, de::Error};
 use vt_proto::gtid::GtidSet;

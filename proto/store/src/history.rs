@@ -1,4 +1,5 @@
-//! Which transactions count, and which base copy and segments lead to a GTID set. Pure: it works on what was read from the store.
+//! Works out which archived transactions survived failovers, and which backup and segments lead to a GTID set. It does
+//! no I/O: its input has already been read from the store.
 
 use std::collections::BTreeMap;
 
@@ -124,7 +125,7 @@ impl History {
             .min()
             && stretches.iter().any(|stretch| stretch.epoch > open)
         {
-            history.problems.push(format!("the store does not say how epoch {open} ended, so the archive of later epochs is not used"));
+            history.problems.push(format!("the store has no record of how epoch {open} ended, so the archive of later epochs is not used"));
             stretches.retain(|stretch| stretch.epoch <= open);
         }
         for stretch in &mut stretches {

@@ -1,4 +1,4 @@
-//! The operator's key file. It wraps a store's data key, is never written to a store and never printed.
+//! The operator's key file. This key encrypts a store's data key, and is never written to a store or printed.
 
 use std::{
     fmt,
@@ -38,7 +38,7 @@ impl Key {
         write().map_err(|error| {
             StoreError::Key(match error.kind() {
                 io::ErrorKind::AlreadyExists => format!(
-                    "{} exists, and backups may depend on it: name another file",
+                    "{} already exists, and backups may depend on it: choose another file name",
                     path.display()
                 ),
                 _ => format!("cannot write the key file {}: {error}", path.display()),
@@ -55,7 +55,7 @@ impl Key {
         let digits = text.trim().strip_prefix(PREFIX).unwrap_or_default();
         let bytes = blake3::Hash::from_hex(digits).map_err(|_| {
             StoreError::Key(format!(
-                "{shown} is not a backup key: name a file that `vtctl backup key new` has made"
+                "{shown} is not a backup key: use a file written by `vtctl backup key new`"
             ))
         })?;
         Ok(Self(bytes.into()))

@@ -1,4 +1,5 @@
-//! Where backups and the archive lie: objects, their names and formats (docs/internals/backup-format.md). It knows no server and keeps no schedule.
+//! The store for backups and the archive: its objects, their names and their formats (docs/internals/backup-format.md).
+//! This crate neither connects to MySQL nor schedules anything.
 
 mod archive;
 mod catalog;

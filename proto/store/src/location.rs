@@ -1,4 +1,5 @@
-//! From a store's address to a client for it. Credentials come from the named file alone, never from the environment or a metadata service.
+//! Builds a client from a store's address. Credentials come only from the configured file, never from the environment
+//! or a metadata service.
 
 use std::{
     path::{Path, PathBuf},
@@ -87,7 +88,7 @@ impl Location {
         let place = place.trim_end_matches('/');
         if !place.split('/').all(is_plain) {
             return Err(refuse(
-                "use letters, digits, '.', '_' and '-' in bucket and prefix, and put credentials into their file",
+                "use letters, digits, '.', '_' and '-' in bucket and prefix, and put credentials in the credentials file",
             ));
         }
         let (name, prefix) = place.split_once('/').unwrap_or((place, ""));
@@ -104,7 +105,7 @@ impl Location {
                 Some(("region", value)) if is_plain(value) => bucket.region = Some(value.into()),
                 _ => {
                     return Err(refuse(
-                        "its options are endpoint=http[s]://HOST[:PORT] and region=NAME",
+                        "the supported options are endpoint=http[s]://HOST[:PORT] and region=NAME",
                     ));
                 }
             }

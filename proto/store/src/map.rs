@@ -1,4 +1,4 @@
-//! The map of a base copy: for every page of every file, the pack and the slot that hold it. No map refers to another.
+//! The page map of a backup: the pack and slot of every page of every file. A map never refers to another map.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Put, get, list and delete, each within a time limit. It never overwrites, and does not know what an object means.
+//! Puts, gets, lists and deletes objects, each with a timeout. It never overwrites an object or interprets its content.
 
 use std::{
     collections::BTreeMap,
@@ -88,7 +88,7 @@ impl Objects {
         };
         timeout(PROBE_TIME_MAX, probe)
             .await
-            .map_err(|_| self.away("the file system does not answer"))?
+            .map_err(|_| self.away("the file system does not respond"))?
     }
 
     fn probe(&self, founding: bool) -> Result<Arc<dyn ObjectStore>> {
@@ -220,16 +220,17 @@ impl Objects {
     ) -> Result<T> {
         let answer = timeout(REQUEST_TIME_MAX, request).await;
         let answer = answer
-            .map_err(|_| self.away(format!("no answer within {} s", REQUEST_TIME_MAX.as_secs())))?;
+            .map_err(|_| self.away(format!("timed out after {} s", REQUEST_TIME_MAX.as_secs())))?;
         answer.map_err(|error| self.explain(name, &error))
     }
 
     fn explain(&self, name: &str, error: &Error) -> StoreError {
-        const RIGHTS: &str = "check the credentials, their rights and whether they have expired";
+        const RIGHTS: &str =
+            "check the credentials, their permissions and whether they have expired";
         const ADVICE: [(&str, &str); 6] = [
             (
                 "RequestTimeTooSkewed",
-                "set this host's clock, which is too far from the store's",
+                "correct this host's clock, which differs too much from the store's",
             ),
             ("NoSuchBucket", "create the bucket first"),
             ("ExpiredToken", RIGHTS),
@@ -237,7 +238,7 @@ impl Objects {
             ("403 Forbidden", RIGHTS),
             (
                 "Permission denied",
-                "give this program's user the right to read and write the folder",
+                "give this program's OS user permission to read and write the folder",
             ),
         ];
         let refused = |advice| StoreError::Refused {

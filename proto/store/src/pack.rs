@@ -1,4 +1,4 @@
-//! Packs of pages, each page compressed and sealed alone. A page that the store already has is not packed again.
+//! Packs of pages. Each page is compressed and sealed separately, and a page already in the store is not packed again.
 
 use std::{collections::BTreeSet, mem, thread};
 
@@ -346,7 +346,7 @@ impl Store {
                 .put_head(&shelf.name(&format!("damaged/{id}"))?, Vec::new())
                 .await
         {
-            tracing::warn!(pack = id, %error, "cannot note in the store that the pack is damaged");
+            tracing::warn!(pack = id, %error, "cannot mark the pack as damaged in the store");
         }
         outcome
     }

@@ -1,4 +1,5 @@
-//! Which packs a backup uses, without its map in memory: the map of a large server has tens of millions of runs.
+//! Lists the packs that a backup uses without loading its page map, which has tens of millions of runs for a large
+//! server.
 
 use std::io::BufReader;
 

@@ -1,4 +1,5 @@
-//! From a moment to the exact GTID set, the base copy and the segments that reach it. It writes nothing.
+//! Plans a restore: turns a point in time into an exact GTID set, and picks the backup and the archive segments that
+//! reach it. It writes nothing.
 
 mod pattern;
 mod search;
@@ -79,7 +80,7 @@ fn time(unix_ms: u64) -> String {
     let time = i64::try_from(unix_ms)
         .ok()
         .and_then(chrono::DateTime::from_timestamp_millis);
-    time.map_or("that time".into(), |time| {
+    time.map_or("an invalid time".into(), |time| {
         time.format("%Y-%m-%d %H:%M:%S%.3f UTC").to_string()
     })
 }
@@ -101,7 +102,9 @@ impl Store {
             }
             shelf = origin.map_or(shelf, |origin| origin.parent);
         }
-        unreachable(refusal.unwrap_or("no lineage has that moment".into()))
+        unreachable(
+            refusal.unwrap_or("no lineage of the replica set covers that point in time".into()),
+        )
     }
 
     /// The segments that take a reader of a replica set's newest lineage from `have` through `wanted`.
@@ -189,7 +192,7 @@ impl Store {
         refusals.truncate(3);
         if refusals.is_empty() {
             return unreachable(format!(
-                "no backup is from before that moment: the oldest that can be used is from {oldest}"
+                "there is no backup from before that point in time: the oldest usable backup is from {oldest}"
             ));
         }
         unreachable(refusals.join("; "))
@@ -218,13 +221,13 @@ impl Store {
             Moment::Before(gtid) => {
                 if gtid.count() != 1 {
                     return unreachable(format!(
-                        "name one transaction to stop before, as UUID:NUMBER; {gtid} are {}",
+                        "specify one transaction to stop before, as UUID:NUMBER; {gtid} contains {} transactions",
                         gtid.count()
                     ));
                 }
                 let absent = || {
                     StoreError::Unreachable(format!(
-                        "the transaction {gtid} is not in the archive, or a failover took it back"
+                        "the transaction {gtid} is not in the archive, or was discarded by a failover"
                     ))
                 };
                 let stretch = history
@@ -254,7 +257,7 @@ impl Store {
         let unix_ms = unix_us / 1000;
         if unix_ms > now_ms() + CLOCK_DIFFERENCE_MAX_MS {
             return unreachable(format!(
-                "{} is in the future: check the time zone, or restore to the latest moment",
+                "{} is in the future: check the time zone, or restore to the latest state",
                 time(unix_ms)
             ));
         }
@@ -284,7 +287,7 @@ impl Store {
         if plan.next.is_none() {
             aim_at_latest(history, plan);
             let until = time(history.coverage().until_ms.unwrap_or(0));
-            plan.notes.push(format!("the archive has no transaction after that time; the restore ends with the state of {until}"));
+            plan.notes.push(format!("the archive has no transaction after that time; the restore ends with the state as of {until}"));
         }
         Ok(())
     }
@@ -365,7 +368,7 @@ fn narrow(history: &mut History, shelf: &Shelf, backup: Option<&str>) -> Result<
     }
     let refusal = match (history.diverged.iter().rfind(|id| wanted(id)), backup) {
         (Some(id), _) => {
-            format!("backup {id} may hold writes that a failover took back: use another backup")
+            format!("backup {id} may contain writes that a failover discarded: use another backup")
         }
         (None, Some(id)) => format!(
             "the store has no backup {id} of replica set {}: see `vtctl backup list`",

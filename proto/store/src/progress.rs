@@ -1,4 +1,4 @@
-//! How far a long call has come. The caller polls it; nothing waits for the caller.
+//! The progress of a long operation. The caller polls it, and the operation never waits for the caller.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 

@@ -1,7 +1,8 @@
-//! The envelope of every object: a prefix, a head and further parts, each sealed alone. It does no I/O.
+//! The envelope of every object: a prefix, a head and further parts. Each is sealed (encrypted and authenticated)
+//! separately. This module does no I/O.
 //!
-//! An object's key follows from its name and a random salt, and a part's nonce is its number. So no nonce is used twice, and a part
-//! that was moved within the object or to another name does not open.
+//! An object's key is derived from its name and a random salt, and a part's nonce is its number. So no nonce is used
+//! twice, and a part that was moved within the object or to another name fails authentication.
 
 use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, Nonce, UnboundKey};
 use serde::{Serialize, de::DeserializeOwned};

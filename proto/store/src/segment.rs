@@ -1,6 +1,6 @@
-//! Segments of the archive: binary log events with an index of their transactions. It does not read events.
+//! Archive segments: binary log events with an index of their transactions. The events are not parsed here.
 //!
-//! A *stream* is the segments that one archiver wrote without a break, numbered from 1.
+//! A *stream* is the sequence of segments that one archiver wrote without interruption, numbered from 1.
 
 use std::mem;
 

@@ -1,4 +1,5 @@
-//! The records of one lineage of one replica set: where it came from, how its epochs ended, the manifests of its base copies.
+//! The store prefix (`Shelf`) for one lineage of one replica set. It records the lineage's origin, how its epochs
+//! ended, and the manifests of its backups.
 
 use std::collections::BTreeMap;
 
@@ -77,7 +78,7 @@ struct EpochEnd {
 fn plain(name: &str) -> Result<&str> {
     is_plain(name).then_some(name).ok_or_else(|| {
         StoreError::Config(format!(
-            "{name:?} cannot be a name in a store: use letters, digits, '.', '_' and '-'"
+            "{name:?} is not a valid name in a store: use letters, digits, '.', '_' and '-'"
         ))
     })
 }

@@ -1,4 +1,4 @@
-//! A store as a whole: its marker, its keys, small documents and the backups of the topology.
+//! The top level of a store: its marker file, its keys, small documents and the topology backups.
 
 use std::{
     fmt,
@@ -95,7 +95,7 @@ impl Store {
             }
             (false, Some(_)) => {
                 return Err(StoreError::Key(format!(
-                    "the store {} is not encrypted: use it without a key, or choose another place for an encrypted one",
+                    "the store {} is not encrypted: use it without a key, or choose another location for an encrypted store",
                     config.url
                 )));
             }
@@ -283,7 +283,7 @@ async fn check_put_if_absent(objects: &Arc<Objects>) -> Result<()> {
         Err(StoreError::Conflict(_)) => Ok(()),
         Err(error) => Err(error),
         Ok(()) => Err(StoreError::Config(format!(
-            "the store {} overwrites objects when told not to: use a server that supports conditional writes",
+            "the store {} overwrites existing objects despite a conditional write: use a server that supports conditional writes",
             objects.config.url
         ))),
     }
@@ -310,13 +310,13 @@ async fn unwrap_data_key(objects: &Arc<Objects>, key: Option<&Key>) -> Result<[u
     let url = &objects.config.url;
     if ids.is_empty() {
         return Err(StoreError::Key(format!(
-            "the folder keys/ of the store {url} is empty: put it back from a copy of the store"
+            "the folder keys/ of the store {url} is empty: restore it from a copy of the store"
         )));
     }
     let Some(key) = key.filter(|key| ids.contains(&key.id())) else {
         let given = key.map_or("no key".into(), |key| format!("the key {}", key.id()));
         return Err(StoreError::Key(format!(
-            "the store {url} needs the key {}, and {given} was given: name the right key file",
+            "the store {url} needs the key {}, but {given} was given: use the right key file",
             ids.join(" or ")
         )));
     };

@@ -1,4 +1,4 @@
-//! A store in a temporary folder, with made-up pages and transactions. No server of rows takes part.
+//! Test fixture: a store in a temporary folder, with generated pages and transactions. No MySQL server is involved.
 
 mod backups;
 mod moments;

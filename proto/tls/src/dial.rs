@@ -1,5 +1,5 @@
-//! Opens channels to coordinators, and says in words why one cannot be opened. The files are read at each new connection, so a
-//! program that runs for months uses the newest.
+//! Opens gRPC channels to coordinators, and explains connection failures. The TLS files are read for each new
+//! connection, so a long-running program always uses the current ones.
 
 use std::{
     error::Error,
@@ -73,7 +73,8 @@ impl Service<Uri> for Connector {
     fn call(&mut self, uri: Uri) -> Connecting {
         let (files, limit) = (self.files.clone(), self.limit);
         Box::pin(async move {
-            let late = |_| io::Error::new(io::ErrorKind::TimedOut, "no connection in time");
+            let late =
+                |_| io::Error::new(io::ErrorKind::TimedOut, "the connection attempt timed out");
             timeout(limit, open(files, uri)).await.map_err(late)?
         })
     }
@@ -110,7 +111,7 @@ pub fn explain(error: &(dyn Error + 'static)) -> DialError {
         let inner = error.downcast_ref::<io::Error>();
         next = match inner {
             Some(error) if error.kind() == io::ErrorKind::UnexpectedEof => {
-                deepest = "it closed the connection at once: it is stopping, has too many connections, or does not speak TLS".to_owned();
+                deepest = "the server closed the connection at once: it is stopping, has too many connections, or does not use TLS".to_owned();
                 None
             }
             // An error of its own inside is not its source.
@@ -131,20 +132,22 @@ fn of_rustls(error: &rustls::Error) -> DialError {
     };
     match error {
         rustls::Error::AlertReceived(alert) => refused(match alert {
-            AlertDescription::CertificateRequired => "it asks for a certificate".to_owned(),
+            AlertDescription::CertificateRequired => {
+                "the server requires a client certificate".to_owned()
+            }
             // The latter where a CA of the same name has another key.
             AlertDescription::UnknownCA | AlertDescription::DecryptError => {
-                "it does not accept the CA of the certificate that was shown".to_owned()
+                "the server does not trust the CA of the client certificate".to_owned()
             }
             AlertDescription::CertificateExpired => {
-                "the certificate that was shown has expired: make a new one with `vtctl pki rotate`"
+                "the client certificate has expired: create a new one with `vtctl pki rotate`"
                     .to_owned()
             }
-            other => format!("it refuses the connection: {other:?}"),
+            other => format!("the server refused the connection: {other:?}"),
         }),
         rustls::Error::InvalidCertificate(why) => refused(of_certificate(why)),
         rustls::Error::InvalidMessage(_) => DialError {
-            what: "it does not speak TLS".to_owned(),
+            what: "the server does not use TLS".to_owned(),
             refused: false,
         },
         other => DialError {
@@ -157,18 +160,19 @@ fn of_rustls(error: &rustls::Error) -> DialError {
 fn of_certificate(why: &CertificateError) -> String {
     match why {
         CertificateError::UnknownIssuer | CertificateError::BadSignature => {
-            "its certificate is of a CA that is not in our file of CAs".to_owned()
+            "the server's certificate is signed by a CA that is not in the local CA file".to_owned()
         }
         CertificateError::Expired | CertificateError::ExpiredContext { .. } => {
-            "its certificate has expired: make a new one with `vtctl pki rotate`".to_owned()
+            "the server's certificate has expired: create a new one with `vtctl pki rotate`"
+                .to_owned()
         }
         CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. } => {
-            format!("its certificate is not for this host: {why}")
+            format!("the server's certificate does not match its host name: {why}")
         }
         CertificateError::Other(other) => match other.0.downcast_ref::<WrongRole>() {
             Some(wrong) => wrong.to_string(),
             None => other.to_string(),
         },
-        other => format!("its certificate cannot be trusted: {other}"),
+        other => format!("the server's certificate cannot be trusted: {other}"),
     }
 }

@@ -1,4 +1,4 @@
-//! The three files of a program's TLS: certificate, key, CA. Read whole, checked against each other; never written.
+//! Reads a program's three TLS files (certificate, key and CA) and checks that they match. It never writes them.
 
 use std::{
     fs, io,
@@ -100,18 +100,21 @@ impl TlsFiles {
         let chain = certificates(&self.certificate, &contents.certificate)?;
         let leaf = Leaf::read(&chain[0]).map_err(|what| unusable(&self.certificate, what))?;
         let key = PrivateKeyDer::from_pem_slice(&contents.key)
-            .map_err(|error| unusable(&self.key, format!("holds no private key: {error}")))?;
+            .map_err(|error| unusable(&self.key, format!("contains no private key: {error}")))?;
         // Says so where the key is not that of the certificate.
         CertifiedKey::from_der(chain.clone(), key.clone_key(), &provider).map_err(|error| {
             let certificate = self.certificate.display();
             unusable(
                 &self.key,
-                format!("does not belong to {certificate}: {error}"),
+                format!("is not the key of {certificate}: {error}"),
             )
         })?;
         let roots = Arc::new(self.roots(&contents.ca)?);
         let no_verifier = |error: &dyn std::fmt::Display| {
-            unusable(&self.ca, format!("cannot be checked against: {error}"))
+            unusable(
+                &self.ca,
+                format!("cannot be used to verify certificates: {error}"),
+            )
         };
         let clients = WebPkiClientVerifier::builder_with_provider(roots.clone(), provider.clone())
             .build()
@@ -143,7 +146,7 @@ impl TlsFiles {
         for certificate in certificates(&self.ca, pem)? {
             roots
                 .add(certificate)
-                .map_err(|error| unusable(&self.ca, format!("holds no usable CA: {error}")))?;
+                .map_err(|error| unusable(&self.ca, format!("contains no usable CA: {error}")))?;
         }
         Ok(roots)
     }
@@ -164,7 +167,7 @@ impl TlsFiles {
                 let ca = self.ca.display();
                 Err(unusable(
                     &self.certificate,
-                    format!("is not accepted by the CAs of {ca}: {error}"),
+                    format!("fails verification against the CAs in {ca}: {error}"),
                 ))
             }
         }
@@ -178,7 +181,7 @@ impl Loaded {
             return Ok(());
         }
         let what = format!(
-            "has the role (OU) '{}', and a {role}'s is needed: make one with `vtctl pki issue {role}`",
+            "has the role (OU) '{}', but the role '{role}' is required: create such a certificate with `vtctl pki issue {role}`",
             self.leaf.identity.unit
         );
         Err(unusable(&files.certificate, what))
@@ -293,7 +296,7 @@ fn check_key_permissions(path: &Path) -> Result<(), TlsError> {
         return Ok(());
     }
     let what = format!(
-        "others than its owner may read it (mode {:04o}): chmod 0600 it",
+        "is accessible to users other than its owner (mode {:04o}): run chmod 0600 on it",
         mode & 0o7777
     );
     Err(unusable(path, what))
@@ -303,9 +306,12 @@ fn check_key_permissions(path: &Path) -> Result<(), TlsError> {
 fn certificates(path: &Path, pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, TlsError> {
     let all: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem).collect();
     match all {
-        Ok(all) if all.is_empty() => Err(unusable(path, "holds no certificate in PEM".to_owned())),
+        Ok(all) if all.is_empty() => Err(unusable(
+            path,
+            "contains no certificate in PEM format".to_owned(),
+        )),
         Ok(all) => Ok(all),
-        Err(error) => Err(unusable(path, format!("is not PEM: {error}"))),
+        Err(error) => Err(unusable(path, format!("is not in PEM format: {error}"))),
     }
 }
 
@@ -337,21 +343,17 @@ mod tests {
         let foreign = ca
             .leaf("agent", "a", &["localhost"], 3_600)
             .write(&second, &[&other]);
-        assert!(why(&foreign).contains("is not accepted by the CAs of"));
+        assert!(why(&foreign).contains("fails verification against the CAs in"));
         let mixed = TlsFiles {
             key: foreign.key.clone(),
             ..files.clone()
         };
-        assert!(
-            why(&mixed).contains("does not belong to"),
-            "{}",
-            why(&mixed)
-        );
+        assert!(why(&mixed).contains("is not the key of"), "{}", why(&mixed));
         let empty = TlsFiles {
             ca: files.key.clone(),
             ..files.clone()
         };
-        assert!(why(&empty).contains("holds no certificate"));
+        assert!(why(&empty).contains("contains no certificate"));
         fs::set_permissions(&files.key, fs::Permissions::from_mode(0o644)).unwrap();
         assert!(why(&files).contains("chmod 0600"));
         fs::remove_file(&files.key).unwrap();

@@ -1,5 +1,5 @@
-//! TLS between the project's programs: roles in certificates, files that are read again when they change, listeners with limits,
-//! and the one way to dial a coordinator. Decides nothing about what a role may do, and makes no certificates.
+//! TLS between Vitrail's programs: roles in certificates, reloading of changed files, listeners with limits, and the
+//! only way to connect to a coordinator. This crate neither decides what a role may do nor issues certificates.
 
 pub mod dial;
 pub mod files;

@@ -1,5 +1,5 @@
-//! A port that lets in who may come: TLS or (on loopback, on request) plaintext, bounded in handshakes and connections, in all and
-//! by address. Who is refused is counted and closed; nobody waits for a place.
+//! A listener for TLS or, if configured on loopback, plaintext. It limits handshakes and connections, in total and per
+//! address. A connection over a limit is counted and closed, never queued.
 
 use std::{
     future::poll_fn,
@@ -151,7 +151,7 @@ impl Door {
                 accepted = listener.accept() => match accepted {
                     Ok((stream, address)) => self.take(stream, address, &mut handshakes).await,
                     Err(error) => {
-                        warn!(listener = self.name, %error, "connections cannot be accepted");
+                        warn!(listener = self.name, %error, "cannot accept connections");
                         sleep(ACCEPT_PAUSE).await;
                     }
                 },
@@ -222,7 +222,7 @@ impl Door {
         let stream = match timeout(self.gate.limits().handshake_time, handshake).await {
             Ok(Ok(stream)) => stream,
             Ok(Err(error)) => {
-                debug!(listener = self.name, peer = %address, %error, "a handshake failed");
+                debug!(listener = self.name, peer = %address, %error, "a TLS handshake failed");
                 return self.metrics.refused(self.name, "handshake_failed");
             }
             Err(_) => return self.metrics.refused(self.name, "handshake_timeout"),
@@ -263,7 +263,7 @@ impl Door {
         warn!(
             listener = self.name,
             count = connections.len(),
-            "connections end whose certificates have expired or are of a CA that is no longer accepted"
+            "closing connections whose certificates have expired or whose CA is no longer trusted"
         );
         for connection in connections {
             connection.cancel();

@@ -1,5 +1,5 @@
-//! Files that are read again when they change, so that certificates are replaced without a restart. What cannot be used never
-//! replaces what is in use.
+//! Reloads the TLS files when they change, so that certificates can be replaced without a restart. Invalid files never
+//! replace the ones in use.
 
 use std::{sync::Arc, time::Duration};
 
@@ -107,7 +107,7 @@ impl Watcher {
                     certificate = %self.files.certificate.display(),
                     name = %loaded.leaf.identity,
                     days_left = loaded.remaining_s() / 86_400,
-                    "changed certificate files are in use"
+                    "reloaded the changed certificate files"
                 );
                 let expires = &self.metrics.certificate_expires_timestamp_seconds;
                 expires.set(loaded.leaf.expires_unix_s);
@@ -132,7 +132,7 @@ impl Watcher {
                     self.metrics.certificate_reload_failed.set(1);
                     error!(
                         %why,
-                        "changed certificate files cannot be used; those read before stay in use: write all three anew"
+                        "the changed certificate files cannot be used, so the previous ones stay in use: write the certificate, key and CA files again"
                     );
                 }
             }
@@ -146,12 +146,12 @@ impl Watcher {
         match used.remaining_s() {
             left_s if left_s <= 0 => error!(
                 %certificate,
-                "the certificate has expired, so nobody accepts it: make a new one with `vtctl pki rotate` and put it there"
+                "the certificate has expired, so peers reject it: create a new one with `vtctl pki rotate` and replace the file"
             ),
             left_s if left_s <= EXPIRES_SOON_S => warn!(
                 %certificate,
                 hours_left = left_s / 3_600,
-                "the certificate expires soon: make a new one with `vtctl pki rotate` and put it there"
+                "the certificate expires soon: create a new one with `vtctl pki rotate` and replace the file"
             ),
             _ => {}
         }

@@ -1,4 +1,4 @@
-//! What listeners and certificates count. Registered by the program that has them, under its own prefix.
+//! Metrics of listeners and certificates. Each program registers them under its own prefix.
 
 use prometheus_client::{
     metrics::{counter::Counter, family::Family, gauge::Gauge},
@@ -37,12 +37,12 @@ impl TlsMetrics {
         );
         registry.register(
             "certificate_reloads",
-            "Times that changed certificate files were taken into use",
+            "Successful reloads of changed certificate files",
             self.certificate_reloads.clone(),
         );
         registry.register(
             "certificate_reload_failed",
-            "1 while the certificate files cannot be used and what was read before is in use",
+            "1 while the certificate files cannot be used and the previous ones stay in use",
             self.certificate_reload_failed.clone(),
         );
     }

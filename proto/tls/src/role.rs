@@ -1,4 +1,4 @@
-//! Who a certificate is for: its role (the OU of the subject), its name (the CN), until when. Never says whether it is genuine.
+//! Reads a certificate's role (the subject's OU), name (the CN) and expiry. It does not verify the certificate.
 
 use std::{
     fmt,
@@ -58,7 +58,7 @@ impl FromStr for Role {
     fn from_str(text: &str) -> Result<Self, String> {
         let found = Role::ALL.into_iter().find(|role| role.as_str() == text);
         found.ok_or_else(|| {
-            format!("'{text}' is no role: use agent, coordinator, operator or viewer")
+            format!("'{text}' is not a role: use agent, coordinator, operator or viewer")
         })
     }
 }
@@ -99,8 +99,8 @@ pub struct Leaf {
 impl Leaf {
     /// Reads it; the reason if it is no certificate.
     pub fn read(der: &[u8]) -> Result<Self, String> {
-        let (_, certificate) =
-            parse_x509_certificate(der).map_err(|error| format!("is no certificate: {error}"))?;
+        let (_, certificate) = parse_x509_certificate(der)
+            .map_err(|error| format!("is not a certificate: {error}"))?;
         let subject = certificate.subject();
         let units: Vec<_> = subject.iter_organizational_unit().map(text).collect();
         let mut roles = units.iter().filter_map(|unit| unit.parse::<Role>().ok());
@@ -130,14 +130,14 @@ impl Leaf {
     pub fn read_pem(pem: &[u8]) -> Result<Self, String> {
         let all = Self::read_all_pem(pem)?;
         let first = all.into_iter().next();
-        first.ok_or_else(|| "holds no certificate in PEM".to_owned())
+        first.ok_or_else(|| "contains no certificate in PEM format".to_owned())
     }
 
     /// Every certificate of a PEM text.
     pub fn read_all_pem(pem: &[u8]) -> Result<Vec<Self>, String> {
         let read = |der: Result<CertificateDer<'_>, pem::Error>| match der {
             Ok(der) => Self::read(&der),
-            Err(error) => Err(format!("is not PEM: {error}")),
+            Err(error) => Err(format!("is not in PEM format: {error}")),
         };
         CertificateDer::pem_slice_iter(pem).map(read).collect()
     }

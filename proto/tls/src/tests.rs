@@ -1,4 +1,4 @@
-//! Certificates of tests.
+//! Certificates for tests.
 
 use std::{
     fs,

@@ -1,5 +1,5 @@
-//! Tickets let a browser act for the holder of a certificate, for some hours. The holder signs the end of that time with its key;
-//! every coordinator can check that against its CAs, and keeps nothing.
+//! Tickets let a browser act for the holder of a certificate for a few hours. The holder signs the expiry time with its
+//! key. Any coordinator can verify that against its CAs, and stores nothing.
 
 use base64::{Engine as _, prelude::BASE64_URL_SAFE_NO_PAD as BASE64};
 use rustls::{crypto::aws_lc_rs, pki_types::CertificateDer};

@@ -1,5 +1,5 @@
-//! Which servers a client of the coordinators believes: the CA vouches for the host's name, and the certificate is a coordinator's.
-//! An agent's certificate is for its host too; it must not be enough to pass for the coordinator there.
+//! Verifies a coordinator's server certificate: it must be valid for the host name and have the coordinator role. An
+//! agent's certificate is also valid for its host, and must not let the agent impersonate a coordinator there.
 
 use std::{fmt, sync::Arc};
 
@@ -26,7 +26,7 @@ impl fmt::Display for WrongRole {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
-            "its certificate is not a coordinator's (OU '{}')",
+            "the server's certificate is not a coordinator's (OU '{}')",
             self.0
         )
     }

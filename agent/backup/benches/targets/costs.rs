@@ -1,4 +1,5 @@
-//! What a backup costs the disk and the writers, what the loss of every host costs, and how long a dropped table is gone.
+//! Measures a backup's effect on the disk and on writers, the cost of losing every host, and the time to restore a
+//! dropped table.
 
 use std::{
     fs,

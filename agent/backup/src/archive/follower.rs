@@ -1,4 +1,4 @@
-//! Reads a primary's binary log by GTID, and seals it as segments. It never tells the primary that it is a semi-synchronous replica.
+//! Reads a primary's binary log by GTID and seals it into segments. It never registers as a semi-sync replica.
 
 use std::{convert::Infallible, mem, time::Duration};
 
@@ -93,7 +93,7 @@ impl Drop for Dump {
         let (store, object) = (self.store.clone(), self.writer.seal(&self.segment));
         runtime.spawn(async move {
             if let Err(error) = store.put(&object).await {
-                tracing::debug!(%error, "the next archiver has to read the last probes again");
+                tracing::debug!(%error, "cannot upload the last heartbeat writes; the next archiver will read them again");
             }
         });
     }
@@ -248,7 +248,7 @@ impl<'a> Follower<'a> {
             match payload.split_first() {
                 Some((&OK_BYTE, event)) => self.take(dump, event).await?,
                 Some((&ERR_BYTE, _)) => return Err(ConnectionError::refused(&payload).into()),
-                _ => return Err(Malformed("the primary has ended the binary log").into()),
+                _ => return Err(Malformed("the primary closed the binary log stream").into()),
             }
         }
     }
@@ -298,7 +298,7 @@ impl<'a> Follower<'a> {
     /// `None`: the archive has this transaction.
     fn begin(&self, begin: &Begin, position: &GtidSet) -> Result<Option<Entry>> {
         let source = GtidSource::from_bytes(begin.id.sid, &String::from_utf8_lossy(&begin.id.tag))
-            .map_err(|_| Malformed("a GTID whose tag is not valid"))?;
+            .map_err(|_| Malformed("received a GTID with an invalid tag"))?;
         let (is_known, mut gtid) = (position.has(&source, begin.id.gno), GtidSet::new());
         gtid.add(source, begin.id.gno, begin.id.gno);
         // The bytes of a transaction differ from server to server. The microsecond of its first commit does not.

@@ -1,5 +1,5 @@
-//! Sealed segments on the archiver's disk, until the store has them. They leave in the order in which they came, so the store never has a
-//! segment without those before it.
+//! Keeps sealed segments on the archiver's disk until they are uploaded. They are uploaded in order, so the store never
+//! has a segment without the ones before it.
 
 use std::{
     collections::VecDeque,
@@ -51,7 +51,7 @@ impl<'a> Spool<'a> {
         for (index, path) in left.iter().enumerate() {
             match spool.send(path).await {
                 Err(BackupError::Store(error)) => {
-                    tracing::warn!(file = %path.display(), %error, "the rest of the spool is dropped, and read from the primary again");
+                    tracing::warn!(file = %path.display(), %error, "cannot upload a spooled segment; discarding the rest of the spool and reading it from the primary again");
                     // From the end, so that no segment is ever left without those before it.
                     for path in left[index..].iter().rev() {
                         tokio::fs::remove_file(path).await.map_err(at(path))?;

@@ -1,7 +1,7 @@
-//! When the archiver seals a segment. It does no I/O.
+//! Decides when the archiver seals a segment. It does no I/O.
 //!
-//! An open primary writes a probe row twice a second. A restore needs the GTIDs of these transactions but not their rows, so they
-//! can wait: an idle replica set would otherwise store an object each second.
+//! An open primary makes a heartbeat write twice a second. A restore needs the GTIDs of these transactions but not
+//! their rows, so they can wait. Otherwise an idle replica set would store an object every second.
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
-//! The server's side of a replica's login, up to its request for the log. It listens on loopback, and lets one replica in by a password
-//! that is drawn for it.
+//! The source's side of a replica's login, up to its request for the binary log. It listens on loopback and accepts one
+//! replica, with a randomly generated password.
 
 use std::{net::Ipv4Addr, time::Duration};
 
@@ -80,7 +80,7 @@ impl Door {
                     accepted = self.listener.accept(), if logins.len() < LOGINS_AT_ONCE => logins.push(within(LOGIN_TIME_MAX, self.greet(accepted?.0))),
                     Some(login) = logins.next() => match login {
                         Ok(replica) => return Ok(replica),
-                        Err(error) => tracing::warn!(%error, "a login for the archive's transactions has failed"),
+                        Err(error) => tracing::warn!(%error, "a login to the restore's temporary replication source failed"),
                     },
                 }
             }
@@ -126,7 +126,7 @@ impl Door {
                 Some((CommandByte::REGISTER_REPLICA | CommandByte::PING, _)) => replica.put(OK),
                 _ => {
                     return Err(ConnectionError::Protocol(
-                        "a command that no replica sends before its dump",
+                        "unexpected command before the binary log request",
                     ));
                 }
             }

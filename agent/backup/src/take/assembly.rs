@@ -1,4 +1,5 @@
-//! Puts the pieces of a copy together as a map of packed pages, on a thread of its own. Only the redo log touches the disk.
+//! Assembles the received pieces of a backup into a map of packed pages, on its own thread. Only the redo log is
+//! written to the local disk.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -66,8 +67,8 @@ impl Copied {
 }
 
 fn relative_name(file: &File) -> Result<String> {
-    let name =
-        str::from_utf8(&file.name).map_err(|_| Malformed("a file name that is not UTF-8"))?;
+    let name = str::from_utf8(&file.name)
+        .map_err(|_| Malformed("received a file name that is not UTF-8"))?;
     let name = name.trim_start_matches("./");
     if name.split('/').any(|step| ["", ".", ".."].contains(&step)) {
         return Err(BackupError::Outside(name.to_owned()));
@@ -161,14 +162,14 @@ impl Assembly {
         let copied = self
             .files
             .get_mut(&index)
-            .ok_or(Malformed("data of a file that was not named"))?;
+            .ok_or(Malformed("received data for an unknown file"))?;
         if copied.file.deleted || bytes.is_empty() {
             return Ok(());
         }
         let (form, is_space) = (copied.form(), copied.file.space_id != NO_SPACE);
         let size = form.size();
         if !offset.is_multiple_of(size as u64) || (is_space && !bytes.len().is_multiple_of(size)) {
-            return Err(Malformed("data that are not whole pages").into());
+            return Err(Malformed("received data that is not aligned to pages").into());
         }
         let first = u32::try_from(offset / size as u64)
             .map_err(|_| Malformed("page number out of range"))? as usize;
@@ -221,7 +222,7 @@ impl Assembly {
 
     fn take_redo(&self, extent: Extent, bytes: &[u8]) -> Result<()> {
         if !self.redo.contains_key(&extent.file) {
-            return Err(Malformed("redo of a file that was not named").into());
+            return Err(Malformed("received redo log data for an unknown file").into());
         }
         self.redo_file(extent.file)?
             .write_all_at(bytes, extent.offset)
@@ -273,7 +274,7 @@ impl Assembly {
                 return Err(BackupError::PageDamaged { file: name, page });
             }
             if !names.insert(name.clone()) {
-                return Err(Malformed("two files of one name").into());
+                return Err(Malformed("received two files with the same name").into());
             }
             files.push(MappedFile::new(
                 name,

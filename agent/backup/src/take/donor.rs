@@ -1,4 +1,4 @@
-//! Talks the CLONE protocol with the server that gives the copy. It passes pages on without looking at them.
+//! The client side of the CLONE protocol. It passes on the donor's pages without inspecting them.
 
 use std::time::Duration;
 
@@ -118,7 +118,9 @@ pub async fn receive(server: &Server, outlet: &mut Outlet) -> Result<(GtidSet, G
                     .filter(|extent| extent.length as usize == bytes.len());
                 outlet
                     .send(Piece::Data(
-                        extent.ok_or(Malformed("data that were not announced"))?,
+                        extent.ok_or(Malformed(
+                            "received CLONE data without a matching descriptor",
+                        ))?,
                         payload.slice_ref(bytes),
                     ))
                     .await;
@@ -132,5 +134,5 @@ pub async fn receive(server: &Server, outlet: &mut Outlet) -> Result<(GtidSet, G
     Ok(low
         .zip(high)
         .filter(|_| is_whole)
-        .ok_or(Malformed("a copy that lacks a stage"))?)
+        .ok_or(Malformed("the CLONE ended before its last stage"))?)
 }

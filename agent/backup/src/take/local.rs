@@ -1,4 +1,5 @@
-//! The documented way to a copy: `CLONE LOCAL` into a folder, whose files are then read. It knows nothing of the CLONE protocol.
+//! Takes a backup through MySQL's documented interface: runs `CLONE LOCAL` into a folder, then reads the files. It does
+//! not depend on the CLONE protocol.
 
 use std::{
     os::unix::{ffi::OsStrExt, fs::MetadataExt},

@@ -1,4 +1,5 @@
-//! The little that a copy must know of InnoDB's pages: their size, their checksum, and how a new tablespace begins. It never reads rows.
+//! What a backup needs to know about InnoDB pages: their size, their checksum, and the first pages of a new tablespace.
+//! It never reads rows.
 
 use crc_fast::crc32_iscsi as crc;
 

@@ -1,4 +1,4 @@
-//! The archive through cuts, an outage of the store and a failover, and the restores that it makes possible.
+//! Tests archiving across lost connections, a store outage and a failover, and restores from that archive.
 
 use std::{fs, time::Duration};
 

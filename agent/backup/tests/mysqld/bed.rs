@@ -1,4 +1,4 @@
-//! A server without a port and a store, in a temporary folder, gone afterwards.
+//! Test fixture: a mysqld without a TCP port and a store, both in a temporary folder that is removed afterwards.
 
 use std::{
     fs,

@@ -1,4 +1,4 @@
-//! Base copies: receive, start and compare under writes and DDL, and what must be refused.
+//! Takes backups during writes and DDL, restores and compares them, and tests the cases that must be refused.
 
 use std::{fs, os::unix::fs::FileExt, time::Duration};
 

@@ -1,4 +1,4 @@
-//! Backups, archive and restores against real servers of `VT_MYSQL_PREFIX`. No test asserts a time.
+//! Tests backups, archiving and restores against real servers from `VT_MYSQL_PREFIX`. No test asserts a timing.
 #![allow(clippy::unwrap_used, reason = "tests")]
 
 mod archive;

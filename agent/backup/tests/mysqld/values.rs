@@ -1,4 +1,4 @@
-//! `restore table` brings back values of every type, and definitions, as they were. `VT_SEED` chooses other random values.
+//! `restore table` restores definitions and values of every type unchanged. `VT_SEED` selects other random values.
 
 use vt_backup::{BackupError, Beside, Restored};
 use vt_judge::samples::{SESSION, Samples};

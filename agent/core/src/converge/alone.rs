@@ -1,10 +1,12 @@
-//! No coordinator has said anything in this life of the agent: going on from the desired state that an earlier life kept.
+//! Continues from the desired state saved on disk, while no coordinator has answered since the agent started.
 //!
-//! It may be out of date: a failover may have happened while this tablet was away. So nothing is opened, unfenced, moved to
-//! another source, replaced or stopped, and nothing is claimed. What is left is safe at any time: a mysqld that runs goes on,
-//! and a replica starts again and follows the source that its own channel names. Its acknowledgements are too few to matter
-//! for an epoch that was revoked without it, and a newer epoch has its promise, with which the kept state is not recalled. Where
-//! its source has become primary again without its hearing, the record counts it among those who acknowledge.
+//! The saved state may be outdated, because a failover may have happened while this tablet was down. So the agent does
+//! not open, unfence, repoint, replace or stop anything, and reports no claims. The remaining steps are always safe: a
+//! running mysqld keeps running, and a replica restarts and replicates from the source in its own channel.
+//!
+//! If an epoch was revoked without this replica, its acknowledgements are too few to matter for that epoch. If it has
+//! promised a newer epoch, the saved state is not used. If its source has become primary again without its knowledge,
+//! the replica set's record counts it as an acker.
 
 use vt_proto::desired::{Candidacy, Desired, Goal};
 
@@ -31,7 +33,7 @@ pub fn alone(
 ) -> Step {
     assert!(
         kept.epoch == persisted.promised && kept.generation == persisted.generation,
-        "what is out of date is not recalled"
+        "an outdated saved desired state must not be used"
     );
     let view = View {
         observed,
@@ -64,7 +66,7 @@ pub fn alone(
         ),
         Goal::Standby | Goal::Demote { .. } | Goal::Revoke | Goal::Fence | Goal::Reveal { .. } => {
             Step::blocked(
-                "the last order was a step on the way to another one, which only a coordinator can give; mysqld is left as it is",
+                "the last desired state was a transitional one; mysqld is left unchanged until a coordinator sends the next",
             )
         }
     }
@@ -74,7 +76,7 @@ pub fn alone(
 fn stay_primary(view: &View<'_>) -> Step {
     if view.observed.is_down() {
         return Step::blocked(
-            "the primary's mysqld has ended; only a coordinator knows whether it may open again: start the coordinators",
+            "the primary's mysqld has exited; only a coordinator can decide whether it may accept writes again: start the coordinators",
         );
     }
     if view.observed.server.is_none() {
@@ -83,7 +85,7 @@ fn stay_primary(view: &View<'_>) -> Step {
     match claims::serving(view.observed, view.persisted, view.memory) {
         Some(_) => Step::rest(),
         None => Step::blocked(
-            "this tablet is primary and does not serve; only a coordinator may let it open: start the coordinators",
+            "this tablet is primary but does not accept writes; only a coordinator can allow that: start the coordinators",
         ),
     }
 }
@@ -91,27 +93,26 @@ fn stay_primary(view: &View<'_>) -> Step {
 fn stay_replica(view: &View<'_>, order: &replica::Order<'_>) -> Step {
     if view.persisted.primaryship.is_some() {
         return Step::blocked(
-            "this tablet was primary, and what it may have beyond the end of its epoch is judged with a coordinator only",
+            "this tablet was primary and may have transactions that no replica acknowledged; checking that needs a coordinator",
         );
     }
     if view.observed.process == Process::Absent {
-        return Step::blocked(
-            "the data directory is gone; it is made anew with a coordinator only",
-        );
+        return Step::blocked("the data directory is missing; recreating it needs a coordinator");
     }
     if let Some(channel) = view.observed.channel()
         && channel.source != *order.source
     {
         return Step::blocked(format!(
-            "replication is set to {}:{}, the last order names {}:{}; it is left as it is until a coordinator answers",
+            "the replication source is {}:{}, but the last desired state has {}:{}; it is left unchanged until a coordinator answers",
             channel.source.host, channel.source.port, order.source.host, order.source.port
         ));
     }
     let step = replica::step(view, order);
     match &step.action {
-        Some(action) if !is_harmless(action) => {
-            Step::blocked(format!("{} waits for a coordinator", action.name()))
-        }
+        Some(action) if !is_harmless(action) => Step::blocked(format!(
+            "the action {} waits for a coordinator",
+            action.name()
+        )),
         _ => step,
     }
 }

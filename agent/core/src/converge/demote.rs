@@ -1,4 +1,5 @@
-//! Goal: a planned end. Stay primary in name, let transactions end, become read-only. Never kill, never reopen alone.
+//! The `Demote` goal, in a switchover: remain the recorded primary, let transactions finish, and become read-only. It
+//! never kills mysqld, and never accepts writes again without a new desired state.
 
 use super::{Step, View, answering};
 use crate::{
@@ -13,7 +14,7 @@ const LONG_DDL_S: u64 = 2;
 
 pub(super) fn step(view: &View<'_>, grace_ms: u64) -> Step {
     if view.observed.is_down() {
-        return Step::blocked("mysqld has ended; the demotion cannot be finished");
+        return Step::blocked("mysqld has exited; the demotion cannot be finished");
     }
     let Some(server) = &view.observed.server else {
         return answering(view);
@@ -23,14 +24,14 @@ pub(super) fn step(view: &View<'_>, grace_ms: u64) -> Step {
     }
     // What is closed in the middle of one is done by half, and the server would wait for its statement first.
     if matches!(view.memory.work, Some(Work::SchemaChange(_))) {
-        return Step::blocked("a schema change is under way; hand over when it is done");
+        return Step::blocked("a schema change is running; switch over when it has finished");
     }
     let may_wait = view.goal_age_ms() < HOLDERS_GRACE_MS;
     match server.holders.ddl_age_s {
         Some(age_s) if may_wait && age_s < LONG_DDL_S => return Step::rest(),
         Some(_) => {
             return Step::blocked(
-                "a client's ALTER TABLE or other DDL is running; hand over when it is done, or find it with `vtctl session list` and end it",
+                "a client's ALTER TABLE or other DDL is running; switch over when it has finished, or find it with `vtctl session list` and kill it",
             );
         }
         None if may_wait && server.holders.user_locks > 0 => return Step::rest(),

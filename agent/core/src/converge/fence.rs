@@ -1,4 +1,5 @@
-//! Goal: stop serving as primary, at any price. Never a clean shutdown, never a read-only switch behind a waiting commit.
+//! The `Fence` goal: stop serving as primary at any cost. It never shuts mysqld down cleanly, and never sets it
+//! read-only while a commit is waiting.
 
 use vt_proto::{desired::Goal, epoch::Incarnation, report::ThreadState};
 

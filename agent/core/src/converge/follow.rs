@@ -1,4 +1,5 @@
-//! Goal: stand by, closed, and replicate from an old server outside the cluster. Each tablet does so by itself.
+//! The `Standby` goal during a migration: stay read-only and replicate from the old server outside the cluster. Each
+//! tablet replicates from it directly.
 
 use vt_proto::{
     desired::{Desired, Goal},
@@ -54,12 +55,12 @@ pub(super) fn step(view: &View<'_>, follow: &Follow) -> Step {
         let has_begun = !server.executed.of_server(&follow.id).is_empty();
         return match &follow.dump {
             None if !has_data => copy(view, follow),
-            Some(_) if !has_data => {
-                Step::blocked(format!("this tablet lacks the dump: {JOIN_LATER}"))
-            }
+            Some(_) if !has_data => Step::blocked(format!(
+                "this tablet does not have the imported dump: {JOIN_LATER}"
+            )),
             // From the dump's position it would apply transactions twice.
             Some(Position::File { .. }) if has_begun => Step::blocked(format!(
-                "this tablet has lost its place in the old server's binary log: {JOIN_LATER}"
+                "this tablet has lost its position in the old server's binary log: {JOIN_LATER}"
             )),
             _ => start(),
         };
@@ -80,14 +81,13 @@ pub(super) fn step(view: &View<'_>, follow: &Follow) -> Step {
 fn copy(view: &View<'_>, follow: &Follow) -> Step {
     match &view.memory.old_copies_failed {
         Some((COPIES_MAX.., _, error)) => Step::blocked(format!(
-            "{COPIES_MAX} copies of the old server have failed: {error}; mend that, and run `vtctl replica-set create` again"
+            "{COPIES_MAX} copies of the old server have failed: {error}; fix the cause, then run `vtctl replica-set create` again"
         )),
         _ => view.attempt(Action::CloneOldServer(Box::new(follow.clone()))),
     }
 }
 
-const JOIN_LATER: &str =
-    "stop its agent, `vtctl tablet delete` it, and start it again once the set is open";
+const JOIN_LATER: &str = "stop its agent, remove it with `vtctl tablet delete`, and start it again once the replica set is open";
 
 /// Closed, and without what a primaryship left behind.
 fn close(view: &View<'_>, server: &Server) -> Option<Step> {
@@ -128,9 +128,9 @@ fn drop_channel(view: &View<'_>, server: &Server, channel: &Channel) -> Step {
 
 fn trouble(channel: &Channel) -> Option<String> {
     let (what, (code, text)) = match (&channel.sql_error, &channel.io_error) {
-        (Some(error), _) => ("applying has stopped", error),
+        (Some(error), _) => ("the replication SQL thread has stopped", error),
         (_, Some(error)) if channel.io != ThreadState::On => {
-            ("the old server sends nothing", error)
+            ("cannot replicate from the old server", error)
         }
         _ => return None,
     };
@@ -145,7 +145,8 @@ pub(super) fn leave(view: &View<'_>, goal: &Goal) -> Option<Step> {
     let is_late = foreign.applied.is_some() && matches!(goal, Goal::Replica { .. });
     if is_late && view.persisted.clone_reason.is_none() {
         return Some(Step::record(Record::CloneNeeded {
-            reason: "it was away when its replica set left the old server".to_owned(),
+            reason: "this tablet was offline when its replica set stopped following the old server"
+                .to_owned(),
         }));
     }
     Some(view.attempt(Action::ResetReplication))
@@ -160,23 +161,23 @@ pub(crate) fn progress(
     let waits = |why: &str| Some(Followed::Waits(why.to_owned()));
     let foreign = observed.channel().and_then(|it| it.foreign.as_ref());
     let Some(follow) = desired.and_then(order) else {
-        return foreign.and(waits("it has no order to follow the old server"));
+        return foreign.and(waits("it has not been told to follow the old server"));
     };
     if let Some(why) = &step.blocked {
         return waits(why);
     }
     let server = observed.server.as_ref();
     if matches!(step.action, Some(Action::CloneOldServer(_))) {
-        return waits("it copies the old server");
+        return waits("it is copying the old server");
     }
     let Some((server, foreign)) = server
         .filter(|it| it.executed.contains(&follow.base))
         .zip(foreign)
     else {
-        return waits("it gets ready to follow");
+        return waits("it is preparing to follow the old server");
     };
     let old = match &foreign.said {
-        None => return waits("the old server is being asked for its position"),
+        None => return waits("it is reading the old server's binary log position"),
         Some(Err(why)) => return waits(why),
         Some(Ok(old)) => old,
     };
@@ -184,7 +185,7 @@ pub(crate) fn progress(
     let applied = foreign.applied.clone().unwrap_or_else(executed);
     if !old.read_only {
         waits(
-            "the old server takes writes: stop the application, then run SET GLOBAL super_read_only = ON there",
+            "the old server still accepts writes: stop the application, then run SET GLOBAL super_read_only = ON there",
         )
     } else if old.replicates {
         waits(

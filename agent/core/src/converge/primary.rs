@@ -1,5 +1,5 @@
-//! Goal: be the primary of the epoch. Nothing opens before everything acknowledged is applied here and the epoch's first
-//! own row is acknowledged by as many as each later write will be.
+//! The `Primary` goal. The tablet accepts writes only after it has applied every acknowledged transaction, and after
+//! the epoch's first write has as many acknowledgements as every later write will need.
 
 use vt_proto::{desired::SchemaTask, epoch::Incarnation, gtid::GtidSet, report::ThreadState};
 
@@ -30,7 +30,7 @@ pub(super) fn step(view: &View<'_>, order: &Order<'_>) -> Step {
     let server = match &view.observed.process {
         Process::Absent => {
             return Step::blocked(
-                "chosen as primary without a data directory; the coordinator has to choose another",
+                "this tablet was chosen as primary but has no data directory; the coordinator must choose another",
             );
         }
         Process::Held { why } => return Step::blocked(why.clone()),
@@ -56,7 +56,7 @@ pub(super) fn step(view: &View<'_>, order: &Order<'_>) -> Step {
 fn restart(view: &View<'_>, order: &Order<'_>) -> Step {
     if order.restart_after != Some(view.observed.incarnation) {
         return Step::blocked(
-            "mysqld has ended; the coordinator decides between a restart here and another primary",
+            "mysqld has exited; the coordinator will either restart it or fail over to another tablet",
         );
     }
     if view.observed.fence_marker.is_some() {
@@ -128,7 +128,7 @@ fn open(
     // Who was started in place may have lost its ackers for good. A row that waits for them would keep it from being copied.
     if order.restart_after.is_some() && server.ackers < order.acks {
         return Step::blocked(format!(
-            "{} replicas are connected that acknowledge, and the first row of the epoch needs {}",
+            "the new epoch's first write needs more semi-sync replicas: {} connected, {} required",
             server.ackers, order.acks
         ));
     }
@@ -177,7 +177,7 @@ fn drain(view: &View<'_>, order: &Order<'_>, server: &Server) -> Option<Step> {
 
 fn missing(order: &Order<'_>, have: &GtidSet) -> String {
     format!(
-        "the epoch starts with transactions that are not here: {}",
+        "this tablet lacks transactions that it needs to become primary: {}",
         order.start_gtid.subtract(have)
     )
 }
@@ -296,9 +296,9 @@ fn lock_out(view: &View<'_>, order: &Order<'_>) -> Option<Step> {
 fn work(view: &View<'_>, work: Work) -> Step {
     if let Some(current) = &view.memory.work {
         return match current {
-            Work::TermRow { .. } => {
-                Step::blocked("the first row of the epoch waits for its acknowledgements")
-            }
+            Work::TermRow { .. } => Step::blocked(
+                "the new epoch's first write is waiting for semi-sync acknowledgements",
+            ),
             _ => Step::rest(),
         };
     }

@@ -1,4 +1,5 @@
-//! Goal: replicate from the source. What a former primary wrote beyond its epoch is cut before it may start or connect.
+//! The `Replica` goal: replicate from the source. On a former primary, transactions that the failover did not keep are
+//! removed from the binary log before mysqld may start or connect.
 
 use vt_proto::{
     desired::Candidacy,
@@ -44,7 +45,7 @@ pub(super) fn step(view: &View<'_>, order: &Order<'_>) -> Step {
     // Cutting a tail, starting and copying need the disk.
     if view.observed.is_down() && view.observed.has_bad_disk() {
         return Step::blocked(
-            "mysqld's disk is full, stalled or fails: make room or look at the device, mysqld is started after that",
+            "mysqld's disk is full, stalled or failing: free up space or check the device; the agent will then start mysqld",
         );
     }
     if lets_others_go_first(view, order) {
@@ -93,7 +94,7 @@ pub(super) fn step(view: &View<'_>, order: &Order<'_>) -> Step {
     let step = remember(view, order, server);
     match &view.persisted.clone_reason {
         Some(reason) if step == Step::rest() => Step::blocked(format!(
-            "{reason}; it is copied when another tablet acknowledges in its place"
+            "{reason}; its data will be replaced by a copy once another tablet has taken over as acker"
         )),
         _ => step,
     }
@@ -115,7 +116,7 @@ fn lets_others_go_first(view: &View<'_>, order: &Order<'_>) -> bool {
 fn end_primaryship(view: &View<'_>, order: &Order<'_>, primaryship: &Primaryship) -> Option<Step> {
     if primaryship.epoch >= view.epoch {
         return Some(Step::blocked(format!(
-            "this tablet is recorded as primary of epoch {} and is asked to be a replica in it",
+            "this tablet is recorded as primary of epoch {}, but is told to be a replica in that epoch",
             primaryship.epoch
         )));
     }
@@ -125,7 +126,7 @@ fn end_primaryship(view: &View<'_>, order: &Order<'_>, primaryship: &Primaryship
     let Some(kept) = kept_since(order.history, primaryship.epoch) else {
         return Some(Step::record(Record::CloneNeeded {
             reason: format!(
-                "what was kept of epoch {} is not known any more",
+                "there is no longer a record of which transactions of epoch {} were kept",
                 primaryship.epoch
             ),
         }));
@@ -166,7 +167,7 @@ fn end_running(view: &View<'_>, primaryship: &Primaryship, kept: &GtidSet) -> Op
     if primaryship.tail_cut {
         return Some(Step::record(Record::CloneNeeded {
             reason: format!(
-                "committed beyond the end of epoch {}: {tail}",
+                "it committed transactions beyond the end of epoch {}: {tail}",
                 primaryship.epoch
             ),
         }));
@@ -232,7 +233,7 @@ fn tell_unkept(view: &View<'_>, order: &Order<'_>, server: &Server) -> Option<St
     let unkept = unkept(order, server, reached(order, server)?);
     (!unkept.is_empty()).then(|| {
         Step::record(Record::CloneNeeded {
-            reason: format!("received of an ended epoch and kept nowhere else: {unkept}"),
+            reason: format!("it received transactions of an earlier epoch that the primary does not have: {unkept}"),
         })
     })
 }
@@ -245,7 +246,7 @@ fn tell_stuck(view: &View<'_>, order: &Order<'_>, server: &Server) -> Option<Ste
     }
     let (code, text) = server.channel.as_ref()?.sql_error.as_ref()?;
     Some(Step::record(Record::CloneNeeded {
-        reason: format!("it cannot apply what it received: {text} (error {code})"),
+        reason: format!("it cannot apply its relay log: {text} (error {code})"),
     }))
 }
 
@@ -264,7 +265,9 @@ fn clone_reason(view: &View<'_>, order: &Order<'_>, server: &Server) -> Option<S
     }
     let errant = own_errant(view, order, server);
     if !order.acker && !errant.is_empty() {
-        return Some(format!("written here and kept nowhere: {errant}"));
+        return Some(format!(
+            "it has errant transactions, written here only: {errant}"
+        ));
     }
     refusal(view, server, FATAL_PATIENCE_MS)
 }
@@ -274,7 +277,7 @@ fn refusal(view: &View<'_>, server: &Server, patience_ms: u64) -> Option<String>
     let since_ms = view.memory.io_fatal_since_ms?;
     let (code, text) = server.channel.as_ref()?.io_error.as_ref()?;
     (view.now_ms.saturating_sub(since_ms) >= patience_ms)
-        .then(|| format!("the source refuses this tablet: {text} (error {code})"))
+        .then(|| format!("the replication source refuses this tablet: {text} (error {code})"))
 }
 
 /// Replaces the data. The shell refuses where the donor lacks anything but the errant transactions.
@@ -309,7 +312,7 @@ fn copy(view: &View<'_>, order: &Order<'_>, server: &Server, reason: &str) -> St
     let detail = step.blocked.take();
     step.blocked = Some(match detail {
         Some(detail) => format!("{reason}; {detail}"),
-        None => format!("{reason}; the data is replaced by a copy"),
+        None => format!("{reason}; its data is being replaced by a copy"),
     });
     step
 }
@@ -392,7 +395,9 @@ fn remember(view: &View<'_>, order: &Order<'_>, server: &Server) -> Step {
         return Step::rest();
     };
     if let (ThreadState::Connecting, Some((code, text))) = (channel.io, &channel.io_error) {
-        return Step::blocked(format!("the source is not reached: {text} (error {code})"));
+        return Step::blocked(format!(
+            "cannot connect to the replication source: {text} (error {code})"
+        ));
     }
     let (boot_id, uuid) = (&view.observed.boot_id, &server.server_uuid);
     let has_forgotten = view.persisted.is_amnesiac(boot_id, Some(uuid));

@@ -1,4 +1,5 @@
-//! Goal: acknowledge nothing of an older epoch any more, then tell what was received. Only a STOP that returned counts.
+//! The `Revoke` goal: stop acknowledging writes of older epochs, then report the received GTIDs. The IO thread counts
+//! as stopped only after the STOP statement has returned.
 
 use super::{Step, View, doubt_data, fence, keep_applying, running, vouch};
 use crate::{action::Action, claims};

@@ -1,4 +1,4 @@
-//! Goal: run, read-only, without replication. The replica set has no primary yet.
+//! The `Standby` goal: run read-only, without replication, because the replica set has no primary yet.
 
 use vt_proto::report::ThreadState;
 
@@ -14,7 +14,7 @@ pub(super) fn step(view: &View<'_>) -> Step {
     // Its tail is judged against what was kept, and there is nothing to compare with yet.
     if view.persisted.primaryship.is_some() && view.observed.is_down() {
         return Step::blocked(
-            "this tablet was primary; its mysqld stays down until the coordinator tells what was kept",
+            "this tablet was primary; its mysqld stays down until the coordinator reports which of its transactions were kept",
         );
     }
     let server = match running(view) {

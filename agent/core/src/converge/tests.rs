@@ -1,4 +1,4 @@
-//! Situations and the one action that each must lead to; and whole goals carried out on a small model of a host.
+//! Tests that each situation leads to the expected action, and runs complete goals on a small model of a host.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! Locks as real servers list them, and who is ended for them.
+//! Tests which connections are killed, using locks as real servers list them.
 
 use super::*;
 

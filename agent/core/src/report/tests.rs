@@ -1,4 +1,4 @@
-//! What is said of schema changes and of mysqld's state.
+//! Tests how schema changes and mysqld's state are reported.
 
 use vt_proto::{
     epoch::{Epoch, Generation},

@@ -1,4 +1,4 @@
-//! Every kind of report and goal survives the wire, and mistakes name their field.
+//! Every kind of report and goal survives a round trip through protobuf, and errors name the invalid field.
 
 use prost::Message;
 

@@ -1,4 +1,5 @@
-//! Whether an archived transaction is the statement that an operator remembers. It compares words, and does not parse SQL.
+//! Matches an archived transaction against the statement text that an operator searches for. It compares words and does
+//! not parse SQL.
 
 use crate::segment::Transaction;
 

@@ -1,4 +1,4 @@
-//! Finds the statement that a restore stops before. It reads the indexes of segments, newest first, and no more than it needs.
+//! Finds the statement that a restore stops before. It reads segment indexes, newest first, and only as many as needed.
 
 use std::{
     collections::BTreeSet,
@@ -76,7 +76,7 @@ impl Store {
     ) -> Result<Option<Transaction>> {
         let Some(pattern) = Pattern::new(text) else {
             return Err(StoreError::Config(
-                "say what to look for, as in 'DROP TABLE orders'".into(),
+                "specify the text to search for, such as 'DROP TABLE orders'".into(),
             ));
         };
         let (begun, pattern) = (Instant::now(), &pattern);
@@ -113,7 +113,7 @@ impl Store {
                 }
                 if parts.earliest.is_none() && begun.elapsed() >= limit {
                     return unreachable(format!(
-                        "no statement since {} has '{text}', and the search stopped there after {} minutes: check the text, or use --to with a time",
+                        "no statement since {} contains '{text}', and the search timed out there after {} minutes: check the text, or use --to with a time",
                         time(oldest_us / 1000),
                         limit.as_secs() / 60
                     ));

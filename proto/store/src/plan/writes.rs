@@ -1,4 +1,5 @@
-//! The applications' writes on both sides of a plan's moment. An operator checks the moment by them; they never change the plan.
+//! Finds the application writes just before and after a restore point, so that an operator can confirm the point. They
+//! never change the plan.
 
 use futures_util::{StreamExt, stream};
 

@@ -1,4 +1,4 @@
-//! Keys, packs and their deletion, with objects that are damaged, missing or foreign.
+//! Tests of keys, packs and garbage collection, including damaged, missing and foreign objects.
 
 use std::{future::poll_fn, os::unix::fs::PermissionsExt, task::Poll};
 

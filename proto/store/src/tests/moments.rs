@@ -1,4 +1,4 @@
-//! Which moments can be reached, through failovers, gaps, restores and the deletion of old segments.
+//! Tests which points in time can be restored after failovers, gaps, restores and the deletion of old segments.
 
 use std::time::Duration;
 
@@ -98,9 +98,9 @@ async fn what_a_failover_took_back_is_in_no_restore() {
         (set("A:55"), set("B:1"))
     );
     refuses(&bed, Moment::Set(set("A:1-57")), ":56-57").await;
-    refuses(&bed, Moment::Before(set("A:56")), "took it back").await;
+    refuses(&bed, Moment::Before(set("A:56")), "discarded by a failover").await;
     refuses(&bed, Moment::Before(set("A:1-2")), "one transaction").await;
-    refuses(&bed, at(4), "no backup is from before").await;
+    refuses(&bed, at(4), "no backup from before").await;
     refuses(&bed, Moment::Time { unix_us: u64::MAX }, "future").await;
     let coverage = bed.store.coverage(&bed.shelf).await.unwrap();
     assert_eq!(
@@ -174,7 +174,7 @@ async fn a_copy_under_writes_serves_only_moments_behind_all_that_it_may_have() {
         .unwrap();
     assert!(!bed.plan(Moment::Latest).await.unwrap().exact);
     bed.archive(1, "A:1-10", "A", 11..=20).await;
-    refuses(&bed, at(12), "no backup is from before").await;
+    refuses(&bed, at(12), "no backup from before").await;
     assert_eq!(bed.plan(at(15)).await.unwrap().transactions, 5);
 }
 
@@ -330,7 +330,7 @@ async fn a_moment_whose_backup_was_deleted_needs_an_older_one() {
         bed.store.delete_backup(&bed.shelf, base).await.unwrap();
         match next {
             Some(base) => reaches(&bed, at(30), base, "A:1-30").await,
-            None => refuses(&bed, at(30), "no backup is from before").await,
+            None => refuses(&bed, at(30), "no backup from before").await,
         }
     }
 }

@@ -1,4 +1,5 @@
-//! The store on a real S3 server, SeaweedFS, and on a mock that fails. Both listen on loopback, and nothing else is contacted.
+//! Tests the store on a real S3 server (SeaweedFS) and on a failing mock. Both listen on loopback, and nothing else is
+//! contacted.
 
 use std::{
     io::{BufRead, BufReader, Write},

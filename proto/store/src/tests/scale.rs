@@ -1,7 +1,8 @@
-//! What the leader's housekeeping costs in a small and in a large generated store, and what its catalog must not hide.
+//! Measures the cost of the leader's housekeeping in a small and a large generated store, and checks that the catalog
+//! cache hides no problem.
 //!
-//! The stores have 1/200 of the pages and segments, and all the streams and backups. `VT_STORE_DIVISOR=1` gives the full size, which
-//! needs about 15 GB of disk and 4 GB of memory to generate.
+//! The stores have 1/200 of the pages and segments, and all the streams and backups. `VT_STORE_DIVISOR=1` gives the
+//! full size, which needs about 15 GB of disk and 4 GB of memory to generate.
 
 use std::{env, path::Path, process::Command};
 

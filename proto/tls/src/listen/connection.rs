@@ -1,4 +1,4 @@
-//! One connection that was let in: its bytes, who is at the other end, its place. Copies nothing on the way.
+//! An accepted connection: its stream, the peer's identity, and its slot in the limits. It adds no copying of data.
 
 use std::{
     io,
@@ -100,7 +100,7 @@ impl AsyncRead for Connection {
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         if self.poll_ended(cx) {
-            let what = "the certificate of the other side is no longer good";
+            let what = "the peer's certificate is no longer valid";
             return Poll::Ready(Err(io::Error::new(io::ErrorKind::ConnectionAborted, what)));
         }
         match &mut self.stream {

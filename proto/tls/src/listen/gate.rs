@@ -1,4 +1,4 @@
-//! How many may come in, and who is in. Counts only; closes nothing itself.
+//! Tracks handshakes and open connections against their limits. It only counts, and closes nothing itself.
 
 use std::{
     collections::BTreeMap,

@@ -1,4 +1,5 @@
-//! Real sockets on loopback: who is let in, who is told why not, what happens when files change under open connections.
+//! Tests with real sockets on loopback: which clients are accepted, which errors the others get, and what happens to
+//! open connections when the files change.
 
 use std::{fs, path::Path};
 
@@ -157,7 +158,7 @@ async fn who_does_not_belong_here_is_told_why() {
             "stranger",
             foreign.leaf("operator", "ann", &[], 60),
             &foreign,
-            "not in our file of CAs",
+            "not in the local CA file",
         ),
     ];
     for (name, issued, accepted, words) in cases {
@@ -172,13 +173,13 @@ async fn who_does_not_belong_here_is_told_why() {
         &[&ca, &foreign],
     );
     let why = server.why_not(&both, "127.0.0.1").await;
-    assert!(why.contains("does not accept the CA"), "{why}");
+    assert!(why.contains("does not trust the CA"), "{why}");
     let files = server.client("elsewhere", &good, &[&ca]);
     let why = server.why_not(&files, "[::1]").await;
     assert!(!why.is_empty());
     assert_eq!(
         no_certificate(&server, &ca).await,
-        "it asks for a certificate"
+        "the server requires a client certificate"
     );
     assert!(server.refused("handshake_failed") >= 3);
 }
@@ -220,7 +221,7 @@ async fn only_a_coordinator_passes_for_one_and_only_on_its_host() {
             &["127.0.0.1"],
             "is not a coordinator's (OU 'agent')",
         ),
-        ("coordinator", &["db7"], "is not for this host"),
+        ("coordinator", &["db7"], "does not match its host name"),
     ] {
         let server = ca.leaf(unit, "x", hosts, 60);
         let server = Server::start(server, &[&ca], Limits::default()).await;
@@ -267,7 +268,7 @@ async fn certificates_and_cas_are_replaced_under_open_connections() {
     coordinator(&new).write(&folder, &[&new]);
     until(async || !kept.works().await).await;
     let why = server.why_not(&before, "127.0.0.1").await;
-    assert!(why.contains("does not accept the CA"), "{why}");
+    assert!(why.contains("does not trust the CA"), "{why}");
     assert!(young.works().await);
     server.peers.close();
 }

@@ -1,4 +1,5 @@
-//! The accounts of the other tablets: made everywhere before they are needed, and locked where the primary is told to refuse somebody.
+//! The other tablets' replication accounts are created everywhere before they are needed, and locked when the primary
+//! is told to refuse a tablet.
 
 use super::{
     table::{Expect::*, check},

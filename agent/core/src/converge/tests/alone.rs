@@ -1,4 +1,4 @@
-//! Going on from a kept desired state: what is done, and above all what is not.
+//! Tests what the agent does, and above all does not do, with a saved desired state and no coordinator.
 
 use vt_proto::topology::{Tablet, TabletKind};
 
@@ -118,7 +118,7 @@ fn a_replica_is_not_unfenced_or_moved() {
             Host::replica,
             |h| h.channel().source = endpoint(9),
             None,
-            "is set to h:9",
+            "replication source is h:9",
         ),
         (
             "follows another source, stopped",
@@ -129,7 +129,7 @@ fn a_replica_is_not_unfenced_or_moved() {
                 h.channel().sql = ThreadState::Off;
             },
             None,
-            "is set to h:9",
+            "replication source is h:9",
         ),
         (
             "no channel",
@@ -152,7 +152,7 @@ fn a_replica_is_not_made_anew() {
                 h.observed.process = Process::Absent;
             },
             None,
-            "data directory is gone",
+            "data directory is missing",
         ),
         (
             "written here",
@@ -229,7 +229,7 @@ fn nothing_that_runs_well_is_stopped() {
                 h.observed.unresponsive_ms = Some(30_000);
             },
             None,
-            "does not answer",
+            "does not respond",
         ),
         (
             "caught up after a restart of the host: only counted with a coordinator",
@@ -269,7 +269,7 @@ fn a_primary_goes_on_and_never_opens() {
             Host::primary,
             |h| h.observed.incarnation = Incarnation(8),
             None,
-            "does not serve",
+            "does not accept writes",
         ),
         (
             "closed",
@@ -279,14 +279,14 @@ fn a_primary_goes_on_and_never_opens() {
                 h.server().super_read_only = true;
             },
             None,
-            "does not serve",
+            "does not accept writes",
         ),
         (
             "without semi-sync",
             Host::primary,
             |h| h.server().source_semi_sync = false,
             None,
-            "does not serve",
+            "does not accept writes",
         ),
         (
             "a schema is missing",
@@ -303,7 +303,7 @@ fn a_primary_goes_on_and_never_opens() {
                 h.observed.unresponsive_ms = Some(60_000);
             },
             None,
-            "does not answer",
+            "does not respond",
         ),
     ]);
 }

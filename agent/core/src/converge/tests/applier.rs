@@ -1,4 +1,4 @@
-//! Under which goals the applier may wait for a client.
+//! Tests under which goals the applier may wait for a client's lock.
 
 use super::*;
 use crate::locks::Applier;

@@ -1,4 +1,4 @@
-//! A replica whose data only a copy can make right again.
+//! Tests of a replica whose data must be replaced by a copy.
 
 use super::{
     stuck::no_acker,
@@ -16,7 +16,10 @@ fn begins(reason: &str) -> Record {
 }
 
 fn written_here() -> String {
-    format!("written here and kept nowhere: {}", set("A:11"))
+    format!(
+        "it has errant transactions, written here only: {}",
+        set("A:11")
+    )
 }
 
 fn refused(h: &mut Host) {
@@ -49,7 +52,9 @@ fn an_acker_is_not_copied() {
                     reason: "its tail could not be cut".to_owned(),
                 });
             },
-            Blocked("its tail could not be cut; it is copied when another tablet acknowledges"),
+            Blocked(
+                "its tail could not be cut; its data will be replaced by a copy once another tablet",
+            ),
         ),
     ]);
 }
@@ -60,7 +65,7 @@ fn an_acker_that_has_lost_its_data_is_copied() {
     let mut host = Host::replica();
     refused(&mut host);
     host.now_ms += 60_000;
-    let copied = begins("the source refuses this tablet: purged (error 13114)");
+    let copied = begins("the replication source refuses this tablet: purged (error 13114)");
     check("nobody took its place", &Do(Action::Persist(copied)), &host);
     host.server().received = set("A:1-100,B:1-5");
     check("it applies first", &Do(Action::StartIoThread), &host);
@@ -72,7 +77,7 @@ fn an_acker_that_has_lost_its_data_is_copied() {
             refused(h);
         },
         Do(Action::Persist(begins(
-            "the source refuses this tablet: purged (error 13114)",
+            "the replication source refuses this tablet: purged (error 13114)",
         ))),
     )]);
 }
@@ -88,7 +93,7 @@ fn a_copy_is_written_down_before_anything_is_replaced() {
                 refused(h);
             },
             Do(Action::Persist(begins(
-                "the source refuses this tablet: purged (error 13114)",
+                "the replication source refuses this tablet: purged (error 13114)",
             ))),
         ),
         (

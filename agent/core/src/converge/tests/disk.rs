@@ -1,4 +1,4 @@
-//! A fence while mysqld's disk, or the agent's, takes nothing.
+//! Tests of fencing while mysqld's disk or the agent's disk accepts no writes.
 
 use vt_proto::report::{DiskProbe, DiskState, WriteCause, WriteFailure, WriteProbe};
 
@@ -96,7 +96,7 @@ fn a_replica_that_hangs_for_long_is_killed() {
                 h.observed.unresponsive_ms = Some(60_000);
                 h.observed.disk_probe = disk(DiskState::Stalled);
             },
-            Blocked("does not answer"),
+            Blocked("does not respond"),
         ),
     ]);
 }
@@ -147,7 +147,7 @@ fn what_hangs_is_killed_and_what_is_down_waits() {
                 h.down();
                 h.observed.disk_probe = disk(DiskState::Full);
             },
-            Blocked("make room"),
+            Blocked("free up space"),
         ),
         (
             "nobody is killed for a bad disk alone",

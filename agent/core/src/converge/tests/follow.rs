@@ -1,4 +1,4 @@
-//! A tablet that follows an old server.
+//! Tests of a tablet that follows a server outside the cluster.
 
 use vt_proto::follow::{Follow, Followed, Password, Position};
 
@@ -75,8 +75,8 @@ fn it_follows_closed_and_never_applies_anything_twice() {
         (|h| h.channel().foreign = None, "stop-io-thread"),
         (|h| h.channel().sql = ThreadState::Off, "follow-old-server"),
         (|h| h.has("A:1-3"), "follow-old-server"),
-        (|h| h.has("A:1-3,B:1"), "lost its place"),
-        (|h| h.has("A:1-2"), "lacks the dump"),
+        (|h| h.has("A:1-3,B:1"), "lost its position"),
+        (|h| h.has("A:1-2"), "does not have the imported dump"),
         (|h| h.desired.follow = None, "reset-replication"),
         (
             |h| {
@@ -102,10 +102,13 @@ fn it_follows_closed_and_never_applies_anything_twice() {
 fn it_is_level_only_with_all_of_a_server_that_cannot_write() {
     let rows: [(Change, Option<&str>); 6] = [
         (|_| {}, None),
-        (|h| h.old().read_only = false, Some("takes writes")),
+        (|h| h.old().read_only = false, Some("still accepts writes")),
         (|h| h.old().replicates = true, Some("a replica itself")),
         (|h| h.old().position = at(901), Some("being applied")),
-        (|h| h.foreign().said = None, Some("being asked")),
+        (
+            |h| h.foreign().said = None,
+            Some("reading the old server's"),
+        ),
         (
             |h| h.channel().sql_error = Some((1062, "twice".into())),
             Some("twice (error 1062)"),

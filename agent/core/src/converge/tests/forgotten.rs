@@ -1,4 +1,4 @@
-//! A tablet that may lack what it acknowledged: when it is one, and when no longer.
+//! Tests when a tablet starts and stops counting as one that may have lost acknowledged writes.
 
 use vt_proto::report::{DiskProbe, DiskState};
 

@@ -1,4 +1,4 @@
-//! A host on which actions simply succeed: whole goals must be reached, in an order that never opens too early.
+//! A model of a host on which every action succeeds. Each goal must be reached without accepting writes too early.
 
 use super::*;
 

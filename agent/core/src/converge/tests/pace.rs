@@ -1,4 +1,4 @@
-//! What a replica leaves for later, because others are waited for, and what it does while nobody waits.
+//! Tests which steps a replica postpones while more urgent tablets go first, and what it does when nothing is urgent.
 
 use super::{
     table::{

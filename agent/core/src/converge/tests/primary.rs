@@ -1,4 +1,4 @@
-//! Situations of a tablet that is, becomes or ends being primary.
+//! Tests of a tablet that is primary, becomes primary or stops being primary.
 
 use super::{
     table::{
@@ -98,7 +98,7 @@ fn becoming_primary() {
                 h.server().executed = set("A:1-10,B:1-4");
                 h.server().received = set("A:1-10,B:1-4");
             },
-            Blocked("not here"),
+            Blocked("lacks transactions"),
         ),
         (
             "drained",
@@ -129,7 +129,7 @@ fn being_primary() {
             "exited: the coordinator decides",
             Host::primary,
             |h| h.down(),
-            Blocked("coordinator decides"),
+            Blocked("coordinator will either restart"),
         ),
         (
             "allowed to start again",
@@ -147,7 +147,7 @@ fn being_primary() {
                 h.down();
                 h.order(4, restart(6));
             },
-            Blocked("coordinator decides"),
+            Blocked("coordinator will either restart"),
         ),
         (
             "started again: closed until acknowledged anew",
@@ -427,7 +427,7 @@ fn what_waits_for_acknowledgements_keeps_nobody_from_a_copy() {
             "started in place, it writes nothing before its ackers are there",
             Host::primary,
             reopening,
-            Blocked("0 replicas are connected that acknowledge"),
+            Blocked("semi-sync replicas: 0 connected"),
         ),
         (
             "they are",

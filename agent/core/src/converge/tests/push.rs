@@ -1,4 +1,5 @@
-//! Commits wait for an acker that has received them and never says so: one more row is written, and not more than that.
+//! When commits wait for an acker that received them but never acknowledged them, the agent writes one more row, and
+//! only one.
 
 use super::{
     table::{
@@ -135,7 +136,11 @@ fn a_row_is_pushed_behind_the_first_one() {
         epoch: Epoch(4),
         incarnation: Incarnation(7),
     });
-    check("in time", &Blocked("waits for its acknowledgements"), &host);
+    check(
+        "in time",
+        &Blocked("waiting for semi-sync acknowledgements"),
+        &host,
+    );
     pass(&mut host, 1_000);
     check("late", &push(30), &host);
     let expected = Work::Push {
@@ -148,5 +153,9 @@ fn a_row_is_pushed_behind_the_first_one() {
         .note(&action, Ok(()), Epoch(4), Incarnation(7), host.now_ms);
     host.memory.work_ended(&expected, Ok(()), host.now_ms);
     assert_eq!(host.claims().serving, None, "only its own row opens it");
-    check("then", &Blocked("waits for its acknowledgements"), &host);
+    check(
+        "then",
+        &Blocked("waiting for semi-sync acknowledgements"),
+        &host,
+    );
 }

@@ -1,4 +1,4 @@
-//! An applier that has stopped on an error, and the relay log that a change of the source may cost.
+//! Tests of an applier that has stopped with an error, and of the relay log that changing the source may discard.
 
 use super::{
     table::{
@@ -107,7 +107,7 @@ fn only_one_that_does_not_acknowledge_is_copied() {
                 h.memory.look(&h.observed, h.now_ms);
                 h.now_ms += 1_000;
             },
-            Blocked("applying has stopped: the row"),
+            Blocked("SQL thread has stopped: the row"),
         ),
         (
             "stuck, and nobody counts on it",
@@ -118,7 +118,7 @@ fn only_one_that_does_not_acknowledge_is_copied() {
             },
             Do(Action::Persist(Record::CloneNeeded {
                 reason: format!(
-                    "it cannot apply what it received: {} (error {})",
+                    "it cannot apply its relay log: {} (error {})",
                     MISSING.1, MISSING.0
                 ),
             })),
@@ -127,7 +127,7 @@ fn only_one_that_does_not_acknowledge_is_copied() {
             "stuck, and what it acknowledged may be nowhere else",
             Host::replica,
             stuck,
-            Blocked("applying has stopped: the row"),
+            Blocked("SQL thread has stopped: the row"),
         ),
         (
             "a copy has not helped a moment ago",
@@ -138,7 +138,7 @@ fn only_one_that_does_not_acknowledge_is_copied() {
                 copied(h, true);
                 stuck(h);
             },
-            Blocked("applying has stopped: the row"),
+            Blocked("SQL thread has stopped: the row"),
         ),
         (
             "it was copied a moment ago, for another reason",
@@ -150,7 +150,7 @@ fn only_one_that_does_not_acknowledge_is_copied() {
             },
             Do(Action::Persist(Record::CloneNeeded {
                 reason: format!(
-                    "it cannot apply what it received: {} (error {})",
+                    "it cannot apply its relay log: {} (error {})",
                     MISSING.1, MISSING.0
                 ),
             })),

@@ -1,4 +1,4 @@
-//! One situation a line.
+//! Table-driven tests, with one situation per row.
 
 use super::*;
 
@@ -136,7 +136,7 @@ fn revoking_where_mysqld_does_not_help() {
                 h.observed.server = None;
                 h.observed.unresponsive_ms = Some(1_000);
             },
-            Blocked("does not answer"),
+            Blocked("does not respond"),
         ),
         (
             "and is killed",
@@ -458,7 +458,8 @@ fn a_former_primary_returns() {
                 h.down();
             },
             Do(Action::Persist(Record::CloneNeeded {
-                reason: "what was kept of epoch 4 is not known any more".into(),
+                reason: "there is no longer a record of which transactions of epoch 4 were kept"
+                    .into(),
             })),
         ),
     ]);

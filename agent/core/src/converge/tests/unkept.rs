@@ -1,4 +1,4 @@
-//! Transactions that a replica received of an ended epoch and that nobody kept.
+//! Tests of a replica that received transactions of an earlier epoch which the failover did not keep.
 
 use super::{
     table::{
@@ -29,7 +29,9 @@ fn ahead(h: &mut Host) {
 
 fn needed() -> Record {
     Record::CloneNeeded {
-        reason: format!("received of an ended epoch and kept nowhere else: {ENDED}:4"),
+        reason: format!(
+            "it received transactions of an earlier epoch that the primary does not have: {ENDED}:4"
+        ),
     }
 }
 
