@@ -1,6 +1,6 @@
-//! How long a member takes to start with the records of 10,000 tablets in 3,000 replica sets, and the memory it needs for them.
-//! `cargo bench -p vt-coordinator --bench start`; asserts nothing. Starts itself again for each measurement: memory is that of
-//! a fresh process.
+//! How long a member takes to start with the records of 10,000 tablets in 3,000 replica sets, and the memory it needs
+//! for them. `cargo bench -p vt-coordinator --bench start`; asserts nothing. Starts itself again for each measurement:
+//! memory is that of a fresh process.
 
 use std::{
     collections::BTreeMap,

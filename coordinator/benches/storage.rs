@@ -1,5 +1,6 @@
-//! What a group commit costs: `Storage::persist` with batches of 1, 16 and 128 entries, next to a plain append and fdatasync
-//! in the same run, in turns. `cargo bench -p vt-coordinator --bench storage -- [SECONDS [DIRECTORY]]`; asserts nothing.
+//! What a group commit costs: `Storage::persist` with batches of 1, 16 and 128 entries, next to a plain append and
+//! fdatasync in the same run, in turns. `cargo bench -p vt-coordinator --bench storage -- [SECONDS [DIRECTORY]]`;
+//! asserts nothing.
 
 use std::{
     fs::{self, File},

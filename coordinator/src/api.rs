@@ -1,5 +1,6 @@
-//! What others may ask of a coordinator by gRPC: operators, agents, routers. It reads by the node's handle and proposes what the
-//! core's intents say; it decides nothing and keeps nothing but the streams that are open and the passwords of followed servers.
+//! The coordinator's gRPC services for operators, agents and routers. They read through the node's handle and propose
+//! the commands that the core's intents build. They decide nothing, and keep only open streams and the passwords of
+//! followed servers.
 
 use std::sync::Arc;
 
@@ -124,14 +125,14 @@ fn require_cluster(status: &NodeStatus, given: &str) -> Result<(), Status> {
     }
     if status.cluster_id.is_empty() {
         return Err(error::retry(
-            "this coordinator is in no group yet".to_owned(),
+            "this coordinator has not joined a group yet".to_owned(),
         ));
     }
     match kinship(given, &status.cluster_id) {
         Kinship::Same | Kinship::Older => return Ok(()),
         Kinship::Newer => {
             return Err(Status::permission_denied(format!(
-                "this coordinator is of {}, and the group {given} has taken its place: stop this coordinator for good",
+                "this coordinator belongs to cluster {}, which {given} has replaced: stop this coordinator permanently",
                 status.cluster_id
             )));
         }

@@ -1,4 +1,4 @@
-//! Builds a coordinator out of its parts, in the order in which they need each other, and stops it the other way round.
+//! Starts the parts of a coordinator in dependency order, and stops them in reverse.
 
 use std::{collections::BTreeMap, net::SocketAddr, sync::Arc, time::Duration};
 
@@ -79,7 +79,7 @@ impl App {
             && !first::is_of(cluster_id, &config.cluster)
         {
             bail!(
-                "{} belongs to cluster {cluster_id}, and cluster is {:?}: correct the configuration, or give this member an empty data_dir",
+                "{} belongs to cluster {cluster_id}, but the setting cluster is {:?}: correct the configuration, or give this member an empty data_dir",
                 config.data_dir.display(),
                 config.cluster
             );
@@ -157,7 +157,7 @@ impl App {
         let node = spawn(beginning.run(group, stop));
         let mut parts = Parts { grpc, http };
         let outcome = tokio::select! {
-            outcome = node => outcome.context("the node's loop has failed")?,
+            outcome = node => outcome.context("the coordinator's main loop has failed")?,
             outcome = parts.ended() => outcome,
         };
         stop_servers.cancel();
@@ -229,7 +229,7 @@ impl Beginning {
                 info!(
                     cluster_id = state.cluster_id,
                     index = state.applied,
-                    "a backup is restored"
+                    "restoring the topology from a backup"
                 );
                 self.answer = Some(wanted.answer);
                 Some(Found {
@@ -291,7 +291,7 @@ impl Parts {
             outcome = &mut self.http => ("HTTP", outcome),
         };
         outcome.context(format!("the {name} server has failed"))??;
-        Err(anyhow!("the {name} server has ended by itself"))
+        Err(anyhow!("the {name} server stopped unexpectedly"))
     }
 
     /// Waits a moment for open requests, then ends the servers.

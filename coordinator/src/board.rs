@@ -1,4 +1,5 @@
-//! The leader's findings: made anew each second, with the time since which each is there. Beside them, what it has heard of hosts and load.
+//! The leader's findings, recomputed every second, each with the time when it first appeared. Also holds the latest
+//! host facts and load figures.
 
 use std::{
     collections::BTreeMap,

@@ -1,4 +1,4 @@
-//! The configuration file: read, checked whole, every mistake reported at once. Never touches anything but that file.
+//! Reads and validates the configuration file, and reports all errors at once. It touches no other file.
 
 use std::{collections::BTreeMap, fmt, fs, net::SocketAddr, path::Path, path::PathBuf};
 
@@ -128,7 +128,7 @@ fn check_together(
     {
         root.mistake(
             "member_id",
-            &format!("member {id} does not stand in [members]"),
+            &format!("member {id} is not listed in [members]"),
         );
     }
     if listen.is_some() && listen == http_listen {
@@ -152,7 +152,7 @@ fn check_path(text: String) -> Result<PathBuf, String> {
     if path.is_absolute() {
         return Ok(path);
     }
-    Err("write it from the root, as in /var/lib/vitrail/coordinator".to_owned())
+    Err("use an absolute path, as in /var/lib/vitrail/coordinator".to_owned())
 }
 
 fn check_format(text: String) -> Result<LogFormat, String> {
@@ -220,7 +220,7 @@ impl Section {
             None => None,
             Some(Value::String(text)) => Some(text),
             Some(_) => {
-                self.mistake(key, "it must be text, in quotes");
+                self.mistake(key, "it must be a string, in quotes");
                 None
             }
         }
@@ -260,7 +260,7 @@ impl Section {
         match self.table.remove("member_id") {
             Some(Value::Integer(id)) if id > 0 => u64::try_from(id).ok(),
             Some(_) => {
-                self.mistake("member_id", "it must be a whole number from 1 up");
+                self.mistake("member_id", "it must be a positive integer");
                 None
             }
             None => {
@@ -283,13 +283,16 @@ impl Section {
                 section.mistake(&key, &what);
             }
             if members.values().any(|other| *other == address) {
-                section.mistake(&key, &format!("{address} is that of another member too"));
+                section.mistake(
+                    &key,
+                    &format!("{address} is the address of another member too"),
+                );
             }
             members.insert(id, address);
         }
         let count = members.len();
         if section.mistakes.is_empty() && !(1..=MEMBERS_MAX).contains(&count) {
-            let what = format!("name 1 to {MEMBERS_MAX} members, here are {count}");
+            let what = format!("list 1 to {MEMBERS_MAX} members, not {count}");
             self.mistake("members", &what);
         }
         self.mistakes.append(&mut section.mistakes);
@@ -337,16 +340,16 @@ plaintext = true
         let cases = [
             ("cluster = \"demo\"", "", "cluster: it is missing"),
             ("\"demo\"", "\"De mo\"", "cluster: use 1 to 32"),
-            ("\"demo\"", "7", "cluster: it must be text"),
-            ("member_id = 1", "member_id = 9", "member 9 does not stand"),
+            ("\"demo\"", "7", "cluster: it must be a string"),
+            ("member_id = 1", "member_id = 9", "member 9 is not listed"),
             ("member_id = 1", "member_id = -1", "member_id: it must be"),
-            ("\"/var", "\"var", "data_dir: write it from the root"),
+            ("\"/var", "\"var", "data_dir: use an absolute path"),
             ("15101", "x", "http_listen: '127.0.0.1:x' is not"),
             ("15101", "15100", "http_listen: it is the same"),
             (
                 "3 = \"db",
                 "8 = \"c:1\"\n7 = \"d:1\"\n6 = \"e:1\"\n5 = \"f:1\"\n4 = \"g:1\"\n3 = \"db",
-                "name 1 to 7 members, here are 8",
+                "list 1 to 7 members, not 8",
             ),
             ("db.example:15120", "db.example", "members.3: 'db.example'"),
             ("db.example:15120", "127.0.0.1:15110", "another member too"),
@@ -380,27 +383,27 @@ plaintext = true
     #[test]
     fn insecurity_is_named() {
         let cases = [
-            ("plaintext = true", "", "tls: give certificate, key and ca"),
+            ("plaintext = true", "", "tls: set certificate, key and ca"),
             (
                 "listen = \"127.0.0.1:15100\"",
                 "listen = \"10.0.0.1:15100\"",
-                "listen: 10.0.0.1:15100 is not loopback",
+                "listen: 10.0.0.1:15100 is not a loopback address",
             ),
             (
                 "http_listen = \"127.0.0.1",
                 "http_listen = \"0.0.0.0",
-                "http_listen: 0.0.0.0:15101 is not loopback",
+                "http_listen: 0.0.0.0:15101 is not a loopback address",
             ),
             ("plaintext = true", "plaintext = 1", "plaintext: it must be"),
             (
                 "[members]",
                 "[tls]\ncertificate = \"/a\"\nkey = \"/b\"\nca = \"/c\"\n[members]",
-                "plaintext: there is [tls] too",
+                "plaintext: it conflicts with [tls]",
             ),
             (
                 "[members]",
                 "[tls]\ncertificate = \"a\"\n[members]",
-                "tls.certificate: write it from the root",
+                "tls.certificate: use an absolute path",
             ),
             (
                 "[members]",

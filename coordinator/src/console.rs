@@ -1,5 +1,5 @@
-//! The web console. Any coordinator takes a browser's request and lets the leader answer it, from one read of its memory.
-//! Pages are pure functions; a form calls the admin API with the role of whoever is signed in.
+//! The web console. Any coordinator accepts a browser's request, and the leader answers it from one read of its
+//! in-memory state. Pages are pure functions; a form calls the admin API with the role of the signed-in user.
 
 use std::{sync::Arc, time::Duration};
 

@@ -29,7 +29,7 @@ impl Dialer {
     pub async fn dial(&self, address: &str) -> Result<Channel, DialError> {
         let endpoint =
             Endpoint::from_shared(format!("http://{address}")).map_err(|error| DialError {
-                what: format!("'{address}' is no address: {error}"),
+                what: format!("'{address}' is not a valid address: {error}"),
                 refused: false,
             })?;
         let endpoint = endpoint

@@ -1,5 +1,5 @@
-//! The first start of a member: finds out which group it belongs to before it may take part in any. What is to be done is decided
-//! in the core; here the others are asked, and the outcome is brought to disk.
+//! The first start of a member, which must find its group before it takes part in Raft. The core decides; this module
+//! queries the other members and stores the result.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -63,7 +63,7 @@ pub async fn find(me: &Introduction, dialer: &Dialer) -> anyhow::Result<Found> {
                 cluster_id,
                 coordinators,
             } => {
-                info!(cluster_id, "a new group begins");
+                info!(cluster_id, "forming a new group");
                 return Ok(Found {
                     first: Some(State::first(cluster_id.clone(), FIRST_INDEX, coordinators)),
                     cluster_id,
@@ -114,7 +114,7 @@ async fn ask_all(
         let asked = timeout(ANSWER_TIMEOUT, ask(address, dialer)).await;
         let answer = asked.unwrap_or_else(|_| Err(anyhow!("no answer in time")));
         let answer = answer.inspect_err(|error| {
-            tracing::debug!(member = id, address, "not answered: {error:#}");
+            tracing::debug!(member = id, address, "the member did not answer: {error:#}");
         });
         answers.insert(
             *id,
@@ -160,8 +160,10 @@ async fn join(
         };
         match timeout(ANSWER_TIMEOUT, asked).await {
             Ok(Ok(_)) => return Ok(()),
-            Ok(Err(error)) => why = format!("the leader at {leader} does not let it join: {error}"),
-            Err(_) => why = format!("the leader at {leader} does not answer in time"),
+            Ok(Err(error)) => {
+                why = format!("the leader at {leader} refused to let this member join: {error}")
+            }
+            Err(_) => why = format!("the leader at {leader} did not answer in time"),
         }
     }
     Err(why)
@@ -194,7 +196,9 @@ pub fn answer_to_wire(
 }
 
 fn answer_from_wire(response: DiscoverResponse) -> anyhow::Result<Answer> {
-    let from = response.from.context("it does not introduce itself")?;
+    let from = response
+        .from
+        .context("the response does not identify the member")?;
     let group = if response.cluster_id.is_empty() {
         None
     } else {

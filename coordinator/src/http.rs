@@ -1,4 +1,5 @@
-//! What Prometheus and load balancers ask, from this member's own knowledge. Everything else on this port is the console's.
+//! The metrics and health endpoints, answered from this member's own state. All other paths on this port belong to the
+//! console.
 
 use std::sync::Arc;
 

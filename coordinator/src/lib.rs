@@ -1,4 +1,4 @@
-//! vt-coordinator, the shell: sockets, disk and clock around the deciding core. What is decided stands in `vt-coordinator-core`.
+//! vt-coordinator's I/O: sockets, disk and clock. All decisions are made in `vt-coordinator-core`.
 
 pub mod api;
 pub mod app;

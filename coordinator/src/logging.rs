@@ -1,4 +1,4 @@
-//! Structured logs on standard output: text for people, JSON for machines. The raft library's own lines join them.
+//! Structured logs on standard output, as text or JSON. They include the Raft library's log lines.
 
 use std::fmt::{self, Write};
 

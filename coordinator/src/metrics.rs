@@ -1,4 +1,4 @@
-//! All metrics of the coordinator, by name. A registry of its own, so that several nodes fit into one process.
+//! All metrics of the coordinator. Each node has its own registry, so that several can run in one process.
 
 use std::sync::atomic::AtomicU64;
 
@@ -91,12 +91,12 @@ impl DiskMetrics {
         );
         registry.register(
             "disk_full",
-            "1 if the disk is almost full and no proposals are taken, 2 if writes wait for space",
+            "1 if the disk is almost full and proposals are refused, 2 if writes wait for space",
             self.full.clone(),
         );
         registry.register(
             "disk_stalled",
-            "1 while the disk has owed an answer for more than 1.5 s",
+            "1 while a write to the disk has been pending for more than 1.5 s",
             self.stalled.clone(),
         );
     }
@@ -113,33 +113,36 @@ impl Default for Metrics {
         let mut registry = Registry::with_prefix("vt_coordinator");
         let mut counter = |name, help| registered(&mut registry, name, help);
         let proposals = counter("proposals", "Commands proposed to raft by this member");
-        let commands_refused = counter("commands_refused", "Committed commands without effect");
+        let commands_refused = counter(
+            "commands_refused",
+            "Committed commands that were rejected when applied",
+        );
         let reads = counter("reads", "Reads answered");
-        let reports = counter("reports", "Reports of agents taken in");
+        let reports = counter("reports", "Reports received from agents");
         let raft_sent = counter("raft_messages_sent", "Raft messages handed to a connection");
         let raft_received = counter("raft_messages_received", "Raft messages received");
         let raft_lost = counter("raft_messages_lost", "Raft messages dropped, queue full");
-        let raft_refused = counter("raft_messages_refused", "Raft messages that made no sense");
+        let raft_refused = counter("raft_messages_refused", "Raft messages rejected as invalid");
         let stalls = counter(
             "stalls",
-            "Ticks of the node's loop that were more than 0.3 s late",
+            "Ticks of the main loop that were more than 0.3 s late",
         );
         let mut gauge = |name, help| registered(&mut registry, name, help);
-        let leader = gauge("leader", "1 if this member leads");
+        let leader = gauge("leader", "1 if this member is the leader");
         let term = gauge("raft_term", "The raft term");
         let applied_index = gauge("applied_index", "The log index applied last");
         let commit_index = gauge("commit_index", "The log index known to be committed");
         let snapshot_index = gauge("snapshot_index", "The log index of the newest snapshot");
         let tablets = gauge("tablets", "Tablets in the topology");
         let log_entries = gauge("log_entries", "Entries in the log");
-        let help = "How late the newest tick of the node's loop was";
+        let help = "How late the latest tick of the main loop was";
         let tick_late_seconds = registered(&mut registry, "tick_late_seconds", help);
         let disk = DiskMetrics::default();
         disk.register(&mut registry);
         let failover = FailoverMetrics::default();
         failover.register(&mut registry);
         let backups = BackupMetrics::new(&mut registry);
-        let help = "What `vtctl status` finds, by id and severity";
+        let help = "Findings that `vtctl status` shows, by id and severity";
         let findings = registered(&mut registry, "findings", help);
         let tls = TlsMetrics::default();
         tls.register(&mut registry);

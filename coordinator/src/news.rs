@@ -1,7 +1,7 @@
-//! What routers know and what they should hear next: the newest routing state and a window of the changes that led there.
+//! The newest routing snapshot and a window of the updates that led to it, for routers to subscribe to.
 //!
-//! Nobody has a queue here: a subscriber is a version, and what leads on from it is looked up when it can take something.
-//! Bodies are encoded once for all of them. It never decides what is news; versions here never go backwards.
+//! A subscriber has a version instead of a queue; its next update is looked up when it is ready for one. Updates are
+//! encoded once for all subscribers. This module does not decide what is published, and its versions never decrease.
 
 use std::{
     collections::VecDeque,

@@ -1,6 +1,6 @@
-//! The single owner loop of a coordinator: hands everything that happens to the pure member, and does what it says.
+//! The coordinator's main loop: passes all input to the pure member, and carries out its output.
 //!
-//! Nothing else touches the member or the queue to the disk. The loop never blocks: the disk has a thread of its own.
+//! Nothing else touches the member or the disk queue. The loop never blocks: the disk has its own thread.
 
 use std::{
     collections::BTreeMap,
@@ -163,7 +163,7 @@ impl Node {
                 Wake::Request(request) => self.take_requests(now, request),
                 Wake::Written(written) => self.written(now, written)?,
                 Wake::Stop => {
-                    info!("stopping: handing leadership over if there is anybody to take it");
+                    info!("stopping: transferring leadership if another member can take it");
                     told_to_stop = true;
                     self.member.take(now, Input::Stop);
                 }
@@ -299,7 +299,9 @@ impl Node {
         let Some(written) = written else {
             bail!("the storage thread has ended");
         };
-        match written.context("the raft log cannot be written; nothing was promised")? {
+        match written
+            .context("the raft log cannot be written; the failed write was not acknowledged")?
+        {
             Told::Written(sequence) => self.member.take(now, Input::Written { sequence }),
             Told::Space(space) => {
                 self.metrics.disk.full.set(match space {
@@ -350,10 +352,10 @@ impl Node {
         self.was_stalled = stalled;
         if stalled {
             warn!(
-                "a write to the raft log does not come back: this member does not lead while another can; look at the disk of its data directory"
+                "a write to the raft log hangs: this member gives up leadership if another can take it; check the disk of its data directory"
             );
         } else {
-            info!("the disk answers again");
+            info!("writes to the raft log complete again");
         }
     }
 
@@ -367,12 +369,12 @@ impl Node {
             }
             Output::Write { sequence, batch } => {
                 if !self.disk.write(sequence, batch) {
-                    bail!("the storage thread does not take what must be written");
+                    bail!("the storage thread does not accept writes");
                 }
             }
             Output::Probe { sequence } => {
                 if !self.disk.probe(sequence) {
-                    bail!("the storage thread does not take what it is to try");
+                    bail!("the storage thread does not accept disk probes");
                 }
             }
             Output::Done { token, outcome } => self.waiting.written(token, outcome),
@@ -394,7 +396,7 @@ impl Node {
                 warn!(from, %why, "a message of a member was refused");
             }
             Output::Stopped(why) => {
-                info!(%why, "this member ends");
+                info!(%why, "this member is stopping");
                 self.stopped = Some(why);
             }
         }

@@ -1,12 +1,12 @@
-//! A panic ends the process: it comes back with what is on disk, and nobody goes on beside a part that is gone. Except for sled,
-//! which panics on damaged files: there a panic becomes an error that names the file and the way out.
+//! Makes a panic end the process, so that it restarts from disk instead of running with a failed part. The exception is
+//! sled, which panics on damaged files: its panics become errors that name the file and the fix.
 
 use std::{panic, process, thread};
 
 use tracing::warn;
 
 #[cfg(panic = "abort")]
-compile_error!("vt-coordinator contains panics of sled: build it with panic = \"unwind\"");
+compile_error!("vt-coordinator must catch panics of sled: build it with panic = \"unwind\"");
 
 /// The thread on which we call sled.
 pub(crate) const SLED_THREAD: &str = "sled";
@@ -20,7 +20,7 @@ pub fn end_at_panics() {
         let thread = thread::current();
         let name = thread.name().unwrap_or_default();
         if is_of_sled(name) {
-            warn!(thread = name, "sled gives up: {panic}");
+            warn!(thread = name, "sled panicked: {panic}");
             return;
         }
         say(panic);

@@ -1,3 +1,3 @@
-//! How members talk: one long gRPC stream per direction and pair. Carries messages, never looks into them.
+//! Communication between members: one long-lived gRPC stream per pair and direction. It does not interpret messages.
 
 pub mod transport;

@@ -1,7 +1,7 @@
-//! While another member leads, its routing news are heard here and passed on to this member's routers.
+//! On a follower, receives the leader's routing updates and relays them, unchanged, to this member's routers.
 //!
-//! It decides nothing: what comes is taken as it comes. On a change of leaders this member goes on with what it knows; when
-//! it has been without a leader for too long it says so, and its routers go to another member.
+//! During a change of leader the member keeps serving what it has. After too long without a leader it tells its
+//! routers, which then connect to another member.
 
 use std::time::Duration;
 
@@ -59,9 +59,9 @@ impl Relay {
             let without = Instant::now() + LOST_AFTER;
             // In time, or late: then routers were told.
             while let Err(why) = self.hear(&mut status, without).await {
-                debug!(%why, "the leader's routing news are not heard");
+                debug!(%why, "cannot receive routing updates from the leader");
                 if Instant::now() >= without && !self.lost.send_replace(true) {
-                    info!("no leader is heard: routers are sent to other members");
+                    info!("no contact with a leader: routers are sent to other members");
                 }
                 sleep(PAUSE).await;
             }
@@ -96,14 +96,17 @@ impl Relay {
         let address = leader(&found).unwrap_or_default();
         let mut stream = self.open(&found, &address).await?;
         self.lost.send_replace(false);
-        debug!(leader = address, "hears the leader's routing news");
+        debug!(
+            leader = address,
+            "receiving routing updates from the leader"
+        );
         let leads_no_more = |status: &NodeStatus| {
             status.is_leader || leader(status).is_some_and(|other| other != address)
         };
         let other = async { drop(status.wait_for(leads_no_more).await) };
         let hearing = async {
             let end = self.pass_on(&mut stream).await;
-            debug!(%end, "the leader's routing news have ended");
+            debug!(%end, "the leader's stream of routing updates has ended");
             sleep(PAUSE).await;
         };
         tokio::select! {
@@ -146,7 +149,7 @@ impl Relay {
                 Ok(update) => self.node.relay(update).await,
                 Err(error) => {
                     // Asked anew, from the version that is known then.
-                    warn!(%error, "the leader's routing news cannot be used");
+                    warn!(%error, "a routing update from the leader is invalid");
                     return Status::data_loss(error.to_string());
                 }
             }

@@ -1,4 +1,5 @@
-//! A new group of one, from a backup or from what a survivor has stored. What it begins with is decided in the core.
+//! Starts a new group of one member, from a backup or from a surviving member's data. The core computes the initial
+//! state.
 
 use std::{
     fs,
@@ -60,7 +61,7 @@ pub fn alone(config: &Config, directory_id: &str) -> Coordinator {
 pub fn from_backup(old: State, me: Coordinator, cluster: &str) -> Result<State, String> {
     if !is_of(&old.cluster_id, cluster) {
         return Err(format!(
-            "the backup is of cluster {} and this coordinator is to be of {cluster:?}: correct cluster in its configuration",
+            "the backup is of cluster {}, but this coordinator is configured for {cluster:?}: correct cluster in its configuration",
             old.cluster_id
         ));
     }
@@ -85,7 +86,7 @@ pub fn restore(config: &Config, backup: &Path) -> anyhow::Result<()> {
     let state = from_backup(old, me, &config.cluster).map_err(|why| anyhow!(why))?;
     begin(config, &mut storage, &state)?;
     println!(
-        "cluster {} goes on at log index {}: start this coordinator, then add the others with `vtctl coordinator add HOST:PORT`",
+        "cluster {} continues at log index {}: start this coordinator, then add the others with `vtctl coordinator add HOST:PORT`",
         state.cluster_id, state.applied
     );
     Ok(())
@@ -104,7 +105,7 @@ pub fn recover(config: &Config, yes: bool) -> anyhow::Result<()> {
     let identity = storage.identity().clone();
     let Some(cluster_id) = identity.cluster_id else {
         bail!(
-            "{} is in no group yet: there is nothing to recover; restore a backup instead (`vtctl coordinator restore`)",
+            "{} has not joined a group yet: there is nothing to recover; restore a backup instead (`vtctl coordinator restore`)",
             config.data_dir.display()
         );
     };
@@ -119,13 +120,13 @@ pub fn recover(config: &Config, yes: bool) -> anyhow::Result<()> {
         stored.last_index()
     );
     println!(
-        "Recover only where the majority is lost for good, and only the survivor with the highest term and, within it, the highest index.\n\
-         Stop all other coordinators before, and empty their data directories: they join the new group as new members."
+        "Recover only if the majority is permanently lost, and only the survivor with the highest term and, within it, the highest index.\n\
+         First stop all other coordinators and empty their data directories: they join the new group as new members."
     );
     if !yes && !confirmed()? {
         bail!("nothing was changed: answer yes, or give --yes");
     }
-    let old = replayed(&stored).context("what this member has stored cannot be read")?;
+    let old = replayed(&stored).context("this member's stored data cannot be read")?;
     if old.cluster_id.is_empty() {
         bail!(
             "this member had just joined and has stored nothing of the topology: recover another one, or restore a backup \
@@ -146,7 +147,7 @@ fn confirmed() -> anyhow::Result<bool> {
     if !std::io::stdin().is_terminal() {
         return Ok(false);
     }
-    print!("Recover this one? Write yes: ");
+    print!("Recover this coordinator? Type yes: ");
     std::io::stdout().flush()?;
     let mut line = String::new();
     std::io::stdin().read_line(&mut line)?;

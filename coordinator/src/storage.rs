@@ -1,6 +1,6 @@
-//! Where a member keeps its part of the raft log: load at start, persist one batch. Everything else lives in memory.
+//! The storage of a member's Raft log: load it at start, and persist one batch at a time. Everything else is in memory.
 //!
-//! `directory` puts the storage on disk together: `log` (segments of its own) and `sled` (whose it is, snapshots).
+//! `directory` builds the on-disk storage from `log` (segment files) and `sled` (the member's identity, snapshots).
 
 use std::path::PathBuf;
 

@@ -1,6 +1,7 @@
-//! The leader's work in backup stores: it prepares them, plans restores, saves the topology, checks and deletes. It moves no rows.
+//! The leader's work in backup stores: it initializes them, plans restores, saves the topology, checks stores and
+//! deletes unused objects. It moves no rows.
 //!
-//! All of it runs on threads of its own, so that a store that hangs never delays raft. They start with the first store.
+//! The work runs on separate threads, so that a hanging store never delays Raft. They start with the first store.
 
 use std::{
     collections::BTreeMap,
@@ -133,7 +134,7 @@ pub async fn apart<T: Send + 'static>(
     });
     let runtime = runtime
         .as_ref()
-        .map_err(|error| anyhow!("no thread for the store: {error}"))?;
+        .map_err(|error| anyhow!("cannot start a thread for the store: {error}"))?;
     let outcome = timeout(limit, AbortOnDropHandle::new(runtime.spawn(work))).await;
     outcome.map_err(|_| anyhow!("the store did not answer within {} s", limit.as_secs()))??
 }
@@ -185,8 +186,6 @@ impl Stores {
                 outcome => return Ok(outcome.transpose()?.is_some()),
             }
         }
-        Err(anyhow!(
-            "the records of the backups changed again and again"
-        ))
+        Err(anyhow!("the backup records kept changing during the write"))
     }
 }

@@ -1,4 +1,5 @@
-//! Three coordinators in one process, asked as operators, agents and routers ask them: over real sockets.
+//! Tests of the gRPC API: three coordinators in one process, called over real sockets as operators, agents and routers
+//! call them.
 #![expect(
     clippy::unwrap_used,
     reason = "a test ends where something unexpected happens"

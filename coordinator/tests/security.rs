@@ -1,4 +1,5 @@
-//! Three coordinators with certificates: who may call what, what is written down, what changes under open connections.
+//! Tests of three coordinators with certificates: which role may call what, what is logged, and changes while
+//! connections are open.
 #![expect(
     clippy::unwrap_used,
     reason = "a test ends where something unexpected happens"

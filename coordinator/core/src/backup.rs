@@ -1,7 +1,8 @@
-//! Decisions about backups: who archives, when and where a copy is made and verified, what expires, how a restore goes on.
+//! Decisions about backups: which tablet archives the binary log, when and where a backup is taken and verified, which
+//! backups expire, and the steps of a restore.
 //!
-//! Unlike a failover, these decisions read the wall clock, because schedules and retention are in UTC. Only the restore of a whole
-//! replica set changes that set's record.
+//! Unlike failover decisions, these read the wall clock, because schedules and retention are in UTC. Only the restore
+//! of a whole replica set changes that set's record.
 
 mod alarms;
 mod archive;

@@ -116,7 +116,7 @@ impl Core {
     pub fn install(&mut self, state: State) {
         assert!(
             state.applied >= self.state.applied,
-            "a snapshot at {} cannot replace the state at {}",
+            "a snapshot at log index {} cannot replace the state at index {}",
             state.applied,
             self.state.applied
         );
@@ -252,7 +252,7 @@ impl Core {
             time_unix_ms: now.unix_ms,
             kind: EventKind::CoordinatorLeads.to_string(),
             subject: format!("cluster/{}", self.state.cluster_id),
-            message: "another coordinator leads; silences are counted from now on".to_owned(),
+            message: "a new leader was elected among the coordinators; the timeouts for agents' reports start again".to_owned(),
             evidence: Vec::new(),
         };
         let request_id = self.request_id(now, "leads");

@@ -1,4 +1,4 @@
-//! Everything that the deciding core may ask the shell to do: a closed list.
+//! The effects that the core can ask its caller to carry out.
 
 use vt_proto::{desired::Desired, epoch::Revision, routing::RoutingUpdate};
 

@@ -1,4 +1,4 @@
-//! Everything that can happen to the deciding core: a closed list.
+//! The events that the core takes as input.
 
 use std::sync::Arc;
 

@@ -1,7 +1,7 @@
-//! Who is primary: a state machine recorded in the log, one phase per replica set.
+//! Decides which tablet is primary: a state machine stored in the log, with one phase per replica set.
 //!
-//! [`decide`] looks at the records and at what was heard and returns at most one next commit; it never acts. The rows of
-//! [`table`] are the only phase changes there are. What follows from a phase on the hosts stands in `desired`.
+//! [`decide`] reads the records and the agents' reports and returns at most one commit; it never acts. Every phase
+//! change is a row of [`table`]. `publish/desired.rs` computes what a phase means for each tablet.
 
 pub mod candidate;
 pub mod classes;
@@ -50,7 +50,7 @@ use table::{PhaseName, Trigger};
 const RECORD_BYTES_MAX: usize = PROPOSAL_BYTES_MAX - EVENT_BYTES_MAX;
 
 /// What [`Verdict::Blocked`] says of a decision that should not have been made.
-pub const OWN_FAULT: &str = "this is a fault of Vitrail, please report it";
+pub const OWN_FAULT: &str = "this is a bug in Vitrail, please report it";
 
 /// Everything that a decision about one replica set may look at.
 #[derive(Clone, Copy)]
@@ -181,7 +181,7 @@ impl Verdict {
         assert_eq!(
             table::next(from, trigger),
             Some(to),
-            "the table of phases does not lead from {from} by {trigger:?} to {to}"
+            "the phase table has no transition from {from} on {trigger:?} to {to}"
         );
         if let Some(why_not) = objection(situation.state, &record) {
             return Verdict::Blocked(format!("{} cannot be written: {why_not}", event.kind));
@@ -206,7 +206,7 @@ fn objection(state: &State, record: &ReplicaSet) -> Option<String> {
     let command = Command::new(String::new(), vec![change], Vec::new());
     let bytes = codec::encode_command(&command).len();
     (bytes > RECORD_BYTES_MAX).then(|| {
-        format!("its GTID sets take {bytes} bytes and at most {RECORD_BYTES_MAX} have a place")
+        format!("its GTID sets take {bytes} bytes, and the limit of a record is {RECORD_BYTES_MAX}")
     })
 }
 

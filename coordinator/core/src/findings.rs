@@ -1,4 +1,5 @@
-//! Everything that is wrong in a cluster, and what to do about it. `vtctl status`, `doctor`, the console and one metric all show this list.
+//! Lists every current problem of a cluster, with the next step to take. `vtctl status`, `vtctl doctor`, the console
+//! and one metric all show this list.
 
 use std::collections::BTreeSet;
 
@@ -158,10 +159,10 @@ pub fn findings(
         };
         if !sight.hears(member) && member.part != Part::Leaving {
             let sentence = format!(
-                "coordinator {id} does not answer; {} more may be lost before failovers stop",
+                "coordinator {id} does not answer; {} more can fail without stopping failovers",
                 sight.spare_coordinators()
             );
-            about.warn(FindingId::CoordinatorMissing, sentence, format!("Start vt-coordinator at {address}. If its data are lost: `vtctl coordinator replace {id} {address}`"));
+            about.warn(FindingId::CoordinatorMissing, sentence, format!("Start vt-coordinator at {address}. If its data is lost: `vtctl coordinator replace {id} {address}`"));
         }
         if let Some(ms) =
             certificate_ms.filter(|ms| id == sight.status.id && *ms < CERTIFICATE_SOON_MS)

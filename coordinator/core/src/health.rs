@@ -1,7 +1,7 @@
-//! What the leader has heard: the last report of every tablet, and since when it has heard nothing.
+//! The leader's view of tablet health: each tablet's latest report, and its age.
 //!
-//! Never in the log, never on disk, forgotten with leadership. It tells facts and ages; whether a primary is dead is concluded
-//! in `failover/evidence.rs`.
+//! It is kept in memory only, and dropped when leadership is lost. It provides facts and ages; `failover/evidence.rs`
+//! concludes whether a primary is dead.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 

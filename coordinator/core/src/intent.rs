@@ -1,4 +1,4 @@
-//! What operators ask for, as commands: checked against the records they were made from. Nothing here proposes.
+//! Validates operators' requests against the current records and turns them into commands. The caller proposes them.
 
 use vt_proto::{
     audit::EventKind,
@@ -91,8 +91,8 @@ fn whole(command: Command) -> Result<Command, Refusal> {
     let (count, bytes) = (command.changes.len(), codec::encode_command(&command).len());
     if count > CHANGES_MAX || bytes + CALLER_BYTES_MAX > PROPOSAL_BYTES_MAX {
         return refuse(format!(
-            "{count} records of {bytes} bytes would change, and at most {CHANGES_MAX} of {PROPOSAL_BYTES_MAX} do at a time: \
-             remove tables from the vschema in parts first"
+            "{count} records of {bytes} bytes would change, but the limit of one change is {CHANGES_MAX} records and {PROPOSAL_BYTES_MAX} bytes: \
+             first remove tables from the vschema in several steps"
         ));
     }
     Ok(command)
@@ -114,7 +114,7 @@ pub fn known_keyspace<'a>(
     match state.keyspaces.get(name) {
         Some(keyspace) => Ok(keyspace),
         None => missing(format!(
-            "there is no keyspace {name}; there is: {}",
+            "there is no keyspace {name}; the keyspaces are: {}",
             list(state.keyspaces.keys())
         )),
     }
@@ -150,7 +150,10 @@ pub fn create_keyspace(
         now,
         EventKind::KeyspaceCreated,
         &key,
-        format!("keyspace {name} lives on replica set {}", set.value.name),
+        format!(
+            "keyspace {name} was created on replica set {}",
+            set.value.name
+        ),
     );
     let shard = Shard {
         keyspace: name.clone(),
@@ -184,7 +187,7 @@ fn check_new_name(state: &State, name: &KeyspaceName) -> Result<(), Refusal> {
     .any(same)
     {
         return refuse(format!(
-            "every server has a schema {name} of its own: take another name"
+            "{name} is a system schema on every server: choose another name"
         ));
     }
     Ok(())
@@ -199,7 +202,7 @@ fn the_set<'a>(
         Some(name) => match state.replica_sets.get(name) {
             Some(set) => Ok(set),
             None => missing(format!(
-                "there is no replica set {name}; there is: {}",
+                "there is no replica set {name}; the replica sets are: {}",
                 names()
             )),
         },
@@ -220,7 +223,7 @@ fn a_home<'a>(
     let name = &set.value.name;
     match state.follows.contains_key(name) {
         true => refuse(format!(
-            "replica set {name} follows an old server and takes no other keyspace before `vtctl replica-set open {name}`"
+            "replica set {name} follows an old server and accepts no other keyspace until `vtctl replica-set open {name}`"
         )),
         false => Ok(set),
     }
@@ -336,7 +339,7 @@ pub fn switchover(
     let report = health.answer(primary, now);
     if report.is_some_and(|report| is_under_way(state, set, report)) {
         return refuse(format!(
-            "a schema change is under way on {primary}: hand over when `vtctl schema apply` has ended"
+            "a schema change is under way on {primary}: switch over when `vtctl schema apply` has finished"
         ));
     }
     let members = SetMembers::of(state);
@@ -373,7 +376,7 @@ pub fn switchover(
         }
     };
     let key = RecordKey::ReplicaSet(set.clone());
-    let message = format!("{primary} is to hand over to {candidate}");
+    let message = format!("switchover from {primary} to {candidate} was requested");
     let mut event = event(now, EventKind::SwitchoverAsked, &key, message);
     let switching = ReplicaSet {
         phase: approaching(candidate),
@@ -418,7 +421,7 @@ pub fn set_durability(
     }
     if acks == 0 {
         return refuse(
-            "no acknowledgement behind a write would lose acknowledged writes with the first failover: at least 1 is kept".to_owned(),
+            "with 0 acknowledgements, the first failover could lose acknowledged writes: use at least 1".to_owned(),
         );
     }
     let wanted = |acks| Durability::SemiSync { acks, cross_cell };
@@ -435,7 +438,9 @@ pub fn set_durability(
     };
     let key = RecordKey::ReplicaSet(set.clone());
     let cells = if cross_cell { " from other cells" } else { "" };
-    let message = format!("{acks} acknowledgements{cells} are to stand behind each write");
+    let message = format!(
+        "a durability policy of {acks} acknowledgements{cells} for each write was requested"
+    );
     let event = event(now, EventKind::DurabilityAsked, &key, message);
     let changes = vec![Change::put(record.revision, RecordValue::ReplicaSet(new))];
     Ok(command(request_id, changes, event))
@@ -456,7 +461,7 @@ fn enough_tablets(state: &State, set: &ReplicaSetName, policy: Durability) -> Re
         let count = ackers.count();
         if count < policy.acks() as usize {
             return refuse(format!(
-                "with {primary} as primary {count} replicas could acknowledge under that policy and {} are asked for: add replicas first",
+                "with {primary} as primary, {count} replicas could acknowledge under that policy, but it needs {}: add replicas first",
                 policy.acks()
             ));
         }
@@ -477,7 +482,7 @@ pub fn apply_schema(
     let bytes: usize = statements.iter().map(String::len).sum();
     if statements.is_empty() || statements.len() > STATEMENTS_MAX || bytes > TEXT_BYTES_MAX {
         return refuse(format!(
-            "a schema change has 1 to {STATEMENTS_MAX} statements and at most {TEXT_BYTES_MAX} bytes: apply it in parts, \
+            "a schema change must have 1 to {STATEMENTS_MAX} statements and at most {TEXT_BYTES_MAX} bytes: apply it in parts, \
              or load a whole schema with `vtctl keyspace import`"
         ));
     }
@@ -506,7 +511,7 @@ pub fn apply_schema(
         EventKind::SchemaAsked,
         &key,
         format!(
-            "{} statements for keyspace {keyspace}",
+            "a schema change of {} statements was requested for keyspace {keyspace}",
             change.statements.len()
         ),
     );

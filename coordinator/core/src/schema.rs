@@ -1,4 +1,4 @@
-//! When a schema change is over: every primary that had to carry it out has reported.
+//! Decides when a schema change has finished: every primary that had to run it has reported its result.
 
 use vt_proto::{
     audit::EventKind,
@@ -31,7 +31,7 @@ pub fn finish(
         SchemaChangeStatus::Failed { error } => (EventKind::SchemaFailed, error.clone()),
         _ => (
             EventKind::SchemaDone,
-            "every primary has applied it".to_owned(),
+            "every primary has applied the schema change".to_owned(),
         ),
     };
     let done = SchemaChange {
@@ -67,7 +67,7 @@ pub fn unproven(state: &State, health: &Health, keyspace: &KeyspaceName) -> Opti
             let mut others = tablets.filter(|it| it.replica_set == set.value.name);
             let older = others.find(|it| version(&it.alias).is_some_and(|it| it < newest))?;
             Some(format!(
-                "{} runs an older MySQL than its primary {primary} and may stop at this change: upgrade it first, or make it primary \
+                "{} runs an older MySQL than its primary {primary}, and this change may break its replication: upgrade it first, or make it primary \
                  (`vtctl replica-set switchover {} --to {}`)",
                 older.alias, set.value.name, older.alias
             ))

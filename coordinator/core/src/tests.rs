@@ -1,4 +1,5 @@
-//! Whole decisions on a small stage: three tablets that report, a log that commits at once, a clock that is moved by hand.
+//! The harness for tests of complete decisions: three reporting tablets, a log that commits at once, and a manual
+//! clock.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,5 @@
-//! The operator's API: reads by the node's handle, writes by the core's intents. Retries of one request id are applied once.
+//! The admin API: reads go through the node's handle, writes through the core's intents. Retries with the same request
+//! id are applied once.
 
 use std::sync::Arc;
 
@@ -347,7 +348,7 @@ impl wire::admin_server::Admin for Admin {
         };
         let id = self.read(false, find).await?;
         let id = id.ok_or_else(|| {
-            Status::not_found("the schema change was made and is forgotten again: see the events")
+            Status::not_found("the schema change was accepted, but its record is already gone: see `vtctl events`")
         })?;
         Ok(Response::new(wire::ApplySchemaResponse { id, revision }))
     }

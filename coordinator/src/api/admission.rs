@@ -1,6 +1,6 @@
-//! Which calls of operators and tools are let in, and when: so many of one connection at a time, so many in all, in fair turns between
-//! the connections. What is beyond is refused at once and may be tried again. Agents, routers and members do not pass here: their
-//! streams are few, and no flood of calls stands before them.
+//! Admission control for calls of operators and tools: a limit per connection, a total limit, and fair turns between
+//! connections. Calls beyond the limits are refused at once and may be retried. Agents, routers and members bypass it,
+//! so that a flood of calls cannot delay their few streams.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -73,7 +73,7 @@ pub(super) async fn admit(
     };
     match timeout(TURN_TIMEOUT, turn.come()).await {
         Ok(_place) => DEADLINE_MS.scope(deadline_ms, next.run(request)).await,
-        Err(_) => busy("the coordinator has too much to do").into_http(),
+        Err(_) => busy("the coordinator is overloaded").into_http(),
     }
 }
 
@@ -127,7 +127,7 @@ impl Admission {
         let mut turns = self.lock();
         let line = turns.lines.entry(connection).or_default();
         if line.waiting.len() >= WAITING_PER_CONNECTION_MAX {
-            return Err(busy("this connection has too many calls under way"));
+            return Err(busy("this connection has too many calls in progress"));
         }
         line.waiting.push_back(sender);
         if line.waiting.len() == 1 {

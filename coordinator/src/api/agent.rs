@@ -1,4 +1,4 @@
-//! The stream that an agent opens: reports go to the node, desired states come back, the newest only. Served by the leader.
+//! The stream between an agent and the leader: reports go to the node, and the newest desired state goes back.
 
 use std::{
     pin::Pin,
@@ -131,7 +131,9 @@ impl Link {
             Ok(Ok(Heard::Report(report))) => *report,
             Ok(Ok(Heard::Answer(_))) => return not_a_report(),
             Ok(Err(end)) => return end,
-            Err(_) => return Status::deadline_exceeded("no report came: an agent reports at once"),
+            Err(_) => {
+                return Status::deadline_exceeded("timed out waiting for the agent's first report");
+            }
         };
         let claim = match self.streams.claim(&first, Instant::now()) {
             Ok(claim) => claim,
@@ -142,7 +144,7 @@ impl Link {
             streams: self.streams.clone(),
             node: self.node.clone(),
         };
-        info!(tablet = %held.claim.alias, boot_id = %first.boot_id, "an agent's stream is open");
+        info!(tablet = %held.claim.alias, boot_id = %first.boot_id, "an agent has connected");
         match self
             .hand_in(&held.claim, first)
             .await
@@ -172,7 +174,7 @@ impl Link {
                             continue;
                         }
                         Ok(Err(end)) => return end,
-                        Err(_) => return Status::deadline_exceeded("no report came for too long"),
+                        Err(_) => return Status::deadline_exceeded("timed out waiting for the agent's next report"),
                     };
                     if let Err(end) = self.hand_in(claim, report).await {
                         return end;
@@ -185,7 +187,7 @@ impl Link {
                 Some(ask) = claim.asks.recv(), if asked.unsent.is_none() => asked.ask(*ask),
                 permit = outgoing.reserve(), if unsent || asked.unsent.is_some() => {
                     let Ok(permit) = permit else {
-                        return Status::cancelled("the agent has gone");
+                        return Status::cancelled("the agent has disconnected");
                     };
                     // A question waits for what the agent is to do, and is seldom.
                     if std::mem::take(&mut unsent) {
@@ -236,7 +238,7 @@ impl Link {
     async fn hand_in(&self, claim: &Claim, report: Report) -> Result<(), Status> {
         if report.tablet.alias != claim.alias {
             let message = format!(
-                "one stream speaks for one tablet: {} became {}",
+                "the tablet's alias changed from {} to {} within one stream",
                 claim.alias, report.tablet.alias
             );
             return Err(Status::invalid_argument(message));
@@ -269,7 +271,7 @@ enum Heard {
 }
 
 fn not_a_report() -> Status {
-    Status::invalid_argument("an agent's first message carries a report")
+    Status::invalid_argument("an agent's first message must be a report")
 }
 
 /// The next message; cancelling it loses nothing.
@@ -287,7 +289,7 @@ async fn next(
         }
         (None, Some(answer)) => Ok(Heard::Answer(answer)),
         (None, None) => Err(Status::invalid_argument(
-            "a message of an agent carries a report or an answer",
+            "the agent's message has neither a report nor an answer",
         )),
     }
 }

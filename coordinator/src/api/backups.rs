@@ -1,4 +1,5 @@
-//! The operator's API for stores, backups and restores. The core checks every request; `stores` does what needs the store.
+//! The operator's API for stores, backups and restores. The core checks every request; `stores` does what needs the
+//! store.
 
 use std::sync::Arc;
 
@@ -85,7 +86,7 @@ impl Backups {
             .and_then(|it| it.changes.iter().find_map(|it| id_of(&it.key)));
         let id = id.ok_or_else(|| {
             Status::already_exists(
-                "an earlier attempt of this request has begun it: see `vtctl backup status`",
+                "an earlier attempt of this request has already started the backup or restore: see `vtctl backup status`",
             )
         })?;
         Ok(Response::new(wire::BegunResponse { id }))

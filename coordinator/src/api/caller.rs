@@ -1,4 +1,5 @@
-//! Who makes the call that is being served, for the audit: carried along with the task that serves it. Decides nothing.
+//! The identity of the current caller, for the audit log. It is carried with the task that serves the call, and decides
+//! nothing.
 
 use std::{
     net::IpAddr,

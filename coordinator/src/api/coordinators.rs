@@ -1,5 +1,5 @@
-//! Who is in the coordinators' group and who should be, as the admin API shows and changes it. The core's intents decide what may be
-//! asked for; the leader's member brings it about.
+//! The admin API for listing and changing the members of the coordinator group. The core's intents validate requests;
+//! the leader carries them out.
 
 use tonic::{Response, Status};
 use vt_coordinator_core::{
@@ -136,7 +136,11 @@ async fn joined(node: &Handle, written: Written, address: String) -> Answer {
         found.map(|record| record.value.id)
     };
     let id = node.read(true, find).await.map_err(error::of_read)?;
-    let gone = || Status::not_found("it was added and is gone again: see the events");
+    let gone = || {
+        Status::not_found(
+            "the coordinator was added, but has been removed since: see `vtctl events`",
+        )
+    };
     answer(revision, id.ok_or_else(gone)?)
 }
 

@@ -1,5 +1,5 @@
-//! Checks a new vschema, or DDL for a sharded keyspace, before it is written. The coordinator cannot see tables and rows, so it asks a
-//! router, which runs the same check for its own clients.
+//! Checks a new vschema, or DDL for a sharded keyspace, before it is written. The coordinator cannot see tables and
+//! rows, so it asks a router, which runs the same check for its own clients.
 
 use std::time::Duration;
 

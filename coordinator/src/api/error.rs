@@ -1,4 +1,4 @@
-//! Refusals as gRPC statuses: which code, whether the same request may be sent again, who leads. Never decides what is refused.
+//! Converts refusals to gRPC statuses: the code, whether the request may be retried, and the leader's address.
 
 use tonic::{
     Code, Status,
@@ -18,7 +18,7 @@ pub const RETRYABLE_KEY: &str = "vitrail-retryable";
 pub fn not_leader(leader: Option<String>) -> Status {
     match leader.filter(|leader| !leader.is_empty()) {
         Some(leader) => {
-            let message = format!("this coordinator does not lead: ask {leader}");
+            let message = format!("this coordinator is not the leader: ask {leader}");
             with(Code::FailedPrecondition, message, LEADER_KEY, &leader)
         }
         None => retry("there is no leader now: ask again in a moment".to_owned()),

@@ -1,5 +1,5 @@
-//! Stands before every service: who calls is looked up in the table of roles, and what operators do is written down. It changes no
-//! request and no answer.
+//! Middleware in front of every service: checks the caller's role against the table of roles, and logs operators'
+//! calls. It changes no request or response.
 
 use std::{sync::Arc, time::Instant};
 
@@ -36,7 +36,7 @@ async fn guard(
 ) -> Response<Body> {
     let method = request.uri().path().trim_start_matches('/');
     let Some(peer) = request.extensions().get::<Peer>().cloned() else {
-        return Status::unauthenticated("who calls is not known").into_http();
+        return Status::unauthenticated("the caller could not be identified").into_http();
     };
     let Some((method, right)) = right(method) else {
         let message = format!("this coordinator does not know the call {method}");
@@ -94,7 +94,7 @@ fn refusal(peer: &Peer, right: Right, method: &str) -> Option<Status> {
     }
     let needed: Vec<_> = allowed.iter().map(|role| role.as_str()).collect();
     Some(Status::permission_denied(format!(
-        "{method} needs a certificate of the role {}; this one is of '{}' ({}): use another certificate, or issue one with `vtctl pki issue {}`",
+        "{method} needs a certificate with the role {}; this one belongs to '{}' ({}): use another certificate, or issue one with `vtctl pki issue {}`",
         needed.join(" or "),
         identity.unit,
         identity.name,

@@ -1,4 +1,5 @@
-//! Whether this member leads, for many who wait for that alone: the node's status changes with every tick, this does not.
+//! A watch of whether this member is the leader. Unlike the node's status it does not change with every tick, so many
+//! tasks can wait on it cheaply.
 
 use tokio::sync::watch;
 use tonic::Status;

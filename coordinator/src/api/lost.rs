@@ -1,5 +1,5 @@
-//! What operators do with transactions that were cut off and are kept on the hosts: asked of the agent, over the stream that it has
-//! open to the leader. Rows of users pass through here, and are neither kept nor logged.
+//! The admin API for lost transactions that hosts have saved. Requests go to the agent over its stream to the leader.
+//! Users' rows pass through here, and are neither stored nor logged.
 
 use std::time::Duration;
 
@@ -86,16 +86,17 @@ pub(super) async fn ask(
     };
     let Some(answered) = streams.ask(alias, request) else {
         return Err(error::retry(format!(
-            "the agent of {alias} is not connected to the leader, or is being asked already"
+            "the agent of {alias} is not connected to the leader, or is busy with another request"
         )));
     };
     let answer = timeout(ANSWER_TIMEOUT, answered).await.map_err(|_| {
         Status::failed_precondition(format!(
-            "the agent of {alias} did not answer within {} s: its disk hangs, or it is of a version that cannot",
+            "the agent of {alias} did not answer within {} s: its disk hangs, or its version is too old for this request",
             ANSWER_TIMEOUT.as_secs()
         ))
     })?;
-    let answer = answer.map_err(|_| error::retry(format!("the stream of {alias} has ended")))?;
+    let answer =
+        answer.map_err(|_| error::retry(format!("the agent of {alias} has disconnected")))?;
     match answer.error {
         Some(why) => Err(Status::failed_precondition(format!("{alias}: {why}"))),
         None => Ok(answer),

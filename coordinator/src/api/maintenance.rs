@@ -1,5 +1,5 @@
-//! What is asked of this member about itself: its status, a copy of the topology, and, while it is in no group, to begin one with such
-//! a copy. Nothing is passed on to another member.
+//! Requests about this member itself: its status, a backup of the topology, and, before it has joined a group, a
+//! restore from such a backup. They are never forwarded to another member.
 
 use std::{fs, pin::Pin, time::Instant};
 
@@ -101,7 +101,7 @@ impl maintenance_server::Maintenance for Maintenance {
             bytes.extend_from_slice(&chunk?.data);
             if bytes.len() > BACKUP_BYTES_MAX {
                 return Err(Status::invalid_argument(format!(
-                    "a backup has at most {BACKUP_BYTES_MAX} bytes"
+                    "a backup of the topology may have at most {BACKUP_BYTES_MAX} bytes"
                 )));
             }
         }
@@ -129,8 +129,8 @@ impl Maintenance {
 
     fn keeps_its_own(&self) -> Status {
         Status::failed_precondition(
-            "this coordinator is in a group and keeps its topology: a backup is restored into a coordinator with an empty data \
-             directory, after all others of the group were stopped for good",
+            "this coordinator is in a group and keeps its topology: restore the backup into a coordinator with an empty data \
+             directory, after permanently stopping all other members of the group",
         )
     }
 }
@@ -139,7 +139,7 @@ fn waiting() -> wire::CoordinatorStatusResponse {
     wire::CoordinatorStatusResponse {
         version: env!("CARGO_PKG_VERSION").to_owned(),
         role: "waiting".to_owned(),
-        waits_for: "it is in no group yet: its log says what it waits for; or give it a backup with `vtctl coordinator restore`"
+        waits_for: "it has not joined a group yet: its log says what it waits for; or give it a backup with `vtctl coordinator restore`"
             .to_owned(),
         ..wire::CoordinatorStatusResponse::default()
     }

@@ -1,4 +1,5 @@
-//! What members of the group say to each other: their messages are left for the node, and newcomers may ask who is there.
+//! The service between coordinators: queues Raft messages for the node, and lets new members discover and join the
+//! group.
 
 use std::sync::Arc;
 
@@ -42,7 +43,7 @@ impl RaftTransport {
 
     fn cluster_id(&self) -> Result<String, Status> {
         let group = self.group.borrow().clone();
-        group.ok_or_else(|| error::retry("this coordinator is in no group yet".to_owned()))
+        group.ok_or_else(|| error::retry("this coordinator has not joined a group yet".to_owned()))
     }
 }
 
@@ -74,7 +75,7 @@ impl raft_transport_server::RaftTransport for RaftTransport {
                     ?from,
                     member = message.from,
                     their_cluster = message.cluster_id,
-                    "a member of the group before this one runs; it is told that it is out"
+                    "a coordinator from before the last restore or recovery is still running; telling it to stop"
                 );
                 return Ok(Response::new(RaftStreamEnd {
                     successor_cluster_id: cluster_id,

@@ -1,4 +1,4 @@
-//! What is wrong, what runs, whether a host may stop, holds, and logs.
+//! The admin API for on-call work: findings, current activity, whether a host may stop, holds, and logs.
 
 use std::{collections::BTreeSet, net::SocketAddr, sync::Arc};
 
@@ -136,7 +136,12 @@ impl OnCall {
             next_step: it.next_step.clone(),
             age_ms: found.age_ms(it),
         };
-        let well = || format!("{} is well", if about.is_empty() { "all" } else { about });
+        let well = || {
+            format!(
+                "{} is healthy",
+                if about.is_empty() { "all" } else { about }
+            )
+        };
         Ok(wire::StatusView {
             headline: findings::headline(found.findings.iter().find(is_wanted))
                 .unwrap_or_else(well),

@@ -1,4 +1,4 @@
-//! The way of messages to one caller's stream.
+//! The channel that carries messages to one caller's stream.
 
 use tokio::sync::mpsc;
 use tokio_stream::{Stream, StreamExt, wrappers::ReceiverStream};

@@ -1,5 +1,6 @@
-//! The passwords of followed servers. They are in no record, so that no log, snapshot or backup has them: the leader that was given one keeps
-//! it in memory and adds it to the desired states of the set's agents, who remember it for the time after this leader.
+//! The passwords of followed servers. They are in no record, and so in no log, snapshot or backup. The leader that
+//! receives one keeps it in memory and adds it to the desired states of the replica set's agents, which remember it
+//! across a change of leader.
 
 use std::{
     collections::BTreeMap,

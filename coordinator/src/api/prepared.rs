@@ -1,4 +1,5 @@
-//! What operators do with transactions that XA PREPARE has left on a primary: asked of its agent, as for lost transactions.
+//! The admin API for transactions that XA PREPARE has left on a primary. Requests go to its agent, as for lost
+//! transactions.
 
 use tonic::{Response, Status};
 use vt_coordinator_core::{Core, event::Now, intent};
@@ -42,7 +43,7 @@ pub(super) async fn end(
     let set = name(&request.replica_set)?;
     let transaction = request
         .transaction
-        .ok_or_else(|| Status::invalid_argument("transaction: it is missing"))?;
+        .ok_or_else(|| Status::invalid_argument("the request names no transaction"))?;
     let (of, text, commit) = (set.clone(), transaction.to_string(), request.commit);
     let make = move |core: &Core, id: &str, now: Now| {
         intent::end_prepared(core.state(), &of, &text, commit, id, now)

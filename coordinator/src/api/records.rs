@@ -1,4 +1,5 @@
-//! Records as such, for tools: write, read, watch. What may be written the core says; nothing here knows one kind from another.
+//! The records API for tools: write, read and watch. The core decides what may be written; this module treats all kinds
+//! alike.
 
 use std::collections::BTreeSet;
 
@@ -104,7 +105,7 @@ fn changes(given: Vec<wire::RecordChange>) -> Result<Vec<Change>, Status> {
     // Before the work of converting them all.
     if given.len() > CHANGES_MAX {
         return Err(Status::invalid_argument(format!(
-            "a write holds 1 to {CHANGES_MAX} changes and this one has {}: split it",
+            "a write must have 1 to {CHANGES_MAX} changes, but this one has {}: split it",
             given.len()
         )));
     }

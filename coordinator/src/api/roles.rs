@@ -1,4 +1,4 @@
-//! Which role may call what: one table. Whatever stands in no row is not served.
+//! The table of which role may call which method. A method that is not listed is refused.
 
 use vt_tls::role::Role;
 

@@ -1,5 +1,6 @@
-//! What routers ask each other about their sessions: a question of one goes to all others that are connected, and their answers go
-//! back together. Served by the leader. It keeps nothing but the streams that are open, and reads nothing of what passes.
+//! Relays requests between routers about their sessions: a request goes to all other connected routers, and their
+//! replies are returned together. The leader serves it, keeps only the open streams, and does not interpret what it
+//! relays.
 
 use std::{
     collections::BTreeMap,
@@ -125,11 +126,17 @@ impl Link {
     async fn run(mut self) -> Status {
         let name = match timeout(TAKE_TIME_MAX, self.next()).await {
             Ok(Ok(router_message::What::Router(name))) => name,
-            Ok(Ok(_)) => return Status::invalid_argument("a router's first message is its name"),
+            Ok(Ok(_)) => {
+                return Status::invalid_argument("a router's first message must be its name");
+            }
             Ok(Err(end)) => return end,
-            Err(_) => return Status::deadline_exceeded("a router says its name at once"),
+            Err(_) => {
+                return Status::deadline_exceeded(
+                    "timed out waiting for the router's first message",
+                );
+            }
         };
-        debug!(router = %name, "a router has joined");
+        debug!(router = %name, "a router has connected");
         let mut joined = self.routers.join(name);
         let mut waiting = Waiting::<SessionAnswer, ASKS_MAX>::default();
         loop {
@@ -138,7 +145,7 @@ impl Link {
                     Ok(router_message::What::Question(question)) => self.spread(joined.number, question),
                     Ok(router_message::What::Answer(answer)) => waiting.answered(answer.id, answer),
                     Ok(router_message::What::Router(_)) => {
-                        return Status::invalid_argument("a router says its name once");
+                        return Status::invalid_argument("the router sent its name twice");
                     }
                     Err(end) => return end,
                 },
@@ -150,8 +157,8 @@ impl Link {
                     let order = order(router_order::What::Question(question));
                     match timeout(TAKE_TIME_MAX, self.outgoing.send(order)).await {
                         Ok(Ok(())) => {}
-                        Ok(Err(_)) => return Status::cancelled("the router has gone"),
-                        Err(_) => return Status::deadline_exceeded("the router takes no questions"),
+                        Ok(Err(_)) => return Status::cancelled("the router has disconnected"),
+                        Err(_) => return Status::deadline_exceeded("timed out sending a request to the router"),
                     }
                 }
             }
@@ -166,7 +173,7 @@ impl Link {
         require_cluster(&self.status.borrow(), &message.cluster_id)?;
         message
             .what
-            .ok_or_else(|| Status::invalid_argument("an empty message of a router"))
+            .ok_or_else(|| Status::invalid_argument("the router sent an empty message"))
     }
 
     /// Asks the others, beside the stream.
@@ -223,7 +230,7 @@ async fn change(node: &Handle, routers: &Routers, what: What, user: String) -> S
             intent::keyspace_by_sql(core.state(), &name(&change.keyspace)?, asked, id, now)
         }
         _ => Err(Refusal::Invalid {
-            reason: "this question is for routers".to_owned(),
+            reason: "only routers can answer this request".to_owned(),
         }),
     };
     match write(node, String::new(), CONFLICTS_MAX, make).await {
@@ -258,7 +265,7 @@ fn order(what: router_order::What) -> Item<RouterOrder> {
 fn refused() -> SessionAnswers {
     SessionAnswers {
         refused: Some(format!(
-            "{ASKED_MAX} questions of this router are under way already"
+            "this router already has {ASKED_MAX} requests in progress"
         )),
         ..SessionAnswers::default()
     }

@@ -1,5 +1,5 @@
-//! What routers watch: first what they do not know yet, then each change; a slow one skips to the newest. Served by every
-//! member: a follower passes on what it hears of the leader, and ends its streams when it has lost every leader.
+//! Streams routing to routers: first what they lack, then each change; a slow router skips to the newest. Every member
+//! serves it: a follower relays the leader's updates, and ends its streams when it has no contact with a leader.
 
 use std::{pin::Pin, sync::Arc, time::Duration};
 
@@ -68,10 +68,10 @@ impl Routing for Watches {
         let after = request.after.map(Into::into);
         if !request.relay && (news.current().is_none() || is_useless(&news, &lost, after)) {
             return Err(error::retry(
-                "this coordinator hears no leader: ask another".to_owned(),
+                "this coordinator has no contact with a leader: ask another coordinator".to_owned(),
             ));
         }
-        debug!(router = %request.router, relay = request.relay, "a router watches");
+        debug!(router = %request.router, relay = request.relay, "a router subscribed to routing updates");
         let (outgoing, messages) = outgoing();
         let reader = Reader {
             news,
@@ -113,7 +113,7 @@ impl Reader {
             versions.mark_unchanged();
             while self.news.next(self.at).is_some() {
                 let Ok(permit) = self.outgoing.reserve().await else {
-                    return Status::cancelled("the router has gone");
+                    return Status::cancelled("the router has disconnected");
                 };
                 // Looked up only now: the router took its time.
                 if let Some(Piece { to, update }) = self.news.next(self.at) {
@@ -128,7 +128,7 @@ impl Reader {
                 },
                 // It has been told everything that is known here.
                 _ = lost.wait_for(|lost| *lost) => {
-                    return error::retry("this coordinator has lost its leader: ask another".to_owned());
+                    return error::retry("this coordinator has lost contact with the leader: ask another coordinator".to_owned());
                 }
             }
         }

@@ -1,5 +1,5 @@
-//! Which agent streams are open: one for each alias. The same host takes its own old stream over; another host has to wait until
-//! the first is silent. What operators ask an agent goes by its stream.
+//! The open agent streams, one for each alias. A new stream from the same host replaces the old one; another host must
+//! wait until the first is silent. Operators' requests to an agent use its stream.
 
 use std::{
     collections::BTreeMap,
@@ -82,7 +82,7 @@ impl Streams {
             if open.origin != origin && now.duration_since(open.last_report) < HELD {
                 let Endpoint { host, port } = &open.origin.mysql;
                 return Err(format!(
-                    "the agent of the mysqld at {host}:{port} speaks as {alias} now: give one of the two another alias"
+                    "the agent of the mysqld at {host}:{port} is already connected as {alias}: give one of the two another alias"
                 ));
             }
             open.taken_over.cancel();

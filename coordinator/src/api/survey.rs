@@ -1,5 +1,5 @@
-//! What the leader asks all agents, over the routers' streams: their load and hosts every 15 seconds, their statements and sessions on demand.
-//! An agent that does not answer costs a second, and is named.
+//! The leader's polls of all agents, over the routers' streams: load and host facts every 15 seconds, statements and
+//! sessions on demand. An agent that does not answer delays the result by a second, and is listed in it.
 
 use std::{
     cmp::Reverse,
@@ -130,10 +130,10 @@ impl Survey {
         match answers.silent.first() {
             _ if told.any(|it| it.fate() == SessionFate::Found) => Ok(()),
             Some(router) => Err(Status::aborted(format!(
-                "the router of {router} did not answer in time: look whether the session is still there"
+                "the router of {router} did not answer in time: check whether the session still exists"
             ))),
             None => Err(Status::not_found(format!(
-                "session {} is not there any more",
+                "session {} no longer exists",
                 request.id
             ))),
         }

@@ -1,4 +1,5 @@
-//! Has a router look for doubled ids and hidden rows in each sharded keyspace, and gives the board what it finds.
+//! Asks a router to check each sharded keyspace for duplicate ids and unreachable rows, and passes the results to the
+//! board of findings.
 
 use std::{sync::Arc, time::Duration};
 

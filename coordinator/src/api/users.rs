@@ -1,4 +1,4 @@
-//! Users of routers, as operators see and change them. Hashes come in and never go out.
+//! The admin API for the routers' users. It accepts password hashes and never returns them.
 
 use tonic::{Response, Status};
 use vt_coordinator_core::{

@@ -1,4 +1,4 @@
-//! Who waits for the answers of one stream: each question has a number, and its answer bears it.
+//! Matches the replies on one stream to the waiting requests, by request number.
 
 use std::collections::VecDeque;
 

@@ -1,6 +1,8 @@
-//! How a write is made: planned from what this member knows, proposed, and told. The compare-and-set protects what was planned from
-//! old knowledge. A refusal is planned again from what the group confirms; where the caller gave a request id it is then proposed too,
-//! so that it stands for that id. Retries of one request id are applied once.
+//! Carries out a write: plans it from this member's state, proposes it, and returns the outcome. Compare-and-set
+//! catches plans made from stale state.
+//!
+//! A refused write is planned again from state that the group has confirmed. If the caller gave a request id, the
+//! refusal is then proposed too, so that it is final for that id. Retries with the same request id are applied once.
 
 use tonic::Status;
 use vt_coordinator_core::{
@@ -79,7 +81,7 @@ where
             Err(other) => return Err(error::of_write(other)),
         }
     }
-    let message = "the records changed again and again";
+    let message = "the records kept changing during the write: try again";
     Err(conflict.map_or_else(
         || Status::aborted(message),
         |refusal| error::of_refusal(&refusal),

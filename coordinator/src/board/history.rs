@@ -1,4 +1,5 @@
-//! The last hour of a few figures, for the console's graphs. It lives in the leader's memory, and begins anew with each leader.
+//! The last hour of a few figures, for the console's graphs. It is kept in the leader's memory, and starts empty with
+//! each new leader.
 
 use std::collections::{BTreeMap, VecDeque};
 

@@ -1,4 +1,4 @@
-//! What the file says of security: certificates or plaintext, and how many may connect. Reads no certificate.
+//! The security settings of the configuration: TLS or plaintext, and connection limits. It reads no certificate.
 
 use std::net::SocketAddr;
 
@@ -20,18 +20,23 @@ pub(super) fn resolve(root: &mut Section, listens: &[(&str, Option<SocketAddr>)]
     let tls = tls(root);
     let plaintext = plaintext(root);
     if given && plaintext {
-        root.mistake("plaintext", "there is [tls] too: leave out one of them");
+        root.mistake(
+            "plaintext",
+            "it conflicts with [tls]: leave out one of them",
+        );
     }
     if !given && !plaintext {
         root.mistake(
             "tls",
-            "give certificate, key and ca in [tls] (`vtctl pki` makes them), or, for ports on loopback alone, plaintext = true",
+            "set certificate, key and ca in [tls] (`vtctl pki` creates them), or, if all ports are on loopback, plaintext = true",
         );
     }
     if plaintext {
         for (key, address) in listens {
             if let Some(address) = address.filter(|address| !address.ip().is_loopback()) {
-                let what = format!("{address} is not loopback, so it needs [tls] and no plaintext");
+                let what = format!(
+                    "{address} is not a loopback address, so it needs [tls] instead of plaintext"
+                );
                 root.mistake(key, &what);
             }
         }
@@ -91,7 +96,7 @@ fn limits(root: &mut Section) -> Limits {
             Some(Value::Integer(number)) if number > 0 => {
                 *limit = usize::try_from(number).unwrap_or(usize::MAX);
             }
-            Some(_) => section.mistake(key, "it must be a whole number from 1 up"),
+            Some(_) => section.mistake(key, "it must be a positive integer"),
         }
     }
     root.mistakes.extend(section.finish());

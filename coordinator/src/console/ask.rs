@@ -1,4 +1,5 @@
-//! The page behind a button: it shows what will happen, names the same command of `vtctl`, and asks for a reason.
+//! The confirmation page of an action: it shows what will happen and the equivalent `vtctl` command, and asks for a
+//! reason.
 
 use maud::{Markup, html};
 use vt_coordinator_core::findings::objections_to_stop;
@@ -32,8 +33,8 @@ pub fn page(view: &View<'_>, action: &str) -> Option<Page> {
             input type="hidden" name="of" value=(of);
             input type="hidden" name="request_id" value=(view.request_id);
             (form)
-            label { "Reason, for the log " input name="reason" value=(view.field("reason")) size="40" maxlength=(REASON_BYTES_MAX) required; }
-            p { button.go { (title) } " " a.button href="/" { "Leave it" } }
+            label { "Reason, for the audit log " input name="reason" value=(view.field("reason")) size="40" maxlength=(REASON_BYTES_MAX) required; }
+            p { button.go { (title) } " " a.button href="/" { "Cancel" } }
         }
     };
     Some(Page {
@@ -60,7 +61,7 @@ fn of_set(view: &View<'_>, action: &str, set: &ReplicaSet) -> Option<Question> {
             format!("replica-set switchover {name} --to ALIAS"),
             html! {
                 p { "Writes pause for a moment, and none is lost. Transactions that stay open are rolled back. "
-                    (or_dash(set.primary.as_ref())) " goes on as a replica." }
+                    (or_dash(set.primary.as_ref())) " continues as a replica." }
                 label { "To " select name="to" {
                     option value="" { "the best replica" }
                     @for alias in sight.acknowledging(set) { option value=(alias) { (alias) ", " (lag(alias)) " behind" } }
@@ -72,7 +73,7 @@ fn of_set(view: &View<'_>, action: &str, set: &ReplicaSet) -> Option<Question> {
             format!("replica-set durability {name} --acks N"),
             html! {
                 p { "Now each write needs " (set.durability.acks()) " of the " (sight.acknowledging(set).count())
-                    " replicas that acknowledge. Writes wait whenever fewer replicas are left than they need." }
+                    " replicas that can acknowledge it. Writes wait whenever too few replicas are left." }
                 label { "Acknowledgements " input type="number" name="number" min="1" value=(set.durability.acks()) required; }
             },
         ),
@@ -92,7 +93,7 @@ fn of_set(view: &View<'_>, action: &str, set: &ReplicaSet) -> Option<Question> {
         "backup" => (
             format!("Back up {name}"),
             format!("backup create {name}"),
-            html! { p { "A replica copies its data into the store, and a test restore follows. Writes go on." } },
+            html! { p { "A replica copies its data into the store, and a test restore follows. Writes continue." } },
         ),
         _ => return None,
     })
@@ -104,8 +105,8 @@ fn of_tablet(view: &View<'_>, action: &str, alias: &str) -> Option<Question> {
         "drain" => (
             "Drain",
             html! {
-                p { "If it is primary, it hands over as soon as another tablet is fit. It goes on replicating." }
-                @for objection in objections { p { "It may not stop yet: " (sentence(&objection)) "." } }
+                p { "If it is the primary, it switches over as soon as another tablet can take over. It keeps replicating." }
+                @for objection in objections { p { "It is not safe to stop yet: " (sentence(&objection)) "." } }
             },
         ),
         _ => ("Undrain", html! { p { "It may become primary again." } }),
@@ -149,7 +150,7 @@ fn of_session(view: &View<'_>, key: &str) -> Option<Question> {
     let form = html! {
         p { (session.user) " from " (session.client) ", " (session.doing()) "." }
         @if !session.text.is_empty() { p.mono { (session.text) } }
-        @if let Some(ms) = session.transaction_ms { p { "Its transaction is open for " (duration_text(ms)) ". Ending the session rolls it back." } }
+        @if let Some(ms) = session.transaction_ms { p { "Its transaction has been open for " (duration_text(ms)) ". Ending the session rolls it back." } }
         label { "End " select name="what" {
             option value="session" { "the session" }
             option value="statement" { "only its statement" }

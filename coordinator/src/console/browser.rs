@@ -1,4 +1,4 @@
-//! The console's side of HTTP: its two files, the cookie, and what keeps other sites out.
+//! The console's HTTP handling: its two static files, the cookie, and protection against cross-site requests.
 
 use std::{net::IpAddr, sync::Arc};
 

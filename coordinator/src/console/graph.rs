@@ -1,4 +1,4 @@
-//! Graphs of the last hour: paths that the server writes, with their figures in words beside them.
+//! Graphs of the last hour, rendered on the server as SVG paths, with their figures as text beside them.
 
 use std::fmt::Write as _;
 

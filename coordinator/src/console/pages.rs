@@ -1,4 +1,4 @@
-//! Which page an address means, and the frame around it.
+//! Maps URLs to pages, and renders the layout around them.
 
 use maud::{DOCTYPE, Markup, html};
 use vt_proto::wire::PageResponse;
@@ -54,7 +54,7 @@ pub fn render(view: &View<'_>) -> PageResponse {
             403,
             notice(
                 "You cannot change anything now",
-                "That takes the role operator, and a coordinator that leads.",
+                "Changes need the role operator, and the coordinators must have a leader.",
             ),
         )
     } else {
@@ -64,7 +64,7 @@ pub fn render(view: &View<'_>) -> PageResponse {
                 404,
                 notice(
                     "There is no such page",
-                    "What it showed may have been deleted: see Events.",
+                    "It may have been deleted: see Events.",
                 ),
             ),
         }
@@ -118,7 +118,7 @@ fn frame(view: &View<'_>, page: &Page, is_live: bool) -> Markup {
                 script src="/console.js" {}
             }
             body {
-                a.skip href="#main" { "To the content" }
+                a.skip href="#main" { "Skip to content" }
                 header.top {
                     strong { (cluster) }
                     nav aria-label="Pages" {
@@ -142,8 +142,8 @@ fn frame(view: &View<'_>, page: &Page, is_live: bool) -> Markup {
                         div {
                             h1 { (title) }
                             @if status.is_leader { p.sub { (sentence(&page.summary)) } } @else {
-                                p.bad { "Start a majority of the coordinators. Queries go on, and nothing fails over." }
-                                p.sub { "This is what coordinator " (status.id) " knew last. It hears no tablet." }
+                                p.bad { "Start a majority of the coordinators. Until then queries continue, but nothing fails over." }
+                                p.sub { "This page shows the last known state of coordinator " (status.id) ", which gets no reports from tablets." }
                             }
                         }
                         div { (page.tools) }

@@ -1,4 +1,4 @@
-//! What several pages have: tables, links, findings, events.
+//! Components that several pages share: tables, links, findings, events.
 
 use std::fmt::Display;
 
@@ -100,7 +100,9 @@ fn colour(finding: &Finding) -> &'static str {
 pub fn condition(view: &View<'_>, worst: Option<&Finding>) -> Markup {
     match worst.filter(|it| it.severity < Severity::Note) {
         Some(worst) => html! { span class=(colour(worst)) { (worst.id) } },
-        None => html! { span.q { @if view.sight.status.is_leader { "well" } @else { "unknown" } } },
+        None => {
+            html! { span.q { @if view.sight.status.is_leader { "healthy" } @else { "unknown" } } }
+        }
     }
 }
 
@@ -142,7 +144,7 @@ pub fn events(
         .take(count);
     table(
         title,
-        "Time (UTC)|Subject|Kind|What",
+        "Time (UTC)|Subject|Kind|Message",
         newest,
         |(number, event)| {
             html! {

@@ -1,4 +1,4 @@
-//! What a page is made of.
+//! The data from which a page is rendered, and the type of a rendered page.
 
 use maud::Markup;
 use vt_coordinator_core::{backup::Stocktaking, findings::Sight, log::state::State};

@@ -36,7 +36,7 @@ const MEASURES: [(&str, &str, Measure); 5] = [
     ),
     (
         "archive_lag_seconds",
-        "The store has every transaction that is older than this",
+        "Lag of the archive: the store has every transaction that is older than this",
         |scene, stock| scene.archive_lag_ms(stock).map(seconds),
     ),
     (

@@ -1,5 +1,5 @@
-//! What failovers tell Prometheus: counted and timed as they are committed, on the member that leads; who is blocked, and the epochs, as
-//! the leader sees them. The other members show none of it, so that sums over all members are right.
+//! Failover metrics: events and phase durations, counted as they are committed, and the blocked replica sets and
+//! epochs. Only the leader exports them, so that sums over all members are right.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -97,14 +97,10 @@ fn phase_of(evidence: &str) -> String {
 impl FailoverMetrics {
     /// Names them in the registry.
     pub(super) fn register(&self, registry: &mut Registry) {
-        registry.register(
-            "decisions",
-            "What was decided or noticed, by the kind of its event",
-            self.decisions.clone(),
-        );
+        registry.register("decisions", "Audit events, by kind", self.decisions.clone());
         registry.register(
             "failover_steps",
-            "Changes of the phase or epoch of replica sets, by what led to them",
+            "Changes of the phase or epoch of replica sets, by trigger",
             self.steps.clone(),
         );
         registry.register(
@@ -114,7 +110,7 @@ impl FailoverMetrics {
         );
         registry.register(
             "failover_blocked_replica_sets",
-            "Replica sets that do not get where they should, by the phase that they are in",
+            "Blocked replica sets, by phase",
             self.blocked.clone(),
         );
         registry.register(
@@ -124,7 +120,7 @@ impl FailoverMetrics {
         );
         registry.register(
             "failover_locked_out_tablets",
-            "Tablets that each replica set's primary lets in no more, because they were lost as ackers",
+            "Lost ackers whose replication account the primary has locked, by replica set",
             self.locked_out.clone(),
         );
     }

@@ -1,5 +1,5 @@
-//! What changed lately, for those who watch: one window for all of them, in which each reads from its own position. Nothing is kept
-//! of who watches, so a slow reader costs nothing but its position.
+//! Recent record changes for watchers: one shared window, which each reads from its own position. Nothing is stored per
+//! watcher, so a slow one costs only its position.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 

@@ -1,4 +1,4 @@
-//! The two clocks of a host: one for differences, one for people.
+//! The host's two clocks: monotonic for durations, and the wall clock for timestamps.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 

@@ -1,6 +1,6 @@
-//! The thread that owns the storage: writes what waits in one batch with one flush, and says what is on disk.
+//! The storage thread: writes all pending data in one batch with one flush, and reports what is durable.
 //!
-//! A full disk ends nothing: what waits is kept and tried again until there is space. Any other failure of the disk is for good.
+//! A full disk is not fatal: pending writes are retried until there is space. Any other disk error is fatal.
 
 use std::{
     sync::{
@@ -196,7 +196,7 @@ impl Writer {
             return self.fail(error);
         }
         if matches!(self.space, Space::Full { .. }) {
-            info!("the disk takes what waited");
+            info!("the disk has space again, and the waiting writes are stored");
             self.looked = None;
             self.look()?;
         }

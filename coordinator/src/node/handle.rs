@@ -1,4 +1,4 @@
-//! What other parts hold of the node: a cheap handle with which they write, read, report and watch.
+//! A cheap handle through which other modules write, read, report to and watch the node.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 

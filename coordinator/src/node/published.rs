@@ -1,4 +1,4 @@
-//! What the leader publishes for agents: desired states, the newest of each only.
+//! The newest desired state of each tablet, as the leader publishes it for agents.
 
 use std::{
     collections::BTreeMap,

@@ -1,4 +1,5 @@
-//! Messages to the other members. May lose any of them: raft sends again what matters, so nothing here waits or retries a message.
+//! Sends Raft messages to the other members. Any message may be dropped: Raft resends what matters, so nothing here
+//! waits or retries a message.
 
 use std::{collections::BTreeMap, error::Error, sync::Arc, time::Duration};
 
@@ -134,7 +135,7 @@ async fn keep_connected(
                 if reachable {
                     info!(
                         member = id,
-                        address, %error, "member cannot be reached; trying on"
+                        address, %error, "member cannot be reached; retrying"
                     );
                 }
                 reachable = false;
@@ -208,7 +209,7 @@ async fn carry(
                 return Carried::ended(ended);
             }
             sent = sender.send(message) => if sent.is_err() {
-                return Carried::Ended("the stream does not take messages".to_owned());
+                return Carried::Ended("the stream does not accept messages".to_owned());
             },
         }
     }

@@ -1,4 +1,4 @@
-//! One suite that every storage must pass, and what only the one on disk must do.
+//! A test suite that every storage must pass, and further tests for the on-disk storage.
 
 use std::{fs, path::Path};
 

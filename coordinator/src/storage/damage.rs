@@ -1,5 +1,5 @@
-//! What happens to every file of a data directory, and what must come of it: exactly what was acknowledged, or an error that
-//! names the file and the way out. Never anything else.
+//! Tests that damage each file of a data directory. Loading must return exactly what was acknowledged, or an error that
+//! names the file and the fix.
 
 use std::{fs, path::Path, path::PathBuf};
 

@@ -1,7 +1,7 @@
-//! The data directory of a member: the log in files of its own, the snapshot that it continues in sled.
+//! A member's data directory: the log in segment files, and the snapshot that it continues in sled.
 //!
-//! `lock`, `raft/` (sled: whose directory this is, snapshots), `log/` (segments, and how far they were acknowledged). A record
-//! of the log names its snapshot, so that one write of the log is what makes a change of both happen.
+//! It contains `lock`, `raft/` (sled: the member's identity, snapshots) and `log/` (segments, and how far they were
+//! acknowledged). A log record names its snapshot, so one write to the log changes both atomically.
 
 use std::{
     fs::{self, File, Permissions},
@@ -377,11 +377,12 @@ impl At {
         let has_log = self.data_dir.join(LOG).exists();
         let lost = |file: &str, what: &str| self.damaged(self.data_dir.join(file), what.to_owned());
         match label.format {
-            None if has_log => Err(lost(SLED, "it is empty, and a log is there")),
+            None if has_log => Err(lost(SLED, "it is empty, but a log exists")),
             None => self.begin(sled, label, &Stored::default()),
-            Some(FORMAT_IN_SLED) if has_log => {
-                Err(lost(LOG, "it continues a newer state than is there"))
-            }
+            Some(FORMAT_IN_SLED) if has_log => Err(lost(
+                LOG,
+                "it continues a newer snapshot than the stored one",
+            )),
             Some(FORMAT_IN_SLED) => {
                 self.check_member(&label)?;
                 let stored = sled.call(|tree| tree.read_format_1());

@@ -1,4 +1,4 @@
-//! The few things that the log does to files, behind a trait: real ones here, in tests ones that forget what was not synced.
+//! The log's file operations, behind a trait. Tests replace them with files that lose unsynced data.
 
 use std::{
     fs::{self, File},

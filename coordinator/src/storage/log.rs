@@ -1,7 +1,7 @@
-//! The log of a member in files of its own: a group commit is one record, one write and one flush.
+//! A member's Raft log in segment files: a group commit is one record, one write and one flush.
 //!
-//! Segments are written in place, over zeros or what a segment held that is no longer needed: a flush then carries data only,
-//! no change of the file's size. What is missing or wrong is never taken for the end: see `open`.
+//! Segments are written in place, over zeros or obsolete data, so a flush carries only data and no change of file size.
+//! Missing or damaged data is never mistaken for the end of the log: see `open`.
 
 use std::{collections::VecDeque, io, path::PathBuf};
 

@@ -1,4 +1,4 @@
-//! A storage in memory, for tests: the plain meaning of batches, and what the storage on disk is compared with.
+//! An in-memory storage for tests: the reference with which the on-disk storage is compared.
 
 use std::sync::{Arc, Mutex, PoisonError};
 

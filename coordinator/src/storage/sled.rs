@@ -1,7 +1,8 @@
-//! What lies in sled: whose directory this is, and the snapshots of the state. One tree, used on a thread of its own.
+//! The data in sled: the identity of the directory's member, and snapshots of the state. One tree, used on its own
+//! thread.
 //!
-//! sled's own flush writes no file metadata and does not reach the disk's cache on Linux, so the file is flushed here too;
-//! and values large enough for files of their own would not be flushed at all, so every value is cut into small pieces.
+//! On Linux, sled's own flush writes no file metadata and does not flush the disk's cache, so the file is flushed here
+//! too. Values large enough for separate files would not be flushed at all, so every value is split into small pieces.
 
 use std::{fs::File, io, path::Path, thread, time::Duration};
 

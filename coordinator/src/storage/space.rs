@@ -1,4 +1,4 @@
-//! How much space there is for the data, and when it is time to say so.
+//! Measures the free space of the data directory, and decides when to report that it is low.
 
 use std::{fmt, path::Path, time::SystemTime};
 

@@ -1,4 +1,4 @@
-//! Each piece of the leader's housekeeping in a store. When it is due stands in `keeper`.
+//! The leader's maintenance tasks in a store. `keeper` schedules them.
 
 use std::time::Duration;
 
@@ -25,7 +25,7 @@ const GRACE_MS: u64 = DAY_MS;
 
 /// A collection has to wait. Nothing is wrong with the store.
 #[derive(Debug, thiserror::Error)]
-#[error("a backup, restore or collection of {0} is under way: try again after it")]
+#[error("a backup, restore or garbage collection of {0} is under way: try again after it")]
 pub(super) struct Busy(pub ReplicaSetName);
 
 impl Stores {
@@ -51,7 +51,7 @@ impl Stores {
             .put_topology(now_ms, topology_file(&state, now_ms))
             .await?;
         if let Err(error) = store.trim_topologies(TOPOLOGIES_KEPT).await {
-            tracing::debug!(%error, "old backups of the topology stay; the store may be locked");
+            tracing::debug!(%error, "old backups of the topology could not be deleted; the store may be locked");
         }
         Ok(())
     }
@@ -66,7 +66,7 @@ impl Stores {
             manifests.append(&mut store.backups(shelf).await?);
         }
         let coverage = store.coverage(&ledger.shelf(ledger.policy.lineage)).await?;
-        tracing::debug!(%set, requests = store.requests(), "looked into the backup store");
+        tracing::debug!(%set, requests = store.requests(), "scanned the backup store");
         let gap = manifests
             .last()
             .map_or(0, |it| coverage.gaps.subtract(&it.gtid_low).count());
@@ -82,7 +82,7 @@ impl Stores {
             let why = if !manifests.iter().any(|it| it.id == backup.id) {
                 "its manifest is missing or damaged"
             } else if is_passed && coverage.diverged_backups.contains(&backup.id) {
-                "it may hold writes that a failover took back"
+                "it may contain unacknowledged writes that a failover discarded"
             } else {
                 continue;
             };
@@ -157,7 +157,7 @@ impl Stores {
                     &ledger,
                     Finding::Damaged {
                         id,
-                        why: "objects of it are missing or damaged".to_owned(),
+                        why: "some of its objects are missing or damaged".to_owned(),
                     },
                 )
                 .await?;
@@ -193,7 +193,8 @@ impl Stores {
         }
         let swept = timeout_at(deadline, sweep(&ledger, &self.catalog, false, sum)).await;
         self.note(&ledger, Finding::CollectionEnds).await?;
-        swept.context("there was more to delete than one collection has time for")?
+        swept
+            .context("garbage collection reached its time limit before it had deleted everything")?
     }
 }
 

@@ -1,4 +1,4 @@
-//! When the leader does its housekeeping in the stores. It keeps nothing that the next leader would miss.
+//! Schedules the leader's maintenance tasks in the stores. It keeps no state that the next leader would need.
 
 use std::{collections::BTreeMap, mem::discriminant, sync::Arc, time::Duration};
 
@@ -175,7 +175,7 @@ impl Keeper {
             Err(error) => Some(format!("{error:#}")),
         };
         if problem.is_some() && problem != turn.problem {
-            tracing::warn!(?chore, problem, "work in a backup store has failed");
+            tracing::warn!(?chore, problem, "maintenance of a backup store has failed");
         }
         // A large topology or archive is gone through less often.
         turn.earliest = now + took * 4;

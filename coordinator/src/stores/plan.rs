@@ -1,4 +1,4 @@
-//! From what an operator asks for to the exact position of one replica set.
+//! Resolves an operator's restore target to an exact position in one replica set's history.
 
 use std::time::Duration;
 
@@ -128,7 +128,7 @@ impl Ledger {
             }
         }
         Err(StoreError::Unreachable(format!(
-            "only backup {id} reaches that moment, and it is damaged or deleted: --backup {id} tries it all the same"
+            "only backup {id} reaches that point in time, and it is damaged or deleted: use --backup {id} to try it anyway"
         )))
     }
 

@@ -1,4 +1,4 @@
-//! Records as tools write, read and watch them: on any member, from any revision, however slow.
+//! Tests of the records API: write, read and watch on any member, from any revision, with slow readers too.
 
 use prost::Message as _;
 use tonic::Request;
@@ -296,7 +296,7 @@ async fn a_watch_of_one_kind_sees_only_that() {
     let mut bad = request;
     bad.kinds = vec!["cells".to_owned()];
     let status = client.watch(bad).await.unwrap_err();
-    assert!(status.message().contains("there is: cell"), "{status}");
+    assert!(status.message().contains("the kinds are: cell"), "{status}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

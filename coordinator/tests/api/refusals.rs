@@ -1,5 +1,5 @@
-//! What operators ask for and is refused from the leader's state stays refused under the request's id: on its way may still be an
-//! earlier attempt, which arrives when the state has become one that it fits.
+//! Tests that a refused request stays refused under its request id, even if a delayed earlier attempt arrives when the
+//! state would allow it.
 
 use vt_proto::wire::{
     AddCoordinatorRequest, ApplySchemaRequest, ApplyVschemaRequest, CreateKeyspaceRequest,

@@ -1,4 +1,4 @@
-//! A real process on damaged files: it ends with the sentence that names the file and the way out, never with a signal.
+//! Tests that a real process with damaged files exits with an error that names the file and the fix, never by a signal.
 
 use std::{
     env,

@@ -1,4 +1,5 @@
-//! Three coordinators in one process, on ports and directories of their own: what is acknowledged outlives their deaths.
+//! Tests with three coordinators in one process, each with its own ports and directory: acknowledged writes survive
+//! their failures.
 #![expect(
     clippy::unwrap_used,
     reason = "a test ends where something unexpected happens"

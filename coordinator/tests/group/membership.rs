@@ -1,5 +1,5 @@
-//! Operators and real processes: a group grows, loses a member and replaces it, shrinks, is backed up, restored, and recovered after its
-//! majority is lost.
+//! Operators and real processes: a group grows, loses a member and replaces it, shrinks, is backed up, restored, and
+//! recovered after its majority is lost.
 
 use std::{
     collections::BTreeMap,

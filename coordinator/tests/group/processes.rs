@@ -1,4 +1,4 @@
-//! Three real processes and `kill -9`: whatever a client was told is done is there afterwards.
+//! Tests with three real processes and `kill -9`: every write that was confirmed to a client survives.
 
 use std::{
     fs::{self, File},

@@ -1,4 +1,4 @@
-//! What is wrong with the backups of a replica set, and what to do about it. `vtctl` and the metrics show the same list.
+//! Lists the problems with a replica set's backups, and how to fix each. `vtctl` and the metrics show the same list.
 
 use vt_proto::{
     backups::{Backup, BackupState, HOUR_MS},
@@ -86,7 +86,7 @@ fn behind(scene: &Scene<'_>, stock: &Stocktaking) -> Option<String> {
         / 1_000;
     let why = match scene.archive() {
         Some(report) => report.problem.as_deref().unwrap_or("it is catching up"),
-        None => "no tablet archives; see `vtctl tablet list`",
+        None => "no tablet is archiving the binary log; see `vtctl tablet list`",
     };
     Some(format!("the archive is {seconds} s behind: {why}"))
 }
@@ -95,7 +95,7 @@ fn space(scene: &Scene<'_>, _: &Stocktaking) -> Option<String> {
     let mut reports = scene.tablets().filter_map(|it| scene.answer(&it.alias));
     let short = reports.find(|it| it.tasks.as_ref().is_some_and(|it| it.short_of_space))?;
     Some(format!(
-        "{} is short of disk space and purges binary logs early, even unarchived ones: make room",
+        "{} is short of disk space and purges binary logs early, even unarchived ones: free disk space",
         short.tablet.alias
     ))
 }

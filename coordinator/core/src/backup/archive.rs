@@ -1,4 +1,4 @@
-//! Which tablet archives the binary log, and what the records learn from it.
+//! Chooses the tablet that archives the binary log, and updates the records from its reports.
 
 use std::cmp::Reverse;
 
@@ -38,12 +38,12 @@ pub(super) fn decide(scene: &Scene<'_>) -> Option<Commit> {
         .fresh_ms
         .max(scene.now.unix_ms.saturating_sub(CHECKPOINT_MS));
     if report.diverged && !is_copying && scene.backups().all(|it| it.asked_ms <= break_ms) {
-        let what = "begins because the archive has diverged from the primary";
+        let what = "was started because the archive has diverged from the primary";
         return Some(scene.with_backup(scene.new_backup(), EventKind::ArchiveGap, what));
     }
     if !scene.policy.gap.contains(&report.gap) && !is_copying {
         let what = format!(
-            "begins because {} were purged before they were archived",
+            "was started because transactions {} were purged before they were archived",
             report.gap
         );
         let mut commit = scene.with_backup(scene.new_backup(), EventKind::ArchiveGap, &what);

@@ -1,4 +1,4 @@
-//! Dates in UTC, for ids and retention. A pure crate has no library for time.
+//! UTC date arithmetic for backup ids and retention. This crate is pure, so it uses no time library.
 
 use vt_proto::backups::DAY_MS;
 

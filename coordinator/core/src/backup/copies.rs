@@ -1,4 +1,5 @@
-//! A backup from its request to its proof: it gets a tablet, is copied, gets a tablet again, and is verified.
+//! The steps of a backup: choose a tablet, copy its data, choose a tablet again, and verify the backup by a test
+//! restore.
 
 use vt_proto::{
     audit::EventKind,
@@ -37,10 +38,10 @@ pub(super) fn decide(scene: &Scene<'_>) -> Option<Commit> {
                 attempt: backup.attempt + 1,
                 ..backup.clone()
             };
-            let mut what = format!("gets a test restore on {worker}");
+            let mut what = format!("is being verified by a test restore on {worker}");
             if backup.state == BackupState::Copying {
                 begun.lineage = scene.policy.lineage;
-                what = format!("is copied from {worker}");
+                what = format!("is being copied from {worker}");
             }
             Some(scene.with_backup(begun, EventKind::BackupBegun, &what))
         }
@@ -139,7 +140,7 @@ fn failed(
     let (kind, what) = match backup.state {
         BackupState::Damaged => (EventKind::BackupDamaged, "cannot be restored"),
         BackupState::Failed => (EventKind::BackupFailed, "has failed"),
-        _ if backup.is_under_way() => (EventKind::BackupYielded, "is tried again"),
+        _ if backup.is_under_way() => (EventKind::BackupYielded, "will be retried"),
         _ => (EventKind::BackupFailed, "could not be verified"),
     };
     let what = format!("{what}: {error}");

@@ -1,7 +1,8 @@
-//! A replica set that goes on after an accepted loss begins a new lineage.
+//! Starts a new lineage when a replica set continues after an accepted loss of writes.
 //!
-//! Within a lineage, whatever a failover does not keep was never acknowledged, and is in no restore. After an accepted loss the archive may
-//! have the only copy of acknowledged writes, so the old lineage must not hear how its last epoch ended.
+//! Within a lineage, a transaction that a failover discards was never acknowledged, and no restore includes it. After
+//! an accepted loss the archive may have the only copy of acknowledged writes, so the end of the last epoch must not be
+//! recorded in the old lineage.
 
 use vt_proto::{
     audit::EventKind,
@@ -42,7 +43,7 @@ pub(super) fn decide(scene: &Scene<'_>) -> Option<Commit> {
     };
     let policy = old.forked(set.epoch, origin, scene.now.unix_ms);
     let message = format!(
-        "{} begins lineage {} after an accepted loss: `vtctl restore --to TIME` with a time before now reaches the archived writes",
+        "{} starts lineage {} after an accepted loss of writes: to recover the archived writes, run `vtctl restore --to TIME` with a time before this event",
         set.name, set.epoch
     );
     let policy = RecordValue::BackupPolicy(policy);

@@ -1,4 +1,5 @@
-//! Records -> the tasks of one tablet. Never of health, like the rest of a desired state.
+//! Computes a tablet's backup and restore tasks. Like the rest of a desired state, they depend on records only, never
+//! on health.
 
 use vt_proto::{
     backups::{Backup, BackupState, Restore, RestoreKind, RestoreState},

@@ -1,7 +1,8 @@
-//! How a restore goes on.
+//! The steps of a restore.
 //!
-//! Tablets restore into a directory next to their own. Until all have done so, a failure or a cancellation changes nothing. Then one
-//! commit tells them to start on it; for a whole replica set that commit also begins a new lineage.
+//! Tablets restore into a directory next to their data directory. Until all have finished, a failure or a cancellation
+//! changes nothing. Then one commit tells them to start on the restored data; for a whole replica set that commit also
+//! starts a new lineage.
 
 use std::cmp::Reverse;
 
@@ -31,7 +32,7 @@ pub(crate) fn installing(state: &State, set: &ReplicaSetName) -> Option<String> 
     let restore = restores_of(state, set)
         .find(|it| it.kind == RestoreKind::ReplicaSet && it.state == RestoreState::Installing)?;
     Some(format!(
-        "its tablets start on the data of {}: see `vtctl restore list`, and delete a tablet that cannot",
+        "its tablets are starting on the data of restore {}: see `vtctl restore list`, and delete any tablet that cannot start",
         restore.id
     ))
 }
@@ -57,7 +58,9 @@ pub(crate) fn of_older_lineage(state: &State, report: &Report) -> Option<String>
 pub(crate) fn interrupted(mut restore: Restore) -> Restore {
     if restore.is_under_way() {
         restore.state = RestoreState::Failed;
-        restore.error = Some("the coordinators began again from a copy of the topology".to_owned());
+        restore.error = Some(
+            "interrupted: the coordinators were restored from a copy of the topology".to_owned(),
+        );
     }
     restore
 }
@@ -150,7 +153,7 @@ fn done(scene: &Scene<'_>, restore: &Restore, facts: &RestoreFacts) -> Commit {
     scene.with_restore(
         done,
         EventKind::RestoreDone,
-        &format!("is done, at {}", facts.gtid),
+        &format!("has finished, at GTID set {}", facts.gtid),
     )
 }
 
@@ -206,11 +209,11 @@ fn stage(scene: &Scene<'_>, restore: &Restore) -> Step {
         return Ok(None);
     };
     if staged.iter().flatten().any(|it| it.gtid != facts.gtid) {
-        return Err("the tablets have reached different positions".to_owned());
+        return Err("the tablets were restored to different GTID positions".to_owned());
     }
     if let Some(report) = reports.iter().find(|it| !restore.replace && has_data(it)) {
         return Err(format!(
-            "{} has got data meanwhile: use --replace to set them aside",
+            "{} has received data since the restore began: use --replace to move that data aside",
             report.tablet.alias
         ));
     }
@@ -246,7 +249,10 @@ fn stage(scene: &Scene<'_>, restore: &Restore) -> Step {
 /// The set forms again of the tablets that have the restored data. The others are deleted.
 fn begin_lineage(scene: &Scene<'_>, restore: Restore, gtid: &GtidSet) -> Result<Commit, String> {
     let (state, epoch) = (scene.state, restore.epoch);
-    let what = format!("begins lineage {epoch} of {} at {gtid}", scene.set.name);
+    let what = format!(
+        "starts lineage {epoch} of {} at GTID set {gtid}",
+        scene.set.name
+    );
     let mut commit = scene.with_restore(restore.clone(), EventKind::RestoreInstalling, &what);
     for alias in scene
         .tablets()
@@ -255,7 +261,7 @@ fn begin_lineage(scene: &Scene<'_>, restore: Restore, gtid: &GtidSet) -> Result<
     {
         if scene.answer(alias).is_some() {
             return Err(format!(
-                "{alias} has appeared meanwhile and may have newer data: look at it, and restore again"
+                "{alias} appeared during the restore and may have newer data: check its data, then restore again"
             ));
         }
         commit.delete(state, RecordKey::Tablet(alias.clone()));
@@ -285,7 +291,10 @@ fn begin_lineage(scene: &Scene<'_>, restore: Restore, gtid: &GtidSet) -> Result<
 }
 
 fn install(scene: &Scene<'_>, restore: &Restore) -> Step {
-    let facts = restore.facts.as_ref().ok_or("nothing was staged")?;
+    let facts = restore
+        .facts
+        .as_ref()
+        .ok_or("no restored data is ready to install")?;
     let is_whole_set = restore.kind == RestoreKind::ReplicaSet;
     let left = || {
         restore

@@ -1,5 +1,5 @@
-//! Which backups expire. Only proven backups count, and ages are measured from the newest proven one: when backups stop or fail,
-//! nothing expires.
+//! Decides which backups expire. Only verified backups count, and ages are measured from the newest verified one, so
+//! nothing expires when backups stop or fail.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,4 @@
-//! What decisions about the backups of one replica set look at, and the commits that they make.
+//! The context for decisions about one replica set's backups, and helpers that build their commits.
 
 use vt_proto::{
     audit::EventKind,

@@ -1,4 +1,4 @@
-//! When a backup or a proof is due. Schedules are in UTC; a time that was missed is made up for once.
+//! Decides when a backup or a test restore is due. Schedules are in UTC; a missed time is made up for once.
 
 use vt_proto::{
     audit::EventKind,
@@ -35,7 +35,7 @@ pub(super) fn decide(scene: &Scene<'_>) -> Option<Commit> {
         return Some(scene.with_backup(
             scene.new_backup(),
             EventKind::BackupAsked,
-            "is due by the schedule",
+            "was started by the schedule",
         ));
     }
     let newest = newest.filter(|_| rules.archive || rules.every_ms.is_some())?;

@@ -1,4 +1,4 @@
-//! What the leader has found or done in the store -> changes of records.
+//! Turns the results of the leader's scans and deletions in a store into changes of records.
 
 use vt_proto::{
     audit::EventKind,

@@ -1,4 +1,4 @@
-//! Which tablet does a job.
+//! Chooses the tablet that takes or verifies a backup.
 
 use vt_proto::{
     backups::{Backup, BackupState},
@@ -36,11 +36,11 @@ pub(super) fn is_needed(scene: &Scene<'_>, alias: &TabletAlias) -> Option<&'stat
     if scene.state.drains.contains_key(alias) {
         Some("is drained")
     } else if awaits_copy(alias) {
-        Some("waits for new data")
+        Some("is waiting for a copy of the primary's data")
     } else if scene.answer(alias).is_some_and(|it| it.amnesiac) {
         Some("has not caught up since its host or its data changed")
     } else if scene.is_primary(alias) && scene.tablets().any(|it| awaits_copy(&it.alias)) {
-        Some("has to give another tablet a copy")
+        Some("is needed as the source of a copy for another tablet")
     } else {
         None
     }
@@ -64,9 +64,9 @@ pub(crate) fn unfit(
             && it.lag_ms.is_none_or(|lag| lag <= LAG_MS_MAX)
     });
     if report.mysqld != MysqldState::Running || report.has_bad_disk() {
-        Some("has trouble with its mysqld or its disk")
+        Some("has a stopped or unresponsive mysqld, or a bad disk")
     } else if !scene.is_primary(alias) && !is_near {
-        Some("is not within a minute of the primary")
+        Some("is not replicating, or lags by more than a minute")
     } else {
         is_needed(scene, alias)
     }
@@ -105,10 +105,10 @@ pub(super) fn choose<'a>(scene: &Scene<'a>, backup: &Backup) -> Result<&'a Table
         match unfit(scene, backup, alias) {
             Some(why) => reasons.push(format!("{alias} {why}")),
             None if !takes_tasks(scene, alias) => reasons.push(format!(
-                "{alias} takes no tasks yet (an older agent needs an upgrade)"
+                "{alias} does not accept backup tasks yet (an older agent needs an upgrade)"
             )),
             None if busy.iter().any(|it| it.mysql.host == tablet.mysql.host) => {
-                reasons.push(format!("the host of {alias} works on another backup"))
+                reasons.push(format!("the host of {alias} is busy with another backup"))
             }
             None => fit.push(tablet),
         }

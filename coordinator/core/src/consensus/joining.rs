@@ -118,18 +118,18 @@ fn by_group(me: &Introduction, group: &Group) -> Decision {
     let Some(record) = record else {
         return if id < group.next_coordinator {
             Decision::Refuse(format!(
-                "coordinator {id} was removed from {cluster_id}, and ids are never used again: `vtctl coordinator add` names the next one"
+                "coordinator {id} was removed from {cluster_id}, and ids are never used again: `vtctl coordinator add` assigns a new id"
             ))
         } else {
             Decision::Wait(format!(
-                "{cluster_id} does not know coordinator {id}: `vtctl coordinator add` makes it known, with the id {}",
+                "{cluster_id} has no coordinator {id}: add it with `vtctl coordinator add`, which assigns the id {}",
                 group.next_coordinator
             ))
         };
     };
     if record.standing == Standing::Leaving {
         return Decision::Refuse(format!(
-            "coordinator {id} is leaving {cluster_id}: `vtctl coordinator add` names the id of another one"
+            "coordinator {id} is leaving {cluster_id}: `vtctl coordinator add` assigns a new id"
         ));
     }
     if record.directory_id.is_empty() {
@@ -138,7 +138,7 @@ fn by_group(me: &Introduction, group: &Group) -> Decision {
         Decision::Follow { cluster_id }
     } else {
         Decision::Refuse(format!(
-            "coordinator {id} of {cluster_id} had another data directory, and what it promised stands there: put that one back, \
+            "coordinator {id} of {cluster_id} had another data directory, which holds its Raft votes and log: put that directory back, \
              or replace the member with `vtctl coordinator replace {id}`"
         ))
     }
@@ -155,7 +155,7 @@ fn begin(me: &Introduction, formats: u32, answers: &BTreeMap<u64, Option<Answer>
         };
         if answer.from.member_id != *id || answer.from.members != me.members {
             return Decision::Wait(format!(
-                "coordinator {id} at {} calls itself {} and has another list of members: compare [members] of both configurations",
+                "coordinator {id} at {} reports the id {} and has another list of members: compare [members] of both configurations",
                 me.members[id], answer.from.member_id
             ));
         }
@@ -164,13 +164,13 @@ fn begin(me: &Introduction, formats: u32, answers: &BTreeMap<u64, Option<Answer>
     // Every one of them must say that it is new: one that is not there may hold the cluster's data.
     if !missing.is_empty() {
         return Decision::Wait(format!(
-            "a new group begins when all of its members are there: start coordinator {}",
+            "a new group forms only when all of its members are running: start coordinator {}",
             missing.join(", ")
         ));
     }
     if !FIRST_MEMBERS.contains(&me.members.len()) {
         return Decision::Refuse(format!(
-            "a new group has 1, 3 or 5 members, and [members] names {}",
+            "a new group needs 1, 3 or 5 members, but [members] lists {}",
             me.members.len()
         ));
     }
@@ -357,6 +357,6 @@ mod tests {
             (id, Some(Answer { from, group: None }))
         });
         let even = decide(&introduction(1, "d1", 4), 1, &answers.collect());
-        assert!(matches!(even, Decision::Refuse(why) if why.contains("names 4")));
+        assert!(matches!(even, Decision::Refuse(why) if why.contains("lists 4")));
     }
 }

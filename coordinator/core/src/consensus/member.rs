@@ -97,7 +97,7 @@ pub enum MemberError {
         source: CodecError,
     },
     #[error(
-        "the data directory is of cluster {bound}, and the topology in it of {held}: a recovery was interrupted, so do it again with `vt-coordinator recover`"
+        "the data directory belongs to cluster {bound}, but the topology in it to {held}: a recovery was interrupted; run `vt-coordinator recover` again"
     )]
     Halfway { bound: String, held: String },
     #[error("the stored log cannot be used")]

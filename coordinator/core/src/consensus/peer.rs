@@ -95,7 +95,7 @@ impl Membership {
 /// Why a proposal was not taken.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProposeError {
-    #[error("this member does not lead")]
+    #[error("this member is not the leader")]
     NotLeader,
     #[error("too many proposals are waiting to be committed: try again")]
     Busy,
@@ -108,7 +108,7 @@ pub enum ProposeError {
 pub enum PeerError {
     #[error("the stored log is not usable: {reason}")]
     Stored { reason: String },
-    #[error("raft refuses")]
+    #[error("the Raft library rejected the operation")]
     Raft(#[from] raft::Error),
 }
 

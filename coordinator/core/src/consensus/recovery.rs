@@ -69,7 +69,7 @@ pub fn restored(
         ..State::new(cluster::successor(&old.cluster_id, unix_ms))
     };
     let message = format!(
-        "coordinator {} begins a group of its own, {why}: all was true at log index {}; it goes on at {index}",
+        "coordinator {} starts a new group ({why}): the topology is as of log index {}; the log continues at index {index}",
         me.id, old.applied
     );
     for Versioned { value, .. } in old.records() {

@@ -1,4 +1,4 @@
-//! Who becomes primary and who acknowledges afterwards. It picks among facts; it does not judge whether it is time.
+//! Chooses the next primary and its ackers. It does not decide whether a change of primary is needed.
 
 use std::collections::BTreeSet;
 
@@ -15,7 +15,7 @@ use crate::failover::durability;
 use crate::log::format;
 
 /// The operator's way out where an answer is waited for that will never come.
-pub const OR_GIVE_UP: &str = "; whoever is gone for good, its host off or wiped, is given up by `vtctl tablet delete ALIAS --accept-loss`";
+pub const OR_GIVE_UP: &str = "; if a tablet is permanently lost and its host is off or wiped, run `vtctl tablet delete ALIAS --accept-loss`";
 
 /// A tablet that is silent for longer is more than late.
 const GONE_MS: u64 = 3_000;
@@ -442,7 +442,7 @@ pub fn prospect(situation: &Situation<'_>) -> Result<GtidSet, String> {
     }
     if sets.len() < needed {
         return Err(format!(
-            "{} of {} ackers answer with intact data and a healthy disk and {needed} are needed to find every acknowledged write: bring back {}{}",
+            "{} of {} ackers answer with intact data and a healthy disk, but {needed} are needed to find every acknowledged write: bring back {}{}",
             sets.len(),
             record.ackers.len(),
             Vec::from_iter(missing.iter().map(ToString::to_string)).join(" or "),
@@ -474,7 +474,7 @@ pub fn prospect(situation: &Situation<'_>) -> Result<GtidSet, String> {
         false if start.contains(&maximum) && has_spare() => return Ok(start.clone()),
         false => {
             return Err(format!(
-                "no tablet that answers has the start of the epoch ({start}): bring back the primary or another that has it"
+                "no reachable tablet has the transactions that the epoch started with ({start}): bring back the primary or another tablet that has them"
             ));
         }
     }
@@ -485,7 +485,7 @@ pub fn prospect(situation: &Situation<'_>) -> Result<GtidSet, String> {
     };
     if !sets.iter().any(able) {
         return Err(format!(
-            "no acker that has the most can be promoted{}",
+            "none of the most advanced ackers can be promoted{}",
             hindrance(situation)
         ));
     }
@@ -497,7 +497,7 @@ fn hindrance(situation: &Situation<'_>) -> String {
     let mut ackers = situation.record().ackers.iter();
     let found = ackers.find_map(|acker| {
         let error = situation.answer(acker).and_then(cannot_apply);
-        let applying = error.map(|error| format!(": {acker} cannot apply it: {error}"));
+        let applying = error.map(|error| format!(": {acker} cannot apply its relay log: {error}"));
         let rows = || lacking(situation, acker);
         applying.or_else(|| Some(format!(": {acker} lacks the rows of {}", rows()?)))
     });

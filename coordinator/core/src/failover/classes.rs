@@ -1,5 +1,8 @@
-//! The classes of failure: what shows them, what is done about them, within what bound; and which are only shown, or not even that.
-//! Documentation is drawn from it. The code that acts stands elsewhere; a bound that is a constant there is named by it here.
+//! The failure classes: how each is detected, what is done about it and how fast, and which are only reported or not
+//! detected at all.
+//!
+//! A table of the manual is generated from this list. The code that acts is in other modules; the time limits here
+//! refer to its constants.
 
 use super::{
     copying::WAITING_MS,
@@ -62,17 +65,17 @@ macro_rules! class {
 pub const CLASSES: &[Class] = &[
     class!(
         "F1",
-        "the primary's mysqld ended",
+        "the primary's mysqld exited",
         "the guard, its parent, saw it exit",
         Acts,
-        "failover; where too few ackers answer it starts again in place",
-        "at once; a start in place counts as failed after {} ms",
+        "failover; if too few ackers answer, mysqld is restarted in place",
+        "at once; a restart in place counts as failed after {} ms",
         RESTART_PATIENCE_MS
     ),
     class!(
         "F2",
-        "the primary's host is gone or cut off",
-        "its agent is silent, and most of its ackers do not hear it",
+        "the primary's host is down or unreachable",
+        "its agent is silent, and most of its ackers get no heartbeat from it",
         Acts,
         "failover",
         "{} ms of silence",
@@ -80,18 +83,18 @@ pub const CLASSES: &[Class] = &[
     ),
     class!(
         "F3",
-        "the primary and too many ackers are gone",
-        "the same, and fewer answers than acknowledged writes need",
+        "the primary and too many ackers are down",
+        "the same, and too few ackers answer to find every acknowledged write",
         Shown,
-        "`blocked` names who would unblock it; nothing is lost and nothing guessed",
+        "`blocked` lists the tablets to bring back; no write is lost, and no primary is chosen by guessing",
         "until one of them is back"
     ),
     class!(
         "F4",
-        "only the coordinators do not hear the primary",
-        "its agent is silent, and its ackers hear it",
+        "only the coordinators cannot reach the primary",
+        "its agent is silent, but its ackers get its heartbeats",
         Shown,
-        "nothing is done while ackers hear it; `blocked` says so",
+        "no failover while its ackers get heartbeats; `blocked` reports it",
         "none"
     ),
     class!(
@@ -99,7 +102,7 @@ pub const CLASSES: &[Class] = &[
         "a partition with the primary on the smaller side",
         "as F2",
         Acts,
-        "failover; the old primary gets no acknowledgement meanwhile and is fenced when it is heard again",
+        "failover; the old primary gets no acknowledgements meanwhile, and is fenced when it is reachable again",
         "{} ms of silence",
         SILENCE_MS
     ),
@@ -108,7 +111,7 @@ pub const CLASSES: &[Class] = &[
         "a partition with replicas on the smaller side",
         "an acker's agent does not answer",
         Acts,
-        "the primary locks it out, and it leaves the ackers; back again, it is let in once it has stopped to acknowledge",
+        "the primary locks its replication account, and it is removed from the ackers; when it returns, it may connect once it has stopped acknowledging",
         "{} ms; each step {} ms",
         LOST_MS,
         STEP_MS
@@ -116,18 +119,18 @@ pub const CLASSES: &[Class] = &[
     class!(
         "F7",
         "the primary's mysqld hangs",
-        "it does not answer its agent, and most of its ackers do not hear it",
+        "it does not answer its agent, and most of its ackers get no heartbeat from it",
         Acts,
-        "failover; the old one is killed",
-        "{} ms after the answers are late",
+        "failover; the old primary's mysqld is killed",
+        "{} ms after its answers become overdue",
         UNRESPONSIVE_MS
     ),
     class!(
         "F8",
-        "the primary has too much to do",
-        "its agent's row hangs while its disk is well",
+        "the primary is overloaded",
+        "the agent's heartbeat write hangs, but the disk probe succeeds",
         Acts,
-        "an alarm, never a failover; a switchover when it lasts and another is fit",
+        "an alarm, never a failover; a switchover if it lasts and a replica can take over",
         "{} ms, not again within {} ms",
         SATURATED_MS,
         SATURATED_PAUSE_MS
@@ -135,9 +138,9 @@ pub const CLASSES: &[Class] = &[
     class!(
         "F9",
         "the primary's disk is full",
-        "the agent's block finds no space; mysqld says that it waits for space",
+        "the agent's disk probe finds no space; mysqld reports that it waits for space",
         Acts,
-        "switchover while writes return, failover when they hang; not without an acker with a healthy disk",
+        "switchover while writes complete, failover when they hang; both need an acker with a healthy disk",
         "{} ms, {} ms when they hang, not again within {} ms",
         BAD_DISK_MS,
         HANGING_MS,
@@ -146,59 +149,59 @@ pub const CLASSES: &[Class] = &[
     class!(
         "F10",
         "the primary's disk stalls or fails",
-        "the agent's block does not arrive, and its row hangs",
+        "the agent's disk probe does not complete, and its heartbeat write hangs",
         Acts,
-        "as F9; a disk that stalls while writes return is only shown",
+        "as F9; a disk that stalls while writes complete is only reported",
         "{} ms, {} ms when they hang",
         BAD_DISK_MS,
         HANGING_MS
     ),
     class!(
         "F11",
-        "an agent is dead, its mysqld lives",
-        "the agent is silent, and the ackers hear the primary",
+        "an agent is dead, but its mysqld runs",
+        "the agent is silent, but the ackers get the primary's heartbeats",
         Shown,
-        "none: mysqld goes on under its guard, for however long; `blocked` says so",
+        "none: mysqld keeps running under its guard, with no time limit; `blocked` reports it",
         "none"
     ),
     class!(
         "F12",
-        "a primary's host is cut off from the coordinators alone",
+        "a primary's host is cut off from the coordinators only",
         "as F4",
         Shown,
-        "none: it goes on serving",
+        "none: it keeps serving",
         "none"
     ),
     class!(
         "F13",
-        "a replica's thread has stopped",
+        "a replication thread has stopped",
         "the agent sees it",
         Acts,
-        "the thread is started again. One that the source refuses is copied from the primary",
+        "the thread is restarted; if the source refuses the replica, its data is replaced by a copy of the primary's",
         "at once"
     ),
     class!(
         "",
         "a replica cannot apply what it received",
-        "its applier stops on an error, and starting it again does not help",
+        "its applier stops on an error, and a restart does not help",
         Acts,
-        "an acker leaves the ackers first; then its data are replaced by a copy of the primary's. Meanwhile it is no successor",
+        "an acker is first removed from the ackers; then its data is replaced by a copy of the primary's. Meanwhile it cannot be promoted",
         "15 s; the next copy for this reason not within 10 minutes"
     ),
     class!(
         "F14",
-        "a replica has transactions that nobody kept",
-        "its set against the record's history",
+        "a replica has errant transactions",
+        "its GTID set, compared with the recorded history of epochs",
         Acts,
-        "an acker leaves the ackers first; then its data are replaced by a copy of the primary's",
+        "an acker is first removed from the ackers; then its data is replaced by a copy of the primary's",
         "as soon as it is connected"
     ),
     class!(
         "F15",
-        "semi-sync is set otherwise than ordered",
-        "the agent sees it at each look",
+        "the semi-sync settings differ from the desired state",
+        "the agent sees it at each check",
         Acts,
-        "set as ordered; of an open primary `vtctl events` tells from which GTIDs on writes were unprotected (`primary.unprotected`). A primary that lives is not replaced by one that lacks what it confirmed. What was acknowledged by a stranger meanwhile is not noticed",
+        "the settings are reset; for an open primary, `vtctl events` shows from which GTIDs on writes were unprotected (`primary.unprotected`). A running primary is not replaced by a replica that lacks writes which it confirmed. Acknowledgements from an outside replica in that time are not detected",
         "at once"
     ),
     class!(
@@ -206,7 +209,7 @@ pub const CLASSES: &[Class] = &[
         "the primary is read-only",
         "the agent sees it",
         Acts,
-        "the primary of the present epoch is opened again, nobody else",
+        "the primary of the current epoch is made writable again; no other tablet is",
         "at once"
     ),
     class!(
@@ -214,72 +217,72 @@ pub const CLASSES: &[Class] = &[
         "a replica is writable",
         "the agent sees it",
         Acts,
-        "closed; what was written meanwhile is F14",
+        "it is made read-only; what was written meanwhile is handled as F14",
         "at once"
     ),
     class!(
         "F18",
         "two primaries",
-        "a higher epoch than its own is promised by enough others",
+        "enough other tablets have promised a higher epoch than the older primary's",
         Acts,
-        "the older one can get no acknowledgement, is fenced, and routers refuse its epoch",
+        "the older primary can get no acknowledgements and is fenced, and routers refuse its epoch",
         "at once"
     ),
     class!(
         "F19",
-        "most coordinators are gone",
-        "nobody leads",
+        "most coordinators are down",
+        "there is no leader",
         Shown,
-        "queries go on, nothing fails over; `vt_coordinator_leader` is for an alert",
+        "queries continue, but nothing fails over; alert on `vt_coordinator_leader`",
         "none"
     ),
     class!(
         "",
         "the leading coordinator's disk hangs",
-        "its disk owes an answer; where there is nothing to write it is tried once a second",
+        "a write to its disk does not return; an idle disk is probed once a second",
         Acts,
-        "another coordinator leads; `vt_coordinator_disk_stalled` is for an alert",
+        "another coordinator becomes leader; alert on `vt_coordinator_disk_stalled`",
         "{} ms after a write began",
         DISK_STALL_MS
     ),
     class!(
         "F20",
-        "a clock jumps, or a coordinator stands still",
-        "its own ticks come late",
+        "a clock jumps, or a coordinator process is paused",
+        "its own timer ticks are late",
         Acts,
-        "no clock of the wall decides anything; what a coordinator slept through is no silence of others",
+        "no failover decision uses the wall clock; the time for which a coordinator was paused does not count as silence of agents",
         "{} ms",
         OWN_STALL_MS
     ),
     class!(
         "F21",
-        "mysqld dies again and again",
-        "the number of its lives",
+        "mysqld crashes repeatedly",
+        "the number of its starts",
         Acts,
-        "each death is F1; a start waits longer each time. The third primary that ends is told as what it may be, a statement that kills one after the other; people look for it",
+        "each crash is handled as F1, with a longer delay before each restart. When a third primary dies, the event warns that one statement may be crashing them in turn; an operator must find it",
         "3 within 10 minutes"
     ),
     class!(
         "F22",
         "a former primary returns",
-        "its promise and the record",
+        "its promised epoch, compared with the replica set's record",
         Acts,
-        "what nobody acknowledged is cut off before it starts and kept (`vtctl lost list`); what cannot be cut is replaced by a copy",
+        "unacknowledged transactions are cut from its binary log before it starts, and saved (`vtctl lost list`); if they cannot be cut, its data is replaced by a copy",
         "at once"
     ),
     class!(
         "F23",
-        "an account statement that waits for an acknowledgement locks everybody out",
-        "the agent's row waits for acknowledgements, and most ackers run and do not hear the primary",
+        "an account statement that waits for an acknowledgement blocks all logins",
+        "the heartbeat write waits for acknowledgements, and most ackers run but get no heartbeat from the primary",
         Acts,
-        "failover; the same for a primary that is cut off from its ackers alone",
-        "{} ms after both are late",
+        "failover; the same for a primary that is cut off from its ackers only",
+        "{} ms after both are overdue",
         CUT_OFF_MS
     ),
     class!(
         "",
         "acknowledgements do not arrive, on a link that flaps or loses one direction",
-        "the agent's row waits for them, and as many ackers as it needs have received it",
+        "the heartbeat write waits for them, although enough ackers have received it",
         Acts,
         "failover",
         "{} ms",
@@ -287,30 +290,30 @@ pub const CLASSES: &[Class] = &[
     ),
     class!(
         "",
-        "an acker is lost while its agent answers",
+        "an acker stops replicating while its agent answers",
         "it receives nothing",
         Acts,
-        "it leaves the ackers once it has proven that it acknowledges nothing any more",
+        "it is removed from the ackers once its agent confirms that it has stopped acknowledging",
         "{} ms; each step {} ms",
         LOST_MS,
         STEP_MS
     ),
     class!(
         "",
-        "a host is to be maintained",
+        "a host needs maintenance",
         "an operator drains it",
         Acts,
-        "its primaries hand over where another is fit, else `blocked` says who is missing; in a failover it is the last choice",
+        "its primaries switch over if a replica can take over, otherwise `blocked` says what is missing; in a failover its tablets are the last choice",
         "{} ms for a switchover, not again within {} ms",
         SWITCHOVER_MS,
         HANDOVER_PAUSE_MS
     ),
     class!(
         "",
-        "a primary's mysqld is to be stopped",
-        "its guard was told to end (`systemctl stop vt-mysqld`)",
+        "a primary's mysqld is being stopped",
+        "its guard was asked to stop (`systemctl stop vt-mysqld`)",
         Acts,
-        "the guard waits while the primary hands over, and then ends mysqld cleanly; where nobody can take over, or told again, it kills it",
+        "the guard waits for a switchover and then shuts mysqld down cleanly; if no replica can take over, or on a second request, it kills mysqld",
         "10 s"
     ),
     class!(
@@ -318,46 +321,46 @@ pub const CLASSES: &[Class] = &[
         "many primaries are silent at the same time",
         "more than 30 % of four or more replica sets",
         Acts,
-        "silence is taken for our own and proves nothing; exits still do",
+        "the coordinator suspects its own network, so silence starts no failover; an exit of mysqld still does",
         "{} ms",
         MASS_FAILURE_HOLD_MS
     ),
     class!(
         "",
-        "a replica follows the wrong source",
+        "a replica replicates from the wrong source",
         "the agent sees it",
         Acts,
-        "host and port are changed once it applies; what it received stays",
+        "host and port are changed once its applier runs; its relay log is kept",
         "at once"
     ),
     class!(
         "",
-        "an acker has forgotten what it acknowledged",
+        "an acker may have lost writes that it acknowledged",
         "since it last caught up its host restarted, its disk failed, or its data were replaced",
         Acts,
-        "its answer counts for nothing in a failover until it has caught up",
+        "a failover does not count its answer until it has caught up",
         "until then"
     ),
     class!(
         "",
-        "nobody is left who could acknowledge but one that needs a copy",
-        "commits wait, no acker replicates, and a tablet says that it needs one",
+        "the only tablet that could acknowledge needs a copy",
+        "commits wait, no acker replicates, and a tablet reports that it needs a copy",
         Acts,
-        "the primary's mysqld starts anew, because a copy waits for commits that wait; it opens when the copy acknowledges",
+        "the primary's mysqld is restarted, because CLONE waits for the waiting commits; it accepts writes when the copied tablet acknowledges",
         "{} ms",
         WAITING_MS
     ),
     class!(
         "",
-        "two tablets have one server id",
-        "ids follow from aliases, and two of these may collide",
+        "two tablets have the same server id",
+        "server ids are computed from aliases, and may collide",
         Shown,
-        "the second one is refused when it registers, and its agent says so; an id that somebody sets by hand is not noticed",
+        "the second tablet is refused when it registers, and its agent reports that; an id that was set by hand is not detected",
         "at once"
     ),
     class!(
         "",
-        "a tablet's data differ without any transaction of its own",
+        "a tablet's data differs, but it has no errant transaction",
         "none",
         NotNoticed,
         "contents are not compared",

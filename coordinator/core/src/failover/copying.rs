@@ -1,7 +1,8 @@
-//! A tablet that needs a copy of the primary's data gets none while commits wait there for acknowledgements: CLONE waits for every
-//! transaction that stands in the donor's binary log and is not committed, and gives up after minutes. Where the copy is what would
-//! acknowledge, neither ends by itself. Then the primary's mysqld starts anew: nobody was told that those commits succeeded, and after such a
-//! start it writes nothing before its ackers are connected.
+//! Breaks a deadlock between a clone and commits that wait for acknowledgements.
+//!
+//! CLONE waits for every uncommitted transaction in the donor's binary log, and gives up after minutes. If the tablet
+//! being cloned is the one that would acknowledge, neither wait ends. The primary's mysqld is then restarted: no client
+//! got an OK for those commits, and after such a restart it writes nothing until its ackers are connected.
 
 use vt_proto::{
     audit::EventKind,
@@ -43,7 +44,7 @@ pub fn free_donor(situation: &Situation<'_>, primary: &TabletAlias) -> Verdict {
     let event = situation.event(
         EventKind::FailoverFreeDonor,
         format!(
-            "{primary} starts its mysqld anew, so that {copied} can be copied from it: its commits wait for acknowledgements, and a copy waits for them"
+            "{primary} restarts its mysqld so that its data can be copied to {copied}: CLONE is blocked by commits that wait for acknowledgements"
         ),
         vec![
             ("waiting_ms".to_owned(), waiting_ms.to_string()),

@@ -1,6 +1,6 @@
-//! Hosts that are to be maintained, and tablets whose guard was told to end mysqld: their primaries hand over as in any planned
-//! switchover, as soon as another tablet is fit. Where none is, the primary stays and it is said who is missing; an emergency takes a drained
-//! tablet where nobody else has everything.
+//! Starts a switchover away from a primary whose host is drained, or whose guard was asked to stop mysqld, as soon as
+//! another tablet can take over. If none can, the primary stays and the reason is reported. A failover chooses a
+//! drained tablet only if no other has all transactions.
 
 use std::fmt;
 
@@ -85,7 +85,7 @@ pub fn alarm(situation: &Situation<'_>, primary: &TabletAlias) -> Option<String>
     let why = departure(situation, primary)?;
     if changes_schema(situation, primary) {
         return Some(format!(
-            "{primary} is {why} and hands over when its schema change is done"
+            "{primary} is {why} and will switch over when its schema change is done"
         ));
     }
     let ackers = situation.record().ackers.iter();
@@ -95,10 +95,10 @@ pub fn alarm(situation: &Situation<'_>, primary: &TabletAlias) -> Option<String>
     let is_fit = reasons.len() < situation.record().ackers.len();
     Some(match is_fit {
         true => format!(
-            "{primary} is {why} and hands over soon: a switchover was taken back a moment ago"
+            "{primary} is {why} and will switch over soon: the last switchover was taken back a moment ago"
         ),
         false => format!(
-            "{primary} is {why} and stays primary, for nobody can take over: {}",
+            "{primary} is {why} but stays primary, because no replica can take over: {}",
             reasons.join("; ")
         ),
     })

@@ -15,7 +15,7 @@ pub fn answers_needed(ackers: usize, given_up: u32, acks: u32) -> usize {
     let acks = acks as usize;
     assert!(
         acks >= 1,
-        "a durability policy asks for at least one acknowledgement"
+        "a durability policy needs at least one acknowledgement"
     );
     let of_all = (ackers + given_up as usize + 1).saturating_sub(acks);
     of_all.min(ackers).max(1)

@@ -1,4 +1,5 @@
-//! Tablets that lack rows of tables which copies leave empty. Nobody misses these rows until such a tablet is primary.
+//! Finds tablets that lack the rows of non-InnoDB tables, which a clone leaves empty. The missing rows go unnoticed
+//! until such a tablet is primary.
 
 use vt_proto::ids::TabletAlias;
 

@@ -1,9 +1,10 @@
-//! Whether a primary is dead, and on what evidence. It concludes; it decides nothing.
+//! Determines whether a primary is dead, and collects the evidence. Other modules decide what to do about it.
 //!
-//! Conclusive at once: the guard saw mysqld exit. Otherwise two silences that do not share a cause: ours (its agent is silent,
-//! or its mysqld does not answer) and its ackers' (no heartbeat). Ackers that hear it forbid the conclusion, unless its own agent
-//! says that its writes hang with its disk. A link that flaps lets both through by turns, so what an acker said a moment before
-//! counts as well. An acker's silence and the primary's waiting commits are two more (`writes`).
+//! An exit of mysqld that the guard saw is conclusive at once. Otherwise two independent signs are needed: the
+//! coordinator's (the agent is silent, or mysqld does not answer) and the ackers' (no heartbeat). Ackers that get
+//! heartbeats rule out a death, unless the primary's agent reports that both its writes and its disk hang. On a
+//! flapping link the signs alternate, so an acker's report from a moment ago counts too. Missing heartbeats together
+//! with waiting commits are another such pair (see `writes`).
 
 use vt_proto::{
     audit::EvidenceName,
@@ -80,21 +81,21 @@ pub fn death(situation: &Situation<'_>, primary: &TabletAlias) -> Option<Death> 
     let silent_ms = situation.health.silent_ms(primary, situation.now);
     let hung_ms = not_answering_ms(situation, primary);
     let why = if silent_ms > SILENCE_MS {
-        format!("its agent is silent for {silent_ms} ms")
+        format!("its agent has been silent for {silent_ms} ms")
     } else if hung_ms > UNRESPONSIVE_MS
         && !starts_anew(situation, primary)
         && !is_starved(situation.last_report(primary), hung_ms)
     {
-        format!("its mysqld does not answer its agent for {hung_ms} ms")
+        format!("its mysqld has not answered its agent for {hung_ms} ms")
     } else {
         return None;
     };
     let (unheard, mut evidence) = ackers_hear_nothing(situation, primary);
     let besides = match unheard {
-        true => "its ackers have lost it",
+        true => "its ackers have lost contact with it",
         // Nobody but its agent opens it, which hears nothing of that: a switchover was taken back meanwhile.
         false if silent_ms > SILENCE_MS && was_closed(situation, primary) => {
-            "it took no writes any more"
+            "it was no longer accepting writes"
         }
         false => return None,
     };
@@ -145,11 +146,11 @@ pub fn doubt(situation: &Situation<'_>, primary: &TabletAlias) -> Option<String>
     }
     Some(if situation.mass_failure {
         format!(
-            "the agent of {primary} is silent like many others at the same time: look at this coordinator's own network first"
+            "the agent of {primary} is silent, like those of many other primaries: check the leading coordinator's own network first"
         )
     } else {
         format!(
-            "the agent of {primary} is silent, and its ackers do not say that its mysqld is gone: start the agent, or bring back the ackers"
+            "the agent of {primary} is silent, but its ackers do not report that its mysqld is down: start the agent, or bring back the ackers"
         )
     })
 }
@@ -158,7 +159,7 @@ pub fn doubt(situation: &Situation<'_>, primary: &TabletAlias) -> Option<String>
 fn exit(situation: &Situation<'_>, primary: &TabletAlias, report: &Report) -> Option<Death> {
     let (how, startable) = match &report.mysqld {
         MysqldState::Exited { how } => (format!("its mysqld exited: {how}"), true),
-        MysqldState::Held { why } => (format!("its mysqld is kept down: {why}"), false),
+        MysqldState::Held { why } => (format!("its mysqld is being kept stopped: {why}"), false),
         _ => return None,
     };
     let restarting = situation.record().restart_after == Some(report.incarnation);
@@ -171,7 +172,7 @@ fn exit(situation: &Situation<'_>, primary: &TabletAlias, report: &Report) -> Op
         0,
         (
             format!("primary {primary}"),
-            format!("{how} (life {})", report.incarnation),
+            format!("{how} (mysqld start number {})", report.incarnation),
         ),
     );
     Some(Death {
@@ -192,8 +193,12 @@ pub fn lost_start(situation: &Situation<'_>, primary: &TabletAlias) -> Option<De
     let follows = report.promised == record.epoch && report.mysqld == MysqldState::Running;
     let lacks = record.start_gtid.subtract(received);
     let why = match cannot_apply(report) {
-        _ if !lacks.is_empty() => format!("it has lost {lacks}, with which its epoch starts"),
-        Some(error) => format!("it cannot apply what its epoch starts with: {error}"),
+        _ if !lacks.is_empty() => {
+            format!("it has lost transactions {lacks}, which its epoch starts with")
+        }
+        Some(error) => {
+            format!("it cannot apply the transactions that its epoch starts with: {error}")
+        }
         None => return None,
     };
     follows.then(|| Death {
@@ -203,7 +208,7 @@ pub fn lost_start(situation: &Situation<'_>, primary: &TabletAlias) -> Option<De
         evidence: vec![(
             format!("primary {primary}"),
             format!(
-                "received {received} (life {}, amnesiac {})",
+                "received {received} (mysqld start number {}, may have lost data: {})",
                 report.incarnation, report.amnesiac
             ),
         )],
@@ -233,7 +238,7 @@ pub fn ackers_hear_nothing(
         let says = match situation.answer(acker) {
             None => {
                 let silent_ms = situation.health.silent_ms(acker, situation.now);
-                format!("does not answer for {silent_ms} ms")
+                format!("has not answered for {silent_ms} ms")
             }
             Some(report) if report.mysqld != MysqldState::Running => {
                 format!("mysqld is {}", report.mysqld)
@@ -250,12 +255,15 @@ pub fn ackers_hear_nothing(
                 answering += u32::from(is_witness);
                 unheard += u32::from(misses && is_witness);
                 match missed_ms {
-                    _ if is_turning => "has not turned to the primary yet".to_owned(),
+                    _ if is_turning => "has not connected to this primary yet".to_owned(),
                     _ if is_starved => {
-                        format!("{}, and its host has too much to do", describe(replication))
+                        format!("{}, and its host is overloaded", describe(replication))
                     }
                     Some(ms) if hears => {
-                        format!("{}, and had lost it {ms} ms ago", describe(replication))
+                        format!(
+                            "{}, but had lost contact {ms} ms ago",
+                            describe(replication)
+                        )
                     }
                     _ => describe(replication),
                 }
@@ -294,8 +302,8 @@ fn describe(replication: Option<&Replication>) -> String {
         return "does not replicate".to_owned();
     };
     let heard = match replication.heartbeat_age_ms {
-        Some(age) => format!("heard the primary {age} ms ago"),
-        None => "has not heard the primary yet".to_owned(),
+        Some(age) => format!("last heartbeat from the primary {age} ms ago"),
+        None => "no heartbeat from the primary yet".to_owned(),
     };
     format!("IO thread is {:?}, {heard}", replication.io)
 }
@@ -318,7 +326,7 @@ pub fn repeated(situation: &Situation<'_>, death: &Death) -> (String, Vec<(Strin
     evidence.push((DEATHS.to_owned(), deaths.to_string()));
     let suspicion = match deaths >= REPEATED_DEATHS {
         true => format!(
-            "; {deaths} primaries have ended within {} minutes: a statement may kill one after the other",
+            "; {deaths} primaries have died within {} minutes: one statement may be crashing them one after the other",
             REPEATED_MS / 60_000
         ),
         false => String::new(),

@@ -1,4 +1,4 @@
-//! The finished epochs of a replica set, within their bounds.
+//! Keeps the bounded list of a replica set's finished epochs.
 
 use vt_proto::{
     gtid::GtidSet,

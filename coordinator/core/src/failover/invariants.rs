@@ -1,4 +1,4 @@
-//! What must hold of every replica set after every step, in production and in simulation.
+//! The invariants of a replica set, checked after every step in production and in simulation.
 
 use vt_proto::{
     epoch::{Epoch, Generation},
@@ -49,7 +49,7 @@ pub fn broken(state: &State, record: &ReplicaSet) -> Option<String> {
         .as_ref()
         .is_some_and(|primary| record.locked_out.contains(primary))
     {
-        return Some("the primary is to lock itself out".to_owned());
+        return Some("the primary is among the locked-out replicas".to_owned());
     }
     part_of_set(state, record).or_else(|| history(record))
 }
@@ -66,7 +66,9 @@ fn part_of_set(state: &State, record: &ReplicaSet) -> Option<String> {
         .chain(&record.ackers)
         .find(|alias| !promotable(alias))
         .map(|alias| {
-            format!("{alias} has a part in it and is no tablet of it that may be promoted")
+            format!(
+                "{alias} has a role in the replica set but is not one of its promotable tablets"
+            )
         })
 }
 
@@ -103,7 +105,7 @@ pub fn broken_growth(before: Growth, after: Growth) -> Option<String> {
     let same = before.phase == after.phase && !epoch_grew;
     if !same && !leads(before.phase, after.phase, epoch_grew) {
         return Some(format!(
-            "the table does not lead from {} to {}",
+            "the phase table has no transition from {} to {}",
             before.phase, after.phase
         ));
     }

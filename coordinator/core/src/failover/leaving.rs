@@ -1,16 +1,22 @@
-//! A lost acker leaves the set of ackers, so that the next loss is survivable again; so does one that needs a copy, which takes away
-//! what only it acknowledged. Until the last of three commits it counts.
+//! Removes a lost acker from the ackers, so that the replica set can survive the next failure. An acker that needs a
+//! copy is removed too, because the copy erases writes that only it acknowledged. It counts as an acker until the last
+//! of three commits:
 //!
-//! First it is told to stop to acknowledge. Then it has proven that it did, under an order on its disk. At last a row that the
-//! primary wrote after that is acknowledged: by others, who then have everything before it. What the lost one ever acknowledged
-//! comes before that row in the primary's log, also where its acknowledgement is still on the way. Only then it is out.
+//! 1. The acker is asked to stop acknowledging.
+//! 2. It confirms that it has stopped, under an order stored on its disk.
+//! 3. Other ackers acknowledge a test write that the primary made after that, so they have everything before it.
 //!
-//! Where its agent does not answer, its mysqld may be alive all the same, and the proof is the primary's: the lost one's account there is
-//! locked and no connection of it is left, under an order on the primary's disk. That holds for this primary alone, and until the lost
-//! one's own agent has stopped it; before, it would connect again as one that acknowledges. Another primary begins with nobody locked
-//! out, since nobody who is no acker of it follows it: whoever may still follow it from an earlier epoch counts (see `candidate`).
+//! Whatever the lost acker ever acknowledged comes before that write in the primary's binary log, even if the
+//! acknowledgement is still in flight.
 //!
-//! Nothing is remembered but in the record, so that any leader goes on; one that is needed after all is told to acknowledge again.
+//! If the acker's agent does not answer, its mysqld may still run, so the primary confirms step 2: it has locked the
+//! acker's account and has no connection from it, under an order stored on the primary's disk. The lock applies to this
+//! primary only, and lasts until the acker's own agent has stopped it; otherwise it would reconnect and acknowledge. A
+//! new primary starts with no locked accounts, because only its ackers replicate from it: a tablet that may still do so
+//! from an earlier epoch counts as an acker (see `candidate`).
+//!
+//! All progress is in the record, so any leader can continue. An acker that turns out to be needed is asked to
+//! acknowledge again.
 
 use std::collections::BTreeSet;
 
@@ -69,7 +75,7 @@ fn begin(situation: &Situation<'_>, primary: &TabletAlias) -> Verdict {
     match is_silent(acker) {
         true => lock_out(situation, primary, acker, &why),
         false => {
-            let message = format!("{acker} is to stop to acknowledge: {why}");
+            let message = format!("{acker} is asked to stop acknowledging writes: {why}");
             let locked_out = record.locked_out.clone();
             lost_commit(situation, primary, acker, message, locked_out)
         }
@@ -84,7 +90,7 @@ fn lock_out(
     why: &str,
 ) -> Verdict {
     let message = format!(
-        "{primary} is to lock {acker} out, whose agent does not answer and whose mysqld may be alive: {why}"
+        "{primary} is asked to lock the replication account of {acker}, whose agent does not answer but whose mysqld may still run: {why}"
     );
     let mut locked_out = situation.record().locked_out.clone();
     locked_out.insert(acker.clone());
@@ -129,7 +135,7 @@ pub fn readmit(situation: &Situation<'_>) -> Verdict {
     locked_out.remove(alias);
     let event = situation.event(
         EventKind::ReplicaReadmitted,
-        format!("{alias} is back, has stopped to acknowledge, and may connect again"),
+        format!("{alias} is back, has stopped acknowledging writes, and may connect to the primary again"),
         vec![("order".to_owned(), format!("generation {asked}"))],
     );
     let record = ReplicaSet {
@@ -174,10 +180,10 @@ fn go_on(situation: &Situation<'_>, primary: &TabletAlias, leaving: &Leaving) ->
         true if leaving.silent => remove(situation, primary, acker),
         true => silenced(situation, primary, acker),
         false if !leaving.silent && !is_locked && is_gone => {
-            lock_out(situation, primary, acker, "it has fallen silent")
+            lock_out(situation, primary, acker, "its agent has stopped reporting")
         }
         false if situation.phase_age_ms() > STEP_MS => {
-            let why = format!("{waits_for} has not done its part within {STEP_MS} ms");
+            let why = format!("{waits_for} did not confirm the change within {STEP_MS} ms");
             keep(situation, primary, acker, &why)
         }
         false => Verdict::Wait,
@@ -194,7 +200,7 @@ fn silenced(situation: &Situation<'_>, primary: &TabletAlias, acker: &TabletAlia
     };
     let event = situation.event(
         EventKind::AckerSilent,
-        format!("{acker} acknowledges nothing any more; {primary} writes a row that others have to acknowledge"),
+        format!("{acker} has stopped acknowledging writes; {primary} makes a test write to check that the other ackers have all its transactions"),
         evidence(situation, primary, acker),
     );
     Verdict::commit(situation, Trigger::AckerSilent, record, event)
@@ -207,9 +213,9 @@ fn remove(situation: &Situation<'_>, primary: &TabletAlias, acker: &TabletAlias)
     let event = situation.event(
         EventKind::AckerRemoved,
         format!(
-            "{acker} is no acker any more{}; {} may acknowledge writes of {primary}",
+            "{acker} is no longer an acker{}; the ackers are now {} (primary {primary})",
             match situation.record().locked_out.contains(acker) {
-                true => " and stays locked out until it has stopped",
+                true => " and stays locked out until it has stopped acknowledging",
                 false => "",
             },
             left.join(", ")
@@ -240,7 +246,7 @@ fn keep(
     };
     let event = situation.event(
         EventKind::AckerKept,
-        format!("{acker} may acknowledge again: {why}"),
+        format!("{acker} stays an acker and may acknowledge writes again: {why}"),
         evidence(situation, primary, acker),
     );
     Verdict::commit(situation, Trigger::AckerNeeded, record, event)
@@ -249,12 +255,14 @@ fn keep(
 /// Why an acker is of no use any more, if it is not.
 fn why(situation: &Situation<'_>, primary: &TabletAlias, acker: &TabletAlias) -> Option<String> {
     if let Some(lost_ms) = lost_ms(situation, acker) {
-        return Some(format!("it is lost for {lost_ms} ms"));
+        return Some(format!(
+            "it has been silent or disconnected from the primary for {lost_ms} ms"
+        ));
     }
     let record = situation.record();
     let report = situation.answer(acker)?;
     if !record.durability.allows(primary, acker) {
-        return Some("the policy wants acknowledgements from other cells".to_owned());
+        return Some("the durability policy requires acknowledgements from other cells".to_owned());
     }
     // Each acker beyond those makes a failover ask one more.
     let useful = || useful(situation, primary);
@@ -266,7 +274,7 @@ fn why(situation: &Situation<'_>, primary: &TabletAlias, acker: &TabletAlias) ->
         let error = stuck
             .applier_error
             .as_deref()
-            .unwrap_or("an error that it told before");
+            .unwrap_or("an error that it reported earlier");
         return Some(format!(
             "it cannot apply what it received, and needs a copy: {error}"
         ));
@@ -274,18 +282,18 @@ fn why(situation: &Situation<'_>, primary: &TabletAlias, acker: &TabletAlias) ->
     let errant = errant(situation, report);
     if !errant.is_empty() {
         return Some(format!(
-            "it wrote {errant} itself, which is kept nowhere else, and needs a copy"
+            "it has errant transactions {errant}, which no other tablet has, and needs a copy"
         ));
     }
     let unkept = unkept(situation, primary, report);
     if !unkept.is_empty() {
         return Some(format!(
-            "it received {unkept} of an ended epoch, which was kept nowhere else, and needs a copy"
+            "it received transactions {unkept} of an earlier epoch, which no other tablet kept, and needs a copy"
         ));
     }
     report
         .awaits_copy
-        .then(|| "it needs a copy and says so itself".to_owned())
+        .then(|| "its agent reports that it needs a copy".to_owned())
 }
 
 /// The ackers that the policy wants and that are not lost. A lost one stays acker until it has left, and keeps no place from those who are
@@ -333,7 +341,7 @@ fn enough_others(situation: &Situation<'_>, acker: &TabletAlias) -> Result<(), S
     }
     let lost: Vec<String> = lost.iter().map(|alias| alias.to_string()).collect();
     Err(format!(
-        "{} others replicate and {needed} are needed; missing: {}",
+        "{} other ackers are replicating, but {needed} are needed; missing: {}",
         well.len(),
         lost.join(", ")
     ))
@@ -372,7 +380,7 @@ fn evidence(
                 .map(|replication| replication.io);
             let age_ms = situation.health.silent_ms(alias, situation.now);
             let words = format!(
-                "mysqld {}, IO thread {}, silent {}, locked out {}, confirmed {}, said {age_ms} ms ago{sets}",
+                "mysqld {}, IO thread {}, silent {}, locked out {}, confirmed {}, reported {age_ms} ms ago{sets}",
                 report.mysqld, or_dash(io.map(|io| format!("{io:?}"))), or_dash(report.silent), or_dash(report.locked_out), or_dash(report.confirmed)
             );
             Some((format!("{role} {alias}"), words))

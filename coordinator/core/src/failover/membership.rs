@@ -1,4 +1,4 @@
-//! Who belongs to a replica set: tablets register by reporting, and become ackers when they have caught up.
+//! Adds tablets to a replica set: they register with their first report, and become ackers when they have caught up.
 
 use vt_proto::{
     audit::EventKind,
@@ -50,13 +50,13 @@ pub fn register(state: &State, health: &Health, now: Now, report: &Report) -> Re
     }
     if known.value.replica_set != tablet.replica_set {
         return Registration::Refused(format!(
-            "{} belongs to replica set {} and its configuration says {}: a tablet does not change its replica set by itself; correct the configuration or use another alias",
+            "{} belongs to replica set {}, but its configuration says {}: a tablet cannot change its replica set; correct the configuration or use another alias",
             tablet.alias, known.value.replica_set, tablet.replica_set
         ));
     }
     if known.value.mysql != tablet.mysql && is_held(health, now, &known.value, report) {
         return Registration::Refused(format!(
-            "{} is alive at {}:{} and somebody at {}:{} uses the same alias: give one of them another",
+            "{} is running at {}:{}, and the agent at {}:{} uses the same alias: give one of them another alias",
             tablet.alias,
             known.value.mysql.host,
             known.value.mysql.port,
@@ -66,7 +66,7 @@ pub fn register(state: &State, health: &Health, now: Now, report: &Report) -> Re
     }
     if known.value.kind != tablet.kind && has_part(state, &tablet.alias, &tablet.replica_set) {
         return Registration::Refused(format!(
-            "{} is primary or acker, its kind cannot change now: switch over or add another acker first",
+            "{} is a primary or an acker, so its kind cannot change now: switch over or add another acker first",
             tablet.alias
         ));
     }
@@ -111,7 +111,7 @@ fn first_contact(state: &State, now: Now, tablet: &Tablet) -> Registration {
     let known = known.filter(|it| it.value.replica_set == tablet.replica_set);
     if known.count() >= TABLETS_OF_A_SET_MAX {
         return Registration::Refused(format!(
-            "replica set {} has {TABLETS_OF_A_SET_MAX} tablets, the most that one may have: delete one, or give {} another replica set",
+            "replica set {} has {TABLETS_OF_A_SET_MAX} tablets, which is the limit: delete one, or put {} in another replica set",
             tablet.replica_set, tablet.alias
         ));
     }
@@ -230,7 +230,10 @@ pub fn add_acker(situation: &Situation<'_>, primary: &TabletAlias) -> Verdict {
     ackers.insert(tablet.alias.clone());
     let event = situation.event(
         EventKind::AckerAdded,
-        format!("{} may acknowledge writes of {primary}", tablet.alias),
+        format!(
+            "{} is now an acker: it may acknowledge writes of {primary}",
+            tablet.alias
+        ),
         vec![("ackers".to_owned(), ackers.len().to_string())],
     );
     let record = ReplicaSet {

@@ -1,4 +1,4 @@
-//! What is decided in each phase of a replica set: one file for each.
+//! The decisions in each phase of a replica set, one file per phase.
 
 pub mod establishing;
 pub mod forming;

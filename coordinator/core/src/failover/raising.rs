@@ -1,8 +1,9 @@
-//! A stricter policy takes effect in an open epoch: more acknowledgements behind each OK.
+//! Raises the number of acknowledgements per write within an open epoch.
 //!
-//! First the primary is told to wait for as many, when as many replicate, and to write a row. When that row is acknowledged, so many have it
-//! and everything before it; only then the record says so. Until that it is the weaker of the two, and whoever goes on from it asks more
-//! tablets than it had to. Fewer acknowledgements are recorded before the primary hears of them, for the same reason.
+//! Once enough ackers replicate, the primary is asked to wait for the higher number and to make a test write. When that
+//! write is acknowledged, that many ackers have it and everything before it, and only then is the new number recorded.
+//! Until then the record has the lower number, so a failover asks more tablets than necessary, which is safe. For the
+//! same reason, a lower number is recorded before it is sent to the primary.
 
 use vt_proto::{
     audit::EventKind,
@@ -37,14 +38,17 @@ fn order(situation: &Situation<'_>, primary: &TabletAlias, raising: Raising) -> 
     let count = record.ackers.iter().filter(replicates).count();
     if count < raising.acks as usize {
         return Verdict::Blocked(format!(
-            "{} acknowledgements are asked for and {count} ackers replicate: start another replica; until then it stays at {}",
+            "{} acknowledgements were requested, but only {count} ackers are replicating: start another replica; until then the policy stays at {}",
             raising.acks,
             record.durability.acks()
         ));
     }
     let event = situation.event(
         EventKind::DurabilityOrdered,
-        format!("{primary} is to wait for {} acknowledgements", raising.acks),
+        format!(
+            "{primary} is asked to wait for {} acknowledgements of each write",
+            raising.acks
+        ),
         vec![("ackers".to_owned(), count.to_string())],
     );
     let record = ReplicaSet {
@@ -66,7 +70,7 @@ fn confirm(situation: &Situation<'_>, primary: &TabletAlias, raising: Raising) -
     if confirmed.is_some_and(|confirmed| confirmed >= asked) {
         let event = situation.event(
             EventKind::DurabilityRaised,
-            format!("{acks} acknowledgements stand behind each write of {primary}"),
+            format!("each write on {primary} now needs {acks} acknowledgements"),
             Vec::new(),
         );
         let record = ReplicaSet {
@@ -82,7 +86,7 @@ fn confirm(situation: &Situation<'_>, primary: &TabletAlias, raising: Raising) -
     let event = situation.event(
         EventKind::DurabilityKept,
         format!(
-            "a row was not acknowledged {acks} times within {STEP_MS} ms; it stays at {}: look at the ackers, then ask again",
+            "a test write did not get {acks} acknowledgements within {STEP_MS} ms, so the policy stays at {}: check the ackers, then try again",
             situation.record().durability.acks()
         ),
         Vec::new(),

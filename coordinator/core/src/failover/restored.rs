@@ -1,8 +1,8 @@
-//! A replica set whose record may be older than the truth, because the coordinators began again from a copy. Others may have been
-//! primary or have acknowledged since, so all tablets count as if they had, and nobody gets orders before the epoch is above
-//! every promise.
+//! Handles a replica set whose record may be out of date because the coordinators were restored from a copy. Any tablet
+//! may have been primary or an acker since, so all count as if they had, and none gets a desired state until the epoch
+//! is above every promise.
 //!
-//! Such a round is known by its record alone: the former primary is among the ackers, which no other round has.
+//! The record alone identifies such a failover: it is the only kind in which the former primary is among the ackers.
 
 use std::collections::BTreeSet;
 
@@ -97,7 +97,7 @@ pub fn raise(situation: &Situation<'_>, previous: &TabletAlias) -> Verdict {
     let (answering, needed) = (answering.count(), answers_needed(&candidate));
     if answering < needed {
         return Verdict::Blocked(format!(
-            "{REASON}: {answering} tablets answer and {needed} are needed to find every acknowledged write: start more agents{OR_GIVE_UP}"
+            "{REASON}: {answering} tablets answer, but {needed} are needed to find every acknowledged write: start more agents{OR_GIVE_UP}"
         ));
     }
     if situation.phase_age_ms() < SETTLE_MS {
@@ -112,7 +112,9 @@ pub fn raise(situation: &Situation<'_>, previous: &TabletAlias) -> Verdict {
         epoch: promised.max(old.epoch).next(),
         phase: Phase::Revoking {
             previous: previous.clone(),
-            reason: Reason::Told(format!("{REASON}, and epoch {promised} was promised")),
+            reason: Reason::Told(format!(
+                "{REASON}, and a tablet has promised epoch {promised}"
+            )),
         },
         ackers: everybody.into_iter().chain([previous.clone()]).collect(),
         locked_out: BTreeSet::new(),
@@ -132,13 +134,13 @@ pub fn ahead(situation: &Situation<'_>) -> Option<Verdict> {
         (_, Some(primary)) => {
             if let Err(why_not) = super::candidate::prospect(situation) {
                 return Some(Verdict::Blocked(format!(
-                    "{alias} has promised epoch {promised} and takes no orders below it, and the record has {}: {why_not}",
+                    "{alias} has promised epoch {promised} and refuses older ones, but the replica set's record has epoch {}: {why_not}",
                     old.epoch
                 )));
             }
             (
                 primary.clone(),
-                Reason::Told(format!("epoch {promised} was promised")),
+                Reason::Told(format!("a tablet has promised the newer epoch {promised}")),
             )
         }
     };
@@ -167,7 +169,7 @@ fn again(situation: &Situation<'_>, record: ReplicaSet, promised: Epoch) -> Verd
     let event = situation.event(
         EventKind::FailoverRaise,
         format!(
-            "the epoch goes from {} to {}, above {promised}, which was promised",
+            "the epoch is raised from {} to {}, because a tablet has promised epoch {promised}",
             situation.record().epoch,
             record.epoch
         ),

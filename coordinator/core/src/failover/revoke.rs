@@ -1,4 +1,4 @@
-//! What follows the death of a primary, in any phase: its epoch is revoked, or its mysqld starts again.
+//! Responds to the death of a primary in any phase: revokes its epoch, or lets its mysqld restart.
 
 use vt_proto::{
     audit::EventKind,
@@ -22,7 +22,7 @@ pub fn answer_death(situation: &Situation<'_>, primary: &TabletAlias, death: &De
         && let Some(gtids) = writes::confirmed_alone(situation, primary)
     {
         return Verdict::Blocked(format!(
-            "{primary} stays primary although {}: no acker that runs has {gtids}, which it has confirmed. Mend that, or kill its mysqld to go on \
+            "{primary} stays primary although {}: no running acker has transactions {gtids}, which it has confirmed to clients. Fix the primary or its ackers, or kill its mysqld to fail over \
              without these transactions",
             death.why
         ));
@@ -40,7 +40,7 @@ pub fn answer_death(situation: &Situation<'_>, primary: &TabletAlias, death: &De
         && let Some(acker) = situation.record().ackers.iter().find(is_yet_to_come)
     {
         return Verdict::Blocked(format!(
-            "{primary} is dead ({}), and {acker} has yet to report to this coordinator, which leads since a moment",
+            "{primary} is dead ({}), and {acker} has yet to report to the newly elected leader",
             death.why
         ));
     }
@@ -60,7 +60,7 @@ pub fn answer_death(situation: &Situation<'_>, primary: &TabletAlias, death: &De
             let event = situation.event(
                 EventKind::FailoverRestartInPlace,
                 format!(
-                    "{primary} may start its mysqld again: {}{suspicion}",
+                    "{primary} may restart its mysqld and stay primary: {}{suspicion}",
                     death.why
                 ),
                 evidence,
@@ -89,7 +89,7 @@ fn revoke(situation: &Situation<'_>, primary: &TabletAlias, death: &Death) -> Ve
     let event = situation.event(
         EventKind::FailoverRevoke,
         format!(
-            "epoch {} of {primary} is revoked: {}{suspicion}",
+            "failover begins, epoch {} of primary {primary} is revoked: {}{suspicion}",
             old.epoch, death.why
         ),
         evidence,

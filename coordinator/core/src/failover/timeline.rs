@@ -1,5 +1,5 @@
-//! What every change of phase says of itself in the audit, beside its own evidence: which step, which epoch, who was and who is
-//! primary, and how long the phase that it ends took. `vtctl why` and the metrics are made of these words.
+//! The evidence that every phase change adds to its audit event: the transition, the epoch, the old and new primary,
+//! and the duration of the phase that ends. `vtctl why` and the metrics read it.
 
 use vt_proto::{
     audit::EvidenceName,

@@ -1,11 +1,13 @@
-//! What a primary's own writes tell: a full or stalled disk leaves its reads and its heartbeats healthy.
+//! Draws conclusions from the primary's heartbeat write. A full or stalled disk leaves reads and replication heartbeats
+//! healthy, so only a write reveals it.
 //!
-//! Two classes that do not share a cause make a death: its writes to mysqld hang, and its writes to mysqld's disk do not arrive, or
-//! mysqld says that it waits for space. Writes that hang on a healthy disk are saturation or a lock: an alarm, after half a minute a
-//! switchover, and never a death.
-//! Writes that wait for acknowledgements tell of the ackers, and make a death only if these run and have lost it, or have received what
-//! waits. Nothing is concluded while no acker has a healthy disk: a storage that all share, or data that fill every disk alike, would only
-//! send writers around.
+//! The primary is dead on two independent signs: the heartbeat write hangs, and the disk probe fails or mysqld reports
+//! that it waits for space. A write that hangs on a healthy disk means overload or a lock: that raises an alarm, and
+//! after half a minute starts a switchover, but never a failover.
+//!
+//! A write that waits for acknowledgements points to the ackers. The primary is then dead only if they run and have
+//! lost contact with it, or have received the waiting write. Nothing is concluded while no acker has a healthy disk:
+//! with shared storage, or data that fills every disk alike, a new primary would not help.
 
 use vt_proto::{
     audit::EventKind,
@@ -65,7 +67,7 @@ pub fn death(situation: &Situation<'_>, primary: &TabletAlias) -> Option<Death> 
             (
                 format!("primary {primary}"),
                 format!(
-                    "a write hangs for {} ms: {}",
+                    "a write has been hanging for {} ms: {}",
                     failure.since_ms, failure.detail
                 ),
             ),
@@ -90,15 +92,15 @@ pub fn cut_off(situation: &Situation<'_>, primary: &TabletAlias) -> Option<Death
     let why = if waiting_ms <= CUT_OFF_MS {
         return None;
     } else if lost.count() * 2 > running.len() {
-        "its commits wait, and its ackers run and have lost it"
+        "its commits wait for acknowledgements, and its ackers are running but have lost contact with it"
     } else if failure.since_ms > UNACKNOWLEDGED_MS && is_received(situation, health, &running) {
-        "its commits wait, and its ackers have received them"
+        "its commits wait for acknowledgements although its ackers have received them"
     } else {
         return None;
     };
     let (_, mut evidence) = ackers_hear_nothing(situation, primary);
     let words = format!(
-        "a commit waits for acknowledgements for {} ms",
+        "a commit has been waiting for acknowledgements for {} ms",
         failure.since_ms
     );
     evidence.insert(0, (format!("primary {primary}"), words));
@@ -186,7 +188,7 @@ pub fn alarm(situation: &Situation<'_>, primary: &TabletAlias) -> Option<String>
     let Some(failure) = failure(report) else {
         return report.has_bad_disk().then(|| {
             format!(
-                "{primary} still writes, but {}: make room, or look at the device",
+                "{primary} still writes, but {}: free disk space, or check the device",
                 disk_words(report)
             )
         });
@@ -196,15 +198,15 @@ pub fn alarm(situation: &Situation<'_>, primary: &TabletAlias) -> Option<String>
             "commits on {primary} wait for acknowledgements: bring back its ackers; another primary would wait for them too"
         ),
         WriteCause::Refused => format!(
-            "{primary} refuses writes: {}: make room, or end what holds its tables",
+            "{primary} refuses writes: {}: free disk space, or end the session that locks its tables",
             failure.detail
         ),
         WriteCause::Unknown | WriteCause::DiskSpace if report.has_bad_disk() => format!(
-            "writes on {primary} hang, {}, and no acker with a healthy disk answers: make room, or bring one back",
+            "writes on {primary} hang, {}, and no acker with a healthy disk answers: free disk space, or bring an acker back",
             disk_words(report)
         ),
         WriteCause::Unknown | WriteCause::DiskSpace => format!(
-            "writes on {primary} hang although its disk is well: it has too much to do, or something holds a lock; look at its process list"
+            "writes on {primary} hang although its disk is healthy: it is overloaded, or a session holds a lock; check its process list"
         ),
     })
 }
@@ -256,7 +258,8 @@ fn for_its_load(
         return None;
     }
     let since_ms = failure.since_ms;
-    let why = format!("its writes hang for {since_ms} ms although its disk is well");
+    let why =
+        format!("its writes have been hanging for {since_ms} ms although its disk is healthy");
     let evidence = vec![("write".to_owned(), failure.detail.clone())];
     let kind = (Trigger::PrimarySaturated, SATURATED);
     begin(situation, primary, kind, &why, evidence)
@@ -321,11 +324,11 @@ fn is_running(report: &Report) -> bool {
 
 fn disk_words(report: &Report) -> String {
     let Some(probe) = &report.disk_probe else {
-        return "nothing is known of its disk".to_owned();
+        return "the state of its disk is unknown".to_owned();
     };
     match probe.state {
-        DiskState::Good => "its disk takes what is written".to_owned(),
-        DiskState::Stalled => "a write to its disk does not return".to_owned(),
+        DiskState::Good => "its disk accepts writes".to_owned(),
+        DiskState::Stalled => "a write to its disk hangs".to_owned(),
         DiskState::Full => "its disk is full".to_owned(),
         DiskState::Failed => format!("a write to its disk fails: {}", probe.detail),
     }

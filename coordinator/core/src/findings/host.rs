@@ -1,4 +1,4 @@
-//! Findings about the host of a tablet, from what its agent said when the leader asked last.
+//! Findings about a tablet's host, from its agent's reply to the leader's latest poll.
 
 use std::collections::BTreeMap;
 
@@ -37,7 +37,7 @@ pub(super) fn look(tablet: &Tablet, host: &Host, about: &mut About<'_>) {
         about.add(
             Severity::Note,
             Id::VersionMixed,
-            format!("the agent of {alias} and the leading coordinator are of different versions"),
+            format!("the agent of {alias} and the leading coordinator run different versions"),
             "Finish the upgrade: run the playbook again".to_owned(),
         );
     }
@@ -72,7 +72,7 @@ pub(super) fn look(tablet: &Tablet, host: &Host, about: &mut About<'_>) {
                 bytes_text(all)
             ),
             format!(
-                "On {name}: end other programs, or lower innodb_buffer_pool_size in agent.toml"
+                "On {name}: stop other programs, or lower innodb_buffer_pool_size in agent.toml"
             ),
         );
     }
@@ -112,8 +112,9 @@ fn process(tablet: &Tablet, facts: &ProcessFacts, about: &mut About<'_>) {
                 format!("On {host}: `systemctl restart {unit}`"),
             ),
         };
-        let sentence =
-            format!("{name} of {alias} was replaced on the disk; the old one still runs");
+        let sentence = format!(
+            "the {name} program of {alias} was replaced on disk, but the old version is still running"
+        );
         about.add(severity, Id::ProgramReplaced, sentence, next);
     }
 }
@@ -138,7 +139,7 @@ fn settings(tablet: &Tablet, facts: &HostFacts, about: &mut About<'_>) {
     }
     for unit in &facts.hidden_units {
         note(
-            format!("/etc/systemd/system/{unit} hides the one in /usr/lib/systemd/system"),
+            format!("/etc/systemd/system/{unit} overrides the unit in /usr/lib/systemd/system"),
             "remove one of the two, then `systemctl daemon-reload`".to_owned(),
         );
     }
@@ -148,7 +149,7 @@ fn settings(tablet: &Tablet, facts: &HostFacts, about: &mut About<'_>) {
         .any(|it| it.apparmor.ends_with("mysqld (enforce)"))
     {
         note(
-            "AppArmor confines mysqld; it may refuse the tablet's folders".to_owned(),
+            "AppArmor confines mysqld; it may deny access to the tablet's directories".to_owned(),
             "allow them in /etc/apparmor.d/local/usr.sbin.mysqld".to_owned(),
         );
     }

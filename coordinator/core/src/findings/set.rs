@@ -48,14 +48,14 @@ pub(super) fn look(sight: Sight<'_>, set: &ReplicaSet, about: &mut About<'_>) {
     let failure = primary.and_then(|it| it.write_probe.as_ref()?.failure.as_ref());
     let blocked = sight.core.blocked(name);
     let explained = || {
-        format!("Bring back or mend the tablets named here. `vtctl why {name}` tells what happened")
+        format!("Bring back or fix the tablets named here. `vtctl why {name}` shows what happened")
     };
     if sight.core.state().follows.contains_key(name) && set.phase == Phase::Forming {
         // It has no primary until it opens; its tablets have findings of their own.
     } else if !sight.has_primary(set) {
         let why = blocked
             .as_deref()
-            .unwrap_or("one is being chosen or opened");
+            .unwrap_or("a new primary is being chosen, or does not accept writes yet");
         about.add(
             Severe,
             Id::NoPrimary,
@@ -79,7 +79,7 @@ pub(super) fn look(sight: Sight<'_>, set: &ReplicaSet, about: &mut About<'_>) {
         let is_known = |alias| !sight.core.health().is_yet_to_come(alias, sight.status.now);
         if set.phase == Phase::Stable && count <= needed && set.ackers.iter().all(is_known) {
             let sentence = format!(
-                "{name} has no replica to spare: each write needs {needed}, and {count} can acknowledge"
+                "{name} has no replica to spare: acknowledgements needed for each write: {needed}; replicas that can acknowledge: {count}"
             );
             about.warn(
                 Id::OneLossStopsWrites,
@@ -119,7 +119,7 @@ fn shared_account(sight: Sight<'_>, name: &ReplicaSetName, about: &mut About<'_>
     if !fixes.is_empty() {
         about.warn(
             Id::SharedAccount,
-            format!("all users reach {name} as vt_app: its servers do not enforce their rights, because an agent makes no accounts"),
+            format!("all users connect to {name} as vt_app, so MySQL does not enforce their rights: an agent is too old to create accounts"),
             format!("To give each user its own account, {}", fixes.join("; ")),
         );
     }
@@ -167,16 +167,16 @@ fn writes_wait(set: &ReplicaSet, failure: &WriteFailure, about: &mut About<'_>) 
     let name = &set.name;
     let (why, next) = match failure.cause {
         WriteCause::Acknowledgements => (
-            "too few replicas acknowledge",
-            "Bring a replica back, and the writes go on. Never turn semi-sync off",
+            "too few replicas acknowledge them",
+            "Bring a replica back, and writes resume. Never turn semi-sync off",
         ),
         WriteCause::DiskSpace => (
             "the primary's disk is full",
-            "Make room on the primary's host, and the writes go on",
+            "Free disk space on the primary's host, and writes resume",
         ),
         WriteCause::Unknown | WriteCause::Refused => (
             failure.detail.as_str(),
-            "Look for what holds the primary up: `vtctl session list --holding`",
+            "Find the session that blocks the primary: `vtctl session list --holding`",
         ),
     };
     let sentence = format!(
@@ -213,14 +213,14 @@ pub(super) fn backups(
         let (id, what) = match alarm.code.as_str() {
             "backup.overdue" => (Id::BackupOld, "has no recent backup"),
             "archive.gap" | "archive.behind" | "archive.diverged" => {
-                (Id::RestoreGap, "cannot be restored to every moment")
+                (Id::RestoreGap, "cannot be restored to every point in time")
             }
-            _ => (Id::BackupTrouble, "has trouble with its backups"),
+            _ => (Id::BackupTrouble, "has a backup problem"),
         };
         about.warn(
             id,
             format!("{name} {what}: {}", alarm.message),
-            format!("Mend that. `vtctl backup status {name}` shows what can be restored"),
+            format!("Fix that problem. `vtctl backup status {name}` shows what can be restored"),
         );
     }
 }

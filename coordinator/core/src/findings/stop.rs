@@ -1,4 +1,4 @@
-//! Whether a host may be stopped now. Playbooks, people and reboot tools all ask here.
+//! Decides whether a host may be stopped now. Playbooks, operators and reboot tools all use this check.
 
 use std::collections::BTreeSet;
 
@@ -33,13 +33,15 @@ pub fn objections_to_stop(sight: Sight<'_>, host: &str) -> Option<Vec<String>> {
             .count();
         let needed = set.durability.acks() as usize;
         if set.phase != Phase::Stable {
-            objections.push(format!("{name} is changing its primary: wait for that"));
+            objections.push(format!(
+                "{name} is changing its primary: wait until that has finished"
+            ));
         } else if let Some(primary) = set.primary.as_ref().filter(|it| aliases.contains(it)) {
             objections.push(format!(
                 "{primary} is the primary of {name}: run `vtctl host drain {host} --wait` first"
             ));
         } else if others < needed && set.ackers.iter().any(|it| aliases.contains(it)) {
-            objections.push(format!("writes to {name} would wait: each write needs {needed}, and {others} other replicas can acknowledge. Bring one back first"));
+            objections.push(format!("writes to {name} would wait: each write needs {needed} acknowledgements, and only {others} other replicas can acknowledge. Bring a replica back first"));
         }
     }
     let voters = members

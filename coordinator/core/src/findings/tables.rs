@@ -1,4 +1,4 @@
-//! Findings about the tables of sharded keyspaces, from what a router saw when the leader asked last.
+//! Findings about the tables of sharded keyspaces, from a router's latest check.
 
 use std::collections::BTreeMap;
 
@@ -29,7 +29,7 @@ pub fn table_findings(state: &State, problems: &TableProblems) -> Vec<Finding> {
             let (id, sentence, next_step) = match has_doubled_ids {
                 true => (
                     FindingId::IdsDoubled,
-                    format!("{keyspace}.{table} has doubled ids: {message}"),
+                    format!("{keyspace}.{table} has duplicate ids: {message}"),
                     "Give all but one of these rows a new id; `vtctl doctor --explain ids-doubled` has a query that lists them",
                 ),
                 false => (

@@ -34,7 +34,7 @@ pub(super) fn look(sight: Sight<'_>, set: &ReplicaSet, tablet: &Tablet, about: &
         };
         about.warn(
             Id::TabletSilent,
-            format!("{alias} is silent for {}", duration_text(ms)),
+            format!("{alias} has been silent for {}", duration_text(ms)),
             next,
         );
     }
@@ -47,7 +47,7 @@ pub(super) fn look(sight: Sight<'_>, set: &ReplicaSet, tablet: &Tablet, about: &
     if !report.lost.kept.is_empty() {
         let count: u64 = report.lost.kept.iter().map(|it| it.transactions).sum();
         let sentence = format!(
-            "{alias} gave up {count} transactions that no replica had acknowledged; it keeps them in a file"
+            "{alias} discarded {count} transactions that no replica had acknowledged; they are saved in a file on its host"
         );
         about.add(
             Severity::Note,
@@ -71,7 +71,7 @@ pub(super) fn look(sight: Sight<'_>, set: &ReplicaSet, tablet: &Tablet, about: &
 
 fn disk(report: &Report, about: &mut About<'_>) {
     let (alias, host) = (&report.tablet.alias, &report.tablet.mysql.host);
-    let room = || format!("Make room on {host}; never remove MySQL's own files by hand");
+    let room = || format!("Free disk space on {host}; never remove MySQL's own files by hand");
     match (
         report.disk_probe.as_ref().map(|it| it.state),
         report.disk_free_bytes,
@@ -82,7 +82,7 @@ fn disk(report: &Report, about: &mut About<'_>) {
         (Some(DiskState::Stalled | DiskState::Failed), _) => {
             about.warn(
                 Id::DiskFailing,
-                format!("the disk of {alias} takes no writes"),
+                format!("writes to the disk of {alias} hang or fail"),
                 format!("On {host}, `dmesg` names the device: repair or replace it"),
             );
         }
@@ -100,7 +100,7 @@ fn server(set: &ReplicaSet, report: &Report, about: &mut About<'_>) {
     let alias = &report.tablet.alias;
     let next = || {
         format!(
-            "Its agent tries again by itself. If this lasts, `vtctl tablet show {alias}` says what it waits for"
+            "Its agent retries automatically. If this lasts, `vtctl tablet show {alias}` says what it waits for"
         )
     };
     let down = match &report.mysqld {
@@ -144,7 +144,7 @@ fn server(set: &ReplicaSet, report: &Report, about: &mut About<'_>) {
     {
         about.warn(
             Id::Lag,
-            format!("{alias} is {} behind", duration_text(lag)),
+            format!("{alias} is {} behind its primary", duration_text(lag)),
             lag_advice(report),
         );
     } else if let Some(why) = report
@@ -178,7 +178,7 @@ fn lock_wait(report: &Report, about: &mut About<'_>) {
         Some(it) => {
             let state = match it.idle_ms {
                 Some(ms) => format!("has been idle for {}", duration_text(ms)),
-                None => "runs a statement".to_owned(),
+                None => "is running a statement".to_owned(),
             };
             format!(
                 "connection {} of user {} holds it and {state}",
@@ -207,7 +207,7 @@ fn unblock(report: &Report, queue: &LockQueue) -> String {
             it.user
         ),
         Some(it) => format!(
-            "Connection {} at the mysqld of {} is no application's: let it finish, or KILL it there",
+            "Connection {} on the mysqld of {} does not come from a router: let it finish, or KILL it on that server",
             it.connection, report.tablet.alias
         ),
         None => "A prepared transaction may hold it: `vtctl xa list`".to_owned(),

@@ -1,4 +1,4 @@
-//! What becomes of one attempt of a request that has a command: answered before, proposed, or refused.
+//! Decides what happens to one attempt of a request: it gets the stored outcome, is proposed, or is refused.
 
 use vt_proto::epoch::Revision;
 

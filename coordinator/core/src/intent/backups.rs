@@ -1,4 +1,4 @@
-//! What operators ask of stores, policies and backups. What follows from it is decided in `backup`.
+//! Operators' requests about stores, backup policies and backups. `backup` decides the steps that follow.
 
 use vt_proto::{
     audit::EventKind,
@@ -62,7 +62,7 @@ impl<'a> Desk<'a> {
                 missing("there is no store: add one with `vtctl store add`".to_owned())
             }
             (None, Some(name)) => missing(format!(
-                "there is no store {name}; there is: {}",
+                "there is no store {name}; the stores are: {}",
                 list(stores.keys())
             )),
             (None, None) => refuse(format!(
@@ -120,7 +120,7 @@ impl<'a> Desk<'a> {
         }
         let (key, message) = (
             RecordKey::Store(name.clone()),
-            format!("store {name} is forgotten; its objects stay"),
+            format!("store {name} was removed; its objects were not deleted"),
         );
         commit
             .events
@@ -137,7 +137,7 @@ impl<'a> Desk<'a> {
     fn forget_backups(&self, set: &ReplicaSetName, commit: &mut Commit) -> Result<(), Refusal> {
         if let Some(restore) = restores_of(self.state, set).find(|it| it.is_under_way()) {
             return refuse(format!(
-                "{} reads the store: wait for it, or cancel it",
+                "{} is reading the store: wait for it, or cancel it",
                 restore.id
             ));
         }
@@ -218,7 +218,7 @@ impl<'a> Desk<'a> {
             if every_ms < MINUTE_MS || every_ms.max(rules.keep_ms).max(rules.log_ms) > PERIOD_MS_MAX
             {
                 return refuse(
-                    "backups are at least a minute apart, and no period is longer than 100 years"
+                    "backups must be at least a minute apart, and no period may be longer than 100 years"
                         .to_owned(),
                 );
             }
@@ -235,7 +235,7 @@ impl<'a> Desk<'a> {
         }
         if let Some((first, _)) = changed.first() {
             let message = format!(
-                "the backup rules of {} are changed",
+                "the backup rules of {} were changed",
                 list(changed.iter().map(|it| it.0))
             );
             let mut event = event(
@@ -327,7 +327,7 @@ impl<'a> Desk<'a> {
                 return refuse(format!("{alias} {why}"));
             }
         }
-        Ok(scene.with_backup(backup, EventKind::BackupAsked, "is asked for"))
+        Ok(scene.with_backup(backup, EventKind::BackupAsked, "was requested"))
     }
 
     pub fn change_backup(&self, id: &str, change: BackupChange) -> Result<Commit, Refusal> {
@@ -350,7 +350,7 @@ impl<'a> Desk<'a> {
                     .verified_ms
                     .take_if(|_| backup.state == BackupState::Damaged);
                 (backup.state, backup.failed_on) = (BackupState::Verifying, Vec::new());
-                (EventKind::BackupChanged, "is to be verified")
+                (EventKind::BackupChanged, "is queued for a test restore")
             }
             BackupChange::Pin(pinned) => {
                 backup.pinned = pinned;
@@ -370,7 +370,7 @@ impl<'a> Desk<'a> {
             }
             BackupChange::Delete { .. } if scene.is_read(&backup) => {
                 return refuse(format!(
-                    "a restore reads backup {id}: wait for it, or cancel it"
+                    "a restore is reading backup {id}: wait for it, or cancel it"
                 ));
             }
             BackupChange::Delete { force: false } if is_last => {
@@ -381,7 +381,7 @@ impl<'a> Desk<'a> {
             }
             BackupChange::Delete { .. } => {
                 (backup.state, backup.worker) = (BackupState::Deleting, None);
-                (EventKind::BackupDeleted, "is deleted")
+                (EventKind::BackupDeleted, "was deleted")
             }
         };
         Ok(scene.with_backup(backup, kind, what))

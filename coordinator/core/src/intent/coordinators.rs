@@ -1,4 +1,4 @@
-//! Who is to be in the coordinators' group, as operators ask for it. The records say what should be; the leader brings it about,
+//! Operators' requests to change the coordinator group. The records hold the desired membership; the leader reaches it
 //! one safe change at a time (see [`crate::consensus::member`]).
 
 use vt_proto::{
@@ -22,7 +22,10 @@ use crate::{
 pub fn add(state: &State, address: &str, request_id: &str, now: Now) -> Result<Command, Refusal> {
     let new = newcomer(state, address);
     let key = RecordKey::Coordinator(new.id);
-    let message = format!("coordinator {} is to join the group from {address}", new.id);
+    let message = format!(
+        "coordinator {} at {address} is being added to the group",
+        new.id
+    );
     let event = event(now, EventKind::CoordinatorAdded, &key, message);
     let change = Change::put(Revision::ZERO, RecordValue::Coordinator(new));
     checked(state, command(request_id, vec![change], event))
@@ -31,7 +34,7 @@ pub fn add(state: &State, address: &str, request_id: &str, now: Now) -> Result<C
 /// A coordinator is to leave the group, for good: its id and its directory do not come back.
 pub fn remove(state: &State, id: u64, request_id: &str, now: Now) -> Result<Command, Refusal> {
     let change = leave(state, id)?;
-    let message = format!("coordinator {id} is to leave the group");
+    let message = format!("coordinator {id} is being removed from the group");
     let event = event(now, EventKind::CoordinatorLeaving, &change.key, message);
     checked(state, command(request_id, vec![change], event))
 }
@@ -55,7 +58,7 @@ pub fn replace(
     let new = newcomer(state, address);
     let key = RecordKey::Coordinator(new.id);
     let message = format!(
-        "coordinator {} is to take the place of {id}, from {address}",
+        "coordinator {} at {address} is replacing coordinator {id}",
         new.id
     );
     let event = event(now, EventKind::CoordinatorReplaced, &key, message);
@@ -79,7 +82,7 @@ pub fn set_address(
     }
     let key = RecordKey::Coordinator(id);
     let message = format!(
-        "coordinator {id} is found at {address}, no longer at {}",
+        "the address of coordinator {id} is now {address} instead of {}",
         old.value.address
     );
     let event = event(now, EventKind::CoordinatorMoved, &key, message);
@@ -107,7 +110,10 @@ fn known(state: &State, id: u64) -> Result<&Versioned<Coordinator>, Refusal> {
         ids.join(", ")
     };
     state.coordinators.get(&id).ok_or_else(|| {
-        let reason = format!("there is no coordinator {id}; there is: {}", ids());
+        let reason = format!(
+            "there is no coordinator {id}; the coordinators are: {}",
+            ids()
+        );
         Refusal::Missing { reason }
     })
 }
@@ -187,7 +193,7 @@ mod tests {
         let made = add(&state, "nowhere", "b", NOW);
         refused(&mut state, made, "must be host:port");
         let made = remove(&state, 9, "c", NOW);
-        refused(&mut state, made, "there is: 1, 2, 3");
+        refused(&mut state, made, "the coordinators are: 1, 2, 3");
         let made = set_address(&state, 1, "host-1:1", "d", NOW);
         refused(&mut state, made, "already");
         let made = set_address(&state, 1, "host-2:1", "e", NOW);

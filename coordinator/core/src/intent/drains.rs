@@ -1,4 +1,4 @@
-//! Hosts that are to be maintained. What follows from it is decided in `failover/drain`.
+//! Requests to drain and undrain hosts for maintenance. `failover/drain` decides the steps that follow.
 
 use vt_proto::{audit::EventKind, epoch::Revision, ids::TabletAlias, topology::Drain};
 
@@ -23,8 +23,7 @@ pub fn set_drained(
 ) -> Result<Command, Refusal> {
     if state.format < format::DRAINS {
         return refuse(
-            "some coordinators do not know of drained tablets yet: upgrade all of them first"
-                .to_owned(),
+            "some coordinators are too old to drain tablets: upgrade all of them first".to_owned(),
         );
     }
     if aliases.is_empty() {

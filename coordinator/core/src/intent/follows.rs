@@ -1,7 +1,7 @@
-//! A replica set follows an old server, and opens when that server has stopped writing.
+//! Requests that make a replica set follow an old server, and open it once that server has stopped writing.
 //!
-//! While it follows, the set is forming: it has no primary, every tablet is closed and replicates from the old server by itself.
-//! So no client can write, nothing can fail over, and each epoch still has one writer.
+//! While it follows, the set is forming: it has no primary, and every tablet is closed and replicates directly from the
+//! old server. So no client can write, nothing can fail over, and each epoch still has one writer.
 
 use vt_proto::{
     audit::EventKind,
@@ -62,8 +62,14 @@ impl<'a> Desk<'a> {
         };
         let what = format!("{} of {}", list(follow.databases.iter()), follow.address());
         let (kind, message) = match begins {
-            true => (EventKind::FollowBegun, format!("it follows {what}")),
-            false => (EventKind::FollowAsked, format!("it is to follow {what}")),
+            true => (
+                EventKind::FollowBegun,
+                format!("the replica set now follows {what}"),
+            ),
+            false => (
+                EventKind::FollowAsked,
+                format!("the replica set was asked to follow {what}"),
+            ),
         };
         let key = RecordKey::ReplicaSet(name.clone());
         // A new revision of the set makes a new generation of its orders.
@@ -91,7 +97,7 @@ impl<'a> Desk<'a> {
         }
         if state.backup_policies.contains_key(name) {
             return refuse(format!(
-                "replica set {name} has backups: take a new set, and back it up once it is open"
+                "replica set {name} has backups: use a new replica set, and back it up once it is open"
             ));
         }
         // Agents of the first version do not say which MySQL they run.
@@ -120,7 +126,7 @@ impl<'a> Desk<'a> {
             Some(_) => GtidSet::new(),
             None => format!("{}:1", asked.id)
                 .parse::<GtidSet>()
-                .or_else(|error| refuse(format!("the id is no UUID: {error}")))?,
+                .or_else(|error| refuse(format!("the id is not a UUID: {error}")))?,
         };
         let follow = Follow {
             base,
@@ -136,7 +142,11 @@ impl<'a> Desk<'a> {
         let primary = match (&set.phase, &set.primary) {
             (Phase::Forming, _) if follow.dump.is_none() => return Ok(set.clone()),
             (Phase::Stable, Some(primary)) => primary,
-            _ => return refuse(format!("replica set {name} changes its primary: try again")),
+            _ => {
+                return refuse(format!(
+                    "replica set {name} is changing its primary: try again"
+                ));
+            }
         };
         if let Some(dump) = &follow.dump {
             let has_base = |it: &Report| {
@@ -156,7 +166,7 @@ impl<'a> Desk<'a> {
                     .any(|it| !beyond.of_server(it.uuid()).is_empty())
                 {
                     return refuse(format!(
-                        "{name} has followed this server beyond the dump before: forget it, and make a new dump"
+                        "{name} has already followed this server beyond the dump: run `vtctl replica-set forget`, and make a new dump"
                     ));
                 }
             }
@@ -184,7 +194,7 @@ impl<'a> Desk<'a> {
         the_set(self.state, Some(set))?;
         let found = self.state.follows.get(set);
         found.map_or_else(
-            || missing(format!("replica set {set} follows no server")),
+            || missing(format!("replica set {set} is not following a server")),
             Ok,
         )
     }
@@ -205,8 +215,10 @@ impl<'a> Desk<'a> {
                     continue;
                 }
                 Some((Some(Followed::Waits(why)), _)) => why.as_str(),
-                Some(_) => "the agent has not begun to follow",
-                None => "the agent is not heard: start it, or `vtctl tablet delete` it",
+                Some(_) => "the agent has not begun to replicate from the old server",
+                None => {
+                    "the agent is not reporting: start it, or remove the tablet with `vtctl tablet delete`"
+                }
             };
             match waits.iter_mut().find(|(known, _)| known == why) {
                 Some((_, aliases)) => aliases.push(tablet.alias.to_string()),
@@ -232,7 +244,7 @@ impl<'a> Desk<'a> {
         }
         if ends.windows(2).any(|pair| pair[0].0 != pair[1].0) {
             all.push(
-                "the old server's binary log still grows: stop whoever writes there with SUPER"
+                "the old server's binary log still grows: stop the clients that write there with SUPER"
                     .to_owned(),
             );
         } else if ends.windows(2).any(|pair| pair[0].1 != pair[1].1) {
@@ -254,7 +266,7 @@ impl<'a> Desk<'a> {
             return refuse(format!("{set} cannot open: {}", obstacles.join("; ")));
         }
         let message = format!(
-            "it has the last transaction of {} and opens",
+            "the replica set has the last transaction of {} and opens for writes",
             follow.address()
         );
         self.end_following(
@@ -280,7 +292,10 @@ impl<'a> Desk<'a> {
         {
             changes.extend(delete_keyspace(self.state, name, request_id, self.now)?.changes);
         }
-        let message = format!("it forgets {} and its keyspaces", follow.address());
+        let message = format!(
+            "the replica set stops following {}, and its keyspaces are deleted",
+            follow.address()
+        );
         self.end_following(
             set,
             changes,
@@ -314,7 +329,7 @@ fn go_on(known: &Follow, asked: &Follow) -> Result<Follow, Refusal> {
         != (&asked.source, &asked.databases, &asked.dump)
     {
         return refuse(format!(
-            "replica set {0} follows {1} already, and server, databases or dump differ: `vtctl replica-set forget {0}` ends that",
+            "replica set {0} already follows {1} with a different server, databases or dump: run `vtctl replica-set forget {0}` first",
             known.set,
             known.address()
         ));

@@ -1,4 +1,5 @@
-//! A group takes a newer format with the first command that needs it. Until then it can go back to the version before.
+//! Raises the group's format with the first command that needs a newer one. Until then the coordinators can be rolled
+//! back to the previous version.
 
 use vt_proto::{report::MysqldState, topology::Coordinator};
 
@@ -35,7 +36,7 @@ pub fn within_format(
         });
         if let Some((alias, _)) = old {
             return refuse(format!(
-                "the agent of {alias} is too old for this name of a keyspace: upgrade all agents, or use at most 24 small letters, digits and _"
+                "the agent of {alias} is too old for this keyspace name: upgrade all agents, or use at most 24 lowercase letters, digits and _"
             ));
         }
     }

@@ -1,4 +1,4 @@
-//! A pause of failovers that ends by itself.
+//! Requests to start and end a hold: a pause of failovers that expires automatically.
 
 use vt_proto::{
     audit::EventKind, backups::DAY_MS, ids::ReplicaSetName, text::duration_text, topology::Hold,
@@ -28,18 +28,20 @@ pub fn set_hold(
     let key = RecordKey::Hold(set.clone());
     let revision = state.revision_of(&key);
     let (change, kind, message) = match duration_ms {
-        0 if !state.holds.contains_key(set) => return missing(format!("{set} is not held")),
+        0 if !state.holds.contains_key(set) => {
+            return missing(format!("failovers of {set} are not on hold"));
+        }
         0 => (
             Change::delete(revision, key),
             EventKind::HoldEnded,
-            "it may fail over again".to_owned(),
+            "the hold has ended: the replica set may fail over again".to_owned(),
         ),
         _ if duration_ms > DAY_MS => {
             return refuse("a hold lasts at most 24 hours: renew it then".to_owned());
         }
         _ if reason.trim().is_empty() || reason.len() > REASON_BYTES_MAX => {
             return refuse(format!(
-                "give a reason of at most {REASON_BYTES_MAX} bytes, for whoever is on call"
+                "give a reason of at most {REASON_BYTES_MAX} bytes, for the operator on call"
             ));
         }
         _ => {
@@ -48,7 +50,10 @@ pub fn set_hold(
                 until_unix_ms: now.unix_ms + duration_ms,
                 reason: reason.to_owned(),
             };
-            let message = format!("no failover for {}: {reason}", duration_text(duration_ms));
+            let message = format!(
+                "failovers are on hold for {}: {reason}",
+                duration_text(duration_ms)
+            );
             (
                 Change::put(revision, RecordValue::Hold(hold)),
                 EventKind::HoldBegun,

@@ -1,4 +1,4 @@
-//! A member with an empty data directory comes to the group that has a place for it.
+//! The request with which an added member, whose data directory is empty, joins the group.
 
 use vt_proto::{
     audit::EventKind,
@@ -24,11 +24,11 @@ pub fn join(
     now: Now,
 ) -> Result<Option<Command>, Refusal> {
     if directory_id.is_empty() {
-        return refuse("a data directory has a name".to_owned());
+        return refuse("the request lacks the id of the coordinator's data directory".to_owned());
     }
     let Some(record) = state.coordinators.get(&id) else {
         return refuse(format!(
-            "there is no coordinator {id}: `vtctl coordinator add` makes it known"
+            "there is no coordinator {id}: add it with `vtctl coordinator add`"
         ));
     };
     let old = &record.value;
@@ -81,7 +81,7 @@ mod tests {
         let cases = [
             (1, "d1", Ok(false)),
             (1, "dx", Err("another data directory")),
-            (2, "", Err("has a name")),
+            (2, "", Err("lacks the id")),
             (2, "d2", Ok(true)),
             (3, "d3", Err("is leaving")),
             (4, "d4", Err("there is no coordinator 4")),

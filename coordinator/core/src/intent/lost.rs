@@ -1,4 +1,4 @@
-//! Transactions that hosts keep and that an operator has decided about. Nothing of them is recorded: only the audit tells.
+//! Requests to remove lost transactions that a host has saved. They change no record, and only write an audit event.
 
 use vt_proto::{audit::EventKind, gtid::GtidSet, ids::TabletAlias};
 
@@ -26,7 +26,9 @@ pub fn forget_lost(
     };
     // Told where it was told that they are kept.
     let set = RecordKey::ReplicaSet(tablet.value.replica_set.clone());
-    let message = format!("{gtids}, kept on the host of {alias} in {directory}, are to be removed");
+    let message = format!(
+        "removal was requested of the lost transactions {gtids}, saved on the host of {alias} in {directory}"
+    );
     let mut told = event(now, EventKind::LostForget, &set, message);
     told.evidence = [
         ("tablet", alias.to_string()),

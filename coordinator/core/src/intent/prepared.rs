@@ -1,4 +1,5 @@
-//! Transactions that XA PREPARE has left, and that an operator ends. Nothing of them is recorded: only the audit tells.
+//! Requests to commit or roll back a transaction that XA PREPARE has left. They change no record, and only write an
+//! audit event.
 
 use vt_proto::{
     audit::EventKind,
@@ -19,7 +20,7 @@ use crate::{
 pub fn holder(state: &State, name: &ReplicaSetName) -> Result<TabletAlias, Refusal> {
     let Some(set) = state.replica_sets.get(name) else {
         return missing(format!(
-            "there is no replica set {name}: `vtctl replica-set list` shows those there are"
+            "there is no replica set {name}: see `vtctl replica-set list`"
         ));
     };
     match &set.value.primary {
@@ -41,7 +42,9 @@ pub fn end_prepared(
 ) -> Result<Command, Refusal> {
     let primary = holder(state, name)?;
     let outcome = if commit { "committed" } else { "rolled back" };
-    let message = format!("the prepared transaction {transaction} of {primary} is to be {outcome}");
+    let message = format!(
+        "an operator asked for the prepared transaction {transaction} on {primary} to be {outcome}"
+    );
     let set = RecordKey::ReplicaSet(name.clone());
     let mut told = event(now, EventKind::TransactionEnded, &set, message);
     told.evidence = [

@@ -1,6 +1,7 @@
-//! Records that operators write as such: which kinds, and what must hold of a batch beyond what every command must. Whether the records are
-//! as the caller expects, only applying says: then the refusal is remembered under the request's id, and an earlier attempt of
-//! the same request that is still on its way cannot take effect after its caller was told that it did not.
+//! Direct writes of records: which kinds may be written, and the additional rules for such a batch.
+//!
+//! The expected revisions are checked only when the command is applied. The refusal is then stored under the request
+//! id, so a delayed earlier attempt cannot take effect after the caller was told that the request failed.
 
 use std::collections::BTreeSet;
 
@@ -36,7 +37,7 @@ pub fn write_records(
 ) -> Result<Command, Refusal> {
     if changes.is_empty() || changes.len() > CHANGES_MAX {
         return refuse(format!(
-            "a write holds 1 to {CHANGES_MAX} changes and this one has {}: split it",
+            "a write must have 1 to {CHANGES_MAX} changes, but this one has {}: split it",
             changes.len()
         ));
     }
@@ -52,7 +53,7 @@ pub fn write_records(
     let bytes = codec::encode_command(&command).len();
     if bytes > PROPOSAL_BYTES_MAX {
         return refuse(format!(
-            "a write holds at most {PROPOSAL_BYTES_MAX} bytes and this one has {bytes}: split it"
+            "a write may have at most {PROPOSAL_BYTES_MAX} bytes, but this one has {bytes}: split it"
         ));
     }
     Ok(command)
@@ -62,7 +63,7 @@ fn check_kind(change: &Change) -> Result<(), Refusal> {
     match change.key.kind().written_by() {
         None => Ok(()),
         Some(by) => refuse(format!(
-            "{} is not written as a record: it follows from {by}",
+            "{} cannot be written directly: it is changed through {by}",
             change.key
         )),
     }
@@ -101,7 +102,7 @@ fn check_shards(state: &State, changes: &[Change]) -> Result<(), Refusal> {
         };
         if moved {
             return refuse(format!(
-                "{} cannot be added, moved or deleted alone, for its rows would not follow: shards are created and deleted \
+                "{} cannot be added, moved or deleted alone, because its rows would not follow: shards are created and deleted \
                  together with their keyspace",
                 change.key
             ));
@@ -113,7 +114,7 @@ fn check_shards(state: &State, changes: &[Change]) -> Result<(), Refusal> {
             _ => None,
         });
         check_cover(shards).map_err(|what| Refusal::Invalid {
-            reason: format!("the shards of keyspace {keyspace} must own every id once: {what}"),
+            reason: format!("the shards of keyspace {keyspace} must cover every keyspace id exactly once: {what}"),
         })?;
     }
     Ok(())
@@ -141,7 +142,7 @@ fn events(changes: &[Change], now: Now) -> Vec<AuditEvent> {
             time_unix_ms: now.unix_ms,
             kind: format!("{}.{word}", change.key.kind()),
             subject: change.key.to_string(),
-            message: format!("{} was {word} as a record", change.key),
+            message: format!("{} was {word} through the records API", change.key),
             evidence: Vec::new(),
         }
     };

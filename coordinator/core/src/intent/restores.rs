@@ -1,4 +1,5 @@
-//! Restores that operators ask for. None is begun over data: tables go into a new keyspace, and tablets set their data aside.
+//! Operators' restore requests. A restore never overwrites data: tables go into a new keyspace, and tablets move their
+//! data aside.
 
 mod split;
 
@@ -69,7 +70,7 @@ impl<'a> Desk<'a> {
             let scene = self.scene(set)?;
             if let Some(other) = scene.restores().find(|it| it.is_under_way()) {
                 return refuse(format!(
-                    "{0} is under way at {set}: wait for it, or run `vtctl restore cancel {0}`",
+                    "restore {0} of {set} is under way: wait for it, or run `vtctl restore cancel {0}`",
                     other.id
                 ));
             }
@@ -122,7 +123,9 @@ impl<'a> Desk<'a> {
         for (scene, workers) in self.check_restore(wish)? {
             let set = &scene.set.name;
             let Some(point) = planned.points.get(set) else {
-                return refuse(format!("there is no plan for replica set {set}: try again"));
+                return refuse(format!(
+                    "there is no restore plan for replica set {set}: try again"
+                ));
             };
             let what = format!(
                 "restores {what} from backup {} to {}",
@@ -188,7 +191,7 @@ impl<'a> Desk<'a> {
             if restore.state == RestoreState::Installing && restore.kind == RestoreKind::ReplicaSet
             {
                 return refuse(format!(
-                    "the tablets of {id} start on the restored data already: wait for them, or delete a tablet that cannot"
+                    "the tablets of restore {id} are already starting on the restored data: wait for them, or delete any tablet that cannot start"
                 ));
             }
             let cancelled = Restore {
@@ -222,12 +225,12 @@ fn targets(scene: &Scene<'_>, wish: &Wish) -> Result<Vec<TabletAlias>, String> {
     for alias in &targets {
         let Some(report) = scene.answer(alias).filter(|it| it.tasks.is_some()) else {
             return Err(format!(
-                "the agent of {alias} takes no tasks: start or upgrade it"
+                "the agent of {alias} does not accept restore tasks: start or upgrade it"
             ));
         };
         if backup::has_data(report) && !wish.replace {
             return Err(format!(
-                "{alias} has data: use --replace to set them aside on its host, or restore beside them with `vtctl restore keyspace`"
+                "{alias} has data: use --replace to move it aside on its host, or restore into a new keyspace with `vtctl restore keyspace`"
             ));
         }
     }

@@ -1,4 +1,5 @@
-//! Routing rules: what the name of a table means instead. Each keyspace keeps the rules for its names; all change in one commit.
+//! Requests that set routing rules, which redirect a table name to another table. Each keyspace stores the rules for
+//! its own names; all change in one commit.
 
 use std::collections::BTreeMap;
 
@@ -69,7 +70,7 @@ pub fn apply_routing_rules(
         time_unix_ms: now.unix_ms,
         kind: EventKind::VschemaRulesApplied.to_string(),
         subject: format!("cluster/{}", state.cluster_id),
-        message: format!("{} routing rules", rules.len()),
+        message: format!("{} routing rules were applied", rules.len()),
         evidence: Vec::new(),
     };
     whole(command(request_id, changes.collect(), event))
@@ -81,7 +82,7 @@ fn home(rule: &RoutingRule) -> Result<KeyspaceName, String> {
         Some((name, "primary" | "replica" | "rdonly")) => name,
         Some((_, role)) => {
             return Err(format!(
-                "@{role} is no role: write @replica or @rdonly, or leave it out"
+                "@{role} is not a role: write @replica or @rdonly, or leave it out"
             ));
         }
         None => &rule.from_table,

@@ -1,4 +1,4 @@
-//! Making a keyspace of several shards.
+//! The request that creates a sharded keyspace.
 
 use vt_proto::{
     audit::EventKind,
@@ -38,13 +38,13 @@ pub fn create_sharded_keyspace(
         .map(KeyRange::split)
     else {
         return refuse(format!(
-            "a keyspace has 1 to {SHARDS_MAX} shards and not {count}"
+            "a keyspace must have 1 to {SHARDS_MAX} shards, not {count}"
         ));
     };
     let mut schemas = ranges.iter().map(|range| range.schema_name(name));
     if let Some(schema) = schemas.find(|it| it.len() > SCHEMA_LENGTH_MAX) {
         return refuse(format!(
-            "the name of the schema {schema} is too long for MySQL: take a shorter name"
+            "the schema name {schema} is too long for MySQL: choose a shorter keyspace name"
         ));
     }
     let homes = match sets {
@@ -56,7 +56,7 @@ pub fn create_sharded_keyspace(
     };
     if homes.len() > ranges.len() {
         return refuse(format!(
-            "{count} shards cannot lie on {} replica sets: ask for more shards",
+            "{count} shards cannot be spread over {} replica sets: ask for more shards",
             homes.len()
         ));
     }

@@ -1,4 +1,5 @@
-//! Tablets that are gone for good. One that may have acknowledged writes that nobody else has goes only where somebody accepts that loss.
+//! Requests to delete a tablet. If it may be the only one with some acknowledged writes, the operator must accept their
+//! loss.
 
 use vt_proto::{
     audit::EventKind,
@@ -36,20 +37,20 @@ pub fn delete_tablet(
     };
     if health.answer(alias, now).is_some() {
         return refuse(format!(
-            "the agent of {alias} answers and would register it again: stop it first, with `systemctl disable --now vt-agent` on its host"
+            "the agent of {alias} is running and would register the tablet again: stop it first, with `systemctl disable --now vt-agent` on its host"
         ));
     }
     let set = &tablet.value.replica_set;
     let mut command = Command::new(request_id.to_owned(), Vec::new(), Vec::new());
-    let mut message = format!("{alias} is deleted");
+    let mut message = format!("{alias} was deleted");
     if let Some(record) = state.replica_sets.get(set) {
         if let Some(loss) = loss(state, health, record, alias, now)? {
             if !accept_loss {
                 return refuse(format!(
-                    "{loss}: bring it back; if it is gone for good and its host is off or wiped, `vtctl tablet delete {alias} --accept-loss` goes on without it"
+                    "{loss}: bring it back; if it is permanently lost and its host is off or wiped, run `vtctl tablet delete {alias} --accept-loss`"
                 ));
             }
-            message = format!("{alias} is given up: {loss}");
+            message = format!("{alias} was deleted with --accept-loss: {loss}");
             let fork = backup::loss_accepted(state, &record.value);
             command.changes.extend(fork);
         }
@@ -92,7 +93,7 @@ fn without(
     if is_former {
         let Some(others) = restored::without_former(&left, health) else {
             return refuse(format!(
-                "{alias} is the last tablet of {set} that may have its data: wait for another one that has them"
+                "{alias} is the last tablet that may have the data of {set}: wait for another tablet that has it"
             ));
         };
         left = others;
@@ -118,13 +119,13 @@ fn loss(
     match (&set.phase, &set.primary) {
         (_, Some(primary)) if primary == alias => {
             return refuse(format!(
-                "{alias} is the primary of {}: wait until another one is",
+                "{alias} is the primary of {}: wait until another tablet is primary",
                 set.name
             ));
         }
         (Phase::Revoking { previous, .. }, _) if previous == alias && !is_guess => {
             return refuse(format!(
-                "{alias} was the primary of {} and its successor is not found yet: `vtctl replica-set show {}` says who is missing",
+                "{alias} was the primary of {}, and no new primary is chosen yet: `vtctl replica-set show {}` says which tablets are missing",
                 set.name, set.name
             ));
         }
@@ -133,7 +134,7 @@ fn loss(
         (Phase::Stable, Some(primary)) if !answers(primary) => {}
         _ => {
             return refuse(format!(
-                "{alias} may acknowledge writes of {}: it leaves the ackers by itself as soon as enough others have what it has",
+                "{alias} is an acker of {}: wait; it is removed from the ackers automatically once enough other replicas have its transactions",
                 set.name
             ));
         }
@@ -147,14 +148,14 @@ fn loss(
         .fold(GtidSet::new(), |all, some| all.union(&some));
     let alone = has(alias).map(|own| own.subtract(&others));
     let known = match alone {
-        None => "nobody knows what it has".to_owned(),
+        None => "its GTID position is unknown".to_owned(),
         Some(alone) if alone.is_empty() => {
-            "when it was heard last, it had nothing alone".to_owned()
+            "at its last report, other tablets had all its transactions".to_owned()
         }
-        Some(alone) => format!("when it was heard last, it alone had {alone}"),
+        Some(alone) => format!("at its last report, it alone had {alone}"),
     };
     Ok(Some(format!(
-        "it may have acknowledged writes that no tablet has that answers ({known})"
+        "the tablet may have acknowledged writes that no reachable tablet has ({known})"
     )))
 }
 

@@ -1,4 +1,5 @@
-//! Who may log in to routers, and what each may do. Nothing here tells a hash to the audit.
+//! Requests that create, change and drop the routers' users and their rights. Password hashes never reach the audit
+//! log.
 
 use vt_proto::{
     audit::EventKind,
@@ -41,7 +42,7 @@ pub struct Alteration {
 fn check_format(state: &State) -> Result<(), Refusal> {
     match state.format < format::USERS {
         true => refuse(
-            "some coordinators do not know of users yet: upgrade all of them first".to_owned(),
+            "some coordinators are too old to store users: upgrade all of them first".to_owned(),
         ),
         false => Ok(()),
     }
@@ -67,12 +68,13 @@ fn check_bounds(user: &User) -> Result<(), Refusal> {
     }
     if user.connections_max == Some(0) {
         return refuse(
-            "a user without a connection could not log in: drop the user instead".to_owned(),
+            "with a limit of 0 connections the user could not log in: drop the user instead"
+                .to_owned(),
         );
     }
     if user.statements_per_second_max == Some(0) {
         return refuse(
-            "a user without a statement could do nothing: drop the user instead".to_owned(),
+            "with a limit of 0 statements per second the user could do nothing: drop the user instead".to_owned(),
         );
     }
     Ok(())
@@ -81,9 +83,7 @@ fn check_bounds(user: &User) -> Result<(), Refusal> {
 fn known_user<'a>(state: &'a State, name: &UserName) -> Result<&'a Versioned<User>, Refusal> {
     match state.users.get(name) {
         Some(user) => Ok(user),
-        None => missing(format!(
-            "there is no user {name}: `vtctl user list` has all"
-        )),
+        None => missing(format!("there is no user {name}: see `vtctl user list`")),
     }
 }
 
@@ -93,7 +93,7 @@ fn in_words<'a>(grants: impl Iterator<Item = (&'a Place, &'a Rights)>) -> String
         .map(|(place, rights)| format!("{rights} in {place}"))
         .collect();
     match words.is_empty() {
-        true => "nothing yet".to_owned(),
+        true => "do nothing yet".to_owned(),
         false => words.join("; "),
     }
 }
@@ -101,10 +101,10 @@ fn in_words<'a>(grants: impl Iterator<Item = (&'a Place, &'a Rights)>) -> String
 /// What a user must show besides its password.
 fn shown(certificate: Option<&Certificate>) -> String {
     match certificate {
-        None => "needs to show no client certificate".to_owned(),
-        Some(Certificate::Any) => "must show a client certificate".to_owned(),
+        None => "needs no client certificate".to_owned(),
+        Some(Certificate::Any) => "must present a client certificate".to_owned(),
         Some(Certificate::Of(subject)) => {
-            format!("must show the client certificate of {subject}")
+            format!("must present the client certificate of {subject}")
         }
     }
 }
@@ -129,7 +129,9 @@ pub fn create_user(
         ));
     }
     if state.users.len() >= USERS_MAX {
-        return refuse(format!("there are {USERS_MAX} users: drop some first"));
+        return refuse(format!(
+            "the limit of {USERS_MAX} users is reached: drop some first"
+        ));
     }
     check_places(state, user.grants.keys())?;
     check_bounds(&user)?;
@@ -157,7 +159,7 @@ pub fn alter_user(
     let mut told = Vec::new();
     if let Some(password) = alteration.password {
         user.password = password;
-        told.push("has another password".to_owned());
+        told.push("has a new password".to_owned());
     }
     for (place, rights) in &alteration.granted {
         let held = user.grants.entry(place.clone()).or_default();
@@ -188,7 +190,7 @@ pub fn alter_user(
     if let Some(statements_per_second_max) = alteration.statements_per_second_max {
         user.statements_per_second_max = statements_per_second_max;
         told.push(match statements_per_second_max {
-            Some(limit) => format!("may send {limit} statements in a second through a router"),
+            Some(limit) => format!("may send {limit} statements per second through a router"),
             None => "may send any number of statements".to_owned(),
         });
     }
@@ -197,7 +199,7 @@ pub fn alter_user(
         told.push(shown(certificate.as_ref()));
     }
     if told.is_empty() {
-        return refuse(format!("nothing of user {name} is to be changed"));
+        return refuse(format!("the request changes nothing about user {name}"));
     }
     check_bounds(&user)?;
     let key = RecordKey::User(name.clone());
@@ -216,7 +218,7 @@ pub fn drop_user(
 ) -> Result<Command, Refusal> {
     let record = known_user(state, name)?;
     let key = RecordKey::User(name.clone());
-    let message = format!("user {name} is no more, its sessions end");
+    let message = format!("user {name} was dropped, and its sessions end");
     let event = event(now, EventKind::UserDropped, &key, message);
     let change = Change::delete(record.revision, key);
     Ok(command(request_id, vec![change], event))

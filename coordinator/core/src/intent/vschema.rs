@@ -1,4 +1,4 @@
-//! What operators say of how tables lie in the shards of a keyspace. Nothing is kept by which rows would be lost.
+//! Requests that change a keyspace's vschema. A change that would make rows unreachable is refused.
 
 use std::collections::BTreeMap;
 
@@ -89,7 +89,8 @@ pub fn alter_vschema(
     let invalid = |reason: String| Refusal::Invalid { reason };
     let change = AlterVschema::parse(statement.as_bytes(), &LexOptions::default());
     let change = change.map_err(|error| invalid(error.to_string()))?;
-    let change = change.ok_or_else(|| invalid("it is no ALTER VSCHEMA".to_owned()))?;
+    let change =
+        change.ok_or_else(|| invalid("the statement is not an ALTER VSCHEMA".to_owned()))?;
     let parts = parts(state, keyspace);
     let known = Keyspace::parse(&join(parts)).map_err(|findings| refused(keyspace, &findings))?;
     let altered = change.apply(keyspace.as_str(), &known.document);
@@ -119,7 +120,7 @@ fn check<'a>(
 ) -> Result<(), Refusal> {
     known_keyspace(state, keyspace)?;
     if tables.iter().any(|(name, _)| name == RULES) {
-        return refuse(format!("'{RULES}' is no name of a table"));
+        return refuse(format!("'{RULES}' is not a valid table name"));
     }
     parts.extend(
         tables
@@ -150,7 +151,7 @@ fn check<'a>(
         .filter(|_| shards > 1);
     if let Some(table) = old.and_then(|old| displaced(old, &parsed.document)) {
         return refuse(format!(
-            "the rows of {keyspace}.{table} lie by its present vschema and would not be found by the new one: copy them into a new table. \
+            "the rows of {keyspace}.{table} are distributed by its current vschema and would not be found by the new one: copy them into a new table. \
              If the table is empty, send ALTER VSCHEMA DROP TABLE {table} first"
         ));
     }
@@ -202,7 +203,7 @@ fn refused(keyspace: &KeyspaceName, findings: &[Finding]) -> Refusal {
     };
     Refusal::Invalid {
         reason: format!(
-            "the vschema of {keyspace} would be wrong: {}{more}",
+            "the vschema of {keyspace} would be invalid: {}{more}",
             named.join("; ")
         ),
     }
@@ -221,12 +222,12 @@ fn write(
         .sum();
     if tables.is_empty() || bytes > TEXT_BYTES_MAX {
         return refuse(format!(
-            "a vschema has at least one table and at most {TEXT_BYTES_MAX} bytes"
+            "a vschema must have at least one table and at most {TEXT_BYTES_MAX} bytes"
         ));
     }
     let key = RecordKey::Keyspace(keyspace.clone());
     let count = tables.iter().filter(|(name, _)| name != BESIDES).count();
-    let message = format!("vschema of {count} tables");
+    let message = format!("a vschema of {count} tables was applied");
     let event = event(now, EventKind::VschemaApplied, &key, message);
     let changes = tables.into_iter().map(|(table, spec_json)| {
         let known = state.vschema_tables.get(&(keyspace.clone(), table.clone()));

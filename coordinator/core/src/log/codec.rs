@@ -22,7 +22,7 @@ pub enum CodecError {
         source: prost::DecodeError,
     },
     /// Our message with a field that makes no sense.
-    #[error("the {what} makes no sense")]
+    #[error("the {what} is invalid")]
     Invalid {
         what: &'static str,
         source: ConvertError,

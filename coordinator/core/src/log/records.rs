@@ -307,7 +307,7 @@ impl fmt::Display for RecordKind {
 
 /// A word that names no kind.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("'{given}' is no kind of record; there is: {}", words())]
+#[error("'{given}' is not a kind of record; the kinds are: {}", words())]
 pub struct KindError {
     pub given: String,
 }

@@ -78,7 +78,7 @@ fn event(now: Now, report: &Report, lost: &LostTransactions) -> AuditEvent {
         kind: KIND.to_string(),
         subject: format!("replica-set/{}", tablet.replica_set),
         message: format!(
-            "{} transactions ({} bytes) that nobody acknowledged were cut off {} and are kept on its host in {}",
+            "{} transactions ({} bytes) that no replica acknowledged were cut from the binary log of {} and are saved on its host in {}",
             lost.transactions, lost.bytes, tablet.alias, lost.directory
         ),
         evidence: evidence

@@ -32,7 +32,7 @@ pub fn next_event(state: &State, now: Now, report: &Report) -> Option<AuditEvent
         kind: KIND.to_string(),
         subject,
         message: format!(
-            "copies of a server lack the rows of {tables}, so that no tablet of {} can be replaced by a copy: change them by `vtctl schema apply` \
+            "CLONE does not copy the rows of {tables}, so no tablet of {} can be replaced by a copy: convert these tables with `vtctl schema apply` \
              (ALTER TABLE ... ENGINE = InnoDB), or drop them",
             report.tablet.replica_set
         ),

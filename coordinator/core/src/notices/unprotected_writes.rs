@@ -103,8 +103,8 @@ fn event(now: Now, before: Option<&GtidSet>, report: &Report) -> AuditEvent {
         kind: KIND.to_string(),
         subject: format!("replica-set/{}", report.tablet.replica_set),
         message: format!(
-            "somebody has switched semi-sync off on the open primary {alias}, and its agent switches it on again: writes after \
-             executed_with_semi_sync were confirmed without an acknowledgement until then, and would be lost with {alias} if no replica \
+            "semi-sync was switched off on the open primary {alias}, and its agent is switching it on again: until then, writes after the GTID set \
+             executed_with_semi_sync were confirmed without an acknowledgement, and would be lost with {alias} if no replica \
              has received them"
         ),
         evidence: evidence

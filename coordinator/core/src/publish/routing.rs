@@ -493,7 +493,9 @@ impl Publisher {
 fn applied(last: &RoutingSnapshot, delta: &RoutingDelta) -> RoutingSnapshot {
     match last.apply(delta) {
         Ok(snapshot) => snapshot,
-        Err(error) => panic!("routing news do not lead on from what was published: {error}"),
+        Err(error) => {
+            panic!("the routing update does not apply to the last published snapshot: {error}")
+        }
     }
 }
 

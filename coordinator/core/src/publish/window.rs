@@ -116,7 +116,7 @@ impl Window {
     pub fn push(&mut self, entry: Arc<Entry>) {
         assert!(
             entry.revision > self.newest(),
-            "a change at {} cannot follow one at {}",
+            "a change at revision {} cannot follow one at revision {}",
             entry.revision,
             self.newest()
         );

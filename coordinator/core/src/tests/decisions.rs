@@ -1,4 +1,4 @@
-//! Who is dead, who is revoked, who becomes primary, and when nothing may happen.
+//! Tests of failover decisions: when a primary is dead, which tablet replaces it, and when nothing may happen.
 
 use std::collections::BTreeSet;
 
@@ -57,7 +57,7 @@ fn an_exit_leads_to_the_replica_that_received_most() {
             .core
             .blocked(&set_name(0))
             .unwrap()
-            .contains("still applies 5")
+            .contains("still applying 5")
     );
     stage.pass(200, &[]);
     stage.position(2, "A:1-10", "A:1-10");

@@ -1,4 +1,4 @@
-//! Tablets that are gone for good: when they may go, and what goes on without them.
+//! Tests of deleting permanently lost tablets: when it is allowed, and how the replica set continues.
 
 use super::*;
 
@@ -38,7 +38,7 @@ fn a_tablet_with_a_part_stays() {
     let mut stage = Stage::stable(1);
     stage.pass(1_200, &[1]);
     let why = why_not(&mut stage, 1, true);
-    assert!(why.contains("by itself"), "{why}");
+    assert!(why.contains("automatically"), "{why}");
     let mut stage = Stage::stable(1);
     stage.pass(900, &[0, 1, 2]);
     stage.pass(400, &[0]);
@@ -77,7 +77,7 @@ fn a_failover_goes_on_without_what_is_given_up() {
     assert_eq!(stage.set(0).primary, Some(alias(1)));
     let told = stage.core.state().events.iter();
     let mut told = told.map(|(_, event)| &event.message);
-    assert!(told.any(|message| message.contains("is given up")));
+    assert!(told.any(|message| message.contains("was deleted with --accept-loss")));
     // It comes back as one that was never heard of, and what it has more is nobody's.
     stage.serve(1);
     stage.come_back(2, 1, "A:1-12");

@@ -1,4 +1,4 @@
-//! Hosts that are to be maintained: who hands over, when, to whom, and who stays.
+//! Tests of draining hosts: when a primary switches over, to which tablet, and when it stays.
 
 use super::*;
 use crate::failover::phase::switching::SWITCHOVER_MS;
@@ -50,7 +50,7 @@ fn a_drained_primary_hands_over_where_another_is_fit() {
                     stage.replication(acker).sql = ThreadState::Off;
                 }
             },
-            Stays("its replication threads do not run"),
+            Stays("its replication threads are not running"),
         ),
     ];
     for (case, indexes, spoil, then) in cases {
@@ -68,7 +68,7 @@ fn a_drained_primary_hands_over_where_another_is_fit() {
                 assert_eq!(stage.set(0).phase, Phase::Stable, "{case}");
                 let why = blocked(&stage);
                 assert!(
-                    why.contains("zone1-100 is drained and stays") && why.contains(words),
+                    why.contains("zone1-100 is drained but stays") && why.contains(words),
                     "{case}: {why}"
                 );
             }
@@ -91,7 +91,7 @@ fn what_was_taken_back_is_not_tried_at_once_and_the_order_can_be_taken_back() {
     stage.pass(3_000, &[]);
     assert_eq!(stage.set(0).phase, Phase::Stable);
     assert!(
-        blocked(&stage).contains("hands over soon"),
+        blocked(&stage).contains("will switch over soon"),
         "{}",
         blocked(&stage)
     );
@@ -172,7 +172,7 @@ fn one_that_nobody_can_follow_says_so_before_it_is_stopped() {
     assert_eq!(stage.set(0).phase, Phase::Stable);
     let why = blocked(&stage);
     assert!(
-        why.contains("zone1-100 is about to be stopped and stays primary")
+        why.contains("zone1-100 is about to be stopped but stays primary")
             && why.contains("its mysqld is about to be stopped"),
         "{why}"
     );

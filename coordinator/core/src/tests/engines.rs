@@ -1,4 +1,4 @@
-//! Tables of other engines than InnoDB: people hear of them, and nobody becomes primary without their rows.
+//! Tests of non-InnoDB tables: they are reported, and no tablet becomes primary without their rows.
 
 use super::*;
 

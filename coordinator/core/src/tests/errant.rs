@@ -1,4 +1,4 @@
-//! What somebody wrote on a tablet that is no primary, and that is not quarantined yet.
+//! Tests of errant transactions on a replica that is not quarantined yet.
 
 use super::{decisions::reveal, *};
 

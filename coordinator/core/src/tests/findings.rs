@@ -1,4 +1,4 @@
-//! Each fault gives its findings and no others; what may stop; holds.
+//! Tests that each fault produces exactly its findings, of the check before stopping a host, and of holds.
 
 use vt_proto::{
     audit::FindingId,

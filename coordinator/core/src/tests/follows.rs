@@ -1,4 +1,4 @@
-//! A replica set follows an old server: it has no primary meanwhile, and opens only with everything.
+//! Tests of following an old server: the replica set has no primary meanwhile, and opens only with all transactions.
 
 use vt_proto::follow::{Follow, Followed, Password, Position};
 
@@ -103,7 +103,7 @@ fn it_opens_only_when_every_tablet_has_the_same_end() {
                 it.reports.remove(&1);
                 it.pass(5_000, &[]);
             },
-            "not heard",
+            "not reporting",
         ),
     ];
     for (change, words) in rows {

@@ -1,4 +1,4 @@
-//! Tablets that are gone for good keep nobody from going on, and strangers do not acknowledge.
+//! Tests that permanently lost tablets block nothing, and that outside replicas do not acknowledge.
 
 use vt_proto::{
     report::{DiskState, WriteCause},

@@ -1,4 +1,5 @@
-//! A lost acker leaves: the record follows the truth, one proof after the other, and takes it back when the others are too few.
+//! Tests of removing a lost acker: the record changes only after each step is confirmed, and the removal is rolled back
+//! if too few ackers remain.
 
 use vt_proto::topology::Leaving;
 
@@ -176,7 +177,10 @@ fn one_that_cannot_apply_is_no_successor() {
         if has_more {
             let (_, event) = stage.core.state().events.back().unwrap();
             let (_, why) = event.evidence.last().unwrap();
-            assert!(why.contains("zone1-102 cannot apply it"), "{why}");
+            assert!(
+                why.contains("zone1-102 cannot apply its relay log"),
+                "{why}"
+            );
             continue;
         }
         for index in [1, 2] {
@@ -201,7 +205,7 @@ fn primaries_that_end_one_after_the_other_are_told_as_such() {
         stage.reports(0);
         let (_, event) = stage.core.state().events.back().unwrap();
         assert_eq!(event.kind, "failover.restart_in_place", "death {death}");
-        let is_suspected = event.message.contains("3 primaries have ended");
+        let is_suspected = event.message.contains("3 primaries have died");
         assert_eq!(is_suspected, death == 3, "{}", event.message);
         stage.serve(0);
         stage.report(0).mysqld = MysqldState::Running;
@@ -257,7 +261,7 @@ fn an_acker_that_is_needed_after_all_acknowledges_again() {
             stage.replication(1).io = ThreadState::Connecting;
             stage.reports(1);
         }),
-        ("has not done its part", |stage| {
+        ("did not confirm the change", |stage| {
             stage.pass(STEP_MS + 400, &[])
         }),
     ];

@@ -1,4 +1,4 @@
-//! Names of keyspaces: none of the servers' own, and none that an older program could not read.
+//! Tests that system schemas, and names that an older program cannot read, are refused as keyspace names.
 
 use vt_proto::topology::{Coordinator, Standing};
 
@@ -32,7 +32,7 @@ fn a_wide_name_waits_for_every_program_and_raises_the_format() {
     create(&mut stage, "shop", new).unwrap();
     for (name, words) in [
         ("Shop", "shop exists"),
-        ("sys", "of its own"),
+        ("sys", "is a system schema"),
         ("my-shop", "agent of zone1-100"),
     ] {
         assert!(

@@ -1,4 +1,4 @@
-//! Who is there: by the leader's own clock, which may stand still, and under a leader who has just begun.
+//! Tests of which tablets count as reachable when the leader was paused or has just been elected.
 
 use vt_proto::report::LostTransactions;
 
@@ -174,7 +174,7 @@ fn what_is_kept_of_lost_transactions_is_told_once() {
     assert!(
         event
             .message
-            .ends_with("zone1-101 and are kept on its host in /lost/1"),
+            .ends_with("zone1-101 and are saved on its host in /lost/1"),
         "{event:?}"
     );
     stage.step(Event::LeadershipLost);

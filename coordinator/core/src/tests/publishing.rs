@@ -1,4 +1,4 @@
-//! What routers are told: when, and that changes taken one after the other come to the whole.
+//! Tests of routing updates: when they are sent, and that applying them in order gives the full snapshot.
 
 use std::sync::Arc;
 

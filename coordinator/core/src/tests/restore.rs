@@ -1,4 +1,5 @@
-//! A group that begins again from an old copy: nobody gets orders below a promise, and nothing that was acknowledged is lost.
+//! Tests of a group restored from an old copy: no tablet gets a desired state below its promised epoch, and no
+//! acknowledged write is lost.
 
 use vt_proto::topology::{Coordinator, Standing};
 
@@ -189,7 +190,7 @@ fn too_few_answers_wait_for_more() {
     assert_eq!(stage.epoch(), Epoch(1));
     let blocked = stage.core.blocked(&set_name(0)).unwrap();
     assert!(
-        blocked.contains("1 tablets answer and 2 are needed"),
+        blocked.contains("1 tablets answer, but 2 are needed"),
         "{blocked}"
     );
 }

@@ -1,4 +1,4 @@
-//! When a primary that is not heard is taken for dead, and when the silence may be somebody else's.
+//! Tests of when a silent primary counts as dead, and when the cause may be elsewhere.
 
 use super::{decisions::said, records::ask_for, *};
 use crate::failover::phase::switching::SWITCHOVER_MS;

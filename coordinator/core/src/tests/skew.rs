@@ -1,5 +1,5 @@
-//! One version of skew, both ways: what members of older formats wrote is read, and what is written in a group that has one of them
-//! is what they would have written. The bytes under `first_format/` and `second_format/` were written by such members.
+//! Tests of version skew in both directions: older formats are read, and a group with an older member writes exactly
+//! what that member would write. The bytes under `first_format/` and `second_format/` were written by such members.
 
 use vt_proto::{
     epoch::{Epoch, Revision},

@@ -1,4 +1,4 @@
-//! Semi-sync that somebody switches off on an open primary.
+//! Tests of semi-sync being switched off on an open primary.
 
 use super::*;
 

@@ -1,4 +1,5 @@
-//! While the versions of MySQL differ the oldest is primary: others may stop at what a newer one writes.
+//! Tests that the tablet with the oldest MySQL is primary while versions differ, because replication from a newer
+//! version may break.
 
 use vt_proto::ids::KeyspaceName;
 

@@ -132,7 +132,7 @@ fn rules_that_lead_nowhere_are_refused() {
         ("old.t", &["shop.none"], "not found"),
         ("old.t", &["t"], "must be qualified"),
         ("none.t", &["shop.t"], "none"),
-        ("old.t@spare", &["shop.t"], "no role"),
+        ("old.t@spare", &["shop.t"], "not a role"),
         ("t", &[], "names no keyspace"),
     ];
     for (from, to, words) in cases {

@@ -1,4 +1,4 @@
-//! What a primary's own writes lead to: a failover, a hand-over, or no more than an explanation.
+//! Tests of what a failing heartbeat write leads to: a failover, a switchover, or only a report.
 
 use vt_proto::report::{DiskProbe, DiskState, WriteCause, WriteFailure, WriteProbe};
 
@@ -129,7 +129,7 @@ fn what_a_primary_suffers_from_is_told_apart() {
             (Some(Unknown), Good),
             well,
             20_000,
-            Alarm("although its disk is well"),
+            Alarm("although its disk is healthy"),
         ),
         ((Some(Unknown), Good), well, 31_000, HandOverForLoad),
         ((Some(Refused), Good), well, 40_000, Alarm("refuses writes")),
@@ -160,7 +160,7 @@ fn what_a_primary_suffers_from_is_told_apart() {
             20_000,
             Alarm("no acker with a healthy disk"),
         ),
-        ((None, Full), [Full, Full], 20_000, Alarm("make room")),
+        ((None, Full), [Full, Full], 20_000, Alarm("free disk space")),
         // One of two ackers with a healthy disk cannot finish a failover that needs two answers, and is asked for.
         ((None, Full), [Good, Full], 2_300, HandOver),
     ] {
@@ -311,7 +311,10 @@ fn a_primary_that_its_ackers_have_lost_while_commits_wait_is_replaced() {
         let Phase::Revoking { reason, .. } = &stage.set(0).phase else {
             unreachable!();
         };
-        assert!(reason.to_string().contains("have lost it"), "{reason}");
+        assert!(
+            reason.to_string().contains("have lost contact with it"),
+            "{reason}"
+        );
     }
     // Ackers that do not run could acknowledge nobody's writes.
     for hear in [[None, None], [None, Some(On)]] {

@@ -1,4 +1,5 @@
-//! Turns: a flood fills its own line and delays nobody else by more than what runs already.
+//! Tests of fairness: a flood of calls fills its own queue, and delays other connections only by the calls already
+//! running.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 

@@ -71,7 +71,7 @@ impl Backups {
             && (backup.is_some() || matches!(aim, Aim::At(Moment::Set(_) | Moment::Before(_))))
         {
             return Err(Status::invalid_argument(
-                "the keyspace lies on several replica sets, and a GTID or backup belongs to one: use a time or --find",
+                "the keyspace spans several replica sets, but a GTID or a backup belongs to only one: use a time or --find",
             ));
         }
         let split = self.read(move |desk| {

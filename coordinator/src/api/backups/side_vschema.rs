@@ -1,5 +1,5 @@
-//! The vschema of a keyspace that is restored beside a live one. It must not use the live keyspace's lookup tables and sequences:
-//! reads would miss restored rows, and writes would damage live data.
+//! The vschema of a keyspace that is restored beside a live one. It must not use the live keyspace's lookup tables and
+//! sequences: reads would miss restored rows, and writes would damage live data.
 
 use serde_json::{Map, Value, json};
 use vt_coordinator_core::log::vschema::BESIDES;

@@ -1,4 +1,4 @@
-//! Requests that work in a store: adding it, changing its key, checking it, deleting what is unused.
+//! Requests that access a store: add it, change its key, check it, and delete unused objects.
 
 use std::{path::Path, time::Duration};
 

@@ -1,4 +1,4 @@
-//! The backups of replica sets as operators see them: records, reports and what the leader has seen in the store.
+//! Builds the API's view of a replica set's backups from records, reports and the leader's scan of the store.
 
 use vt_coordinator_core::{
     backup::{self, Scene, Stocktaking},

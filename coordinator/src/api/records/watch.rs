@@ -1,5 +1,5 @@
-//! One subscriber's way through the changes: a position in the node's window, and no queue. Who fell out of the window gets one full
-//! state and goes on from there.
+//! Streams record changes to one subscriber, which has a position in the node's window instead of a queue. A subscriber
+//! that falls behind the window gets the full state and continues from there.
 
 use std::{
     collections::BTreeSet,

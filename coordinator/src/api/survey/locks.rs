@@ -1,4 +1,4 @@
-//! Who blocks whom: what servers say of their connections, told of the sessions that use them.
+//! Works out which sessions block which, by mapping the servers' lock waits from connections to router sessions.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,4 @@
-//! To which moment could I go back, right now?
+//! The backups page: the points in time to which each replica set can be restored now.
 
 use std::cmp::Reverse;
 
@@ -44,21 +44,22 @@ pub fn page(view: &View<'_>) -> Page {
         .rev()
         .map(|it| &it.value)
         .filter(|it| shows(&it.set));
-    let columns = "Replica set|Can go back to (UTC)|Until|Proven|A restore takes|Next backup";
+    let columns = "Replica set|Restorable from (UTC)|Until|Verified|Restore time|Next backup";
     Page {
         title: headline(view.found.findings.iter().find(|it| is_own(it))).unwrap_or_else(|| {
             format!(
-                "{proven} of {} replica sets have a proven backup",
+                "{proven} of {} replica sets have a verified backup",
                 state.replica_sets.len()
             )
         }),
-        summary: "Restore with `vtctl restore`; its `--dry-run` shows the exact moment first."
-            .to_owned(),
+        summary:
+            "Restore with `vtctl restore`; its `--dry-run` shows the exact point in time first."
+                .to_owned(),
         tools: filter(view),
         body: html! {
             (notes(view, is_own))
             (table("Replica sets", columns, state.replica_sets.keys().filter(|it| shows(it)), |it| row(view, it)))
-            (table("Restores", "Asked (UTC)|Replica set|Into|State", restores, |it| html! {
+            (table("Restores", "Requested (UTC)|Replica set|Into|State", restores, |it| html! {
                 td.nw { (time(it.asked_ms)) }
                 td { (it.set) }
                 td { (it.side.as_ref().map_or_else(|| word(it.kind), |side| side.into.to_string())) }

@@ -1,4 +1,4 @@
-//! Could we lose a coordinator now?
+//! The coordinators page: the members, and how many of them can fail.
 
 use maud::html;
 use vt_coordinator_core::consensus::member::Part;
@@ -14,7 +14,7 @@ pub fn page(view: &View<'_>) -> Page {
     let heard = status.members.iter().filter(|it| sight.hears(it)).count();
     Page {
         title: format!(
-            "{heard} of {} coordinators answer; {} may be lost",
+            "{heard} of {} coordinators answer; {} can fail without stopping failovers",
             status.members.len(),
             sight.spare_coordinators()
         ),
@@ -29,16 +29,16 @@ pub fn page(view: &View<'_>) -> Page {
                 ("Version", env!("CARGO_PKG_VERSION").to_owned()),
             ]))
             @if let Some(waits) = &status.membership_waits { p { (waits) } }
-            (table("Members", "Id|Address|Part|Heard|Has the log up to", &status.members, |member| html! {
+            (table("Members", "Id|Address|Role|Last contact|Log index", &status.members, |member| html! {
                 th scope="row" { (member.id) }
                 td { (member.address) }
                 td {
                     (match member.part {
-                        _ if status.leader_id == Some(member.id) => "leads",
-                        Part::Voter => "votes",
-                        Part::Joining => "joins",
-                        Part::Learner => "catches up",
-                        Part::Leaving => "leaves",
+                        _ if status.leader_id == Some(member.id) => "leader",
+                        Part::Voter => "voter",
+                        Part::Joining => "joining",
+                        Part::Learner => "catching up",
+                        Part::Leaving => "leaving",
                     })
                 }
                 td.nw { (or_dash(member.last_heard_ms.map(|ms| format!("{} ago", duration_text(ms))))) }

@@ -1,4 +1,4 @@
-//! What happened, who did it, on what evidence?
+//! The events page: what happened, who requested it, and the evidence.
 
 use maud::html;
 use vt_proto::topology::AuditEvent;
@@ -21,7 +21,7 @@ pub fn all(view: &View<'_>) -> Page {
             |(_, it)| format!("The last event was {}", view.ago(it.time_unix_ms)),
         ),
         summary:
-            "Filter by subject, kind or who asked. The time of an event leads to its evidence."
+            "Filter by subject, kind or requester. Click the time of an event to see its evidence."
                 .to_owned(),
         tools: filter(view),
         body: events(view, "Newest first", usize::MAX, |it| {

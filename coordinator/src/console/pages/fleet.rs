@@ -1,4 +1,4 @@
-//! Is anything wrong, and what do I do?
+//! The overview page: current findings with their next steps, load, and all replica sets.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -45,19 +45,19 @@ pub fn page(view: &View<'_>) -> Page {
         )
     };
     let columns =
-        "Name|State|Serves|Primary|Tablets heard|Transactions/s|Lag|Disk left|Proven backup";
+        "Name|State|Serves|Primary|Tablets up|Transactions/s|Lag|Disk left|Verified backup";
     Page {
         title: headline(findings.first()).unwrap_or_else(|| "All is well".to_owned()),
         summary: match view.state().replica_sets.is_empty() {
             true => "No agent has reported yet. Start `vt-agent` on the hosts of a replica set."
                 .to_owned(),
-            false => format!("{} replica sets are well.", of(counts.replica_sets)),
+            false => format!("{} replica sets are healthy.", of(counts.replica_sets)),
         },
         tools: filter(view),
         body: html! {
             (notes(view, |_| true))
             (facts(&[
-                ("Tablets heard", of(counts.tablets)),
+                ("Tablets reporting", of(counts.tablets)),
                 ("Coordinators", of(counts.coordinators)),
                 ("Keyspaces", view.state().keyspaces.len().to_string()),
                 ("Shards", view.state().shards.len().to_string()),

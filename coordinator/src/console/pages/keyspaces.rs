@@ -1,4 +1,4 @@
-//! Where do my rows live, and is my schema change through?
+//! The keyspace pages: where each shard is stored, and the progress of schema changes.
 
 use std::collections::BTreeSet;
 
@@ -38,7 +38,7 @@ pub fn all(view: &View<'_>) -> Page {
             state.shards.len()
         ),
         summary:
-            "Make one with `vtctl keyspace create`, or from a dump with `vtctl keyspace import`."
+            "Create one with `vtctl keyspace create`, or from a dump with `vtctl keyspace import`."
                 .to_owned(),
         tools: filter(view),
         body: html! {
@@ -49,7 +49,7 @@ pub fn all(view: &View<'_>) -> Page {
                 td { (state.shards_in(name).count()) }
                 td { (sentence(&Vec::from_iter(homes.iter().map(|it| it.as_str())).join(", "))) }
             }))
-            (table("Routing rules", "Name|Means", vschema::rules(state), |rule| html! {
+            (table("Routing rules", "Table|Routed to", vschema::rules(state), |rule| html! {
                 td { (rule.from_table) } td { (rule.to_tables.first().map_or("disabled", String::as_str)) }
             }))
         },
@@ -68,8 +68,8 @@ pub fn one(view: &View<'_>, name: &KeyspaceName) -> Option<Page> {
         .filter(|it| it.keyspace == *name);
     Some(Page {
         title: match (homes.first(), homes.len()) {
-            (Some(home), 1) => format!("{name} lives on {home}"),
-            (_, count) => format!("{name} lives on {count} replica sets"),
+            (Some(home), 1) => format!("{name} is on {home}"),
+            (_, count) => format!("{name} is on {count} replica sets"),
         },
         summary: format!(
             "The same in a terminal: `vtctl keyspace list`, `vtctl vschema show {name}`."

@@ -1,4 +1,4 @@
-//! The manual's page on findings, for whoever has no other copy at hand.
+//! Serves the manual's page on findings, for operators who have no other copy at hand.
 
 use maud::html;
 use vt_proto::audit::FindingId;

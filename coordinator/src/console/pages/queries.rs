@@ -1,4 +1,4 @@
-//! Which kinds of statements cost most, and since when?
+//! The queries page: the kinds of statements that cost most.
 
 use std::cmp::Reverse;
 
@@ -49,7 +49,7 @@ pub fn page(view: &View<'_>) -> Page {
             Some(first) => format!("The most costly statement takes {} % of the time", first.share(all_us)),
             None => "No statement has run lately".to_owned(),
         },
-        summary: "Texts come without their literals. The same in a terminal: `vtctl top`, `vtctl queries top`.".to_owned(),
+        summary: "Statements are shown without their literals. The same in a terminal: `vtctl top`, `vtctl queries top`.".to_owned(),
         tools: html! {
             form role="search" {
                 input type="hidden" name="by" value=(by);

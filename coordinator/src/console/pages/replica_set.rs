@@ -1,4 +1,4 @@
-//! Who is primary, why, and can it happen again?
+//! The page of a replica set: its primary, how it was chosen, and how many replicas can fail.
 
 use maud::{Markup, html};
 use vt_coordinator_core::{
@@ -34,7 +34,7 @@ pub fn page(view: &View<'_>, name: &ReplicaSetName) -> Option<Page> {
         .is_some();
     Some(Page {
         title: headline(view.found.findings.iter().find(|it| is_own(it)))
-            .unwrap_or_else(|| format!("{name} is well")),
+            .unwrap_or_else(|| format!("{name} is healthy")),
         summary: format!("The same in a terminal: `vtctl status {name}`, `vtctl why {name}`."),
         tools: html! {
             (button(view, "switchover", name, "Move the primary"))
@@ -58,7 +58,7 @@ pub fn page(view: &View<'_>, name: &ReplicaSetName) -> Option<Page> {
             .two {
                 section { (last_change(view, set, &subject)) }
                 section {
-                    (table("Primaries before", "Epoch|Primary", set.history.iter().rev().take(5), |it| html! {
+                    (table("Previous primaries", "Epoch|Primary", set.history.iter().rev().take(5), |it| html! {
                         td { (it.epoch) } td { (link("tablet", &it.primary)) }
                     }))
                 }

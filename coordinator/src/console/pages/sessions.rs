@@ -1,4 +1,4 @@
-//! Who holds what, and who blocks whom?
+//! The sessions page: open transactions, and the sessions that block others.
 
 use maud::{Markup, html};
 use vt_proto::{text::duration_text, wire::BusySession};
@@ -15,7 +15,7 @@ pub fn key(session: &BusySession) -> String {
 
 pub fn left_out(view: &View<'_>) -> Markup {
     let silent = &view.activity.silent;
-    html! { @if !silent.is_empty() { p.warn { "Left out, without an answer: " (sentence(&silent.join(", "))) } } }
+    html! { @if !silent.is_empty() { p.warn { "Not shown, because these routers did not answer: " (sentence(&silent.join(", "))) } } }
 }
 
 pub fn page(view: &View<'_>) -> Page {
@@ -30,7 +30,7 @@ pub fn page(view: &View<'_>) -> Page {
         .sessions
         .iter()
         .filter(|it| view.shows(|| words(it)));
-    let columns = "User|Client|Router|Transaction|Keeps a connection for|Does|Change";
+    let columns = "User|Client|Router|Transaction|Keeps a connection for|Activity|Change";
     let blocker = activity.sessions.first().filter(|it| it.blocks > 0);
     let oldest = activity
         .sessions
@@ -40,10 +40,13 @@ pub fn page(view: &View<'_>) -> Page {
     Page {
         title: match (blocker, oldest) {
             (Some(it), _) => format!(
-                "{} from {} keeps {} waiting for a lock",
+                "{} from {} holds a lock that blocks {} sessions",
                 it.user, it.client, it.blocks
             ),
-            (None, Some(ms)) => format!("The oldest transaction is open for {}", duration_text(ms)),
+            (None, Some(ms)) => format!(
+                "The oldest transaction has been open for {}",
+                duration_text(ms)
+            ),
             (None, None) => "No transaction is open".to_owned(),
         },
         summary: format!(

@@ -1,4 +1,4 @@
-//! What does this host do, and what does it wait for?
+//! The page of a tablet: its current and desired state, findings and events.
 
 use maud::{Markup, html};
 use vt_coordinator_core::{findings::headline, log::command::RecordKey};
@@ -15,7 +15,7 @@ use crate::console::{
     view::{Page, View},
 };
 
-pub const COLUMNS: &str = "Tablet|Host|Role|State|MySQL|Lag|Acknowledges|Disk left|Heard";
+pub const COLUMNS: &str = "Tablet|Host|Role|State|MySQL|Lag|Acknowledges|Disk left|Last report";
 
 pub fn row(view: &View<'_>, set: &ReplicaSet, tablet: &Tablet) -> Markup {
     let (sight, alias) = (view.sight, &tablet.alias);
@@ -43,8 +43,8 @@ fn wanted(goal: &Goal) -> String {
         Goal::Replica { source_alias, .. } => return format!("replica of {source_alias}"),
         Goal::Standby => "waiting for a first primary",
         Goal::Primary { .. } => "primary",
-        Goal::Demote { .. } => "handing over",
-        Goal::Revoke => "following nobody",
+        Goal::Demote { .. } => "switching over",
+        Goal::Revoke => "detached from the old primary",
         Goal::Fence | Goal::Reveal { .. } => "closed",
     }
     .to_owned()
@@ -61,17 +61,17 @@ pub fn page(view: &View<'_>, alias: &TabletAlias) -> Option<Page> {
     let lost = report.into_iter().flat_map(|it| &it.lost.kept);
     Some(Page {
         title: headline(view.found.findings.iter().find(|it| it.subject == key))
-            .unwrap_or_else(|| format!("{alias} is well")),
+            .unwrap_or_else(|| format!("{alias} is healthy")),
         summary: format!("The same in a terminal: `vtctl tablet show {alias}`."),
         tools: match view.state().drains.contains_key(alias) {
             true => button(view, "undrain", alias, "Undrain"),
             false => button(view, "drain", alias, "Drain"),
         },
         body: html! {
-            p { "Of replica set " (link("replica-set", &set.name)) }
+            p { "In replica set " (link("replica-set", &set.name)) }
             (notes(view, |it| it.subject == key))
             (facts(&[
-                ("Is to be", or_dash(view.sight.core.desired(alias).map(|it| wanted(&it.goal)))),
+                ("Desired state", or_dash(view.sight.core.desired(alias).map(|it| wanted(&it.goal)))),
                 ("Promised epoch", or_dash(report.map(|it| it.promised))),
                 ("Starts of mysqld", or_dash(report.map(|it| it.incarnation))),
                 ("Router", or_dash(tablet.router.as_ref().map(|it| format!("{}:{}", it.host, it.port)))),
@@ -82,7 +82,7 @@ pub fn page(view: &View<'_>, alias: &TabletAlias) -> Option<Page> {
             }
             h2 { "Executed transactions" }
             p.mono { (sentence(&or_dash(report.and_then(|it| Some(&it.gtid.as_ref()?.executed))))) }
-            (table("Transactions that it gave up", "Cut at|Epoch|Transactions|Kept in", lost, |it| html! {
+            (table("Lost transactions", "Cut at|Epoch|Transactions|Saved in", lost, |it| html! {
                 td { (it.cut_at) } td { (it.epoch) } td { (it.transactions) } td.mono { (it.directory) }
             }))
             (events(view, "What happened", 20, |it| it.subject.ends_with(&name) || it.message.contains(&name)))

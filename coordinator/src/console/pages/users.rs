@@ -1,4 +1,4 @@
-//! Who may do what?
+//! The users page: each user's rights and limits.
 
 use maud::html;
 
@@ -16,9 +16,9 @@ pub fn page(view: &View<'_>) -> Page {
         .filter(|it| view.shows(|| it.name.to_string()));
     Page {
         title: format!("Users of the routers: {}", view.state().users.len()),
-        summary: "Each router also has those of its users file. Make users and change their rights with `vtctl user`.".to_owned(),
+        summary: "Each router also accepts the users in its users file. Create users and change their rights with `vtctl user`.".to_owned(),
         tools: filter(view),
-        body: table("Users", "Name|May|Certificate|Connections|Statements/s|Change", users, |user| html! {
+        body: table("Users", "Name|Rights|Certificate|Connections|Statements/s|Change", users, |user| html! {
             th scope="row" { (user.name) }
             td { @for (place, rights) in &user.grants { div { (rights) " in " (place) } } }
             td { (or_dash(user.certificate.as_ref())) }

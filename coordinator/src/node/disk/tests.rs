@@ -1,4 +1,4 @@
-//! The thread on a storage that is full for a while.
+//! Tests of the storage thread with a disk that is temporarily full.
 
 use std::{
     io, mem,

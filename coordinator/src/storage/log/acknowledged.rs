@@ -1,7 +1,8 @@
-//! How far the log has come, kept apart from it: a log that ends earlier has lost what this member promised.
+//! Stores, outside the log, how far the log was acknowledged. A log that ends earlier has lost acknowledged entries.
 //!
-//! Two slots are written in turn, after each flush of the log and before anybody is told, without a flush of their own: the end
-//! of the process loses nothing, and a power failure loses steps of what is a lower bound anyway. The log is what counts then.
+//! Two slots are written alternately, after each flush of the log and before the acknowledgement, and are not flushed
+//! themselves. A process crash loses nothing. A power failure may leave an older value, which is still a valid lower
+//! bound; the log then decides.
 
 use std::io;
 

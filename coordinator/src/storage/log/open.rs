@@ -1,7 +1,7 @@
-//! Reads a log that is there. Only one thing may be missing: the last write, whole or in parts, if nobody was told of it.
+//! Opens an existing log. Only the last write may be missing, in whole or in part, and only if it was not acknowledged.
 //!
-//! Everything else is refused: a segment that ends before the next one begins, a record behind one that is wrong, an end before
-//! what is known to be acknowledged, an entry that is missing.
+//! Everything else is an error: a segment that ends before the next one begins, a record after a damaged one, an end
+//! before the acknowledged position, or a missing entry.
 
 use std::{collections::VecDeque, io};
 
@@ -120,12 +120,14 @@ fn check_end(last: &Segment, reached: Reached, passed: Option<Link>) -> Result<(
     }
     if let Some(later) = record::find_later(&last.bytes, at, link.sequence) {
         return Err(damaged(format!(
-            "{} at byte {at}, and a later record stands at byte {later}",
+            "{} at byte {at}, but a later record follows at byte {later}",
             last.broken
         )));
     }
     if passed.is_some_and(|passed| !last.passes(passed)) {
-        return Err(damaged("it is not what was written".to_owned()));
+        return Err(damaged(
+            "its content differs from what was written".to_owned(),
+        ));
     }
     Ok(())
 }

@@ -1,8 +1,8 @@
-//! Power failures and full disks at every step, on a folder in memory that keeps only what was synced.
+//! Tests of power failures and full disks at every step, on an in-memory directory that keeps only synced data.
 //!
-//! A life of a log is recorded as the list of everything it did to files. Each beginning of that list is a power failure: what
-//! was synced is there, every other sector may be and may not, names are as far as some point. What was acknowledged must be
-//! there then, and nothing that was never written.
+//! A run of the log is recorded as a list of file operations. Each prefix of that list is a power failure: synced data
+//! is present, any other sector may or may not be, and file names are as of some point. The log must then contain
+//! everything that was acknowledged, and nothing that was never written.
 
 use std::{
     collections::BTreeMap,

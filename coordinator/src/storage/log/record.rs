@@ -1,8 +1,8 @@
-//! How one record stands in a segment: a header with a checksum of its own content and that of the record before, then the
-//! content, filled up with zeros to a multiple of eight bytes.
+//! The layout of a record in a segment: a header with a checksum of its content and of the previous record, then the
+//! content, padded with zeros to a multiple of eight bytes.
 //!
-//! The chain of checksums makes a record of another time or place no continuation; the sequence number says how far the log
-//! has come.
+//! The chain of checksums keeps a stale or misplaced record from passing as the next one. The sequence number gives the
+//! position in the log.
 
 use crc32fast::Hasher;
 

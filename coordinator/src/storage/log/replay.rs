@@ -1,4 +1,4 @@
-//! What the records say, one after the other: the same meaning as that of batches, with the snapshot by name.
+//! Replays the log's records in order. They have the semantics of batches, but refer to a snapshot by name.
 
 use vt_coordinator_core::consensus::peer::LogStart;
 use vt_proto::wire::{LogPosition, LogRecord, RaftEntry, RaftHardState, SegmentHead, SnapshotName};
@@ -48,7 +48,7 @@ impl Replay {
     pub(super) fn begin(&mut self, head: &SegmentHead, is_first: bool) -> Result<(), String> {
         let situation = Situation::of_head(head);
         if !is_first && situation != self.situation {
-            return Err("its head does not continue the segment before it".to_owned());
+            return Err("its header does not continue the previous segment".to_owned());
         }
         self.situation = situation;
         Ok(())
@@ -62,7 +62,10 @@ impl Replay {
         if let Some(first) = entries.first() {
             let last = self.situation.after(&record, &[]).last_index;
             if first.index > last + 1 {
-                return Err(format!("entry {} follows on {last}", first.index));
+                return Err(format!(
+                    "entry {} comes directly after entry {last}",
+                    first.index
+                ));
             }
             while self.entries.last().is_some_and(|e| e.index >= first.index) {
                 self.entries.pop();

@@ -1,4 +1,4 @@
-//! One file of the log: its name, its head, and the records in it up to the first that is none.
+//! One file of the log: its name, its header, and its records up to the first invalid one.
 
 use prost::Message;
 use vt_proto::wire::{LogRecord, SegmentHead};
@@ -46,14 +46,14 @@ impl Segment {
         let file = name(number);
         let damaged = |what: String| LogError::damaged(&file, what);
         let found = record::read(&bytes, 0, Kind::Head);
-        let found = found.map_err(|why| damaged(format!("it has no head: {why}")))?;
+        let found = found.map_err(|why| damaged(format!("it has no header: {why}")))?;
         let head = SegmentHead::decode(found.content);
-        let head = head.map_err(|error| damaged(format!("its head: {error}")))?;
+        let head = head.map_err(|error| damaged(format!("its header: {error}")))?;
         if head.format > FORMAT {
             return Err(LogError::Newer { found: head.format });
         }
         if head.directory_id != directory_id {
-            return Err(damaged("it is that of another directory".to_owned()));
+            return Err(damaged("it belongs to another data directory".to_owned()));
         }
         if head.number != number {
             return Err(damaged(format!("it is segment {}", head.number)));

@@ -1,4 +1,4 @@
-//! Keeps sled on a thread of its own: it may panic or hang on files that are damaged, and that must become an error with a name.
+//! Runs sled on its own thread, so that a panic or a hang on damaged files becomes a descriptive error.
 
 use std::{
     any::Any,

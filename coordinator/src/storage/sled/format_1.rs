@@ -1,4 +1,4 @@
-//! Reads what format 1 kept: all of the log in sled. Written no more.
+//! Reads storage format 1, which has the whole log in sled. This format is never written.
 
 use prost::Message;
 use vt_coordinator_core::consensus::peer::{LogStart, Stored};

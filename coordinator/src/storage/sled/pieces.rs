@@ -1,7 +1,7 @@
 //! Values in small pieces, each with a checksum over its key and content.
 //!
-//! A piece is kept under the value's key and its own number. The first begins with the length of the whole value, so that a
-//! missing piece is noticed.
+//! A piece is kept under the value's key and its own number. The first begins with the length of the whole value, so
+//! that a missing piece is noticed.
 
 use super::SledError;
 

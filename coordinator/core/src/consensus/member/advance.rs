@@ -1,4 +1,4 @@
-//! What follows from everything that was taken in: messages, batches for the disk, entries to apply, answers, snapshots.
+//! Processes a member's accumulated input into messages, disk batches, applied entries, replies and snapshots.
 
 use vt_proto::wire::{self, member_message::Body};
 

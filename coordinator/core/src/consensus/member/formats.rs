@@ -1,4 +1,4 @@
-//! What each member says that it understands goes into its record, so that the group's format grows once all are upgraded.
+//! Stores the formats that each member supports in its record, so that the group's format rises once all are upgraded.
 
 use vt_proto::topology::Coordinator;
 

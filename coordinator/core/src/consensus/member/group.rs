@@ -1,4 +1,5 @@
-//! The other members: whom this one listens to, where they are, and the changes of the group that a leader carries out.
+//! Tracks the other members: whose messages are accepted, their addresses, and the membership changes that the leader
+//! carries out.
 
 use std::collections::BTreeMap;
 
@@ -244,10 +245,13 @@ impl Member {
             let ids: Vec<String> = ids.iter().map(u64::to_string).collect();
             ids.join(", ")
         };
-        let mut message = format!("voters {}", list(&group.voters));
+        let mut message = format!(
+            "the coordinator group changed: voters {}",
+            list(&group.voters)
+        );
         for (word, ids) in [
             ("learners", &group.learners),
-            ("voters before", &group.voters_before),
+            ("previous voters", &group.voters_before),
         ] {
             if !ids.is_empty() {
                 message.push_str(&format!("; {word} {}", list(ids)));

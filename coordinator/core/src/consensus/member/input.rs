@@ -1,4 +1,4 @@
-//! Everything that can happen to a member, and everything that it may ask its shell to do: closed lists.
+//! The inputs of a member, the outputs that it asks its caller to carry out, and its errors.
 
 use std::sync::Arc;
 
@@ -104,32 +104,32 @@ pub enum Output {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum MessageRefused {
     #[error(
-        "it belongs to cluster {theirs} and this is {ours}: correct the list of members on one of the two"
+        "the sender belongs to cluster {theirs}, but this coordinator to {ours}: correct [members] on one of the two"
     )]
     Cluster { ours: String, theirs: String },
     #[error(
-        "its data directory is not the one that joined the group: replace it with `vtctl coordinator replace {from}`"
+        "the sender's data directory is not the one that joined the group: replace the member with `vtctl coordinator replace {from}`"
     )]
     Directory { from: u64 },
-    #[error("a snapshot of {bytes} bytes is larger than any topology may become")]
+    #[error("a snapshot of {bytes} bytes exceeds the size limit of a topology")]
     SnapshotTooLarge { bytes: u64 },
     #[error(transparent)]
     Message(#[from] MessageError),
-    #[error("it says nothing that this version understands")]
+    #[error("the message contains nothing that this version understands")]
     Empty,
 }
 
 /// Why a member ends.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum StopReason {
-    #[error("told to stop")]
+    #[error("asked to stop")]
     Told,
     #[error(
         "member {id} was removed from the group: to use this host again, give it an empty data directory and add it as a new member"
     )]
     Removed { id: u64 },
     #[error(
-        "the group {successor} has taken the place of {ours}, restored from a backup or recovered: what this member holds counts no more. \
+        "the group {successor} has taken the place of {ours} after a restore or recovery, so this member's data is obsolete. \
          Keep its data directory as long as you may need it, give this host an empty one, and add it with `vtctl coordinator add`"
     )]
     Superseded { ours: String, successor: String },
@@ -139,7 +139,7 @@ pub enum StopReason {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum WriteError {
     /// Not done; to be sent to the leader.
-    #[error("this coordinator does not lead: ask {}", leader.as_deref().unwrap_or("again in a moment, there is no leader now"))]
+    #[error("this coordinator is not the leader: ask {}", leader.as_deref().unwrap_or("again in a moment, there is no leader now"))]
     NotLeader { leader: Option<String> },
     /// Not done, and doing it again would not help.
     #[error(transparent)]
@@ -150,7 +150,7 @@ pub enum WriteError {
     #[error("the write is too large: split it")]
     TooLarge,
     /// Not done.
-    #[error("the deadline had passed before the write was begun; nothing was done")]
+    #[error("the request timed out before the write began; nothing was changed")]
     Late,
     /// Not done.
     #[error(
@@ -158,7 +158,7 @@ pub enum WriteError {
     )]
     DiskFull,
     /// Perhaps done. The same request id may be sent again.
-    #[error("whether the write was done is not known yet: send it again with the same request id")]
+    #[error("the outcome of the write is not known yet: send it again with the same request id")]
     Unknown,
     #[error("this coordinator is stopping")]
     Stopped,
@@ -167,11 +167,11 @@ pub enum WriteError {
 /// Why a read was not answered.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ReadError {
-    #[error("this coordinator does not lead: ask {}, or for a stale answer", leader.as_deref().unwrap_or("again in a moment, there is no leader now"))]
+    #[error("this coordinator is not the leader: ask {}, or request a stale read", leader.as_deref().unwrap_or("again in a moment, there is no leader now"))]
     NotLeader { leader: Option<String> },
     #[error("too many reads are waiting: try again")]
     Busy,
-    #[error("no majority of coordinators confirmed in time what the newest state is: try again")]
+    #[error("timed out waiting for a majority of coordinators to confirm the read: try again")]
     TimedOut,
     #[error("this coordinator is stopping")]
     Stopped,
@@ -180,8 +180,8 @@ pub enum ReadError {
 /// Why leadership is not handed over.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TransferError {
-    #[error("this coordinator does not lead: ask {}", leader.as_deref().unwrap_or("again in a moment, there is no leader now"))]
+    #[error("this coordinator is not the leader: ask {}", leader.as_deref().unwrap_or("again in a moment, there is no leader now"))]
     NotLeader { leader: Option<String> },
-    #[error("{}", to.map_or("there is no other voter to lead".to_owned(), |to| format!("coordinator {to} cannot lead: it is no other voter of the group")))]
+    #[error("{}", to.map_or("there is no other voter that could become leader".to_owned(), |to| format!("coordinator {to} cannot become leader: choose another voting member of the group")))]
     Nobody { to: Option<u64> },
 }

@@ -1,4 +1,4 @@
-//! Gaining, losing and handing over leadership, the end of a member, and what others are told about where it stands.
+//! Gaining, losing and transferring leadership, stopping a member, and reporting its status.
 
 use super::{Member, NodeStatus, Output, ReadError, StopReason, Token, TransferError, WriteError};
 use crate::event::{Event, Now};

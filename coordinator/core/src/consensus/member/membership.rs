@@ -1,6 +1,7 @@
-//! Who should be in the group, by its records -> the next change that brings it there. One change at a time, each safe alone.
+//! Computes the next Raft membership change that brings the group closer to the coordinator records. Changes are made
+//! one at a time, and each is safe by itself.
 //!
-//! It only decides: the log carries the changes, and any leader goes on where another one stopped.
+//! This module only decides. The changes are in the log, so a new leader continues where the last one stopped.
 
 use std::collections::BTreeMap;
 
@@ -122,7 +123,9 @@ fn change_voters(view: &View<'_>) -> Step {
         };
     }
     if after.is_empty() {
-        return Step::Wait("every coordinator is to leave: add another one first".to_owned());
+        return Step::Wait(
+            "the change would remove every coordinator: add another one first".to_owned(),
+        );
     }
     if !view.majority_is_active(&after) {
         let silent = after.iter().filter(|id| !view.is_active(**id));
@@ -290,7 +293,7 @@ mod tests {
                 "1 2x 3",
                 "no majority: start coordinators 2",
             ),
-            ("1-", "1", "", "1", "every coordinator is to leave"),
+            ("1-", "1", "", "1", "would remove every coordinator"),
         ];
         for (all, voters, learners, heard, expected) in cases {
             let (records, progress) = (records(all), progress(heard));

@@ -1,7 +1,8 @@
-//! A disk that does not answer: whoever leads with it hands over, and nobody is elected with it.
+//! Detects a stalled disk. A leader with one transfers leadership, and a member with one is not elected.
 //!
-//! A leader applies what its own disk has taken, so that it decides nothing while that hangs, although its heartbeats keep all
-//! others from leading. Ticks are counted, not time: a process that slept has not waited for its disk.
+//! A leader applies only entries that are on its own disk. While that disk hangs it decides nothing, yet its heartbeats
+//! prevent an election. The stall is measured in ticks, not in time, because a paused process has not been waiting for
+//! its disk.
 
 use super::{InFlight, Member, Output, advance::WRITES_MAX};
 use crate::{

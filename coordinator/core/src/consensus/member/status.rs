@@ -1,4 +1,4 @@
-//! Where a member stands in its group, for people and for those who look for the leader.
+//! The status of a member in its group, for operators and for clients that look for the leader.
 
 use crate::{consensus::peer::Membership, event::Now};
 

@@ -1,4 +1,4 @@
-//! Whole members in one thread: what they answer, and how a group changes by its records.
+//! Tests of complete members in one thread: their replies, and membership changes driven by records.
 
 use std::collections::BTreeSet;
 

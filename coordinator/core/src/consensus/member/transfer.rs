@@ -1,6 +1,6 @@
-//! Snapshots on their way to a member that is far behind: cut into chunks, a few under way at one time, checked as a whole.
+//! Transfers a snapshot to a member that is far behind: in chunks, a few in flight at a time, verified when complete.
 //!
-//! A lost chunk is sent again from where the receiver is. Nothing here decides when a snapshot is needed: raft does.
+//! After a lost chunk, sending resumes at the receiver's position. Raft decides when a snapshot is needed.
 
 use std::collections::BTreeMap;
 

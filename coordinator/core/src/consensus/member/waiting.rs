@@ -1,4 +1,5 @@
-//! Who waits for a member: writers for the outcome of their commands, readers for a majority's word on what the newest state is.
+//! Pending requests: writes that wait for the outcome of their commands, and reads that wait for a majority to confirm
+//! the newest state.
 
 use std::collections::{BTreeMap, VecDeque};
 

@@ -1,5 +1,5 @@
-//! The raft library's structs <-> our messages, field by field. From outside every enum and every order is checked here,
-//! because the library panics where they are wrong.
+//! Converts between the Raft library's structs and our messages, field by field. Enum values and the order of entries
+//! in incoming messages are validated here, because the library panics on bad ones.
 
 use prost::Message as _;
 use protobuf::Message as _;
@@ -18,11 +18,11 @@ pub enum MessageError {
     Type(u32),
     #[error("entry type {0} is not known: the sender may be newer")]
     EntryType(u32),
-    #[error("the entries of the message do not follow each other")]
+    #[error("the log entries in the message are not consecutive")]
     Order,
     #[error("the message is from member {from} to member {to}")]
     WrongMember { from: u64, to: u64 },
-    #[error("the change of membership in the message makes no sense")]
+    #[error("the membership change in the message is invalid")]
     Membership,
 }
 

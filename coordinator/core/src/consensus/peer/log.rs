@@ -1,6 +1,6 @@
-//! The log in memory, as the raft library reads it. What is here is on disk too, or on its way there.
+//! The in-memory log that the Raft library reads. Every entry is also on disk, or being written.
 //!
-//! It holds no snapshot of its own: the state is in memory already, and one is made of it when a member needs it.
+//! It holds no snapshot: the state is already in memory, and a snapshot is built from it when a member needs one.
 
 use std::{cell::Cell, collections::VecDeque};
 

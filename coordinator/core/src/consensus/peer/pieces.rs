@@ -1,4 +1,5 @@
-//! Appends in messages that the transport takes: the library puts whatever it sends to one member at a time into a single one.
+//! Splits append messages to fit the transport's size limit. The library puts everything that it sends to one member at
+//! a time into a single message.
 
 use std::mem;
 

@@ -1,4 +1,4 @@
-//! A small generator of numbers that follow from a seed (splitmix64). Never used for secrets.
+//! A small seeded random number generator (splitmix64). Never used for secrets.
 
 #[derive(Clone, Debug)]
 pub(super) struct SplitMix {

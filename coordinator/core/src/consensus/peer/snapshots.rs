@@ -1,4 +1,4 @@
-//! Snapshots on their way to other members, as their leader sees them: those that are never answered are sent again.
+//! Tracks the snapshots that the leader is sending to other members, and resends those that get no reply.
 
 use raft::{ProgressState, SnapshotStatus};
 

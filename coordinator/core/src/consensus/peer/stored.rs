@@ -1,4 +1,4 @@
-//! What a member keeps on disk, and how it changes: the meaning that every storage implements.
+//! The data that a member stores on disk, and how a batch changes it. Every storage implements these semantics.
 
 use vt_proto::wire::{RaftConfState, RaftEntry, RaftHardState, RaftSnapshot};
 
@@ -138,7 +138,7 @@ impl Stored {
         for (expected, entry) in (self.start.index + 1..).zip(&self.entries) {
             if entry.index != expected {
                 return refuse(format!(
-                    "entry {expected} is missing, {} follows",
+                    "log entry {expected} is missing; the next entry is {}",
                     entry.index
                 ));
             }

@@ -1,4 +1,4 @@
-//! The next primary is chosen: wait until it is open.
+//! The establishing phase: the new primary is chosen, and the coordinator waits until it accepts writes.
 
 use vt_proto::{
     audit::{EventKind, EvidenceName},
@@ -19,7 +19,7 @@ use crate::failover::{
 pub fn establishing(situation: &Situation<'_>) -> Verdict {
     let record = situation.record();
     let Some(primary) = &record.primary else {
-        return Verdict::Blocked("the record names no primary".to_owned());
+        return Verdict::Blocked("the replica set's record has no primary".to_owned());
     };
     let report = situation.last_report(primary);
     if report.is_some_and(|report| report.serving == Some(record.epoch)) {
@@ -29,7 +29,10 @@ pub fn establishing(situation: &Situation<'_>) -> Verdict {
         };
         let event = situation.event(
             EventKind::FailoverOpen,
-            format!("{primary} is open as primary of epoch {}", record.epoch),
+            format!(
+                "{primary} accepts writes as primary of epoch {}",
+                record.epoch
+            ),
             vec![(
                 EvidenceName::EstablishingMs.to_string(),
                 situation.phase_age_ms().to_string(),

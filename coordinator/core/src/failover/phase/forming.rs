@@ -1,4 +1,4 @@
-//! The first primary of a replica set: chosen among tablets that gather, when their data are in one line.
+//! The forming phase: chooses the first primary among the registered tablets, if their GTID sets have not diverged.
 
 use vt_proto::{
     audit::EventKind,
@@ -37,7 +37,10 @@ pub fn forming(situation: &Situation<'_>) -> Verdict {
         report.is_some_and(|report| report.followed.is_some())
     };
     if let Some(tablet) = situation.tablets().find(is_following) {
-        return Verdict::Blocked(format!("{} has yet to leave the old server", tablet.alias));
+        return Verdict::Blocked(format!(
+            "{} has not stopped replicating from the old server yet",
+            tablet.alias
+        ));
     }
     let running: Vec<(&TabletAlias, &Report)> = situation
         .promotable()
@@ -49,7 +52,7 @@ pub fn forming(situation: &Situation<'_>) -> Verdict {
         .collect();
     if running.len() < acks as usize + 1 {
         return Verdict::Blocked(format!(
-            "{} tablets that may be promoted run, {} are needed for the first primary: start more agents",
+            "{} promotable tablets are running, but {} are needed to choose the first primary: start more agents",
             running.len(),
             acks + 1
         ));
@@ -61,7 +64,7 @@ pub fn forming(situation: &Situation<'_>) -> Verdict {
     let is_served = running.iter().any(|(_, report)| report.serving.is_some());
     if running.iter().any(has_followed) && !is_served && !is_settled(situation, KNOWN_SETTLE_MS) {
         return Verdict::Blocked(
-            "waiting a moment for the primary that these tablets had".to_owned(),
+            "waiting a moment for these tablets' previous primary to report".to_owned(),
         );
     }
     // Everybody who was registered is heard before a choice is made: the one that is missing might have the most.
@@ -70,7 +73,7 @@ pub fn forming(situation: &Situation<'_>) -> Verdict {
         .find(|tablet| !running.iter().any(|(alias, _)| **alias == tablet.alias))
     {
         return Verdict::Blocked(format!(
-            "{} is registered and does not run: start it, so that the choice knows its data",
+            "{} is registered but not running: start it, because it may have the newest data",
             absent.alias
         ));
     }

@@ -1,8 +1,8 @@
-//! The dead primary's epoch is revoked: find every acknowledged write, choose and establish the next primary.
+//! The revoking phase: ends the dead primary's epoch, finds every acknowledged write, and chooses the next primary.
 //!
-//! Nothing here depends on the leader's memory except the reports: a leader elected in the middle reads the record and goes
-//! on. In `Revoking` it collects answers for the same epoch again. That is safe because promises and stopped IO threads are
-//! facts on the agents' disks, bound to the epoch and not to the leader that asked for them.
+//! Only the reports are in the leader's memory. A leader that is elected during a failover reads the record and
+//! collects answers for the same epoch again. That is safe because promises and stopped IO threads are stored on the
+//! agents' disks, and belong to the epoch, not to the leader that asked for them.
 
 use vt_proto::{
     audit::{EventKind, EvidenceName},
@@ -58,7 +58,7 @@ pub fn revoking(situation: &Situation<'_>, previous: &TabletAlias, reason: &Reas
     let Some(best) = able.first() else {
         // Whoever has it may have more, which nobody kept; the former primary may have it without.
         let mut why_not = format!(
-            "no tablet that answers and may be promoted has exactly {maximum}: bring back one that has it"
+            "no reachable, promotable tablet has exactly the transactions {maximum}: bring back one that has them"
         );
         for tablet in situation.promotable() {
             let report = situation.answer(&tablet.alias);
@@ -74,12 +74,12 @@ pub fn revoking(situation: &Situation<'_>, previous: &TabletAlias, reason: &Reas
     };
     if let Some(awaited) = awaited(situation, previous, &best.alias) {
         return Verdict::Blocked(format!(
-            "{awaited} is asked before {previous} goes on, which was just deposed"
+            "waiting for {awaited} to report before {previous}, which has just failed as primary, is chosen again"
         ));
     }
     if best.backlog > 0 {
         return Verdict::Blocked(format!(
-            "{} still applies {} received transactions",
+            "{} is still applying {} transactions from its relay log",
             best.alias, best.backlog
         ));
     }
@@ -151,7 +151,7 @@ fn reveal_previous(situation: &Situation<'_>, previous: &TabletAlias, why_not: S
     };
     let event = situation.event(
         EventKind::FailoverReveal,
-        format!("{previous} may start its mysqld, closed, to be read"),
+        format!("{previous} may start its mysqld, closed to writes, so that its transactions can be read"),
         vec![
             ("because".to_owned(), why_not),
             ("life".to_owned(), ended.incarnation.to_string()),
@@ -244,7 +244,7 @@ fn discovered(situation: &Situation<'_>, previous: &TabletAlias) -> Result<GtidS
     sets.extend(unions);
     if is_restored && intact < needed {
         return Err(format!(
-            "{intact} of {needed} tablets have stopped with intact data: {}",
+            "{intact} of {needed} required tablets have stopped replicating with intact data: {}",
             missing(situation)
         ));
     }
@@ -257,7 +257,7 @@ fn discovered(situation: &Situation<'_>, previous: &TabletAlias) -> Result<GtidS
     if intact < needed {
         let Some(own) = own else {
             return Err(format!(
-                "{intact} of {needed} answers with intact data, or {previous} fenced with its data readable, are needed: {}",
+                "only {intact} of {needed} required ackers answer with intact data, and {previous} is not fenced with its data readable: {}",
                 missing(situation)
             ));
         };
@@ -289,7 +289,7 @@ fn discovered(situation: &Situation<'_>, previous: &TabletAlias) -> Result<GtidS
         Some(own) => Ok(own.executed.clone()),
         None if wanted.contains(start) && (is_held || wanted != *start) => Ok(wanted),
         None => Err(format!(
-            "no tablet that answers has everything up to {start}: bring back {previous} or another that has it"
+            "no reachable tablet has all transactions up to {start}: bring back {previous} or another tablet that has them"
         )),
     }
 }
@@ -320,7 +320,7 @@ fn establish(
     let ackers = ackers_after_failover(situation, candidate, previous, &maximum);
     let Some(ackers) = ackers else {
         return Verdict::Blocked(format!(
-            "{} acknowledgements are asked for and there are too few tablets that may be promoted: add one",
+            "the policy requires {} acknowledgements, but there are too few promotable tablets: add one",
             old.durability.acks()
         ));
     };
@@ -331,7 +331,7 @@ fn establish(
             let report = situation.last_report(&tablet.alias)?;
             let gtid = report.gtid.as_ref()?;
             let words = format!(
-                "received {}, executed {}, revoked {}, fenced {}, amnesiac {}",
+                "received {}, executed {}, revoked {}, fenced {}, may have lost data: {}",
                 gtid.received,
                 gtid.executed,
                 or_dash(report.revoked),
@@ -347,12 +347,12 @@ fn establish(
     ));
     let from = match maximum.is_empty() {
         true => String::new(),
-        false => format!(" from {maximum}"),
+        false => format!(" at GTID set {maximum}"),
     };
     let event = situation.event(
         EventKind::FailoverEstablish,
         format!(
-            "{candidate} becomes primary of epoch {}{from}, after {previous}: {reason}",
+            "{candidate} becomes primary of epoch {}{from}, replacing {previous}: {reason}",
             old.epoch
         ),
         evidence,

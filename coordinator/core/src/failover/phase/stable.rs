@@ -1,4 +1,4 @@
-//! The primary serves: watch it, and keep its ackers complete.
+//! The stable phase: monitors the serving primary and maintains its ackers.
 
 use vt_proto::ids::TabletAlias;
 
@@ -13,7 +13,7 @@ use crate::failover::{
 /// In `Stable`: the primary serves, unless it is dead.
 pub fn stable(situation: &Situation<'_>) -> Verdict {
     let Some(primary) = &situation.record().primary else {
-        return Verdict::Blocked("the record names no primary".to_owned());
+        return Verdict::Blocked("the replica set's record has no primary".to_owned());
     };
     match death(situation, primary) {
         Some(death) => match answer_death(situation, primary, &death) {

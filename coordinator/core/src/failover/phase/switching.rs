@@ -1,4 +1,5 @@
-//! A planned switchover: the old primary hands over alive, and until it says that it is read-only all can be taken back.
+//! The switching phase: a planned change away from a running primary. It can be rolled back until the old primary
+//! reports that it is read-only.
 
 use std::collections::BTreeSet;
 
@@ -71,7 +72,7 @@ pub fn begin(
     let record = situation.record();
     let mut ackers = record.ackers.iter();
     let candidate = ackers.find(|acker| fit(situation, primary, acker).is_ok())?;
-    let message = format!("{primary} is to hand over to {candidate}: {why}");
+    let message = format!("switchover from {primary} to {candidate} begins: {why}");
     let event = situation.event(kind, message, evidence);
     let switching = ReplicaSet {
         phase: approaching(candidate),
@@ -83,7 +84,7 @@ pub fn begin(
 /// In `Switching`: hold writes when the candidate is near, hand over when both sides are ready, take it back when one is not in time.
 pub fn switching(situation: &Situation<'_>, candidate: &TabletAlias, holds: bool) -> Verdict {
     let Some(primary) = &situation.record().primary else {
-        return Verdict::Blocked("the record names no primary".to_owned());
+        return Verdict::Blocked("the replica set's record has no primary".to_owned());
     };
     if let Some(death) = death(situation, primary) {
         return end(situation, primary, &death);
@@ -144,7 +145,7 @@ fn could_not_hand_over(
         return writes::could_not_hand_over(situation, primary, why);
     }
     let silent_ms = situation.health.silent_ms(primary, situation.now);
-    let why = format!("it was to hand over, and its agent is silent for {silent_ms} ms");
+    let why = format!("its agent has been silent for {silent_ms} ms during a switchover");
     Some(Death {
         conclusive: false,
         restartable: None,
@@ -207,7 +208,7 @@ fn able(
     let mut older = older(situation, primary, candidate);
     match older.find(|other| well(situation, primary, other).is_ok()) {
         Some(other) => Err(format!(
-            "{candidate} cannot take over: its MySQL is newer than that of {other}, which may stop at what it writes; upgrade {other} first, or choose it"
+            "{candidate} cannot take over: its MySQL is newer than that of {other}, whose replication could then break; upgrade {other} first, or choose it"
         )),
         None => Ok(()),
     }
@@ -224,16 +225,16 @@ fn well(
         return refuse("it is the primary already");
     }
     if !situation.is_promotable(candidate) {
-        return refuse("it is not a tablet of this replica set that may be promoted");
+        return refuse("it is not a promotable tablet of this replica set");
     }
     if !situation.record().ackers.contains(candidate) {
         return refuse(
-            "it does not acknowledge writes, so it need not have them; wait until it does",
+            "it is not an acker, so it may lack acknowledged writes; wait until it is one",
         );
     }
     match departure(situation, candidate) {
         Some(Departure::Drained) => {
-            return refuse("its host is drained; `vtctl host undrain` ends that");
+            return refuse("its host is drained; run `vtctl host undrain` first");
         }
         Some(Departure::Stopping) => return refuse("its mysqld is about to be stopped"),
         None => {}
@@ -242,16 +243,16 @@ fn well(
         return refuse("it does not answer");
     };
     if report.mysqld != MysqldState::Running {
-        return refuse("its mysqld does not run");
+        return refuse("its mysqld is not running");
     }
     if report.has_bad_disk() {
-        return refuse("its disk is full, stalled or fails");
+        return refuse("its disk is full, stalled or failing");
     }
     let Some(replication) = &report.replication else {
-        return refuse("it does not replicate");
+        return refuse("it is not replicating");
     };
     if replication.io != ThreadState::On || replication.sql != ThreadState::On {
-        return refuse("its replication threads do not run");
+        return refuse("its replication threads are not running");
     }
     if let Some(tables) = lacking(situation, candidate) {
         return refuse(&format!(
@@ -259,7 +260,9 @@ fn well(
         ));
     }
     if is_lonely(situation, candidate) {
-        return refuse("too few tablets answer that may acknowledge its writes under the policy");
+        return refuse(
+            "too few reachable tablets could acknowledge its writes under the durability policy",
+        );
     }
     Ok(())
 }
@@ -282,28 +285,28 @@ fn hand_over(
         position(final_report).map(|position| &position.executed),
         situation.answer(candidate).and_then(position),
     ) else {
-        return in_time(situation, &format!("{candidate} did not say what it has"));
+        return in_time(situation, &format!("{candidate} reported no GTID set"));
     };
     if !received.contains(end) {
         return in_time(
             situation,
-            &format!("{candidate} did not receive everything"),
+            &format!("{candidate} did not receive all transactions"),
         );
     }
     if !end.contains(received) {
         return take_back(
             situation,
             &format!(
-                "{candidate} has transactions that {primary} has not: {}",
+                "{candidate} has transactions that {primary} lacks: {}",
                 received.subtract(end)
             ),
         );
     }
     if !executed.contains(end) && !is_brief(situation, candidate) {
-        return in_time(situation, &format!("{candidate} did not apply everything"));
+        return in_time(situation, &format!("{candidate} did not catch up"));
     }
     let Some(ackers) = ackers_after_switchover(situation, candidate, primary) else {
-        return take_back(situation, "too few tablets could acknowledge afterwards");
+        return take_back(situation, "the new primary would lack ackers");
     };
     let record = ReplicaSet {
         epoch: old.epoch.next(),
@@ -322,7 +325,7 @@ fn hand_over(
     let event = situation.event(
         EventKind::SwitchoverEstablish,
         format!(
-            "{candidate} becomes primary of epoch {} after {primary}, which is read-only",
+            "{candidate} becomes primary of epoch {}, replacing {primary}, which is read-only",
             record.epoch
         ),
         vec![

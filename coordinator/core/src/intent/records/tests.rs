@@ -1,4 +1,4 @@
-//! Batches of records: what operators may write, and what is said of the rest.
+//! Tests of direct writes of records: which batches are accepted, and the errors for the others.
 
 use vt_proto::{
     gtid::GtidSet,

@@ -1,4 +1,5 @@
-//! Which data would no longer fit together if one replica set went back in time. It only warns: the others may be restored next.
+//! Finds data that would be inconsistent if one replica set were restored to an earlier time. It only warns, because
+//! the other replica sets may be restored next.
 
 use std::collections::BTreeSet;
 
@@ -23,7 +24,7 @@ pub fn split_by_restore(state: &State, set: &ReplicaSetName) -> Vec<String> {
     for name in state.keyspaces.keys() {
         if let Some(others) = others(&[name]) {
             notes.push(format!(
-                "keyspace {name} also has shards on {others}: only a part of it goes back, unless you restore {others} to the same time"
+                "keyspace {name} also has shards on {others}: only a part of it is restored, unless you restore {others} to the same time"
             ));
         }
         let used = all.keyspaces.get(name.as_str());

@@ -1,4 +1,4 @@
-//! What may be asked for, what it leads to, and that no hash is told.
+//! Tests of requests about users: validation, results, and that no audit event contains a hash.
 
 use super::*;
 use crate::log::apply::apply;
@@ -65,8 +65,8 @@ fn users_come_change_and_go() {
     let told = alter_user(&state, &name(), &alteration, "2", NOW);
     assert_eq!(
         done(&mut state, told),
-        "user app may read in *, may write in shop, may have 5 connections to a router, may send 100 statements in a second through a router, \
-         must show the client certificate of CN=app,O=Shop"
+        "user app may read in *, may write in shop, may have 5 connections to a router, may send 100 statements per second through a router, \
+         must present the client certificate of CN=app,O=Shop"
     );
     let has = state.users[&name()].value.clone();
     assert_eq!(in_words(has.grants.iter()), "read in *; read,write in shop");
@@ -119,7 +119,7 @@ fn what_makes_no_sense_is_refused() {
         ("exists already", create_user(&state, user(&[]), "2", NOW)),
         ("no user nobody", drop_user(&state, &nobody, "2", NOW)),
         ("upgrade all", create_user(&older, user(&[]), "2", NOW)),
-        ("nothing of user app", altered(Alteration::default())),
+        ("nothing about user app", altered(Alteration::default())),
         (
             "no keyspace shpo",
             altered(with(|it| it.granted = grants(&[("shpo", "read")]))),

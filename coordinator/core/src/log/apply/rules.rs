@@ -1,5 +1,5 @@
-//! What a record may become, and which records must exist beside it. Looks at records only, never at health or time.
-//! What differs from kind to kind stands with the kind, in `records/`.
+//! The rules for changing a record, and for references between records. They read records only, never health or time.
+//! Rules that are specific to one kind are in `records/`.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Commands, and what each does to a state: applied whole, refused whole, remembered.
+//! Tests that a command is applied or refused atomically, and that its outcome is stored.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! What is stored reads back the same; what is not ours is refused by name.
+//! Tests that encoded data decodes to the same value, and that invalid data is rejected with a specific error.
 
 use proptest::{collection::vec, option, prelude::*};
 use vt_proto::{

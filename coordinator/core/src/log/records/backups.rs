@@ -1,4 +1,5 @@
-//! Stores, policies, backups and restores. They hold no other record: a policy outlives its store, so that the lineage is not forgotten.
+//! The records of stores, backup policies, backups and restores. They block no other record's deletion: a policy
+//! outlives its store, so that the lineage is kept.
 
 use vt_proto::{
     backups::{Backup, BackupPolicy, Restore, Store},

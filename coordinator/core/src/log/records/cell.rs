@@ -1,4 +1,4 @@
-//! A failure zone. It names nothing; tablets name it.
+//! The record of a cell (a failure zone). It refers to no other record; tablets refer to it.
 
 use vt_proto::{
     convert::{ConvertError, parse},

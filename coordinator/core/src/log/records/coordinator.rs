@@ -1,4 +1,5 @@
-//! One member of the coordinators' group: where it is, in which directory it lives, whether it is to stay. It names nothing.
+//! The record of a coordinator: its address, the id of its data directory, and whether it is leaving. It refers to no
+//! other record.
 
 use std::{collections::BTreeMap, num::NonZeroU16};
 

@@ -1,4 +1,4 @@
-//! That a tablet's host is to be maintained. It needs its tablet when it is asked for, and does not hold it.
+//! The record that marks a tablet as drained. The tablet must exist when it is created, but may be deleted later.
 
 use vt_proto::{
     convert::{ConvertError, parse},

@@ -1,4 +1,5 @@
-//! That a replica set follows an old server. It holds the set and the keyspaces that it fills.
+//! The record of a replica set that follows an old server. It blocks the deletion of that set and of the keyspaces that
+//! it fills.
 
 use vt_proto::{
     convert::{ConvertError, parse},

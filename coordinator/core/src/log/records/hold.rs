@@ -1,4 +1,4 @@
-//! That a replica set is not to fail over. One whose time is over has no effect.
+//! The record of a hold on a replica set's failovers. An expired hold has no effect.
 
 use vt_proto::{
     convert::{ConvertError, parse},

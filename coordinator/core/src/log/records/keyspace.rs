@@ -1,4 +1,4 @@
-//! A logical database. It names nothing; shards and the vschema name it.
+//! The record of a keyspace (a logical database). It refers to no other record; shards and the vschema refer to it.
 
 use vt_proto::{
     convert::{ConvertError, parse},

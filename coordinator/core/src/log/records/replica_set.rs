@@ -1,5 +1,5 @@
-//! The tablets that replicate from one primary: which phases and epochs may follow each other. It names nothing that must exist;
-//! shards and tablets name it.
+//! The record of a replica set, and the rules for which phases and epochs may follow each other. It requires no other
+//! record; shards and tablets refer to it.
 
 use vt_proto::{
     convert::{ConvertError, parse},

@@ -1,4 +1,5 @@
-//! DDL for a keyspace. It needs its keyspace when it is asked for, and does not hold it.
+//! The record of a schema change (DDL for a keyspace). The keyspace must exist when it is created, but may be deleted
+//! later.
 
 use vt_proto::{convert::ConvertError, topology::SchemaChange, wire};
 

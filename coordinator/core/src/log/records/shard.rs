@@ -1,4 +1,5 @@
-//! A range of keyspace ids and the replica set that holds it. It needs both and neither goes before it.
+//! The record of a shard: a range of keyspace ids and the replica set that stores it. Its keyspace and replica set must
+//! exist as long as it does.
 
 use vt_proto::{
     convert::{ConvertError, parse},

@@ -1,4 +1,4 @@
-//! One mysqld under one agent. Its cell and its replica set do not go before it.
+//! The record of a tablet: one mysqld with its agent. Its cell and replica set must exist as long as it does.
 
 use vt_proto::{
     convert::{ConvertError, parse},

@@ -1,4 +1,4 @@
-//! The list of kinds: words and keys as people read them.
+//! Tests of the text form of record kinds and keys.
 
 use super::*;
 

@@ -1,4 +1,5 @@
-//! Someone who may log in to routers. Rights in a keyspace stay when it goes, and hold again for one of the same name.
+//! The record of a user of the routers. Rights in a keyspace outlive that keyspace, and apply to a new one of the same
+//! name.
 
 use vt_proto::{
     convert::{ConvertError, parse},

@@ -1,4 +1,4 @@
-//! The vschema of one table. It needs its keyspace, which does not go before it.
+//! The record of one table's vschema. Its keyspace must exist as long as it does.
 
 use vt_proto::{
     convert::{ConvertError, parse},

@@ -1,5 +1,5 @@
-//! Sequences that a vschema names without their keyspace. Routers are told the whole name, since they do not get the vschemas of unsharded
-//! keyspaces, and agents must know on which table to grant privileges.
+//! Resolves sequences that a vschema names without a keyspace. Routers need the qualified name because they do not get
+//! the vschemas of unsharded keyspaces, and agents need it to grant privileges on the table.
 
 use vt_planner::vschema::{Keyspace, TableName};
 use vt_proto::ids::KeyspaceName;

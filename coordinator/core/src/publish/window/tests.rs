@@ -1,4 +1,4 @@
-//! What a window keeps, forgets and hands over.
+//! Tests of which changes the window keeps, drops and returns.
 
 use super::*;
 

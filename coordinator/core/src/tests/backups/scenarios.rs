@@ -1,4 +1,4 @@
-//! Backups and restores that meet a failover, a copy for another tablet, a new leader or each other.
+//! Tests of backups and restores that overlap with a failover, a clone, a change of leader or each other.
 
 use vt_proto::backups::SideCopy;
 

@@ -1,4 +1,4 @@
-//! Disks that are full, and disks that hang: who leads then.
+//! Tests of leadership when a disk is full or hangs.
 
 use super::*;
 use crate::consensus::member::stall::{PROBE_TICKS, STALL_TICKS};

@@ -1,4 +1,4 @@
-//! What requests are answered: once, and for all.
+//! Tests that a request gets one final outcome.
 
 use super::*;
 
