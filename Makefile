@@ -2,17 +2,17 @@
 # Every target honours CARGO_TARGET_DIR (default: target) and VT_MYSQL_PREFIX (see install-mysql).
 
 .DEFAULT_GOAL := overview
-.PHONY: overview help test-all hosts-restore-test demo demo-stop run build build-tools test test-long versions upgrade-mysql upgrade-test check sim judge judge-router bench bench-coordinator bench-failover bench-sharding bench-backup restore-test streams-test suites chaos soak router-soak fire fuzz hosts-test install-mysql follow-test bench-import findings-test hosts-replace-test
+.PHONY: overview help test-all hosts-restore-test demo demo-stop run build build-tools packages test test-long versions upgrade-mysql upgrade-test check sim judge judge-router bench bench-coordinator bench-failover bench-sharding bench-backup restore-test streams-test suites chaos soak router-soak fire fuzz hosts-test install-mysql follow-test bench-import findings-test hosts-replace-test
 
 scripts := tests/scripts
-# What measures, and what runs for long, takes the optimised programs.
+# Benchmarks and long suites use the optimised programs.
 bench bench-import bench-sharding bench-failover suites chaos soak router-soak fire hosts-test hosts-replace-test hosts-restore-test: export VT_BIN_DIR ?= $(abspath $(or $(CARGO_TARGET_DIR),target)/release)
 
 # Prints the targets that match a regular expression, each with its description.
 list = awk -F ':.*\#\# ' '/^($(1)):.*\#\# / { printf "  make %-18s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
 overview:
-	@$(call list,demo|demo-stop|run|build|test|check)
+	@$(call list,demo|demo-stop|run|build|packages|test|check)
 	@echo
 	@echo '`make help` lists all targets, with the long test suites and the benchmarks.'
 
@@ -25,13 +25,16 @@ demo: ## a replicated cluster on this machine that survives the death of its pri
 demo-stop: ## end the demo's cluster and remove its data
 	$(scripts)/demo stop
 
-run: ## a local cluster of the programs as they are now; one that runs goes on with them (vtctl local)
+run: ## start a local cluster with the current code, or restart a running one with it (vtctl local)
 	$(scripts)/run-cluster
 
 build: ## the three programs, optimised, into target/release
 	$(scripts)/build
 
-build-tools: ## the programs that try and measure them, likewise
+packages: $(if $(VT_BIN_DIR),,build) ## Debian packages and an archive of the three programs, into target/packages
+	$(scripts)/build-packages
+
+build-tools: ## the test and benchmark programs too, optimised
 	$(scripts)/build --all
 
 test: ## every test: cores, simulator, real clusters on real mysqld; installs what they need
@@ -40,7 +43,7 @@ test: ## every test: cores, simulator, real clusters on real mysqld; installs wh
 test-all: ## SUITES="": every long suite, or those named, in turn, with a log of each and a table of results; takes hours
 	$(scripts)/test-all $(SUITES)
 
-test-long: ## real clusters that wait for a limit of the product to pass, which `make test` leaves out
+test-long: ## cluster tests that wait for long timeouts, which `make test` leaves out
 	$(scripts)/run-tests --ignore-default-filter -E 'binary(cluster) & test(/^(alone|missing_data)::|^lost_acker::a_lost_host_leaves/)'
 
 findings-test: ## FAULTS="": each finding and each alert, caused by its fault on a real cluster; needs root
@@ -49,10 +52,10 @@ findings-test: ## FAULTS="": each finding and each alert, caused by its fault on
 versions: ## VERSIONS="": real clusters on the oldest and newest releases of MySQL, or on those named
 	$(scripts)/versions $(VERSIONS)
 
-upgrade-mysql: ## VERSIONS="": a cluster goes from one release of MySQL to the next under writers
+upgrade-mysql: ## VERSIONS="": upgrade a cluster from one release of MySQL to the next under a write load
 	$(scripts)/upgrade-mysql $(VERSIONS)
 
-upgrade-test: ## BEFORE="": a cluster of each released version, or of that revision, goes on with the programs of now, and back
+upgrade-test: ## BEFORE="": upgrade a cluster of each released version, or of that revision, to the current code, and back
 	$(scripts)/upgrade-test $(BEFORE)
 
 check: ## format and lints, also of new scripts, as CI wants them
@@ -62,7 +65,7 @@ check: ## format and lints, also of new scripts, as CI wants them
 	$(scripts)/lint-scripts
 	cargo clippy --workspace --all-targets --locked -- -D warnings
 
-sim: ## SEEDS=N FIRST_SEED=M: simulated coordinator groups and failovers, a seed each; failing ones are told with their story
+sim: ## SEEDS=N FIRST_SEED=M: simulated coordinator groups and failovers, a seed each; prints the events of failing seeds
 	$(scripts)/sim $(or $(SEEDS),5000) $(or $(FIRST_SEED),1)
 
 judge: ## SEED=1 STATEMENTS=2000 CASES="": answers over shards compared with those of one server; CASES is a folder with Vitess' cases
@@ -108,17 +111,17 @@ chaos: build-tools ## ROWS="": the fault matrix on three hosts with real mysqld,
 soak: build-tools ## MINUTES=30 RESTORE_EVERY=10 SEED="": random faults of the matrix, also several at once, and restores to random moments; needs root
 	$(scripts)/chaos soak --restore-every $(or $(RESTORE_EVERY),10) $(or $(MINUTES),30) $(SEED)
 
-router-soak: build-tools ## MINUTES=60: routers used by sessions of every kind while connections are killed: nothing of others, nothing that grows
+router-soak: build-tools ## MINUTES=60: routers used by sessions of every kind while connections are killed; checks isolation and leaks
 	$(scripts)/router-soak $(or $(MINUTES),60)
 
-# VT_FIRE_SEED=N plays the plan of that seed again, then the next.
+# VT_FIRE_SEED=N runs the plan of that seed again, then the next.
 fire: build-tools ## SECONDS=180 TIMES=1: three real coordinators killed, paused, cut off and starved, with a seed each time; needs root
 	$(scripts)/fire $(or $(SECONDS),180) $(or $(TIMES),1)
 
-fuzz: ## SECONDS=60 TARGETS="": any bytes for the parsers of packets and SQL, so long for each; what is learned is kept
+fuzz: ## SECONDS=60 TARGETS="": fuzz the packet and SQL parsers, that long for each; the corpus is kept
 	$(scripts)/fuzz $(or $(SECONDS),60) $(TARGETS)
 
-hosts-test: build ## the playbook on three fresh hosts with systemd, on this machine; needs root
+hosts-test: build ## the packages and the playbook on fresh hosts with systemd, on this machine; needs root
 	$(scripts)/hosts-test
 
 hosts-replace-test: build ## the manual from the first playbook to a replaced host, on such hosts; needs root
@@ -127,5 +130,5 @@ hosts-replace-test: build ## the manual from the first playbook to a replaced ho
 hosts-restore-test: build ## such hosts are wiped, and the cluster is restored from an S3 store; needs root and micromamba
 	$(scripts)/hosts-restore-test
 
-install-mysql: ## a real MySQL outside the repository; prints where
+install-mysql: ## install MySQL outside the repository and print its directory
 	@$(scripts)/install-mysql

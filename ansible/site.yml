@@ -1,6 +1,6 @@
-# Puts programs, configuration and units on hosts and starts them: coordinators first, then agents.
-# A second run changes nothing. A run after a change restarts what it concerns, one host after the other,
-# and never mysqld.
+# Installs and configures Vitrail on hosts and starts it: coordinators first, then agents.
+# A second run changes nothing. A run after a change restarts the affected services, one host at a time.
+# It never restarts mysqld.
 - name: Install Vitrail
   hosts: coordinators:agents
   become: true
@@ -21,14 +21,14 @@
     - role: agent
       when: is_agent
 
-# Whoever did not come back from an earlier run is found before another one is stopped.
-- name: See that what is not to be restarted is well
+# A service that did not come back after an earlier run must be found before another one is stopped.
+- name: Check the services that need no restart
   hosts: coordinators:agents
   become: true
   any_errors_fatal: true
   gather_facts: false
   tasks:
-    - name: Wait for nothing before a restore
+    - name: Skip these checks before a restore
       ansible.builtin.meta: end_play
       when: vitrail_restoring | default(false) | bool
     - name: Wait until the coordinator knows a leader
@@ -38,7 +38,7 @@
       vars:
         program: coordinator
       when: not (vitrail_restart_coordinator | default(true))
-    - name: Wait until the agent answers for its mysqld
+    - name: Wait until the agent and its mysqld answer
       ansible.builtin.include_role:
         name: common
         tasks_from: ready
@@ -57,7 +57,7 @@
       ansible.builtin.systemd:
         name: vt-coordinator
         state: restarted
-        # A unit that a broken run has written may not have been read yet.
+        # systemd may not have read a unit that an interrupted run wrote.
         daemon_reload: true
       when: vitrail_restart_coordinator
     - name: Wait until the coordinator knows a leader again
@@ -68,7 +68,7 @@
         program: coordinator
       when: vitrail_restart_coordinator
 
-- name: Restart agents that changed, one at a time; mysqld goes on under its guard
+- name: Restart agents that changed, one at a time; mysqld keeps running
   hosts: agents
   become: true
   any_errors_fatal: true
@@ -79,10 +79,10 @@
       ansible.builtin.systemd:
         name: vt-agent
         state: restarted
-        # A unit that a broken run has written may not have been read yet.
+        # systemd may not have read a unit that an interrupted run wrote.
         daemon_reload: true
       when: vitrail_restart_agent
-    - name: Wait until the agent answers for its mysqld again
+    - name: Wait until the agent and its mysqld answer again
       ansible.builtin.include_role:
         name: common
         tasks_from: ready

@@ -1,8 +1,8 @@
-//! The program `vt-agent`: reads the command line and calls the library. It decides nothing.
+//! The program `vt-agent`: parses the command line and calls the library.
 
 use std::{
     io::{self, BufRead, IsTerminal, Write},
-    path::PathBuf,
+    path::{Path, PathBuf},
     process::ExitCode,
 };
 
@@ -13,12 +13,16 @@ use vt_agent::{
     config::{self, Config},
     guard::{self, GuardConfig},
     logging,
+    mysqld::binaries::Binaries,
     router::users,
     task,
 };
 
 /// The exit code of mistakes in the command line or the configuration.
 const EXIT_CONFIG: u8 = 2;
+/// The exit code of a guard on a host without mysqld. `vt-mysqld.service` counts it as success.
+const EXIT_NO_MYSQLD: u8 = 3;
+const STATE_FORMAT: u32 = 1;
 
 /// Supervises this host's mysqld and routes SQL to the cluster.
 #[derive(Parser)]
@@ -41,7 +45,7 @@ struct ConfigArgs {
 enum Command {
     /// Run the agent (the default)
     Run(ConfigArgs),
-    /// Run the parent of mysqld; started by the agent or by vt-mysqld.service
+    /// Run the guard, the parent process of mysqld; started by the agent or by vt-mysqld.service
     Guard(ConfigArgs),
     /// Archive, back up or restore; started by the agent
     #[command(hide = true)]
@@ -54,7 +58,15 @@ enum Command {
     },
     /// Check the configuration and the files that it names
     CheckConfig(ConfigArgs),
-    /// Read a password on standard input and print the entry of a users file
+    /// Print the path and version of the mysqld that the agent would start; exit code 1 if there is none
+    FindMysqld {
+        /// Search only bin/ and sbin/ of this directory
+        #[arg(long, value_name = "DIR")]
+        prefix: Option<PathBuf>,
+    },
+    /// Print the newest storage formats that this version can read
+    Formats,
+    /// Read a password from standard input and print an entry for the users file
     HashPassword {
         /// The user's name
         #[arg(long, default_value = "app")]
@@ -72,12 +84,14 @@ fn main() -> ExitCode {
     });
     match command {
         Command::Run(args) => with_config(args, run),
-        Command::Guard(args) => with_config(args, run_guard),
+        Command::Guard(args) => run_guard(&args),
         Command::Task { args, background } => with_config(args, |config, _| {
             logging::start(&config.log)?;
             task::run(config, background)
         }),
         Command::CheckConfig(args) => check_config(&args),
+        Command::FindMysqld { prefix } => finish(find_mysqld(prefix.as_deref())),
+        Command::Formats => finish(print(&format!("agent-state {STATE_FORMAT}\n"))),
         Command::HashPassword { name } => finish(hash_password(&name)),
     }
 }
@@ -94,9 +108,17 @@ fn with_config(
 
 fn check_config(args: &ConfigArgs) -> ExitCode {
     match config::load(&args.config).and_then(|config| app::files::check(&config)) {
-        Ok(()) => finish(print(&format!("{} can be used\n", args.config.display()))),
+        Ok(()) => finish(print(&format!("{} is valid\n", args.config.display()))),
         Err(errors) => refuse(&errors),
     }
+}
+
+fn find_mysqld(prefix: Option<&Path>) -> anyhow::Result<()> {
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()?;
+    let Binaries { mysqld, version } = runtime.block_on(Binaries::find(prefix))?;
+    print(&format!("{} {version}\n", mysqld.display()))
 }
 
 fn refuse(errors: &config::ConfigErrors) -> ExitCode {
@@ -120,33 +142,38 @@ fn run(config: Config, path: PathBuf) -> anyhow::Result<()> {
         .worker_threads(CONTROL_THREADS)
         .enable_all()
         .build()
-        .context("the runtime cannot be started")?
+        .context("cannot start the async runtime")?
         .block_on(Box::pin(app::run(config, path)))
 }
 
 /// For control alone; the router has threads of its own.
 const CONTROL_THREADS: usize = 2;
 
-fn run_guard(config: Config, _path: PathBuf) -> anyhow::Result<()> {
-    let Some((_, mysqld)) = &config.tablet else {
-        anyhow::bail!("there is no [mysqld] in the configuration, so there is nothing to guard");
+fn run_guard(args: &ConfigArgs) -> ExitCode {
+    let config = match config::load(&args.config) {
+        Ok(config) => config,
+        Err(errors) => return refuse(&errors),
     };
-    guard::run(&GuardConfig {
+    let Some((_, mysqld)) = &config.tablet else {
+        eprintln!("vt-agent: the configuration has no [mysqld] section, so no guard is needed");
+        return ExitCode::from(EXIT_NO_MYSQLD);
+    };
+    let outcome = guard::run(&GuardConfig {
         data_dir: config.data_dir.clone(),
         mysql_dir: mysqld.data_dir.clone(),
-    })
-    .context("the guard cannot work")
+    });
+    finish(outcome.context("the guard of mysqld failed"))
 }
 
 fn hash_password(name: &str) -> anyhow::Result<()> {
     if io::stdin().is_terminal() {
-        eprintln!("type the password and Enter; it is shown while you type");
+        eprintln!("type the password and press Enter; it is visible while you type");
     }
     let mut line = String::new();
     io::stdin()
         .lock()
         .read_line(&mut line)
-        .context("the password cannot be read")?;
+        .context("cannot read the password")?;
     let password = vt_proto::text::unmarked(&line).trim_end_matches(['\n', '\r']);
     anyhow::ensure!(!password.is_empty(), "the password is empty");
     let user = users::hash_password(name, password.as_bytes());
@@ -157,5 +184,5 @@ fn hash_password(name: &str) -> anyhow::Result<()> {
 fn print(text: &str) -> anyhow::Result<()> {
     io::stdout()
         .write_all(text.as_bytes())
-        .context("the output cannot be written")
+        .context("cannot write to standard output")
 }

@@ -1,22 +1,38 @@
-//! vt-coordinator: a member of the group that keeps the topology and decides about it.
+//! The program `vt-coordinator`: parses the command line, then runs one member of the raft group
+//! that stores the topology, or one of the offline commands.
 
-use std::{path::PathBuf, process::ExitCode, time::Duration};
+use std::{
+    env,
+    fs::{self, File},
+    io::{self, Write},
+    path::{Path, PathBuf},
+    process::ExitCode,
+    time::Duration,
+};
 
 use anyhow::Context;
 use clap::Parser;
 use sd_notify::NotifyState;
 use tokio::{
     signal::unix::{SignalKind, signal},
+    task::spawn_blocking,
     time::sleep,
 };
 use tokio_util::sync::CancellationToken;
-use tracing::info;
+use tracing::{info, warn};
 use vt_coordinator::{app::App, config::Config, logging, node::Handle, panics, restore};
+use vt_coordinator_core::log::format;
 
 /// Exit code for a configuration that cannot be used.
 const EXIT_BAD_CONFIG: u8 = 2;
+/// In the data directory: the formats of the stored data, a name and a number on each line. The
+/// package's `preinst` reads it, because the data itself is locked while a coordinator runs.
+const FORMATS_FILE: &str = "formats";
+/// The name of the format of log entries and snapshots in that file.
+const TOPOLOGY: &str = "topology";
+const FORMAT_POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Keeps the topology of a Vitrail cluster together with its other members, and decides about it.
+/// Stores the topology of a Vitrail cluster in a raft group, and runs its failovers.
 #[derive(Parser)]
 #[command(version)]
 struct Flags {
@@ -25,25 +41,27 @@ struct Flags {
     /// The configuration file (TOML).
     #[arg(long, value_name = "FILE", global = true)]
     config: Option<PathBuf>,
-    /// Only say whether the configuration file can be used.
+    /// Check the configuration file and exit.
     #[arg(long)]
     check_config: bool,
 }
 
-/// What is done instead of serving.
+/// Commands that run instead of the server.
 #[derive(clap::Subcommand)]
 enum Task {
-    /// Only say whether the configuration file can be used
+    /// Check the configuration file and exit
     CheckConfig,
-    /// After the majority of the coordinators was lost for good: make this survivor, stopped, a group of its own
+    /// Print the newest storage formats that this version can read
+    Formats,
+    /// Make this stopped coordinator a new group of one, after the majority was permanently lost
     Recover {
-        /// Do not ask
+        /// Do not ask for confirmation
         #[arg(long)]
         yes: bool,
     },
-    /// Begin a group of its own from a backup, in an empty data directory; `vtctl coordinator restore` does so to one that runs
+    /// Create a new group of one from a topology backup, in an empty data directory; for a running coordinator use `vtctl coordinator restore`
     Restore {
-        /// A file of `vtctl coordinator backup`
+        /// A file written by `vtctl coordinator backup`
         backup: PathBuf,
     },
 }
@@ -51,6 +69,10 @@ enum Task {
 fn main() -> ExitCode {
     panics::end_at_panics();
     let flags = Flags::parse();
+    if matches!(flags.task, Some(Task::Formats)) {
+        println!("{TOPOLOGY} {}", format::NEWEST);
+        return ExitCode::SUCCESS;
+    }
     let Some(path) = flags.config else {
         eprintln!("vt-coordinator: name the configuration file with --config FILE");
         return ExitCode::from(EXIT_BAD_CONFIG);
@@ -71,13 +93,13 @@ fn main() -> ExitCode {
             eprintln!("vt-coordinator: [tls]: {error}");
             return ExitCode::from(EXIT_BAD_CONFIG);
         }
-        println!("{} can be used", path.display());
+        println!("{} is valid", path.display());
         return ExitCode::SUCCESS;
     }
     let outcome = match flags.task {
         Some(Task::Recover { yes }) => restore::recover(&config, yes),
         Some(Task::Restore { backup }) => restore::restore(&config, &backup),
-        Some(Task::CheckConfig) | None => run(config),
+        Some(Task::CheckConfig | Task::Formats) | None => run(config),
     };
     match outcome {
         Ok(()) => ExitCode::SUCCESS,
@@ -93,25 +115,71 @@ fn run(config: Config) -> anyhow::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
-        .context("the runtime cannot be started")?;
+        .context("cannot start the async runtime")?;
     runtime.block_on(async {
+        let data_dir = config.data_dir.clone();
         let app = App::start(config).await?;
         let stop = CancellationToken::new();
-        let mut terminate = signal(SignalKind::terminate()).context("SIGTERM cannot be caught")?;
-        let mut interrupt = signal(SignalKind::interrupt()).context("SIGINT cannot be caught")?;
+        let mut terminate = signal(SignalKind::terminate()).context("cannot handle SIGTERM")?;
+        let mut interrupt = signal(SignalKind::interrupt()).context("cannot handle SIGINT")?;
         let stopping = stop.clone();
         tokio::spawn(async move {
             tokio::select! {
                 _ = terminate.recv() => {}
                 _ = interrupt.recv() => {}
             }
-            info!("asked to stop");
+            info!("received a stop signal");
             drop(sd_notify::notify(&[NotifyState::Stopping]));
             stopping.cancel();
         });
         tokio::spawn(tell_systemd(app.handle.clone()));
+        if env::var_os("NOTIFY_SOCKET").is_some() {
+            tokio::spawn(track_format(app.handle.clone(), data_dir));
+        }
         app.serve(stop).await
     })
+}
+
+/// Keeps [`FORMATS_FILE`] up to date. It ends at the newest format, because formats only rise.
+async fn track_format(handle: Handle, data_dir: PathBuf) {
+    let (mut recorded, mut has_warned) = (0, false);
+    while recorded < format::NEWEST {
+        let has_begun = handle.status().borrow().id != 0;
+        if has_begun
+            && let Ok(current) = handle.read(false, |core, _| core.state().format).await
+            && current > recorded
+        {
+            let directory = data_dir.clone();
+            let written = spawn_blocking(move || record_format(&directory, current)).await;
+            match written.unwrap_or_else(|error| Err(error.into())) {
+                Ok(()) => recorded = current,
+                Err(error) if !has_warned => {
+                    has_warned = true;
+                    let path = data_dir.join(FORMATS_FILE);
+                    warn!(%error, path = %path.display(), "cannot record the storage format; retrying");
+                }
+                Err(_) => {}
+            }
+        }
+        sleep(FORMAT_POLL_INTERVAL).await;
+    }
+}
+
+/// Never lowers the number: after a start, the state has its snapshot's format until the log is
+/// replayed.
+fn record_format(data_dir: &Path, format: u32) -> io::Result<()> {
+    let path = data_dir.join(FORMATS_FILE);
+    let text = fs::read_to_string(&path).unwrap_or_default();
+    let number = |line: &str| line.strip_prefix(TOPOLOGY)?.trim().parse::<u32>().ok();
+    if text.lines().find_map(number) >= Some(format) {
+        return Ok(());
+    }
+    let new = path.with_extension("new");
+    let mut file = File::create(&new)?;
+    writeln!(file, "{TOPOLOGY} {format}")?;
+    file.sync_all()?;
+    fs::rename(new, path)?;
+    File::open(data_dir)?.sync_all()
 }
 
 /// Says that it is ready, then, if systemd asked for it, that its loop still answers. A member that waits for its group, or reads what it has
@@ -127,5 +195,24 @@ async fn tell_systemd(handle: Handle) {
             drop(sd_notify::notify(&[NotifyState::Watchdog]));
         }
         sleep((limit / 3).max(Duration::from_millis(100))).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_recorded_format_only_rises() {
+        let directory = tempfile::tempdir().unwrap();
+        for (format, expected) in [
+            (3, "topology 3\n"),
+            (4, "topology 4\n"),
+            (2, "topology 4\n"),
+        ] {
+            record_format(directory.path(), format).unwrap();
+            let text = fs::read_to_string(directory.path().join(FORMATS_FILE));
+            assert_eq!(text.unwrap(), expected);
+        }
     }
 }

@@ -12,7 +12,7 @@
 - name: Hash the router users' passwords
   no_log: true
   ansible.builtin.command:
-    argv: [/usr/local/bin/vt-agent, hash-password, --name, "{{ item.name }}"]
+    argv: ["{{ vitrail_bin_dir }}/vt-agent", hash-password, --name, "{{ item.name }}"]
     stdin: "{{ item.password }}"
   loop: "{{ vitrail_users }}"
   register: agent_users_hashed
@@ -33,7 +33,7 @@
     group: vitrail
     mode: "0600"
 
-- name: Write the lines for mysqld's own configuration
+- name: Write the extra settings of mysqld
   ansible.builtin.copy:
     content: |
       # Written by Ansible; changes made here are lost. Read by mysqld after the agent's own settings.
@@ -45,7 +45,7 @@
     mode: "0640"
   when: is_tablet
 
-- name: Bring its certificate
+- name: Install the agent's certificate
   ansible.builtin.include_role:
     name: common
     tasks_from: certificates
@@ -60,17 +60,9 @@
     owner: root
     group: vitrail
     mode: "0640"
-    validate: /usr/local/bin/vt-agent check-config --config %s
+    validate: "{{ vitrail_bin_dir }}/vt-agent check-config --config %s"
 
-- name: Install the units
-  ansible.builtin.copy:
-    src: "{{ playbook_dir }}/../systemd/{{ item }}.service"
-    dest: "/etc/systemd/system/{{ item }}.service"
-    mode: "0644"
-  loop: "{{ ['vt-mysqld', 'vt-agent'] if is_tablet else ['vt-agent'] }}"
-  register: agent_units
-
-- name: Make folders for what the units may write besides /var/lib/vitrail
+- name: Create the units' drop-in directories
   when: is_tablet and not vitrail_mysqld_data_dir.startswith('/var/lib/vitrail/')
   ansible.builtin.file:
     path: "/etc/systemd/system/{{ item }}.service.d"
@@ -95,20 +87,19 @@
     name: vt-mysqld
     enabled: true
     state: started
-    daemon_reload: "{{ agent_units is changed or agent_drop_ins is changed }}"
+    daemon_reload: "{{ agent_drop_ins is changed }}"
 
 - name: Start the agent
   ansible.builtin.systemd:
     name: vt-agent
     enabled: true
     state: started
-    daemon_reload: "{{ agent_units is changed }}"
 
-- name: Note where it answers
+- name: Note the agent's HTTP address
   ansible.builtin.set_fact:
     vitrail_agent_http: "{{ vitrail_address }}:{{ vitrail_agent_http_port }}"
 
-- name: See whether it has to start again
+- name: Check whether the agent needs a restart
   ansible.builtin.include_role:
     name: common
     tasks_from: restart_due
@@ -116,6 +107,5 @@
     unit: vt-agent
     fact: vitrail_restart_agent
     files: >-
-      {{ ['/usr/local/bin/vt-agent', '/etc/systemd/system/vt-agent.service', '/etc/vitrail/agent.toml',
-          '/etc/vitrail/credentials.toml', '/etc/vitrail/users.toml']
+      {{ ['/etc/vitrail/agent.toml', '/etc/vitrail/credentials.toml', '/etc/vitrail/users.toml']
          + (['/etc/vitrail/my.cnf'] if is_tablet else []) }}

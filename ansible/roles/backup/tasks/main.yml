@@ -1,5 +1,5 @@
 # What a host needs to use the backup store: the key, the credentials, and the right of its units to write there.
-- name: Make the folder of the backup key
+- name: Create the folder of the backup key
   delegate_to: localhost
   become: false
   throttle: 1
@@ -7,13 +7,13 @@
     argv: [mkdir, -p, -m, "0700", "{{ vitrail_backup_key | dirname }}"]
     creates: "{{ vitrail_backup_key | dirname }}"
 
-- name: Make the backup key
+- name: Generate the backup key
   when: not (vitrail_restoring | bool)
   delegate_to: localhost
   become: false
   throttle: 1
   ansible.builtin.command:
-    argv: ["{{ vitrail_binaries }}/vtctl", backup, key, new, "{{ vitrail_backup_key }}"]
+    argv: ["{{ vitrail_controller_vtctl }}", backup, key, new, "{{ vitrail_backup_key }}"]
     creates: "{{ vitrail_backup_key }}"
 
 - name: Copy the backup key
@@ -45,8 +45,8 @@
   when: not vitrail_backup_store.startswith('s3://') and numbers | length > 1
   ansible.builtin.debug:
     msg: >-
-      WARNING: the user vitrail has the number {{ vitrail_uid_here }} here, and the hosts have {{ numbers }}. On NFS they cannot
-      read each other's backups. Give it one number everywhere (usermod, chown, and vitrail_uid for new hosts), or export the
+      WARNING: the user vitrail has the uid {{ vitrail_uid_here }} here, and the hosts have {{ numbers }}. On NFS they cannot
+      read each other's backups. Give it the same uid everywhere (usermod, chown, and vitrail_uid for new hosts), or export the
       folder with all_squash.
 
 - name: Let the units write the store's folder
@@ -55,7 +55,7 @@
     units: "{{ (['vt-coordinator'] if is_coordinator else []) + (['vt-agent'] if is_tablet else []) }}"
     folder: "{{ vitrail_backup_store | regex_replace('^file://', '') }}"
   block:
-    - name: Make the folders for the units' settings
+    - name: Create the units' drop-in directories
       ansible.builtin.file:
         path: "/etc/systemd/system/{{ item }}.service.d"
         state: directory

@@ -1,5 +1,7 @@
-# What an inventory may set, for all roles. inventory.example explains the ones that most will want to.
+# The variables that an inventory may set, for all roles. inventory.example explains the common ones.
 vitrail_cluster: production
+# A directory on the controller with the results of `make packages`. If it is empty, the programs in vitrail_binaries are copied.
+vitrail_packages: ""
 vitrail_binaries: "{{ playbook_dir }}/../target/release"
 vitrail_address: "{{ ansible_host | default(inventory_hostname) }}"
 # The number of the user and group vitrail, where the playbook creates them. NFS needs the same on every host.
@@ -10,7 +12,7 @@ vitrail_secrets: "{{ inventory_dir }}/secrets"
 vitrail_admin_password: "{{ lookup('ansible.builtin.password', vitrail_secrets ~ '/admin', length=32, chars=['ascii_letters', 'digits']) }}"
 vitrail_replication_password: "{{ lookup('ansible.builtin.password', vitrail_secrets ~ '/replication', length=32, chars=['ascii_letters', 'digits']) }}"
 vitrail_app_password: "{{ lookup('ansible.builtin.password', vitrail_secrets ~ '/app', length=32, chars=['ascii_letters', 'digits']) }}"
-# Who may log in at the routers.
+# The users who may log in to the routers.
 vitrail_users:
   - name: app
     password: "{{ lookup('ansible.builtin.password', vitrail_secrets ~ '/user_app', length=32, chars=['ascii_letters', 'digits']) }}"
@@ -35,7 +37,7 @@ vitrail_log_filter: info
 
 vitrail_replica_set: main
 vitrail_kind: replica
-# Anywhere else than below /var/lib/vitrail the directory must exist, on its own mount for example.
+# Outside /var/lib/vitrail, the directory must exist already, for example on its own mount.
 vitrail_mysqld_data_dir: /var/lib/vitrail/mysql
 vitrail_buffer_pool_size: 128M
 # Lines for mysqld's own configuration, for example "max_connections = 500".

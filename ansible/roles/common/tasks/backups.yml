@@ -1,8 +1,8 @@
-# Tells the running cluster of its store and schedule, from the controller. Both commands leave alone what is so already.
+# Sets the running cluster's backup store and schedule, from the controller. Both commands are idempotent.
 - name: Set up backups
   vars:
     vtctl:
-      - "{{ vitrail_binaries }}/vtctl"
+      - "{{ vitrail_controller_vtctl }}"
       - "--coordinators={{ vitrail_coordinator_http.split(':')[0] }}:{{ vitrail_coordinator_port }}"
       - "--tls-dir={{ vitrail_pki }}/issued/operator-admin"
       - --output=json

@@ -1,11 +1,11 @@
 # The certificate of one program on this host: made on the controller by `vtctl pki`, copied when it is new. Programs read
 # their files again when they change, so nothing restarts. Takes certificate_role, certificate_name.
-- name: See which certificates there are
+- name: List the certificates
   delegate_to: localhost
   become: false
   throttle: 1
   ansible.builtin.command:
-    argv: ["{{ vitrail_binaries }}/vtctl", pki, --pki-dir, "{{ vitrail_pki }}", show, -o, json]
+    argv: ["{{ vitrail_controller_vtctl }}", pki, --pki-dir, "{{ vitrail_pki }}", show, -o, json]
   register: certificates
   changed_when: false
   check_mode: false
@@ -22,14 +22,14 @@
     path: "{{ vitrail_pki }}/issued/{{ certificate_role }}-{{ certificate_name }}"
     state: absent
 
-- name: "Make the certificate of the {{ certificate_role }}"
+- name: "Issue the certificate of the {{ certificate_role }}"
   delegate_to: localhost
   become: false
-  # The PKI lets one command in at a time.
+  # The PKI directory allows one command at a time.
   throttle: 1
   ansible.builtin.command:
     argv:
-      - "{{ vitrail_binaries }}/vtctl"
+      - "{{ vitrail_controller_vtctl }}"
       - pki
       - --pki-dir
       - "{{ vitrail_pki }}"

@@ -1,4 +1,4 @@
-# Checks the inventory before anything is touched, then what all hosts have: account, folders, programs.
+# Checks the inventory before any host is changed. Then sets up what all hosts need: account, directories, programs and units.
 - name: Check the groups
   run_once: true
   ansible.builtin.assert:
@@ -10,42 +10,31 @@
       The inventory needs a group 'coordinators' of one, three or five hosts and a group 'agents' of at least one;
       it has {{ groups['coordinators'] | default([]) | length }} and {{ groups['agents'] | default([]) | length }}.
 
-- name: Check the programs on the controller
-  run_once: true
-  delegate_to: localhost
-  become: false
-  ansible.builtin.stat:
-    path: "{{ vitrail_binaries }}/{{ item }}"
-    get_checksum: false
-  loop: [vt-coordinator, vt-agent, vtctl]
-  register: programs
+- name: Find the packages
+  ansible.builtin.include_tasks: find_packages.yml
+  when: vitrail_packages | length > 0
 
-- name: Check that the programs are there
-  run_once: true
-  ansible.builtin.assert:
-    quiet: true
-    that: programs.results | map(attribute='stat') | selectattr('executable', 'defined') | selectattr('executable') | length == 3
-    fail_msg: >-
-      vitrail_binaries is '{{ vitrail_binaries }}', which does not hold vt-coordinator, vt-agent and vtctl.
-      Run `make build`, or name the folder that has them.
+- name: Find the programs
+  ansible.builtin.include_tasks: find_programs.yml
+  when: vitrail_packages | length == 0
 
-- name: Make the PKI
+- name: Create the certificate authority
   run_once: true
   delegate_to: localhost
   become: false
   ansible.builtin.command:
-    argv: ["{{ vitrail_binaries }}/vtctl", pki, --pki-dir, "{{ vitrail_pki }}", init]
+    argv: ["{{ vitrail_controller_vtctl }}", pki, --pki-dir, "{{ vitrail_pki }}", init]
     creates: "{{ vitrail_pki }}/ca/current.pem"
 
-- name: Make the operator's certificate
+- name: Issue the operator's certificate
   run_once: true
   delegate_to: localhost
   become: false
   ansible.builtin.command:
-    argv: ["{{ vitrail_binaries }}/vtctl", pki, --pki-dir, "{{ vitrail_pki }}", issue, operator, admin]
+    argv: ["{{ vitrail_controller_vtctl }}", pki, --pki-dir, "{{ vitrail_pki }}", issue, operator, admin]
     creates: "{{ vitrail_pki }}/issued/operator-admin/certificate.pem"
 
-- name: Check the numbers of the coordinators
+- name: Check the coordinators' member ids
   run_once: true
   vars:
     numbers: "{{ groups['coordinators'] | map('extract', hostvars) | selectattr('vitrail_member_id', 'defined') | map(attribute='vitrail_member_id') | map('int') | list }}"
@@ -55,7 +44,7 @@
       - numbers | unique | length == groups['coordinators'] | length
       - numbers | min > 0
     fail_msg: >-
-      Every host of 'coordinators' needs a vitrail_member_id of its own, a whole number from 1; the inventory has {{ numbers }}.
+      Every host of 'coordinators' needs a unique vitrail_member_id, an integer of at least 1; the inventory has {{ numbers }}.
 
 - name: Check the aliases of the tablets
   run_once: true
@@ -79,7 +68,7 @@
     fail_msg: >-
       vitrail_address must be an IPv4 address of the host itself (it is '{{ vitrail_address }}', the host has
       {{ ansible_facts['all_ipv4_addresses'] | join(', ') }}), vitrail_kind must be replica or rdonly (it is
-      '{{ vitrail_kind }}'), and systemd must run the host (it is {{ ansible_facts['service_mgr'] }}).
+      '{{ vitrail_kind }}'), and the init system must be systemd (it is {{ ansible_facts['service_mgr'] }}).
 
 - name: Look for the account
   ansible.builtin.command:
@@ -89,7 +78,7 @@
   failed_when: false
   check_mode: false
 
-# An account that exists keeps its numbers: its files and running programs have them.
+# An account that exists keeps its uid and gid, because its files and processes use them.
 - name: Create the group
   when: account_before.rc != 0
   ansible.builtin.group:
@@ -107,7 +96,7 @@
     create_home: false
     shell: /usr/sbin/nologin
 
-- name: Note the account's number
+- name: Note the account's uid
   ansible.builtin.set_fact:
     vitrail_uid_here: "{{ (account_before.stdout if account_before.rc == 0 else vitrail_uid) | string }}"
 
@@ -124,11 +113,10 @@
   loop_control:
     label: "{{ item.path }}"
 
-- name: Copy the programs
-  ansible.builtin.copy:
-    src: "{{ vitrail_binaries }}/{{ item }}"
-    dest: "/usr/local/bin/{{ item }}"
-    owner: root
-    group: root
-    mode: "0755"
-  loop: [vt-coordinator, vt-agent, vtctl]
+- name: Install from packages
+  ansible.builtin.include_tasks: install_packages.yml
+  when: vitrail_packages | length > 0
+
+- name: Install without packages
+  ansible.builtin.include_tasks: copy_programs.yml
+  when: vitrail_packages | length == 0

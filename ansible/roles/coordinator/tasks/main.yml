@@ -1,5 +1,5 @@
 # One member of the raft group. Starts it; a restart of a running one is left to site.yml, one host at a time.
-- name: Bring its certificate
+- name: Install the coordinator's certificate
   ansible.builtin.include_role:
     name: common
     tasks_from: certificates
@@ -14,14 +14,7 @@
     owner: root
     group: vitrail
     mode: "0640"
-    validate: /usr/local/bin/vt-coordinator --check-config --config %s
-
-- name: Install the unit
-  ansible.builtin.copy:
-    src: "{{ playbook_dir }}/../systemd/vt-coordinator.service"
-    dest: /etc/systemd/system/vt-coordinator.service
-    mode: "0644"
-  register: coordinator_unit
+    validate: "{{ vitrail_bin_dir }}/vt-coordinator --check-config --config %s"
 
 - name: Start the coordinator
   # All of them together would form a new cluster.
@@ -30,17 +23,16 @@
     name: vt-coordinator
     enabled: true
     state: started
-    daemon_reload: "{{ coordinator_unit is changed }}"
 
-- name: Note where it answers
+- name: Note the coordinator's HTTP address
   ansible.builtin.set_fact:
     vitrail_coordinator_http: "{{ vitrail_address }}:{{ vitrail_coordinator_http_port }}"
 
-- name: See whether it has to start again
+- name: Check whether the coordinator needs a restart
   ansible.builtin.include_role:
     name: common
     tasks_from: restart_due
   vars:
     unit: vt-coordinator
     fact: vitrail_restart_coordinator
-    files: [/usr/local/bin/vt-coordinator, /etc/systemd/system/vt-coordinator.service, /etc/vitrail/coordinator.toml]
+    files: [/etc/vitrail/coordinator.toml]

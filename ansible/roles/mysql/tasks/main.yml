@@ -1,4 +1,4 @@
-# A MySQL server for the agent to run: the distribution's where it is new enough, else a packed prefix. Never MariaDB.
+# A MySQL server for the agent to run: the distribution's where it is new enough, else one from an archive. Never MariaDB.
 # Sets vitrail_mysql_home. Starts nothing: the guard does.
 - name: Install the distribution's server
   ansible.builtin.package:
@@ -6,21 +6,21 @@
     state: present
   when: vitrail_mysql_package | length > 0
 
-- name: Look at the distribution's server
+- name: Check the version of the distribution's server
   ansible.builtin.command: /usr/sbin/mysqld --no-defaults --version
   register: mysql_installed
   changed_when: false
   failed_when: false
   check_mode: false
 
-- name: Decide which server
+- name: Choose the MySQL installation
   vars:
     said: "{{ mysql_installed.stdout | default('') }}"
     number: "{{ said | regex_search('Ver ([0-9.]+)', '\\1') | default(['0'], true) | first }}"
   ansible.builtin.set_fact:
     vitrail_mysql_home: "{{ '/usr' if 'MariaDB' not in said and number is version('8.0.26', '>=') else vitrail_mysql_prefix }}"
 
-- name: Check that there is one to take
+- name: Check that a MySQL is available
   when: vitrail_mysql_home != '/usr'
   ansible.builtin.assert:
     quiet: true
@@ -29,7 +29,7 @@
       /usr/sbin/mysqld is not a MySQL of 8.0.26 or newer ({{ mysql_installed.stdout | default('not installed', true) }}).
       Set vitrail_mysql_package or vitrail_mysql_archive; inventory.example says how.
 
-- name: Create the prefix
+- name: Create MySQL's installation directory
   when: vitrail_mysql_home != '/usr'
   ansible.builtin.file:
     path: "{{ vitrail_mysql_prefix }}"
@@ -50,7 +50,7 @@
   ansible.builtin.command: "{{ vitrail_mysql_home }}/sbin/mysqld --no-defaults --version"
   changed_when: false
 
-- name: Note that the server is whole
+- name: Mark the archive as unpacked
   when: vitrail_mysql_home != '/usr'
   ansible.builtin.copy:
     content: ""

@@ -1,0 +1,71 @@
+# Installs this host's packages, and takes over a host whose programs were copied. Neither step restarts a service.
+- name: Create the directory for the packages
+  ansible.builtin.file:
+    path: /var/cache/vitrail
+    state: directory
+    mode: "0755"
+
+# Under a name without the version, so that old versions do not pile up.
+- name: Copy the packages
+  ansible.builtin.copy:
+    src: "{{ vitrail_package_dir }}/{{ item }}"
+    dest: "/var/cache/vitrail/{{ item.split('_')[0] }}.deb"
+    mode: "0644"
+  loop: "{{ vitrail_package_files }}"
+
+# Checksums are compared too: two builds of one commit have the same version, but may differ.
+- name: Install the packages
+  ansible.builtin.shell:
+    cmd: |
+      set -e
+      for package in {{ vitrail_package_files | map('regex_replace', '_.*', '') | join(' ') }}; do
+        file=/var/cache/vitrail/$package.deb
+        wanted=$(echo "installed $(dpkg-deb --field "$file" Version)"; dpkg-deb --info "$file" md5sums)
+        present=$(dpkg-query --show --showformat='${db:Status-Status} ${Version}\n' "$package" 2>/dev/null &&
+          dpkg-query --control-show "$package" md5sums 2>/dev/null) || true
+        [ "$present" = "$wanted" ] || set -- "$@" "$file"
+      done
+      [ $# = 0 ] || apt-get install --yes --reinstall --allow-downgrades --no-remove --no-install-recommends \
+        -o DPkg::Lock::Timeout=300 -o Dpkg::Options::=--force-confold "$@"
+  environment:
+    DEBIAN_FRONTEND: noninteractive
+    NEEDRESTART_SUSPEND: "1"
+  register: packages_installed
+  changed_when: packages_installed.stdout != ''
+
+# Copied units and programs would hide those of the packages. Each step leaves a host that can reboot, and the programs go last,
+# so that the next run finishes an interrupted one. Running processes keep their deleted program files.
+- name: Remove units and programs that were installed without packages
+  ansible.builtin.shell:
+    cmd: |
+      set -e
+      cd /etc/systemd/system
+      for unit in vt-coordinator vt-agent vt-mysqld; do
+        packaged=/usr/lib/systemd/system/$unit.service
+        link=multi-user.target.wants/$unit.service
+        if [ -f "$packaged" ] && [ -f $unit.service ] && ! [ -L $unit.service ]; then
+          [ ! -L $link ] || ln -sfn "$packaged" $link
+          rm -v $unit.service
+        fi
+      done
+      for program in vtctl vt-coordinator vt-agent; do
+        # A unit that is left belongs to a role that this host no longer has in the inventory, and needs its program.
+        if [ -e /usr/local/bin/$program ] && ! [ -f $program.service ]; then
+          systemctl daemon-reload
+          rm -v /usr/local/bin/$program
+        fi
+      done
+  register: copies_removed
+  changed_when: copies_removed.stdout != ''
+
+- name: Check that systemd uses the units of the packages
+  ansible.builtin.shell:
+    cmd: |
+      for unit in {{ ((['vt-coordinator'] if is_coordinator else []) + (['vt-agent', 'vt-mysqld'] if is_agent else [])) | join(' ') }}; do
+        path=$(systemctl show --property=FragmentPath --value $unit)
+        if ! [ "$path" -ef /usr/lib/systemd/system/$unit.service ]; then
+          echo "systemd reads $unit from '$path', not from the package. Remove that file and run 'systemctl daemon-reload'." >&2
+          exit 1
+        fi
+      done
+  changed_when: false
