@@ -1,4 +1,4 @@
-//! The whole command line, and the help text about exit codes.
+//! The top-level command line parser, and the part of `--help` that lists exit codes and examples.
 
 use clap::Parser;
 
@@ -6,27 +6,28 @@ use crate::{commands::Command, global::Global};
 
 const EXIT_CODES: &str = "\
 Exit codes:
-  0  done
-  1  failed
-  2  the command line or a given value is wrong
-  3  what was named does not exist
-  4  refused: it exists already, somebody else changed it, or it would break a rule
+  0  success
+  1  failure
+  2  invalid command line or value
+  3  the named object does not exist
+  4  refused: the object already exists, was changed concurrently, or the change is not allowed
   5  no coordinator (or router) could be reached in time
 
 Examples:
-  vtctl local up                          a cluster of three tablets on this machine
-  vtctl status                            is anything wrong, and what to do
-  vtctl replica-set show main             who is primary, who acknowledges, who lags
+  vtctl local up                          start a cluster of three tablets on this machine
+  vtctl status                            show problems and how to fix them
+  vtctl replica-set show main             show the primary, the ackers and replication lag
   vtctl keyspace create commerce --replica-set main
   vtctl schema apply --keyspace commerce schema.sql
   vtctl sql --keyspace commerce -e 'SELECT * FROM product'
-  vtctl replica-set switchover main       plan the primary's move
-  vtctl why main                          what was seen, decided, and how long it took
+  vtctl replica-set switchover main       make another tablet the primary
+  vtctl why main                          explain the last change of primary
   vtctl events --follow";
 
-/// The operator's tool of Vitrail.
+/// The command-line tool for operating Vitrail.
 ///
-/// Writes intent to the coordinators and shows what they know. `vtctl local` runs a whole cluster on this machine.
+/// Sends changes to the coordinators and shows the state of the cluster. `vtctl local` runs a complete cluster on this
+/// machine.
 #[derive(Debug, Parser)]
 #[command(name = "vtctl", version, after_long_help = EXIT_CODES, propagate_version = false)]
 pub struct Cli {

@@ -1,5 +1,5 @@
-//! The admin API as commands use it: finds the leader, follows it, retries what may be retried, within one time limit.
-//! Every write carries a request id, so a retried write is applied once.
+//! The client of the admin API. It finds the leader, follows leader changes and retries retryable errors, all within
+//! one timeout. Every write carries a request id, so a retried write is applied once.
 
 use std::{
     error::Error as _,
@@ -64,10 +64,7 @@ enum Verdict {
 impl Client {
     /// A client of the coordinators at these addresses (`host:port`); connects on first use.
     pub fn new(addresses: Vec<String>, tls: Option<TlsFiles>, timeout: Duration) -> Self {
-        assert!(
-            !addresses.is_empty(),
-            "a client without addresses reaches nobody"
-        );
+        assert!(!addresses.is_empty(), "a client needs at least one address");
         Self {
             addresses,
             tls,
@@ -157,7 +154,7 @@ impl Client {
                 Ok(answer) => return Ok(answer),
                 Err(Verdict::Final(failure)) => return Err(failure),
                 Err(Verdict::Follow(leader)) => {
-                    let why = format!("the leader is said to be {leader}");
+                    let why = format!("a coordinator named {leader} as the leader");
                     follow = Some(leader);
                     (BACKOFF_MIN, why)
                 }
@@ -233,10 +230,10 @@ impl Client {
     fn unreachable(&self, why: &str) -> Failure {
         let seconds = self.timeout.as_secs_f32();
         let members = self.addresses.join(", ");
-        let message = format!("no leading coordinator among {members} within {seconds} s: {why}");
+        let message =
+            format!("found no leader among the coordinators {members} within {seconds} s: {why}");
         Failure::new(Kind::Unreachable, message).next(
-            "see that a majority of the coordinators runs (`vtctl local status` for a local cluster), \
-             that --coordinators names them, that --tls-dir is given where they speak TLS, or give it longer with --timeout",
+            "check that a majority of the coordinators is running (`vtctl local status` for a local cluster), that --coordinators lists them, and that --tls-dir is set if they use TLS; or raise --timeout",
         )
     }
 }
@@ -247,16 +244,16 @@ async fn open(address: &str, tls: Option<&TlsFiles>) -> Result<Channel, DialErro
         refused: false,
     };
     let endpoint = Endpoint::from_shared(format!("http://{address}"))
-        .map_err(|_| failed("this is no address of a coordinator: write host:port".to_owned()))?;
+        .map_err(|_| failed("invalid coordinator address: use host:port".to_owned()))?;
     let connecting = connect(endpoint.connect_timeout(CONNECT_TIMEOUT), tls);
     let connected = tokio::time::timeout(CONNECT_TIMEOUT, connecting).await;
-    connected.unwrap_or_else(|_| Err(failed("no connection in time".to_owned())))
+    connected.unwrap_or_else(|_| Err(failed("timed out while connecting".to_owned())))
 }
 
 fn distrusted(address: &str, error: &DialError) -> Failure {
     let message = format!("{address}: {}", error.what);
     Failure::new(Kind::Refused, message).next(
-        "see that --tls-dir (VT_TLS_DIR) names the certificate, key and CA of this cluster; `vtctl pki show` lists what was issued",
+        "check that --tls-dir (VT_TLS_DIR) holds a certificate, key and CA of this cluster; `vtctl pki show` lists the issued certificates",
     )
 }
 
@@ -267,7 +264,7 @@ pub async fn dial(address: &str, tls: Option<&TlsFiles>) -> Result<Channel, Fail
         .map_err(|error| match error.refused {
             true => distrusted(address, &error),
             false => Failure::new(Kind::Unreachable, format!("{address}: {}", error.what))
-                .next("see that a coordinator runs there and that the address is right"),
+                .next("check the address, and that a coordinator is running there"),
         })
 }
 
@@ -276,8 +273,10 @@ pub fn failure_of(address: &str, status: &Status) -> Failure {
     match judge(address, status) {
         Verdict::Final(failure) => failure,
         Verdict::Retry(why) => Failure::new(Kind::Unreachable, why),
-        Verdict::Follow(leader) => Failure::new(Kind::Refused, format!("{address} does not lead"))
-            .next(format!("ask {leader}")),
+        Verdict::Follow(leader) => {
+            Failure::new(Kind::Refused, format!("{address} is not the leader"))
+                .next(format!("send the command to {leader}"))
+        }
     }
 }
 

@@ -1,4 +1,4 @@
-//! The tree of commands: one file each.
+//! The tree of commands, and the dispatch to the module of each.
 
 use clap::Subcommand;
 use serde::Serialize;
@@ -39,13 +39,14 @@ pub mod xa;
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Is anything wrong, and what to do; exit code 1 if somebody is needed
+    /// Show the cluster's problems and how to fix them; exit code 1 if one needs attention
     Status(status::Arguments),
     /// Check the hosts, then list every finding with its id; exit code 1 if one is severe
     Doctor(doctor::Arguments),
-    /// Replica sets, the most costly statements, and sessions that block or are old, live
+    /// Show a live view of replica sets, the most expensive statements, and blocking or long-running sessions
     ///
-    /// Keys: q quits, s sorts the statements, / filters, k ends a session after a question. A pipe gets one screen as plain text.
+    /// Keys: q quits, s changes the sort order, / filters, k kills a session after confirmation. If the output is not a
+    /// terminal, one screen is printed as plain text.
     Top,
     /// Print a link that signs you in to the web console
     Console,
@@ -56,37 +57,37 @@ pub enum Command {
     /// Run a whole cluster on this machine
     #[command(subcommand)]
     Local(local::Command),
-    /// The coordinators
+    /// Show the cluster and its coordinators
     #[command(subcommand)]
     Cluster(cluster::Command),
-    /// Members of the coordinators' group: add, remove, replace; back up and restore the topology
+    /// Add, remove or replace coordinators; back up and restore the topology
     #[command(subcommand)]
     Coordinator(coordinator::Command),
-    /// Logical databases
+    /// Create, import, list and delete keyspaces (logical databases)
     #[command(subcommand)]
     Keyspace(keyspace::Command),
-    /// The tablets that replicate from one primary
+    /// Manage replica sets: a primary and its replicas
     #[command(subcommand)]
     ReplicaSet(replica_set::Command),
-    /// The mysqld servers and their agents
+    /// List, show and delete tablets: a mysqld with its agent
     #[command(subcommand)]
     Tablet(tablet::Command),
-    /// Who may log in to routers, and what each may do
+    /// Manage the users that log in to routers, and their rights
     #[command(subcommand)]
     User(user::Command),
-    /// Hosts that are to be maintained
+    /// Prepare hosts for maintenance
     #[command(subcommand)]
     Host(host::Command),
-    /// Copies of the rows: make, schedule, verify
+    /// Create, schedule and verify backups
     #[command(subcommand)]
     Backup(backup::Command),
-    /// Bring back a table, a keyspace, a tablet, a replica set or the whole cluster
+    /// Restore a table, a keyspace, a tablet, a replica set or the whole cluster
     #[command(subcommand)]
     Restore(restore::Command),
-    /// The archive of the binary log, which reaches every moment between backups
+    /// Show the binary log archive, which allows point-in-time recovery
     #[command(subcommand)]
     Archive(archive::Command),
-    /// Folders and buckets that hold backups
+    /// Manage the directories and S3 buckets that hold backups
     #[command(subcommand)]
     Store(store::Command),
     /// Vitess' name for `backup create`
@@ -101,36 +102,36 @@ pub enum Command {
     /// Vitess' name for `restore tablet`
     #[command(name = "RestoreFromBackup", hide = true)]
     RestoreFromBackup(restore::Tablet),
-    /// All records: as a document, checked, as they change
+    /// Export, validate or watch the records that the coordinators store
     #[command(subcommand)]
     Topology(topology::Command),
-    /// What was decided, about whom, on what evidence
+    /// Show the audit log: decisions and changes, with their evidence
     Events(events::Arguments),
-    /// Why a replica set is as it is: its last change of primary, step by step
+    /// Explain the last change of a replica set's primary, step by step
     Why(why::Arguments),
-    /// Transactions that nobody acknowledged and that a returning primary had to give up
+    /// Inspect unacknowledged transactions that were removed from a former primary
     #[command(subcommand)]
     Lost(lost::Command),
-    /// Transactions that XA PREPARE has left behind: see them, and end them
+    /// List, commit or roll back prepared XA transactions
     #[command(subcommand)]
     Xa(xa::Command),
-    /// Change tables: DDL for a keyspace
+    /// Apply DDL to a keyspace
     #[command(subcommand)]
     Schema(schema::Command),
-    /// How tables are sharded
+    /// Define how tables are sharded
     #[command(subcommand)]
     Vschema(vschema::Command),
-    /// Certificates of the programs and of people
+    /// Manage the TLS certificates of programs and people
     Pki(pki::Arguments),
     /// Run SQL through a router
     Sql(sql::Arguments),
-    /// What runs at routers: kinds of statements, how often, how long
+    /// Show statement statistics from the routers
     #[command(subcommand)]
     Queries(queries::Command),
-    /// Who is connected to routers, and what each session holds
+    /// List or kill client sessions at the routers
     #[command(subcommand)]
     Session(session::Command),
-    /// Print the completions of a shell
+    /// Print the completion script for a shell
     Completions(completions::Arguments),
     /// Print the version
     Version,

@@ -1,5 +1,5 @@
-//! Reads dumps as mysqldump, mydumper, MySQL Shell and pscale write them. What comes out are the definitions, rows and other
-//! statements of one database, each with the settings under which it was written. Nothing here talks to a server.
+//! Reads dumps written by mysqldump, mydumper, MySQL Shell and pscale. It yields the definitions, rows and other
+//! statements of one database, each with the session settings under which it was written. It never talks to a server.
 
 mod defaults;
 mod definition;

@@ -1,4 +1,4 @@
-//! What went wrong, as the operator and a script see it: a sentence, the next step, an exit code.
+//! The error of a failed command: a message and a next step for the operator, and an exit code for scripts.
 
 use std::fmt;
 

@@ -1,4 +1,4 @@
-//! Reads tablets and replica sets from the coordinators, for commands and for the code below them.
+//! Fetches tablets and replica sets from the coordinators, for the commands and the import.
 
 use vt_proto::wire::{ListReplicaSetsRequest, ListTabletsRequest};
 
@@ -47,6 +47,6 @@ pub async fn fetch_set(client: &mut Client, name: &str) -> Result<ReplicaSet, Fa
         .find(|set| set.name == name)
         .ok_or_else(|| {
             Failure::new(Kind::NotFound, format!("there is no replica set {name}"))
-                .next("`vtctl replica-set list` shows those there are")
+                .next("`vtctl replica-set list` shows all replica sets")
         })
 }

@@ -1,4 +1,4 @@
-//! The options that every command takes, and how they lead to the coordinators.
+//! The options that every command takes, and how they select the coordinators and the TLS certificate.
 
 use std::{env, path::PathBuf, time::Duration};
 
@@ -20,8 +20,8 @@ const TIMEOUT_DEFAULT: Duration = Duration::from_secs(30);
 /// Flags of every command.
 #[derive(Clone, Debug, clap::Args)]
 pub struct Global {
-    /// The coordinators, as host:port,host:port [env: VT_COORDINATORS] [default: those of the local cluster].
-    /// `local up` takes their number (1, 3 or 5) instead
+    /// The coordinators, as host:port,host:port [env: VT_COORDINATORS] [default: those of the local cluster]. For
+    /// `local up`: the number of coordinators (1, 3 or 5)
     #[arg(
         long,
         global = true,
@@ -39,7 +39,8 @@ pub struct Global {
     )]
     pub dir: Option<PathBuf>,
 
-    /// The directory with certificate.pem, key.pem and ca.pem for the coordinators [env: VT_TLS_DIR] [default: those of the local cluster]
+    /// The directory with certificate.pem, key.pem and ca.pem for connecting to the coordinators [env: VT_TLS_DIR]
+    /// [default: those of the local cluster]
     #[arg(
         long,
         global = true,
@@ -48,7 +49,7 @@ pub struct Global {
     )]
     pub tls_dir: Option<PathBuf>,
 
-    /// How results are printed
+    /// The output format
     #[arg(
         short,
         long,
@@ -59,7 +60,7 @@ pub struct Global {
     )]
     pub output: Format,
 
-    /// Give up after so many seconds [default: 30; what waits for an outcome: 120]
+    /// The timeout in seconds [default: 30; 120 or more for commands that wait for a result]
     #[arg(long, global = true, value_name = "SECONDS", value_parser = seconds, help_heading = "Global options")]
     pub timeout: Option<Duration>,
 }
@@ -108,9 +109,9 @@ impl Global {
         }
         let dir = self.local_dir()?;
         let cluster = Cluster::load(&dir)?.ok_or_else(|| {
-            let message = format!("no coordinators are named and {} is no local cluster", dir.display());
+            let message = format!("no coordinators were given, and there is no local cluster in {}", dir.display());
             Failure::new(Kind::Usage, message)
-                .next("give --coordinators host:port,... or set VT_COORDINATORS, or start one with `vtctl local up`")
+                .next("give --coordinators host:port,... or set VT_COORDINATORS, or start a cluster with `vtctl local up`")
         })?;
         Ok((cluster.coordinator_addresses(), self.tls()?))
     }
@@ -121,7 +122,7 @@ impl Global {
             let files = files_in(&dir);
             files.read().map_err(|error| {
                 Failure::new(Kind::Usage, error)
-                    .next("give --tls-dir or VT_TLS_DIR a folder of `vtctl pki issue`")
+                    .next("set --tls-dir or VT_TLS_DIR to a directory created by `vtctl pki issue`")
             })?;
             return Ok(Some(files));
         }
@@ -156,9 +157,9 @@ fn addresses(text: &str) -> Result<Vec<String>, Failure> {
             (!host.is_empty()).then_some(port)
         });
         if port.is_none() {
-            let message = format!("'{part}' is no address of a coordinator");
+            let message = format!("'{part}' is not a valid coordinator address");
             return Err(Failure::new(Kind::Usage, message)
-                .next("write host:port, several with commas between"));
+                .next("use host:port, and separate several addresses with commas"));
         }
         all.push(part.to_owned());
     }

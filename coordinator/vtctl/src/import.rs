@@ -1,7 +1,8 @@
 //! Loads a dump into a keyspace through a router: tables, their rows, then everything that may depend on them.
 //!
-//! One session loads a table, in the dump's order and in whole transactions. So the number of a table's rows says exactly where an
-//! interrupted import goes on. An empty table named after the dump's fingerprint says that these rows are this dump's.
+//! Each table is loaded by one session, in the dump's order and in whole transactions, so the table's row count shows
+//! exactly where an interrupted import must resume. An empty marker table, named after the dump's fingerprint, shows
+//! that the existing rows came from this dump.
 //!
 //! A dump whose result depends on the order of its statements is run by `ordered` instead.
 
@@ -117,7 +118,7 @@ pub async fn check_syntax(link: &Link, survey: &mut Survey) {
         if server_error(&error).is_some_and(|it| UNREADABLE.contains(&it.code)) {
             let name = &table.name;
             obstacles.push(format!(
-                "table {name}: MySQL refuses its definition, so change that in the dump: {error:#}"
+                "table {name}: MySQL rejects its definition; fix it in the dump: {error:#}"
             ));
         }
     }
@@ -153,7 +154,7 @@ impl Import<'_> {
             definitions.iter().partition(|it| it.thing == Thing::Table);
         let mut progress = Progress::quietly();
         for table in tables {
-            progress.count("making the tables");
+            progress.count("creating the tables");
             self.define(table).await?;
         }
         drop(progress);
@@ -185,7 +186,7 @@ impl Import<'_> {
         loop {
             let mut failed = Vec::new();
             for definition in &waiting {
-                progress.count("making keys, routines, views, triggers and events");
+                progress.count("creating indexes, routines, views, triggers and events");
                 match self.define(definition).await {
                     Err(error) if link::is_refusal(&error) => failed.push((*definition, error)),
                     outcome => outcome?,

@@ -1,6 +1,8 @@
-//! vtctl, the operator's tool: writes intent to the coordinators, shows what they know, runs a cluster on this machine.
-//! A library as well, because the tests write through routers as `vtctl local write` does.
-//! Of the project's crates it knows the vocabulary and how programs trust each other alone; whatever it cannot do, the admin API lacks.
+//! vtctl, the operator's tool: sends changes to the coordinators, shows the state of the cluster, and runs a cluster on
+//! this machine.
+//!
+//! It is also a library, because the tests write through routers as `vtctl local write` does. It manages a cluster only
+//! through the admin API and the routers, so other tools can do whatever it does.
 
 use std::{
     env, panic,
@@ -17,6 +19,7 @@ mod failure;
 mod fetch;
 mod global;
 mod import;
+mod keyspace_argument;
 pub mod local;
 mod login;
 mod output;
@@ -48,7 +51,7 @@ pub fn main() -> ExitCode {
         return report(&local::process::detach(&words[2..]));
     }
     if let Some(ours) = words.get(1).and_then(|word| synonyms::here(word.to_str()?)) {
-        output::note(&format!("here: vtctl {ours}"));
+        output::note(&format!("in Vitrail, use: vtctl {ours}"));
         return ExitCode::from(failure::Kind::Usage.exit_code());
     }
     // Mistakes on the command line end here, with clap's own message and exit code 2.
@@ -58,7 +61,7 @@ pub fn main() -> ExitCode {
         .build();
     let result = match runtime {
         Ok(runtime) => runtime.block_on(commands::run(cli.command, &cli.global)),
-        Err(error) => Err(anyhow::Error::new(error).context("start the runtime")),
+        Err(error) => Err(anyhow::Error::new(error).context("cannot start the async runtime")),
     };
     match result {
         Ok(()) => ExitCode::SUCCESS,

@@ -1,4 +1,4 @@
-//! How to log in to a router, as any application would.
+//! Finds the address and credentials for a router, and logs in as any application would.
 
 use std::{
     env, fs,
@@ -27,9 +27,10 @@ pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Who logs in.
 #[derive(Clone, Debug, clap::Args)]
 pub struct LoginArguments {
+    /// The user to log in as [default: the user in the option file]
     #[arg(long)]
     user: Option<String>,
-    /// A client file of MySQL with [client] user, password, host, port
+    /// A MySQL option file with user, password, host and port in its [client] section
     #[arg(long, value_name = "FILE")]
     defaults_file: Option<PathBuf>,
 }
@@ -51,7 +52,7 @@ pub fn login(
     if login.user.is_empty() || login.host.is_empty() || login.port == 0 {
         return Err(Failure::new(
             Kind::Usage,
-            "user, host or port of the router are not known",
+            "the user, or the router's host or port, is missing",
         )
         .next("give --router host:port and --user, or --defaults-file FILE with all of them")
         .into());
@@ -75,7 +76,12 @@ pub fn host_and_port(address: &str) -> Result<(String, u16), Failure> {
     let parts = address
         .rsplit_once(':')
         .and_then(|(host, port)| Some((host.to_owned(), port.parse().ok()?)));
-    parts.ok_or_else(|| Failure::new(Kind::Usage, format!("'{address}' is no host:port")))
+    parts.ok_or_else(|| {
+        Failure::new(
+            Kind::Usage,
+            format!("'{address}' is not of the form host:port"),
+        )
+    })
 }
 
 /// User and password. `is_elsewhere`: the router is known, so that no local cluster has to name one.
@@ -93,7 +99,7 @@ pub fn credentials(
                 Failure::new(
                     Kind::Usage,
                     format!(
-                        "no router is named and {} is no local cluster",
+                        "no router was given, and there is no local cluster in {}",
                         dir.display()
                     ),
                 )
@@ -117,12 +123,15 @@ pub fn credentials(
 
 /// What a client file says, if it is nobody else's to read.
 pub fn read_client_file(path: &Path) -> anyhow::Result<Login> {
-    let read = || format!("read {}", path.display());
+    let read = || format!("cannot read {}", path.display());
     let mode = fs::metadata(path).with_context(read)?.permissions().mode();
     if mode & 0o077 != 0 {
         return Err(Failure::new(
             Kind::Refused,
-            format!("{} holds a password and others may read it", path.display()),
+            format!(
+                "{} holds a password and is accessible to other users",
+                path.display()
+            ),
         )
         .next(format!("chmod 600 {}", path.display()))
         .into());
@@ -139,18 +148,18 @@ pub async fn connect(login: &Login, keyspace: &str, limit: Duration) -> anyhow::
         Ok(Ok(connection)) => Ok(connection),
         Ok(Err(mysql_async::Error::Server(error))) => Err(Failure::new(
             refusal_kind(error.code),
-            format!("the router at {address} refuses: {error}"),
+            format!("the router at {address} refused the connection: {error}"),
         )
         .into()),
         Ok(Err(error)) => Err(Failure::new(
             Kind::Unreachable,
-            format!("no router at {address}: {error}"),
+            format!("cannot connect to a router at {address}: {error}"),
         )
-        .next("`vtctl tablet list -o json` says where routers are")
+        .next("`vtctl tablet list -o json` shows the routers' addresses")
         .into()),
         Err(_) => Err(Failure::new(
             Kind::Unreachable,
-            format!("no answer from a router at {address} in time"),
+            format!("timed out connecting to the router at {address}"),
         )
         .into()),
     }

@@ -1,4 +1,4 @@
-//! The program; all of it is in the library beside it.
+//! The `vtctl` binary. All its code is in the library of the same name.
 
 use std::process::ExitCode;
 

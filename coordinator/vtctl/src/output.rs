@@ -1,4 +1,4 @@
-//! How results are printed: a table that fits the terminal, or JSON with stable snake_case keys. Results go to stdout alone.
+//! Prints results as a table that fits the terminal, or as JSON with stable snake_case keys. Only results go to stdout.
 
 use std::io::{self, Write as _};
 
@@ -27,7 +27,9 @@ pub fn print<T: Serialize>(
 ) -> anyhow::Result<()> {
     let text = match format {
         Format::Table => table(value),
-        Format::Json => serde_json::to_string_pretty(value).context("print as JSON")?,
+        Format::Json => {
+            serde_json::to_string_pretty(value).context("cannot format the result as JSON")?
+        }
     };
     print_text(&text)
 }
@@ -38,7 +40,7 @@ pub fn print_text(text: &str) -> anyhow::Result<()> {
     let text = text.trim_end_matches('\n');
     match writeln!(out, "{text}").and_then(|()| out.flush()) {
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(()),
-        result => result.context("print the result"),
+        result => result.context("cannot print the result"),
     }
 }
 

@@ -1,4 +1,5 @@
-//! Passwords of users: asked for or read, hashed here, and kept nowhere. None is ever an argument or a part of an error.
+//! Prompts for or reads a user's password, and hashes it. A password is never stored, taken as a command-line argument
+//! or included in an error.
 
 use std::{
     fs::File,
@@ -33,12 +34,12 @@ pub fn hashes(source: &Source) -> anyhow::Result<PasswordHashes> {
     let password = read(source, true)?;
     if password.is_empty() {
         return Err(Failure::new(Kind::Usage, "the password is empty")
-            .next("give one: routers let nobody in without")
+            .next("give a password: routers do not accept users without one")
             .into());
     }
     if password.trim() != password {
         crate::output::note(
-            "warning: the password begins or ends with a blank, and clients must send that too",
+            "warning: the password begins or ends with white space, which clients must send too",
         );
     }
     Ok(hash(password.as_bytes()))
@@ -86,7 +87,7 @@ fn ask(is_new: bool) -> anyhow::Result<String> {
     if !is_new {
         return Ok(password);
     }
-    let again = prompt("the same again: ")?;
+    let again = prompt("repeat the password: ")?;
     drop(silent);
     if password != again {
         return Err(Failure::new(Kind::Usage, "the two passwords differ")

@@ -1,8 +1,8 @@
-//! A small PKI in a directory: one CA (two while one replaces the other) and the certificates it issued. Every change is written
-//! under another name first and flushed, so that a crash leaves old files or new ones. Talks to nobody.
+//! A small PKI in a directory: one CA (two while one replaces the other) and the certificates it issued. Each file is
+//! written under a temporary name and flushed first, so a crash leaves the old file or the new one. It uses no network.
 //!
 //! ```text
-//! ca.pem                      the CAs that everybody accepts
+//! ca.pem                      the CAs that all programs trust
 //! ca/current.pem, .key        the CA that signs
 //! issued/ROLE-NAME/           certificate.pem, key.pem, ca.pem: what one program gets
 //! ```
@@ -58,18 +58,21 @@ impl Request {
             || !self.name.chars().all(good)
         {
             return refuse(
-                format!("'{}' is no name of a certificate", self.name),
-                "use 1 to 48 letters, digits, -, _ and ., not a . first",
+                format!("'{}' is not a valid certificate name", self.name),
+                "use 1 to 48 letters, digits, '-', '_' and '.', and do not start with '.'",
             );
         }
         match self.role {
             Role::Coordinator if self.hosts.is_empty() => refuse(
-                "a coordinator's certificate names the hosts under which it is reached".to_owned(),
+                "a coordinator's certificate must list its host names or addresses".to_owned(),
                 "give each as --host NAME or --host ADDRESS",
             ),
             Role::Operator | Role::Viewer if !self.hosts.is_empty() => refuse(
-                format!("a certificate of the role {} has no host", self.role),
-                "leave --host out: nobody connects to its holder",
+                format!(
+                    "a certificate with the role {} cannot have a host",
+                    self.role
+                ),
+                "omit --host: this role does not accept connections",
             ),
             _ => Ok(()),
         }
@@ -106,7 +109,7 @@ impl Pki {
         if pki.current_certificate().exists() {
             return Err(Failure::new(
                 Kind::Refused,
-                format!("{} holds a PKI already", dir.display()),
+                format!("{} already holds a PKI", dir.display()),
             )
             .next("`vtctl pki show` lists it; name another directory with --pki-dir")
             .into());
@@ -123,7 +126,7 @@ impl Pki {
         if !dir.join("ca/current.pem").exists() {
             return Err(
                 Failure::new(Kind::NotFound, format!("{} holds no PKI", dir.display()))
-                    .next("`vtctl pki init` makes one; --pki-dir names another directory")
+                    .next("create one with `vtctl pki init`, or choose another directory with --pki-dir")
                     .into(),
             );
         }
@@ -142,12 +145,12 @@ impl Pki {
         request.check()?;
         if self.files(&request.folder()).certificate.exists() {
             let message = format!(
-                "there is a certificate of {} {}",
+                "a certificate for {} {} already exists",
                 request.role, request.name
             );
             return Err(Failure::new(Kind::Refused, message)
                 .next(format!(
-                    "`vtctl pki rotate {} {}` makes a new one with the same hosts; for others remove {}",
+                    "`vtctl pki rotate {} {}` renews it with the same hosts; to change the hosts, first remove {}",
                     request.role,
                     request.name,
                     self.dir.join("issued").join(request.folder()).display()
@@ -164,7 +167,9 @@ impl Pki {
         let bundle = self.bundle()?;
         let files = self.files(&request.folder());
         let contents = Contents::new(&certificate, &key, &bundle);
-        let loaded = files.build(contents).context("check what was made")?;
+        let loaded = files
+            .build(contents)
+            .context("the new certificate failed its check")?;
         make_dir(&self.dir.join("issued").join(request.folder()))?;
         write(&files.ca, 0o644, &bundle)?;
         write(&files.key, 0o600, &key)?;
@@ -181,7 +186,7 @@ impl Pki {
         let folder = self.dir.join("issued");
         let mut names = Vec::new();
         let entries =
-            fs::read_dir(&folder).with_context(|| format!("read {}", folder.display()))?;
+            fs::read_dir(&folder).with_context(|| format!("cannot read {}", folder.display()))?;
         for entry in entries {
             names.push(entry?.file_name().to_string_lossy().into_owned());
         }
@@ -196,7 +201,7 @@ impl Pki {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
                 Err(error) => {
                     return Err(error)
-                        .with_context(|| format!("read {}", files.certificate.display()));
+                        .with_context(|| format!("cannot read {}", files.certificate.display()));
                 }
             };
             let leaf = Leaf::read_pem(&text)
@@ -223,7 +228,7 @@ impl Pki {
             let identity = &entry.leaf.identity;
             let role = identity.role.with_context(|| {
                 let certificate = entry.files.certificate.display();
-                format!("{certificate} has no role that is known")
+                format!("{certificate} has an unknown role")
             })?;
             self.put(&Request {
                 role,
@@ -239,19 +244,15 @@ impl Pki {
     pub fn rotate_authority(&self, fresh: &Authority) -> anyhow::Result<()> {
         fresh.check()?;
         if self.authorities()?.len() > 1 {
-            return Err(Failure::new(Kind::Refused, "the CA is being replaced already")
-                .next("`vtctl pki rotate` makes the certificates anew, then `vtctl pki rotate finish` drops the old CA")
+            return Err(Failure::new(Kind::Refused, "the CA is already being replaced")
+                .next("reissue the certificates with `vtctl pki rotate`, then drop the old CA with `vtctl pki rotate finish`")
                 .into());
         }
         let old = self.bundle()?;
         if Leaf::read_pem(fresh.certificate().as_bytes()) == Leaf::read_pem(old.as_bytes()) {
-            return Err(
-                Failure::new(Kind::Refused, "this is the CA that is in use already")
-                    .next(
-                        "bring another one, or leave --ca-cert and --ca-key out for one of our own",
-                    )
-                    .into(),
-            );
+            return Err(Failure::new(Kind::Refused, "this CA is already in use")
+                .next("give another CA, or omit --ca-cert and --ca-key to generate a new one")
+                .into());
         }
         // Who gets files between these two steps accepts both and is signed by the old one.
         self.spread(&format!("{}{old}", with_newline(fresh.certificate())))?;
@@ -262,19 +263,23 @@ impl Pki {
     pub fn finish(&self) -> anyhow::Result<()> {
         if self.authorities()?.len() < 2 {
             return Err(Failure::new(Kind::Refused, "no CA is being replaced")
-                .next("`vtctl pki rotate ca` begins it")
+                .next("`vtctl pki rotate ca` starts a replacement")
                 .into());
         }
         let issued = self.issued()?;
         let old: Vec<_> = issued.iter().filter(|entry| !entry.current).collect();
         if !old.is_empty() {
             let names: Vec<_> = old.iter().map(|it| it.leaf.identity.to_string()).collect();
-            let message = format!("certificates of the old CA: {}", names.join(", "));
+            let message = format!(
+                "these certificates are still signed by the old CA: {}",
+                names.join(", ")
+            );
             return Err(Failure::new(Kind::Refused, message)
-                .next("`vtctl pki rotate` makes them anew; put them where they belong before you finish")
+                .next("reissue them with `vtctl pki rotate`, and copy them to their holders before you finish")
                 .into());
         }
-        let current = fs::read_to_string(self.current_certificate()).context("read the CA")?;
+        let current =
+            fs::read_to_string(self.current_certificate()).context("cannot read the CA")?;
         self.spread(&current)
     }
 
@@ -302,7 +307,7 @@ impl Pki {
 
     fn current(&self) -> anyhow::Result<Leaf> {
         let path = self.current_certificate();
-        let text = fs::read(&path).with_context(|| format!("read {}", path.display()))?;
+        let text = fs::read(&path).with_context(|| format!("cannot read {}", path.display()))?;
         Leaf::read_pem(&text).map_err(|what| anyhow::anyhow!("{}: {what}", path.display()))
     }
 
@@ -312,7 +317,7 @@ impl Pki {
 
     fn bundle(&self) -> anyhow::Result<String> {
         let path = self.dir.join(BUNDLE);
-        fs::read_to_string(&path).with_context(|| format!("read {}", path.display()))
+        fs::read_to_string(&path).with_context(|| format!("cannot read {}", path.display()))
     }
 
     fn files(&self, folder: &str) -> TlsFiles {

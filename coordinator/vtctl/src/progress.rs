@@ -1,4 +1,5 @@
-//! Says what is being waited for: a spinner on a terminal, else a line whenever the text changes. Always on stderr.
+//! Shows what a command is waiting for, always on stderr: a spinner on a terminal, otherwise a line whenever the text
+//! changes.
 
 use std::{
     io::IsTerminal as _,
@@ -88,6 +89,14 @@ impl Progress {
             bar.finish_and_clear();
         }
         crate::output::note(text);
+    }
+
+    /// Ends, and leaves the last text on the terminal. A log already has it.
+    pub fn keep(self) {
+        if let Some(bar) = &self.bar {
+            bar.finish_and_clear();
+            crate::output::note(&self.last);
+        }
     }
 }
 

@@ -1,4 +1,4 @@
-//! Asks routers as an application would, several of them side by side.
+//! Runs a statement on several routers concurrently, logged in as an application would be.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -23,7 +23,7 @@ const AT_A_TIME: usize = 32;
 /// Which routers are asked, and as whom.
 #[derive(Debug, clap::Args)]
 pub struct RoutersArguments {
-    /// A router, as host:port; may be given several times [default: those of all tablets]
+    /// A router, as host:port; may be given several times [default: the routers of all tablets]
     #[arg(long, value_name = "ADDRESS")]
     router: Vec<String>,
     #[command(flatten)]
@@ -53,7 +53,7 @@ pub async fn ask_all(
 ) -> anyhow::Result<Answers> {
     let login = login::credentials(&arguments.login, !arguments.router.is_empty(), global)?;
     if login.user.is_empty() {
-        return Err(Failure::new(Kind::Usage, "no user is named")
+        return Err(Failure::new(Kind::Usage, "no user was given")
             .next("give --user NAME with VT_PASSWORD, or --defaults-file FILE")
             .into());
     }
@@ -97,12 +97,12 @@ pub async fn ask_all(
         );
         return Err(
             Failure::new(Kind::Unreachable, format!("no router answers; {why}"))
-                .next("name routers that do by --router host:port")
+                .next("give a running router with --router host:port")
                 .into(),
         );
     }
     for Missing { router, error } in &missing {
-        output::note(&format!("{router} is left out: {error}"));
+        output::note(&format!("skipping {router}: {error}"));
     }
     Ok(Answers { rows, missing })
 }
@@ -117,7 +117,7 @@ async fn ask(login: Login, router: &str, sql: &str, limit: Duration) -> anyhow::
     let mut connection = connect(&login, "", limit.min(CONNECT_TIMEOUT)).await?;
     let rows = tokio::time::timeout(limit, connection.query(sql))
         .await
-        .map_err(|_| anyhow::anyhow!("no answer within {} s", limit.as_secs_f32()))??;
+        .map_err(|_| anyhow::anyhow!("timed out after {} s", limit.as_secs_f32()))??;
     // The answer is here: a router that hangs on goodbye is no failure.
     let _ = tokio::time::timeout(CONNECT_TIMEOUT, connection.disconnect()).await;
     Ok(rows)

@@ -1,4 +1,5 @@
-//! Cuts a text into SQL statements, as the `mysql` client does: strings, quoted names and comments are seen, `DELIMITER` is obeyed.
+//! Splits text into SQL statements as the `mysql` client does: it recognizes strings, quoted names and comments, and
+//! obeys `DELIMITER`.
 
 use vt_proto::text::BYTE_ORDER_MARK;
 

@@ -1,4 +1,4 @@
-//! What users of Vitess, Orchestrator, MySQL Shell and Patroni type, and the command that does it here.
+//! Maps command names of Vitess, Orchestrator, MySQL Shell and Patroni to the equivalent vtctl command.
 
 const SYNONYMS: [(&str, &str); 18] = [
     ("GetTablets GetTablet ListAllTablets", "tablet list"),

@@ -1,5 +1,5 @@
-//! Reads a kept piece of binary log: its transactions, and what each of them changed. It reads whole events alone and no more than it
-//! was asked for; what stands in them is decoded by `mysql_common`.
+//! Reads the transactions of a saved binary log fragment, and the changes of each. It reads only complete events, and
+//! no more than requested; `mysql_common` decodes their contents.
 
 use std::io::{self, Read as _};
 
@@ -97,7 +97,7 @@ impl Reader {
 
     fn take(&mut self, bytes: &[u8]) -> io::Result<()> {
         let event = self.stream.read(bytes)?;
-        let event = event.ok_or_else(|| io::Error::other("an event has no bytes"))?;
+        let event = event.ok_or_else(|| io::Error::other("an event is empty"))?;
         check(&event)?;
         let data = event.read_data()?;
         if let Some(EventData::GtidEvent(gtid)) = &data {
@@ -170,7 +170,7 @@ impl Reader {
 
     fn note_rows(&mut self, event: &RowsEventData<'_>) -> io::Result<()> {
         let table = self.stream.get_tme(event.table_id());
-        let table = table.ok_or_else(|| io::Error::other("rows of a table that is not named"))?;
+        let table = table.ok_or_else(|| io::Error::other("a row event has no table map"))?;
         let (mut inserted, mut deleted, mut updated) = (Vec::new(), Vec::new(), Vec::new());
         for pair in event.rows(table) {
             let pair = pair?;
@@ -258,9 +258,7 @@ fn check(event: &Event) -> io::Result<()> {
         || event.calc_checksum(algorithm) == u32::from_le_bytes(checksum);
     match is_good {
         true => Ok(()),
-        false => Err(io::Error::other(
-            "an event is damaged: its checksum differs",
-        )),
+        false => Err(io::Error::other("an event is damaged: checksum mismatch")),
     }
 }
 

@@ -1,5 +1,6 @@
-//! The topology as a document that people read and diff: every record, sorted, with the revision that last changed it. Made of what
-//! the coordinators answer; what it means is checked in `check`. Texts stay texts, so that all mistakes can be told at once.
+//! The topology as a document to read and diff: every record, sorted, with the revision that last changed it. It is
+//! built from the coordinators' answer and validated in `check`. Values stay unparsed strings, so that all errors can
+//! be reported at once.
 
 use std::collections::BTreeMap;
 

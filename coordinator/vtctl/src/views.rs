@@ -1,4 +1,4 @@
-//! What the admin API answers, as it is printed: stable snake_case keys for scripts, tables for people.
+//! Converts answers of the admin API for printing: stable snake_case keys for scripts, tables for people.
 
 pub mod backup;
 pub mod cluster;

@@ -1,4 +1,4 @@
-//! Times and periods as operators write and read them. Everything is in UTC unless it names its zone.
+//! Parses and formats times and periods as operators write them. A time is in UTC unless it names its zone.
 
 use chrono::{DateTime, NaiveDateTime, NaiveTime, SecondsFormat, Timelike as _, Utc};
 use vt_proto::backups::{DAY_MS, HOUR_MS, MINUTE_MS};

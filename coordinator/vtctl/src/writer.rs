@@ -1,8 +1,9 @@
-//! Writers that remember what was acknowledged, and the check that finds it all afterwards.
+//! Test writers that record which writes were acknowledged, and the check that all of those exist afterwards.
 //!
-//! Every attempt writes a new unique id. An attempt ends as acknowledged (OK received), refused (an error that says it did not happen)
-//! or unknown (the connection broke, or the router said so). Acknowledged ids must be found, refused ones must not; none may appear
-//! twice. Each row says which server wrote it, so that one can see afterwards whether two of them did at the same time.
+//! Every attempt writes a new unique id. An attempt ends as acknowledged (OK received), refused (an error that says it
+//! did not happen) or unknown (the connection broke, or the router said so). Acknowledged ids must be found, refused
+//! ones must not; none may appear twice. Each row records the server that wrote it, which shows afterwards whether two
+//! servers accepted writes at the same time.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -131,14 +132,14 @@ impl Writers {
         connection
             .query_drop(create)
             .await
-            .context("create the table acknowledged_write")?;
+            .context("cannot create the table acknowledged_write")?;
         let newest = "SELECT COALESCE(MAX(id), 0) FROM acknowledged_write";
         let newest: Option<u64> = match connection.query_first(newest).await {
             // A sharded keyspace has to be told by what its rows are spread.
             Err(mysql_async::Error::Server(error)) if error.code == NO_SUCH_TABLE => {
                 let spread = "ALTER VSCHEMA ON acknowledged_write ADD VINDEX hash(id) USING hash";
                 let told = connection.query_drop(spread).await;
-                told.context("spread the table acknowledged_write over the shards")?;
+                told.context("cannot add the table acknowledged_write to the vschema")?;
                 connection.query_first(newest).await?
             }
             newest => newest?,
@@ -175,8 +176,8 @@ impl Writers {
         let dropped = tokio::time::timeout(STATEMENT_TIME_MAX, connection.query_drop(drop_table));
         let dropped = dropped
             .await
-            .context("wait for the table acknowledged_write")?;
-        dropped.context("drop the table acknowledged_write")?;
+            .context("timed out dropping the table acknowledged_write")?;
+        dropped.context("cannot drop the table acknowledged_write")?;
         drop(connection);
         Self::start(logins, keyspace, per_login).await
     }
@@ -288,7 +289,7 @@ async fn write_once(connection: &mut Conn, id: u64) -> Outcome {
             Outcome::Refused(error.to_string())
         }
         Ok(Err(error)) => Outcome::Unknown(error.to_string()),
-        Err(_) => Outcome::Unknown("no answer in time".to_owned()),
+        Err(_) => Outcome::Unknown("timed out waiting for an answer".to_owned()),
     }
 }
 
@@ -298,7 +299,7 @@ pub async fn found(login: &Login, database: &str) -> anyhow::Result<BTreeMap<u64
     let found: Vec<(u64, String)> = connection
         .query("SELECT id, payload FROM acknowledged_write")
         .await
-        .context("read what was written")?;
+        .context("cannot read back the written rows")?;
     Ok(found.into_iter().collect())
 }
 

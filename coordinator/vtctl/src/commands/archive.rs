@@ -1,4 +1,4 @@
-//! `vtctl archive`.
+//! `vtctl archive`: shows the state of the binary log archive.
 
 use clap::Subcommand;
 
@@ -7,9 +7,9 @@ use crate::{global::Global, output, views::backup::status::Archive};
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Show which tablet archives, and how far behind the archive is
+    /// Show which tablet archives the binary log, and how far behind the archive is
     Status {
-        /// [default: all]
+        /// Only this replica set [default: all]
         replica_set: Option<String>,
     },
 }

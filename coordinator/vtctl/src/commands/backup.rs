@@ -1,4 +1,4 @@
-//! `vtctl backup`.
+//! `vtctl backup`: creates, lists, verifies and deletes backups, and waits for those in progress.
 
 use std::time::{Duration, Instant};
 
@@ -31,40 +31,53 @@ pub(super) const POLL: Duration = Duration::from_millis(300);
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Show how far back each replica set can go, and what is wrong; ends with 1 while an alarm is on
+    /// Show the times to which each replica set can be restored; exit code 1 while a backup alarm is active
     Status(Sets),
-    /// Copy a replica set while it runs, and verify the copy by a test restore
+    /// Back up a running replica set, and verify the backup with a test restore
     ///
-    /// The first backup of a replica set also starts the archive of its binary log.
+    /// The first backup of a replica set also starts archiving its binary log.
     #[command(after_help = "Example:\n  vtctl backup create main")]
     Create(Create),
     /// List the backups
     List(Sets),
     /// Show one backup
-    Show { id: String },
-    /// Make a test restore of a backup
-    Verify {
+    Show {
+        /// The backup's id, as `vtctl backup list` shows it
         id: String,
-        /// Return at once
+    },
+    /// Verify a backup with a test restore
+    Verify {
+        /// The backup's id, as `vtctl backup list` shows it
+        id: String,
+        /// Do not wait for the test restore to finish
         #[arg(long)]
         no_wait: bool,
     },
-    /// Keep a backup beyond its time
-    Pin { id: String },
+    /// Keep a backup beyond its retention period
+    Pin {
+        /// The backup's id, as `vtctl backup list` shows it
+        id: String,
+    },
     /// Let a pinned backup expire
-    Unpin { id: String },
-    /// Delete a backup, or end one that is under way
+    Unpin {
+        /// The backup's id, as `vtctl backup list` shows it
+        id: String,
+    },
+    /// Delete a backup, or cancel one that is in progress
     Delete(Delete),
-    /// Set when backups are made and how long they are kept; what you leave out stays as it is
+    /// Set the backup schedule and retention; options that you omit keep their values
     #[command(
         after_help = "Example:\n  vtctl backup schedule --at 03:00 --keep 7d --keep-monthly 12"
     )]
     Schedule(schedule::Arguments),
-    /// End the schedule and the archive of a replica set; its backups stay
-    Stop { replica_set: String },
-    /// Write a keyspace as SQL, which any MySQL or `vtctl keyspace import` loads
+    /// Stop scheduled backups and binary log archiving for a replica set; existing backups are kept
+    Stop {
+        /// The replica set
+        replica_set: String,
+    },
+    /// Dump a keyspace as SQL that MySQL or `vtctl keyspace import` can load
     Export(export::Arguments),
-    /// The key that encrypts a store
+    /// Create or identify the key that encrypts a store
     #[command(subcommand)]
     Key(key::Command),
 }
@@ -79,13 +92,13 @@ pub struct Sets {
 pub struct Create {
     /// A replica set, a tablet, or KEYSPACE/SHARD [default: the only replica set]
     target: Option<String>,
-    /// Copy this tablet [default: an rdonly one, else a replica]
+    /// Back up this tablet [default: an rdonly tablet, else a replica]
     #[arg(long, value_name = "ALIAS")]
     tablet: Option<String>,
-    /// Use the primary where no other tablet is fit
+    /// Back up the primary if no other tablet is eligible
     #[arg(long)]
     allow_primary: bool,
-    /// Return at once
+    /// Do not wait for the backup to finish
     #[arg(long)]
     no_wait: bool,
 }
@@ -96,6 +109,7 @@ pub struct Delete {
     /// Vitess names the shard first; the id is enough here
     #[arg(hide = true, value_parser = shard)]
     shard: Option<String>,
+    /// The backup's id, as `vtctl backup list` shows it
     id: String,
     /// Delete it even if it is the only verified backup
     #[arg(long)]
@@ -105,7 +119,7 @@ pub struct Delete {
 fn shard(text: &str) -> Result<String, &'static str> {
     text.contains('/')
         .then(|| text.to_owned())
-        .ok_or("name one backup at a time")
+        .ok_or("give only one backup id")
 }
 
 pub async fn run(command: Command, global: &Global) -> anyhow::Result<()> {
@@ -193,7 +207,7 @@ pub(super) async fn follow(
             .filter(|_| set.backups.iter().any(|it| it.id == id));
         if let Some(text) = jobs
             .find_map(job_text)
-            .or(waits_for.map(|why| format!("{id} waits: {why}")))
+            .or(waits_for.map(|why| format!("{id} is waiting: {why}")))
         {
             progress.count(&text);
         }
@@ -201,7 +215,7 @@ pub(super) async fn follow(
     }
     Err(Failure::new(
         Kind::Failed,
-        format!("{id} has not ended in time, and goes on"),
+        format!("timed out waiting for {id}; it is still running"),
     )
     .next("watch it with `vtctl backup status`")
     .into())
@@ -217,7 +231,10 @@ async fn status(sets: Sets, global: &Global) -> anyhow::Result<()> {
     output::print(global.output, &all, |all| {
         output::paragraphs(all, Status::text)
     })?;
-    anyhow::ensure!(all.iter().all(|it| it.alarms.is_empty()), "an alarm is on");
+    anyhow::ensure!(
+        all.iter().all(|it| it.alarms.is_empty()),
+        "a backup alarm is active"
+    );
     Ok(())
 }
 
@@ -254,7 +271,10 @@ async fn show(id: &str, waits: bool, global: &Global) -> anyhow::Result<()> {
     })?;
     let is_proven = backup.state() == BackupState::Verified && backup.error.is_none();
     output::print(global.output, &Backup::from(backup), Backup::text)?;
-    anyhow::ensure!(is_proven || !waits, "backup {id} did not end verified");
+    anyhow::ensure!(
+        is_proven || !waits,
+        "backup {id} was not verified successfully"
+    );
     Ok(())
 }
 

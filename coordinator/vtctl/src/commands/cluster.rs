@@ -1,4 +1,4 @@
-//! `vtctl cluster`.
+//! `vtctl cluster`: shows the cluster's identity and its coordinators.
 
 use clap::Subcommand;
 use vt_proto::wire::GetClusterRequest;
@@ -7,7 +7,7 @@ use crate::{global::Global, output, views::cluster::Cluster};
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Show the coordinators: who leads, who is behind
+    /// Show the coordinators, their leader, and how far each has replicated the Raft log
     Show,
 }
 

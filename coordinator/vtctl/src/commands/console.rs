@@ -1,4 +1,4 @@
-//! `vtctl console`.
+//! `vtctl console`: prints the console's URL, with a sign-in ticket if the cluster uses TLS.
 
 use anyhow::Context as _;
 
@@ -13,10 +13,11 @@ pub async fn run(global: &Global) -> anyhow::Result<()> {
         let own = files.load()?;
         url += &format!(
             "sign-in?ticket={}",
-            own.ticket().context("the certificate's key cannot sign")?
+            own.ticket()
+                .context("cannot sign a ticket with the certificate's key")?
         );
         output::note(&format!(
-            "Whoever opens this link is {} for 12 hours. Keep it to yourself.",
+            "Anyone who opens this link is signed in as {} for 12 hours. Do not share it.",
             own.leaf.identity
         ));
     }

@@ -1,4 +1,4 @@
-//! `vtctl coordinator`.
+//! `vtctl coordinator`: manages the coordinators' Raft group and backups of the topology.
 
 use std::path::PathBuf;
 
@@ -14,62 +14,71 @@ mod status;
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Who is in the group, who should be, and what a change waits for
+    /// List the coordinators, and what a pending membership change is waiting for
     List {
-        /// Take any member's word, for when there is no leader
+        /// Accept a possibly stale answer from any coordinator; use it when there is no leader
         #[arg(long)]
         stale: bool,
     },
-    /// Ask every member itself: where it stands, and whether all hold the same state
+    /// Ask each coordinator directly for its status, and check that all hold the same state
     Status,
-    /// Add a member: it joins from an empty data directory, catches up, then votes
+    /// Add a coordinator: it starts with an empty data directory, catches up, then becomes a voter
     #[command(after_help = "Example:\n  vtctl coordinator add db4.example:15100")]
     Add {
-        /// Where it serves gRPC, as host:port
+        /// The new coordinator's gRPC address, as host:port
         address: String,
         #[command(flatten)]
         wait: Wait,
     },
-    /// Remove a member; a leader hands over first. Its process ends, its directory is of no use any more
+    /// Remove a coordinator; a leader hands over first. Its process exits, and its data directory cannot be reused
     Remove {
+        /// The coordinator's id, as `vtctl coordinator list` shows it
         id: u64,
         #[command(flatten)]
         wait: Wait,
     },
-    /// Remove one member, lost or not, and add another in its place, in one step
+    /// Replace a coordinator, running or failed, with a new one in one step
     #[command(after_help = "Example:\n  vtctl coordinator replace 2 db4.example:15100")]
     Replace {
+        /// The coordinator's id, as `vtctl coordinator list` shows it
         id: u64,
-        /// Where the new one serves gRPC, as host:port; the old one's address too
+        /// The new coordinator's gRPC address, as host:port; it may be the old one's address
         address: String,
         #[command(flatten)]
         wait: Wait,
     },
-    /// Say where a member is found from now on; its data directory has moved with it
-    SetAddress { id: u64, address: String },
-    /// Hand leadership over, as before a restart of the leader
+    /// Record the new address of a coordinator that has moved with its data directory
+    SetAddress {
+        /// The coordinator's id, as `vtctl coordinator list` shows it
+        id: u64,
+        /// Its new gRPC address, as host:port
+        address: String,
+    },
+    /// Make another coordinator the leader, for example before restarting the current one
     Transfer {
-        /// To this member [default: the best one]
+        /// The new leader [default: the best candidate]
         #[arg(long, value_name = "ID")]
         to: Option<u64>,
     },
-    /// Write a copy of the topology to a file
+    /// Back up the topology to a file
     #[command(after_help = "Example:\n  vtctl coordinator backup topology-$(date +%F).vtb")]
     Backup {
+        /// The backup file
         file: PathBuf,
-        /// Only check a file that is there: is every byte as it was written?
+        /// Check an existing backup file for damage instead of writing one
         #[arg(long)]
         verify: bool,
     },
-    /// Begin a new group from a backup, in a coordinator that waits with an empty data directory
+    /// Start a new coordinator group from a topology backup, on a coordinator with an empty data directory
     ///
-    /// For when all coordinators are lost. Stop all others of the old group for good before.
+    /// Use this when all coordinators are lost. First stop every coordinator of the old group permanently.
     #[command(
         after_help = "Example:\n  vtctl coordinator restore topology.vtb --to db1.example:15100"
     )]
     Restore {
+        /// The backup file
         file: PathBuf,
-        /// The coordinator that begins, as host:port
+        /// The first coordinator of the new group, as host:port
         #[arg(long, value_name = "ADDRESS")]
         to: String,
     },
@@ -78,7 +87,7 @@ pub enum Command {
 /// Whether to wait for the outcome.
 #[derive(Debug, clap::Args)]
 pub struct Wait {
-    /// Return once the coordinators know of it
+    /// Return once the change is recorded, without waiting for it to finish
     #[arg(long)]
     no_wait: bool,
 }
@@ -103,7 +112,7 @@ pub async fn run(command: Command, global: &Global) -> anyhow::Result<()> {
         Command::Transfer { to } => {
             let leader_id = change::transfer(global, to).await?;
             output::print(global.output, &Leads { leader_id }, |it| {
-                format!("coordinator {} leads", it.leader_id)
+                format!("coordinator {} is the leader", it.leader_id)
             })
         }
         Command::Backup { file, verify: true } => backup::verify(global, &file),

@@ -1,4 +1,4 @@
-//! `vtctl doctor`.
+//! `vtctl doctor`: checks the hosts and lists every finding, or explains one kind of finding.
 
 use vt_proto::audit::{FindingId, Severity};
 
@@ -12,10 +12,10 @@ use crate::{
 
 #[derive(Debug, clap::Args)]
 pub struct Arguments {
-    /// Only what concerns this one
+    /// Only the findings about this replica set, tablet or host
     #[arg(value_name = "SET|TABLET|HOST")]
     about: Option<String>,
-    /// Print what the manual says of a finding
+    /// Print the manual's explanation of a finding
     #[arg(long, value_name = "ID", value_parser = finding_id, conflicts_with = "about")]
     explain: Option<FindingId>,
 }
@@ -24,7 +24,7 @@ fn finding_id(text: &str) -> Result<FindingId, String> {
     let all = || FindingId::ALL.iter().copied();
     all().find(|id| text == *id).ok_or_else(|| {
         format!(
-            "there is: {}",
+            "the finding ids are: {}",
             Vec::from_iter(all().map(FindingId::word)).join(", ")
         )
     })
@@ -56,7 +56,7 @@ pub async fn run(arguments: Arguments, global: &Global) -> anyhow::Result<()> {
     match status.count(Severity::Severe) {
         0 => Ok(()),
         _ => Err(Failure::new(Kind::Failed, status.headline)
-            .next("`vtctl doctor --explain ID` says more")
+            .next("`vtctl doctor --explain ID` explains a finding")
             .into()),
     }
 }

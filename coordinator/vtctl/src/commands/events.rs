@@ -1,4 +1,4 @@
-//! `vtctl events`.
+//! `vtctl events`: prints the audit log, or follows it.
 
 use std::time::Duration;
 
@@ -20,13 +20,13 @@ const FOLLOW_EVENTS_MAX: u32 = 1_000;
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Example:\n  vtctl events --subject replica-set/main --follow")]
 pub struct Arguments {
-    /// Only of this record, as in replica-set/main or keyspace/commerce
+    /// Only events about this record, as in replica-set/main or keyspace/commerce
     #[arg(long, default_value = "")]
     subject: String,
-    /// Go on and print events as they come
+    /// Keep running, and print new events as they occur
     #[arg(long)]
     follow: bool,
-    /// At most so many, the newest
+    /// Print at most this many of the newest events
     #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     limit: u32,
 }

@@ -1,4 +1,4 @@
-//! `vtctl hold`.
+//! `vtctl hold`: pauses or resumes the automatic failovers of a replica set.
 
 use vt_proto::wire::SetHoldRequest;
 
@@ -7,16 +7,17 @@ use crate::{client::request_id, global::Global, output, when};
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
-A primary whose mysqld ends starts again in place. If its host fails, writes stop until the hold ends. Switchovers and drains still work.
+If the primary's mysqld exits, it is restarted in place. If its host fails, writes stop until the hold ends. Switchovers and drains still work.
 
 Example:
   vtctl hold main --for 1h --reason 'new switches in zone1'")]
 pub struct Arguments {
+    /// The replica set
     replica_set: String,
-    /// As in 15m or 2h; at most a day
+    /// How long to pause failovers, as in 15m or 2h; at most a day
     #[arg(long = "for", value_name = "TIME", value_parser = when::period, required_unless_present = "end", requires = "reason")]
     duration_ms: Option<u64>,
-    /// For whoever is on call
+    /// Why failovers are paused; other operators see this text
     #[arg(long)]
     reason: Option<String>,
     /// End the hold now

@@ -1,4 +1,4 @@
-//! `vtctl host`.
+//! `vtctl host`: drains hosts for maintenance, and checks whether one can be stopped safely.
 
 use std::time::{Duration, Instant};
 
@@ -22,29 +22,31 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Move primaries away from a host, and let none come to it
+    /// Move primaries off a host, and keep new ones away from it
     ///
-    /// Its primaries hand over, planned, as soon as another tablet is fit; until then they stay and `vtctl replica-set show` says who is
-    /// missing. Its tablets go on replicating and acknowledging. A failover makes one of them primary only where nobody else can be.
+    /// Each primary on the host switches over as soon as another tablet is eligible. Until then it stays primary, and
+    /// `vtctl replica-set show` says what is missing. The host's tablets keep replicating and acknowledging writes. A
+    /// failover promotes one of them only if there is no other candidate.
     #[command(after_help = "Example:\n  vtctl host drain db1.example --wait")]
     Drain {
-        /// The host as its tablets name it, or the alias of one tablet
+        /// The host, as it appears in its tablets' addresses, or the alias of one tablet
         #[arg(value_name = "HOST|TABLET")]
         host: String,
-        /// Return once other primaries serve in the place of its own
+        /// Wait until primaries on other hosts have taken over
         #[arg(long)]
         wait: bool,
     },
-    /// Whether a host can stop now without a failover and without stopping writes; exit code 4 if not
+    /// Check whether a host can be stopped now without a failover and without stopping writes; exit code 4 if not
     ///
-    /// It reserves nothing: ask for one host at a time.
+    /// The check reserves nothing, so check and stop one host at a time.
     MayStop {
+        /// The host, as it appears in its tablets' addresses, or the alias of one tablet
         #[arg(value_name = "HOST|TABLET")]
         host: String,
     },
-    /// Let primaries come to a host again
+    /// Allow primaries on a host again
     Undrain {
-        /// The host as its tablets name it, or the alias of one tablet
+        /// The host, as it appears in its tablets' addresses, or the alias of one tablet
         #[arg(value_name = "HOST|TABLET")]
         host: String,
     },
@@ -68,9 +70,9 @@ pub async fn run(command: Command, global: &Global) -> anyhow::Result<()> {
     };
     let tablets = on_host(fetch_tablets(&mut client, String::new()).await?, &host);
     if tablets.is_empty() {
-        let message = format!("no tablet is on host {host}, and none has this alias");
+        let message = format!("{host} is neither the host nor the alias of any tablet");
         return Err(Failure::new(Kind::NotFound, message)
-            .next("`vtctl tablet list -o json` shows where their mysqlds are")
+            .next("`vtctl tablet list -o json` shows the address of each tablet")
             .into());
     }
     let before = primaries(&mut client, &tablets).await?;
@@ -172,14 +174,14 @@ async fn wait_until_moved(
         }
         let why = set.blocked.unwrap_or_else(|| set.phase.to_owned());
         let text = format!(
-            "{} of {} tablets are primary yet; {}: {why}",
+            "{} of {} tablets are still primary; {}: {why}",
             left.len(),
             aliases.len(),
             first.alias
         );
         if Instant::now() >= deadline {
             return Err(Failure::new(Kind::Failed, text)
-                .next("it stays drained and hands over as soon as it can; `vtctl host undrain` takes the order back")
+                .next("the host stays drained, and its primaries switch over as soon as possible; `vtctl host undrain` cancels the drain")
                 .into());
         }
         progress.step(&text);

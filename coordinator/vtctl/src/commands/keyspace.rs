@@ -1,4 +1,4 @@
-//! `vtctl keyspace`.
+//! `vtctl keyspace`: lists, creates and deletes keyspaces.
 
 use std::{
     collections::BTreeSet,
@@ -14,6 +14,7 @@ use crate::{
     failure::{Failure, Kind},
     fetch::fetch_set,
     global::Global,
+    keyspace_argument::KeyspaceArgument,
     login, output,
     progress::Progress,
     views::{
@@ -30,41 +31,45 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// List the keyspaces and where their shards live
+    /// List the keyspaces and the replica set of each shard
     List,
-    /// Make a keyspace: an unsharded one on one replica set, or one of several shards
+    /// Create a keyspace, unsharded or sharded
     ///
-    /// Waits until the primaries have its schemas, so that routers serve it.
+    /// Waits until the primaries have created its schemas, so that routers can serve it.
     #[command(after_help = "\
 Examples:
   vtctl keyspace create commerce
   vtctl keyspace create customer --sharded --shards 16 --replica-set main")]
     Create {
-        name: String,
-        /// Where it lives; may be left out while there is only one. A sharded one lies evenly on all that are named
+        #[command(flatten)]
+        keyspace: KeyspaceArgument,
+        /// The replica set to create it on; optional if there is only one. Repeat it to spread shards evenly over
+        /// several
         #[arg(long)]
         replica_set: Vec<String>,
-        /// Its rows lie in several shards, as its vschema says
+        /// Split the keyspace into shards; its vschema decides the shard of each row
         #[arg(long)]
         sharded: bool,
-        /// How many shards a sharded keyspace has. Their number and their replica sets cannot be changed later
+        /// The number of shards. Neither their number nor their replica sets can be changed later
         #[arg(long, value_name = "N", default_value_t = 16, requires = "sharded")]
         shards: u32,
-        /// Return once the coordinators know it
+        /// Return once the keyspace is recorded, without waiting until it is served
         #[arg(long)]
         no_wait: bool,
     },
-    /// Load a dump of mysqldump, mydumper, MySQL Shell or pscale; makes the keyspace if it is not there
+    /// Load a dump from mysqldump, mydumper, MySQL Shell or pscale; creates the keyspace if it does not exist
     ///
-    /// Reads and checks the whole dump first, and never replaces rows that are there. After an interruption, run the same command again.
+    /// Reads and checks the whole dump first, and never replaces existing rows. After an interruption, run the same
+    /// command again.
     Import(import::Arguments),
-    /// Forget a keyspace; its tables stay where they are
+    /// Remove a keyspace from the topology; its tables are not dropped
     Delete {
-        name: String,
-        /// Also when its vschema has tables
+        #[command(flatten)]
+        keyspace: KeyspaceArgument,
+        /// Delete it even if its vschema has tables
         #[arg(long)]
         force: bool,
-        /// Only if it is at this revision
+        /// Delete it only if its record is at this revision
         #[arg(long, default_value_t = 0, hide_default_value = true)]
         revision: u64,
     },
@@ -78,22 +83,23 @@ pub async fn run(command: Command, global: &Global) -> anyhow::Result<()> {
             output::print(global.output, &keyspaces, |keyspaces| summary(keyspaces))
         }
         Command::Create {
-            name,
+            keyspace,
             replica_set,
             sharded,
             shards,
             no_wait,
         } => {
-            let request = request(name, replica_set, sharded.then_some(shards))?;
+            let request = request(keyspace.name()?, replica_set, sharded.then_some(shards))?;
             let (written, text) = create(&mut client, global, request, no_wait).await?;
             output::print(global.output, &written, |_| text)
         }
         Command::Import(arguments) => import::run(arguments, &mut client, global).await,
         Command::Delete {
-            name,
+            keyspace,
             force,
             revision,
         } => {
+            let name = keyspace.name()?;
             let request = DeleteKeyspaceRequest {
                 name: name.clone(),
                 force,
@@ -109,7 +115,9 @@ pub async fn run(command: Command, global: &Global) -> anyhow::Result<()> {
                 revision: answer.revision,
             };
             output::print(global.output, &written, |_| {
-                format!("keyspace {name} is forgotten; its tables stay where they are")
+                format!(
+                    "keyspace {name} was removed from the topology; its tables were not dropped"
+                )
             })
         }
     }
@@ -131,10 +139,9 @@ fn request(
         });
     }
     if replica_sets.len() > 1 {
-        let message = "an unsharded keyspace lives on one replica set";
-        return Err(
-            Failure::new(Kind::Usage, message).next("--sharded makes one that lies on several")
-        );
+        let message = "an unsharded keyspace needs exactly one replica set";
+        return Err(Failure::new(Kind::Usage, message)
+            .next("give one --replica-set, or add --sharded to spread the keyspace over several"));
     }
     Ok(CreateKeyspaceRequest {
         name,
@@ -158,16 +165,16 @@ async fn create(
         .await?;
     let made = fetch(client).await?.into_iter().find(|it| it.name == name);
     let made = made.ok_or_else(|| {
-        let message = format!("keyspace {name} was made and is gone again");
-        Failure::new(Kind::Refused, message).next("`vtctl events` says who deleted it")
+        let message = format!("keyspace {name} was deleted right after it was created");
+        Failure::new(Kind::Refused, message).next("`vtctl events` shows who deleted it")
     })?;
     if made.shards.len() != shards as usize {
         let message = format!(
-            "the coordinators made {name} with {} shards",
+            "the coordinators created {name} with {} shards, not the requested number",
             made.shards.len()
         );
         return Err(Failure::new(Kind::Failed, message)
-            .next("upgrade them all: an older one knows no sharded keyspaces")
+            .next("upgrade all coordinators: older versions do not support sharded keyspaces")
             .into());
     }
     let homes = homes(&made);
@@ -183,8 +190,8 @@ async fn create(
     };
     let home = homes.join(", ");
     let text = match made.shards.len() {
-        1 => format!("keyspace {name} is there, on replica set {home}"),
-        shards => format!("keyspace {name} is there: {shards} shards on replica set {home}"),
+        1 => format!("created keyspace {name} on replica set {home}"),
+        shards => format!("created keyspace {name} with {shards} shards on replica set {home}"),
     };
     Ok((written, text))
 }
@@ -220,10 +227,11 @@ async fn wait_for_schema(
         };
         progress.step(&missing);
         if Instant::now() >= deadline {
-            let message = format!("keyspace {keyspace} is known and not served yet: {missing}");
+            let message =
+                format!("keyspace {keyspace} was created but is not served yet: {missing}");
             return Err(Failure::new(Kind::Failed, message)
                 .next(format!(
-                    "`vtctl replica-set show {}` says what holds it up",
+                    "`vtctl replica-set show {}` shows the cause",
                     set.name
                 ))
                 .into());
@@ -237,11 +245,12 @@ async fn wait_for_router(global: &Global, keyspace: &str, limit: Duration) -> an
     let deadline = Instant::now() + limit;
     let mut progress = Progress::quietly();
     while !login::local_router_serves(global, keyspace).await? {
-        progress.step("waiting for the router to serve it");
+        progress.step("waiting for the router to serve the keyspace");
         if Instant::now() >= deadline {
-            let message = format!("keyspace {keyspace} is there and the router does not serve it");
+            let message =
+                format!("keyspace {keyspace} was created but the router does not serve it");
             return Err(Failure::new(Kind::Failed, message)
-                .next("`vtctl local status` and the log of the first agent say why")
+                .next("check `vtctl local status` and the log of the first agent")
                 .into());
         }
         tokio::time::sleep(POLL_INTERVAL).await;
@@ -258,7 +267,7 @@ fn schema_missing(set: &ReplicaSet, keyspace: &str) -> Option<String> {
         let why = set
             .blocked
             .as_deref()
-            .unwrap_or("it is being chosen or opened");
+            .unwrap_or("a primary is being chosen or opened");
         return Some(format!(
             "replica set {} has no open primary: {why}",
             set.name
@@ -271,13 +280,16 @@ fn schema_missing(set: &ReplicaSet, keyspace: &str) -> Option<String> {
         .filter(|desired| desired.schemas.iter().any(named));
     let Some(desired) = desired else {
         return Some(format!(
-            "the schema is not yet desired of {}",
+            "the coordinators have not yet asked {} to create the schema",
             primary.alias
         ));
     };
     let report = primary.report.as_ref();
     if report.is_none_or(|report| report.generation < desired.generation) {
-        return Some(format!("{} has not heard of the schema yet", primary.alias));
+        return Some(format!(
+            "{} has not yet received the request to create the schema",
+            primary.alias
+        ));
     }
     primary
         .trouble()

@@ -1,4 +1,4 @@
-//! `vtctl lost`.
+//! `vtctl lost`: lists, shows and deletes the unacknowledged transactions that were removed from former primaries.
 
 use clap::Subcommand;
 use serde::Serialize;
@@ -19,45 +19,46 @@ use crate::{
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// List what is kept, on which host and where
+    /// List the lost transactions that hosts have saved, and their directories
     ///
-    /// Transactions that a primary had written when it died, and that nobody acknowledged: no client was told that they were committed.
-    /// They are cut off when the former primary returns, kept on its host, and never replayed by themselves. `vtctl lost show` reads
-    /// them; when you have decided about them, `vtctl lost forget` removes them.
+    /// These are transactions that a primary had written when it failed and that no replica acknowledged, so no client
+    /// was told that they were committed. When the former primary returns, they are removed from its binary log and
+    /// saved on its host. They are never replayed automatically. Read them with `vtctl lost show`, and delete them with
+    /// `vtctl lost forget` when you no longer need them.
     #[command(after_help = "Example:\n  vtctl lost list main")]
     List {
-        /// Only of this replica set
+        /// Only this replica set
         replica_set: Option<String>,
     },
-    /// Show the transactions that a tablet's host keeps: statements, and rows with their values
+    /// Show the lost transactions saved on a tablet's host: their statements and row values
     ///
-    /// Columns are numbered from @1 where the binary log does not name them. What is no readable text is
-    /// shown in hex. Needs a certificate of the role operator: these are rows of users.
+    /// Columns are numbered from @1 if the binary log has no column names. Values that are not readable text are shown
+    /// in hex. Needs a certificate with the operator role, because the output contains application data.
     #[command(after_help = "Example:\n  vtctl lost show zone1-100 -o json")]
     Show {
-        /// Its alias, as in zone1-100
+        /// The tablet's alias, as in zone1-100
         tablet: String,
-        /// Which of several, by the last part of its path in `vtctl lost list`
+        /// If the host has several directories: the last part of the path that `vtctl lost list` shows
         directory: Option<String>,
-        /// At most so many transactions
+        /// Show at most this many transactions
         #[arg(long, default_value_t = 100)]
         transactions: usize,
-        /// At most so many rows of all of them together
+        /// Show at most this many rows in total
         #[arg(long, default_value_t = 1000)]
         rows: usize,
     },
-    /// Remove for good what a tablet's host keeps
+    /// Permanently delete lost transactions from a tablet's host
     ///
-    /// The audit tells of it.
+    /// The deletion is recorded in the audit log.
     #[command(
         after_help = "Example:\n  vtctl lost forget zone1-100 3-3e11fa47-71ca-11e1-9e33-c80aa9429562 \\\n    --gtids 3e11fa47-71ca-11e1-9e33-c80aa9429562:23-25"
     )]
     Forget {
-        /// Its alias, as in zone1-100
+        /// The tablet's alias, as in zone1-100
         tablet: String,
-        /// The last part of its path in `vtctl lost list`
+        /// The last part of the path that `vtctl lost list` shows
         directory: String,
-        /// What it holds, exactly: nothing else is removed
+        /// The exact GTID set that the directory holds; if it differs, nothing is deleted
         #[arg(long)]
         gtids: String,
     },
@@ -118,7 +119,8 @@ async fn find(
     directory: Option<&str>,
 ) -> Result<LostTransactions, Failure> {
     let not_found = |what: String| {
-        Failure::new(Kind::NotFound, what).next("`vtctl lost list` shows what is kept, and where")
+        Failure::new(Kind::NotFound, what)
+            .next("`vtctl lost list` shows the saved transactions and their directories")
     };
     let found = fetch_tablets(client, tablet.to_owned())
         .await?
@@ -126,7 +128,7 @@ async fn find(
         .next();
     let Some(report) = found.and_then(|it| it.report) else {
         return Err(not_found(format!(
-            "there is no tablet {tablet}, or its agent was not heard"
+            "there is no tablet {tablet}, or its agent has not reported"
         )));
     };
     let names: Vec<String> = report.lost.iter().map(name).collect();
@@ -136,11 +138,11 @@ async fn find(
     match (found.next(), found.next()) {
         (Some(only), None) => Ok(only),
         (None, _) => Err(not_found(format!(
-            "the host of {tablet} keeps nothing like this"
+            "the host of {tablet} has no matching lost transactions"
         ))),
         (Some(_), Some(_)) => Err(Failure::new(
             Kind::Usage,
-            format!("the host of {tablet} keeps several"),
+            format!("the host of {tablet} has several directories of lost transactions"),
         )
         .next(format!("name one: {}", names.join(", ")))),
     }
@@ -179,10 +181,11 @@ async fn read(
     let ends_early = !reader.is_full() && (!bytes.is_empty() || !reader.ends_whole());
     let incomplete = match broken {
         Some(why) => Some(format!(
-            "{why}; mysqlbinlog --verbose on tail.binlog in {} may read on",
+            "{why}; to read further, try mysqlbinlog --verbose on tail.binlog in {}",
             kept.directory
         )),
-        None => ends_early.then(|| "the host died while it wrote the last transaction".to_owned()),
+        None => ends_early
+            .then(|| "the host failed while it was writing the last transaction".to_owned()),
     };
     let shown = reader.transactions.len() as u64;
     Ok(Tail {

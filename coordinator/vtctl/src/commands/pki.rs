@@ -1,4 +1,4 @@
-//! `vtctl pki`: certificates of the programs and of people.
+//! `vtctl pki`: manages the TLS certificates of programs and people.
 
 use std::path::PathBuf;
 
@@ -21,9 +21,9 @@ const SECONDS_PER_DAY: i64 = 86_400;
 
 #[derive(Debug, clap::Args)]
 pub struct Arguments {
-    /// The directory of the PKI [env: VT_PKI_DIR] [default: pki in the directory that --dir names, else ./pki]
+    /// The PKI directory [env: VT_PKI_DIR] [default: pki in the directory that --dir names, else ./pki]
     ///
-    /// It holds the CA's key: keep it where only operators are, and have a copy of it.
+    /// It holds the CA's private key: let only operators read it, and back it up.
     #[arg(long, global = true, value_name = "DIR")]
     pki_dir: Option<PathBuf>,
     #[command(subcommand)]
@@ -32,11 +32,11 @@ pub struct Arguments {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Make the directory with a CA of its own, or with yours
+    /// Create the PKI directory, with a new CA or with your own
     Init(init::Arguments),
-    /// Make a certificate for a program or a person
+    /// Issue a certificate for a program or a person
     Issue(issue::Arguments),
-    /// Make certificates anew, or replace the CA
+    /// Renew certificates, or replace the CA
     Rotate(rotate::Arguments),
     /// List the CAs and the certificates
     Show,

@@ -1,4 +1,4 @@
-//! `vtctl queries`.
+//! `vtctl queries`: adds up the statement statistics of the routers.
 
 use clap::{Subcommand, ValueEnum};
 use serde::Serialize;
@@ -12,9 +12,10 @@ use crate::{
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// The kinds of statements that cost most, over all routers since each started
+    /// Show the most expensive statements, summed over all routers since each started
     ///
-    /// Texts come without their literals. An administrator sees what everybody ran, other users see their own.
+    /// Statements that differ only in their literals count as one. An administrator sees all users' statements; other
+    /// users see their own.
     #[command(after_help = "\
 The password comes from a client file (--defaults-file, mode 0600) or from VT_PASSWORD, never from the command line.
 Without either, and on the machine of a local cluster, that cluster's own file is read.
@@ -28,10 +29,10 @@ Examples:
 
 #[derive(Debug, clap::Args)]
 pub struct Top {
-    /// What the order goes by
+    /// The figure to sort by
     #[arg(long, value_enum, default_value_t)]
     by: By,
-    /// How many are shown
+    /// Show at most this many statements
     #[arg(long, value_name = "NUMBER", default_value_t = 20)]
     limit: usize,
     #[command(flatten)]
@@ -41,7 +42,7 @@ pub struct Top {
 /// What counts as most.
 #[derive(Clone, Copy, Debug, Default, ValueEnum)]
 enum By {
-    /// All the time it took
+    /// Total execution time
     #[default]
     Total,
     Count,

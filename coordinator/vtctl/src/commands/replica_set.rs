@@ -1,4 +1,4 @@
-//! `vtctl replica-set`.
+//! `vtctl replica-set`: shows replica sets, and runs switchovers and changes of the durability policy.
 
 use std::time::{Duration, Instant};
 
@@ -29,48 +29,62 @@ const POLL_INTERVAL: Duration = Duration::from_millis(25);
 pub enum Command {
     /// List the replica sets
     List,
-    /// Show one: epoch, phase, primary, and each tablet's state
-    Show { name: String },
-    /// Let a new replica set follow a running MySQL server, from a CLONE of it or from a dump
+    /// Show a replica set: its epoch, phase, primary, and the state of each tablet
+    Show {
+        /// The replica set
+        name: String,
+    },
+    /// Make a new replica set replicate from an existing MySQL server, starting from a CLONE or a dump
     ///
-    /// Each database becomes a keyspace, which serves nobody before `open`. After an interruption, run the same command again.
-    /// A replica set that follows nothing needs no command: it is there once its agents run.
+    /// Each database becomes a keyspace, which applications cannot use until `vtctl replica-set open`. After an
+    /// interruption, run the same command again. An ordinary replica set needs no command: it exists as soon as its
+    /// agents run.
     Create(Box<follow::Arguments>),
-    /// Wait for the last transaction of the followed server, which must be read-only, and serve its databases
-    Open { name: String },
-    /// Stop following without opening, and forget the keyspaces; the followed server stays as it is
-    Forget { name: String },
-    /// Move the primary, planned: no write is lost, statements wait a moment
+    /// Finish a migration: catch up with the source server, which must be read-only, then serve its databases
+    Open {
+        /// The replica set
+        name: String,
+    },
+    /// Cancel a migration: stop replicating and remove the keyspaces from the topology; the source server is not
+    /// changed
+    Forget {
+        /// The replica set
+        name: String,
+    },
+    /// Make another tablet the primary; no write is lost, and statements are held briefly
     ///
-    /// Waits for the outcome. What cannot be done is taken back: the old primary opens again.
+    /// Waits for the result. A switchover that cannot finish is rolled back, and the old primary accepts writes again.
     #[command(after_help = "Example:\n  vtctl replica-set switchover main --to zone1-101")]
     Switchover {
+        /// The replica set
         name: String,
         /// The new primary [default: the best replica]
         #[arg(long, value_name = "ALIAS")]
         to: Option<String>,
-        /// Return once the coordinators know of it
+        /// Return once the switchover has started
         #[arg(long)]
         no_wait: bool,
     },
-    /// Change what stands behind each OK: how many acknowledgements, and from where
+    /// Set how many replicas must acknowledge each write, and from which cells
     ///
-    /// Fewer acknowledgements count at once. More count as soon as a row has them; waits for that.
+    /// A lower number takes effect at once. A higher number takes effect as soon as that many replicas have
+    /// acknowledged a write; the command waits for that.
     #[command(
         after_help = "Examples:\n  vtctl replica-set durability main --acks 2\n  vtctl replica-set durability main --cross-cell"
     )]
     Durability {
+        /// The replica set
         name: String,
-        /// Replicas that have received each write before its OK
+        /// The number of replicas that must receive each write before the client gets its OK
         #[arg(long, value_name = "N", required_unless_present_any = ["cross_cell", "any_cell"])]
         acks: Option<u32>,
-        /// Only replicas outside the primary's cell acknowledge
+        /// Only replicas outside the primary's cell may acknowledge writes
         #[arg(long, conflicts_with = "any_cell")]
         cross_cell: bool,
-        /// Replicas of every cell acknowledge
+        /// Replicas in any cell may acknowledge writes
         #[arg(long)]
         any_cell: bool,
-        /// Return once the coordinators know of it
+        /// Return once the change is recorded, without waiting for it to take effect
         #[arg(long)]
         no_wait: bool,
     },
@@ -153,7 +167,7 @@ async fn switchover(
             revision: written.revision,
         };
         return output::print(global.output, &written, |_| {
-            format!("the switchover of {name} has begun")
+            format!("the switchover of {name} has started")
         });
     }
     let deadline = began + global.timeout_or(SWITCHOVER_TIMEOUT);
@@ -174,11 +188,9 @@ async fn switchover(
         if Instant::now() >= deadline {
             return Err(Failure::new(
                 Kind::Failed,
-                format!("the switchover of {name} goes on; it is not over in time"),
+                format!("timed out waiting for the switchover of {name}; it is still in progress"),
             )
-            .next(format!(
-                "`vtctl replica-set show {name}` says what holds it up"
-            ))
+            .next(format!("`vtctl replica-set show {name}` shows the cause"))
             .into());
         }
         tokio::time::sleep(POLL_INTERVAL).await;
@@ -224,10 +236,10 @@ async fn durability(
         if no_wait || set.raising.is_none() {
             break set;
         }
-        let next = format!("`vtctl replica-set show {name}` says what holds it up");
+        let next = format!("`vtctl replica-set show {name}` shows the cause");
         if Instant::now() >= deadline {
             let what = format!(
-                "the policy of {name} is not kept in time: {}",
+                "timed out waiting for the durability policy of {name} to take effect: {}",
                 set.durability
             );
             return Err(Failure::new(Kind::Failed, what).next(next).into());
@@ -237,7 +249,10 @@ async fn durability(
     };
     drop(progress);
     if wanted.is_some_and(|wanted| wanted != set.acks) && !no_wait {
-        let what = format!("the policy of {name} was not changed: {}", set.durability);
+        let what = format!(
+            "the durability policy of {name} was not changed: {}",
+            set.durability
+        );
         let next = format!("`vtctl events --subject replica-set/{name}` says why");
         return Err(Failure::new(Kind::Refused, what).next(next).into());
     }
@@ -266,7 +281,7 @@ fn outcome(before: &ReplicaSet, now: &ReplicaSet, written_at: u64) -> Outcome {
     }
     if now.epoch == before.epoch && stable && now.revision > written_at {
         return Outcome::TakenBack(format!(
-            "the switchover of {} was taken back; {primary} stays primary",
+            "the switchover of {} was rolled back; {primary} is still the primary",
             now.name
         ));
     }

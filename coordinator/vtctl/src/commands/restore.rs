@@ -19,6 +19,7 @@ use crate::{
     client::request_id,
     failure::{Failure, Kind},
     global::Global,
+    keyspace_argument::{KeyspaceArgument, with_tables},
     output::{self, Format},
     progress::Progress,
     views::backup::{Restore, plan::Plan},
@@ -34,8 +35,12 @@ pub enum Command {
         after_help = "Example:\n  vtctl restore table shop.orders --as rescue --find 'DROP TABLE orders'"
     )]
     Table {
+        /// The tables to restore, all of one keyspace
         #[arg(required = true, value_name = "KEYSPACE.TABLE")]
         tables: Vec<String>,
+        /// The keyspace of the tables; their names then need no KEYSPACE. prefix
+        #[arg(long)]
+        keyspace: Option<String>,
         #[command(flatten)]
         side: Side,
     },
@@ -44,33 +49,38 @@ pub enum Command {
         after_help = "Example:\n  vtctl restore keyspace shop --as shop_tuesday --to '2026-01-27 18:00'"
     )]
     Keyspace {
-        keyspace: String,
+        #[command(flatten)]
+        keyspace: KeyspaceArgument,
         #[command(flatten)]
         side: Side,
     },
-    /// Give a replica its data from the store; it then catches up with the primary
+    /// Restore a replica's data from the store; it then catches up with the primary
     Tablet(Tablet),
-    /// Begin a whole replica set again from the store
+    /// Restore a whole replica set from the store
     #[command(
         after_help = "Example:\n  vtctl restore replica-set main --to '15m ago' --replace --dry-run"
     )]
     ReplicaSet {
+        /// The replica set
         replica_set: String,
-        /// Set the tablets' present data aside on their hosts; later writes are no longer served
+        /// Replace the tablets' current data, which is moved aside on their hosts; later writes are no longer served
         #[arg(long)]
         replace: bool,
-        /// Delete the tablets that do not answer; switch their hosts off first
+        /// Delete the tablets that do not answer; power off their hosts first
         #[arg(long)]
         accept_loss: bool,
         #[command(flatten)]
         how: How,
     },
-    /// Bring the topology and every replica set back on empty hosts
+    /// Restore the topology and every replica set onto empty hosts
     Cluster(cluster::Arguments),
     /// List the recent restores
     List,
-    /// End a restore that is under way
-    Cancel { id: String },
+    /// Cancel a restore that is in progress
+    Cancel {
+        /// The restore's id, as `vtctl restore list` shows it
+        id: String,
+    },
 }
 
 #[derive(Debug, Args)]
@@ -84,8 +94,9 @@ pub struct Side {
 
 #[derive(Debug, Args)]
 pub struct Tablet {
+    /// The tablet's alias, as in zone1-100
     alias: String,
-    /// Set the tablet's present data aside on its host
+    /// Replace the tablet's current data, which is moved aside on its host
     #[arg(long)]
     replace: bool,
     #[command(flatten)]
@@ -94,23 +105,23 @@ pub struct Tablet {
 
 #[derive(Debug, Default, Args)]
 pub struct How {
-    /// latest, a time in UTC ('2026-01-31 13:30:00', '15m ago'), a GTID set, or backup (without the archive)
-    /// [default: latest; with --backup: backup]
+    /// The point to restore to: latest, a time in UTC ('2026-01-31 13:30:00', '15m ago'), a GTID set, or backup (apply
+    /// no binary log) [default: latest; with --backup: backup]
     #[arg(long, group = "moment", value_name = "MOMENT", aliases = ["restore-to-pos", "restore-to-timestamp", "snapshot-timestamp"])]
     to: Option<String>,
     /// Stop before this transaction
     #[arg(long, group = "moment", value_name = "GTID")]
     before: Option<String>,
-    /// Stop before the newest DDL statement that has this text
+    /// Stop before the newest DDL statement that contains this text
     #[arg(long, group = "moment", value_name = "TEXT", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     find: Option<String>,
-    /// Begin with this backup [default: the newest that reaches the moment]
+    /// Start from this backup [default: the newest from which the target point can be reached]
     #[arg(long, value_name = "ID")]
     backup: Option<String>,
     /// Show the plan, and restore nothing
     #[arg(long)]
     dry_run: bool,
-    /// Return once the restore has begun
+    /// Return once the restore has started
     #[arg(long)]
     no_wait: bool,
 }
@@ -167,12 +178,16 @@ pub async fn run(command: Command, global: &Global) -> anyhow::Result<()> {
         )
     };
     let (target, how) = match command {
-        Command::Table { tables, side } => beside(split(&tables)?, side),
-        Command::Keyspace { keyspace, side } => beside((keyspace, Vec::new()), side),
+        Command::Table {
+            tables,
+            keyspace,
+            side,
+        } => beside(with_tables(&tables, keyspace)?, side),
+        Command::Keyspace { keyspace, side } => beside((keyspace.name()?, Vec::new()), side),
         Command::Tablet(it) if !matches!(it.how.moment()?, None | Some(Moment::BackupAlone(_))) => {
             let failure = Failure::new(
                 Kind::Usage,
-                "a tablet always catches up with its primary, so it cannot stay at an earlier moment",
+                "a tablet always catches up with its primary, so it cannot be restored to an earlier point in time",
             );
             return Err(failure
                 .next("use `vtctl restore keyspace NAME --as NEW --to MOMENT` to read earlier data")
@@ -200,8 +215,11 @@ pub async fn run(command: Command, global: &Global) -> anyhow::Result<()> {
         }
         Command::Cancel { id } => return cancel(id, global).await,
     };
-    let plans =
-        Progress::during("looking through the archive", plan(&target, &how, global)).await?;
+    let plans = Progress::during(
+        "searching the binary log archive",
+        plan(&target, &how, global),
+    )
+    .await?;
     let mut outcome = Outcome::default();
     outcome.show(&plans, global)?;
     if !how.dry_run {
@@ -226,22 +244,6 @@ async fn cancel(id: String, global: &Global) -> anyhow::Result<()> {
     output::print(global.output, &Written { revision }, |_| {
         format!("{id} is cancelled")
     })
-}
-
-/// The keyspace and the tables of `keyspace.table ...`.
-fn split(names: &[String]) -> Result<(String, Vec<String>), Failure> {
-    let keyspace = names[0].split('.').next().unwrap_or_default();
-    let table = |name: &String| match name.split_once('.') {
-        Some((of, table)) if of == keyspace && !table.is_empty() => Ok(table.to_owned()),
-        _ => Err(
-            Failure::new(Kind::Usage, format!("'{name}' cannot be restored here"))
-                .next("write KEYSPACE.TABLE, with one keyspace for all tables"),
-        ),
-    };
-    Ok((
-        keyspace.to_owned(),
-        names.iter().map(table).collect::<Result<_, _>>()?,
-    ))
 }
 
 async fn plan(
@@ -323,7 +325,7 @@ impl Outcome {
     fn text(&self) -> String {
         let line = |it: &Restore| match (&it.restored, it.kind.as_str()) {
             (None, _) => format!(
-                "{} has begun at {}: see `vtctl restore list`",
+                "{} has started on replica set {}: see `vtctl restore list`",
                 it.id, it.replica_set
             ),
             (Some(found), "keyspace") => format!(
@@ -333,7 +335,7 @@ impl Outcome {
                 it.replica_set
             ),
             (Some(_), _) => format!(
-                "restored {}; former data directories are kept as *.before-{}",
+                "restored {}; the previous data directories are kept as *.before-{}",
                 it.target(),
                 it.id
             ),

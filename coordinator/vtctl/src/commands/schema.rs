@@ -1,4 +1,4 @@
-//! `vtctl schema`.
+//! `vtctl schema apply`: submits DDL to the coordinators and waits for the result.
 
 use std::{
     fs, io,
@@ -31,20 +31,21 @@ const INPUT_BYTES_MAX: u64 = 1 << 20;
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Run DDL on the primaries of a keyspace, and wait for the outcome
+    /// Run DDL on the primaries of a keyspace, and wait for the result
     #[command(
         after_help = "Examples:\n  vtctl schema apply --keyspace commerce schema.sql\n  \
         vtctl schema apply --keyspace commerce --sql 'CREATE TABLE a (b INT PRIMARY KEY)'"
     )]
     Apply {
+        /// The keyspace
         #[arg(long)]
         keyspace: String,
-        /// The statements themselves
+        /// The statements to run, instead of a file
         #[arg(long, required_unless_present = "file", conflicts_with = "file")]
         sql: Option<String>,
         /// A file of statements, or - for standard input
         file: Option<String>,
-        /// Return once the coordinators know it
+        /// Return once the change is recorded, without waiting for it to finish
         #[arg(long)]
         no_wait: bool,
     },
@@ -106,7 +107,7 @@ pub async fn run(command: Command, global: &Global) -> anyhow::Result<()> {
             format!("schema change {} of {keyspace} failed: {error}", change.id),
         )
         .next(
-            "correct it and apply it again; unless nothing was run, leave out what stands before the failed statement, which is applied and stays",
+            "fix the statement and apply again; if earlier statements ran, leave them out, because they stay applied",
         )
         .into()),
         None => Ok(()),
@@ -132,14 +133,14 @@ async fn wait(client: &mut Client, id: u64, limit: Duration) -> anyhow::Result<C
         if change.status != "pending" {
             return Ok(change);
         }
-        progress.step(&format!("schema change {id} is under way"));
+        progress.step(&format!("schema change {id} is running"));
         if began.elapsed() >= limit {
             return Err(Failure::new(
                 Kind::Failed,
-                format!("schema change {id} goes on; it is not over in time"),
+                format!("timed out waiting for schema change {id}; it is still running"),
             )
             .next(format!(
-                "`vtctl events --subject schema-change/{id}` says when it is"
+                "`vtctl events --subject schema-change/{id}` shows when it has finished"
             ))
             .into());
         }
@@ -191,7 +192,7 @@ pub fn read_input(file: &str) -> anyhow::Result<String> {
                 .next("save it as UTF-8; `vtctl keyspace import` loads a dump")
                 .into());
         }
-        other => other.with_context(|| format!("read {file}"))?,
+        other => other.with_context(|| format!("cannot read {file}"))?,
     };
     if text.len() as u64 > INPUT_BYTES_MAX {
         return Err(

@@ -1,4 +1,4 @@
-//! `vtctl session`.
+//! `vtctl session`: lists and kills client sessions at the routers.
 
 use clap::Subcommand;
 use mysql_async::prelude::Queryable as _;
@@ -17,9 +17,10 @@ const ER_NO_SUCH_THREAD: u16 = 1094;
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Who is connected to routers, what runs, and what each session holds; longest open transaction first
+    /// List the sessions at the routers, longest open transaction first
     ///
-    /// An administrator sees everybody, other users see their own sessions. Texts come as they were sent, with their literals.
+    /// Shows what each session is running and why it holds a server connection. An administrator sees all sessions;
+    /// other users see their own. Statements are shown as they were sent, with their literals.
     #[command(after_help = "\
 The password comes from a client file (--defaults-file, mode 0600) or from VT_PASSWORD, never from the command line.
 Without either, and on the machine of a local cluster, that cluster's own file is read.
@@ -29,7 +30,7 @@ Examples:
   vtctl session list --holding --limit 5
   vtctl session list --of app --router db1:15306 -o json")]
     List(List),
-    /// End a session at a router, or what it runs
+    /// Kill a session at a router, or only its current statement
     #[command(after_help = "\
 Examples:
   vtctl session kill db1:15306 42
@@ -45,7 +46,7 @@ pub struct List {
     /// Only sessions that keep a connection to a server between statements
     #[arg(long)]
     holding: bool,
-    /// How many are shown
+    /// Show at most this many sessions
     #[arg(long, value_name = "NUMBER", default_value_t = 50)]
     limit: usize,
     #[command(flatten)]
@@ -54,11 +55,11 @@ pub struct List {
 
 #[derive(Debug, clap::Args)]
 pub struct KillArguments {
-    /// Its router, as host:port
+    /// The session's router, as host:port
     router: String,
-    /// Its number there, as in `vtctl session list`
+    /// The session's id, as `vtctl session list` shows it
     id: u32,
-    /// Only what it runs now
+    /// Kill only the current statement, like KILL QUERY
     #[arg(long)]
     query: bool,
     #[command(flatten)]
@@ -126,7 +127,12 @@ async fn run_kill(arguments: KillArguments, global: &Global) -> anyhow::Result<(
     let word = if *query { "QUERY" } else { "CONNECTION" };
     let told = tokio::time::timeout(limit, connection.query_drop(format!("KILL {word} {id}")))
         .await
-        .map_err(|_| anyhow::anyhow!("no answer within {} s", limit.as_secs_f32()))?;
+        .map_err(|_| {
+            anyhow::anyhow!(
+                "timed out after {} s waiting for the router",
+                limit.as_secs_f32()
+            )
+        })?;
     match told {
         Ok(()) => {}
         Err(mysql_async::Error::Server(error)) => {
@@ -136,10 +142,13 @@ async fn run_kill(arguments: KillArguments, global: &Global) -> anyhow::Result<(
             };
             return Err(Failure::new(
                 kind,
-                format!("the router at {router} refuses: {}", error.message),
+                format!(
+                    "the router at {router} returned an error: {}",
+                    error.message
+                ),
             )
             .next(format!(
-                "`vtctl session list --router {router}` shows who is there"
+                "`vtctl session list --router {router}` lists its sessions"
             ))
             .into());
         }
@@ -153,7 +162,7 @@ async fn run_kill(arguments: KillArguments, global: &Global) -> anyhow::Result<(
     };
     output::print(global.output, &killed, |killed| {
         format!(
-            "{} {} at {} is told to end",
+            "kill request sent for {} {} at {}",
             killed.what, killed.id, killed.router
         )
     })

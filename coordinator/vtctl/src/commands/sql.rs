@@ -34,7 +34,7 @@ Examples:
   vtctl sql --keyspace commerce@replica -e 'SELECT COUNT(*) FROM customer' -o json
   vtctl sql --keyspace commerce < load.sql")]
 pub struct Arguments {
-    /// The statements; without it they are read from standard input
+    /// The statements to run [default: read them from standard input]
     #[arg(short, long, value_name = "STATEMENTS")]
     execute: Option<String>,
     /// The keyspace, as in commerce or commerce@replica
@@ -63,9 +63,9 @@ pub async fn run(arguments: Arguments, global: &Global) -> anyhow::Result<()> {
         let outcome = outcome.map_err(|_| {
             Failure::new(
                 Kind::Failed,
-                format!("no answer within {} s: {statement}", limit.as_secs_f32()),
+                format!("timed out after {} s: {statement}", limit.as_secs_f32()),
             )
-            .next("`vtctl replica-set list` says whether a primary serves")
+            .next("`vtctl replica-set list` shows whether the primary is serving")
         })?;
         let outcome =
             outcome.map_err(|error| Failure::new(Kind::Failed, format!("{error}: {statement}")))?;
@@ -86,7 +86,7 @@ pub async fn run(arguments: Arguments, global: &Global) -> anyhow::Result<()> {
 
 fn read_stdin() -> anyhow::Result<String> {
     if io::stdin().is_terminal() {
-        return Err(Failure::new(Kind::Usage, "no statement is given")
+        return Err(Failure::new(Kind::Usage, "no statement was given")
             .next("use -e 'STATEMENT', pipe statements in, or connect with the `mysql` client for a session")
             .into());
     }
@@ -94,7 +94,7 @@ fn read_stdin() -> anyhow::Result<String> {
     io::stdin()
         .take(INPUT_BYTES_MAX + 1)
         .read_to_string(&mut text)
-        .context("read standard input")?;
+        .context("cannot read standard input")?;
     if text.len() as u64 > INPUT_BYTES_MAX {
         return Err(
             Failure::new(Kind::Usage, "standard input holds more than 16 MiB")

@@ -1,4 +1,4 @@
-//! `vtctl status`.
+//! `vtctl status`: prints a summary of the cluster's findings, once or repeatedly.
 
 use std::{io::IsTerminal as _, time::Duration};
 
@@ -25,7 +25,7 @@ const CLEAR_SCREEN: &str = "\x1b[H\x1b[2J";
 pub struct Arguments {
     /// Only this replica set, with its tablets
     replica_set: Option<String>,
-    /// Show it anew every two seconds
+    /// Refresh every two seconds
     #[arg(long)]
     watch: bool,
 }
@@ -52,7 +52,7 @@ pub async fn run(arguments: Arguments, global: &Global) -> anyhow::Result<()> {
         match status.count(Severity::Severe) + status.count(Severity::Warning) {
             _ if arguments.watch => tokio::time::sleep(WATCH_INTERVAL).await,
             0 => return Ok(()),
-            _ => return Err(Failure::new(Kind::Failed, "somebody is needed").into()),
+            _ => return Err(Failure::new(Kind::Failed, "the cluster needs attention").into()),
         }
     }
 }

@@ -1,4 +1,4 @@
-//! `vtctl store`.
+//! `vtctl store`: adds, lists, checks, cleans up and removes backup stores.
 
 use std::{
     path::{self, PathBuf},
@@ -28,44 +28,48 @@ const ADD_TIMEOUT: Duration = Duration::from_secs(70);
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Prepare a folder or bucket for backups; for a known store, change its credentials or key
+    /// Add a directory or bucket as a backup store, or change the credentials or key of an existing store
     ///
-    /// Every agent and coordinator must reach the store, and must have the named files at the same paths.
+    /// Every agent and coordinator must be able to reach the store, and must have the named files at the same paths.
     #[command(
         after_help = "Examples:\n  vtctl store add nfs /mnt/backups --key-file /etc/vitrail/backup.key --confirm 5f3a9c01\n  vtctl store add s3 's3://bucket/prod?region=eu-west-1' --credentials-file /etc/vitrail/store.credentials --no-encryption"
     )]
     Add(Add),
     /// List the stores
     List,
-    /// Look for missing and damaged objects, and for gaps in the archive
+    /// Check a store for missing or damaged objects, and for gaps in the binary log archive
     Check {
-        /// [default: the only store]
+        /// The store [default: the only store]
         name: Option<String>,
         /// Read every byte, and not only names and sizes
         #[arg(long)]
         read_all: bool,
     },
-    /// Delete what no backup has needed for a day; the coordinators do this by themselves too
+    /// Delete objects that no backup has needed for a day; the coordinators also do this automatically
     Collect {
-        /// [default: the only store]
+        /// The store [default: the only store]
         name: Option<String>,
-        /// Only count
+        /// Only count the objects; delete nothing
         #[arg(long)]
         dry_run: bool,
     },
-    /// Forget a store; what lies in it stays
-    Remove { name: String },
+    /// Remove a store from the topology; its contents are not deleted
+    Remove {
+        /// The store
+        name: String,
+    },
 }
 
 #[derive(Debug, Args)]
 pub struct Add {
+    /// A name for the store
     name: String,
     /// /path/of/a/folder, or s3://bucket/prefix?region=REGION&endpoint=URL
     url: String,
     /// For S3: a file with aws_access_key_id and aws_secret_access_key
     #[arg(long, value_name = "FILE")]
     credentials_file: Option<PathBuf>,
-    /// The key that `vtctl backup key new` has made
+    /// The encryption key, created by `vtctl backup key new`
     #[arg(
         long,
         value_name = "FILE",
@@ -81,7 +85,7 @@ pub struct Add {
         hide_env_values = true
     )]
     confirm: Option<String>,
-    /// Store rows and password hashes readable for everybody who can read the store
+    /// Do not encrypt: anyone who can read the store can read all rows and password hashes
     #[arg(long, conflicts_with = "key_file")]
     no_encryption: bool,
 }
@@ -148,7 +152,7 @@ pub async fn run(command: Command, global: &Global) -> anyhow::Result<()> {
                 .await?
                 .revision;
             output::print(global.output, &Written { revision }, |_| {
-                format!("store {name} is forgotten; its objects stay")
+                format!("store {name} was removed from the topology; its objects were not deleted")
             })
         }
     }
@@ -188,7 +192,7 @@ async fn tend(request: TendStoreRequest, global: &Global) -> anyhow::Result<()> 
     let tending = client.call_backups(request.clone(), |mut api, it| async move {
         api.tend_store(it).await
     });
-    let it = Progress::during("going through the store", tending).await?;
+    let it = Progress::during("scanning the store", tending).await?;
     let tended = Tended {
         objects: it.objects,
         bytes: it.bytes,
@@ -197,13 +201,13 @@ async fn tend(request: TendStoreRequest, global: &Global) -> anyhow::Result<()> 
     };
     output::print(global.output, &tended, |it| {
         let objects = format!("{} objects ({})", it.objects, BinaryBytes(it.bytes));
-        let verb = if request.dry_run { "would be" } else { "are" };
+        let verb = if request.dry_run { "would be" } else { "were" };
         match request.collect {
             true => format!(
-                "{objects} {verb} deleted; {} unused ones wait for a day",
+                "{objects} {verb} deleted; {} more are unused and will be deleted after a day",
                 it.marked
             ),
-            false if it.problems.is_empty() => format!("{objects} are in order"),
+            false if it.problems.is_empty() => format!("checked {objects}: no problems found"),
             false => it.problems.join("\n"),
         }
     })?;

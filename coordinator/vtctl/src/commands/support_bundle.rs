@@ -1,4 +1,5 @@
-//! `vtctl support-bundle`: the answers of other commands, and the logs, in one archive. The admin API gives no secret and no log holds one.
+//! `vtctl support-bundle`: collects the output of other commands and the logs into one archive. Neither the admin API
+//! nor the logs contain secrets.
 
 use std::{
     collections::BTreeSet,
@@ -49,9 +50,9 @@ const PARTS: [(&str, &str); 8] = [
 
 #[derive(Debug, clap::Args)]
 pub struct Arguments {
-    /// Where to write it [default: vitrail-support-TIME.tar.gz]
+    /// The archive to write [default: vitrail-support-TIME.tar.gz]
     file: Option<PathBuf>,
-    /// Only say what it would hold
+    /// Only list what the archive would contain
     #[arg(long)]
     list: bool,
 }
@@ -71,7 +72,7 @@ impl Source {
     fn text(&self) -> String {
         match self {
             Self::Vtctl(words) => format!("vtctl {words}"),
-            Self::Coordinator(_) => "its log and metrics".to_owned(),
+            Self::Coordinator(_) => "the coordinator's log and metrics".to_owned(),
             Self::Tablet(_) => "logs of agent, guard and mysqld; metrics; configuration".to_owned(),
             Self::File(_) => "the log file of the local cluster".to_owned(),
             Self::Journal => "the journal of Vitrail's units on this machine".to_owned(),
@@ -95,13 +96,13 @@ pub async fn run(arguments: Arguments, global: &Global) -> anyhow::Result<()> {
             .mode(0o600)
             .open(path);
         write(
-            created.with_context(|| format!("create {}", path.display()))?,
+            created.with_context(|| format!("cannot create {}", path.display()))?,
             &parts,
             global,
         )
         .await?;
         output::note(&format!(
-            "Wrote {}. It has no passwords, hashes or keys.\nIt names hosts, users and tables, and an error of MySQL may quote a value.",
+            "Wrote {}. It has no passwords, hashes or keys.\nIt contains names of hosts, users and tables, and a MySQL error message may quote a value.",
             path.display()
         ));
     }
@@ -112,7 +113,7 @@ pub async fn run(arguments: Arguments, global: &Global) -> anyhow::Result<()> {
     output::print(
         global.output,
         &serde_json::json!({ "file": file, "parts": names }),
-        |_| output::table(["PART", "WHAT"], rows),
+        |_| output::table(["PART", "CONTENTS"], rows),
     )
 }
 
@@ -202,7 +203,8 @@ async fn fetch(source: &Source, global: &Global) -> anyhow::Result<Vec<LogFile>>
             return logs(global.client()?.patient(3 * LOG_TIMEOUT), alias).await;
         }
         Source::File(path) => {
-            let mut file = File::open(path).with_context(|| format!("open {}", path.display()))?;
+            let mut file =
+                File::open(path).with_context(|| format!("cannot open {}", path.display()))?;
             let start = file
                 .metadata()?
                 .len()
@@ -222,7 +224,7 @@ async fn fetch(source: &Source, global: &Global) -> anyhow::Result<Vec<LogFile>>
             ]);
             timeout(LOG_TIMEOUT, said(&mut command))
                 .await?
-                .context("run journalctl")?
+                .context("cannot run journalctl")?
         }
         Source::Vtctl(words) => {
             let mut command = Command::new(env::current_exe()?);

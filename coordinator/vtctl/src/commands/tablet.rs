@@ -1,4 +1,4 @@
-//! `vtctl tablet`.
+//! `vtctl tablet`: lists, shows and deletes tablets.
 
 use clap::Subcommand;
 use serde::Serialize;
@@ -21,20 +21,21 @@ use crate::{
 pub enum Command {
     /// List all tablets
     List,
-    /// Show one tablet: what it reports and what is desired of it
+    /// Show a tablet's reported and desired state
     Show {
-        /// Its alias, as in zone1-100
+        /// The tablet's alias, as in zone1-100
         alias: String,
     },
-    /// Forget a tablet that is gone for good
+    /// Remove a tablet that is permanently gone
     ///
-    /// Stop its agent first. A tablet that may have acknowledged writes which nobody else has is refused, and the refusal says what it
-    /// had. Where a failover waits for it, --accept-loss lets that go on without it.
+    /// Stop its agent first. If the tablet may hold acknowledged writes that no other tablet has, the command is
+    /// refused and says what the tablet had. If a failover is waiting for the tablet, --accept-loss lets it continue
+    /// without it.
     #[command(after_help = "Example:\n  vtctl tablet delete zone1-103")]
     Delete {
-        /// Its alias, as in zone1-100
+        /// The tablet's alias, as in zone1-100
         alias: String,
-        /// Give up what only this tablet has, acknowledged writes included
+        /// Accept the loss of everything that only this tablet has, including acknowledged writes
         #[arg(long)]
         accept_loss: bool,
     },
@@ -62,7 +63,7 @@ pub async fn run(command: Command, global: &Global) -> anyhow::Result<()> {
             let tablets = fetch_tablets(&mut client, alias.clone()).await?;
             let tablet = tablets.into_iter().next().ok_or_else(|| {
                 Failure::new(Kind::NotFound, format!("there is no tablet {alias}"))
-                    .next("`vtctl tablet list` shows those that ever reported")
+                    .next("`vtctl tablet list` shows all tablets")
             })?;
             let findings = status::beside(&mut client, Some(alias)).await;
             output::print(global.output, &tablet, |it| {
@@ -124,7 +125,7 @@ fn text(tablet: &Tablet) -> String {
             if tablet.connected { "yes" } else { "no" }.to_owned(),
         ),
         (
-            "reported",
+            "last report",
             or_dash(
                 tablet
                     .report_age_ms
@@ -153,8 +154,8 @@ fn text(tablet: &Tablet) -> String {
                     .map(|bytes| format!("{} MiB", bytes >> 20))
             }),
         ),
-        ("disk written", of_report(disk_written)),
-        ("row written", of_report(row_written)),
+        ("disk probe", of_report(disk_written)),
+        ("heartbeat write", of_report(row_written)),
         ("blocked", or_dash(tablet.trouble())),
     ])
 }

@@ -1,4 +1,4 @@
-//! `vtctl top`.
+//! `vtctl top`: polls the coordinators, reads keys and redraws the terminal.
 
 use std::{
     io::{self, IsTerminal as _, Read as _, Write as _},
@@ -73,7 +73,7 @@ async fn kill(global: &Global, request: KillSessionRequest) -> anyhow::Result<()
 
 async fn live(mut sight: Sight, mut client: Client, global: &Global) -> anyhow::Result<()> {
     let mut terminated = signal(SignalKind::terminate())?;
-    let _screen = Screen::take().context("use the terminal")?;
+    let _screen = Screen::take().context("cannot set up the terminal")?;
     let (mut keys, mut choices, mut trouble) = (keys(), Choices::default(), None);
     // Beside the keys, so that `q` works while no coordinator answers.
     let (found, mut newest) = mpsc::channel(1);
@@ -96,7 +96,7 @@ async fn live(mut sight: Sight, mut client: Client, global: &Global) -> anyhow::
                 Some(Wish::Quit) => return Ok(()),
                 Some(Wish::Kill(request)) => {
                     let outcome = kill(global, request).await;
-                    choices.news = outcome.map_or_else(|it| it.to_string(), |()| "the session is told to end".to_owned());
+                    choices.news = outcome.map_or_else(|it| it.to_string(), |()| "kill request sent for the session".to_owned());
                 }
                 None => {}
             },

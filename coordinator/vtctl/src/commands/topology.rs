@@ -1,4 +1,4 @@
-//! `vtctl topology`.
+//! `vtctl topology`: exports, validates and watches the records that the coordinators store.
 
 use std::{fs, io::Write as _, path::PathBuf, time::Duration};
 
@@ -28,23 +28,23 @@ const RESUME_PAUSE: Duration = Duration::from_millis(200);
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Print every record as YAML: sorted, so that two exports can be compared
+    /// Print every record as YAML, sorted so that two exports can be compared
     Export {
-        /// Write it there instead; the file is replaced whole
+        /// Write to this file instead; it is replaced atomically
         #[arg(long, value_name = "FILE")]
         output_file: Option<PathBuf>,
     },
-    /// Check the topology, or an export of one, against the rules
+    /// Check the topology, or an export of it, for inconsistencies
     Validate {
-        /// A file as `vtctl topology export` prints it, or - for standard input; else the live topology is checked
+        /// A file from `vtctl topology export`, or - for standard input [default: the live topology]
         file: Option<String>,
     },
     /// Print records as they change
     Watch {
-        /// Only of these kinds, as in keyspace,replica-set
+        /// Only records of these kinds, as in keyspace,replica-set
         #[arg(long, value_delimiter = ',')]
         kinds: Vec<String>,
-        /// Go on after this revision instead of beginning with everything
+        /// Print only the changes after this revision, instead of starting with all records
         #[arg(long, value_name = "REVISION", default_value_t = 0)]
         after: u64,
     },
@@ -55,8 +55,10 @@ pub async fn run(command: Command, global: &Global) -> anyhow::Result<()> {
         Command::Export { output_file } => {
             let topology = live(global).await?;
             let text = match global.output {
-                Format::Table => serde_saphyr::to_string(&topology).context("print as YAML")?,
-                Format::Json => serde_json::to_string_pretty(&topology).context("print as JSON")?,
+                Format::Table => serde_saphyr::to_string(&topology)
+                    .context("cannot format the topology as YAML")?,
+                Format::Json => serde_json::to_string_pretty(&topology)
+                    .context("cannot format the topology as JSON")?,
             };
             match output_file {
                 None => output::print_text(&text),
@@ -88,7 +90,7 @@ fn write_whole(path: &PathBuf, text: &str) -> anyhow::Result<()> {
         file.sync_all()?;
         fs::rename(&beside, path)
     };
-    write().with_context(|| format!("write {}", path.display()))
+    write().with_context(|| format!("cannot write {}", path.display()))
 }
 
 /// What a check found.
@@ -117,7 +119,7 @@ async fn validate(file: Option<String>, global: &Global) -> anyhow::Result<()> {
         return Ok(());
     }
     let count = verdict.mistakes.len();
-    let message = format!("{} breaks {count} rules", verdict.source);
+    let message = format!("{} is invalid: {count} errors", verdict.source);
     Err(Failure::new(Kind::Refused, message).into())
 }
 
@@ -125,7 +127,7 @@ fn read(file: &str) -> anyhow::Result<Topology> {
     let text = read_input(file)?;
     serde_saphyr::from_str(&text).map_err(|error| {
         Failure::new(Kind::Usage, format!("{file}: {error}"))
-            .next("write it as `vtctl topology export` prints it")
+            .next("use the format that `vtctl topology export` prints")
             .into()
     })
 }
@@ -133,10 +135,7 @@ fn read(file: &str) -> anyhow::Result<Topology> {
 impl Verdict {
     fn text(&self) -> String {
         if self.mistakes.is_empty() {
-            return format!(
-                "{} keeps every rule, at revision {}",
-                self.source, self.revision
-            );
+            return format!("{} is valid at revision {}", self.source, self.revision);
         }
         let line = |mistake: &Mistake| format!("{}: {}", mistake.path, mistake.what);
         self.mistakes
@@ -165,7 +164,9 @@ async fn watch(kinds: Vec<String>, after: u64, global: &Global) -> anyhow::Resul
     };
     loop {
         let broken = follow(&mut client, &mut request, global.output).await?;
-        output::note(&format!("the watch broke and goes on: {broken}"));
+        output::note(&format!(
+            "the watch was interrupted; reconnecting: {broken}"
+        ));
         tokio::time::sleep(RESUME_PAUSE).await;
     }
 }
@@ -187,7 +188,7 @@ async fn follow(
                     request.after_revision = update.revision;
                 }
             }
-            Ok(None) => return Ok("the coordinator has ended it".to_owned()),
+            Ok(None) => return Ok("the coordinator closed the stream".to_owned()),
             Err(status) => return Ok(status.message().to_owned()),
         }
     }
@@ -195,7 +196,8 @@ async fn follow(
 
 fn print(update: &RecordsUpdate, format: Format) -> anyhow::Result<()> {
     for bytes in &update.changes {
-        let record = Record::decode(bytes.clone()).context("read an update")?;
+        let record = Record::decode(bytes.clone())
+            .context("cannot decode an update from the coordinator")?;
         let change = Change {
             revision: record.revision,
             what: match (&record.value, update.full) {

@@ -1,4 +1,4 @@
-//! `vtctl user`.
+//! `vtctl user`: manages the users that log in to routers. Passwords are hashed here, before they are sent.
 
 use std::path::PathBuf;
 
@@ -18,6 +18,7 @@ use crate::{
     client::{Client, request_id},
     failure::{Failure, Kind},
     global::Global,
+    keyspace_argument::{KeyspaceArgument, parsed},
     output,
     password::{self, Source},
     views::user::{User, details, summary},
@@ -25,14 +26,14 @@ use crate::{
 
 const RIGHTS: &str = "\
 Rights:
-  read    SELECT and what else only reads
-  write   INSERT, UPDATE, DELETE, CALL and what else changes rows or locks them
-  ddl     CREATE, ALTER, DROP and what else changes tables
-  stream  to read the binary log through a router; together with read
-  admin   all of these, and procedures that prepare statements while they run, for nobody reads these beforehand;
-          in * also to see and end what others run
+  read    SELECT and other statements that only read
+  write   INSERT, UPDATE, DELETE, CALL and other statements that change or lock rows
+  ddl     CREATE, ALTER, DROP and other statements that change tables
+  stream  read the binary log through a router; also needs read
+  admin   all of these, and procedures that use dynamic SQL, which the router cannot check in advance;
+          in * also see and kill other users' sessions
 
-Rights hold on every router within a second, also for open sessions. The keyspace * stands for all of them.
+Changes reach every router within a second, also for open sessions. The keyspace * means all keyspaces.
 
 Examples:
   vtctl user create shop --grant read,write:commerce
@@ -43,75 +44,88 @@ Examples:
 #[derive(Debug, Subcommand)]
 #[command(after_help = RIGHTS)]
 pub enum Command {
-    /// List the users and what each may do
+    /// List the users and their rights
     List,
     /// Show one user
-    Show { name: String },
-    /// Make a user; the password is asked for, or read from the standard input or a file
-    Create {
+    Show {
+        /// The user name
         name: String,
-        /// What it may do, as in read,write:commerce or read:*; may be given several times
+    },
+    /// Create a user; the password comes from a prompt, standard input or a file
+    Create {
+        /// The user name
+        name: String,
+        /// Rights to grant, as in read,write:commerce or read:*; may be given several times
         #[arg(long, value_name = "RIGHTS:KEYSPACE", value_parser = grant)]
         grant: Vec<(Place, Rights)>,
-        /// Connections to one router at a time [default: no limit of its own]
+        /// The maximum number of connections per router [default: no per-user limit]
         #[arg(long, value_name = "NUMBER")]
         max_connections: Option<u32>,
-        /// Statements through one router in a second [default: no limit of its own]
+        /// The maximum number of statements per second per router [default: no per-user limit]
         #[arg(long, value_name = "NUMBER")]
         max_statements_per_second: Option<u32>,
-        /// The client certificate that it must show besides the password: any, or its subject, as in CN=app,O=Shop
+        /// Require a client certificate as well as the password: any, or a subject, as in CN=app,O=Shop
         #[arg(long, value_name = "any|SUBJECT")]
         certificate: Option<Certificate>,
         /// The file whose first line is the password
         #[arg(long, value_name = "FILE")]
         password_file: Option<PathBuf>,
-        /// Make it although a router's users file has an administrator of this name, who then cannot log in
+        /// Create the user even if a router's users file has an administrator of this name, who then cannot log in
         #[arg(long)]
         replace_file_user: bool,
     },
-    /// Give a user another password; open sessions go on
+    /// Change a user's password; open sessions are not affected
     Password {
+        /// The user name
         name: String,
         /// The file whose first line is the password
         #[arg(long, value_name = "FILE")]
         password_file: Option<PathBuf>,
     },
-    /// Give a user rights in a keyspace
+    /// Grant a user rights in a keyspace, or in * (all keyspaces)
     Grant {
+        /// The user name
         name: String,
-        /// As in read,write
+        /// The rights, as in read,write
         rights: Rights,
-        /// The keyspace, or * for all
-        keyspace: Place,
+        #[command(flatten)]
+        keyspace: KeyspaceArgument,
     },
-    /// Take rights in a keyspace from a user
+    /// Revoke a user's rights in a keyspace, or those that were granted in *
     Revoke {
+        /// The user name
         name: String,
-        /// As in read,write
+        /// The rights, as in read,write
         rights: Rights,
-        /// The keyspace, or * for what was granted for all
-        keyspace: Place,
+        #[command(flatten)]
+        keyspace: KeyspaceArgument,
     },
     /// Limit a user's connections and statements
     #[command(group(clap::ArgGroup::new("limits").required(true).multiple(true)))]
     Limit {
+        /// The user name
         name: String,
-        /// Connections to one router at a time; 0: no limit of its own
+        /// The maximum number of connections per router; 0: no per-user limit
         #[arg(long, value_name = "NUMBER", group = "limits")]
         max_connections: Option<u32>,
-        /// Statements through one router in a second; 0: no limit of its own
+        /// The maximum number of statements per second per router; 0: no per-user limit
         #[arg(long, value_name = "NUMBER", group = "limits")]
         max_statements_per_second: Option<u32>,
     },
-    /// Say which client certificate a user must show besides the password
+    /// Set the client certificate that a user must present as well as the password
     Certificate {
+        /// The user name
         name: String,
-        /// any: one that the routers' tls_client_ca signed; a subject, as in CN=app,O=Shop: that one alone; none: none
+        /// any: any certificate signed by the routers' tls_client_ca; a subject, as in CN=app,O=Shop: only that one;
+        /// none: no certificate is required
         #[arg(value_name = "any|SUBJECT|none", value_parser = certificate)]
         certificate: String,
     },
-    /// Forget a user; its sessions end
-    Drop { name: String },
+    /// Drop a user and close its sessions
+    Drop {
+        /// The user name
+        name: String,
+    },
 }
 
 fn grant(text: &str) -> Result<(Place, Rights), String> {
@@ -157,7 +171,7 @@ pub async fn run(command: Command, global: &Global) -> anyhow::Result<()> {
             let user = fetch(&mut client, name.clone()).await?.pop();
             let user = user.ok_or_else(|| {
                 Failure::new(Kind::NotFound, format!("there is no user {name}"))
-                    .next("`vtctl user list` has all")
+                    .next("`vtctl user list` shows all users")
             })?;
             output::print(global.output, &user, details)
         }
@@ -192,7 +206,7 @@ pub async fn run(command: Command, global: &Global) -> anyhow::Result<()> {
                     admin.create_user(request).await
                 })
                 .await?;
-            tell(global, &answer, &format!("user {name} is there"))
+            tell(global, &answer, &format!("created user {name}"))
         }
         Command::Drop { name } => {
             let request = DropUserRequest {
@@ -204,7 +218,7 @@ pub async fn run(command: Command, global: &Global) -> anyhow::Result<()> {
                     admin.drop_user(request).await
                 })
                 .await?;
-            tell(global, &answer, &format!("user {name} is no more"))
+            tell(global, &answer, &format!("dropped user {name}"))
         }
         other => change(&mut client, global, other).await,
     }
@@ -242,25 +256,27 @@ async fn change(client: &mut Client, global: &Global, command: Command) -> anyho
             request.native_hash = hashes.native.to_vec();
             request.sha2_hash = hashes.sha2.to_vec();
             request.name = name;
-            "has another password".to_owned()
+            "has a new password".to_owned()
         }
         Command::Grant {
             name,
             rights,
             keyspace,
         } => {
+            let keyspace: Place = parsed(&keyspace.name()?)?;
             request.granted = messages(vec![(keyspace.clone(), rights)]);
             request.name = name;
-            format!("may {rights} in {keyspace}")
+            format!("was granted {rights} in {keyspace}")
         }
         Command::Revoke {
             name,
             rights,
             keyspace,
         } => {
+            let keyspace: Place = parsed(&keyspace.name()?)?;
             request.revoked = messages(vec![(keyspace.clone(), rights)]);
             request.name = name;
-            format!("may no longer {rights} in {keyspace}")
+            format!("no longer has {rights} in {keyspace}")
         }
         Command::Limit {
             name,
@@ -274,16 +290,16 @@ async fn change(client: &mut Client, global: &Global, command: Command) -> anyho
         }
         Command::Certificate { name, certificate } => {
             let told = match certificate.as_str() {
-                "" => "needs to show no client certificate".to_owned(),
-                "any" => "must show a client certificate".to_owned(),
-                subject => format!("must show the client certificate of {subject}"),
+                "" => "needs no client certificate".to_owned(),
+                "any" => "must present a client certificate".to_owned(),
+                subject => format!("must present a client certificate with the subject {subject}"),
             };
             request.certificate = Some(certificate);
             request.name = name;
             told
         }
         Command::List | Command::Show { .. } | Command::Create { .. } | Command::Drop { .. } => {
-            unreachable!("these change no user that is there")
+            unreachable!("these commands do not change an existing user")
         }
     };
     let told = format!("user {} {told}", request.name);
@@ -299,11 +315,11 @@ async fn change(client: &mut Client, global: &Global, command: Command) -> anyho
 fn limits(connections: Option<u32>, statements: Option<u32>) -> String {
     let connections = connections.map(|limit| match limit {
         0 => "may have any number of connections".to_owned(),
-        limit => format!("may have {limit} connections to a router"),
+        limit => format!("may have {limit} connections per router"),
     });
     let statements = statements.map(|limit| match limit {
         0 => "may send any number of statements".to_owned(),
-        limit => format!("may send {limit} statements in a second through a router"),
+        limit => format!("may send {limit} statements per second per router"),
     });
     let told: Vec<String> = connections.into_iter().chain(statements).collect();
     told.join(", ")

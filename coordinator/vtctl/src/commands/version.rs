@@ -1,4 +1,4 @@
-//! `vtctl version`.
+//! `vtctl version`: prints the version of this program.
 
 use serde::Serialize;
 

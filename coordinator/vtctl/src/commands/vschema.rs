@@ -1,4 +1,4 @@
-//! `vtctl vschema`.
+//! `vtctl vschema`: checks, applies and shows the vschema of a keyspace.
 
 use std::collections::HashMap;
 
@@ -15,6 +15,7 @@ use crate::{
     client::{Client, request_id},
     failure::{Failure, Kind},
     global::Global,
+    keyspace_argument::KeyspaceArgument,
     output,
     views::keyspace::Vschema,
 };
@@ -28,22 +29,26 @@ const EXAMPLE: &str = r#"The file is a vschema of Vitess, as `vtctl vschema show
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Say how the tables of a keyspace lie in its shards
+    /// Define how the tables of a keyspace are sharded
     ///
-    /// What the file does not name stays as it is.
+    /// Definitions that the file does not mention are kept.
     #[command(after_help = EXAMPLE)]
     Apply {
+        /// The keyspace
         #[arg(long)]
         keyspace: String,
         /// A JSON file, or - for standard input
         file: String,
-        /// Drop what the file does not name
+        /// Remove the definitions that the file does not mention
         #[arg(long)]
         replace: bool,
     },
     /// Show how the tables of a keyspace are sharded
-    Show { keyspace: String },
-    /// Replace all routing rules: names of tables that mean other tables
+    Show {
+        #[command(flatten)]
+        keyspace: KeyspaceArgument,
+    },
+    /// Replace all routing rules, which send the queries for one table to another
     #[command(after_help = rules::EXAMPLE)]
     ApplyRules {
         /// A JSON file, or - for standard input
@@ -90,7 +95,7 @@ pub async fn run(command: Command, global: &Global) -> anyhow::Result<()> {
         Command::ShowRules => rules::show(&mut client, global).await,
         Command::Show { keyspace } => output::print(
             global.output,
-            &fetch(&mut client, keyspace).await?,
+            &fetch(&mut client, keyspace.name()?).await?,
             Vschema::text,
         ),
     }
@@ -121,24 +126,24 @@ const BESIDES: &[&str] = &[
 fn parse(text: &str) -> Result<HashMap<String, String>, Failure> {
     let refuse = |what: &str| Failure::new(Kind::Usage, what).next(EXAMPLE);
     let document: serde_json::Value = serde_json::from_str(text)
-        .context("read JSON")
+        .context("cannot parse the file")
         .map_err(|error| refuse(&format!("not JSON: {error:#}")))?;
     let serde_json::Value::Object(mut besides) = document else {
-        return Err(refuse("it is no object"));
+        return Err(refuse("the vschema is not a JSON object"));
     };
     let tables = match besides.remove("tables") {
         Some(serde_json::Value::Object(tables)) => tables,
         None if !besides.is_empty() => serde_json::Map::new(),
-        _ => return Err(refuse("it has no object 'tables'")),
+        _ => return Err(refuse("the vschema has no 'tables' object")),
     };
     if let Some(key) = besides.keys().find(|key| !BESIDES.contains(&key.as_str())) {
-        return Err(refuse(&format!("'{key}' is not known")));
+        return Err(refuse(&format!("unknown key '{key}'")));
     }
     if let Some(name) = tables
         .keys()
         .find(|name| name.is_empty() || name.ends_with(' '))
     {
-        return Err(refuse(&format!("'{name}' is no name of a table")));
+        return Err(refuse(&format!("'{name}' is not a valid table name")));
     }
     let mut parts: HashMap<String, String> = tables
         .into_iter()

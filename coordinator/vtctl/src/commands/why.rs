@@ -1,4 +1,4 @@
-//! `vtctl why`.
+//! `vtctl why`: fetches a replica set and its events, and explains a change of its primary.
 
 use vt_proto::wire::ListEventsRequest;
 
@@ -18,7 +18,7 @@ const EVENTS_MAX: u32 = 10_000;
 pub struct Arguments {
     /// The replica set
     name: String,
-    /// The change that began this epoch [default: the last change]
+    /// Explain the change that started this epoch [default: the last change]
     #[arg(long)]
     epoch: Option<u64>,
 }
@@ -28,7 +28,7 @@ pub async fn run(arguments: Arguments, global: &Global) -> anyhow::Result<()> {
     let set = fetch_set(&mut client, &arguments.name).await?;
     if let Some(epoch) = arguments.epoch.filter(|epoch| *epoch > set.epoch) {
         let message = format!(
-            "replica set {} has had no epoch {epoch}: the present one is {}",
+            "replica set {} has not reached epoch {epoch}: its current epoch is {}",
             set.name, set.epoch
         );
         return Err(Failure::new(Kind::NotFound, message).into());

@@ -1,4 +1,4 @@
-//! `vtctl xa`.
+//! `vtctl xa`: lists, commits and rolls back the prepared XA transactions of a replica set.
 
 use clap::{Args, Subcommand};
 use serde::Serialize;
@@ -16,16 +16,19 @@ use crate::{
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// List the transactions that are prepared and not ended, at the primary
+    /// List the prepared XA transactions on the primary
     ///
-    /// They hold their locks until somebody ends them, also when their application has died: normally its transaction manager does so
-    /// when it starts again.
+    /// A prepared transaction holds its locks until it is committed or rolled back, even if its application has
+    /// crashed. Normally the application's transaction manager resolves it after a restart.
     #[command(after_help = "Example:\n  vtctl xa list main")]
-    List { replica_set: String },
-    /// Commit one
+    List {
+        /// The replica set
+        replica_set: String,
+    },
+    /// Commit a prepared XA transaction
     #[command(after_help = "Example:\n  vtctl xa commit main order-17")]
     Commit(Named),
-    /// Roll one back
+    /// Roll back a prepared XA transaction
     #[command(after_help = "Example:\n  vtctl xa rollback main order-17")]
     Rollback(Named),
 }
@@ -33,13 +36,14 @@ pub enum Command {
 /// Which one.
 #[derive(Debug, Args)]
 pub struct Named {
+    /// The replica set
     replica_set: String,
-    /// The global part of its name, as `vtctl xa list` shows it
+    /// The global transaction id (gtrid), as `vtctl xa list` shows it under NAME
     name: String,
-    /// The branch, where several have the same name
+    /// The branch qualifier (bqual), if several transactions have the same name
     #[arg(long)]
     branch: Option<String>,
-    /// The number of its format, where several have the same name
+    /// The format id, if several transactions have the same name
     #[arg(long, value_name = "NUMBER")]
     format: Option<u64>,
 }
@@ -87,7 +91,10 @@ pub async fn run(command: Command, global: &Global) -> anyhow::Result<()> {
 
 fn text(prepared: &Prepared) -> String {
     if prepared.transactions.is_empty() {
-        return format!("nothing is prepared at {}", prepared.tablet);
+        return format!(
+            "there are no prepared XA transactions on {}",
+            prepared.tablet
+        );
     }
     let rows = prepared
         .transactions
@@ -157,10 +164,13 @@ fn only(
         (Some(only), None) => Ok(only),
         (None, _) => Err(Failure::new(
             Kind::NotFound,
-            format!("no transaction {} is prepared at {tablet}", named.name),
+            format!(
+                "there is no prepared XA transaction {} on {tablet}",
+                named.name
+            ),
         )
         .next(format!(
-            "`vtctl xa list {}` shows those there are",
+            "`vtctl xa list {}` shows the prepared transactions",
             named.replica_set
         ))),
         (Some(_), Some(_)) => Err(Failure::new(

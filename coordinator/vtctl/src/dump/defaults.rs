@@ -1,4 +1,5 @@
-//! Gives each table that names no character set or collation those of its database. The keyspace's own defaults are never changed.
+//! Gives each table that names no character set or collation the defaults of its database. The keyspace's own defaults
+//! are never changed.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,5 @@
-//! A CREATE or ALTER of a dump, rewritten for a keyspace: no foreign definer, InnoDB, no files of the old host, the keyspace's name.
+//! Rewrites a CREATE or ALTER statement of a dump for a keyspace: removes the definer and the old host's file paths,
+//! switches to InnoDB, and replaces the database name with the keyspace's.
 
 use vt_planner::{Span, Statement, TokenKind};
 
@@ -148,7 +149,7 @@ impl<'a> Rewrite<'a> {
         self.replace(at, last, "");
         let user = words.name(at + 2);
         self.made.differences.push(format!(
-            "what {user} defined runs with the rights of the user who imports"
+            "objects with the definer {user} will run with the rights of the importing user"
         ));
     }
 
@@ -234,7 +235,7 @@ impl<'a> Rewrite<'a> {
         self.edits.push((Span::new(start, start), "(".to_owned()));
         self.edits.push((Span::new(end, end), ")".to_owned()));
         self.made.differences.push(format!(
-            "defaults of table {} become expressions in parentheses",
+            "column defaults of table {} become expressions in parentheses",
             self.made.name
         ));
     }
@@ -264,7 +265,7 @@ impl<'a> Rewrite<'a> {
             ));
         } else if words.is(at, "engine") && value > at + 1 && !words.is(value, "innodb") {
             let why = format!(
-                "InnoDB cannot take the place of the engine {}",
+                "the engine {} cannot be converted to InnoDB",
                 words.name(value)
             );
             self.obstacle = Some((Severity::LeftOut, why));
@@ -282,7 +283,7 @@ impl<'a> Rewrite<'a> {
         {
             self.replace(at - usize::from(words.is(at, "directory")), value, "");
             self.made.differences.push(format!(
-                "table {table} gets a file of its own in the data directory"
+                "table {table} will be stored in its own file in the data directory"
             ));
         }
     }

@@ -1,4 +1,4 @@
-//! Finds the files of a dump, and opens them whatever their compression is.
+//! Finds the files of a dump and opens them, decompressing gzip and zstd.
 
 use std::{
     fs::{self, File},
@@ -77,7 +77,8 @@ impl Part {
             zstd::stream::copy_encode(unpacked(pipe)?, &file, 1)?;
             Ok(file)
         };
-        let kept = Some(keep().context("keep what the pipe gives in a file below TMPDIR")?);
+        let kept =
+            Some(keep().context("cannot save the piped input to a temporary file in TMPDIR")?);
         Ok(Self {
             kept,
             ..Self::script(path)
@@ -97,14 +98,14 @@ impl Part {
         match (&self.form, reader.fill_buf()?) {
             (Form::Script { .. }, [0xff, 0xfe, ..] | [0xfe, 0xff, ..]) => {
                 bail!(
-                    "it is UTF-16, as PowerShell's > writes it, which damages binary values: dump again with --result-file"
+                    "the file is UTF-16, as PowerShell's > writes it, which damages binary values: dump again with --result-file"
                 )
             }
             (
                 Form::Script { .. },
                 [b'P', b'K', 3, 4, ..] | [b'B', b'Z', b'h', ..] | [0xfd, b'7', b'z', ..],
             ) => {
-                bail!("only gzip and zstd are read: unpack it first")
+                bail!("only gzip and zstd compression are supported: unpack the file first")
             }
             _ => Ok(reader),
         }
@@ -192,7 +193,7 @@ fn folder(path: &Path) -> anyhow::Result<Vec<Part>> {
     );
     if is_mydumper {
         let path = path.join("metadata");
-        let text = fs::read(&path).context("read metadata")?;
+        let text = fs::read(&path).context("cannot read the file `metadata`")?;
         parts.push(Part {
             form: Form::Counts(counts(&String::from_utf8_lossy(&text))),
             ..Part::script(path)
@@ -203,8 +204,9 @@ fn folder(path: &Path) -> anyhow::Result<Vec<Part>> {
 
 fn of_shell(path: &Path, names: &[String]) -> anyhow::Result<Vec<Part>> {
     let json = |name: &str| -> anyhow::Result<Value> {
-        let text = fs::read_to_string(path.join(name)).with_context(|| format!("read {name}"))?;
-        serde_json::from_str(unmarked(&text)).with_context(|| format!("read {name}"))
+        let text =
+            fs::read_to_string(path.join(name)).with_context(|| format!("cannot read {name}"))?;
+        serde_json::from_str(unmarked(&text)).with_context(|| format!("cannot parse {name}"))
     };
     let done = json("@.done.json").context("MySQL Shell has not finished this dump")?;
     for (name, _) in done["chunkFileBytes"].as_object().into_iter().flatten() {

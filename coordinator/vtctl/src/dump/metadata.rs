@@ -1,4 +1,5 @@
-//! The file `metadata` of a mydumper folder: how many rows were written for each table. Nothing else shows that a file of rows is missing.
+//! Parses the `metadata` file of a mydumper folder for the number of rows dumped from each table. That number is the
+//! only way to detect a missing data file.
 
 /// One table's section.
 #[derive(Debug, PartialEq, Eq)]

@@ -1,7 +1,8 @@
-//! Whether a dump gives the same rows when its tables are loaded in parallel, and the replay of one that does not.
+//! Decides whether a dump gives the same rows when its tables are loaded in parallel, and replays in order a dump that
+//! does not.
 //!
-//! A parallel import creates all tables, loads the rows, and then runs ALTER TABLE and creates everything else. Whatever could notice
-//! that change of order makes the whole dump run statement by statement.
+//! A parallel import creates all tables, loads the rows, and then runs ALTER TABLE and creates everything else. If any
+//! statement could be affected by that reordering, the whole dump runs statement by statement.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -123,7 +124,7 @@ impl Order {
 
     fn empty(&mut self, step: &Step) -> Option<String> {
         if let Some(table) = step.names.intersection(&self.filled).next() {
-            return Some(format!("{table} is emptied after it got rows"));
+            return Some(format!("{table} is emptied after rows were inserted"));
         }
         // DELETE keeps the AUTO_INCREMENT counter.
         if !Words::new(&step.sql, &step.settings.options(), 1).is(0, "truncate") {
@@ -143,17 +144,20 @@ impl Order {
             Effect::Insert(table) => {
                 self.fill(table);
                 Some(format!(
-                    "{} is more than a list of new rows",
+                    "{} is not a plain INSERT of constant rows",
                     step.summary()
                 ))
             }
-            Effect::Change => Some(format!("the position of {} matters", step.summary())),
+            Effect::Change => Some(format!(
+                "{} depends on the order of the statements",
+                step.summary()
+            )),
             Effect::Truncate => self.empty(step),
             Effect::Drop(Thing::Table) => {
                 let mut dropped = step.names.iter();
                 let table =
                     dropped.find(|it| self.created.contains(*it) && self.filled.contains(*it));
-                let why = table.map(|it| format!("{it} is dropped after it got rows"));
+                let why = table.map(|it| format!("{it} is dropped after rows were inserted"));
                 self.special.retain(|name, _| !step.names.contains(name));
                 why
             }

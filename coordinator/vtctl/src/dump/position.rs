@@ -1,4 +1,4 @@
-//! Where in its server's binary log a dump was made, as its tool noted that.
+//! Reads the binary log position that the dump tool recorded in a dump.
 
 use std::{
     fs,
@@ -52,13 +52,13 @@ impl Made {
             let text = notes(path).with_context(|| path.display().to_string())?;
             ensure!(
                 !is_inconsistent(&text),
-                "{}: MySQL Shell notes that the binary log position does not match the rows of this dump: dump again with consistent: true, as a user with RELOAD",
+                "{}: MySQL Shell reports that the binary log position does not match the rows of this dump: dump again with consistent: true, as a user with RELOAD",
                 path.display()
             );
             let made = Self::read(&text);
             ensure!(
                 found.as_ref().is_none_or(|first| *first == made),
-                "{} was not made at the same moment as the files before it: dump all databases in one command",
+                "{} has another binary log position than the files before it: dump all databases in one command",
                 path.display()
             );
             found = Some(made);

@@ -1,4 +1,4 @@
-//! Reads one file of a dump from its start to its end, and notices where it is cut off.
+//! Reads one file of a dump from start to end, and detects truncation.
 
 use std::io::{BufRead, Read as _};
 
@@ -18,7 +18,7 @@ const ROWS_BYTES: usize = 256 << 10;
 /// `vtctl backup export` writes this line at its start, and `-- Dump completed` at its end.
 const EXPORT_START: &[u8] =
     b"SET time_zone = '+00:00', sql_mode = 'NO_AUTO_VALUE_ON_ZERO', foreign_key_checks = 0;";
-const CUT_OFF: &str = "the file is cut off, make the dump again";
+const CUT_OFF: &str = "the file is truncated, make the dump again";
 
 /// Takes an item with its line; false ends the reading.
 type Visit<'a> = &'a mut dyn FnMut(Item, usize) -> bool;
@@ -155,7 +155,7 @@ fn rows(part: &Part, tabbed: &Tabbed, size: Option<u64>, visit: Visit<'_>) -> an
     if let Some(size) = size {
         ensure!(
             bytes == size,
-            "it has {bytes} bytes, and MySQL Shell wrote {size}: copy the file again, or correct its size in @.done.json if you edited it"
+            "the file has {bytes} bytes, but MySQL Shell wrote {size}: copy it again, or correct its size in @.done.json if you edited it"
         );
     }
     Ok(())
@@ -167,10 +167,10 @@ fn next_line(file: &mut impl BufRead, line: &mut Vec<u8>, held: usize) -> anyhow
     let length = file
         .take(STATEMENT_BYTES_MAX as u64)
         .read_until(b'\n', line)
-        .context("the file is damaged or cut off")?;
+        .context("the file is damaged or truncated")?;
     ensure!(
         held + length < STATEMENT_BYTES_MAX,
-        "a statement is longer than 1 GiB: this is no dump"
+        "a statement is longer than 1 GiB: the file is not a valid dump"
     );
     Ok(length > 0)
 }

@@ -1,4 +1,4 @@
-//! What each statement of a dump stands for.
+//! Classifies each statement of a dump as a definition, rows, another step, or something to skip or refuse.
 
 use std::collections::BTreeSet;
 
@@ -80,8 +80,7 @@ impl Script<'_> {
                 return Ok(vec![Item::DropDatabase(name(span))]);
             }
             Kind::Account => {
-                let text =
-                    "accounts and their rights do not come: make them with `vtctl user create`";
+                let text = "accounts and their privileges are not imported: create them with `vtctl user create`";
                 return Ok(vec![Item::Remark(Severity::Different, text.to_owned())]);
             }
             Kind::Begin(_)
@@ -192,7 +191,7 @@ impl Script<'_> {
             collation = Some(nearest.to_owned());
         } else if !["utf8mb4", "utf8mb4_0900_ai_ci"].contains(&last.to_lowercase().as_str()) {
             let text = format!(
-                "tables that are made after the import, and parameters of routines, get the keyspace's default collation, not {last}: ALTER DATABASE in `vtctl schema apply` changes it"
+                "tables created after the import, and parameters of routines, get the keyspace's default collation, not {last}: to change it, run ALTER DATABASE with `vtctl schema apply`"
             );
             items.push(Item::Remark(Severity::Different, text));
         }
@@ -381,7 +380,7 @@ fn values<'a>(
 fn foreign(sql: &[u8], options: &LexOptions) -> String {
     let summary = summarize(sql, options);
     format!(
-        "the import cannot run this statement ({}): take it out, and run it through a router afterwards",
+        "the import cannot run this statement ({}): remove it from the dump, and run it through a router afterwards",
         String::from_utf8_lossy(&summary)
     )
 }

@@ -1,4 +1,5 @@
-//! Follows the SET statements of a dump. It keeps the settings that change what a text means, and what a whole file has to close.
+//! Tracks the session state of a dump: the SET statements that change how its SQL is interpreted, and the transactions
+//! and locks that a complete file must close.
 
 use std::collections::BTreeMap;
 
@@ -72,13 +73,13 @@ impl Settings {
             .all(|c| c.is_ascii_alphanumeric() || "_,+-:/".contains(c))
         {
             return Err(format!(
-                "{name} is set to an expression: write its value there"
+                "{name} is set to an expression: replace it with a literal value"
             ));
         }
         match self.options().charset {
             ClientCharset::AsciiSafe | ClientCharset::Latin | ClientCharset::Dos => Ok(()),
             _ => Err(format!(
-                "the character set {text} cannot be read: dump with --default-character-set=utf8mb4"
+                "the character set {text} is not supported: dump with --default-character-set=utf8mb4"
             )),
         }
     }
@@ -193,7 +194,7 @@ impl Session {
             Some("no COMMIT ends its last transaction")
         } else if self.awaits_end || self.is_locked {
             Some(
-                "it lacks the closing statements of a dump (if you know that it is whole, add a last line `-- Dump completed`)",
+                "it lacks the closing statements of a dump (if you know that it is complete, add a last line `-- Dump completed`)",
             )
         } else {
             None

@@ -1,4 +1,4 @@
-//! What a whole dump holds, found out before anything is loaded.
+//! Scans a whole dump before anything is loaded, to find its definitions, row counts and problems.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -72,7 +72,7 @@ impl Survey {
                     Item::DropDatabase(name) => {
                         let is_filled = !survey.definitions.is_empty() || !survey.contents.is_empty();
                         if is_filled && survey.databases.contains(&name) && dump.takes(Some(&name)) {
-                            let why = "the dump drops the database that it has filled: remove the statements before this one";
+                            let why = "the dump drops the database after loading it: remove the statements before this one";
                             survey.remark(Severity::Obstacle, format!("{}: {why}", place(line)));
                         }
                     }
@@ -174,7 +174,7 @@ impl Survey {
     }
 
     fn judge_order(&mut self, dump: &Dump) {
-        let advice = "name the file with the schema first";
+        let advice = "give the schema file first";
         let Some(reason) = self.order.reason.clone() else {
             let early = &self.order.early;
             let is_idle = |it: &&Definition| {
@@ -201,8 +201,7 @@ impl Survey {
             self.remark(Severity::Obstacle, message);
         }
         if dump.parts.iter().any(|it| !it.has_order) {
-            let message =
-                "a folder of mydumper or MySQL Shell cannot run in order: import it alone";
+            let message = "a mydumper or MySQL Shell folder cannot be combined with files that must run in order: import it separately";
             self.remark(Severity::Obstacle, message.to_owned());
         }
         self.remark(
@@ -230,12 +229,12 @@ impl Survey {
         if found < noted {
             self.remark(
                 Severity::Obstacle,
-                format!("table {table} has {found} rows in the folder, and mydumper wrote {noted}: copy the whole folder, or correct `metadata` if you removed rows"),
+                format!("table {table} has {found} rows in the folder, but mydumper wrote {noted}: copy the whole folder, or correct `metadata` if you removed rows"),
             );
         } else if found == 0 && !self.definitions.iter().any(|it| it.name == table) {
             self.remark(
                 Severity::Different,
-                format!("table {table} is listed in `metadata`, and the folder has no file for it"),
+                format!("table {table} is listed in `metadata`, but the folder has no file for it"),
             );
         }
     }
@@ -250,7 +249,7 @@ impl Survey {
             let names = Vec::from_iter(self.databases.iter().map(String::as_str)).join(", ");
             self.remark(
                 Severity::Obstacle,
-                format!("a keyspace takes one database: name one of {names} with --database"),
+                format!("a keyspace holds one database: choose one of {names} with --database"),
             );
             self.definitions.clear();
             self.contents.clear();
@@ -258,8 +257,7 @@ impl Survey {
         {
             self.remark(
                 Severity::Obstacle,
-                "the dump has no tables and no rows: see whether its tool ended with an error"
-                    .to_owned(),
+                "the dump has no tables and no rows: check whether the dump tool failed".to_owned(),
             );
         }
     }
@@ -279,8 +277,7 @@ impl Survey {
             1 => format!("{first} is"),
             count => format!("{count} files, such as {first}, are"),
         };
-        let message =
-            format!("{files} empty: see whether the dump or its copy ended with an error");
+        let message = format!("{files} empty: check whether dumping or copying failed");
         self.remark(Severity::Different, message);
         Ok(())
     }

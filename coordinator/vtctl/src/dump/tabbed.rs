@@ -1,4 +1,5 @@
-//! The rows of a MySQL Shell dump: one in a line, tabs between the values, described by a JSON file for each table.
+//! Reads the data files of a MySQL Shell dump: one row per line, with tab-separated values, described by a JSON file
+//! for each table.
 
 use std::collections::BTreeMap;
 
@@ -55,7 +56,7 @@ impl Tabbed {
     pub fn add(&self, line: &[u8], rows: &mut Rows) -> Result<(), String> {
         let line = line
             .strip_suffix(b"\n")
-            .ok_or("the file is cut off: make the dump again")?;
+            .ok_or("the file is truncated: make the dump again")?;
         let fields = line.split(|byte| *byte == b'\t');
         let (found, wanted) = (fields.clone().count(), self.columns.len());
         if found != wanted {

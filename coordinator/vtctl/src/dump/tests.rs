@@ -1,4 +1,4 @@
-//! Dumps as their tools write them, and as they arrive when something went wrong.
+//! Tests with dumps as their tools write them, and with truncated or damaged ones.
 
 mod order;
 
@@ -142,7 +142,7 @@ fn a_file_must_close_what_it_has_opened() {
         let text = format!("{start}\nCREATE TABLE t (a INT);\nINSERT INTO t VALUES (1);\n");
         let error = Survey::of(&piped(&text), &mut |_| {}).unwrap_err();
         assert!(
-            format!("{error:#}").contains("cut off"),
+            format!("{error:#}").contains("truncated"),
             "{text}: {error:#}"
         );
         assert_eq!(survey(&piped(text + end)).remarks.first(), None, "{end}");
@@ -253,7 +253,7 @@ fn what_does_not_fit_is_told() {
         (
             "INSERT INTO `full` VALUES (1, 2);",
             Obstacle,
-            "has rows already",
+            "already has rows",
         ),
         ("INSERT INTO fires VALUES (1, 2);", Obstacle, "triggers"),
         (
@@ -370,7 +370,10 @@ fn folders_of_mysql_shell_are_read() {
     for damaged in ["", first, &rows.replace('\n', "\r\n")] {
         let files = [&files[..5], &[("old@t@@0.tsv", damaged)]].concat();
         let error = format!("{:#}", of_folder(&files).unwrap_err());
-        let said = format!("it has {} bytes, and MySQL Shell wrote 21", damaged.len());
+        let said = format!(
+            "the file has {} bytes, but MySQL Shell wrote 21",
+            damaged.len()
+        );
         assert!(error.contains(&said), "{error}");
     }
 }

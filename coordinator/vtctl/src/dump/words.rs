@@ -1,4 +1,4 @@
-//! The tokens of one statement of a dump, by their number.
+//! Gives indexed access to the tokens of one statement of a dump.
 
 use std::collections::BTreeSet;
 

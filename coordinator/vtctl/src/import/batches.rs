@@ -1,5 +1,5 @@
-//! Shares the tables of a dump among readers. Each reads from the dump's start and takes the tables that nobody has taken yet, so
-//! several tables load at once even from one compressed file.
+//! Distributes the tables of a dump among readers. Each reader starts at the beginning of the dump and takes the tables
+//! that no other reader has taken, so several tables load in parallel even from one compressed file.
 
 use std::{
     cell::RefCell,

@@ -1,4 +1,5 @@
-//! Whether a dump fits a keyspace as it is: what is in the way, what cannot come, what will be different.
+//! Checks a dump against the current state of a keyspace: what blocks the import, what must be skipped, and what will
+//! differ from the dump.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,7 +9,7 @@ use crate::dump::{Definition, Severity, Survey, Thing};
 
 /// All its rows would go to the first shard, and could not be spread later. So an empty one is refused as well.
 const NOT_IN_VSCHEMA: &str =
-    "is not in the vschema: say with `vtctl vschema apply` how it is sharded";
+    "is not in the vschema: define how it is sharded with `vtctl vschema apply`";
 
 /// What a keyspace has of the tables that a dump names.
 #[derive(Debug, Default)]
@@ -39,14 +40,14 @@ pub(super) fn numbered(names: &[String], extras: &[String]) -> Option<(Vec<Strin
 }
 
 pub(super) fn kept(what: &str) -> String {
-    format!("{what} is there already and keeps its definition")
+    format!("{what} already exists and keeps its definition")
 }
 
 /// The remark for a statement that MySQL refused because something of that name exists.
 pub(super) fn skipped(definition: &Definition, error: &anyhow::Error) -> String {
     match definition.thing {
         Thing::Keys => format!(
-            "an ALTER TABLE or CREATE INDEX for table {} was refused with all its clauses ({error:#}): compare the table with the dump",
+            "an ALTER TABLE or CREATE INDEX for table {} failed, so none of its clauses was applied ({error:#}): compare the table with the dump",
             definition.table
         ),
         thing => kept(&format!("{} {}", thing.word(), definition.name)),
@@ -73,7 +74,7 @@ pub fn judge(
             _ if is_there && definition.involves_others => survey.remark(
                 Severity::Obstacle,
                 format!(
-                    "{what} is there already, and the dump makes it from another table: drop it"
+                    "{what} already exists, and the dump creates it from another table: drop it"
                 ),
             ),
             Some(_) if is_there => survey.remark(Severity::Different, kept(&what)),
@@ -82,7 +83,7 @@ pub fn judge(
             }
             Some(why) if is_table => survey.remark(
                 Severity::Obstacle,
-                format!("{what}: {why}. Make the table yourself, and the import fills it"),
+                format!("{what}: {why}. Create the table yourself, and the import will fill it"),
             ),
             Some(why) => survey.remark(Severity::LeftOut, format!("{what}: {why}")),
             None => {
@@ -141,16 +142,16 @@ fn obstacle(
         return Some(NOT_IN_VSCHEMA);
     }
     match (columns, present.tables.get(table)) {
-        (None, None) => Some("has rows and no definition: name the file with the schema too"),
+        (None, None) => Some("has rows but no definition: give the schema file too"),
         _ if present.is_resumed => None,
         _ if present.filled.contains(table) => {
-            Some("has rows already: drop it, or import into another keyspace")
+            Some("already has rows: drop it, or import into another keyspace")
         }
         _ if present.triggered.contains(table) => Some(
             "has triggers, which would change the rows: drop it, and import schema and rows in one command",
         ),
         (Some(dumped), Some(there)) if names(dumped) != names(there) => {
-            Some("is there with other columns than in the dump: drop it")
+            Some("already exists with other columns than in the dump: drop it")
         }
         _ => None,
     }

@@ -1,4 +1,4 @@
-//! A session at a router that comes back after a failover or the router's restart.
+//! A session at a router that reconnects after a failover or a restart of the router.
 
 use std::time::{Duration, Instant};
 
@@ -94,11 +94,12 @@ impl Link {
             connection.query(sql).await
         };
         let answer = tokio::time::timeout(STATEMENT_TIME_MAX, work).await;
-        let rows: anyhow::Result<Vec<Row>> = match answer.context("the router does not answer")? {
-            Err(mysql_async::Error::Server(error)) => Err(error.into()),
-            Err(error) => return Err(Failure::new(Kind::Unreachable, error).into()),
-            Ok(rows) => Ok(rows),
-        };
+        let rows: anyhow::Result<Vec<Row>> =
+            match answer.context("timed out waiting for the router")? {
+                Err(mysql_async::Error::Server(error)) => Err(error.into()),
+                Err(error) => return Err(Failure::new(Kind::Unreachable, error).into()),
+                Ok(rows) => Ok(rows),
+            };
         self.session = Some((connection, known));
         rows
     }
@@ -149,6 +150,6 @@ impl Link {
     pub async fn number(&mut self, sql: &str) -> anyhow::Result<u64> {
         let rows = self.ask(sql).await?;
         let number = rows.first().and_then(|row| row.get_opt(0)?.ok());
-        number.with_context(|| format!("no number in the answer to {sql}"))
+        number.with_context(|| format!("{sql} returned no number"))
     }
 }

@@ -1,5 +1,5 @@
-//! Runs a dump statement by statement in one session, as the `mysql` client would. Nothing is repeated: user variables and open
-//! transactions end with the session, and a statement whose outcome is unknown may have run.
+//! Runs a dump statement by statement in one session, as the `mysql` client would. Nothing is retried: user variables
+//! and open transactions end with the session, and a statement whose outcome is unknown may have run.
 
 use std::{
     collections::BTreeSet,
@@ -27,7 +27,7 @@ impl Import<'_> {
             let kind = error
                 .downcast_ref::<Failure>()
                 .map_or(Kind::Failed, |it| it.kind);
-            let next = "an import that runs in order cannot resume: fix that, drop the tables that it has made, and run the command again";
+            let next = "an import that runs in order cannot resume: fix the cause, drop the tables that it created, and run the command again";
             return Err(Failure::new(kind, format!("{error:#}")).next(next).into());
         }
         self.count_rows().await
@@ -71,7 +71,7 @@ impl Import<'_> {
                     let writes = matches!(step.effect, Effect::Insert(_) | Effect::Change);
                     (step.settings.in_order(), step.sql, writes)
                 }
-                _ => bail!("{place}: this is no statement"),
+                _ => bail!("{place}: this is not a statement"),
             };
             let warning = run(
                 &mut session,

@@ -1,4 +1,4 @@
-//! The replicas of a keyspace during an import: who is late, and when all have the rows.
+//! Watches a keyspace's replicas during an import: finds those that lag, and waits until all have the rows.
 
 use std::time::{Duration, Instant};
 
@@ -84,7 +84,7 @@ impl Replicas<'_> {
                         survey.remark(
                             Severity::Different,
                             format!(
-                                "{} is not heard, and gets the rows when it is back",
+                                "{} is not connected; it will get the rows when it is back",
                                 tablet.alias
                             ),
                         );
@@ -97,7 +97,7 @@ impl Replicas<'_> {
                 }
                 anyhow::ensure!(
                     moved.elapsed() < self.patience,
-                    "a tablet of {name} does not get the rows; `vtctl replica-set show {name}` says why"
+                    "a tablet of {name} is not catching up; `vtctl replica-set show {name}` says why"
                 );
                 progress.step(&format!(
                     "waiting until all tablets of {name} have the rows"

@@ -58,7 +58,7 @@ impl Import<'_> {
             .keys()
             .filter(|_| self.present.is_resumed)
         {
-            progress.count("counting the rows that are there already");
+            progress.count("counting the existing rows");
             found.insert(table.clone(), settled_count(&mut self.link, table).await?);
         }
         let may_write = watch::Sender::new(self.replicas.late().await.is_none());

@@ -1,4 +1,5 @@
-//! A CA: made here or brought by the user, and the certificates that it signs. Nothing is written here.
+//! A certificate authority, generated here or supplied by the user, and the certificates that it signs. This module
+//! writes no files.
 
 use std::{
     fs,
@@ -34,7 +35,8 @@ pub struct Authority {
 impl Authority {
     /// A new one.
     pub fn new() -> anyhow::Result<Self> {
-        let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).context("make a key")?;
+        let key =
+            KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).context("cannot generate a key")?;
         let mut params = CertificateParams::default();
         // Two CAs that are accepted at the same time must not have the same name.
         params.distinguished_name = DistinguishedName::new();
@@ -45,7 +47,10 @@ impl Authority {
         let now = SystemTime::now();
         params.not_before = (now - CLOCK_SKEW).into();
         params.not_after = (now + days(AUTHORITY_DAYS)).into();
-        let certificate = params.self_signed(&key).context("make a CA")?.pem();
+        let certificate = params
+            .self_signed(&key)
+            .context("cannot create a CA")?
+            .pem();
         Ok(Self { certificate, key })
     }
 
@@ -53,11 +58,14 @@ impl Authority {
     pub fn load(certificate: &Path, key: &Path) -> anyhow::Result<Self> {
         let read = |path: &Path| {
             let text = fs::read_to_string(path).map(|text| unmarked(&text).to_owned());
-            text.with_context(|| format!("read {}", path.display()))
+            text.with_context(|| format!("cannot read {}", path.display()))
         };
         let mode = fs::metadata(key).map_or(0, |it| it.permissions().mode());
         if mode & 0o077 != 0 {
-            let message = format!("others may read the CA's key {}", key.display());
+            let message = format!(
+                "the CA's key {} is accessible to other users",
+                key.display()
+            );
             return Err(Failure::new(Kind::Usage, message)
                 .next(format!("chmod 0600 {}", key.display()))
                 .into());
@@ -66,11 +74,19 @@ impl Authority {
         let unusable = |path: &Path, what: &str| {
             Failure::new(Kind::Usage, format!("{} {what}", path.display()))
         };
-        let key = KeyPair::from_pem(&text)
-            .map_err(|_| unusable(key, "holds no private key in PEM (PKCS #8) that can sign"))?;
+        let key = KeyPair::from_pem(&text).map_err(|_| {
+            unusable(
+                key,
+                "does not contain a signing key in PEM (PKCS #8) format",
+            )
+        })?;
         let certificate_text = read(certificate)?;
-        Issuer::from_ca_cert_pem(&certificate_text, &key)
-            .map_err(|_| unusable(certificate, "holds no certificate of a CA in PEM"))?;
+        Issuer::from_ca_cert_pem(&certificate_text, &key).map_err(|_| {
+            unusable(
+                certificate,
+                "does not contain a CA certificate in PEM format",
+            )
+        })?;
         Ok(Self {
             certificate: certificate_text,
             key,
@@ -96,7 +112,7 @@ impl Authority {
                 if is {
                     Ok(())
                 } else {
-                    Err("it is no CA".to_owned())
+                    Err("the certificate is not a CA certificate".to_owned())
                 }
             });
         match accepted.and(is_authority) {
@@ -105,14 +121,15 @@ impl Authority {
                 Kind::Usage,
                 format!("this CA cannot be used: {what}"),
             )
-            .next("its certificate must be a CA's (basicConstraints, keyCertSign), still valid, and the key its own")
+            .next("use a CA certificate (basicConstraints, keyCertSign) that is still valid, with its matching key")
             .into()),
         }
     }
 
     /// A new key and its certificate, in PEM.
     pub fn issue(&self, request: &Request) -> anyhow::Result<(String, String)> {
-        let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).context("make a key")?;
+        let key =
+            KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).context("cannot generate a key")?;
         let mut params = CertificateParams::default();
         params.distinguished_name = DistinguishedName::new();
         let subject = &mut params.distinguished_name;
@@ -137,8 +154,10 @@ impl Authority {
         // A certificate is worth nothing after its CA.
         params.not_after = (now + request.valid).min(end).into();
         let issuer =
-            Issuer::from_ca_cert_pem(&self.certificate, &self.key).context("read the CA")?;
-        let certificate = params.signed_by(&key, &issuer).context("sign")?;
+            Issuer::from_ca_cert_pem(&self.certificate, &self.key).context("cannot read the CA")?;
+        let certificate = params
+            .signed_by(&key, &issuer)
+            .context("cannot sign the certificate")?;
         Ok((certificate.pem(), key.serialize_pem()))
     }
 
@@ -162,11 +181,12 @@ fn hosts(hosts: &[String]) -> anyhow::Result<Vec<SanType>> {
         let text = host.as_str().try_into().ok();
         match text.filter(|_| !host.is_empty() && host.chars().all(good)) {
             Some(text) => Ok(SanType::DnsName(text)),
-            None => Err(
-                Failure::new(Kind::Usage, format!("'{host}' is no host of a certificate"))
-                    .next("write a name as in db1.example or an address as in 10.0.0.1, without a port")
-                    .into(),
-            ),
+            None => Err(Failure::new(
+                Kind::Usage,
+                format!("'{host}' is not a valid host for a certificate"),
+            )
+            .next("write a name as in db1.example or an address as in 10.0.0.1, without a port")
+            .into()),
         }
     };
     hosts.iter().map(name).collect()

@@ -1,4 +1,5 @@
-//! Files of the PKI: for their owner alone where they are secret, whole and on the disk before anybody sees them.
+//! Writes the files of the PKI. Secret files are readable only by their owner, and each file is complete and flushed
+//! before it becomes visible.
 
 use std::{
     fs::{self, DirBuilder, File, OpenOptions, TryLockError},
@@ -14,12 +15,12 @@ use crate::failure::{Failure, Kind};
 /// Makes a directory that only its owner enters, with those above it.
 pub(super) fn make_dir(path: &Path) -> anyhow::Result<()> {
     let made = DirBuilder::new().recursive(true).mode(0o700).create(path);
-    made.with_context(|| format!("make the directory {}", path.display()))
+    made.with_context(|| format!("cannot create the directory {}", path.display()))
 }
 
 /// Writes a file whole and flushes it and its directory.
 pub(super) fn write(path: &Path, mode: u32, text: &str) -> anyhow::Result<()> {
-    let context = || format!("write {}", path.display());
+    let context = || format!("cannot write {}", path.display());
     let fresh = path.with_extension("new");
     // What a crash left.
     let _ = fs::remove_file(&fresh);
@@ -46,17 +47,17 @@ pub(super) fn lock(dir: &Path) -> anyhow::Result<File> {
         .write(true)
         .mode(0o600)
         .open(&path);
-    let file = open.with_context(|| format!("open {}", path.display()))?;
+    let file = open.with_context(|| format!("cannot open {}", path.display()))?;
     match file.try_lock() {
         Ok(()) => Ok(file),
         Err(TryLockError::WouldBlock) => {
-            let message = format!("another vtctl works on the PKI in {}", dir.display());
+            let message = format!("another vtctl is using the PKI in {}", dir.display());
             Err(Failure::new(Kind::Refused, message)
-                .next("wait until it has ended")
+                .next("wait until it has finished")
                 .into())
         }
         Err(TryLockError::Error(error)) => {
-            Err(error).with_context(|| format!("lock {}", path.display()))
+            Err(error).with_context(|| format!("cannot lock {}", path.display()))
         }
     }
 }

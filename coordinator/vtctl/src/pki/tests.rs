@@ -1,4 +1,4 @@
-//! A life of a PKI: made, issued from, rotated, its CA replaced; and what is refused on the way.
+//! Tests of a PKI's life cycle (creation, issuing, renewal, CA replacement), and of what it refuses.
 
 use std::os::unix::fs::PermissionsExt as _;
 

@@ -1,4 +1,4 @@
-//! On what a mysqld 9.7 wrote: a table, rows of many types, rows that were compressed, and a transaction with a tag.
+//! Tests on a binary log of mysqld 9.7: a table, rows of many types, compressed rows, and a tagged transaction.
 
 use serde_json::{Value, json};
 

@@ -1,5 +1,6 @@
-//! Whether a topology keeps the rules: every name that is used exists, every range of ids is owned once, every primary and acker is
-//! a tablet of its replica set. All mistakes at once, each with the path of what is wrong. Nothing is asked or changed.
+//! Validates a topology: every referenced name exists, every keyspace id belongs to exactly one shard, and every
+//! primary and acker is a tablet of its replica set. It reports all errors at once, each with its path, and does no
+//! I/O.
 
 use std::{collections::BTreeMap, fmt::Display, str::FromStr};
 
@@ -29,7 +30,7 @@ pub fn check(topology: &Topology) -> Vec<Mistake> {
         mistakes: Vec::new(),
     };
     if topology.format != FORMAT && topology.format != FORMAT_WITH_BACKUPS {
-        let what = format!("'{}' is not known: write {FORMAT}", topology.format);
+        let what = format!("unknown format '{}': use {FORMAT}", topology.format);
         checker.add("format", what);
     }
     for name in topology.cells.keys() {
@@ -95,7 +96,7 @@ impl Checker<'_> {
             let spec: Result<serde_json::Value, _> = serde_json::from_str(&vschema.spec);
             if let Err(error) = spec {
                 let path = format!("{path}.vschema.{table}.spec");
-                self.add(&path, format!("it is not JSON: {error}"));
+                self.add(&path, format!("invalid JSON: {error}"));
             }
         }
     }
@@ -110,7 +111,7 @@ impl Checker<'_> {
         self.parse::<ReplicaSetName>(path, name);
         let at = |field: &str| format!("{path}.{field}");
         if set.acks == 0 {
-            self.add(&at("acks"), "at least 1 must stand behind each write");
+            self.add(&at("acks"), "must be at least 1");
         }
         let (needs_primary, needs_candidate) = match set.phase.as_str() {
             "forming" | "revoking" => (false, false),
@@ -118,7 +119,7 @@ impl Checker<'_> {
             "switching" => (true, true),
             other => {
                 let what = format!(
-                    "'{other}' is not known: write forming, stable, switching, revoking or establishing"
+                    "unknown phase '{other}': use forming, stable, switching, revoking or establishing"
                 );
                 self.add(&at("phase"), what);
                 (set.primary.is_some(), set.candidate.is_some())
@@ -137,7 +138,7 @@ impl Checker<'_> {
             if set.primary.as_ref() == Some(acker) {
                 self.add(
                     &path,
-                    format!("{acker} is the primary: it cannot acknowledge itself"),
+                    format!("{acker} is the primary, so it cannot be an acker"),
                 );
             }
         }
@@ -150,7 +151,7 @@ impl Checker<'_> {
             if before.is_some_and(|before| before >= finished.epoch) || finished.epoch >= set.epoch
             {
                 let what = format!(
-                    "{} must be above the one before and below the set's own, {}",
+                    "epoch {} must be greater than the previous entry's and less than the current epoch, {}",
                     finished.epoch, set.epoch
                 );
                 self.add(&format!("{path}.epoch"), what);
@@ -163,12 +164,15 @@ impl Checker<'_> {
     fn member(&mut self, path: &str, set: &str, alias: Option<&str>, needed: bool) {
         let Some(alias) = alias else {
             if needed {
-                self.add(path, "it is missing in this phase");
+                self.add(path, "is required in this phase");
             }
             return;
         };
         if !needed {
-            self.add(path, format!("{alias} has no part in this phase"));
+            self.add(
+                path,
+                format!("must not be set in this phase, but is {alias}"),
+            );
         }
         match self.topology.tablets.get(alias) {
             None => self.add(path, format!("there is no tablet '{alias}'")),
@@ -195,7 +199,7 @@ impl Checker<'_> {
             self.add(path, format!("there is no cell '{}'", alias.cell()));
         }
         if !["replica", "rdonly"].contains(&tablet.kind.as_str()) {
-            let what = format!("'{}' is not known: write replica or rdonly", tablet.kind);
+            let what = format!("unknown kind '{}': use replica or rdonly", tablet.kind);
             self.add(&at("kind"), what);
         }
         self.needs_replica_set(&at("replica_set"), &tablet.replica_set);
@@ -213,7 +217,7 @@ impl Checker<'_> {
         }
         if !["pending", "done", "failed"].contains(&change.status.as_str()) {
             let what = format!(
-                "'{}' is not known: write pending, done or failed",
+                "unknown status '{}': use pending, done or failed",
                 change.status
             );
             self.add(&format!("{path}.status"), what);
@@ -224,7 +228,7 @@ impl Checker<'_> {
         self.address(&format!("{path}.address"), &coordinator.address);
         if !["voter", "leaving"].contains(&coordinator.standing.as_str()) {
             let what = format!(
-                "'{}' is not known: write voter or leaving",
+                "unknown standing '{}': use voter or leaving",
                 coordinator.standing
             );
             self.add(&format!("{path}.standing"), what);
@@ -235,7 +239,7 @@ impl Checker<'_> {
         let parts = text.rsplit_once(':').filter(|(host, _)| !host.is_empty());
         let port = parts.and_then(|(_, port)| port.parse::<u16>().ok());
         if port.is_none_or(|port| port == 0) {
-            self.add(path, format!("'{text}' is no host:port"));
+            self.add(path, format!("'{text}' is not of the form host:port"));
         }
     }
 
@@ -250,7 +254,7 @@ impl Checker<'_> {
         let mut seen: BTreeMap<&String, String> = BTreeMap::new();
         for (path, address) in mysql.chain(coordinators) {
             if let Some(first) = seen.get(address) {
-                let what = format!("{address} is taken by {first}");
+                let what = format!("{address} is already used by {first}");
                 self.add(&path, what);
             } else {
                 seen.insert(address, path);
@@ -261,7 +265,7 @@ impl Checker<'_> {
             .values()
             .map(|it| it.standing.as_str());
         if !topology.coordinators.is_empty() && !standings.any(|standing| standing == "voter") {
-            self.add("coordinators", "nobody votes");
+            self.add("coordinators", "no coordinator is a voter");
         }
     }
 }

@@ -1,4 +1,5 @@
-//! The document: every kind of record goes in and comes back, and each broken rule is told with its path.
+//! Tests of the topology document: every kind of record survives a round trip, and each error is reported with its
+//! path.
 
 use vt_proto::wire::{Record, RecordValue};
 

@@ -1,4 +1,4 @@
-//! Stores, policies, backups and restores as they are printed, and as they stand in the topology's document.
+//! Stores, backup policies, backups and restores, as they are printed and as they appear in a topology export.
 
 use indicatif::BinaryBytes;
 use serde::{Deserialize, Serialize};
@@ -104,10 +104,9 @@ impl Policy {
             .filter(|it| it.0 > 0)
             .map(|(count, word)| format!(", {count} {word}"))
             .collect();
-        let log = self
-            .log
-            .as_ref()
-            .map_or("no archive".to_owned(), |log| format!("archive of {log}"));
+        let log = self.log.as_ref().map_or("no archive".to_owned(), |log| {
+            format!("binary log kept for {log}")
+        });
         format!(
             "store {}; {schedule}; keeps {}{}; {log}",
             self.store,

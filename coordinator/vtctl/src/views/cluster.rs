@@ -1,4 +1,4 @@
-//! The coordinators and what they agree on.
+//! The output of `vtctl cluster show`: the cluster's identity, its Raft state and its coordinators.
 
 use serde::Serialize;
 use vt_proto::wire;
@@ -68,7 +68,7 @@ impl Cluster {
                 it.matched_index.to_string(),
             ]
         });
-        let headers = ["COORDINATOR", "ADDRESS", "STATE", "SEEN", "LOG INDEX"];
+        let headers = ["COORDINATOR", "ADDRESS", "STATE", "LAST SEEN", "LOG INDEX"];
         format!("{}\n\n{}", list(&items), table(headers, rows))
     }
 }

@@ -1,4 +1,4 @@
-//! The coordinators' group: who is in it and who should be, and what each member says of itself.
+//! The coordinators' Raft group: its membership, pending changes, and the status that each member reports.
 
 use std::collections::BTreeMap;
 
@@ -84,10 +84,10 @@ impl Group {
                 ),
             ]
         });
-        let headers = ["COORDINATOR", "ADDRESS", "PART", "LOG INDEX", "HEARD"];
+        let headers = ["COORDINATOR", "ADDRESS", "ROLE", "LOG INDEX", "LAST SEEN"];
         let mut text = format!("{}\n\n{}", list(&items), table(headers, rows));
         if let Some(waits_for) = &self.waits_for {
-            text.push_str(&format!("\n\nwaits: {waits_for}"));
+            text.push_str(&format!("\n\nwaiting: {waits_for}"));
         }
         text
     }
@@ -229,7 +229,9 @@ impl Statuses {
                 say("its disk is full: free space in its data directory");
             }
             if it.disk_stalled {
-                say("its disk does not answer: another member leads meanwhile; look at the device");
+                say(
+                    "its disk is not responding: another coordinator leads meanwhile; check the device",
+                );
             }
             if let Some(waits_for) = &it.waits_for {
                 say(waits_for);
@@ -239,7 +241,10 @@ impl Statuses {
             text.push_str(&format!("\n\nDIFFERENT STATES at log index {index}:"));
             for (hash, members) in hashes {
                 let members = Vec::from_iter(members.iter().map(u64::to_string));
-                text.push_str(&format!("\n  {hash} at {}", members.join(", ")));
+                text.push_str(&format!(
+                    "\n  state hash {hash} on coordinators {}",
+                    members.join(", ")
+                ));
             }
         }
         text
@@ -282,12 +287,12 @@ mod tests {
     fn a_group_fits_a_terminal() {
         let text = group().text();
         let expected = [
-            "COORDINATOR  ADDRESS            PART     LOG INDEX  HEARD",
+            "COORDINATOR  ADDRESS            ROLE     LOG INDEX  LAST SEEN",
             "1            db1.example:15100  leader   1234       40 ms ago",
             "2            db2.example:15100  leaving  1234       40 ms ago",
             "4            db4.example:15100  joining  -          -",
             "",
-            "waits: coordinator 4 has not joined",
+            "waiting: coordinator 4 has not joined",
         ];
         let lines: Vec<_> = text.lines().skip(4).collect();
         assert_eq!(lines, expected);

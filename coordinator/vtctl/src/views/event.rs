@@ -1,4 +1,4 @@
-//! Entries of the audit: what was decided, about whom, on what evidence.
+//! Entries of the audit log: the decision or change, its subject and its evidence.
 
 use chrono::{DateTime, SecondsFormat, Utc};
 use serde::Serialize;

@@ -1,4 +1,4 @@
-//! A keyspace and where its shards live; its vschema.
+//! A keyspace with the replica set of each shard, and its vschema.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Transactions that returning primaries had to give up, as the hosts keep them.
+//! The output of `vtctl lost list`: unacknowledged transactions of former primaries, as saved on their hosts.
 
 use serde::Serialize;
 use vt_proto::wire;
@@ -97,7 +97,7 @@ pub fn text(lost: &Lost) -> String {
         "TABLET",
         "TRANSACTIONS",
         "BYTES",
-        "CUT",
+        "SAVED AT",
         "GTIDS",
     ];
     let row = |kept: &Kept| {
@@ -112,7 +112,7 @@ pub fn text(lost: &Lost) -> String {
         ]
     };
     let mut text = match lost.kept.is_empty() {
-        true => "nothing is kept".to_owned(),
+        true => "no lost transactions are saved".to_owned(),
         false => table(headers, lost.kept.iter().map(row)),
     };
     for kept in &lost.kept {
@@ -126,11 +126,13 @@ pub fn text(lost: &Lost) -> String {
         ));
     }
     for (tablet, more) in &lost.more {
-        text.push_str(&format!("\n{tablet} keeps {more} more, older ones"));
+        text.push_str(&format!(
+            "\n{tablet} has {more} older entries that are not listed"
+        ));
     }
     for tablet in &lost.unheard {
         text.push_str(&format!(
-            "\nwhat {tablet} keeps is not known: its agent was not heard"
+            "\n{tablet} could not be checked: its agent has not reported"
         ));
     }
     text
@@ -163,8 +165,8 @@ mod tests {
         for words in [
             "main         3      zone1-100  2             612",
             "on the host of zone1-100: /var/lib/vitrail/lost/3-aaaaaaaa (tail.txt has the rows)",
-            "zone1-100 keeps 4 more",
-            "what zone1-102 keeps is not known",
+            "zone1-100 has 4 older entries",
+            "zone1-102 could not be checked",
         ] {
             assert!(shown.contains(words), "{words} in\n{shown}");
         }
@@ -172,6 +174,6 @@ mod tests {
         assert_eq!(json["kept"][0]["tablet"], "zone1-100");
         assert_eq!(json["kept"][0]["transactions"], 2);
         let others = Lost::of(&tablets, Some("other"));
-        assert_eq!(text(&others), "nothing is kept");
+        assert_eq!(text(&others), "no lost transactions are saved");
     }
 }

@@ -1,4 +1,4 @@
-//! A kind of statement that ran at routers.
+//! The routers' statistics for one normalized statement: parsing, merging and printing them.
 
 use std::collections::BTreeMap;
 
@@ -44,12 +44,13 @@ impl TryFrom<Row> for Query {
     fn try_from(row: Row) -> anyhow::Result<Self> {
         let text = |name: &str| {
             let value: Option<Vec<u8>> = row.get(name);
-            let bytes = value.with_context(|| format!("the router names no {name}"))?;
+            let bytes =
+                value.with_context(|| format!("the router's result has no column {name}"))?;
             anyhow::Ok(String::from_utf8_lossy(&bytes).into_owned())
         };
         let number = |name: &str| {
             let value: Option<u64> = row.get_opt(name).and_then(Result::ok);
-            value.with_context(|| format!("the router gives no number as {name}"))
+            value.with_context(|| format!("the router's result has no number in column {name}"))
         };
         let count = number("Count")?;
         Ok(Self {

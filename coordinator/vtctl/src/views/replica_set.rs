@@ -1,4 +1,4 @@
-//! A replica set: where it stands and its tablets.
+//! A replica set as it is printed: its phase, durability policy and tablets.
 
 use serde::Serialize;
 use vt_proto::wire;
@@ -80,12 +80,12 @@ impl Follows {
         items.extend(
             self.in_the_way
                 .iter()
-                .map(|why| ("in the way", why.clone())),
+                .map(|why| ("before opening", why.clone())),
         );
         if self.in_the_way.is_empty() {
             items.push((
-                "in the way",
-                format!("nothing: `vtctl replica-set open {set}`"),
+                "before opening",
+                format!("nothing to wait for; run `vtctl replica-set open {set}`"),
             ));
         }
         items
@@ -106,7 +106,9 @@ impl From<wire::ReplicaSetView> for ReplicaSet {
         let durability = durability(&set);
         let absent = absent(&set);
         let (phase, phase_detail) = phase(set.phase);
-        let following = follows.as_ref().map(|it| format!("behind {}", it.server));
+        let following = follows
+            .as_ref()
+            .map(|it| format!("while following {}", it.server));
         let phase_detail = phase_detail.or(absent).or(following);
         let finished = |it: wire::FinishedEpoch| FinishedEpoch {
             epoch: it.epoch,
@@ -153,13 +155,15 @@ fn absent(set: &wire::ReplicaSet) -> Option<String> {
     let leaving = set.leaving.as_ref();
     if let Some(wire::Leaving { acker, silent }) = leaving {
         let step = match silent {
-            true => "it acknowledges nothing any more, and others confirm what it had",
-            false if set.locked_out.contains(acker) => {
-                "the primary locks it out, since its agent does not answer"
+            true => {
+                "it has stopped acknowledging, and the others are confirming the writes that it had"
             }
-            false => "it is to prove that it acknowledges nothing any more",
+            false if set.locked_out.contains(acker) => {
+                "the primary is locking it out, because its agent does not answer"
+            }
+            false => "waiting for it to confirm that it has stopped acknowledging",
         };
-        words.push(format!("and lost acker {acker} leaves: {step}"));
+        words.push(format!("and removing the lost acker {acker}: {step}"));
     }
     let others = set.locked_out.iter();
     let others = others.filter(|alias| leaving.is_none_or(|it| it.acker != **alias));
@@ -200,14 +204,14 @@ fn durability(set: &wire::ReplicaSet) -> String {
             .collect();
         if !near.is_empty() {
             text.push_str(&format!(
-                "; not yet: {} still acknowledges",
+                "; not in effect yet: {} still acknowledges",
                 near.join(", ")
             ));
         }
     }
     if let Some(raising) = &set.raising {
         text.push_str(&format!(
-            "; {} are asked for and not there yet",
+            "; raising to {} acks, not in effect yet",
             raising.acks
         ));
     }
@@ -222,7 +226,7 @@ impl ReplicaSet {
             if self.follows.is_some() && self.tablets.iter().all(|it| it.connected) {
                 return None;
             }
-            let known = format!("{} of {tablets} tablets known", self.tablets.len());
+            let known = format!("{} of {tablets} tablets registered", self.tablets.len());
             let why = self
                 .blocked
                 .as_ref()
@@ -251,7 +255,7 @@ impl ReplicaSet {
                 .find_map(|tablet| Some(format!(": {}: {}", tablet.alias, tablet.trouble()?)));
             let trouble = trouble.unwrap_or_default();
             return Some(format!(
-                "primary {primary} serves; {replicating} of {} replicas replicate{trouble}",
+                "primary {primary} is serving; {replicating} of {} replicas are replicating{trouble}",
                 tablets - 1
             ));
         }
@@ -301,7 +305,7 @@ pub fn summary(sets: &[ReplicaSet]) -> String {
             set.tablets.len().to_string(),
             set.ackers.len().to_string(),
             match &set.findings {
-                Some(findings) => worst(findings).unwrap_or("well").to_owned(),
+                Some(findings) => worst(findings).unwrap_or("healthy").to_owned(),
                 None => or_dash(set.blocked.as_ref()),
             },
         ]
@@ -373,7 +377,7 @@ mod tests {
         });
         assert_eq!(
             durability(&set),
-            "semi-sync, 2 acks from other cells; not yet: zone1-101 still acknowledges; 3 are asked for and not there yet"
+            "semi-sync, 2 acks from other cells; not in effect yet: zone1-101 still acknowledges; raising to 3 acks, not in effect yet"
         );
         set.ackers = vec!["zone2-1".to_owned()];
         set.raising = None;
@@ -384,7 +388,10 @@ mod tests {
     fn a_whole_set_misses_nothing() {
         assert_eq!(ReplicaSet::from(view()).missing(2), None);
         let third = ReplicaSet::from(view()).missing(3).unwrap();
-        assert_eq!(third, "primary zone1-100 serves; 1 of 2 replicas replicate");
+        assert_eq!(
+            third,
+            "primary zone1-100 is serving; 1 of 2 replicas are replicating"
+        );
     }
 
     #[test]
@@ -392,18 +399,21 @@ mod tests {
         type Break = fn(&mut wire::ReplicaSetView);
         let cases: [(&str, Break); 3] = [
             (
-                "no primary yet (2 of 2 tablets known): nobody is there",
+                "no primary yet (2 of 2 tablets registered): nobody is there",
                 |view| {
                     view.replica_set.as_mut().unwrap().primary.clear();
                     view.blocked = "nobody is there".to_owned();
                 },
             ),
             ("primary zone1-100 is opening", |view| view.serving = false),
-            ("0 of 1 replicas replicate: zone1-101: disk full", |view| {
-                let report = view.tablets[1].report.as_mut().unwrap();
-                report.replication = None;
-                report.blocked = Some("disk full".to_owned());
-            }),
+            (
+                "0 of 1 replicas are replicating: zone1-101: disk full",
+                |view| {
+                    let report = view.tablets[1].report.as_mut().unwrap();
+                    report.replication = None;
+                    report.blocked = Some("disk full".to_owned());
+                },
+            ),
         ];
         for (words, spoil) in cases {
             let mut view = view();
@@ -415,7 +425,10 @@ mod tests {
 
     #[test]
     fn an_acker_that_leaves_is_shown() {
-        for (silent, words) in [(false, "is to prove"), (true, "others confirm")] {
+        for (silent, words) in [
+            (false, "waiting for it to confirm"),
+            (true, "others are confirming"),
+        ] {
             let mut view = view();
             view.replica_set.as_mut().unwrap().leaving = Some(wire::Leaving {
                 acker: "zone1-102".to_owned(),
@@ -423,13 +436,13 @@ mod tests {
             });
             let text = ReplicaSet::from(view).text();
             assert!(
-                text.contains("stable and lost acker zone1-102 leaves"),
+                text.contains("stable and removing the lost acker zone1-102"),
                 "{text}"
             );
             assert!(text.contains(words), "{text}");
         }
         for (leaves, words) in [
-            (true, "the primary locks it out"),
+            (true, "the primary is locking it out"),
             (false, "zone1-102 may not connect until"),
         ] {
             let mut view = view();
@@ -462,7 +475,7 @@ mod tests {
                 ..view().into()
             }])
         };
-        assert!(listed(vec![finding("drained", "note")]).ends_with(" well"));
+        assert!(listed(vec![finding("drained", "note")]).ends_with(" healthy"));
         let text = listed(vec![finding("lag", "warning")]);
         assert!(
             text.contains(" lag\n") && text.contains("~ words of lag"),

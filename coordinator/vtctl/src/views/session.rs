@@ -42,11 +42,11 @@ impl Session {
         };
         let number = |name: &str| {
             let number: Option<u64> = field(&row, name)?;
-            number.with_context(|| format!("the router gives no {name}"))
+            number.with_context(|| format!("the router's result has no value in column {name}"))
         };
         Ok(Self {
             router: router.to_owned(),
-            id: u32::try_from(number("Id")?).context("a session's number")?,
+            id: u32::try_from(number("Id")?).context("the router sent an invalid session id")?,
             user: text("User")?.unwrap_or_default(),
             client: text("Host")?.unwrap_or_default(),
             database: text("db")?,
@@ -63,7 +63,7 @@ impl Session {
 
 fn field<T: FromValue>(row: &Row, name: &str) -> anyhow::Result<Option<T>> {
     let value: Option<Option<T>> = row.get_opt(name).and_then(Result::ok);
-    value.with_context(|| format!("the router says nothing that can be read as {name}"))
+    value.with_context(|| format!("column {name} of the router's result is missing or invalid"))
 }
 
 /// Longest open transaction first, then what runs or rests for longest.
@@ -109,7 +109,7 @@ pub fn summary(sessions: &[Session], count: usize) -> String {
     let shown = table(headers, sessions.iter().map(row));
     match count - sessions.len() {
         0 => shown,
-        more => format!("{shown}\n{more} more; --limit shows them"),
+        more => format!("{shown}\n{more} more; raise --limit to see them"),
     }
 }
 

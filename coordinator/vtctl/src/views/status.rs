@@ -165,7 +165,7 @@ impl Status {
         }
         let [sets, tablets, coordinators] = [&self.replica_sets, &self.tablets, &self.coordinators]
             .map(|it| format!("{} of {}", it.well, it.all));
-        lines.extend(wrapped("", &format!("{sets} replica sets are well; {tablets} tablets and {coordinators} coordinators answer")));
+        lines.extend(wrapped("", &format!("{sets} replica sets are healthy; {tablets} tablets and {coordinators} coordinators answer")));
         match self.backups.len() {
             ..=BACKUP_LINES_MAX => lines.extend(
                 self.backups

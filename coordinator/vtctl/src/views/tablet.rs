@@ -1,4 +1,4 @@
-//! A tablet: who it is, what it reports, what is desired of it.
+//! A tablet as it is printed: its identity, its reported state and its desired state.
 
 use serde::Serialize;
 use vt_proto::{text::version_text, wire};
@@ -141,7 +141,7 @@ impl Report {
     fn silence(&mut self, silent_ms: u64) {
         self.mysqld = "silent";
         self.mysqld_detail = Some(format!(
-            "nothing was heard of its agent for {}",
+            "its agent has not reported for {}",
             duration_text(silent_ms)
         ));
         self.blocked = None;
@@ -305,7 +305,7 @@ impl Tablet {
     fn disk_trouble(&self) -> Option<String> {
         let disk = self.report.as_ref()?.disk_probe.as_ref()?;
         let since = disk.success_age_ms.map_or_else(String::new, |age| {
-            format!(", the last good write was {} ago", duration_text(age))
+            format!(", the last successful write was {} ago", duration_text(age))
         });
         match (disk.state, &disk.detail) {
             ("good" | "unknown", _) => None,
@@ -318,7 +318,7 @@ impl Tablet {
     fn write_trouble(&self) -> Option<String> {
         let probe = self.report.as_ref()?.write_probe.as_ref()?;
         Some(format!(
-            "writes fail for {}: {}",
+            "writes have been failing for {}: {}",
             duration_text(probe.failing_ms?),
             or_dash(probe.detail.as_ref())
         ))
@@ -394,7 +394,7 @@ pub mod tests {
             ..replica("zone1-100")
         };
         let tablet = Tablet::from(view);
-        let trouble = "mysqld silent: nothing was heard of its agent for 33.0 s";
+        let trouble = "mysqld silent: its agent has not reported for 33.0 s";
         assert_eq!(tablet.trouble().as_deref(), Some(trouble));
         assert!(!tablet.replicates());
         let shown = table(&[tablet]);
@@ -416,7 +416,7 @@ pub mod tests {
                 report.replication.as_mut().unwrap().error = Some("no route".to_owned());
             }),
             (
-                Some("its disk is full, the last good write was 3.0 s ago"),
+                Some("its disk is full, the last successful write was 3.0 s ago"),
                 |report| {
                     report.disk_probe = Some(wire::DiskProbe {
                         state: wire::DiskState::Full.into(),
@@ -426,7 +426,9 @@ pub mod tests {
                 },
             ),
             (
-                Some("writes fail for 2.0 s: it does not return; its disk has failed: EIO"),
+                Some(
+                    "writes have been failing for 2.0 s: it does not return; its disk has failed: EIO",
+                ),
                 |report| {
                     report.write_probe = Some(wire::WriteProbe {
                         success_age_ms: None,

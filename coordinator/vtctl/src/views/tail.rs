@@ -1,4 +1,4 @@
-//! The transactions of a kept piece of binary log, for people and as JSON.
+//! Formats the lost transactions of a saved binary log fragment, as text and as JSON.
 
 use serde::{Serialize, Serializer};
 use serde_json::Value;
@@ -91,7 +91,7 @@ pub fn text(tail: &Tail) -> String {
     }
     if tail.transactions_left_out > 0 || tail.rows_left_out > 0 {
         lines.push(format!(
-            "left out: {} transactions, and {} rows of those above: see --transactions and --rows",
+            "not shown: {} more transactions, and {} rows of those above; raise --transactions or --rows",
             tail.transactions_left_out, tail.rows_left_out
         ));
     }
@@ -220,7 +220,7 @@ mod tests {
         let expected = format!(
             "uuid:5  2026-01-01T00:00:00Z\n  statement in shop: CREATE TABLE t (i INT)\n  update shop.orders\n    \
              from @1 = 1, @2 = \"a'b\"\n      to @1 = 1, @2 = {long}\n\
-             left out: 2 transactions, and 9 rows of those above: see --transactions and --rows"
+             not shown: 2 more transactions, and 9 rows of those above; raise --transactions or --rows"
         );
         assert_eq!(shown, expected);
         let as_json = serde_json::to_value(&tail).unwrap();

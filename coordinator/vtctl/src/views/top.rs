@@ -1,4 +1,4 @@
-//! One screen of `vtctl top`, and what its keys do. It reads no terminal.
+//! Renders one screen of `vtctl top` and handles its keys. It does no terminal I/O itself.
 
 use std::cmp::Reverse;
 
@@ -12,7 +12,7 @@ use vt_proto::{
 use super::status::Status;
 use crate::output::{duration_text, or_dash};
 
-const HELP: &str = "q quit   s sort   / filter   k end a session";
+const HELP: &str = "q quit   s sort   / filter   k kill a session";
 const ESCAPE: char = '\x1b';
 /// Ctrl-C and Ctrl-D, which a raw terminal passes on as they are.
 const ENDS: [char; 2] = ['\x03', '\x04'];
@@ -122,11 +122,11 @@ impl Choices {
         match &self.question {
             Question::None if !self.news.is_empty() => self.news.clone(),
             Question::None if self.filter.is_empty() => HELP.to_owned(),
-            Question::None => format!("{HELP}   Esc show more than '{}'", self.filter),
+            Question::None => format!("{HELP}   Esc clear filter '{}'", self.filter),
             Question::Filter => format!("filter: {}", self.filter),
-            Question::Which(typed) => format!("end the session with the number (#): {typed}"),
+            Question::Which(typed) => format!("number (#) of the session to kill: {typed}"),
             Question::Sure(it) => format!(
-                "end {} from {} and roll its transaction back? y/n",
+                "kill the session of {} from {} and roll back its transaction? y/n",
                 it.user, it.client
             ),
         }
@@ -173,7 +173,7 @@ impl Sight {
         let mut lines = vec![
             self.status.title(),
             format!(
-                "{} statements/s, p99 {}, {} errors/s; {} clients at {} routers, {} wait",
+                "{} statements/s, p99 {}, {} errors/s; {} clients at {} routers, {} waiting",
                 rate_text(load.statements_per_s),
                 microseconds_text(load.p99_us),
                 rate_text(load.errors_per_s),
@@ -184,7 +184,7 @@ impl Sight {
         ];
         if !activity.silent.is_empty() {
             lines.push(format!(
-                "left out, without an answer: {}",
+                "not included, no answer from: {}",
                 activity.silent.join(", ")
             ));
         }
@@ -204,7 +204,7 @@ impl Sight {
         };
         let rows = choices.sessions(activity).enumerate().map(row);
         lines.extend(columns(
-            ["#", "USER", "CLIENT", "TRANSACTION", "DOES"],
+            ["#", "USER", "CLIENT", "TRANSACTION", "ACTIVITY"],
             rows,
             room(&lines, 1),
         ));
@@ -235,7 +235,7 @@ impl Sight {
                 or_dash(Some(&it.primary)),
                 or_dash(it.transactions_per_s.map(rate_text)),
                 or_dash(it.lag_ms.map(duration_text)),
-                worst.unwrap_or("well").to_owned(),
+                worst.unwrap_or("healthy").to_owned(),
             ]
         });
         columns(
@@ -263,7 +263,7 @@ impl Sight {
                 it.shown().to_owned(),
             ]
         };
-        let title = format!("STATEMENT of the last minute, by {by}");
+        let title = format!("STATEMENT (last minute, by {by})");
         if !kinds.iter().any(|it| it.asked_several_shards()) {
             let header = ["TIME", "PER S", "P99", "ERRORS", "ROWS", &title];
             return columns(header, kinds.into_iter().map(cells), room);

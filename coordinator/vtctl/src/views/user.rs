@@ -1,4 +1,4 @@
-//! A user of routers and what it may do.
+//! A user of the routers as it is printed: rights, limits and required certificate.
 
 use std::collections::BTreeMap;
 
@@ -72,23 +72,23 @@ pub fn details(user: &User) -> String {
         (
             "connections",
             user.connections_max.map_or_else(
-                || "no limit of its own".to_owned(),
-                |limit| format!("at most {limit} to one router"),
+                || "no per-user limit".to_owned(),
+                |limit| format!("at most {limit} per router"),
             ),
         ),
         (
             "statements",
             user.statements_per_second_max.map_or_else(
-                || "no limit of its own".to_owned(),
-                |limit| format!("at most {limit} in a second through one router"),
+                || "no per-user limit".to_owned(),
+                |limit| format!("at most {limit} per second per router"),
             ),
         ),
         (
             "certificate",
             match user.certificate.as_deref() {
-                None => "none needed".to_owned(),
-                Some("any") => "any that the CA of clients signed".to_owned(),
-                Some(subject) => format!("that of {subject}"),
+                None => "not required".to_owned(),
+                Some("any") => "any that is signed by the client CA".to_owned(),
+                Some(subject) => format!("with the subject {subject}"),
             },
         ),
         ("revision", user.revision.to_string()),

@@ -1,5 +1,5 @@
-//! Why a replica set is as it is: the last change of its primary, or that of an epoch, told from the events of the audit and from what
-//! is known now. A pure function of both.
+//! Explains the last change of a replica set's primary, or the change that started a given epoch. The explanation is a
+//! pure function of the audit log's events and the replica set's current state.
 
 use serde::Serialize;
 use vt_proto::{
@@ -34,22 +34,22 @@ const PHASES: [(EvidenceName, &str, &str); 6] = [
     (
         EvidenceName::DetectMs,
         "detect",
-        "first sign of trouble until the decision",
+        "from the first sign of trouble until the decision",
     ),
     (
         EvidenceName::SwitchingMs,
         "switch",
-        "until the old primary was closed and the new one had everything",
+        "until the old primary had stopped writes and the new one had caught up",
     ),
     (
         EvidenceName::PromiseMs,
         "promise",
-        "until enough had stopped to follow it to know every acknowledged write",
+        "until enough replicas had detached to account for every acknowledged write",
     ),
     (
         EvidenceName::DrainMs,
         "drain",
-        "until the new primary had applied what it had received",
+        "until the new primary had applied its relay log",
     ),
     // Before it was told in two parts.
     (
@@ -60,7 +60,7 @@ const PHASES: [(EvidenceName, &str, &str); 6] = [
     (
         EvidenceName::EstablishingMs,
         "open",
-        "until the first row of the new epoch was acknowledged",
+        "until the first write of the new epoch was acknowledged",
     ),
 ];
 /// Evidence that is told elsewhere.
@@ -347,14 +347,14 @@ fn step(event: &wire::EventView, began_ms: u64) -> Step {
 
 /// Why there is nothing to tell, or only its end.
 fn note(set: &ReplicaSet, epoch: Option<u64>, oldest: u64, has_end: bool) -> String {
-    let forgotten = format!("the log keeps the newest events, from number {oldest} on");
+    let forgotten = format!("the audit log only keeps events from number {oldest} on");
     if has_end {
-        return format!("how it began is forgotten: {forgotten}");
+        return format!("the start of this change is no longer recorded: {forgotten}");
     }
     match epoch {
         Some(epoch) if epoch > set.epoch => {
             format!(
-                "epoch {epoch} has not begun: the present one is {}",
+                "epoch {epoch} has not started: the current epoch is {}",
                 set.epoch
             )
         }
@@ -364,17 +364,17 @@ fn note(set: &ReplicaSet, epoch: Option<u64>, oldest: u64, has_end: bool) -> Str
             let primary = primary.map_or_else(String::new, |finished| {
                 format!("; its primary was {}", finished.primary)
             });
-            format!("what happened in epoch {epoch} is forgotten: {forgotten}{primary}")
+            format!("the events of epoch {epoch} are no longer recorded: {forgotten}{primary}")
         }
         Some(epoch) => {
-            format!("no event tells of epoch {epoch}: nothing changed the primary in it")
+            format!("there are no events for epoch {epoch}: the primary did not change in it")
         }
         None if oldest > 1 => {
             format!(
-                "how it came about is forgotten: {forgotten}; nothing changed the primary since"
+                "the last change is no longer recorded: {forgotten}; the primary has not changed since"
             )
         }
-        None => "the primary was never changed".to_owned(),
+        None => "the primary has never changed".to_owned(),
     }
 }
 

@@ -1,4 +1,5 @@
-//! `vtctl backup export`: one snapshot of a keyspace as SQL. It reads through a router, so shards come out as one database.
+//! `vtctl backup export`: dumps a consistent snapshot of a keyspace as SQL. It reads through a router, so all shards
+//! come out as one database.
 
 use std::{
     io::{BufWriter, Write},
@@ -14,6 +15,7 @@ use crate::{
     dump::quoted,
     failure::{Failure, Kind},
     global::Global,
+    keyspace_argument::with_file,
     login::{self, CONNECT_TIMEOUT, LoginArguments},
     output,
     progress::Progress,
@@ -28,15 +30,21 @@ const SESSION: &str = "SET NAMES utf8mb4;\nSET time_zone = '+00:00', sql_mode = 
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
-For an earlier moment, restore the keyspace under another name first, and export that.
+To export an earlier point in time, restore the keyspace under another name first, and export that.
 
 Example:
   vtctl backup export shop@replica shop.sql")]
+#[command(override_usage = "vtctl backup export [OPTIONS] <KEYSPACE> <FILE>
+       vtctl backup export [OPTIONS] --keyspace <KEYSPACE> <FILE>")]
 pub struct Arguments {
-    /// The keyspace, as in shop or shop@replica
-    keyspace: String,
-    /// A new file
-    file: PathBuf,
+    /// The keyspace, as in shop or shop@replica; omit it if you give --keyspace
+    #[arg(value_name = "KEYSPACE")]
+    first: PathBuf,
+    /// The file to write; it must not exist
+    file: Option<PathBuf>,
+    /// The keyspace, instead of the positional argument
+    #[arg(long)]
+    keyspace: Option<String>,
     /// A router, as host:port
     #[arg(long, value_name = "ADDRESS")]
     router: Option<String>,
@@ -61,18 +69,18 @@ struct Export<W> {
 }
 
 pub async fn run(arguments: Arguments, global: &Global) -> anyhow::Result<()> {
-    let path = &arguments.file;
+    let (keyspace, path) = with_file(arguments.first, arguments.file, arguments.keyspace)?;
     if path.symlink_metadata().is_ok() {
-        let failure = Failure::new(Kind::Refused, format!("{} exists", path.display()));
-        return Err(failure.next("name a new file").into());
+        let failure = Failure::new(Kind::Refused, format!("{} already exists", path.display()));
+        return Err(failure.next("choose another file name").into());
     }
     // Only its owner can read it, and it gets its name when it is whole.
     let folder = path.parent().filter(|it| !it.as_os_str().is_empty());
     let mut file = tempfile::NamedTempFile::new_in(folder.unwrap_or(Path::new(".")))
-        .with_context(|| format!("make {}", path.display()))?;
+        .with_context(|| format!("cannot create {}", path.display()))?;
     let login = login::login(&arguments.login, arguments.router.as_deref(), global)?;
     let mut export = Export {
-        session: login::connect(&login, &arguments.keyspace, CONNECT_TIMEOUT).await?,
+        session: login::connect(&login, &keyspace, CONNECT_TIMEOUT).await?,
         limit: global.timeout_or(ANSWER_TIMEOUT),
         out: BufWriter::new(file.as_file_mut()),
         done: Exported::default(),
@@ -83,11 +91,11 @@ pub async fn run(arguments: Arguments, global: &Global) -> anyhow::Result<()> {
     let done = std::mem::take(&mut export.done);
     drop(export);
     file.as_file().sync_all()?;
-    file.persist_noclobber(path)?;
+    file.persist_noclobber(&path)?;
     output::print(global.output, &done, |it| {
         let (tables, rows, programs) = (it.tables, it.rows, it.programs);
         format!(
-            "{} has {tables} tables with {rows} rows, and {programs} views, routines, triggers and events",
+            "wrote {}: {tables} tables with {rows} rows, and {programs} views, routines, triggers and events",
             path.display()
         )
     })
@@ -105,7 +113,7 @@ async fn within<T>(
     answer: impl Future<Output = mysql_async::Result<T>>,
 ) -> anyhow::Result<T> {
     let answer = tokio::time::timeout(limit, answer).await;
-    Ok(answer.context("the router does not answer; --timeout gives it more time")??)
+    Ok(answer.context("timed out waiting for the router; raise --timeout")??)
 }
 
 impl<W: Write> Export<W> {
@@ -129,7 +137,7 @@ impl<W: Write> Export<W> {
             } else {
                 self.table(&name)
                     .await
-                    .with_context(|| format!("export {name}"))?;
+                    .with_context(|| format!("cannot export {name}"))?;
             }
         }
         let routines = "SELECT routine_type, routine_name FROM information_schema.routines WHERE routine_schema = DATABASE()";
@@ -156,7 +164,7 @@ impl<W: Write> Export<W> {
     async fn show_create(&mut self, kind: &str, name: &str, column: usize) -> anyhow::Result<Row> {
         let shown = self.ask(&format!("SHOW CREATE {kind} {name}")).await?.pop();
         shown.filter(|row| !text(row, column).is_empty()).with_context(|| {
-            format!("the server does not show {kind} {name} to this user: export as the user who made it")
+            format!("this user may not see the definition of {kind} {name}: export as the user who created it")
         })
     }
 
@@ -200,8 +208,10 @@ impl<W: Write> Export<W> {
                 insert.extend(b";\n");
                 self.out.write_all(&insert)?;
                 insert.truncate(start);
-                self.progress
-                    .count(&format!("{name}: {} rows in all", self.done.rows));
+                self.progress.count(&format!(
+                    "exporting {name}; {} rows written so far",
+                    self.done.rows
+                ));
             }
             let Some(row) = row else { break };
             insert.push(b'(');

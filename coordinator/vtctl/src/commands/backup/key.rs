@@ -1,4 +1,4 @@
-//! `vtctl backup key`. It works on a file, and asks no coordinator.
+//! `vtctl backup key`: creates a key file or shows its id. It needs no coordinator.
 
 use std::path::PathBuf;
 
@@ -11,9 +11,15 @@ use crate::{global::Global, output};
 #[derive(Debug, Subcommand)]
 pub enum Command {
     /// Write a new key to a file
-    New { file: PathBuf },
+    New {
+        /// The key file
+        file: PathBuf,
+    },
     /// Show the id of a key, to compare it with `vtctl store list`
-    Show { file: PathBuf },
+    Show {
+        /// The key file
+        file: PathBuf,
+    },
 }
 
 #[derive(Serialize)]

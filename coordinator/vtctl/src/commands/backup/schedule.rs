@@ -1,4 +1,4 @@
-//! `vtctl backup schedule` and `stop`.
+//! `vtctl backup schedule` and `vtctl backup stop`: change the backup policy of replica sets.
 
 use vt_proto::wire::SetBackupRulesRequest;
 
@@ -7,33 +7,33 @@ use crate::{client::request_id, global::Global, output, views::backup::Policy, w
 
 #[derive(Debug, clap::Args)]
 pub struct Arguments {
-    /// [default: all that exist now]
+    /// The replica set [default: all that exist now]
     replica_set: Option<String>,
-    /// The replica sets that hold this keyspace now
+    /// Apply to the replica sets that currently hold this keyspace
     #[arg(long, conflicts_with = "replica_set")]
     keyspace: Option<String>,
-    /// [default: the only store]
+    /// The store to write backups to [default: the only store]
     #[arg(long)]
     store: Option<String>,
-    /// The time of day, in UTC [at first: 03:00]
+    /// The time of day of the backup, in UTC [initially: 03:00]
     #[arg(long, value_name = "HH:MM", value_parser = when::time_of_day)]
     at: Option<u64>,
-    /// Between two backups; 0s: only on request [at first: 1d]
+    /// The interval between backups; 0s: only on request [initially: 1d]
     #[arg(long, value_name = "PERIOD", value_parser = when::period)]
     every: Option<u64>,
-    /// Keep every backup so long; the newest two verified ones always stay [at first: 7d]
+    /// Keep every backup this long; the two newest verified backups are always kept [initially: 7d]
     #[arg(long, value_name = "PERIOD", value_parser = when::period)]
     keep: Option<u64>,
-    /// Keep the last verified backup of so many weeks too
+    /// Also keep the last verified backup of this many weeks
     #[arg(long, value_name = "COUNT")]
     keep_weekly: Option<u32>,
-    /// Keep the last verified backup of so many months too
+    /// Also keep the last verified backup of this many months
     #[arg(long, value_name = "COUNT")]
     keep_monthly: Option<u32>,
-    /// Keep every moment of so long a past reachable, with its backups; 0s: no archive [at first: 7d]
+    /// Keep the binary log and backups for point-in-time recovery this far back; 0s: no archive [initially: 7d]
     #[arg(long, value_name = "PERIOD", value_parser = when::period)]
     log: Option<u64>,
-    /// Raise an alarm when a test restore takes longer; 0s: never
+    /// Raise an alarm when a test restore takes longer than this; 0s: never
     #[arg(long, value_name = "PERIOD", value_parser = when::period)]
     rto: Option<u64>,
 }

@@ -1,4 +1,5 @@
-//! `vtctl coordinator backup` and `restore`: a copy of the topology in a file, checked whenever it is read.
+//! `vtctl coordinator backup` and `restore`: a copy of the topology in a file, whose integrity is checked whenever it
+//! is read.
 
 use std::{
     fs::{self, File},
@@ -65,7 +66,7 @@ impl Shown {
 
     fn text(&self) -> String {
         format!(
-            "{} holds the topology of cluster {} at log index {} of {} ({} bytes, whole)",
+            "{} holds the topology of cluster {} at log index {}, taken at {} ({} bytes, intact)",
             self.file, self.cluster_id, self.index, self.time, self.bytes
         )
     }
@@ -73,8 +74,8 @@ impl Shown {
 
 pub async fn backup(global: &Global, file: &Path) -> anyhow::Result<()> {
     if file.exists() {
-        let failure = Failure::new(Kind::Refused, format!("{} exists already", file.display()));
-        return Err(failure.next("name another file").into());
+        let failure = Failure::new(Kind::Refused, format!("{} already exists", file.display()));
+        return Err(failure.next("choose another file name").into());
     }
     let mut failed = None;
     let (addresses, tls) = global.reach()?;
@@ -82,19 +83,20 @@ pub async fn backup(global: &Global, file: &Path) -> anyhow::Result<()> {
         let fetching = fetch(&address, tls.as_ref());
         match timeout(global.timeout_or(COPY_TIMEOUT), fetching).await {
             Ok(Ok(bytes)) => {
-                let backup = Backup::from_bytes(&bytes).context("what the coordinator sent")?;
+                let backup =
+                    Backup::from_bytes(&bytes).context("the coordinator sent an invalid backup")?;
                 write(file, &bytes)?;
                 let shown = Shown::new(file, &backup, bytes.len());
                 return output::print(global.output, &shown, Shown::text);
             }
             Ok(Err(failure)) => failed = Some(failure),
             Err(_) => {
-                let message = format!("{address} did not send its topology in time");
+                let message = format!("timed out waiting for the topology from {address}");
                 failed = Some(Failure::new(Kind::Unreachable, message));
             }
         }
     }
-    let nobody = || Failure::new(Kind::Unreachable, "no coordinator is named");
+    let nobody = || Failure::new(Kind::Unreachable, "no coordinator address was given");
     Err(failed.unwrap_or_else(nobody).into())
 }
 
@@ -108,7 +110,8 @@ async fn fetch(address: &str, tls: Option<&TlsFiles>) -> Result<Vec<u8>, Failure
     while let Some(chunk) = chunks.next().await {
         bytes.extend_from_slice(&chunk.map_err(refused)?.data);
         if bytes.len() > BACKUP_BYTES_MAX {
-            let message = format!("{address} sends more than {BACKUP_BYTES_MAX} bytes");
+            let message =
+                format!("the topology from {address} is larger than {BACKUP_BYTES_MAX} bytes");
             return Err(Failure::new(Kind::Failed, message));
         }
     }
@@ -195,8 +198,8 @@ pub async fn restore(global: &Global, file: &Path, to: &str) -> anyhow::Result<(
     };
     output::print(global.output, &restored, |it| {
         format!(
-            "the coordinator at {} begins with the topology of cluster {}, at log index {}\n\
-             every replica set stops its writes for a moment and begins a new epoch, as `vtctl events` tells\n\
+            "the coordinator at {} has restored the topology of cluster {}, at log index {}\n\
+             every replica set briefly pauses writes and starts a new epoch; see `vtctl events`\n\
              now add the other coordinators, each with an empty data directory: `vtctl coordinator add HOST:PORT`",
             it.address, it.cluster_id, it.index
         )

@@ -1,4 +1,5 @@
-//! Changes of the group: the wish is written, then the group is watched until it is as wished.
+//! Changes to the coordinators' membership and leader. Each command records the change, then polls the group until the
+//! change is complete.
 
 use std::time::{Duration, Instant};
 
@@ -116,7 +117,7 @@ pub async fn set_address(global: &Global, id: u64, address: String) -> anyhow::R
     };
     output::print(global.output, &written, |_| {
         format!(
-            "the others look for coordinator {id} there now; its own configuration must say so too"
+            "the other coordinators now use the new address of coordinator {id}; set it in that coordinator's own configuration too"
         )
     })
 }
@@ -138,7 +139,8 @@ pub async fn transfer(global: &Global, to: Option<u64>) -> anyhow::Result<u64> {
                 return Ok(leader);
             }
             _ if Instant::now() >= deadline => {
-                let message = format!("coordinator {next} has not taken over in time");
+                let message =
+                    format!("timed out waiting for coordinator {next} to become the leader");
                 let failure = Failure::new(Kind::Failed, message);
                 return Err(failure
                     .next("`vtctl coordinator status` shows whether it is behind")
@@ -183,7 +185,7 @@ async fn follow(
         ));
     }
     if wish.joins.is_some() && global.is_local() {
-        note("In a local cluster, `vtctl local up` in another terminal does all that.");
+        note("In a local cluster, run `vtctl local up` in another terminal to do this.");
     }
     let done = !wait.no_wait;
     if done {
@@ -194,9 +196,9 @@ async fn follow(
                 break;
             };
             if Instant::now() >= deadline {
-                let message = format!("the group is not yet as wished: {missing}");
+                let message = format!("timed out waiting for the membership change: {missing}");
                 return Err(Failure::new(Kind::Failed, message)
-                    .next("it goes on by itself: `vtctl coordinator list` says what it waits for")
+                    .next("the change continues in the background; `vtctl coordinator list` shows what it is waiting for")
                     .into());
             }
             progress.step(&missing);
@@ -216,14 +218,14 @@ async fn follow(
 
 fn text(changed: &Changed) -> String {
     let who = match (changed.joins, changed.leaves) {
-        (Some(new), Some(old)) => format!("coordinator {new} takes the place of {old}"),
-        (Some(new), None) => format!("coordinator {new} joins"),
-        (None, Some(old)) => format!("coordinator {old} leaves"),
-        (None, None) => "nothing changes".to_owned(),
+        (Some(new), Some(old)) => format!("replacing coordinator {old} with {new}"),
+        (Some(new), None) => format!("adding coordinator {new}"),
+        (None, Some(old)) => format!("removing coordinator {old}"),
+        (None, None) => "no change".to_owned(),
     };
     match changed.done {
         true => format!("{who}: done after {}", duration_text(changed.duration_ms)),
-        false => format!("{who}: `vtctl coordinator list` shows how far it is"),
+        false => format!("{who}: `vtctl coordinator list` shows the progress"),
     }
 }
 
@@ -233,7 +235,7 @@ fn missing(group: &Group, wish: &Wish) -> Option<String> {
         None => Some(format!("coordinator {id} is not in the group any more")),
         Some(member) if member.part == "voter" => None,
         Some(member) => Some(format!(
-            "coordinator {id} at {} is {}",
+            "coordinator {id} at {} is not a voter yet ({})",
             member.address, member.part
         )),
     });
@@ -276,7 +278,7 @@ mod tests {
             ),
             (
                 group(&[(2, "leaving"), (4, "learner")], None),
-                Some("coordinator 4 at  is learner"),
+                Some("coordinator 4 at  is not a voter yet (learner)"),
             ),
             (
                 group(&[(2, "leaving"), (4, "voter")], None),

@@ -1,4 +1,4 @@
-//! `vtctl coordinator status`: every member is asked itself.
+//! `vtctl coordinator status`: asks each coordinator directly and compares their states.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -50,11 +50,11 @@ pub async fn run(global: &Global) -> anyhow::Result<()> {
     if statuses.members.iter().all(|it| it.unreachable.is_some()) {
         let failure = Failure::new(Kind::Unreachable, "no coordinator answers");
         return Err(failure
-            .next("see that they run and that --coordinators names them")
+            .next("check that the coordinators are running and that --coordinators lists them")
             .into());
     }
     if !statuses.different_at.is_empty() {
-        let message = "members hold different states at the same log index";
+        let message = "the coordinators hold different states at the same log index";
         return Err(Failure::new(Kind::Failed, message)
             .next("keep their data directories as evidence, and replace those in the minority: `vtctl coordinator replace`")
             .into());
@@ -71,6 +71,9 @@ async fn ask(address: &str, tls: Option<&TlsFiles>) -> Result<Status, Failure> {
     match answer.await {
         Ok(Ok(answer)) => Ok(Status::of(address, answer.into_inner())),
         Ok(Err(status)) => Err(failure_of(address, &status)),
-        Err(_) => Err(Failure::new(Kind::Unreachable, "no answer in time")),
+        Err(_) => Err(Failure::new(
+            Kind::Unreachable,
+            "timed out waiting for an answer",
+        )),
     }
 }

@@ -1,4 +1,4 @@
-//! `vtctl keyspace import`.
+//! `vtctl keyspace import`: checks a dump, creates the keyspace if needed, loads the dump and reports the result.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -19,6 +19,7 @@ use crate::{
     failure::{Failure, Kind},
     global::Global,
     import::{self, Import, Link, Present, Replicas},
+    keyspace_argument::{parsed, with_input_files},
     login::{self, LoginArguments},
     output,
     progress::Progress,
@@ -36,34 +37,51 @@ Examples:
   vtctl keyspace import shop shop.sql.gz --dry-run
   vtctl keyspace import shop export-20260101/
   mysqldump --single-transaction --routines shop | vtctl keyspace import shop -")]
+#[command(override_usage = "vtctl keyspace import [OPTIONS] <KEYSPACE> <FILE>...
+       vtctl keyspace import [OPTIONS] --keyspace <KEYSPACE> <FILE>...")]
 pub struct Arguments {
-    name: KeyspaceName,
-    /// Files or folders; plain, gzip or zstd; - for standard input
-    #[arg(required = true, value_name = "FILE")]
+    /// The keyspace; omit it if you give --keyspace
+    #[arg(value_name = "KEYSPACE")]
+    first: PathBuf,
+    /// The dump: files or directories, plain, gzip or zstd; - for standard input
+    #[arg(value_name = "FILE")]
     files: Vec<PathBuf>,
-    /// Only tell what will be different and what cannot come
+    /// The keyspace, instead of the positional argument
+    #[arg(long)]
+    keyspace: Option<String>,
+    /// Import nothing; only report what would change and what cannot be imported
     #[arg(long)]
     dry_run: bool,
-    /// The database to take from a dump of several
+    /// The database to import, if the dump has several
     #[arg(long, value_name = "NAME")]
     database: Option<String>,
-    /// Where a new keyspace lives; may be left out while there is only one
+    /// The replica set for a new keyspace; optional if there is only one
     #[arg(long)]
     replica_set: Option<String>,
-    /// End with 0 even if something, such as a routine in a sharded keyspace, cannot come
+    /// Exit with 0 even if some objects cannot be imported, such as a routine in a sharded keyspace
     #[arg(long)]
     skip_unsupported: bool,
     #[command(flatten)]
     loading: Loading,
 }
 
+/// One import: what to load, and into which keyspace.
+struct Job {
+    name: KeyspaceName,
+    files: Vec<PathBuf>,
+    dry_run: bool,
+    database: Option<String>,
+    replica_set: Option<String>,
+    loading: Loading,
+}
+
 /// How a dump is loaded.
 #[derive(Clone, Debug, clap::Args)]
 pub struct Loading {
-    /// Tables that are loaded at once
+    /// The number of tables to load in parallel
     #[arg(long, value_name = "N", default_value_t = 4, value_parser = clap::value_parser!(u8).range(1..=64))]
     threads: u8,
-    /// Pause while a replica is more than so many seconds behind
+    /// Pause while a replica lags by more than this many seconds
     #[arg(long, value_name = "SECONDS", default_value_t = 5, value_parser = clap::value_parser!(u64).range(1..))]
     max_lag: u64,
     /// A router, as host:port
@@ -85,7 +103,16 @@ struct Outcome {
 }
 
 pub async fn run(arguments: Arguments, client: &mut Client, global: &Global) -> anyhow::Result<()> {
-    let outcome = load(&arguments, client, global).await?;
+    let (name, files) = with_input_files(arguments.first, arguments.files, arguments.keyspace)?;
+    let job = Job {
+        name: parsed(&name)?,
+        files,
+        dry_run: arguments.dry_run,
+        database: arguments.database,
+        replica_set: arguments.replica_set,
+        loading: arguments.loading,
+    };
+    let outcome = load(&job, client, global).await?;
     output::print(global.output, &outcome, Outcome::text)?;
     outcome.verdict(arguments.skip_unsupported)
 }
@@ -108,16 +135,15 @@ pub async fn database(
         }
         tokio::time::sleep(super::POLL_INTERVAL).await;
     }
-    let arguments = Arguments {
+    let job = Job {
         name: name.clone(),
         files: files.to_vec(),
         dry_run: false,
-        skip_unsupported: true,
         database: Some(name.to_string()),
         replica_set: None,
         loading: loading.clone(),
     };
-    let outcome = load(&arguments, client, global).await?;
+    let outcome = load(&job, client, global).await?;
     output::note(&outcome.text());
     // What was left out is told. To fail for it would leave rows that no second attempt may replace.
     match outcome.imported {
@@ -126,18 +152,14 @@ pub async fn database(
     }
 }
 
-async fn load(
-    arguments: &Arguments,
-    client: &mut Client,
-    global: &Global,
-) -> anyhow::Result<Outcome> {
-    let (name, loading) = (arguments.name.as_str(), &arguments.loading);
+async fn load(job: &Job, client: &mut Client, global: &Global) -> anyhow::Result<Outcome> {
+    let (name, loading) = (job.name.as_str(), &job.loading);
     let login = login::login(&loading.login, loading.router.as_deref(), global)?;
     let patience = global.timeout_or(PATIENCE);
     let exists = !homes(client, name).await?.is_empty();
     let mut link = Link::open(login, if exists { name } else { "" }, patience).await?;
     let (dump, mut survey) =
-        read(arguments).map_err(|error| Failure::new(Kind::Usage, format!("{error:#}")))?;
+        read(job).map_err(|error| Failure::new(Kind::Usage, format!("{error:#}")))?;
     let (mut present, vschema) = match exists {
         true => (
             import::look(&mut link, &survey).await?,
@@ -151,11 +173,11 @@ async fn load(
     }
     import::judge(&mut survey, name, vschema.as_ref(), &present);
     import::check_syntax(&link, &mut survey).await;
-    let imports = !arguments.dry_run && !survey.has(Severity::Obstacle);
+    let imports = !job.dry_run && !survey.has(Severity::Obstacle);
     if imports && !exists {
         let request = super::request(
             name.to_owned(),
-            Vec::from_iter(arguments.replica_set.clone()),
+            Vec::from_iter(job.replica_set.clone()),
             None,
         )?;
         output::note(&super::create(client, global, request, false).await?.1);
@@ -190,7 +212,9 @@ fn interrupted(error: anyhow::Error) -> Failure {
         known.map_or(Kind::Failed, |it| it.kind),
         format!("{error:#}"),
     )
-    .next(next.unwrap_or("mend that, and run the same command again: it goes on where it stopped"))
+    .next(
+        next.unwrap_or("fix the cause and run the same command again; it resumes where it stopped"),
+    )
 }
 
 /// None for a keyspace that is not there.
@@ -209,17 +233,17 @@ async fn sharding(client: &mut Client, name: &str) -> anyhow::Result<Option<Comp
     Ok(compiled.ok().filter(|it| it.sharded))
 }
 
-fn read(arguments: &Arguments) -> anyhow::Result<(Dump, Survey)> {
-    let mut progress = match arguments.files.iter().any(|it| it == Path::new("-")) {
+fn read(job: &Job) -> anyhow::Result<(Dump, Survey)> {
+    let mut progress = match job.files.iter().any(|it| it == Path::new("-")) {
         true => Progress::start("reading standard input"),
         false => Progress::quietly(),
     };
     let mut dump = Dump {
         parts: Vec::new(),
-        keyspace: arguments.name.to_string(),
-        database: arguments.database.clone(),
+        keyspace: job.name.to_string(),
+        database: job.database.clone(),
     };
-    for file in &arguments.files {
+    for file in &job.files {
         dump.parts.extend(Part::find(file)?);
     }
     let survey = Survey::of(&dump, &mut |bytes| {
@@ -250,12 +274,12 @@ impl Outcome {
         let (what, next) = if has(Severity::Obstacle) {
             (
                 "nothing was imported",
-                "mend what is in the way, and run the command again",
+                "fix the problems marked `error`, and run the command again",
             )
         } else if self.imported && has(Severity::LeftOut) && !skips {
             (
-                "all rows are imported, but not everything else could come",
-                "see to what is listed; a script accepts this with --skip-unsupported",
+                "all rows were imported, but some other objects were skipped",
+                "handle the items marked `skipped` yourself; --skip-unsupported makes this case exit with 0",
             )
         } else {
             return Ok(());
@@ -281,11 +305,11 @@ impl Outcome {
         }
         for remark in &self.remarks {
             let severity = match remark.severity {
-                Severity::Obstacle => "in the way",
-                Severity::LeftOut => "cannot come",
-                Severity::Different => "different",
+                Severity::Obstacle => "error",
+                Severity::LeftOut => "skipped",
+                Severity::Different => "warning",
             };
-            text += &format!("\n  {severity:11}  {}", remark.message);
+            text += &format!("\n  {severity:7}  {}", remark.message);
         }
         text
     }

@@ -1,4 +1,4 @@
-//! `vtctl pki init`.
+//! `vtctl pki init`: creates the PKI directory with a new or an existing CA.
 
 use std::path::{Path, PathBuf};
 
@@ -17,7 +17,7 @@ pub(super) struct Arguments {
     /// The certificate of your own CA, in PEM; it is copied
     #[arg(long, value_name = "FILE", requires = "ca_key")]
     ca_cert: Option<PathBuf>,
-    /// Its key, in PEM (PKCS #8); it is copied
+    /// The CA's private key, in PEM (PKCS #8); it is copied
     #[arg(long, value_name = "FILE", requires = "ca_cert")]
     ca_key: Option<PathBuf>,
 }

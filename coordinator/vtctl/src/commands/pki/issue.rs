@@ -1,4 +1,4 @@
-//! `vtctl pki issue`.
+//! `vtctl pki issue`: issues one certificate.
 
 use std::path::Path;
 
@@ -18,14 +18,14 @@ Examples:
   vtctl pki issue agent zone1-100 --host db1.example
   vtctl pki issue operator ann --days 90")]
 pub(super) struct Arguments {
-    /// agent, coordinator, operator (may change things) or viewer (may look)
+    /// agent, coordinator, operator (may make changes) or viewer (read-only)
     role: Role,
-    /// Whose it is, as logs and events will say
+    /// The holder's name, as it will appear in logs and events
     name: String,
-    /// A name or address under which a coordinator or an agent is reached; as often as needed
+    /// A host name or IP address of the coordinator or agent; may be given several times
     #[arg(long = "host", value_name = "HOST")]
     hosts: Vec<String>,
-    /// How long it is good for
+    /// How many days the certificate is valid
     #[arg(long, default_value_t = LEAF_DAYS, value_parser = clap::value_parser!(u32).range(1..=3_650))]
     days: u32,
 }
@@ -42,7 +42,7 @@ pub(super) fn run(arguments: Arguments, global: &Global, dir: &Path) -> anyhow::
     if global.output == Format::Table {
         let files = &entry.files;
         output::note(&format!(
-            "made for its holder alone:\n  {}\n  {}\n  {}",
+            "give these files only to the certificate's holder:\n  {}\n  {}\n  {}",
             files.certificate.display(),
             files.key.display(),
             files.ca.display()

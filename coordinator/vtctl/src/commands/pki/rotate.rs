@@ -1,4 +1,4 @@
-//! `vtctl pki rotate`.
+//! `vtctl pki rotate`: renews certificates, or replaces the CA in three steps.
 
 use std::path::{Path, PathBuf};
 
@@ -16,36 +16,36 @@ use crate::{
 #[derive(Debug, clap::Args)]
 #[command(args_conflicts_with_subcommands = true)]
 #[command(after_help = "\
-Programs read their files again when they change: copy the new ones over the old ones, nothing restarts.
+Programs reload their certificate files when they change: copy the new files over the old ones; no restart is needed.
 
 To replace the CA:
-  vtctl pki rotate ca        both CAs are accepted: copy each ca.pem to its holder
-  vtctl pki rotate           all certificates by the new one: copy them
-  vtctl pki rotate finish    the old one is accepted no longer: copy each ca.pem again")]
+  vtctl pki rotate ca        trusts both CAs; then copy each ca.pem to its holder
+  vtctl pki rotate           reissues all certificates with the new CA; then copy them
+  vtctl pki rotate finish    stops trusting the old CA; then copy each ca.pem again")]
 pub(super) struct Arguments {
     #[command(subcommand)]
     step: Option<Step>,
     /// Only certificates of this role
     role: Option<Role>,
-    /// Only this one
+    /// Only the certificate with this name
     name: Option<String>,
-    /// Only those that expire within so many days
+    /// Only certificates that expire within this many days
     #[arg(long, value_name = "DAYS")]
     expire_within: Option<u32>,
 }
 
 #[derive(Debug, Subcommand)]
 enum Step {
-    /// Begin to replace the CA: the new one signs, both are accepted
+    /// Start replacing the CA: the new CA signs certificates, and both are trusted
     Ca {
         /// The certificate of your own new CA, in PEM
         #[arg(long, value_name = "FILE", requires = "ca_key")]
         ca_cert: Option<PathBuf>,
-        /// Its key, in PEM
+        /// The new CA's private key, in PEM
         #[arg(long, value_name = "FILE", requires = "ca_cert")]
         ca_key: Option<PathBuf>,
     },
-    /// End it: the old CA is accepted no longer
+    /// Finish replacing the CA: the old CA is no longer trusted
     Finish,
 }
 
@@ -56,7 +56,7 @@ pub(super) fn run(arguments: Arguments, global: &Global, dir: &Path) -> anyhow::
             pki.rotate_authority(&authority(ca_cert.as_deref(), ca_key.as_deref())?)?;
             next(
                 global,
-                "copy each ca.pem to its holder, then `vtctl pki rotate`",
+                "copy each ca.pem to its holder, then run `vtctl pki rotate`",
             );
             show(global, &pki)
         }
@@ -85,14 +85,14 @@ fn leaves(arguments: &Arguments, global: &Global, pki: &Pki) -> anyhow::Result<(
     // Nothing that expires soon is no mistake: whoever asks does so each night.
     if entries.is_empty() && arguments.expire_within.is_none() {
         return Err(Failure::new(Kind::NotFound, "there is no such certificate")
-            .next("`vtctl pki show` lists them, `vtctl pki issue` makes one")
+            .next("`vtctl pki show` lists the certificates; `vtctl pki issue` creates one")
             .into());
     }
     let fresh = pki.rotate(&entries)?;
     if !fresh.is_empty() {
         next(
             global,
-            "copy the files to their holders, which take them into use within seconds",
+            "copy the files to their holders; running programs reload them within seconds",
         );
     }
     print_entries(global, &fresh)

@@ -1,4 +1,5 @@
-//! `vtctl replica-set create --follow`, `open` and `forget`.
+//! `vtctl replica-set create --follow`, `open` and `forget`: migrate from an existing MySQL server by replicating from
+//! it.
 
 use std::{
     path::PathBuf,
@@ -44,30 +45,30 @@ Examples:
   vtctl replica-set create main --follow db1:3306 --source-user mover
   vtctl replica-set create main --follow db1:3306 --source-user mover --dump shop.sql --database shop")]
 pub struct Arguments {
-    /// As the agents' configuration names it; it must have no keyspaces
+    /// The replica set's name, as in its agents' configuration; it must have no keyspaces
     name: ReplicaSetName,
-    /// The server, as this machine and the tablets reach it
+    /// The source server, at an address that both this machine and the tablets can reach
     #[arg(long, value_name = "HOST:PORT")]
     follow: String,
-    /// An account there with SELECT, REPLICATION SLAVE, REPLICATION CLIENT and, for CLONE, BACKUP_ADMIN
+    /// An account on the source with SELECT, REPLICATION SLAVE, REPLICATION CLIENT and, for CLONE, BACKUP_ADMIN
     #[arg(long, value_name = "USER")]
     source_user: String,
-    /// A file whose first line is its password [default: asked for, or read from standard input]
+    /// A file whose first line is the account's password [default: prompt, or read standard input]
     #[arg(long, value_name = "FILE")]
     source_password_file: Option<PathBuf>,
-    /// Reach the server in plain text
+    /// Connect to the source without TLS
     #[arg(long)]
     no_source_tls: bool,
-    /// A database to follow; may be given several times [default: all that have tables]
+    /// A database to replicate; may be given several times [default: all that have tables]
     #[arg(long, value_name = "NAME")]
     database: Vec<String>,
-    /// Begin with this dump, which must name its place in the binary log [default: a CLONE of the server]
+    /// Start from this dump, which must record its binary log position [default: a CLONE of the source]
     #[arg(long, value_name = "FILE")]
     dump: Vec<PathBuf>,
-    /// Do not wait until the tablets follow
+    /// Do not wait until the tablets are replicating
     #[arg(long)]
     no_wait: bool,
-    #[command(flatten, next_help_heading = "How the dump is imported")]
+    #[command(flatten, next_help_heading = "Options for importing the dump")]
     loading: import::Loading,
 }
 
@@ -144,7 +145,7 @@ async fn checked(arguments: &Arguments, set: Option<&ReplicaSet>) -> anyhow::Res
     let obstacles = server.obstacles(&databases, made.as_ref(), &versions);
     if !obstacles.is_empty() {
         let what = format!(
-            "{} cannot be followed:\n  {}",
+            "cannot replicate from {}:\n  {}",
             arguments.follow,
             obstacles.join("\n  ")
         );
@@ -196,7 +197,7 @@ fn late(set: &ReplicaSet, what: &str) -> Failure {
         format!("{} {what}: {}", set.name, in_the_way(set)),
     )
     .next(format!(
-        "the tablets go on trying; `vtctl replica-set show {}` says how far they are",
+        "the tablets keep trying; `vtctl replica-set show {}` shows their progress",
         set.name
     ))
 }
@@ -213,7 +214,7 @@ async fn until_following(
         let Some(follows) = &set.follows else {
             return Err(Failure::new(
                 Kind::Refused,
-                format!("{name} follows no server any more"),
+                format!("{name} no longer follows a source server"),
             ));
         };
         let is_following = |it: &Tablet| {
@@ -232,7 +233,7 @@ async fn until_following(
             was_well = Instant::now();
         }
         if began.elapsed() > limit || was_well.elapsed() > TROUBLE_TIME_MAX {
-            return Err(late(&set, "does not follow yet"));
+            return Err(late(&set, "is not replicating yet"));
         }
         progress.count(&in_the_way(&set));
         tokio::time::sleep(POLL_INTERVAL).await;
@@ -262,9 +263,11 @@ pub async fn open(name: &str, client: &mut Client, global: &Global) -> anyhow::R
         match &set.follows {
             None if set.serving && set.phase == "stable" => break set,
             None if is_late => {
-                let what = format!("{name} has left the old server and has no primary yet");
+                let what = format!(
+                    "{name} has stopped replicating from the source server but has no primary yet"
+                );
                 let next = format!(
-                    "keep the old server read-only; `vtctl replica-set show {name}` says why"
+                    "keep the source server read-only; `vtctl replica-set show {name}` says why"
                 );
                 return Err(Failure::new(Kind::Failed, what).next(next).into());
             }
@@ -294,7 +297,7 @@ pub async fn forget(name: &str, client: &mut Client, global: &Global) -> anyhow:
     let written = end(client, name, true).await?;
     output::print(global.output, &written, |_| {
         format!(
-            "{name} follows no server any more, and its keyspaces are forgotten; their tables stay where they are"
+            "{name} no longer follows a source server; its keyspaces were removed from the topology, and their tables were not dropped"
         )
     })
 }

@@ -1,4 +1,4 @@
-//! What a server that is to be followed says of itself, and whether that will do.
+//! Reads the settings, grants and tables of a migration's source server, and checks that tablets can replicate from it.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -59,23 +59,23 @@ impl OldServer {
             Ok(Ok(server)) => Ok(server),
             Ok(Err(mysql_async::Error::Server(error))) => Err(Failure::new(
                 Kind::Refused,
-                format!("the server at {address} refuses: {error}"),
+                format!("the server at {address} returned an error: {error}"),
             )
             .next("check --source-user and its password")),
             Ok(Err(mysql_async::Error::Driver(DriverError::NoClientSslFlagFromServer))) => {
                 Err(Failure::new(
                     Kind::Refused,
-                    format!("the server at {address} offers no TLS"),
+                    format!("the server at {address} does not support TLS"),
                 )
-                .next("switch it on there, or accept plain text with --no-source-tls"))
+                .next("enable TLS on that server, or connect unencrypted with --no-source-tls"))
             }
             Ok(Err(error)) => Err(Failure::new(
                 Kind::Unreachable,
-                format!("no MySQL at {address}: {error}"),
+                format!("cannot connect to MySQL at {address}: {error}"),
             )),
             Err(_) => Err(Failure::new(
                 Kind::Unreachable,
-                format!("no answer from {address} in time"),
+                format!("timed out waiting for {address}"),
             )),
         }
     }
@@ -118,7 +118,8 @@ impl OldServer {
         let mut unless = |is_well: bool, why: String| all.extend((!is_well).then_some(why));
         unless(
             self.variable("log_bin") == "ON" && self.variable("binlog_format") == "ROW",
-            "its binary log is off or not by rows: set log_bin and binlog_format = ROW".to_owned(),
+            "its binary log is off or not row-based: set log_bin and binlog_format = ROW"
+                .to_owned(),
         );
         unless(
             !mode.ends_with("PERMISSIVE"),
@@ -132,7 +133,7 @@ impl OldServer {
             let has = self.grants.contains(right) || self.grants.contains("ALL PRIVILEGES ON *.*");
             unless(
                 has,
-                format!("the account lacks a right: GRANT {right} ON *.*"),
+                format!("the account lacks a privilege: GRANT {right} ON *.*"),
             );
         }
         let known = self.databases();
@@ -144,7 +145,7 @@ impl OldServer {
             unless(
                 known.contains(name),
                 format!(
-                    "the account sees no table in a database {name}: check the name, and GRANT SELECT on it"
+                    "the account sees no table in database {name}: check the name, and GRANT SELECT on it"
                 ),
             );
         }
@@ -152,7 +153,7 @@ impl OldServer {
             unless(
                 series(ours) >= series(version),
                 format!(
-                    "it runs MySQL {version}, which tablets with the older {ours} cannot follow: upgrade them"
+                    "it runs MySQL {version}, and tablets with the older {ours} cannot replicate from it: upgrade them"
                 ),
             );
         }
@@ -168,12 +169,12 @@ impl OldServer {
         let executed = self.variable("gtid_executed").parse::<GtidSet>().ok();
         match (self.position(made), executed) {
             (None, _) => Some(
-                "the dump does not say where in the binary log it was made: use mysqldump --single-transaction --source-data=2, \
+                "the dump does not record its binary log position: use mysqldump --single-transaction --source-data=2, \
                  without --set-gtid-purged=OFF"
                     .to_owned(),
             ),
             (Some(Position::Gtids(dumped)), Some(executed)) if !executed.contains(dumped) => {
-                Some("the dump has transactions that this server lacks: name the server that it was made of".to_owned())
+                Some("the dump has transactions that this server lacks: give --follow the server that the dump was taken from".to_owned())
             }
             _ => None,
         }
@@ -187,19 +188,19 @@ impl OldServer {
             .filter(|(name, ..)| databases.contains(name));
         let other = tables.find(|(.., engine)| engine.as_deref() != Some("InnoDB"));
         let why = if self.variable("gtid_mode") != "ON" {
-            "it has no GTIDs, which CLONE needs here".to_owned()
+            "it does not use GTIDs, which are required to start from a CLONE".to_owned()
         } else if let Some(ours) = versions.iter().find(|it| series(it) != series(version)) {
-            format!("MySQL {ours} copies no data of a MySQL {version}")
+            format!("MySQL {ours} cannot clone from MySQL {version}")
         } else if let Some((database, table, _)) = other {
-            format!("CLONE would leave {database}.{table} empty, which is not InnoDB")
+            format!("CLONE would leave {database}.{table} empty, because that table is not InnoDB")
         } else if self.variable("lower_case_table_names") != "0" {
-            "its lower_case_table_names is not 0, and a copy keeps that".to_owned()
+            "its lower_case_table_names is not 0, and a clone would keep that setting".to_owned()
         } else if self.variable("clone_buffer_size").is_empty() {
-            "it cannot be copied before INSTALL PLUGIN clone SONAME 'mysql_clone.so'".to_owned()
+            "it lacks the clone plugin (INSTALL PLUGIN clone SONAME 'mysql_clone.so')".to_owned()
         } else {
             return None;
         };
-        Some(format!("{why}: a dump (--dump) does without"))
+        Some(format!("{why}; starting from a dump (--dump) avoids this"))
     }
 }
 
@@ -227,12 +228,12 @@ mod tests {
             ("", Some(dump(11)), "this server lacks"),
             ("", Some(Made::default()), "--source-data=2"),
             ("gtid_mode=OFF", Some(dump(9)), "--source-data=2"),
-            ("gtid_mode=OFF", None, "no GTIDs"),
+            ("gtid_mode=OFF", None, "does not use GTIDs"),
             ("gtid_mode=ON_PERMISSIVE", None, "finish the change"),
             ("binlog_format=MIXED", Some(dump(9)), "binlog_format = ROW"),
             ("version=5.7.44-log", Some(dump(9)), ""),
-            ("version=8.0.40", None, "copies no data"),
-            ("version=9.1.0", Some(dump(9)), "cannot follow"),
+            ("version=8.0.40", None, "cannot clone"),
+            ("version=9.1.0", Some(dump(9)), "cannot replicate from it"),
             ("version=10.11.6-MariaDB", None, "MariaDB"),
             ("clone_buffer_size=", None, "INSTALL PLUGIN"),
             ("engine=MyISAM", None, "shop.t empty"),

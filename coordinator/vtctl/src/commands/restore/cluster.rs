@@ -1,5 +1,6 @@
-//! `vtctl restore cluster`: the topology from the store into a coordinator that is in no group, then every replica set that has no
-//! primary. It is the one command that reads a store itself, because no cluster is left to do so. It can be repeated.
+//! `vtctl restore cluster`: restores the topology from the store into a coordinator that is in no group, then restores
+//! every replica set that has no primary. It is the only command that reads a store directly, because no cluster is
+//! left to do so. It is safe to run again.
 
 use std::{
     path::PathBuf,
@@ -40,19 +41,19 @@ const STATUS_TIMEOUT: Duration = Duration::from_secs(10);
     after_help = "Start the agents and only the first of --coordinators, all with empty data directories.\n\nExample:\n  vtctl restore cluster --store /mnt/backups --key-file /etc/vitrail/backup.key"
 )]
 pub struct Arguments {
-    /// The folder or bucket, as it was given to `vtctl store add`
+    /// The directory or bucket, as it was given to `vtctl store add`
     #[arg(long, value_name = "URL")]
     store: String,
-    /// The store's key
+    /// The store's encryption key
     #[arg(long, value_name = "FILE")]
     key_file: Option<PathBuf>,
-    /// For S3
+    /// For S3: a file with aws_access_key_id and aws_secret_access_key
     #[arg(long, value_name = "FILE")]
     credentials_file: Option<PathBuf>,
-    /// Restore the rows of this time in UTC; the topology is always the newest [default: latest]
+    /// Restore the data to this time in UTC; the topology is always the newest [default: latest]
     #[arg(long, value_name = "TIME")]
     to: Option<String>,
-    /// Delete the tablets that do not answer; switch their hosts off first
+    /// Delete the tablets that do not answer; power off their hosts first
     #[arg(long)]
     accept_loss: bool,
     /// Only show which topology the store has
@@ -83,7 +84,7 @@ pub async fn run(it: Arguments, global: &Global) -> anyhow::Result<()> {
     if let Some(file) = &it.save_topology {
         anyhow::ensure!(
             !file.exists(),
-            "{} exists already: name another file",
+            "{} already exists: choose another file name",
             file.display()
         );
         topology::write(file, &bytes)?;
@@ -109,15 +110,13 @@ pub async fn run(it: Arguments, global: &Global) -> anyhow::Result<()> {
             ids.push(begun.id.clone());
         } else if set.policy.is_none() {
             output::note(&format!(
-                "replica set {name} was not backed up, and is left out"
+                "skipping replica set {name}: it was not backed up"
             ));
         } else if let Some(plans) = plan_when_ready(&name, &target, &how, global).await? {
             outcome.show(&plans, global)?;
             ids.push(start(target, plans, global).await?);
         } else {
-            output::note(&format!(
-                "replica set {name} has a primary, and is left as it is"
-            ));
+            output::note(&format!("skipping replica set {name}: it has a primary"));
         }
     }
     for id in ids {
@@ -136,7 +135,7 @@ async fn newest_topology(config: &StoreConfig) -> anyhow::Result<(Vec<u8>, Backu
     for time_ms in store.topologies().await?.into_iter().rev() {
         match store.topology(time_ms).await {
             Err(error) if error.code() == "store.damaged" => {
-                output::note(&format!("{error}; an older topology is tried"))
+                output::note(&format!("{error}; trying an older topology backup"))
             }
             read => {
                 let bytes = read?;
@@ -146,14 +145,16 @@ async fn newest_topology(config: &StoreConfig) -> anyhow::Result<(Vec<u8>, Backu
     }
     Err(Failure::new(
         Kind::NotFound,
-        format!("the store {} has no topology", config.url),
+        format!("the store {} has no topology backup", config.url),
     )
     .into())
 }
 
 async fn restore_topology(bytes: &[u8], backup: &Backup, global: &Global) -> anyhow::Result<()> {
     let (addresses, tls) = global.reach()?;
-    let first = addresses.first().context("no coordinator is named")?;
+    let first = addresses
+        .first()
+        .context("no coordinator address was given")?;
     let mut client = MaintenanceClient::new(dial(first, tls.as_ref()).await?);
     let status = tokio::time::timeout(
         STATUS_TIMEOUT,
@@ -167,13 +168,15 @@ async fn restore_topology(bytes: &[u8], backup: &Backup, global: &Global) -> any
         .cluster_id;
     if theirs.is_empty() {
         topology::send(global, bytes, first).await?;
-        output::note(&format!("the coordinator at {first} has taken it"));
+        output::note(&format!(
+            "the coordinator at {first} has restored the topology"
+        ));
     } else if kinship(&theirs, &backup.cluster_id) == Kinship::Foreign {
         let failure = Failure::new(
             Kind::Refused,
             format!("the coordinator at {first} belongs to another cluster, {theirs}"),
         );
-        return Err(failure.next("use hosts with empty data directories, and start only one coordinator, so that they form no new cluster").into());
+        return Err(failure.next("use hosts with empty data directories, and start only one coordinator so that no new cluster forms").into());
     }
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! One statement's answer: rows as a table or as JSON, or what it affected.
+//! Runs one statement and formats its result: the rows as a table or as JSON, or the number of affected rows.
 
 use mysql_async::{Column, Conn, Row, Value, consts::ColumnType, prelude::Queryable as _};
 use serde::{Serialize, ser::SerializeMap as _};

@@ -1,4 +1,4 @@
-//! `vtctl vschema apply-rules` and `show-rules`.
+//! `vtctl vschema apply-rules` and `show-rules`: replace and show the routing rules.
 
 use serde::{Deserialize, Serialize};
 use vt_proto::wire;
@@ -70,6 +70,6 @@ pub async fn show(client: &mut Client, global: &Global) -> anyhow::Result<()> {
             let target = rule.to_tables.first().map_or("(disabled)", String::as_str);
             [rule.from_table.clone(), target.to_owned()]
         };
-        output::table(["NAME", "MEANS"], it.rules.iter().map(row))
+        output::table(["FROM TABLE", "TO TABLE"], it.rules.iter().map(row))
     })
 }

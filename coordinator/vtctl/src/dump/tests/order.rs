@@ -1,4 +1,4 @@
-//! Which dumps run in order, and what is sent for them.
+//! Tests of which dumps must run in order, and of the statements that are sent for them.
 
 use super::{SHOP, dump, piped, survey};
 use crate::{
@@ -40,22 +40,37 @@ fn what_depends_on_its_position_runs_in_order() {
             "<row> CREATE TABLE u AS SELECT * FROM t;",
             "definition of u",
         ),
-        ("<row> RENAME TABLE t TO u;", "position"),
-        ("<row> UPDATE t SET n = 2;", "position"),
-        ("<row> DELETE FROM t WHERE n = 1;", "position"),
-        ("BEGIN; <row> ROLLBACK;", "position"),
-        ("SET auto_increment_increment = 2; <row>", "position"),
-        ("<row> REPLACE INTO t VALUES (1, 2);", "new rows"),
-        ("<row> INSERT IGNORE INTO t VALUES (1, 2);", "new rows"),
+        ("<row> RENAME TABLE t TO u;", "order of the statements"),
+        ("<row> UPDATE t SET n = 2;", "order of the statements"),
+        (
+            "<row> DELETE FROM t WHERE n = 1;",
+            "order of the statements",
+        ),
+        ("BEGIN; <row> ROLLBACK;", "order of the statements"),
+        (
+            "SET auto_increment_increment = 2; <row>",
+            "order of the statements",
+        ),
+        ("<row> REPLACE INTO t VALUES (1, 2);", "not a plain INSERT"),
+        (
+            "<row> INSERT IGNORE INTO t VALUES (1, 2);",
+            "not a plain INSERT",
+        ),
         (
             "INSERT INTO t VALUES (1, 2) ON DUPLICATE KEY UPDATE n = 3;",
-            "new rows",
+            "not a plain INSERT",
         ),
-        ("SET @a = 1; INSERT INTO t VALUES (1, @a);", "new rows"),
-        ("INSERT INTO t VALUES (1, LAST_INSERT_ID());", "new rows"),
+        (
+            "SET @a = 1; INSERT INTO t VALUES (1, @a);",
+            "not a plain INSERT",
+        ),
+        (
+            "INSERT INTO t VALUES (1, LAST_INSERT_ID());",
+            "not a plain INSERT",
+        ),
         (
             "INSERT INTO t VALUES (1, (SELECT MAX(a) FROM u));",
-            "new rows",
+            "not a plain INSERT",
         ),
         ("INSERT INTO t (n, id) VALUES (1, 1), (2, 0);", "t.id"),
         (
@@ -154,7 +169,7 @@ fn nothing_runs_in_order_on_a_table_that_has_rows() {
     assert!(found.order.names.contains("u"));
     judge(&mut found, "new", None, &present);
     let worst = found.remarks.first().unwrap();
-    assert!(worst.message.contains("u has rows already"), "{worst:?}");
+    assert!(worst.message.contains("u already has rows"), "{worst:?}");
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! What a restore will do at one replica set.
+//! The plan of a restore for one replica set: the backup that it starts from, and where it stops.
 
 use indicatif::BinaryBytes;
 use serde::Serialize;

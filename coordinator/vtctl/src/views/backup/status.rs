@@ -1,4 +1,4 @@
-//! Where the backups and the archive of a replica set stand.
+//! The status of a replica set's backups and of its binary log archive.
 
 use indicatif::BinaryBytes;
 use serde::Serialize;
@@ -17,13 +17,13 @@ pub fn line(set: &wire::SetBackups, now_ms: u64) -> String {
     let reach = match set.from_ms.zip(set.until_ms) {
         _ if set.policy.is_none() => return "not backed up".to_owned(),
         Some((from, until)) if until > from => format!(
-            "can go back to any moment from {} until {} ago",
+            "can be restored to any time from {} until {} ago",
             when::text(from.next_multiple_of(1_000)),
             ago(until)
         ),
-        Some((from, _)) => format!("can go back to the backup of {}", when::text(from)),
+        Some((from, _)) => format!("can be restored to the backup of {}", when::text(from)),
         None if set.verified_ms.is_some() => "the store has not been read yet".to_owned(),
-        None => return "has no backup to go back to yet".to_owned(),
+        None => return "has no restorable backup yet".to_owned(),
     };
     match set.verified_ms.zip(set.restore_ms) {
         Some((at, took)) => format!(
@@ -82,7 +82,7 @@ impl Status {
         let waiting = set
             .waits_for
             .iter()
-            .map(|why| format!("a backup waits: {why}"));
+            .map(|why| format!("a backup is waiting: {why}"));
         Self {
             summary: line(&set, now_ms),
             from: set.from_ms.map(|ms| when::text(ms.next_multiple_of(1_000))),
@@ -161,7 +161,10 @@ impl Archive {
 
     pub fn text(&self) -> String {
         let Some(archiver) = &self.archiver else {
-            return format!("no tablet archives replica set {}", self.replica_set);
+            return format!(
+                "no tablet archives the binary log of replica set {}",
+                self.replica_set
+            );
         };
         let mut items = vec![
             ("replica set", self.replica_set.clone()),

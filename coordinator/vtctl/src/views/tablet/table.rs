@@ -1,4 +1,4 @@
-//! Tablets as tables of 80 columns. JSON has everything whole.
+//! Formats tablets as tables that fit 80 columns. Only the JSON output has every value in full.
 
 use vt_proto::gtid::GtidSet;
 
@@ -17,7 +17,7 @@ pub fn table(tablets: &[Tablet]) -> String {
         "IO/SQL",
         "LAG",
         "SEMI-SYNC",
-        "HEARD",
+        "SEEN",
         "GTID EXECUTED",
     ];
     let row = |tablet: &Tablet| {
@@ -122,7 +122,7 @@ pub fn short_gtid(text: &str) -> String {
         return short;
     }
     format!(
-        "{} transactions of {} sources",
+        "{} transactions, {} sources",
         set.count(),
         set.sources().count()
     )
@@ -145,7 +145,7 @@ mod tests {
         let tablets = [Tablet::from(replica("zone1-100")), blocked, silent];
         let text = table(&tablets);
         let expected = [
-            "TABLET     ROLE     MYSQLD   IO/SQL  LAG   SEMI-SYNC  HEARD   GTID EXECUTED",
+            "TABLET     ROLE     MYSQLD   IO/SQL  LAG   SEMI-SYNC  SEEN    GTID EXECUTED",
             "zone1-100  replica  running  on/on   3 ms  replica    120 ms  aaaaaaaa..:1-7",
             "zone1-101  replica  running  on/on   3 ms  replica    120 ms  aaaaaaaa..:1-7",
             "zone1-101  replica  -        -       -     -          -       -",
@@ -166,7 +166,7 @@ mod tests {
             (format!("{a}:1-7,{b}:1"), "aaaaaaaa..:1-7,bbbbbbbb..:1"),
             (
                 format!("{a}:1-7:9-20000,{b}:1-3000000"),
-                "3019999 transactions of 2 sources",
+                "3019999 transactions, 2 sources",
             ),
         ] {
             assert_eq!(short_gtid(&given), printed);

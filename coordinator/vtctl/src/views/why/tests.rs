@@ -1,4 +1,4 @@
-//! Events and what they explain. A line is an event: when (ms), kind, message, and after ` | ` its evidence.
+//! Tests of the explanations. Each input line is an event: time (ms), kind, message, and its evidence after ` | `.
 
 use vt_proto::wire;
 
@@ -151,17 +151,27 @@ fn events_explain_the_last_change_or_that_of_an_epoch() {
 fn what_is_not_known_is_said() {
     let cut = "90 failover.open b is open as primary of epoch 2 | establishing_ms=30; epoch=2";
     let cases: [(&str, u64, Option<u64>, &str); 6] = [
-        ("", 1, None, "the primary was never changed"),
+        ("", 1, None, "the primary has never changed"),
         (
             "",
             7,
             None,
-            "how it came about is forgotten: the log keeps the newest events, from number 7 on",
+            "the last change is no longer recorded: the audit log only keeps events from number 7 on",
         ),
-        ("", 7, Some(2), "what happened in epoch 2 is forgotten"),
+        (
+            "",
+            7,
+            Some(2),
+            "the events of epoch 2 are no longer recorded",
+        ),
         ("", 7, Some(2), "its primary was b"),
-        ("", 1, Some(2), "no event tells of epoch 2"),
-        (cut, 40, None, "how it began is forgotten"),
+        ("", 1, Some(2), "there are no events for epoch 2"),
+        (
+            cut,
+            40,
+            None,
+            "the start of this change is no longer recorded",
+        ),
     ];
     for (lines, oldest, epoch, words) in cases {
         let why = explain(&stable(), &events(lines), oldest, epoch);
@@ -185,9 +195,9 @@ fn texts_say_what_was_seen_decided_and_who_waits() {
         "failover, epoch 2 from a to b: open after 270 ms",
         "epoch 1 of a is revoked: its mysqld exited",
         "\n  primary a: exited (life 1)\n  acker b: IO thread is On\n  tablet b: received x:1-9",
-        "how long",
+        "duration",
         "promise  30 ms",
-        "rest     20 ms",
+        "other    20 ms",
         "+50 ms    failover.establish: b becomes primary of epoch 2",
         "since then\n",
         "acker.added: a may acknowledge writes of b",
@@ -196,7 +206,7 @@ fn texts_say_what_was_seen_decided_and_who_waits() {
         assert!(text.contains(words), "{words}\nin\n{text}");
     }
     let whole = explain(&stable(), &events(FORMED), 1, None).text();
-    assert!(whole.ends_with("nobody waits for anything"), "{whole}");
+    assert!(whole.ends_with("nothing is blocked"), "{whole}");
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! An explanation for people: short paragraphs, one question each.
+//! Formats the explanation of `vtctl why` as text, in short paragraphs with one topic each.
 
 use super::{Change, Outcome, Step, Why};
 use crate::output::{duration_text, or_dash, table};
@@ -15,7 +15,7 @@ impl Why {
             parts.push(change.head());
             parts.push(change.seen_text());
             parts.push(change.phases_text());
-            parts.push(format!("decided\n{}", steps(&change.decided)));
+            parts.push(format!("decisions\n{}", steps(&change.decided)));
             if !change.later.is_empty() {
                 parts.push(change.later_text());
             }
@@ -39,7 +39,7 @@ impl Why {
 
     fn now_text(&self) -> String {
         if self.now.is_empty() {
-            return "now\n  nobody waits for anything".to_owned();
+            return "now\n  nothing is blocked".to_owned();
         }
         let lines = self.now.iter();
         let lines = lines.map(|waiting| format!("\n  {}: {}", waiting.who, waiting.why));
@@ -60,9 +60,9 @@ impl Change {
         };
         let outcome = match self.outcome {
             Outcome::Open => format!("open after {}", duration_text(self.total_ms)),
-            Outcome::TakenBack => format!("taken back after {}", duration_text(self.total_ms)),
-            Outcome::Overtaken => "overtaken by another change".to_owned(),
-            Outcome::UnderWay => "under way".to_owned(),
+            Outcome::TakenBack => format!("rolled back after {}", duration_text(self.total_ms)),
+            Outcome::Overtaken => "superseded by another change".to_owned(),
+            Outcome::UnderWay => "in progress".to_owned(),
         };
         let because = &self.because;
         format!("{}{epoch}{way}: {outcome}\n  {because}", self.kind)
@@ -79,7 +79,7 @@ impl Change {
             }
             format!("\n  {}: {value}", seen.name)
         });
-        format!("seen{}", lines.collect::<String>())
+        format!("evidence{}", lines.collect::<String>())
     }
 
     fn phases_text(&self) -> String {
@@ -96,10 +96,10 @@ impl Change {
         let measured: u64 = self.phases.iter().map(|phase| phase.ms).sum();
         let rest = (self.outcome == Outcome::Open).then(|| self.total_ms.checked_sub(measured));
         let rest = rest.flatten().map(|rest| {
-            let what = "commits, and what nobody measured";
-            ["  rest".to_owned(), duration_text(rest), what.to_owned()]
+            let what = "Raft commits and other unmeasured time";
+            ["  other".to_owned(), duration_text(rest), what.to_owned()]
         });
-        table(["how long", "", ""], rows.chain(rest))
+        table(["duration", "", ""], rows.chain(rest))
     }
 
     fn later_text(&self) -> String {
