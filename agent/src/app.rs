@@ -96,7 +96,7 @@ pub async fn run(config: Config, config_path: PathBuf) -> anyhow::Result<()> {
         &mut tasks,
     )
     .await
-    .context("the tablet cannot be supervised")?;
+    .context("cannot start the supervisor of mysqld")?;
     let (topology, kept) = kept_topology(&config.data_dir);
     if let Some(kept) = &kept {
         line.cluster_id.send_replace(kept.cluster_id.clone());
@@ -106,7 +106,7 @@ pub async fn run(config: Config, config_path: PathBuf) -> anyhow::Result<()> {
     let archives = line.archives(&config, &config_path)?;
     let (live, others) = (live.as_ref(), (elsewhere, archives));
     let router = start_router(&config, live, &topology, others, tracing, &mut registry)
-        .context("the router cannot be started")?;
+        .context("cannot start the router")?;
     if let Some((handle, arrivals, known)) = &supervised {
         // The router may have heard of a newer group than its tablet.
         if !known.is_empty() && kinship(&line.cluster_id.borrow(), known) != Kinship::Newer {
@@ -263,7 +263,7 @@ fn kept_topology(data_dir: &Path) -> (Topology, Option<Arc<RoutingSnapshot>>) {
     let topology = Topology::default();
     let kept = load(data_dir).map(Arc::new);
     if let Some(kept) = &kept {
-        tracing::info!(revision = %kept.version.revision, "serving from the kept routing snapshot until a coordinator answers");
+        tracing::info!(revision = %kept.version.revision, "serving from the saved routing snapshot until a coordinator answers");
         topology.publish(kept.clone());
     }
     (topology, kept)
@@ -378,9 +378,13 @@ fn guard_program(config_path: &Path) -> anyhow::Result<Option<(PathBuf, PathBuf)
     if env::var_os("NOTIFY_SOCKET").is_some() {
         return Ok(None);
     }
-    let program = env::current_exe().context("the path of this program is not known")?;
-    let config = fs::canonicalize(config_path)
-        .with_context(|| format!("{} has gone", config_path.display()))?;
+    let program = env::current_exe().context("cannot find the path of the vt-agent program")?;
+    let config = fs::canonicalize(config_path).with_context(|| {
+        format!(
+            "cannot find the configuration file {}",
+            config_path.display()
+        )
+    })?;
     Ok(Some((program, config)))
 }
 
@@ -454,7 +458,7 @@ fn start_router(
     let started = Router::start(routing, topology.clone(), registry);
     let handle = started.map_err(|error| {
         anyhow::anyhow!(
-            "[router] listen: {} cannot be taken: {error}; name another address",
+            "[router] listen: cannot bind {}: {error}; choose another address",
             section.listen
         )
     })?;
@@ -497,7 +501,7 @@ fn server_tls(wanted: config::ServerTls, live: Option<&Live>) -> anyhow::Result<
 /// there already is looked for first, by a listener that does not share.
 async fn refuse_taken(listen: SocketAddr) -> anyhow::Result<()> {
     wait_until_free(listen).await.map_err(|error| {
-        anyhow::anyhow!("[router] listen: {listen} cannot be taken: {error}; name another address")
+        anyhow::anyhow!("[router] listen: cannot bind {listen}: {error}; choose another address")
     })
 }
 
@@ -530,15 +534,17 @@ fn take_lock(data_dir: &Path) -> anyhow::Result<File> {
         lock_alone(&path).with_context(|| format!("{} cannot be locked", path.display()))?;
     locked.with_context(|| {
         format!(
-            "another agent works in {}: stop it first, or give this one a data_dir of its own",
+            "another agent is using {}: stop it first, or give this one its own data_dir",
             data_dir.display()
         )
     })
 }
 
 async fn wait_for_signal() -> anyhow::Result<()> {
-    let mut terminate = signal(SignalKind::terminate()).context("SIGTERM cannot be awaited")?;
-    let mut interrupt = signal(SignalKind::interrupt()).context("SIGINT cannot be awaited")?;
+    let mut terminate =
+        signal(SignalKind::terminate()).context("cannot install the SIGTERM handler")?;
+    let mut interrupt =
+        signal(SignalKind::interrupt()).context("cannot install the SIGINT handler")?;
     tokio::select! {
         _ = terminate.recv() => {}
         _ = interrupt.recv() => {}
@@ -548,7 +554,7 @@ async fn wait_for_signal() -> anyhow::Result<()> {
 
 /// Sessions first, while the tablet is still supervised; then the rest.
 async fn stop(router: Option<RouterHandle>, cancel: CancellationToken, mut tasks: JoinSet<()>) {
-    tracing::info!("stopping; mysqld goes on");
+    tracing::info!("stopping; mysqld keeps running");
     // Fails only where there is no service manager to tell.
     let _ = sd_notify::notify(&[sd_notify::NotifyState::Stopping]);
     if let Some(router) = router {
@@ -559,7 +565,7 @@ async fn stop(router: Option<RouterHandle>, cancel: CancellationToken, mut tasks
         while tasks.join_next().await.is_some() {}
     });
     if ended.await.is_err() {
-        tracing::warn!("some parts did not end in time");
+        tracing::warn!("timed out waiting for the agent's tasks to stop");
     }
 }
 
@@ -586,7 +592,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let first = take_lock(directory.path()).unwrap();
         let error = take_lock(directory.path()).unwrap_err().to_string();
-        assert!(error.contains("another agent works in"), "{error}");
+        assert!(error.contains("another agent is using"), "{error}");
         drop(first);
         take_lock(directory.path()).unwrap();
     }

@@ -1,5 +1,5 @@
-//! The configuration file: read, checked as a whole, resolved to typed values. Every mistake is reported, not only the first.
-//! Secrets stand in a file of their own and are never printed.
+//! Reads the configuration file, validates it and resolves it to typed values. Every mistake is reported, not only the
+//! first. Secrets are stored in a separate file and are never printed.
 
 use std::{
     fmt, fs, io,
@@ -235,17 +235,17 @@ fn resolve(path: &Path, table: toml::Table, errors: &mut Vec<String>) -> Option<
     let log = root.section("log");
     if tablet.is_some() != mysqld.is_some() {
         root.mistake(
-            "[tablet] and [mysqld] belong together: give both, or neither for a router alone",
+            "[tablet] and [mysqld] belong together: set both, or neither for an agent that is only a router",
         );
     }
     if tablet.is_none() && router.is_none() {
         root.mistake(
-            "there is neither [tablet] nor [router], so there is nothing to do: give at least one",
+            "there is neither [tablet] nor [router], so there is nothing to do: add at least one",
         );
     }
     if tracing.is_some() && router.is_none() {
         root.mistake(
-            "[tracing] is about the statements of a router: give [router] too, or leave it out",
+            "[tracing] traces the statements of a router: add [router], or remove [tracing]",
         );
     }
     let tls = control::resolve(&mut root, &coordinators, http_listen, errors);
@@ -286,7 +286,7 @@ fn resolve_tablet(mut section: Section, errors: &mut Vec<String>) -> Option<Tabl
     });
     let host = section.required("host", |text| match text.parse::<Ipv6Addr>() {
         Ok(address) if !address.is_loopback() => Err(format!(
-            "MySQL's replication takes no bare IPv6 address such as {address}: write the host's name or its IPv4 address"
+            "MySQL replication does not accept an IPv6 address such as {address}: use the host's name or its IPv4 address"
         )),
         _ => Ok(text),
     });
@@ -346,9 +346,11 @@ fn resolve_router(
         "off" => Ok(ServerTls::Off),
         "encrypt" => Ok(ServerTls::Encrypt),
         "verify" if has_ca => Ok(ServerTls::Verify),
-        "verify" => Err("\"verify\" needs [tls], whose CAs vouch for the servers".to_owned()),
+        "verify" => {
+            Err("\"verify\" needs [tls], whose CAs verify the servers' certificates".to_owned())
+        }
         other => Err(format!(
-            "'{other}' is none of \"off\", \"encrypt\" and \"verify\""
+            "'{other}' is not \"off\", \"encrypt\" or \"verify\""
         )),
     });
     let statement_time_max = section.seconds("statement_time_max_s");
@@ -366,10 +368,12 @@ fn resolve_router(
     let is_tls_required = section.flag("tls_required");
     let is_tls_off = section.flag("tls_off");
     if is_tls_required && is_tls_off {
-        section.mistake("tls_required and tls_off: nobody could connect; leave one out");
+        section.mistake(
+            "tls_required and tls_off are both set, so no client could connect; remove one",
+        );
     } else if is_tls_required && tls.is_none() && !has_ca {
         section.mistake(
-            "tls_required needs tls_certificate and tls_key, or [tls]: nobody could connect",
+            "tls_required needs tls_certificate and tls_key, or [tls]; without them no client could connect",
         );
     }
     let server_version = section.optional_as("server_version", server_version);
@@ -408,14 +412,16 @@ fn server_version(text: String) -> Result<String, String> {
     let is_plain = text.bytes().all(|byte| byte.is_ascii_graphic());
     match is_plain && numbers.count() >= 3 {
         true => Ok(text),
-        false => Err(format!("'{text}' does not begin as a version, like 8.4.0")),
+        false => Err(format!(
+            "'{text}' must start with a version such as 8.4.0, and be ASCII without spaces"
+        )),
     }
 }
 
 fn resolve_tracing(mut section: Section, errors: &mut Vec<String>) -> Option<TracingConfig> {
     let collector = section.required("collector", |text| match text.contains('/') {
         true => Err(format!(
-            "'{text}' is not host:port, without http:// and path"
+            "'{text}' is not host:port (leave out http:// and the path)"
         )),
         false => endpoint(&text),
     });
@@ -445,13 +451,13 @@ fn resolve_router_tls(section: &mut Section) -> Option<TlsFiles> {
         (None, None) => {
             if client_ca.is_some() {
                 section.mistake(
-                    "tls_client_ca needs tls_certificate and tls_key: clients show certificates over TLS alone",
+                    "tls_client_ca needs tls_certificate and tls_key: client certificates work only over TLS",
                 );
             }
             None
         }
         _ => {
-            section.mistake("tls_certificate and tls_key belong together: give both or neither");
+            section.mistake("tls_certificate and tls_key belong together: set both or neither");
             None
         }
     }
@@ -465,7 +471,7 @@ fn check_certificates(path: &Path) -> Result<(), String> {
     let certificates: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&pem).collect();
     match certificates {
         Ok(certificates) if certificates.is_empty() => Err(format!(
-            "{shown} holds no certificate in PEM: name the CA that signs the certificates of clients"
+            "{shown} contains no PEM certificate: use the certificate of the CA that signs client certificates"
         )),
         Ok(_) => Ok(()),
         Err(error) => Err(format!("{shown} cannot be used: {error}")),
@@ -531,7 +537,7 @@ fn load_credentials(path: &Path, errors: &mut Vec<String>) -> Option<Credentials
             }
             if name == "replication" && text.len() > REPLICATION_PASSWORD_LENGTH_MAX {
                 return Err(format!(
-                    "it has {} characters, and MySQL replicates with at most {REPLICATION_PASSWORD_LENGTH_MAX}",
+                    "it has {} characters, and MySQL limits replication passwords to {REPLICATION_PASSWORD_LENGTH_MAX}",
                     text.len()
                 ));
             }

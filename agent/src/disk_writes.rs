@@ -1,4 +1,5 @@
-//! Small writes to the agent's own directory, whose disk may stall: the agent goes on, and never more than one write hangs.
+//! Small writes to the agent's own directory, whose disk may stall. The agent keeps running, and at most one write
+//! hangs at a time.
 
 use std::{io, sync::Arc, time::Duration};
 
@@ -31,7 +32,7 @@ impl DiskWrites {
         let late = |text: &'static str| io::Error::new(io::ErrorKind::TimedOut, text);
         let Ok(turn) = self.under_way.clone().try_lock_owned() else {
             return Err(late(
-                "a write before has not returned: the disk of the agent's directory is stalled",
+                "an earlier write has not finished: the disk of the agent's directory is stalled",
             ));
         };
         let writing = tokio::task::spawn_blocking(move || {
@@ -42,7 +43,7 @@ impl DiskWrites {
         match timeout(limit, writing).await {
             Ok(written) => written.map_err(io::Error::other)?,
             Err(_) => Err(late(
-                "a write does not return: the disk of the agent's directory is stalled",
+                "a write timed out: the disk of the agent's directory is stalled",
             )),
         }
     }
@@ -68,7 +69,7 @@ mod tests {
             .await;
         assert_eq!(hangs.unwrap_err().kind(), io::ErrorKind::TimedOut);
         let second = writes.run(|| Ok(())).await;
-        assert!(second.unwrap_err().to_string().contains("a write before"));
+        assert!(second.unwrap_err().to_string().contains("an earlier write"));
         drop(release);
         end.recv().await.unwrap();
         // Its turn ends right after its last word.

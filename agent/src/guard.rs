@@ -1,10 +1,9 @@
-//! The guard: the parent of mysqld, a process of its own that outlives restarts and upgrades of the agent.
+//! The guard: the parent process of mysqld, which outlives restarts and upgrades of the agent.
 //!
-//! It carries mysqld's exit to whoever subscribed within milliseconds, refuses to start mysqld while the fence marker
-//! lies there, and turns a stop into a kill while the role marker says that this is an open primary; told to end itself, it first
-//! waits a little for that primary to hand over. It has no async
-//! runtime, opens no network port and never decides to start mysqld: that is the agent's decision. The one exception
-//! is the restart that MySQL itself asks for after CLONE.
+//! It reports mysqld's exit to subscribers within milliseconds, refuses to start mysqld while the fence marker exists,
+//! and turns a stop into a kill while the role marker shows an open primary. When the guard itself is asked to stop, it
+//! first waits briefly for that primary to hand over. It has no async runtime, opens no network port and never decides
+//! to start mysqld: the agent does. The one exception is the restart that MySQL requests after CLONE.
 
 use std::{
     fs::{self, File, TryLockError},
@@ -53,7 +52,7 @@ pub struct GuardConfig {
 /// Why a guard cannot work.
 #[derive(Debug, thiserror::Error)]
 pub enum GuardError {
-    #[error("another guard works in {}: it goes on, this one ends", .0.display())]
+    #[error("another guard is already running in {}, so this one exits", .0.display())]
     Taken(PathBuf),
     #[error(
         "the path of the control socket, {}, is longer than {SOCKET_PATH_LENGTH_MAX} bytes: choose a shorter data_dir",
@@ -66,7 +65,7 @@ pub enum GuardError {
         path: PathBuf,
         source: std::io::Error,
     },
-    #[error("{}: not a state of a guard ({reason}); put back its last copy, or remove it while no mysqld runs", path.display())]
+    #[error("{}: invalid guard state file ({reason}); restore its last copy, or remove it while mysqld is stopped", path.display())]
     State { path: PathBuf, reason: String },
     #[error("cannot wait for signals: {0}")]
     Signals(nix::Error),

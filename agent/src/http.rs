@@ -1,4 +1,4 @@
-//! /metrics, /healthz, /readyz and a page for people. It shows; it changes nothing.
+//! Serves /metrics, /healthz, /readyz and a status page. All are read-only.
 
 use std::{fmt::Write, net::SocketAddr, sync::Arc, time::Duration};
 
@@ -45,7 +45,7 @@ pub struct Pages {
 /// Takes the port; refused ports are told at once.
 pub async fn bind(listen: SocketAddr) -> anyhow::Result<TcpListener> {
     TcpListener::bind(listen).await.map_err(|error| {
-        anyhow::anyhow!("http_listen: {listen} cannot be taken: {error}; name another address")
+        anyhow::anyhow!("http_listen: cannot bind {listen}: {error}; choose another address")
     })
 }
 
@@ -60,7 +60,7 @@ pub async fn serve(listener: Incoming, pages: Pages, cancel: CancellationToken) 
     let serving =
         axum::serve(listener, app).with_graceful_shutdown(async move { cancel.cancelled().await });
     if let Err(error) = serving.await {
-        tracing::error!(%error, "the status pages ended");
+        tracing::error!(%error, "the HTTP server for status pages and metrics stopped");
     }
 }
 
@@ -98,7 +98,7 @@ async fn status_page(State(pages): State<Arc<Pages>>) -> Html<String> {
     let mut rows = Vec::new();
     let coordinator = match *pages.coordinator.borrow() {
         true => "connected",
-        false => "none answers; everything goes on as it was",
+        false => "not reachable; the agent continues with its last known state",
     };
     rows.push(("coordinator", coordinator.to_owned()));
     if let Some(report) = newest(&pages) {
@@ -129,7 +129,7 @@ fn report_rows(report: &Report) -> Vec<(&'static str, String)> {
         ("replica set", report.tablet.replica_set.to_string()),
         (
             "mysqld",
-            format!("{}, life {}", report.mysqld, report.incarnation),
+            format!("{}, start number {}", report.mysqld, report.incarnation),
         ),
         (
             "serving as primary in epoch",

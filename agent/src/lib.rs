@@ -1,7 +1,8 @@
-//! The agent of one host: supervises its mysqld and embeds the router. `main` only calls into here.
+//! The agent of one host: supervises its mysqld and embeds the router. `main` only calls this library.
 //!
-//! Control: `uplink` receives desired states, `supervisor` compares them with what `mysqld` and `replication` observe
-//! (through the pure `vt-agent-core`) and carries out one action at a time. Queries: `router`. The two never import each other.
+//! Control path: `uplink` receives desired states; `supervisor` compares them with what `mysqld` and `replication`
+//! observe (using the pure `vt-agent-core`) and runs one action at a time. Query path: `router`. The two paths never
+//! import each other.
 
 pub mod app;
 pub mod config;

@@ -1,4 +1,4 @@
-//! Structured logs on standard output: text for people, JSON for machines. Secrets have a type that never prints them.
+//! Structured logging to standard output, as text or JSON. Secrets have a type that never prints its value.
 
 use std::{panic, process};
 
@@ -16,12 +16,9 @@ pub static TAIL: LogTail = LogTail::new();
 
 /// Starts logging for the whole process; once.
 pub fn start(config: &LogConfig) -> anyhow::Result<()> {
-    let filter: EnvFilter = config
-        .filter
-        .parse()
-        .context("the log filter cannot be read")?;
+    let filter: EnvFilter = config.filter.parse().context("invalid log filter")?;
     // It logs each error that it returns, also those of a mysqld that was just killed; they are logged where they are handled.
-    let quiet = QUIET.parse().context("the log filter cannot be read")?;
+    let quiet = QUIET.parse().context("invalid log filter")?;
     let filter = match config.filter.contains("mysql_async") {
         true => filter,
         false => filter.add_directive(quiet),

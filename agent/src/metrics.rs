@@ -1,4 +1,4 @@
-//! All metrics of the agent's own part, by name. The router registers its own in the same registry.
+//! Defines the agent's metrics. The router registers its own in the same registry.
 
 use std::{fmt, sync::Arc};
 
@@ -80,65 +80,69 @@ impl SupervisorMetrics {
         let registry = registry.sub_registry_with_prefix("vt_agent");
         registry.register(
             "actions",
-            "Actions carried out, by name and outcome",
+            "Actions run by the supervisor, by name and outcome",
             self.actions.clone(),
         );
         for (name, help, gauge) in [
             ("mysqld_up", "1 if mysqld answers", &self.mysqld_up),
             (
                 "serving",
-                "1 if this tablet is open as primary",
+                "1 if this tablet is the primary and accepts writes",
                 &self.serving,
             ),
-            ("epoch", "The highest epoch promised", &self.epoch),
-            ("generation", "The generation acted on", &self.generation),
+            (
+                "epoch",
+                "Highest epoch promised: mysqld does not replicate from a primary of an older one",
+                &self.epoch,
+            ),
+            (
+                "generation",
+                "Generation of the desired state that the agent applies",
+                &self.generation,
+            ),
             (
                 "mysqld_incarnation",
-                "How often mysqld was started",
+                "Number of times that mysqld was started",
                 &self.incarnation,
             ),
             (
                 "super_read_only",
-                "1 if mysqld takes no writes",
+                "1 if super_read_only is on",
                 &self.super_read_only,
             ),
             (
                 "blocked",
-                "1 if the desired state is not reached and waits",
+                "1 if the agent is blocked from reaching its desired state",
                 &self.blocked,
             ),
             (
                 "replica_io_running",
-                "1 if the IO thread is connected",
+                "1 if the replication IO thread is connected",
                 &self.replica_io_running,
             ),
             (
                 "replica_sql_running",
-                "1 if the applier runs",
+                "1 if the replication SQL thread is running",
                 &self.replica_sql_running,
             ),
         ] {
             registry.register(name, help, gauge.clone());
         }
         for (name, help, gauge) in [
-            (
-                "replica_lag_ms",
-                "How far applying is behind",
-                &self.replica_lag_ms,
-            ),
+            ("replica_lag_ms", "Replication lag", &self.replica_lag_ms),
             (
                 "disk_free_bytes",
-                "Free space of the data directory",
+                "Free space on the disk of the data directory",
                 &self.disk_free_bytes,
             ),
             (
                 "disk_write_age_ms",
-                "Age of the last block written through to mysqld's disk",
+                "Time since the last successful test write to mysqld's disk",
                 &self.disk_write_age_ms,
             ),
             (
                 "replica_heartbeat_age_ms",
-                "Time since the source was last heard",
+                "Time since anything was received from the replication source",
                 &self.replica_heartbeat_age_ms,
             ),
         ] {
@@ -156,32 +160,32 @@ impl SupervisorMetrics {
             ),
             (
                 "row_write_age_ms",
-                "Age of the last own row committed, on an open primary",
+                "Time since the last heartbeat write committed, on an open primary",
                 &self.row_write_age_ms,
             ),
             (
                 "row_write_failing_ms",
-                "For how long no own row was committed on an open primary, if that is too long",
+                "Time without a committed heartbeat write on an open primary, once it counts as failing",
                 &self.row_write_failing_ms,
             ),
             (
                 "row_write_waits_for_acks",
-                "1 if the own row waits for acknowledgements",
+                "1 if the heartbeat write is waiting for semi-sync acknowledgements",
                 &self.row_write_waits_for_acks,
             ),
             (
                 "semi_sync_wait_sessions",
-                "Sessions whose commit waits for an acknowledgement",
+                "Sessions whose commit is waiting for a semi-sync acknowledgement",
                 &self.semi_sync_wait_sessions,
             ),
             (
                 "following",
-                "1 while this tablet follows an old server, so that its set has no primary",
+                "1 while this tablet replicates from a server outside the cluster, so its replica set has no primary",
                 &self.following,
             ),
             (
                 "lost_transactions",
-                "Unacknowledged transactions that were cut off and are kept on this host",
+                "Unacknowledged transactions that were removed from the binary log and saved on this host",
                 &self.lost_transactions,
             ),
         ] {

@@ -1,7 +1,8 @@
-//! The supervised mysqld: finds it, renders its configuration, makes its data directory, asks its guard to start and stop
-//! it, talks to it over its unix socket, probes it, cuts its unacknowledged tail, clones it.
+//! Operations on the supervised mysqld: find its binaries, render its configuration, initialise its data directory,
+//! start and stop it through the guard, query it over its unix socket, probe it, truncate unacknowledged transactions,
+//! and clone it.
 //!
-//! It decides nothing: when any of this happens is said by `agent/core` through the supervisor.
+//! This module makes no decisions: `agent/core` decides, through the supervisor, when each operation runs.
 
 use std::{
     io,

@@ -1,9 +1,10 @@
-//! Statements about replication on the held administrative connection: what is true (`status`), threads and channel
-//! (`control`), semi-sync (`semisync`), closing and opening for writes (`fence`), the others' accounts (`accounts`), those of the routers'
-//! users (`users`), which schemas there are (`schemas`); what a source says of itself (`source`), a source outside the cluster (`old_server`), and
-//! whether anything comes from it (`receiver`).
+//! Replication statements on the administrative connection: server status (`status`), threads and channel (`control`),
+//! semi-sync (`semisync`), disabling and enabling writes (`fence`), the accounts of other tablets (`accounts`) and of
+//! the routers' users (`users`), existing schemas (`schemas`), sessions that delay a switchover (`holders`), the
+//! source's GTID set (`source`), a source outside the cluster (`old_server`), and whether data arrives from the source
+//! (`receiver`).
 //!
-//! It decides nothing: `vt-agent-core` names the action, the supervisor calls it here.
+//! It makes no decisions: `vt-agent-core` chooses the action, and the supervisor calls this module.
 
 pub mod accounts;
 pub mod control;

@@ -1,9 +1,11 @@
-//! The router: applications speak MySQL to it, and it speaks MySQL to the servers that have their rows.
+//! The router: a MySQL protocol proxy between applications and the servers that store their rows.
 //!
-//! A statement goes `listener` -> `session` -> `execute` -> `transaction` -> `backend` -> `pool` -> mysqld, and each of these imports
-//! only those after it. What the router knows of the cluster is the snapshot in [`topology::Topology`]: no query waits for a coordinator.
+//! A statement goes `listener` -> `session` -> `execute` -> `transaction` -> `backend` -> `pool` -> mysqld, and each of
+//! these imports only those after it. The router's view of the cluster is the snapshot in [`topology::Topology`]: no
+//! query waits for a coordinator.
 //!
-//! On the path of an ordinary statement, large futures are awaited as `pin!(future).await`: a plain `.await` copies them once more.
+//! On the path of an ordinary statement, large futures are awaited as `pin!(future).await`: a plain `.await` copies
+//! them once more.
 
 mod account;
 mod analysis;
@@ -365,7 +367,7 @@ impl RouterHandle {
         })
         .await;
         if !matches!(joined, Ok(true)) {
-            tracing::error!("a thread of the router ended by a panic");
+            tracing::error!("a thread of the router panicked");
         }
     }
 }

@@ -1,6 +1,6 @@
-//! Spans of statements on their way to an OpenTelemetry collector: a queue with an end, and the task that empties it.
+//! Exports statement spans to an OpenTelemetry collector: a bounded queue, and the task that drains it.
 //!
-//! Whoever ends a span never waits: what finds no room, or no collector in time, is counted and gone.
+//! Finishing a span never blocks: if the queue is full or the collector times out, the span is counted and dropped.
 
 mod message;
 
@@ -162,12 +162,12 @@ pub fn open(
 ) -> anyhow::Result<(Outlet, Delivery)> {
     let metrics = Metrics::default();
     let (sent, lost) = (metrics.sent.clone(), metrics.lost.clone());
-    registry.register("spans_sent", "Spans that the collector took", sent);
-    let help = "Spans that found no room, or that the collector did not take";
+    registry.register("spans_sent", "Spans that the collector accepted", sent);
+    let help = "Spans dropped because the queue was full or the collector did not accept them";
     registry.register("spans_lost", help, lost);
     let collector = format!("{}:{}", collector.host, collector.port);
     let target = Target::from_shared(format!("http://{collector}"))
-        .with_context(|| format!("{collector} is no address"))?
+        .with_context(|| format!("{collector} is not a valid address"))?
         .connect_timeout(CONNECT_TIME_MAX);
     let (sender, receiver) = mpsc::channel(QUEUE_LENGTH_MAX);
     let outlet = Outlet {
@@ -212,7 +212,7 @@ impl Delivery {
         while let Err(unsent) = self.send(batch).await {
             if !std::mem::replace(&mut self.is_failing, true) {
                 let (collector, reason) = (&self.collector, unsent.reason);
-                tracing::warn!(%collector, %reason, "the collector does not take spans");
+                tracing::warn!(%collector, %reason, "the trace collector is not accepting spans");
             }
             if !unsent.passes || Instant::now() >= until {
                 self.metrics.lost.inc_by(batch.len() as u64);
@@ -221,7 +221,7 @@ impl Delivery {
             sleep(RETRY_PAUSE).await;
         }
         if std::mem::take(&mut self.is_failing) {
-            tracing::info!(collector = %self.collector, "the collector takes spans again");
+            tracing::info!(collector = %self.collector, "the trace collector is accepting spans again");
         }
     }
 
@@ -264,7 +264,7 @@ impl Delivery {
         }
         if lost > 0 {
             self.metrics.lost.inc_by(lost as u64);
-            tracing::warn!(collector = %self.collector, lost, "the last spans were not taken");
+            tracing::warn!(collector = %self.collector, lost, "the last spans could not be sent to the trace collector");
         }
     }
 }

@@ -1,4 +1,5 @@
-//! What must survive the agent, in one small file: written whole, fsynced with its directory before anybody acts on it.
+//! The agent's persistent state, in one small file. It is rewritten completely, and fsynced with its directory before
+//! the agent acts on it.
 
 use std::{
     fs, io,
@@ -22,7 +23,7 @@ pub enum StateError {
     #[error("{}: {source}", path.display())]
     Io { path: PathBuf, source: io::Error },
     #[error(
-        "{}: is damaged ({reason}); without its promise this tablet could acknowledge in a revoked epoch: empty the tablet's data directories and let it join anew",
+        "{}: is damaged ({reason}); without the promised epoch in this file, the tablet could acknowledge writes of a former primary: empty the tablet's data directories and let it join again",
         path.display()
     )]
     Damaged { path: PathBuf, reason: String },
@@ -126,7 +127,10 @@ impl StateFile {
                 let stored: Stored =
                     serde_json::from_slice(&bytes).map_err(|error| damaged(error.to_string()))?;
                 if stored.version != VERSION {
-                    return Err(damaged(format!("layout {} is not known", stored.version)));
+                    return Err(damaged(format!(
+                        "unknown format version {}",
+                        stored.version
+                    )));
                 }
                 stored.into()
             }

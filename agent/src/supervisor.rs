@@ -1,6 +1,7 @@
-//! The owner of this host's mysqld: observes, asks the core for the next safe action, carries it out, reports.
+//! Supervises this host's mysqld: observes it, asks the core for the next safe action, runs that action, and reports.
 //!
-//! One loop, one action at a time, each with a time limit. It decides nothing itself, and its end leaves mysqld as it is.
+//! One loop runs one action at a time, each with a timeout. It makes no decisions itself, and mysqld is not affected
+//! when it stops.
 
 use std::{sync::Arc, time::Duration};
 
@@ -235,14 +236,14 @@ impl Supervisor {
         let desired = kept.desired;
         let verdict = recall(self.state.state(), &self.tablet, &kept.cluster_id, &desired);
         if let Err(reason) = verdict {
-            tracing::warn!(%reason, "the kept order is out of date: until a coordinator answers, mysqld is left as it is");
+            tracing::warn!(%reason, "the saved desired state is out of date: mysqld is left unchanged until a coordinator answers");
             return;
         }
         tracing::info!(
             generation = %desired.generation,
             epoch = %desired.epoch,
             goal = goal_name(&desired.goal),
-            "going on from the kept order until a coordinator answers"
+            "using the saved desired state until a coordinator answers"
         );
         let now_ms = self.now_ms();
         self.memory.follow(&desired, now_ms);
@@ -254,7 +255,7 @@ impl Supervisor {
     async fn keep_order(&self) -> Result<(), String> {
         let cluster = self.state.state().cluster_id.clone();
         let (Some(cluster), Some(desired)) = (cluster, self.desired.clone()) else {
-            return Err("there is nothing to keep".to_owned());
+            return Err("there is no desired state to save".to_owned());
         };
         let kept = self.order.keep(cluster, desired).await;
         kept.map_err(|error| error.to_string())
@@ -293,7 +294,7 @@ impl Supervisor {
             Ok(None) => {}
             Ok(Some(joined)) => {
                 if let Err(error) = self.state.persist(&joined).await {
-                    tracing::error!(%error, "the cluster cannot be joined");
+                    tracing::error!(%error, "cannot join the cluster");
                     return false;
                 }
                 tracing::info!(cluster = %arrival.cluster_id, "joined the cluster");
@@ -317,7 +318,7 @@ impl Supervisor {
                 generation = %desired.generation,
                 epoch = %desired.epoch,
                 goal = goal_name(&desired.goal),
-                "a new desired state"
+                "received a new desired state"
             );
             self.hot_until = Instant::now() + HOT;
         }
@@ -338,7 +339,7 @@ impl Supervisor {
 
     fn log_refusal(&mut self, text: String) {
         if self.logged.0.as_ref() != Some(&text) {
-            tracing::warn!(reason = %text, "a desired state is refused");
+            tracing::warn!(reason = %text, "refused a desired state");
             self.logged.0 = Some(text);
         }
     }
@@ -404,7 +405,7 @@ impl Supervisor {
             && let Some(record) = told.or_else(|| action.on_success())
             && let Err(error) = self.persist(&record).await
         {
-            tracing::error!(%error, "what was done could not be recorded; it is done again");
+            tracing::error!(%error, "cannot record a finished action in the state file; it will run again");
         }
         if failed {
             tokio::time::sleep(PAUSE_AFTER_FAILURE).await;
@@ -464,7 +465,7 @@ impl Supervisor {
                     let newest = arrivals.borrow_and_update();
                     let newer = newest.as_ref().is_some_and(|arrival| Some(arrival.desired.epoch) > epoch);
                     if newer && interruptible {
-                        return Err("given up for the desired state of a newer epoch".to_owned());
+                        return Err("cancelled by the desired state of a newer epoch".to_owned());
                     }
                 }
             }
@@ -551,8 +552,8 @@ impl Supervisor {
 
     fn note_work(&mut self, work: &Work, outcome: Result<(), String>) {
         match &outcome {
-            Ok(()) => tracing::info!(work = ?work_name(work), "work is done"),
-            Err(error) => tracing::warn!(work = ?work_name(work), %error, "work failed"),
+            Ok(()) => tracing::info!(work = ?work_name(work), "background work finished"),
+            Err(error) => tracing::warn!(work = ?work_name(work), %error, "background work failed"),
         }
         self.host.forget_schemas();
         let now_ms = self.now_ms();

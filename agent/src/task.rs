@@ -1,5 +1,5 @@
-//! `vt-agent task`: the child process that carries out one task. Its standard input is a socket to the agent, and it ends when that
-//! closes.
+//! `vt-agent task`: the child process that runs one task. Its standard input is a socket to the agent, and it exits
+//! when that socket closes.
 
 use std::{
     fs, io,
@@ -43,7 +43,7 @@ pub fn run(config: Config, is_background: bool) -> anyhow::Result<()> {
     }
     let line = net::UnixStream::from(io::stdin().as_fd().try_clone_to_owned()?);
     line.local_addr()
-        .context("only an agent starts this command")?;
+        .context("this command is internal: only an agent can start it")?;
     line.set_nonblocking(true)?;
     let cores = thread::available_parallelism().map_or(1, usize::from);
     let runtime = Builder::new_multi_thread()

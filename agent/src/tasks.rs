@@ -1,7 +1,8 @@
-//! Runs the tablet's tasks beside the supervisor: starts what the newest order names, ends what it no longer names, and reports.
+//! Runs the tablet's tasks alongside the supervisor: starts those in the newest desired state, stops those that it no
+//! longer lists, and reports progress.
 //!
-//! Whatever touches a store runs in a child process (`vt-agent task`), so that it can neither stall nor crash the router and the
-//! supervisor. Without tasks this loop sleeps and writes nothing.
+//! Everything that accesses a backup store runs in a child process (`vt-agent task`), so that it can neither stall nor
+//! crash the router and the supervisor. Without tasks this loop sleeps and writes nothing.
 
 use std::{collections::BTreeMap, path::PathBuf, sync::Arc, time::Duration};
 
@@ -161,7 +162,7 @@ impl Runner {
                 && is_calm
                 && let Err(error) = kept.keep(cluster_id.clone(), desired.clone()).await
             {
-                tracing::warn!(%error, "the tasks cannot be kept for a start without coordinators");
+                tracing::warn!(%error, "cannot save the tasks for a restart without coordinators");
             }
         }
     }
@@ -228,7 +229,7 @@ impl Runner {
             if self.jobs.contains_key(&job.id) || !may_start(job.id.kind, report) {
                 continue;
             }
-            tracing::info!(kind = ?job.id.kind, name = job.id.name, "a job begins");
+            tracing::info!(kind = ?job.id.kind, name = job.id.name, "starting a job");
             let first = JobReport::begun(job.id.clone());
             let alone = Tasks {
                 jobs: vec![job.clone()],

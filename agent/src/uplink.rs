@@ -1,6 +1,7 @@
-//! The line to the coordinator: reports go up, desired states and routing snapshots come down.
+//! The connection to the coordinators: sends reports, and receives desired states and routing snapshots.
 //!
-//! It follows the leader and reconnects for ever; with no coordinator there, everything else goes on as it was.
+//! It follows the leader and reconnects indefinitely. Without a coordinator, the rest of the agent continues with its
+//! last known state.
 
 use tokio::sync::watch;
 use vt_proto::cluster::{Kinship, kinship};

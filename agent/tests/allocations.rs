@@ -1,4 +1,4 @@
-//! Memory that the router asks for while it passes statements on: nothing for each of them, once a session runs.
+//! Checks that the router allocates no memory per forwarded statement once a session is running.
 
 #![expect(clippy::unwrap_used, reason = "a test that cannot go on shall stop")]
 #![allow(

@@ -1,6 +1,6 @@
-//! The router in front of real servers: what applications do, and what they see when a primary moves.
+//! Tests of the router in front of real servers: what applications do, and what they see when the primary changes.
 //!
-//! A server that is not installed fails these tests; it never skips them.
+//! If MySQL is not installed, these tests fail; they are never skipped.
 
 #![expect(clippy::unwrap_used, reason = "a test that cannot go on shall stop")]
 

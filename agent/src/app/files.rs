@@ -1,4 +1,4 @@
-//! The files that an agent reads at its start, besides its configuration.
+//! Reads the files that an agent needs at startup, other than its configuration.
 
 use std::path::Path;
 
@@ -64,10 +64,15 @@ fn load_tls(files: &TlsFiles) -> anyhow::Result<Tls> {
     let mut clients = None;
     if let Some(path) = &files.client_ca {
         let ca = ClientCa::new(load_certificates("tls_client_ca", path)?);
-        let unusable = || format!("tls_client_ca: {} holds no usable CA", path.display());
+        let unusable = || {
+            format!(
+                "tls_client_ca: {} contains no usable CA certificate",
+                path.display()
+            )
+        };
         clients = Some(ca.with_context(unusable)?);
     }
-    Tls::new(chain, key, clients).context("tls_certificate and tls_key do not fit each other")
+    Tls::new(chain, key, clients).context("tls_certificate and tls_key do not match")
 }
 
 fn load_certificates(setting: &str, path: &Path) -> anyhow::Result<Vec<CertificateDer<'static>>> {

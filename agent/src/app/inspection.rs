@@ -1,4 +1,5 @@
-//! Answers what the leading coordinator asks for whoever is on call: the router's work, the host, the logs. It blocks, and changes nothing.
+//! Answers the leading coordinator's diagnostic requests for operators: router activity, host information and logs. Its
+//! calls block, and change nothing.
 
 use std::{
     fs::{self, File},

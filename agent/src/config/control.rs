@@ -1,5 +1,5 @@
-//! How the agent speaks with coordinators and serves its pages: with certificates, or in plaintext on loopback. Reads no
-//! certificate.
+//! Transport settings for coordinator connections and the HTTP pages: TLS, or plaintext on loopback. It does not read
+//! the certificates.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -18,9 +18,9 @@ pub(super) fn resolve(
     let section = root.section("tls");
     let plaintext = root.flag("plaintext");
     match (&section, plaintext) {
-        (Some(_), true) => root.mistake("there are [tls] and plaintext: leave out one of them"),
+        (Some(_), true) => root.mistake("both [tls] and plaintext are set: remove one of them"),
         (None, false) => root.mistake(
-            "[tls] is missing: give certificate, key and ca (`vtctl pki` makes them), or, where all is on loopback, \
+            "[tls] is missing: set certificate, key and ca (`vtctl pki` creates them), or, if all addresses are loopback, \
              plaintext = true",
         ),
         _ => {}
@@ -30,13 +30,13 @@ pub(super) fn resolve(
         let far: Vec<_> = far.map(|it| format!("{}:{}", it.host, it.port)).collect();
         if !far.is_empty() {
             root.mistake(&format!(
-                "coordinators: {} not on loopback, so [tls] is needed and no plaintext",
+                "coordinators: {} not on loopback, so [tls] is needed instead of plaintext",
                 far.join(", ")
             ));
         }
         if let Some(listen) = http_listen.filter(|listen| !listen.ip().is_loopback()) {
             root.mistake(&format!(
-                "http_listen: {listen} is not loopback, so [tls] is needed and no plaintext"
+                "http_listen: {listen} is not loopback, so [tls] is needed instead of plaintext"
             ));
         }
     }

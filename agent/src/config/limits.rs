@@ -1,4 +1,5 @@
-//! `[router]`: how many clients and connections, how long, and in how many threads. What is not given is at the router's default.
+//! The limits in `[router]`: clients, connections, timeouts and threads. A key that is not set has the router's
+//! default.
 
 use std::{num::NonZeroU32, time::Duration};
 

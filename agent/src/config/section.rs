@@ -1,4 +1,4 @@
-//! One table of a configuration file: hands out keys, remembers mistakes, and refuses the keys that nobody asked for.
+//! Reads one table of a configuration file: returns values by key, collects mistakes, and rejects unknown keys.
 
 use std::{
     net::SocketAddr,
@@ -57,7 +57,7 @@ impl Section {
         match self.table.remove(key)? {
             toml::Value::String(text) => Some(text),
             other => {
-                self.wrong(key, &format!("must be a text, not {}", other.type_str()));
+                self.wrong(key, &format!("must be a string, not {}", other.type_str()));
                 None
             }
         }
@@ -118,7 +118,7 @@ impl Section {
             Some(toml::Value::Integer(port)) => match u16::try_from(port) {
                 Ok(port) if port > 0 => Some(port),
                 _ => {
-                    self.wrong(key, &format!("{port} is not a port: give 1 to 65535"));
+                    self.wrong(key, &format!("{port} is not a port: use 1 to 65535"));
                     None
                 }
             },
@@ -140,7 +140,7 @@ impl Section {
                 Some(Duration::from_secs(seconds.unsigned_abs()))
             }
             _ => {
-                self.wrong(key, "must be a whole number of seconds, one at least");
+                self.wrong(key, "must be a whole number of seconds, at least 1");
                 None
             }
         }
@@ -151,7 +151,7 @@ impl Section {
         match self.table.remove(key)? {
             toml::Value::Integer(ms @ 0..=60_000) => Some(Duration::from_millis(ms.unsigned_abs())),
             _ => {
-                self.wrong(key, "must be a whole number of milliseconds, 60000 at most");
+                self.wrong(key, "must be a whole number of milliseconds, at most 60000");
                 None
             }
         }
@@ -174,7 +174,7 @@ impl Section {
             return Vec::new();
         };
         if items.is_empty() {
-            self.wrong(key, "is empty: name every coordinator");
+            self.wrong(key, "is empty: list every coordinator");
         }
         let mut endpoints = Vec::new();
         for item in items {

@@ -1,4 +1,4 @@
-//! Files that are right, and files with every mistake at once.
+//! Tests with valid configuration files, and with files that contain every mistake at once.
 
 use super::*;
 
@@ -122,7 +122,7 @@ fn every_mistake_is_reported_with_file_and_key() {
         "router.listen: 'here'",
         "router.statement_time_max_s: must be a whole number",
         "format: 'xml'",
-        "router.server_tls: 'on' is none of",
+        "router.server_tls: 'on' is not \"off\", \"encrypt\" or",
         "tracing.collector: 'http://h3:4317' is not host:port",
         "tracing.one_of: must be a whole number above zero",
         "tablet.kind: 'master'",
@@ -155,7 +155,7 @@ fn the_ca_of_clients_is_looked_at() {
     for (own, ca, expected) in [
         (own, "ca.pem", ""),
         ("", "ca.pem", "tls_client_ca needs tls_certificate"),
-        (own, "users.toml", "users.toml holds no certificate in PEM"),
+        (own, "users.toml", "users.toml contains no PEM certificate"),
         (own, "none.pem", "none.pem cannot be used"),
     ] {
         let (_dir, loaded) = load_text(|dir| {
@@ -213,7 +213,7 @@ fn plaintext_is_for_loopback_alone() {
         (
             "data_dir",
             "tls.ca = '/ca.pem'\ndata_dir",
-            "leave out one of them",
+            "remove one of them",
         ),
         (
             "data_dir",

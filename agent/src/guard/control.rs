@@ -1,4 +1,5 @@
-//! The control socket: reads requests, asks the keeper, writes answers. It never touches mysqld itself.
+//! The guard's control socket: reads requests, passes them to the keeper, and writes the responses. It never touches
+//! mysqld itself.
 
 use std::{
     fs,
@@ -45,7 +46,7 @@ pub fn listen(path: &Path, events: SyncSender<Event>) -> Result<(), GuardError> 
     let _ = fs::remove_file(path);
     let listener = UnixListener::bind(path).map_err(GuardError::io("cannot listen on", path))?;
     fs::set_permissions(path, fs::Permissions::from_mode(0o600))
-        .map_err(GuardError::io("cannot restrict", path))?;
+        .map_err(GuardError::io("cannot set the permissions of", path))?;
     thread::spawn(move || accept(&listener, &events));
     Ok(())
 }
@@ -83,7 +84,7 @@ fn serve(stream: &UnixStream, events: &SyncSender<Event>) -> io::Result<()> {
             Ok(Request::Subscribe) => return push(stream, events),
             Ok(request) => write_line(stream, &ask(request, events)?)?,
             Err(error) => {
-                let refused = Reply::Refused(format!("not a request: {error}"));
+                let refused = Reply::Refused(format!("invalid request: {error}"));
                 return write_line(stream, &refused);
             }
         }

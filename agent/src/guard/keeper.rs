@@ -1,4 +1,5 @@
-//! The one owner of mysqld: takes events one by one, and acts. It never waits for anything but the next event.
+//! The guard's event loop, the only owner of the mysqld process. It handles one event at a time, and waits only for the
+//! next event.
 
 use std::{
     io,
@@ -172,14 +173,14 @@ impl Keeper {
             return Ok(());
         }
         if self.ending {
-            return Err("the guard is ending".to_owned());
+            return Err("the guard is shutting down".to_owned());
         }
         let data_dir = &self.config.data_dir;
         if Marker::Fence.is_set(data_dir) {
             let path = Marker::Fence.path(data_dir);
             return Err(format!(
-                "fenced: {} lies there, so mysqld must not start; its agent takes the marker away once a coordinator \
-                 has said what this tablet is now",
+                "fenced: the marker {} exists, so mysqld must not start; the agent removes it once a coordinator \
+                 has sent this tablet's new role",
                 path.display()
             ));
         }
@@ -207,7 +208,7 @@ impl Keeper {
         let process = process.map_err(|error| {
             io::Error::new(
                 error.kind(),
-                format!("{} does not run: {error}", spec.program.display()),
+                format!("cannot run {}: {error}", spec.program.display()),
             )
         })?;
         // It may have ended already; then the mark would name nobody.
@@ -269,7 +270,7 @@ impl Keeper {
             && let Some(spec) = self.state.spec.clone()
             && let Err(reason) = self.start(spec)
         {
-            eprintln!("guard: mysqld asked to be started again after CLONE: {reason}");
+            eprintln!("guard: cannot restart mysqld after CLONE: {reason}");
         }
     }
 

@@ -1,4 +1,5 @@
-//! Markers in the agent's data directory that bind the guard, whether or not an agent lives. They hold a text for people.
+//! Marker files in the agent's data directory, which the guard obeys even when no agent is running. Each contains an
+//! explanation for operators.
 
 use std::{
     fs, io,

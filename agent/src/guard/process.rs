@@ -1,4 +1,4 @@
-//! Processes of mysqld: start, find, signal and wait for one. It never names a process by its number alone.
+//! Starts, finds, signals and waits for mysqld processes. It never identifies a process by its pid alone.
 
 use std::{
     env, fs, io,

@@ -1,4 +1,4 @@
-//! What is said on the guard's control socket: one JSON object a line. It carries no passwords.
+//! The protocol of the guard's control socket: one JSON object per line. It carries no passwords.
 
 use std::path::PathBuf;
 
@@ -111,7 +111,7 @@ impl Exit {
 
     /// The exit of a process that was not our child.
     pub fn unknown(incarnation: u64) -> Self {
-        let how = "ended; how is not known, since an earlier guard had started it".to_owned();
+        let how = "exited with unknown status, because an earlier guard had started it".to_owned();
         Self {
             incarnation,
             code: None,

@@ -1,4 +1,5 @@
-//! What a guard must not forget: the number of starts, and how to start again. On disk before it is acted on.
+//! The guard's persistent state: the number of starts, and how to start mysqld again. It is written to disk before the
+//! guard acts on it.
 
 use std::{fs, io, path::Path};
 

@@ -1,4 +1,4 @@
-//! A real guard process and a stand-in for mysqld: what it starts, refuses, kills, adopts and tells.
+//! Tests of a real guard process with a fake mysqld: starts, refusals, kills, adoption and notifications.
 
 use std::{
     fs,
@@ -492,7 +492,7 @@ fn broken_requests_end_their_connection_and_nothing_else() {
         let _ = stream.read_to_end(&mut answer);
         let answer = String::from_utf8_lossy(&answer).into_owned();
         assert!(
-            answer.is_empty() || answer.contains("not a request"),
+            answer.is_empty() || answer.contains("invalid request"),
             "{answer}"
         );
     }

@@ -1,9 +1,10 @@
-//! The internal accounts and their rights, as statements for mysqld's first start. It talks to no server.
+//! The internal accounts and their privileges, as statements for mysqld's first start. It talks to no server.
 //!
-//! Accounts are made once, before there is any replication, on every tablet alike. Later account statements would hold
-//! the lock that every login needs while they wait for an acknowledgement; so the rights of `vt_app` name no keyspace:
-//! they hold for every schema, and partial revokes take the internal ones away. Only the accounts with which the other
-//! tablets replicate are made later (`replication/accounts.rs`), past the binary log, so that they wait for nobody.
+//! These accounts are created once, identically on every tablet, before replication starts. A replicated account
+//! statement would hold the lock that every login needs while it waits for a semi-sync acknowledgement. So the
+//! privileges of `vt_app` name no keyspace: they cover every schema, and partial revokes exclude the internal ones. The
+//! replication accounts of other tablets (`replication/accounts.rs`) and the accounts of users (`replication/users.rs`)
+//! are created later, without binary logging, so that they need no acknowledgement.
 
 use std::fmt;
 
@@ -29,7 +30,7 @@ impl fmt::Debug for Passwords {
 /// A password that cannot stand in a statement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "the password of {0} is empty or holds a control character: set another in the credentials file"
+    "the password of {0} is empty or contains a control character: change it in the credentials file"
 )]
 pub struct PasswordError(pub &'static str);
 

@@ -1,7 +1,7 @@
-//! The administrative connection: vt_admin over the unix socket, with a time limit on every step.
+//! The administrative connection: vt_admin over the unix socket, with a timeout on every step.
 //!
-//! A statement that is late is given up with its connection, since nobody knows what it still does; the caller opens
-//! another. It never retries.
+//! When a statement times out, its connection is dropped, because the statement may still be running; the caller opens
+//! a new one. It never retries.
 
 use std::{path::Path, time::Duration};
 
@@ -144,7 +144,7 @@ impl AdminConn {
                 code,
                 message,
             } if message.contains("near '") => {
-                let message = "the statement is not understood".to_owned();
+                let message = "syntax error in the statement".to_owned();
                 AdminError::Refused {
                     what,
                     code,
@@ -227,7 +227,7 @@ impl AdminConn {
         let what = shortened(what);
         let Some(mut conn) = self.conn.take() else {
             return Err(AdminError::Unreachable(
-                "this connection has ended".to_owned(),
+                "the connection is closed".to_owned(),
             ));
         };
         match timeout(limit, call(&mut conn)).await {

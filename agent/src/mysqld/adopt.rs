@@ -1,4 +1,5 @@
-//! Makes a CLONE of an old server fit to be a tablet's data: that server's plugins, channels and logins go, and ours come.
+//! Turns a CLONE of a server outside the cluster into a tablet's data: replaces that server's plugins, replication
+//! channels and accounts with Vitrail's.
 
 use std::{fs, io, path::PathBuf};
 

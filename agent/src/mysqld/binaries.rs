@@ -1,4 +1,4 @@
-//! Finds the MySQL server's programs and says which version they are. It starts no server.
+//! Finds the MySQL server's programs and reads their version. It starts no server.
 
 use std::{
     env,
@@ -25,7 +25,7 @@ pub struct Binaries {
 #[derive(Debug, thiserror::Error)]
 pub enum BinariesError {
     #[error(
-        "no mysqld found in {searched}: install MySQL {} or newer, or name its prefix as `prefix` in [mysqld]",
+        "no mysqld found in {searched}: install MySQL {} or newer, or set `prefix` in [mysqld] to its installation directory",
         super::version::OLDEST
     )]
     Absent { searched: String },
@@ -49,10 +49,11 @@ impl Binaries {
                 });
             }
         }
-        let searched: Vec<_> = places.iter().map(|p| p.display().to_string()).collect();
-        Err(BinariesError::Absent {
-            searched: searched.join(", "),
-        })
+        let searched = match &places[..] {
+            [bin, sbin] => format!("{} or {}", bin.display(), sbin.display()),
+            _ => "PATH, /usr/sbin or ~/.cache/vitrail/mysql".to_owned(),
+        };
+        Err(BinariesError::Absent { searched })
     }
 
     /// A program that is installed beside mysqld, as `mysqlbinlog`.
@@ -103,11 +104,11 @@ async fn ask_version(mysqld: &Path) -> Result<Version, BinariesError> {
         .output();
     let output = timeout(VERSION_TIMEOUT, asked)
         .await
-        .map_err(|_| broken("its --version did not end in time".to_owned()))?
+        .map_err(|_| broken("--version timed out".to_owned()))?
         .map_err(|error| broken(error.to_string()))?;
     if !output.status.success() {
         let said = String::from_utf8_lossy(&output.stderr);
-        let line = said.lines().next().unwrap_or("it says nothing");
+        let line = said.lines().next().unwrap_or("no error output");
         return Err(broken(format!("{}: {line}", output.status)));
     }
     Version::of_server(&String::from_utf8_lossy(&output.stdout)).map_err(|source| {

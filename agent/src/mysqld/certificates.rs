@@ -1,5 +1,6 @@
-//! mysqld may show the agent's certificate (`ssl_cert`, `ssl_key` and `ssl_ca` in the user's file), and reads it at its start alone: so it
-//! is told when the files have changed. Which certificate it shows is never decided here.
+//! Makes mysqld reload its TLS files when they change. mysqld may use the agent's certificate (`ssl_cert`, `ssl_key`
+//! and `ssl_ca` in the include file), and by itself reads it only at startup. This module never chooses the
+//! certificate.
 
 use std::{
     path::{Path, PathBuf},
@@ -26,7 +27,7 @@ pub async fn renew(mut live: Live, socket: PathBuf, password: Secret) {
                 // It reads them when it starts.
                 break;
             }
-            tracing::warn!(%error, "mysqld goes on with the certificate that it has; it is told again to read the files");
+            tracing::warn!(%error, "mysqld could not reload its TLS certificate and keeps the old one; retrying");
             sleep(RETRY_PAUSE).await;
         }
     }

@@ -1,5 +1,5 @@
-//! Replaces this tablet's data by a copy of a donor's. Whether this may be done, that is whether another good copy exists,
-//! is decided before anybody calls this.
+//! Replaces this tablet's data with a CLONE of a donor. The caller has already decided that this is safe, that is, that
+//! another good copy exists.
 
 use std::{
     io,
@@ -47,9 +47,9 @@ pub enum Cloned {
 pub enum CloneError {
     #[error(transparent)]
     Admin(#[from] AdminError),
-    #[error("nothing was seen of the copy from {donor} for {limit_s} s; it was broken off")]
+    #[error("the copy from {donor} made no progress for {limit_s} s and was aborted")]
     Stalled { donor: String, limit_s: u64 },
-    #[error("the mysqld of {donor} has ended during the copy, or cannot be reached: {reason}")]
+    #[error("the mysqld of {donor} stopped during the copy, or cannot be reached: {reason}")]
     DonorLost { donor: String, reason: String },
 }
 
@@ -211,7 +211,7 @@ async fn end_prepared(conn: &mut AdminConn) -> Result<(), AdminError> {
         let digits = data.trim_start_matches("0x");
         let (global, branch) = digits.split_at(digits.len().min(2 * global_length));
         let branch = &branch[..branch.len().min(2 * branch_length)];
-        tracing::info!(xid = %data, "a prepared transaction is rolled back before its table is replaced by a copy");
+        tracing::info!(xid = %data, "rolling back a prepared XA transaction before a copy replaces the data");
         let statement = format!("XA ROLLBACK X'{global}', X'{branch}', {format}");
         conn.execute(&statement).await?;
     }
@@ -247,7 +247,7 @@ pub async fn verify(conn: &mut AdminConn) -> Result<Result<(), String>, AdminErr
     Ok(match rows.first() {
         Some((state, _, _)) if state == "Completed" => Ok(()),
         Some((state, code, message)) => Err(format!("{state}: error {code}: {message}")),
-        None => Err("mysqld knows of no clone".to_owned()),
+        None => Err("mysqld reports no CLONE operation".to_owned()),
     })
 }
 

@@ -1,4 +1,4 @@
-//! The locks that somebody waits for in mysqld, with all who hold or want them. It ends nobody.
+//! Lists the contended locks in mysqld, with their holders and waiters. It kills no session.
 
 use vt_agent_core::locks::{Lock, ROW, Session};
 

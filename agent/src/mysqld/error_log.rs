@@ -1,4 +1,4 @@
-//! Keeps mysqld's error log bounded while it runs. The guard does the same at each start.
+//! Limits the size of mysqld's error log while mysqld runs. The guard does the same at each start.
 
 use std::{fs, time::Duration};
 
@@ -23,7 +23,7 @@ pub async fn look_after(layout: Layout, password: Secret, cancel: CancellationTo
         }
         // Where mysqld does not answer, its next start does it.
         if let Err(error) = keep_bounded(&layout, password.expose()).await {
-            tracing::debug!(%error, "mysqld's error log stays as it is");
+            tracing::debug!(%error, "cannot rotate mysqld's error log");
         }
     }
 }
@@ -43,7 +43,7 @@ pub(super) async fn keep_bounded(layout: &Layout, password: &str) -> Result<bool
     if length.is_ok()
         && let Err(error) = fs::rename(&path, path.with_extension("log.1"))
     {
-        tracing::warn!(path = %path.display(), %error, "mysqld's error log cannot be renamed and grows on");
+        tracing::warn!(path = %path.display(), %error, "mysqld's error log cannot be renamed and keeps growing");
         return Ok(false);
     }
     // Without LOCAL a replica would have a transaction of its own.

@@ -1,7 +1,8 @@
-//! Makes a data directory: `mysqld --initialize-insecure`, then one start apart from everybody that makes the accounts.
+//! Initialises a data directory: `mysqld --initialize-insecure`, then one isolated start that creates the accounts.
 //!
-//! It touches only a directory that was empty when it began. A marker in that very directory says that it has begun, so that it speaks of
-//! no volume that is mounted there later; what is found beside it is half-made and ours, and made anew. Everything else is left alone.
+//! It touches only a directory that was empty at the beginning. A marker file shows that initialisation is in progress;
+//! it is inside the directory, so that it cannot apply to a volume that is mounted there later. A directory with the
+//! marker is incomplete and is initialised again. Any other content is left alone.
 
 use std::{
     ffi::{OsStr, OsString},
@@ -52,7 +53,7 @@ pub enum InitError {
     MyCnf(#[from] MyCnfError),
     #[error(transparent)]
     Password(#[from] PasswordError),
-    #[error("mysqld could not {step}: {reason}; its words are in {}", log.display())]
+    #[error("mysqld could not {step}: {reason}; see its log {}", log.display())]
     Mysqld {
         step: &'static str,
         reason: String,
@@ -113,7 +114,7 @@ impl Init<'_> {
         match self.contents()? {
             Contents::Ours => self.make_ready(),
             Contents::Empty | Contents::HalfMade => {
-                Err(InitError::unfit(self.dir(), "the data have gone"))
+                Err(InitError::unfit(self.dir(), "the data files are missing"))
             }
         }
     }
@@ -153,7 +154,7 @@ impl Init<'_> {
             match self.copy_template(dir).await {
                 Ok(()) => return Ok(()),
                 Err(error) => {
-                    tracing::warn!(%error, "fresh data cannot be copied: this tablet makes its own");
+                    tracing::warn!(%error, "cannot copy the template data directory; initialising a new one");
                 }
             }
             self.clear_half_made().await?;
@@ -190,7 +191,7 @@ impl Init<'_> {
                 self.check_space()?;
                 return Ok(Contents::Empty);
             }
-            Err(error) => return Err(InitError::io("cannot look at", dir)(error)),
+            Err(error) => return Err(InitError::io("cannot access", dir)(error)),
         };
         check_owner(dir, &found)?;
         // First: data that are whole are never taken for anything else.
@@ -199,7 +200,7 @@ impl Init<'_> {
         }
         let marker = self.marker();
         let is_marked = marker.try_exists();
-        if is_marked.map_err(InitError::io("cannot look at", &marker))? {
+        if is_marked.map_err(InitError::io("cannot access", &marker))? {
             self.check_space()?;
             return Ok(Contents::HalfMade);
         }
@@ -210,7 +211,7 @@ impl Init<'_> {
         }
         Err(InitError::unfit(
             dir,
-            "not empty, and not made by Vitrail: name an empty or absent data_dir in [mysqld]",
+            "not empty, and not created by Vitrail: set data_dir in [mysqld] to an empty or new directory",
         ))
     }
 
@@ -223,7 +224,7 @@ impl Init<'_> {
             Ok(owner) => Err(InitError::unfit(
                 dir,
                 format!(
-                    "this is the data of tablet {owner}, and this agent is {}: name another data_dir in [mysqld], or \
+                    "this is the data of tablet {owner}, and this agent is {}: choose another data_dir in [mysqld], or \
                      start the agent of {owner}",
                     self.owner
                 ),
@@ -239,8 +240,8 @@ impl Init<'_> {
         if Uid::effective().is_root() && wanted.is_none() {
             return Err(InitError::unfit(
                 dir,
-                "the agent runs as root, and mysqld should not: run the agent as a user of its own, or set `user` in \
-                 [mysqld] to the account that mysqld is to use",
+                "the agent runs as root, and mysqld should not: run the agent as a dedicated user, or set `user` in \
+                 [mysqld] to the account that mysqld should use",
             ));
         }
         match wanted.map(User::from_name) {
@@ -262,7 +263,7 @@ impl Init<'_> {
             return Ok(());
         };
         let space = nix::sys::statvfs::statvfs(existing)
-            .map_err(|error| InitError::io("cannot look at", existing)(error.into()))?;
+            .map_err(|error| InitError::io("cannot access", existing)(error.into()))?;
         let free_bytes = space.blocks_available() * space.fragment_size();
         if free_bytes >= FREE_BYTES_MIN {
             return Ok(());
@@ -270,7 +271,7 @@ impl Init<'_> {
         Err(InitError::unfit(
             dir,
             format!(
-                "its disk has {} MiB free, and a data directory needs {} MiB: make room, or name another data_dir",
+                "its disk has {} MiB free, and a data directory needs {} MiB: free some space, or choose another data_dir",
                 free_bytes >> 20,
                 FREE_BYTES_MIN >> 20
             ),
@@ -292,7 +293,7 @@ impl Init<'_> {
             && let Ok(Some(user)) = User::from_name(name)
         {
             nix::unistd::chown(dir, Some(user.uid), Some(user.gid))
-                .map_err(|error| InitError::io("cannot give away", dir)(error.into()))?;
+                .map_err(|error| InitError::io("cannot change the owner of", dir)(error.into()))?;
         }
         Ok(())
     }
@@ -304,13 +305,13 @@ impl Init<'_> {
             let Some(left) = process::find_in(dir) else {
                 break;
             };
-            process::kill(left).map_err(InitError::io("cannot end the mysqld in", dir))?;
+            process::kill(left).map_err(InitError::io("cannot stop the mysqld in", dir))?;
             tokio::time::sleep(LEFTOVER_WAIT).await;
         }
         if process::find_in(dir).is_some() {
             return Err(InitError::unfit(
                 dir,
-                "half-made by an earlier start, whose mysqld does not end: end it and start again",
+                "partly initialised by an earlier start, whose mysqld is still running: stop that mysqld and start again",
             ));
         }
         for entry in fs::read_dir(dir).map_err(InitError::io("cannot list", dir))? {
@@ -359,7 +360,7 @@ impl Init<'_> {
             ]
             .map(OsString::from),
         );
-        let step = "make its accounts";
+        let step = "create its accounts";
         let result = self.run(&file, arguments, step, ACCOUNTS_TIMEOUT).await;
         let _ = fs::remove_file(&secret);
         result
@@ -410,7 +411,7 @@ impl Init<'_> {
             .output();
         let output = timeout(limit, running)
             .await
-            .map_err(|_| failed(format!("it did not end within {} s", limit.as_secs())))?
+            .map_err(|_| failed(format!("it did not finish within {} s", limit.as_secs())))?
             .map_err(|error| failed(error.to_string()))?;
         let said = fs::read_to_string(&log).unwrap_or_default();
         let said = said + &String::from_utf8_lossy(&output.stderr);
@@ -434,7 +435,7 @@ fn check_owner(dir: &Path, found: &fs::Metadata) -> Result<(), InitError> {
     if !found.is_dir() {
         return Err(InitError::unfit(
             dir,
-            "not a directory: name another data_dir in [mysqld]",
+            "not a directory: choose another data_dir in [mysqld]",
         ));
     }
     let me = Uid::effective();
@@ -448,7 +449,7 @@ fn check_owner(dir: &Path, found: &fs::Metadata) -> Result<(), InitError> {
     Err(InitError::unfit(
         dir,
         format!(
-            "it belongs to user {}, and the agent runs as {}: mount the volume that belongs there, give it to that user, or name another \
+            "it belongs to user {}, and the agent runs as {}: mount the right volume, chown it to the agent's user, or choose another \
              data_dir",
             name(Uid::from_raw(found.uid())),
             name(me)

@@ -1,4 +1,4 @@
-//! Which connections of mysqld wait for a lock, and for whose.
+//! Finds which mysqld connections wait for a lock, and which connections block them.
 
 use std::{collections::BTreeSet, path::Path};
 

@@ -1,7 +1,7 @@
-//! Looks now and then at the transactions that were cut off and are kept in the agent's directory. It never removes any: that is an
-//! operator's to do, and seen here within seconds.
+//! Periodically scans the lost transactions that are saved in the agent's directory. The scan never removes any: only
+//! an operator does, and the scan notices within seconds.
 //!
-//! A thread of its own, because the directory's disk may hang; what was seen last is told meanwhile.
+//! It runs on its own thread, because the directory's disk may hang; until it returns, the last result is reported.
 
 use std::{fs, io::Read, path::Path, thread, time::Duration};
 

@@ -1,6 +1,7 @@
-//! Renders my.cnf: our defaults, then the user's file, then the keys that replication's safety rests on, so that they win.
+//! Renders my.cnf: Vitrail's defaults, then the user's include file, then the settings that safe replication depends
+//! on, so that those take precedence.
 //!
-//! The file holds no password. A user's file that sets an owned key is refused instead of being silently overruled.
+//! The file contains no password. An include file that sets one of those settings is rejected, not silently overridden.
 
 use std::{
     collections::BTreeSet,
@@ -68,7 +69,7 @@ pub enum MyCnfError {
         .0.display()
     )]
     SocketTooLong(PathBuf),
-    #[error("the path {} cannot stand in an option file: it holds a character that MySQL takes for its own", .0.display())]
+    #[error("the path {} cannot be used in an option file: it contains a character that has a special meaning there", .0.display())]
     Unwritable(PathBuf),
 }
 
@@ -231,7 +232,7 @@ pub fn check_include(path: &Path) -> Result<(), MyCnfError> {
     }
     if text.lines().any(|line| line.trim_start().starts_with('!')) {
         return Err(refuse(
-            "it includes further files; name one file with all settings".to_owned(),
+            "it includes further files; put all settings into one file".to_owned(),
         ));
     }
     let keys = owned_keys(&text);

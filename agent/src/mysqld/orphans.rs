@@ -1,7 +1,8 @@
-//! The directory of a CREATE DATABASE that crash recovery has rolled back. It removes nothing but an empty directory that mysqld complains of.
+//! Removes the directory left by a CREATE DATABASE that crash recovery rolled back. It removes only an empty directory
+//! that mysqld names in an error.
 //!
-//! MySQL 8.0 leaves it behind after a cut, and then stops the applier when the next primary creates the same schema. Only mysqld can tell it
-//! from the directory of a schema without tables.
+//! MySQL 8.0 leaves this directory behind after the binary log is truncated, and the applier then stops when the next
+//! primary creates the same schema. Only mysqld can distinguish it from the directory of a schema without tables.
 
 use std::{fs, path::Path};
 

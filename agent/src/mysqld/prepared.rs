@@ -1,4 +1,5 @@
-//! Operators' questions about transactions that XA PREPARE has left on this server. They hold locks and belong to no session.
+//! Handles operators' requests to list, commit or roll back the transactions that XA PREPARE has left on this server.
+//! They hold locks and belong to no session.
 
 use std::{
     path::{Path, PathBuf},
@@ -34,7 +35,7 @@ pub fn serve(
                 Some(What::ListPrepared(_)) => list(&socket, &credentials).await,
                 Some(What::EndPrepared(end)) => match &end.transaction {
                     Some(named) => finish(&socket, &credentials, named, end.commit).await,
-                    None => Err("no transaction is named".to_owned()),
+                    None => Err("the request names no transaction".to_owned()),
                 },
                 _ => {
                     // A full queue drops the waiter, which is an answer too.
@@ -91,7 +92,7 @@ async fn finish(
     let closed: Result<Vec<bool>, _> = conn.rows("SELECT @@global.read_only").await;
     if closed.map_err(|error| error.to_string())? != [false] {
         return Err(
-            "it is not open for writes: ask again once the replica set has its primary".to_owned(),
+            "it is not open for writes: retry once the replica set has a primary".to_owned(),
         );
     }
     let hex = |bytes: &[u8]| {
@@ -111,7 +112,7 @@ async fn finish(
             "there is no prepared transaction {named}, or its session is still open"
         )),
         Err(AdminError::Late { limit_ms, .. }) => Err(format!(
-            "the end of {named} waits for an acknowledgement for more than {limit_ms} ms: look again with `vtctl xa list`"
+            "the commit or rollback of {named} has waited more than {limit_ms} ms for a semi-sync acknowledgement: check with `vtctl xa list`"
         )),
         Err(error) => Err(error.to_string()),
     }

@@ -1,5 +1,5 @@
-//! Tells hung, full, stalled and refusing apart from alive: one probe by SQL, one block for the disk, one look at the free space.
-//! It draws no conclusion; those are the coordinator's.
+//! Health probes that distinguish a healthy mysqld from one that hangs, refuses connections, or has a full or stalled
+//! disk: an SQL query, a block written to the disk, and a check of free space. The coordinator draws the conclusions.
 
 use std::{
     fs, io,

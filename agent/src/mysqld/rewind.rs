@@ -1,8 +1,9 @@
-//! Cuts off what a returning primary had written to its binary log and nobody had acknowledged, before mysqld starts.
+//! Truncates unacknowledged transactions from the binary log of a former primary, before its mysqld starts.
 //!
-//! Crash recovery then rolls these transactions back, since it takes the last binary log for the truth. They are kept,
-//! readable, and never replayed. It cuts nothing but a contiguous tail of the last file, never while mysqld runs, and never where a
-//! start of mysqld may have committed it: also one that was ended before it began a file of its own.
+//! Crash recovery then rolls these transactions back, because it treats the last binary log as authoritative. They are
+//! saved in readable form and never replayed. Only a contiguous tail of the last file is truncated, never while mysqld
+//! runs, and never if a start of mysqld may have committed it, including a start that was killed before it created a
+//! new file.
 
 use std::{
     fs, io,
@@ -55,7 +56,7 @@ pub struct LostTail {
 /// Why it could not be found out, or not be done.
 #[derive(Debug, thiserror::Error)]
 pub enum RewindError {
-    #[error("mysqld runs in {}: its binary log cannot be cut", .0.display())]
+    #[error("mysqld is running in {}, so its binary log cannot be truncated", .0.display())]
     Running(PathBuf),
     #[error("{what} {}: {source}", path.display())]
     Io {
@@ -125,7 +126,7 @@ async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, RewindError> {
     let gone = |error| RewindError::Io {
-        what: "the work was broken off in",
+        what: "the truncation was aborted in",
         path: PathBuf::from("a thread"),
         source: io::Error::other(error),
     };
@@ -257,7 +258,7 @@ impl Cut {
         match fs::read(&path) {
             Ok(text) => serde_json::from_slice(&text)
                 .map(Some)
-                .map_err(|error| RewindError::io("cannot understand", &path)(error.into())),
+                .map_err(|error| RewindError::io("cannot parse", &path)(error.into())),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
             Err(error) => Err(RewindError::io("cannot read", &path)(error)),
         }
@@ -326,7 +327,7 @@ async fn dump_readable(binaries: &Binaries, directory: &Path, length_bytes: u64)
     };
     if length_bytes > DUMP_TAIL_BYTES_MAX {
         tracing::warn!(directory = %directory.display(), length_bytes,
-            "the lost tail is too long to be made readable before mysqld starts: use mysqlbinlog --verbose on it");
+            "the lost transactions are too large to decode before mysqld starts: read them with mysqlbinlog --verbose");
         return;
     }
     let unfinished = directory.join("tail.txt.unfinished");
@@ -350,7 +351,7 @@ async fn dump_readable(binaries: &Binaries, directory: &Path, length_bytes: u64)
     };
     if let Err(error) = moved {
         tracing::warn!(directory = %directory.display(), ?outcome, %error,
-            "mysqlbinlog did not make a readable copy of the lost tail");
+            "mysqlbinlog could not decode the lost transactions");
     }
 }
 

@@ -1,6 +1,7 @@
-//! The agent's side of the guard: starts a guard where there is none, asks it, and hears of each start and exit.
+//! The agent's client for the guard: starts a guard if none is running, sends it requests, and receives each start and
+//! exit of mysqld.
 //!
-//! It never signals mysqld itself, and its end or crash changes nothing for guard and mysqld.
+//! It never signals mysqld itself. If the agent stops or crashes, the guard and mysqld are not affected.
 
 use std::{
     fs, io,
@@ -43,7 +44,7 @@ pub enum ServiceError {
     Refused(String),
     #[error("the guard could not be started: {0}")]
     Start(String),
-    #[error("cannot look after the binary log before the start: {0}")]
+    #[error("cannot check the binary log before starting mysqld: {0}")]
     Binlogs(io::Error),
 }
 
@@ -94,15 +95,17 @@ impl Service {
                     // Another may have been quicker; then it answers.
                     return self.status().await.map_err(|_| {
                         let log = log_path.display();
-                        ServiceError::Start(format!("{status}; its words are in {log}"))
+                        ServiceError::Start(format!("{status}; see its log {log}"))
                     });
                 }
                 sleep(RETRY_PAUSE).await;
             }
         });
-        came_up
-            .await
-            .unwrap_or_else(|_| Err(ServiceError::Start("it opens no socket".to_owned())))
+        came_up.await.unwrap_or_else(|_| {
+            Err(ServiceError::Start(
+                "timed out waiting for its control socket".to_owned(),
+            ))
+        })
     }
 
     pub async fn status(&self) -> Result<Status, ServiceError> {
@@ -208,7 +211,7 @@ async fn receive(lines: &mut BufReader<UnixStream>) -> io::Result<Reply> {
 fn look_after_binlogs(layout: &Layout) -> io::Result<()> {
     let taken = unbegun::take_out(layout)?;
     if !taken.is_empty() {
-        tracing::warn!(files = ?taken, "a start of mysqld was killed over binary log files that had not begun: they are taken out");
+        tracing::warn!(files = ?taken, "removing binary log files with incomplete headers, left by a mysqld that was killed during startup");
     }
     rewind::note_start(layout)
 }

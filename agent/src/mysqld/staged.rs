@@ -1,4 +1,4 @@
-//! A restored data directory that waits next to the tablet's own, and the two renames that put it in its place. Former data are
+//! A restored data directory staged next to the tablet's own, and the two renames that swap it in. The previous data is
 //! never deleted.
 
 use std::{
@@ -57,7 +57,7 @@ impl Staged {
             .is_ok_and(|it| it.is_symlink() || it.dev() != parent.dev())
         {
             return Err(io::Error::other(format!(
-                "{} is a mount point or a link and cannot be set aside: set data_dir in [mysqld] to a folder inside the volume",
+                "{} is a mount point or a link and cannot be renamed: set data_dir in [mysqld] to a directory inside the volume",
                 self.live.display()
             )));
         }
@@ -106,7 +106,7 @@ impl Staged {
             aside = beside(&aside, "again");
         }
         fs::rename(&self.live, &aside)?;
-        tracing::warn!(kept_in = %aside.display(), "the former data are set aside; remove them when you no longer need them");
+        tracing::warn!(kept_in = %aside.display(), "the previous data directory was renamed; remove it when you no longer need it");
         sync_parent(&aside)
     }
 

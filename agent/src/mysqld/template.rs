@@ -1,7 +1,8 @@
-//! Fresh data that the tablets of one host begin with: to make them takes seconds of processor time, to copy them does not.
+//! A template data directory for the tablets of one host: initialising one takes seconds of CPU time, while copying one
+//! is cheap.
 //!
-//! The first tablet that needs them makes them, the others wait for it; from then on they are only read. What must differ between tablets
-//! is left out, and mysqld makes it when it starts: its uuid and its certificates.
+//! The first tablet that needs the template creates it, and the others wait; after that it is only read. It omits what
+//! must differ between tablets, the server UUID and the certificates, which mysqld generates at startup.
 
 use std::{
     ffi::OsStr,
@@ -35,7 +36,8 @@ impl Init<'_> {
         let path = template.with_extension("lock");
         let lock = timeout(INITIALISE_TIMEOUT, lock(&path)).await;
         let lock = lock.map_err(|_| {
-            let reason = "another tablet is making these data and does not end";
+            let reason =
+                "timed out waiting for another tablet to create this template data directory";
             InitError::unfit(&template, reason)
         })??;
         if !template.exists() {
@@ -88,7 +90,7 @@ impl Init<'_> {
         sync(&half_made).await?;
         fs::rename(&half_made, template)
             .and_then(|()| sync_parent(template))
-            .map_err(InitError::io("cannot name", template))
+            .map_err(InitError::io("cannot rename the new template to", template))
     }
 }
 
@@ -120,7 +122,7 @@ async fn copy(template: &Path, to: &Path) -> Result<(), InitError> {
     let late = |_| io::Error::from(io::ErrorKind::TimedOut);
     let output = timeout(INITIALISE_TIMEOUT, copying).await;
     let output = output.map_err(late).flatten();
-    let output = output.map_err(InitError::io("cannot fill", to))?;
+    let output = output.map_err(InitError::io("cannot copy the data files to", to))?;
     if !output.status.success() {
         let said = String::from_utf8_lossy(&output.stderr);
         return Err(InitError::unfit(to, said.trim()));

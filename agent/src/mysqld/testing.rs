@@ -1,4 +1,4 @@
-//! A real mysqld under a real guard, for this crate's tests: in a directory of its own, on a free port, gone afterwards.
+//! Test fixture: a real mysqld under a real guard, in its own directory and on a free port, removed afterwards.
 
 use std::{
     env, fs,

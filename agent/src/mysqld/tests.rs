@@ -1,4 +1,4 @@
-//! A real mysqld through one life: made, started, asked, restarted, killed.
+//! Tests of the life cycle of a real mysqld: initialise, start, query, restart, kill.
 
 use std::{fs, path::Path, process::Command, time::Instant};
 
@@ -325,7 +325,7 @@ async fn what_cannot_be_a_data_directory_is_refused_and_left_alone() {
     };
     fs::create_dir(&dir).unwrap();
     fs::write(dir.join("ibdata1"), "somebody's").unwrap();
-    assert!(refused().await.contains("not made by Vitrail"));
+    assert!(refused().await.contains("not created by Vitrail"));
     fs::write(dir.join("vitrail-tablet"), "zone1-101").unwrap();
     assert!(refused().await.contains("zone1-101"));
     assert_eq!(

@@ -1,9 +1,10 @@
-//! Binary log files over which a start of mysqld was killed: taken out before the next start.
+//! Before mysqld starts, removes binary log files whose header is incomplete because an earlier start was killed.
 //!
-//! mysqld makes a file at each start, and writes only later into it which transactions came before. Killed in between, it takes that file
-//! for the newest at the next start, finds no transactions in it, and forgets those that its crash recovery has committed: their numbers
-//! are given again, and whoever has the first ones leaves the second ones out. (<https://bugs.mysql.com/bug.php?id=113489>; seen in
-//! 9.7.4.) Such a file holds no transaction: none is written before its beginning is whole.
+//! mysqld creates a file at each start, and only later writes the set of previous GTIDs into it. If it is killed in
+//! between, the next start treats that file as the newest, finds no GTIDs in it, and forgets the transactions that
+//! crash recovery committed. Their GTIDs are then reused, and a replica that has the first transactions skips the
+//! second ones (<https://bugs.mysql.com/bug.php?id=113489>; seen in 9.7.4). Such a file contains no transaction,
+//! because none is written before the header is complete.
 
 use std::{
     fs::{self, File},

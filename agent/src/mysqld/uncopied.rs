@@ -1,4 +1,4 @@
-//! Tables that a copy of a server leaves empty, as a query.
+//! The query for the tables that CLONE leaves empty.
 
 /// So many are named.
 const TABLES_MAX: u32 = 10;

@@ -1,7 +1,9 @@
-//! The accounts of the routers' users at a server: which rights each has there, and the statements that make it so. It talks to no server.
+//! The MySQL accounts of the routers' users: the privileges of each, and the statements that grant them. It talks to no
+//! server.
 //!
-//! The rights are never less than what routers let through, and end at the keyspaces that were granted and at their sequences and lookup
-//! tables. Where routers ask for less than MySQL does (to change rows by a condition is to read them), the account has what MySQL asks for.
+//! The privileges cover everything that routers allow, and are limited to the granted keyspaces and their sequence and
+//! lookup tables. Where MySQL requires more than routers do (changing rows by a condition also reads them), the account
+//! gets what MySQL requires.
 
 mod tables;
 

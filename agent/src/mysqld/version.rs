@@ -1,4 +1,4 @@
-//! Versions of MySQL, and everything that differs between them. No other file asks for a version number.
+//! MySQL versions, and every difference between them. No other file checks a version number.
 
 use std::{fmt, str::FromStr};
 
@@ -20,11 +20,13 @@ pub struct Version {
 /// A text that names no version of MySQL that we can supervise.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum VersionError {
-    #[error("this is MariaDB, whose replication is another: Vitrail needs MySQL {OLDEST} or newer")]
+    #[error(
+        "this is MariaDB, whose replication is incompatible: Vitrail needs MySQL {OLDEST} or newer"
+    )]
     MariaDb,
     #[error("MySQL {0} is too old: Vitrail needs {OLDEST} or newer")]
     TooOld(Version),
-    #[error("'{0}' does not name a version of MySQL")]
+    #[error("'{0}' is not a MySQL version")]
     Unreadable(String),
 }
 

@@ -1,12 +1,14 @@
-//! The accounts of the other tablets, one for each, with which they replicate from here. They are in no binary log: an account statement
-//! that waited for an acknowledgement would hold the lock which the acker needs to log in.
+//! The replication accounts with which other tablets connect to this one, one per tablet. They are not written to the
+//! binary log: an account statement that waited for an acknowledgement would hold the lock that the acker needs to log
+//! in.
 //!
-//! Locking one out takes three things, since an account that is locked is refused at the next login only: the lock, a kill of every
-//! connection that is there, and the end of every login that began before the lock and may still pass. A connection that has ended is
-//! read by nobody: mysqld's dump thread waits at its end until the receiver of acknowledgements has let go of it.
+//! A locked account is refused only at its next login, so locking a tablet out takes three steps: lock the account,
+//! kill its connections, and wait out every login that began before the lock and may still succeed. No acknowledgement
+//! is read from a connection that has ended: mysqld's dump thread exits only after the ack receiver has released it.
 //!
-//! A statement that is given up may still run in mysqld and take effect later. So each call holds a lock of its session, which mysqld
-//! gives back only when that session's last statement has ended: what is settled later is never undone by what was ordered before.
+//! A statement that timed out may still be running in mysqld and take effect later. So each call holds a session lock,
+//! which mysqld releases only when that session's last statement has finished: an earlier statement can never undo a
+//! later one.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -45,15 +47,15 @@ pub enum AccountsError {
     #[error(transparent)]
     Admin(#[from] AdminError),
     #[error(
-        "an earlier account statement has not ended: see what holds it in mysqld's process list"
+        "an earlier account statement has not finished: see what blocks it in mysqld's process list"
     )]
     Busy,
     #[error(transparent)]
     Close(#[from] fence::CloseError),
-    #[error("{0} connections that a locked account may have, or get, are still there")]
+    #[error("{0} connections or pending logins that may belong to a locked account are still open")]
     Connected(usize),
     #[error(
-        "mysqld's performance schema has lost {0} threads, so that connections may be there which nobody sees: raise performance_schema_max_thread_instances"
+        "mysqld's performance schema has lost {0} threads, so the agent may not see all connections: raise performance_schema_max_thread_instances"
     )]
     Unseen(String),
 }
@@ -103,7 +105,7 @@ pub async fn settle(
 pub async fn introduce(socket: &Path, users: impl Iterator<Item = (String, &str)>) {
     for (user, password) in users {
         if let Err(error) = AdminConn::connect_as(socket, (&user, password), LOGIN_LIMIT).await {
-            tracing::debug!(%user, %error, "an account cannot be tried");
+            tracing::debug!(%user, %error, "the warm-up login of an account failed");
         }
     }
 }
@@ -135,7 +137,7 @@ pub(super) async fn be_alone(conn: &mut AdminConn) -> Result<(), AccountsError> 
         for id in conn.rows(&format!("{HOLDER} AND {IS_CLIENT}")).await? {
             tracing::warn!(
                 id,
-                "a client holds the lock vitrail_accounts, which is the agent's; its connection is ended"
+                "killing a client that holds the agent's lock vitrail_accounts"
             );
             kill(conn, id).await?;
         }

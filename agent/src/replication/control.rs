@@ -1,5 +1,5 @@
-//! The replication channel and its threads. `relay_log_recovery` is off and must be: what is acknowledged and not yet applied
-//! stands in the relay log alone, and a full CHANGE throws that away.
+//! Controls the replication channel and its threads. `relay_log_recovery` must stay off: transactions that are
+//! acknowledged but not yet applied exist only in the relay log, which a full CHANGE REPLICATION SOURCE also discards.
 
 use std::time::Duration;
 
@@ -49,7 +49,7 @@ async fn stop(
             Ok(result) => return result,
             Err(_) => {
                 if let Err(error) = kill_threads(spare, threads).await {
-                    tracing::warn!(%error, "a replication thread that does not stop cannot be killed");
+                    tracing::warn!(%error, "cannot kill a replication thread that does not stop");
                     return stopping.await;
                 }
             }

@@ -1,4 +1,4 @@
-//! Closing and opening for writes. Every closing is certain when it returns: it has taken effect, or it never will.
+//! Disables and enables writes. When a call to disable them returns, it has either taken effect or never will.
 
 use std::time::Duration;
 
@@ -29,9 +29,9 @@ const SINGLE_WRITES: &str = "performance_schema.events_transactions_current \
 pub enum CloseError {
     #[error(transparent)]
     Admin(#[from] AdminError),
-    #[error("a statement that writes, or a commit's acknowledgement, takes longer than 300 ms")]
+    #[error("a write statement or the acknowledgement of a commit is taking longer than 300 ms")]
     Waits,
-    #[error("a transaction was prepared by XA while the server was being closed")]
+    #[error("an XA transaction was prepared while the server was being made read-only")]
     Prepared,
 }
 

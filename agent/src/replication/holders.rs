@@ -1,4 +1,5 @@
-//! What clients are in the middle of at an open primary, besides transactions: a planned switchover waits for it.
+//! Finds client work other than transactions that a switchover waits for on an open primary: named locks and running
+//! DDL.
 
 use vt_agent_core::Holders;
 
@@ -26,7 +27,7 @@ pub async fn look(conn: &mut AdminConn, is_read_only: bool) -> Result<Holders, A
     let rows: Vec<(u64, Option<u64>)> = match conn.rows(&query).await {
         // This is part of every look at a primary, which must not count as silent for it.
         Err(error) if !error.ends_connection() => {
-            tracing::debug!(%error, "the holders of locks cannot be read");
+            tracing::debug!(%error, "cannot read which sessions hold locks");
             Vec::new()
         }
         answer => answer?,

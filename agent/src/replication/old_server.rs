@@ -1,6 +1,7 @@
-//! The channel to an old server outside the cluster, and what that server says of itself.
+//! The replication channel to a server outside the cluster, and that server's status.
 //!
-//! The password is given with each start of the channel, so that mysqld keeps it in memory alone and no copy or backup has it.
+//! The password is passed at each start of the channel, so that mysqld keeps it only in memory and no clone or backup
+//! contains it.
 
 use std::time::{Duration, Instant};
 
@@ -131,7 +132,7 @@ async fn fetch_again(conn: &mut AdminConn) -> Result<(), StatusError> {
             row.as_ref().and_then(|it| Some((it, applied(it)?)))
         else {
             return Err(StatusError::Answer(
-                "the channel has no position".to_owned(),
+                "the replication channel has no binary log position".to_owned(),
             ));
         };
         if text(row, "Replica_SQL_Running").as_deref() == Some("No") {
@@ -167,8 +168,9 @@ impl Asking {
             self.asking.spawn(async move {
                 let answer = timeout(ASK_LIMIT, ask(&follow)).await;
                 let answer = answer.map_err(|_| "the old server does not answer".to_owned())?;
-                answer
-                    .map_err(|error| format!("the old server does not tell its position: {error}"))
+                answer.map_err(|error| {
+                    format!("cannot read the old server's binary log position: {error}")
+                })
             });
         }
         let (at, said) = self.said.as_ref()?;

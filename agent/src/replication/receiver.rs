@@ -1,5 +1,6 @@
-//! Whether anything comes from the source within one event. A row of sixty megabytes takes a slow link many seconds, in which neither a heartbeat nor
-//! the position in the source's log tells that the source is there; but the thread that receives wakes up for each piece.
+//! Detects that data is arriving from the source in the middle of one large event. A row of 60 MB takes many seconds on
+//! a slow link, during which no heartbeat arrives and the source log position does not move; but the receiver thread
+//! wakes up for each chunk.
 
 use std::{fs, time::Instant};
 

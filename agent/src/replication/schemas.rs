@@ -1,7 +1,7 @@
-//! Which schemas a primary has, and which schema changes are recorded in it.
+//! Reads which schemas a primary has, and which schema changes are recorded on it.
 //!
-//! These two queries take as long as all others of a look together, and only the agent's own work changes what they find. So the answer
-//! is kept for a second, until that work or whoever loses the primary's place says otherwise.
+//! These two queries take as long as all other status queries together, and normally only the agent changes their
+//! result. So the result is cached for a second, or until the agent changes a schema or the tablet stops being primary.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

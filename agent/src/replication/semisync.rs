@@ -1,4 +1,5 @@
-//! Semi-sync: an infinite wait, never a silent fall-back to asynchronous. When each side is switched is said by the core.
+//! Configures semi-sync with an infinite timeout, so that it never falls back silently to asynchronous replication. The
+//! core decides when each side is enabled.
 
 use std::time::Duration;
 

@@ -1,6 +1,7 @@
-//! What the source of a replica has, by its own word: who has all of that has caught up.
+//! Asks a replica's source for its GTID set: a replica that has all of it has caught up.
 //!
-//! Asked over a connection of its own, beside everything else, and only while the replica may lack what it acknowledged.
+//! The query runs in the background on its own connection, and only while the replica may lack transactions that it
+//! acknowledged.
 
 use std::time::{Duration, Instant};
 
@@ -44,7 +45,7 @@ pub async fn ask(server: &Endpoint, password: &str) -> Result<(Word, Conn), Stri
     let ((uuid, set), conn) = timeout(LIMIT, asking)
         .await
         .map_err(|_| format!("{place} does not answer"))?
-        .map_err(|error| format!("{place} does not say what it has: {error}"))?;
+        .map_err(|error| format!("cannot read the GTID set of {place}: {error}"))?;
     let set = set.parse().map_err(|error| format!("{place}: {error}"))?;
     Ok(((uuid, set), conn))
 }
@@ -61,7 +62,7 @@ pub async fn not_copied(server: &Endpoint, password: &str) -> Result<Vec<String>
     timeout(LIMIT, asking)
         .await
         .map_err(|_| format!("{place} does not answer"))?
-        .map_err(|error| format!("{place} does not say which tables it has: {error}"))
+        .map_err(|error| format!("{place} did not list its tables: {error}"))
 }
 
 /// The connection of a replica to its source, and what the source had since it began.
@@ -107,7 +108,10 @@ impl Source {
             Some(Ok(Ok((uuid, executed)))) if uuid == connection.uuid => {
                 self.executed = Some(executed);
             }
-            Some(answer) => tracing::debug!(?answer, "the source does not say what it has"),
+            Some(answer) => tracing::debug!(
+                ?answer,
+                "cannot read the GTID set of the replication source"
+            ),
             None => {}
         }
         let waits = self.asked.is_some_and(|at| at.elapsed() < PAUSE);

@@ -1,5 +1,5 @@
-//! Reads what mysqld says of itself. The order of the queries is part of the meaning: flags and thread states first, GTID sets
-//! last, so that what is said of a closed server or a stopped thread is final.
+//! Reads mysqld's status. The order of the queries matters: flags and thread states come first and GTID sets last, so
+//! that the GTID sets reported for a read-only server or a stopped thread are final.
 
 use std::time::Instant;
 
@@ -28,7 +28,7 @@ pub struct Interest {
 pub enum StatusError {
     #[error(transparent)]
     Admin(#[from] AdminError),
-    #[error("mysqld's answer is not understood: {0}")]
+    #[error("cannot parse mysqld's answer: {0}")]
     Answer(String),
 }
 
@@ -128,8 +128,9 @@ pub async fn observe(
     let queries = [FLAGS, COUNTERS, CHANNEL, EXECUTED, AGES, &transactions].join("; ");
     let sets = conn.row_sets(&queries).await?;
     let [flags, counters, channel, executed, ages, transactions] = <[Vec<Row>; 6]>::try_from(sets)
-        .map_err(|sets| StatusError::answer(format!("{} answers to 6 queries", sets.len())))?;
-    let flags: Flags = first(flags)?.ok_or_else(|| StatusError::answer("no settings"))?;
+        .map_err(|sets| StatusError::answer(format!("{} result sets for 6 queries", sets.len())))?;
+    let flags: Flags = first(flags)?
+        .ok_or_else(|| StatusError::answer("the query for server variables returned no row"))?;
     let counters = read_counters(counters)?;
     known.connections = (counters.3, flags.9);
     let executed: Option<(String,)> = first(executed)?;

@@ -1,4 +1,4 @@
-//! What is asked of a real mysqld, and what closing it for a demotion ends.
+//! Tests on a real mysqld: the status queries, and what is killed when a demotion disables writes.
 
 use std::time::Instant;
 

@@ -1,5 +1,6 @@
-//! The accounts of the routers' users on a real server: what is missing or was changed there is made as it shall be, in no binary log, since an
-//! account statement that waited for an acknowledgement would keep the acker from logging in. The agents' own accounts are restored as well.
+//! Reconciles the accounts of the routers' users on a server: creates missing accounts and repairs changed ones,
+//! including the agents' internal accounts. The statements are not written to the binary log, because an account
+//! statement that waited for an acknowledgement would block the acker's login.
 
 use std::{collections::BTreeMap, path::Path, time::Duration};
 
@@ -186,7 +187,7 @@ async fn internal(
         let code = login.err().and_then(|error| error.code());
         // For an account that is not there any error may come.
         if !found.contains_key(user) || code.is_some_and(|code| NOT_LET_IN.contains(&code)) {
-            tracing::warn!(%user, "the account is missing or does not let its owner in, and is made again");
+            tracing::warn!(%user, "recreating an internal account that is missing or refuses its login");
             statements.extend(makes.unwrap_or_default());
             statements.push(format!(
                 "ALTER USER '{user}'@'%' IDENTIFIED BY '{}' ACCOUNT UNLOCK",
@@ -244,7 +245,7 @@ impl Changing<'_> {
             return Ok(Left::More);
         }
         for statement in internal {
-            conn.execute_secret("an account of the agents", statement, QUERY_TIMEOUT)
+            conn.execute_secret("restoring an internal account", statement, QUERY_TIMEOUT)
                 .await?;
         }
         // One account that mysqld refuses must not keep the other users out, nor dropped ones in.
@@ -282,7 +283,7 @@ impl Changing<'_> {
             Some(found) => (Vec::new(), &found.held),
         };
         for statement in first {
-            conn.execute_secret("a new account", &statement, QUERY_TIMEOUT)
+            conn.execute_secret("creating an account", &statement, QUERY_TIMEOUT)
                 .await?;
         }
         for statement in account.grants(held) {

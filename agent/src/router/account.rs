@@ -63,6 +63,6 @@ pub fn shows_certificate(
     let Err(reason) = tls::check(needed, tls, shown, UnixTime::now()) else {
         return true;
     };
-    tracing::info!(user = %user.name, %peer, %reason, "a user must show a client certificate and does not");
+    tracing::info!(user = %user.name, %peer, %reason, "a client did not present the certificate that its user requires");
     false
 }

@@ -1,4 +1,5 @@
-//! What the router needs to know about a statement before it sends it: its kind, its keyspaces, and the rights that it needs.
+//! What the router needs to know about a statement before it sends it: its kind, its keyspaces, and the rights that it
+//! needs.
 
 pub mod cache;
 pub mod prepare;

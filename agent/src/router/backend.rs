@@ -1,7 +1,7 @@
-//! Sends a request to one server, and passes its answer on.
+//! Sends a request to one server, and forwards its response.
 //!
-//! It decides when to wait for a new primary, when to retry, and when to report an unknown outcome. It knows nothing of plans or of
-//! other participants.
+//! It decides when to wait for a new primary, when to retry, and when to report an unknown outcome. It knows nothing of
+//! plans or of other participants.
 
 mod acquire;
 pub mod attempt;

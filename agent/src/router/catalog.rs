@@ -1,4 +1,5 @@
-//! What a router's thread has cached about keyspaces: compiled vschemas, the columns and keys of tables, and plans. It asks no server.
+//! A router thread's cache of keyspace metadata: compiled vschemas, the columns and keys of tables, and plans. It
+//! queries no server.
 
 mod for_planner;
 mod keyspaces;

@@ -1,6 +1,6 @@
-//! Keeps table definitions and the vschema of a sharded keyspace fit for each other. The rules are in `vt_planner::catalogue`; this reads
-//! what they need from the servers. DDL and ALTER VSCHEMA of clients are checked here, and so is what the leading coordinator is asked
-//! to apply.
+//! Keeps the table definitions and the vschema of a sharded keyspace consistent. The rules are in
+//! `vt_planner::catalogue`; this module reads their input from the servers. It checks clients' DDL and ALTER VSCHEMA,
+//! and the changes that the leading coordinator is asked to apply.
 
 mod audit;
 mod facts;
@@ -89,7 +89,7 @@ impl Inspector<'_> {
             .await?
         {
             true => Err(refusal(format!(
-                "each shard would number the rows of {} that have NULL or 0 in {column} on its own; give them ids first",
+                "{} has rows with NULL or 0 in {column}, which each shard would number separately; give them ids first",
                 facts.name()
             ))),
             false => Ok(()),
@@ -155,7 +155,7 @@ impl Inspector<'_> {
             .chain(changes.renames.iter().map(|it| &it.0));
         if named.any(|it| renamed.contains(it)) && !changes.drops {
             return Err(refusal(format!(
-                "`{sql:.80}` cannot be checked before the RENAME in front of it has run; apply them one after the other"
+                "`{sql:.80}` cannot be checked until the RENAME before it has run; apply them one after the other"
             )));
         }
         let all = self.check_statement(&changes, vschema).await?;
@@ -184,7 +184,7 @@ impl Inspector<'_> {
             || !renaming.emptied.is_empty();
         match needs_router {
             true => Err(refusal(format!(
-                "`{sql:.80}` concerns a table with lookup vindexes, which only a router keeps up; send it with `vtctl sql`"
+                "`{sql:.80}` affects a table with lookup vindexes, which only a router maintains; send it with `vtctl sql`"
             ))),
             false => Ok(renaming.before),
         }
@@ -225,7 +225,7 @@ pub async fn send_change(
         .is_done
     {
         return Err(refused(
-            "the leading coordinator is of an older version: upgrade it".to_owned(),
+            "the leading coordinator runs an older version: upgrade it".to_owned(),
         ));
     }
     // It is changed, whether this router has heard of it or not.
@@ -243,7 +243,7 @@ pub async fn announce_ddl(shared: &Shared) {
     if let Some(others) = &shared.elsewhere
         && let Err(reason) = others.ask(question).await
     {
-        tracing::debug!(%reason, "other routers were not told of DDL");
+        tracing::debug!(%reason, "could not notify the other routers of DDL");
     }
 }
 

@@ -1,6 +1,6 @@
-//! Every error that the router itself answers: number, SQLSTATE and sentence, in this one file.
+//! The errors that the router itself returns, with their number, SQLSTATE and message.
 //!
-//! Errors of a server are never rewritten: they pass as they came.
+//! Errors from a server keep their own number and SQLSTATE.
 
 use thiserror::Error;
 use vt_planner::Unsupported;
@@ -49,17 +49,17 @@ const TABLE_DEFINITION_CHANGED: ErrorCode = 1412;
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum RouterError {
     #[error(
-        "vitrail: outcome unknown: the connection to the primary of {replica_set} broke after the statement was sent; read before you repeat it"
+        "vitrail: outcome unknown: the connection to the primary of {replica_set} broke after the statement was sent; check whether it took effect before you retry"
     )]
     OutcomeUnknown { replica_set: String },
     #[error(
-        "vitrail: the transaction was rolled back because its connection to {replica_set} ended: the primary was replaced, or the transaction blocked replication on a replica (applier_wait_max_s); send ROLLBACK and repeat the transaction"
+        "vitrail: the transaction was rolled back because its connection to {replica_set} ended: the primary was replaced, or the transaction blocked replication on a replica (applier_wait_max_s); send ROLLBACK and retry the transaction"
     )]
     TransactionLost { replica_set: String },
-    #[error("vitrail: {0} has no server that answers; rows of its shards may be missing")]
+    #[error("vitrail: {0} has no reachable server; rows of its shards may be missing")]
     LeftOut(String),
     #[error(
-        "vitrail: it is not known whether the transaction was committed when the connection to the primary of {replica_set} broke; send ROLLBACK, and read before you repeat anything"
+        "vitrail: it is not known whether the transaction was committed when the connection to the primary of {replica_set} broke; send ROLLBACK, and check whether it took effect before you retry"
     )]
     TransactionUnknown { replica_set: String },
     #[error(
@@ -71,11 +71,11 @@ pub enum RouterError {
     )]
     SessionStateLost { replica_set: String },
     #[error(
-        "vitrail: replica set {replica_set} had no primary that takes statements for {waited_ms} ms; look at: vtctl replica-set show {replica_set}"
+        "vitrail: replica set {replica_set} had no primary that accepts statements for {waited_ms} ms; see: vtctl replica-set show {replica_set}"
     )]
     NoPrimary { replica_set: String, waited_ms: u64 },
     #[error(
-        "vitrail: {held} statements are held already while the primary of {replica_set} moves; repeat the statement later"
+        "vitrail: {held} statements are already waiting for the new primary of {replica_set}; retry later"
     )]
     HoldFull { replica_set: String, held: usize },
     #[error(
@@ -87,7 +87,7 @@ pub enum RouterError {
         waited_ms: u64,
     },
     #[error(
-        "vitrail: {waiting} statements wait for the {size} connections of this router thread to {endpoint}, so that this one would wait for {expected_ms} ms, and {limit_ms} ms are allowed; send less at a time, or later"
+        "vitrail: {waiting} statements are waiting for the {size} connections of this router thread to {endpoint}; this one would wait {expected_ms} ms, and the limit is {limit_ms} ms; send fewer statements at a time, or retry later"
     )]
     QueueTooLong {
         endpoint: String,
@@ -96,19 +96,19 @@ pub enum RouterError {
         expected_ms: u64,
         limit_ms: u64,
     },
-    #[error("vitrail: no healthy {kind} in replica set {replica_set}; look at: vtctl tablet list")]
+    #[error("vitrail: no healthy {kind} in replica set {replica_set}; see: vtctl tablet list")]
     NoReplica {
         replica_set: String,
         kind: &'static str,
     },
     #[error(
-        "vitrail: the replica of {replica_set} that must run this did not apply within {waited_ms} ms what the session wrote; repeat it, or read from the primary"
+        "vitrail: the replica of {replica_set} that must run this statement did not catch up with the session's writes within {waited_ms} ms; retry, or read from the primary"
     )]
     ReplicaBehind { replica_set: String, waited_ms: u64 },
-    #[error("vitrail: the server at {endpoint} refuses the router: {reason}")]
+    #[error("vitrail: the server at {endpoint} refuses the router's connection: {reason}")]
     BackendRefused { endpoint: String, reason: String },
     #[error(
-        "vitrail: the server at {endpoint} did not hear of user '{user}' and its rights for {waited_ms} ms; look at the log of its agent for: settle-users"
+        "vitrail: the server at {endpoint} did not get the account and rights of user '{user}' within {waited_ms} ms; search its agent's log for: settle-users"
     )]
     UserUnknownThere {
         endpoint: String,
@@ -127,7 +127,7 @@ pub enum RouterError {
         message: String,
     },
     #[error(
-        "vitrail: the warnings, ROW_COUNT() and FOUND_ROWS() of the last statement are not known any more; ask for them in the same transaction"
+        "vitrail: the warnings, ROW_COUNT() and FOUND_ROWS() of the last statement are no longer available; read them in the same transaction"
     )]
     DiagnosticsLost,
     #[error(
@@ -135,7 +135,7 @@ pub enum RouterError {
     )]
     RoutingChanged(String),
     #[error(
-        "vitrail: XA statements run on the primary alone, and replicas would take them; select the keyspace without @replica"
+        "vitrail: XA statements must run on the primary, and this session would send them to a replica; select the keyspace without @replica"
     )]
     XaOnReplica,
     #[error(
@@ -143,29 +143,29 @@ pub enum RouterError {
     )]
     SeveralReplicaSets { first: String, second: String },
     #[error(
-        "vitrail: no single server has all that this query asks of information_schema (keyspaces such as {0}); select one keyspace first, or ask for one by table_schema = 'NAME', without DATABASE(), variables and other tables"
+        "vitrail: no single server can answer this information_schema query (it covers keyspaces such as {0}); select one keyspace first, or filter on table_schema = 'NAME', without DATABASE(), variables and other tables"
     )]
     CatalogueApart(String),
     #[error(
-        "vitrail: the transaction is committed on {committed}, and not on {failed}; read before you repeat it"
+        "vitrail: the transaction is committed on {committed}, and not on {failed}; check the data before you retry"
     )]
     PartlyCommitted { committed: String, failed: String },
     #[error(
-        "vitrail: outcome unknown: the connection to the primary of {first} broke during COMMIT, so the transaction may be committed there; it was rolled back on {others}; read before you repeat it"
+        "vitrail: outcome unknown: the connection to the primary of {first} broke during COMMIT, so the transaction may be committed there; it was rolled back on {others}; check the data before you retry"
     )]
     FirstCommitUnknown { first: String, others: String },
     #[error(
-        "vitrail: the statement needs more of a server's answer than a router keeps ({0} bytes); narrow its rows by conditions"
+        "vitrail: an intermediate result of the statement exceeds the router's limit ({0} bytes); add conditions that select fewer rows"
     )]
     AnswerTooLong(usize),
     #[error(
-        "vitrail: with its values written out, the statement for a shard is longer than a packet may be ({0} bytes); send fewer or shorter values at once, or raise max_allowed_packet and packet_max_mb in [router]"
+        "vitrail: with its values filled in, the statement for a shard exceeds the maximum packet size ({0} bytes); send fewer or shorter values at once, or raise max_allowed_packet and packet_max_mb in [router]"
     )]
     ShardStatementTooLong(usize),
-    #[error("vitrail: the vschema of {keyspace} stays as it is: {reason}")]
+    #[error("vitrail: the vschema of {keyspace} was not changed: {reason}")]
     VschemaUnchanged { keyspace: String, reason: String },
     #[error(
-        "vitrail: VEXPLAIN PLAN and QUERIES are for statements of a sharded keyspace; of others, VEXPLAIN alone says where they go"
+        "vitrail: VEXPLAIN PLAN and QUERIES work only in a sharded keyspace; use plain VEXPLAIN to see where other statements go"
     )]
     VexplainElsewhere,
     #[error(
@@ -208,7 +208,7 @@ pub enum RouterError {
         "User '{user}' has exceeded the 'max_statements_per_second' resource (current value: {limit})"
     )]
     UserStatements { user: String, limit: u32 },
-    #[error("vitrail: user '{0}' was dropped; its sessions end")]
+    #[error("vitrail: user '{0}' was dropped, so its sessions are closed")]
     UserDropped(String),
     #[error("Connections using insecure transport are prohibited by this router; connect with TLS")]
     TlsRequired,
@@ -224,10 +224,10 @@ pub enum RouterError {
         "vitrail: the types of a statement's parameters, with the names of its query attributes, take more than {} KiB; shorten the names", .0 >> 10
     )]
     TypesTooLong(usize),
-    #[error("vitrail: the router does not serve {0}")]
+    #[error("vitrail: the router does not support {0}")]
     CommandRefused(&'static str),
     #[error(
-        "vitrail: a file and position of the binary log do not survive a failover; ask by GTID: SOURCE_AUTO_POSITION = 1, or mysqlbinlog --read-from-remote-source=BINLOG-DUMP-GTIDS"
+        "vitrail: reading the binary log by file and position is not supported, because positions change in a failover; use GTIDs: SOURCE_AUTO_POSITION = 1, or mysqlbinlog --read-from-remote-source=BINLOG-DUMP-GTIDS"
     )]
     DumpByFile,
     #[error("vitrail: {0}")]
@@ -235,23 +235,23 @@ pub enum RouterError {
     #[error("{}", .0.message())]
     Unsupported(Unsupported),
     #[error(
-        "vitrail: USE, KILL, VEXPLAIN, SHOW DATABASES, SHOW GRANTS, SHOW PROCESSLIST, SHOW VITRAIL and SET vitrail_... cannot stand in a text of several statements; send them alone"
+        "vitrail: USE, KILL, VEXPLAIN, SHOW DATABASES, SHOW GRANTS, SHOW PROCESSLIST, SHOW VITRAIL and SET vitrail_... cannot be part of a multi-statement query; send them separately"
     )]
     NotAmongSeveral,
     #[error(
-        "vitrail: what a variable holds is read before it is prepared, and among several statements it has no value yet; send PREPARE ... FROM @variable alone"
+        "vitrail: PREPARE ... FROM @variable cannot be part of a multi-statement query, because the router must read the variable first; send it separately"
     )]
     VariableAmongSeveral,
     #[error(
-        "vitrail: a SET of the character set or of sql_mode may change how the statements behind it are read; send it alone"
+        "vitrail: a SET of the character set or of sql_mode may change how the rest of a multi-statement query is parsed; send it separately"
     )]
     ReadingChanges,
     #[error(
-        "vitrail: the router cannot tell what session_track_system_variables becomes; set it to a string"
+        "vitrail: the router cannot evaluate this value for session_track_system_variables; set it to a string literal"
     )]
     UnknownReports,
     #[error(
-        "vitrail: this form of SHOW DATABASES is not served by the router; use SHOW DATABASES [LIKE 'pattern']"
+        "vitrail: this form of SHOW DATABASES is not supported by the router; use SHOW DATABASES [LIKE 'pattern']"
     )]
     ShowFilter,
     #[error("Unknown system variable '{0}'")]
@@ -261,7 +261,7 @@ pub enum RouterError {
     #[error("vitrail: variable '{name}' takes a whole number from 0 to {max}, or DEFAULT")]
     WrongValue { name: String, max: u64 },
     #[error(
-        "vitrail: variables of the router and of servers cannot stand in one SET; set each in a statement of its own"
+        "vitrail: one SET cannot mix router variables and MySQL variables; set them in separate statements"
     )]
     MixedVariables,
     #[error("Unknown thread id: {0}")]
@@ -269,18 +269,18 @@ pub enum RouterError {
     #[error("You are not owner of thread {0}")]
     KillDenied(u64),
     #[error(
-        "Unknown thread id: {id}; vitrail: it is not one of this router, and not all others could be asked: {reason}; look at: vtctl session list"
+        "Unknown thread id: {id}; vitrail: this router has no such session, and could not ask all other routers: {reason}; see: vtctl session list"
     )]
     KillUnsure { id: u64, reason: String },
     #[error(
-        "vitrail: {routers} have a session {id} each; send KILL to the one that is meant, or: vtctl session kill"
+        "vitrail: {routers} each have a session {id}; send KILL to the router that you mean, or run: vtctl session kill"
     )]
     KillAmbiguous { id: u64, routers: String },
     #[error("Query execution was interrupted")]
     Interrupted,
     #[error("Session was killed.")]
     Killed,
-    #[error("vitrail: the statement was ended after {limit_ms} ms, the router's limit ({setting})")]
+    #[error("vitrail: the statement timed out after {limit_ms} ms, the router's limit ({setting})")]
     StatementTooLong {
         limit_ms: u64,
         setting: &'static str,
@@ -298,17 +298,17 @@ pub enum RouterError {
     )]
     ModeInTransaction,
     #[error(
-        "vitrail: multi-db transaction attempted: [{first} {second}]; with transaction_mode 'single' a transaction writes to one replica set"
+        "vitrail: multi-db transaction attempted: [{first} {second}]; with transaction_mode 'single' a transaction can write to only one replica set"
     )]
     SecondWriter { first: String, second: String },
     #[error(
-        "vitrail: a routing rule redirects table {0}, and this statement cannot follow it; name the rule's target, or send one SELECT, INSERT, UPDATE or DELETE"
+        "vitrail: a routing rule redirects table {0}, and cannot be applied to this statement; name the rule's target table, or send a single SELECT, INSERT, UPDATE or DELETE"
     )]
     Unroutable(String),
-    #[error("vitrail: KILL takes a connection's number, as CONNECTION_ID() shows it")]
+    #[error("vitrail: KILL needs a literal connection id, as returned by CONNECTION_ID()")]
     KillExpression,
     #[error(
-        "vitrail: commands under way and prepared statements take the {limit_mib} MiB that this router has for them (memory_max_mb in [router]); send less at a time, or later"
+        "vitrail: running commands and prepared statements have used up this router's memory limit of {limit_mib} MiB (memory_max_mb in [router]); send less data at a time, or retry later"
     )]
     MemoryExhausted { limit_mib: usize },
     #[error("Got a packet bigger than {0} bytes")]
@@ -321,7 +321,9 @@ pub enum RouterError {
     TooManyConnections,
     #[error("vitrail: this router is shutting down; connect again")]
     Draining,
-    #[error("vitrail: the server at {endpoint} sent what the router cannot understand: {reason}")]
+    #[error(
+        "vitrail: the server at {endpoint} sent a reply that the router cannot parse: {reason}"
+    )]
     BackendProtocol {
         endpoint: String,
         reason: &'static str,

@@ -1,6 +1,7 @@
-//! Runs a session's statements: one that a single server answers, or a plan over shards, through `vt_interpreter`.
+//! Runs a session's statements: on a single server, or as a plan over shards through `vt_interpreter`.
 //!
-//! It writes to the client only the rows that servers send. Every other answer is returned to the session as a [`Reply`].
+//! It writes to the client only the rows that servers send. Every other response is returned to the session as a
+//! [`Reply`].
 
 mod commit;
 mod ddl;

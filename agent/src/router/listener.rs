@@ -1,4 +1,4 @@
-//! The MySQL port: one thread and one listener per core, sessions stay where they were accepted.
+//! The MySQL port: one thread and one listener per core. A session stays on the thread that accepted it.
 //!
 //! It never reads a packet.
 
@@ -176,7 +176,7 @@ fn new_worker(shared: &Shared, limits: PoolLimits, digests: &Arc<ThreadDigests>)
 
 fn accept(worker: &Rc<Worker>, shared: &Arc<Shared>, stream: TcpStream, peer: SocketAddr) {
     if let Err(error) = prepare(&stream) {
-        tracing::debug!(%error, %peer, "a client left before it was served");
+        tracing::debug!(%error, %peer, "a client disconnected before its session began");
         return;
     }
     let count = Count::of_one_more(shared);
@@ -196,7 +196,7 @@ fn accept(worker: &Rc<Worker>, shared: &Arc<Shared>, stream: TcpStream, peer: So
         match end {
             End::Quit => {}
             End::Client(error) => tracing::debug!(%peer, %error, "a client's connection failed"),
-            End::Refused(error) => tracing::info!(%peer, %error, "a session was ended"),
+            End::Refused(error) => tracing::info!(%peer, %error, "a session was closed"),
         }
     });
 }

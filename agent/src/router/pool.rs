@@ -1,6 +1,6 @@
-//! Connections to servers, one pool in each thread of the router: lent to sessions, taken back clean.
+//! The pool of server connections, one per router thread. Sessions borrow connections and return them clean.
 //!
-//! It knows no client. A connection comes back only between two answers; everything else is dropped.
+//! It knows nothing of clients. A connection is taken back only between two responses; otherwise it is closed.
 
 pub mod align;
 pub mod connection;

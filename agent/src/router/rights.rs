@@ -1,7 +1,8 @@
-//! What a statement needs and whether its user has it. Pure: it sees kinds and names, never a table.
+//! Determines the rights that a statement needs, and checks that its user has them. Pure: it uses only statement kinds
+//! and names.
 //!
-//! Without a parser it is not known which of the named keyspaces is written and which is only read: what is needed is needed in each of
-//! them, and in the session's own, for names without a keyspace are meant there.
+//! The statement is not parsed here, so it is unknown which of the named keyspaces is written and which is only read.
+//! The rights are therefore required in each of them, and in the session's keyspace, to which unqualified names refer.
 
 use vt_planner::{Flush, Kind, Scope, Show, Statement, Traits};
 use vt_proto::user::{Rights, User};

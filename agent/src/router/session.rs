@@ -1,7 +1,7 @@
-//! One client from its first byte to its last: the handshake, then command after command.
+//! One client connection: the handshake, then the command loop.
 //!
-//! A session holds the client's state, dispatches its commands and writes the router's own answers. Planning and running statements is
-//! left to `execute`, transactions to `transaction`, and the binary log to `stream`.
+//! A session holds the client's state, dispatches its commands and writes the router's own responses. `execute` plans
+//! and runs statements, `transaction` handles transactions, and `stream` serves the binary log.
 
 mod handshake;
 mod incoming;
@@ -58,7 +58,7 @@ const REPLANS_MAX: u8 = 3;
 /// Why a session ended. Nobody chooses by it; it is for the log.
 #[derive(Debug, thiserror::Error)]
 pub enum End {
-    #[error("the client left")]
+    #[error("the client disconnected")]
     Quit,
     #[error("the client's connection failed: {0}")]
     Client(#[from] io::Error),
@@ -241,7 +241,7 @@ impl Session {
             user = %self.state.user,
             connection = self.connection_id(),
             limit_ms = limit.as_millis(),
-            "a transaction was open for too long and is rolled back"
+            "rolling back a transaction that was open for too long"
         );
         self.transaction_since = None;
         let lease = self.state.lease.as_ref();

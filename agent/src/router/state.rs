@@ -1,6 +1,6 @@
-//! The state of one session as plain data: what is needed to continue it on another connection.
+//! The state of one session as plain data: everything needed to continue it on another connection.
 //!
-//! It holds the connection that the session is bound to, and never talks over it.
+//! It holds the connection that the session is bound to, but does no I/O on it.
 
 mod changes;
 mod database;

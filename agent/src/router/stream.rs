@@ -1,6 +1,8 @@
-//! The binary log for clients: who may read which, and from which server. `feed` decides what a client gets, `source` fetches it, `serve` sends it.
+//! Serves the binary log to clients: checks their rights, and chooses the replica set and server. `feed` selects the
+//! events, `source` fetches them, and `serve` sends them.
 //!
-//! Nothing that a client sends reaches the connection that dumps, so no client can acknowledge a write or end a tablet's dump.
+//! Nothing that a client sends reaches the dump connection, so no client can acknowledge a write or end a tablet's
+//! dump.
 
 pub mod feed;
 pub mod serve;
@@ -86,7 +88,7 @@ pub fn replica_set(
     };
     if !is_clear {
         return Err(RouterError::Stream(format!(
-            "each replica set has a binary log of its own; choose one by logging in as '{0}|KEYSPACE', or as '{0}|KEYSPACE:SHARD' where a keyspace lies on several",
+            "each replica set has its own binary log; choose one by logging in as '{0}|KEYSPACE', or as '{0}|KEYSPACE:SHARD' if the keyspace spans several replica sets",
             user.name
         )));
     }

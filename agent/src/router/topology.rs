@@ -1,6 +1,6 @@
-//! Holds the newest routing snapshot: read on every statement, swapped whole, never patched.
+//! Holds the newest routing snapshot. Every statement reads it; it is replaced atomically and never modified.
 //!
-//! It never asks the coordinator; whoever has a snapshot publishes it here.
+//! It never contacts a coordinator: the code that receives a snapshot publishes it here.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -78,7 +78,7 @@ impl Topology {
             match highest.get_mut(&set.name) {
                 Some(seen) if set.epoch < *seen => {
                     tracing::warn!(replica_set = %set.name, epoch = %set.epoch, highest = %seen,
-                        "a routing snapshot names an older primary: its replica set is held until a newer one comes");
+                        "a routing snapshot names an older primary: statements for its replica set wait for a newer snapshot");
                     held.push(index);
                 }
                 Some(seen) => *seen = set.epoch,

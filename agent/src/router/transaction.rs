@@ -1,7 +1,8 @@
-//! A session's transaction, which may span replica sets. Every statement of a session passes through here to find its connection.
+//! A session's transaction, which may span replica sets. Every statement of a session passes through here to find its
+//! connection.
 //!
-//! The first participant is the session's own connection: methods get its [`State`] as `own`. Each further replica set has a
-//! participant here, with a connection and a server transaction of its own. Nothing outside this folder can reach those, and
+//! The first participant is the session's own connection: methods get its [`State`] as `own`. Each further replica set
+//! has a participant here, with its own connection and server transaction. These are private to this module, and
 //! [`Transaction::commit`] is the only way to commit them.
 
 mod commit;
@@ -214,7 +215,7 @@ pub fn may_end(request: &Request) -> bool {
 fn first_name(own: &State) -> String {
     let lease = own.lease.as_ref();
     lease.map_or_else(
-        || "the first".to_owned(),
+        || "the first replica set".to_owned(),
         |it| it.place.replica_set.to_string(),
     )
 }

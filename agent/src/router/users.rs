@@ -1,4 +1,4 @@
-//! Who may connect: names and double hashes, from a users file that only its owner may read.
+//! The router's users: names, password hashes and rights, and the users file, which only its owner may read.
 //!
 //! It never sees a password except in [`hash_password`], and never prints a hash.
 
@@ -109,7 +109,7 @@ pub fn parse(text: &str, path: &str) -> Result<Vec<User>, UsersError> {
             problems.push(error.to_string());
         }
         if users.iter().any(|user| user.name == entry.name) {
-            problems.push(format!("user '{}' stands there twice", entry.name));
+            problems.push(format!("user '{}' is listed twice", entry.name));
         }
         let native_hash = from_hex(&entry.native);
         let sha2_hash = from_hex(&entry.sha2);

@@ -1,6 +1,6 @@
-//! Spans as OTLP wants them, by the names of OpenTelemetry's semantic conventions for MySQL clients.
+//! Encodes spans for OTLP, with the names from OpenTelemetry's semantic conventions for MySQL clients.
 //!
-//! It never shows a literal of a statement, nor the message of an error, which may quote one.
+//! It never includes a statement's literals, nor an error message, which may quote one.
 
 use std::time::{Duration, SystemTime};
 

@@ -1,4 +1,4 @@
-//! What collectors are sent, and what becomes of spans that nobody takes.
+//! Tests of what is sent to collectors, and of spans that no collector accepts.
 
 use opentelemetry_proto::tonic::common::v1::any_value::Value;
 use prometheus_client::encoding::text::encode;

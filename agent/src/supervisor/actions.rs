@@ -1,4 +1,4 @@
-//! Each action of the core, carried out. Nothing here chooses.
+//! Runs each action that the core chooses. It makes no decisions.
 
 use std::time::Duration;
 
@@ -71,11 +71,13 @@ async fn cut_tail(host: &Host, kept: &GtidSet, epoch: Epoch) -> Settled {
         Rewind::Nothing => Ok(None),
         Rewind::Cut(tail) => {
             tracing::warn!(gtids = %tail.gtids, bytes = tail.length_bytes, kept_in = %tail.directory.display(),
-                "transactions that were never acknowledged are cut off and kept aside");
+                "unacknowledged transactions were removed from the binary log and saved");
             Ok(None)
         }
         Rewind::NeedsClone { why } => Ok(Some(Record::CloneNeeded {
-            reason: format!("the tail of epoch {epoch} cannot be cut: {why}"),
+            reason: format!(
+                "cannot remove the unacknowledged transactions of epoch {epoch} from the binary log: {why}"
+            ),
         })),
     }
 }
@@ -83,7 +85,7 @@ async fn cut_tail(host: &Host, kept: &GtidSet, epoch: Epoch) -> Settled {
 async fn simply(host: &mut Host, action: &Action) -> Outcome {
     match action {
         Action::Persist(_) | Action::KeepOrder { .. } | Action::StartWork(_) => {
-            Err("the loop's own business".to_owned())
+            Err("internal error: only the supervisor's loop runs this action".to_owned())
         }
         Action::InitialiseDataDirectory => host.init().prepare().await.map(drop).map_err(said),
         Action::StartMysqld => start(host).await,
@@ -241,7 +243,7 @@ async fn clone(
     let left_empty = source::not_copied(donor, host.credentials.app.expose()).await;
     let left_empty = left_empty.unwrap_or_else(|reason| {
         // A donor may keep applications away, and a second copy is worth more than what such tables hold.
-        tracing::info!(%reason, "it is not known whether a copy would have all rows");
+        tracing::info!(%reason, "cannot check the donor for tables that CLONE would leave empty");
         Vec::new()
     });
     if !left_empty.is_empty() {
@@ -266,7 +268,7 @@ async fn clone(
     }
     if !missing.is_empty() {
         return Err(format!(
-            "the donor lacks transactions that are here: {missing}; nothing is replaced"
+            "the donor lacks transactions that this tablet has: {missing}; no data was replaced"
         ));
     }
     forget_start(&host.layout).map_err(said)?;
@@ -331,7 +333,7 @@ async fn clones_from(conn: &mut AdminConn, donors: &mut Conn) -> Outcome {
         return Ok(());
     }
     Err(format!(
-        "MySQL {own} copies no data of a MySQL {theirs}: install {theirs} on this host, and upgrade it once it has its data"
+        "MySQL {own} cannot clone from MySQL {theirs}: install {theirs} on this host, and upgrade it once it has its data"
     ))
 }
 
@@ -345,7 +347,7 @@ async fn become_another(host: &mut Host) -> Outcome {
             return Err(error);
         }
         // To give up would throw a whole copy away.
-        tracing::warn!(%error, "what follows a copy is tried again");
+        tracing::warn!(%error, "the setup after a copy failed; retrying");
         tokio::time::sleep(10 * RESTART_PAUSE).await;
     }
     let life = host.incarnation();
@@ -368,12 +370,12 @@ async fn comes_back(host: &mut Host, life: u64) -> Outcome {
     loop {
         tokio::time::sleep(RESTART_PAUSE).await;
         if tokio::time::Instant::now() >= deadline {
-            return Err("mysqld did not come back with the copied data".to_owned());
+            return Err("mysqld did not restart with the copied data".to_owned());
         }
         let status = host.service.status().await.map_err(said)?;
         if status.pid().is_none() {
             if let Err(error) = host.service.start(&host.binaries).await {
-                tracing::warn!(%error, "mysqld does not start with the copied data yet");
+                tracing::warn!(%error, "mysqld has not started with the copied data yet");
                 tokio::time::sleep(10 * RESTART_PAUSE).await;
             }
             continue;
@@ -382,7 +384,7 @@ async fn comes_back(host: &mut Host, life: u64) -> Outcome {
             continue;
         }
         if status.incarnation > life + COPY_LIVES_MAX {
-            return Err("mysqld ends again and again with the copied data".to_owned());
+            return Err("mysqld keeps exiting with the copied data".to_owned());
         }
         deadline = tokio::time::Instant::now() + CLONE_RESTART_LIMIT;
         if let Ok(conn) = host.pool.main().await {

@@ -1,5 +1,5 @@
-//! Two administrative connections that are logged in already: where an account statement waits for an acknowledgement, no
-//! login succeeds any more, and the agent must still be able to act.
+//! Keeps two administrative connections logged in. While an account statement waits for an acknowledgement, no login
+//! succeeds, and the agent must still be able to act.
 
 use std::{
     path::PathBuf,

@@ -1,7 +1,7 @@
-//! Writes to mysqld's disk now and then, from a thread of its own: a full or stalled disk leaves every read healthy.
+//! Writes to mysqld's disk periodically, from its own thread: reads alone do not reveal a full or stalled disk.
 //!
-//! The thread may hang with the disk for ever. Nobody waits for it: whoever looks judges by how long ago it began. There is one
-//! thread, so never more than one that hangs.
+//! The thread may hang with the disk indefinitely. Nothing waits for it: callers check how long ago the write began.
+//! There is only one thread, so at most one hangs.
 
 use std::{
     fs,

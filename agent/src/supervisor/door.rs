@@ -1,7 +1,7 @@
-//! Room for the agents' own connections, and those of replicas, where clients take all that mysqld gives.
+//! Keeps connection slots free for agents and replicas when clients use up `max_connections`.
 //!
-//! mysqld lets one more in than it takes, if its account may that. So it takes one more for each of them that is there: clients never
-//! have more than was configured, and the next replica finds its way in.
+//! mysqld accepts one connection beyond the limit from a privileged account. So the limit is raised by one for each
+//! internal connection: clients never get more than was configured, and the next replica can still connect.
 
 use crate::mysqld::{
     IS_CLIENT,

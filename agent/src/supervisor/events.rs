@@ -1,4 +1,4 @@
-//! Runs MySQL's events on the open primary and nowhere else. `vt_agent_core::events` says which of them.
+//! Runs MySQL's scheduled events on the open primary and nowhere else. `vt_agent_core::events` decides which of them.
 
 use std::{collections::BTreeMap, path::PathBuf, time::Duration};
 
@@ -99,7 +99,9 @@ impl Keeper {
             match self.look(duty).await {
                 Ok(()) if duty == Duty::None => break,
                 Ok(()) => {}
-                Err(error) => tracing::debug!(%error, "events are not looked after"),
+                Err(error) => {
+                    tracing::debug!(%error, "cannot update the state of MySQL's scheduled events")
+                }
             }
             sleep(PERIOD).await;
         }
@@ -119,7 +121,7 @@ impl Keeper {
             let word = if runs { "ON" } else { "OFF" };
             conn.execute(&format!("SET GLOBAL event_scheduler = {word}"))
                 .await?;
-            tracing::info!(runs, "the event scheduler is switched");
+            tracing::info!(runs, "changed event_scheduler");
         }
         self.conn = Some(conn);
         Ok(())
@@ -187,7 +189,7 @@ impl Keeper {
         }
         let troubles = troubles.join("; ");
         if troubles != std::mem::replace(&mut self.told, troubles.clone()) && !troubles.is_empty() {
-            tracing::warn!(%troubles, "events are not as they were on the primary before: ALTER EVENT ... ENABLE or DISABLE through a router mends that");
+            tracing::warn!(%troubles, "some scheduled events do not have the status that they had on the previous primary: run ALTER EVENT ... ENABLE or DISABLE through a router");
         }
         Ok(!events.is_empty())
     }
@@ -213,7 +215,7 @@ impl Keeper {
         let password = match known.iter().find(|it| it.name == user) {
             Some(account) => account.password(secret),
             None if user == APP_USER => secret.to_owned(),
-            None => return Err(format!("{event}: {definer} is no user of the routers")),
+            None => return Err(format!("{event}: {definer} is not a Vitrail user")),
         };
         let switching = async {
             let mut conn =

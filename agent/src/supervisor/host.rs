@@ -1,4 +1,4 @@
-//! This host's mysqld as the supervisor's loop uses it: the guard's word, the connections, the files.
+//! This host's mysqld as the supervisor's loop sees it: the guard's status, the connections and the files.
 
 use std::{
     fs, io,
@@ -449,7 +449,7 @@ impl Host {
         match &self.guard_program {
             Some((program, config)) => match self.service.ensure_guard(program, config).await {
                 Ok(status) => self.status = status,
-                Err(error) => tracing::error!(%error, "mysqld is without a guard"),
+                Err(error) => tracing::error!(%error, "mysqld is running without a guard"),
             },
             None => tracing::error!("no guard answers: start vt-mysqld.service"),
         }
@@ -480,12 +480,12 @@ fn without_data(layout: &Layout, incarnation: Incarnation) -> Option<Process> {
             return Some(Process::Absent);
         }
         Ok(false) => format!(
-            "the data of this tablet are missing in {dir}: mount their volume; if they are lost for good, make the file {}, and they are \
-             fetched from the primary",
+            "this tablet's data is missing in {dir}: mount its volume; if the data is permanently lost, create the file {} to have it \
+             copied from the primary",
             layout.given_up().display()
         ),
         Err(error) => {
-            format!("{dir} cannot be looked at, where the data of this tablet are: {error}")
+            format!("cannot access this tablet's data directory {dir}: {error}")
         }
     };
     Some(Process::Held { why })
@@ -493,7 +493,9 @@ fn without_data(layout: &Layout, incarnation: Incarnation) -> Option<Process> {
 
 /// What a fence marker says to people and to us.
 pub(super) fn fence_text(epoch: Epoch) -> String {
-    format!("epoch {epoch}\nmysqld must not start before the coordinator has told what was kept.\n")
+    format!(
+        "epoch {epoch}\nmysqld must not start until the coordinator reports which transactions the new primary has.\n"
+    )
 }
 
 /// The epoch of the marker; one without a readable epoch fences all the same, for no epoch that anybody waits for.
@@ -530,16 +532,16 @@ mod tests {
             other => panic!("{other:?}"),
         };
         assert_eq!(found(0), Some(Process::Absent), "a new host");
-        is_held(found(3), "are missing");
+        is_held(found(3), "data is missing");
         fs::create_dir(&volume).unwrap();
         assert_eq!(found(0), Some(Process::Absent));
-        is_held(found(3), "are missing");
+        is_held(found(3), "data is missing");
         fs::write(layout.given_up(), "").unwrap();
         assert_eq!(found(3), Some(Process::Absent), "given up");
         fs::write(volume.join(OWNER_FILE), "").unwrap();
         assert_eq!(found(3), None);
         fs::remove_dir_all(&volume).unwrap();
         fs::write(&volume, "no directory").unwrap();
-        is_held(found(3), "cannot be looked at");
+        is_held(found(3), "cannot access");
     }
 }

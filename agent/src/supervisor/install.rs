@@ -1,4 +1,5 @@
-//! Puts restored data in the place of the tablet's own, between two actions of the loop. After a crash at any step it can be repeated.
+//! Replaces the tablet's data with restored data, between two actions of the loop. It can be repeated after a crash at
+//! any step.
 
 use std::io;
 
@@ -27,13 +28,13 @@ impl Supervisor {
         }
         let facts = staged
             .sealed()
-            .ok_or_else(|| format!("the restored data in {} are gone", staged.dir().display()))?;
+            .ok_or_else(|| format!("the restored data in {} is missing", staged.dir().display()))?;
         let desired = self
             .desired
             .clone()
             .filter(|it| may_install(&it.goal, it.epoch, epoch));
-        let desired =
-            desired.ok_or("the replica set changes its primary, so the tablet keeps its data")?;
+        let desired = desired
+            .ok_or("the replica set is changing its primary, so the tablet keeps its data")?;
         self.foreseen = None;
         self.stop_work();
         // From here on no older order is followed, and no failover counts on what this tablet has acknowledged.

@@ -1,6 +1,7 @@
-//! Watches who waits for locks, and ends the clients that block the applier; `vt_agent_core::locks` says which.
+//! Monitors lock waits, and kills the clients that block the replication applier; `vt_agent_core::locks` decides which.
 //!
-//! It runs beside the supervisor's loop on its own connection, because the loop's statements may wait for that applier.
+//! It runs alongside the supervisor's loop on its own connection, because the loop's statements may wait for that
+//! applier.
 
 use std::{
     path::PathBuf,

@@ -1,4 +1,5 @@
-//! The agent's own writes, to mysqld and to its disk, and what they find; also told while an action of the loop hangs.
+//! Collects the results of the heartbeat write to mysqld and the test write to its disk. They are reported even while
+//! an action of the loop hangs.
 
 use std::{sync::Arc, time::Duration};
 
@@ -133,7 +134,7 @@ impl Beside {
             });
             let newest = self.arrivals.borrow().as_ref().map(|it| it.desired.epoch);
             if self.may_be_left && self.probes.is_disk_bad() && newest > self.epoch {
-                return "left for the desired state of a newer epoch: the disk is bad".to_owned();
+                return "abandoned for the desired state of a newer epoch, because the disk is stalled, full or failing".to_owned();
             }
         }
     }

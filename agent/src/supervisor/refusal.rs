@@ -1,4 +1,4 @@
-//! Why mysqld ended before it answered: what it complained of last, told with how it ended.
+//! Explains why mysqld exited during startup: adds the last error in its log to its exit status.
 
 use std::{
     fs::File,

@@ -1,4 +1,4 @@
-//! Reports that go out while the loop is inside an action.
+//! Sends reports while the loop is busy with an action.
 
 use std::sync::Arc;
 

@@ -1,4 +1,5 @@
-//! Signs that this host has no processor time to give: then nobody here who is late is dead for it, and what is not heard here need not be silent.
+//! Detects that this host is short of CPU time. Then a slow local process is not necessarily dead, and a peer that this
+//! host does not hear is not necessarily silent.
 
 use std::{
     fs,

@@ -1,4 +1,4 @@
-//! Looks now and then for tables whose rows copies lack: of other engines than InnoDB. Waits for nothing.
+//! Periodically looks for non-InnoDB tables, whose rows CLONE does not copy. It never blocks the loop.
 
 use std::{
     path::{Path, PathBuf},

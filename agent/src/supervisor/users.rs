@@ -1,5 +1,6 @@
-//! Which accounts this server should have for the routers' users, and whether it has them. What the coordinators keep comes with the routing
-//! state; until they have answered in this life of the agent, the accounts are left as they are.
+//! Determines which accounts this server should have for the routers' users, and whether it has them. The coordinators'
+//! users arrive with the routing state; until a coordinator has answered since the agent started, the accounts are left
+//! unchanged.
 
 use std::{
     collections::BTreeMap,

@@ -1,4 +1,4 @@
-//! What log lines say of goals, actions and work.
+//! The names of goals, actions and background work in log lines.
 
 use vt_agent_core::{Action, Work};
 use vt_proto::desired::Goal;
@@ -17,11 +17,13 @@ pub(super) fn goal_name(goal: &Goal) -> &'static str {
 
 pub(super) fn work_name(work: &Work) -> String {
     match work {
-        Work::RotateBinaryLog { .. } => "a new binary log".to_owned(),
-        Work::TermRow { epoch, .. } => format!("first row of epoch {epoch}"),
-        Work::Confirm { epoch, .. } => format!("one more row of epoch {epoch}"),
-        Work::Push { acker, .. } => format!("a row for the acker of connection {acker}"),
-        Work::CreateSchema { name } => format!("schema {name}"),
+        Work::RotateBinaryLog { .. } => "binary log rotation".to_owned(),
+        Work::TermRow { epoch, .. } => format!("first write of epoch {epoch}"),
+        Work::Confirm { epoch, .. } => format!("confirming write of epoch {epoch}"),
+        Work::Push { acker, .. } => {
+            format!("write for the acker on connection {acker} to acknowledge")
+        }
+        Work::CreateSchema { name } => format!("creation of schema {name}"),
         Work::SchemaChange(task) => format!("schema change {} of {}", task.id, task.schema),
     }
 }

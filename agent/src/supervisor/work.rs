@@ -1,4 +1,5 @@
-//! Work that may wait long: the first row of an epoch, schemas, schema changes. Each on a connection of its own, beside the loop.
+//! Background work that may block for long: the first write of an epoch, creating schemas, and schema changes. Each
+//! runs on its own connection, alongside the loop.
 
 use std::{
     future::Future,

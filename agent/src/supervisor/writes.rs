@@ -1,8 +1,9 @@
-//! Writes a row to mysqld about twice a second while it is an open primary: replicated and acknowledged like any other.
+//! The heartbeat write: writes a row about twice a second on an open primary, replicated and acknowledged like any
+//! other.
 //!
-//! A full or stalled disk and locks inside mysqld leave reads and heartbeats healthy; only a write tells. A write that hangs is
-//! not given up, since each new one would be one more that hangs in mysqld: there is one, and whoever looks judges by how long
-//! ago it began.
+//! A full or stalled disk, or locks inside mysqld, do not affect reads or replication heartbeats; only a write reveals
+//! them. A write that hangs is not abandoned, because each new one would also hang in mysqld. There is only one, and
+//! callers check how long ago it began.
 
 use std::{
     path::PathBuf,
@@ -114,12 +115,12 @@ impl Around {
         if self.commit_waits_for_acknowledgement {
             (
                 WriteCause::Acknowledgements,
-                "it waits for acknowledgements",
+                "it waits for semi-sync acknowledgements",
             )
         } else if self.disk_is_full {
-            (WriteCause::DiskSpace, "it waits for space on the disk")
+            (WriteCause::DiskSpace, "it waits for disk space")
         } else {
-            (WriteCause::Unknown, "it does not return")
+            (WriteCause::Unknown, "it hangs")
         }
     }
 }
@@ -145,7 +146,7 @@ pub(super) fn watch_writes(
             sender.send_modify(|progress| progress.begin(life));
             let outcome = writer.write().await;
             if let Err(error) = &outcome {
-                tracing::debug!(%error, "a row was not written");
+                tracing::debug!(%error, "the heartbeat write failed");
             }
             sender.send_modify(|progress| progress.end(outcome));
             sleep(PERIOD).await;

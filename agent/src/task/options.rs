@@ -1,4 +1,5 @@
-//! The options that a restore's temporary mysqld takes from the tablet's include file. Paths, ports and memory of the tablet are never taken.
+//! The options that a restore's temporary mysqld takes from the tablet's include file. Paths, ports and memory of the
+//! tablet are never taken.
 
 use anyhow::ensure;
 
@@ -54,7 +55,7 @@ pub(super) fn of_include(text: &str, series: &str) -> anyhow::Result<Vec<String>
         if group == OWN_GROUP {
             ensure!(
                 OWN.contains(&key),
-                "[{OWN_GROUP}] cannot set {key}: it takes only {}",
+                "[{OWN_GROUP}] cannot set {key}: it accepts only {}",
                 OWN.join(", ")
             );
             // A mysqld that does not start would count as a damaged backup.

@@ -1,4 +1,4 @@
-//! Each kind of task as a call of `vt_backup`, with this host's paths and accounts.
+//! Runs each kind of task by calling `vt_backup` with this host's paths and accounts.
 
 use std::{path::PathBuf, time::Duration};
 
@@ -146,7 +146,7 @@ impl Work {
             sleep(RETRY).await;
         };
         let error = Box::pin(vt_backup::archive(&self.store_config(), &archive, status)).await;
-        tracing::error!(%error, "the archive has stopped");
+        tracing::error!(%error, "archiving of the binary log has stopped");
         status.send_modify(|it| it.problem = Some(error.to_string()));
     }
 
@@ -242,7 +242,7 @@ impl Work {
                 ));
             }
             JobKind::Stage => report.restored = Some(self.stage(&store, job).await?),
-            JobKind::Install => anyhow::bail!("only the supervisor replaces a tablet's data"),
+            JobKind::Install => anyhow::bail!("only the supervisor can replace a tablet's data"),
         }
         Ok(())
     }

@@ -1,4 +1,5 @@
-//! The child process of one task, as the agent sees it. It ends by itself when its socket closes, also when the agent dies.
+//! The agent's handle on the child process of one task. The child exits when its socket closes, which also happens if
+//! the agent dies.
 
 use std::{
     os::{fd::OwnedFd, unix::net},
@@ -102,7 +103,7 @@ impl Launcher {
                 Err(_) => {
                     let child = process.child.as_mut().context("the task has no process")?;
                     let status = child.wait().await?;
-                    bail!("the task's process has ended ({status}): see the agent's log")
+                    bail!("the task's process has exited ({status}): see the agent's log")
                 }
             }
         };
@@ -150,7 +151,9 @@ impl Launcher {
                 error = it.message,
                 "a job has failed"
             ),
-            None => tracing::info!(kind = ?report.id.kind, name = report.id.name, "a job is done"),
+            None => {
+                tracing::info!(kind = ?report.id.kind, name = report.id.name, "a job has finished")
+            }
         }
     }
 
@@ -158,7 +161,7 @@ impl Launcher {
     pub(super) async fn archive(self, tasks: Tasks, says: watch::Sender<ArchiveReport>) {
         loop {
             let Err(error) = self.follow_archiver(tasks.clone(), &says).await;
-            tracing::warn!(%error, "the archiver is started again");
+            tracing::warn!(%error, "restarting the archiver");
             says.send_modify(|it| it.problem = Some(format!("{error:#}")));
             sleep(RESTART_PAUSE).await;
         }
@@ -183,7 +186,7 @@ impl Launcher {
                 self.ask(&mut process)
                     .await?
                     .archive
-                    .context("the task's process does not archive")?,
+                    .context("the task's process is not archiving")?,
             );
             sleep(PERIOD).await;
         }

@@ -1,4 +1,5 @@
-//! Messages between an agent and the child process of a task: a length, then protobuf. The agent asks, and the child answers.
+//! Messages between an agent and the child process of a task: a length, then protobuf. The agent sends requests, and
+//! the child responds.
 
 use std::io;
 

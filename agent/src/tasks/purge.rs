@@ -1,4 +1,5 @@
-//! Purges binary logs in mysqld's place while the replica set has an archive, so that no file expires before it is archived.
+//! Purges binary logs instead of mysqld while the replica set has an archive, so that no file expires before it is
+//! archived.
 
 use std::{path::PathBuf, time::Duration};
 
@@ -37,7 +38,9 @@ impl Purger {
                     Ok(()) if archived.is_none() => break,
                     Ok(()) => {}
                     // mysqld may be down, or a copy may hold its backup lock.
-                    Err(error) => tracing::debug!(%error, "binary logs are purged later"),
+                    Err(error) => {
+                        tracing::debug!(%error, "cannot purge binary logs now; will retry")
+                    }
                 }
                 sleep(PERIOD).await;
             }
@@ -92,11 +95,11 @@ impl Purger {
             )
             .await?;
             match why {
-                Purge::Expired => tracing::info!(file = name, "an archived binary log is purged"),
+                Purge::Expired => tracing::info!(file = name, "purging an archived binary log"),
                 _ => tracing::warn!(
                     file = name,
                     ?why,
-                    "a binary log is purged because the disk is almost full"
+                    "purging a binary log because the disk is almost full"
                 ),
             }
         }
@@ -115,6 +118,6 @@ async fn previous_gtids(conn: &mut AdminConn, file: &str) -> anyhow::Result<Gtid
     let text = |column: &str| event.as_ref()?.get_opt::<String, _>(column)?.ok();
     let gtids = text("Info").filter(|_| text("Event_type").as_deref() == Some("Previous_gtids"));
     Ok(gtids
-        .with_context(|| format!("{file} does not say which transactions came before it"))?
+        .with_context(|| format!("{file} has no Previous_gtids event"))?
         .parse()?)
 }

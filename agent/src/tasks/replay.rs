@@ -1,4 +1,4 @@
-//! Reads the archive for a router's client. A child process does it, with the store of this host's tablet.
+//! Reads the archive for a router's client, in a child process that uses the backup store of this host's tablet.
 
 use std::{path::PathBuf, time::Duration};
 
@@ -51,7 +51,9 @@ impl Archives {
         wanted: &GtidSet,
     ) -> Result<Replay, ReplayError> {
         let order = self.orders.borrow().clone();
-        let order = order.ok_or_else(|| passing("no coordinator has named the store yet"))?;
+        let order = order.ok_or_else(|| {
+            passing("no coordinator has sent the location of the backup store yet")
+        })?;
         let tasks = order.desired.tasks.ok_or_else(|| ReplayError {
             text: "the tablet of this router's host has no backup store".to_owned(),
             lasts: true,

@@ -1,4 +1,4 @@
-//! Desired states as they arrive. Whether one is followed is said by the core.
+//! Desired states as they are received. The core decides whether to accept one.
 
 use vt_proto::{convert::ConvertError, desired::Desired, wire};
 

@@ -1,6 +1,6 @@
-//! The last desired state that was followed, kept on disk for a start without any coordinator.
+//! Saves the last accepted desired state on disk, for a start without any coordinator.
 //!
-//! The file helps and never decides: one that is missing, damaged or of another version is as if there were none.
+//! The file is optional: if it is missing, damaged or in another format version, it is ignored.
 
 use std::{
     fs, io,
@@ -26,19 +26,19 @@ const LENGTH_MAX: usize = 4 << 20;
 enum Unusable {
     #[error("it cannot be read: {0}")]
     Io(#[from] io::Error),
-    #[error("it has {0} bytes, which is more than any order")]
+    #[error("it has {0} bytes, which is too large for a desired state")]
     TooLong(u64),
-    #[error("it is not a kept order, or cut short")]
+    #[error("it is truncated, or not a saved desired state")]
     Foreign,
-    #[error("layout {0} is not known to this version")]
+    #[error("this version cannot read format version {0}")]
     Version(u32),
     #[error("its checksum is wrong")]
     Checksum,
-    #[error("it is not understood: {0}")]
+    #[error("it cannot be decoded: {0}")]
     Decode(#[from] prost::DecodeError),
-    #[error("it is not understood: {0}")]
+    #[error("it cannot be decoded: {0}")]
     Convert(#[from] ConvertError),
-    #[error("it holds no order")]
+    #[error("it contains no desired state")]
     Empty,
 }
 
@@ -68,7 +68,7 @@ impl KeptOrder {
         match self.try_load() {
             Ok(found) => found,
             Err(reason) => {
-                tracing::error!(path = %self.path.display(), %reason, "the kept order is refused: until a coordinator answers, mysqld is left as it is");
+                tracing::error!(path = %self.path.display(), %reason, "the saved desired state cannot be used: mysqld is left unchanged until a coordinator answers");
                 None
             }
         }
@@ -121,7 +121,7 @@ fn encode(cluster_id: String, desired: Desired) -> io::Result<Vec<u8>> {
     bytes.extend_from_slice(&body);
     if bytes.len() > LENGTH_MAX {
         return Err(io::Error::other(format!(
-            "an order of {} bytes is too long to be kept",
+            "a desired state of {} bytes is too large to save",
             bytes.len()
         )));
     }
@@ -223,13 +223,13 @@ mod tests {
         later[MAGIC.len()] = 2;
         fs::write(&kept.path, &later).unwrap();
         let error = kept.try_load().unwrap_err().to_string();
-        assert!(error.contains("layout 2"), "{error}");
+        assert!(error.contains("format version 2"), "{error}");
         let mut empty = MAGIC.to_vec();
         empty.extend_from_slice(&VERSION.to_le_bytes());
         empty.extend_from_slice(&crc32fast::hash(b"").to_le_bytes());
         fs::write(&kept.path, &empty).unwrap();
         let error = kept.try_load().unwrap_err().to_string();
-        assert!(error.contains("no order"), "{error}");
+        assert!(error.contains("no desired state"), "{error}");
     }
 
     #[tokio::test]
@@ -238,7 +238,7 @@ mod tests {
         let kept = KeptOrder::new(directory.path());
         kept.keep("c".into(), order()).await.unwrap();
         let error = kept.keep("c".repeat(LENGTH_MAX), order()).await;
-        assert!(error.unwrap_err().to_string().contains("too long"));
+        assert!(error.unwrap_err().to_string().contains("too large"));
         assert_eq!(kept.load().unwrap().desired, order());
     }
 }

@@ -1,4 +1,4 @@
-//! Finds the leader among the coordinators: asks one after the other, follows the address that a non-leader names.
+//! Finds the leader among the coordinators: tries each in turn, and follows the redirect of a non-leader.
 
 use std::{
     collections::BTreeMap,

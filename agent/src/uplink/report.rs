@@ -1,4 +1,5 @@
-//! The agent's stream: sends reports five times a second, and at once what somebody waits for; hands over what comes down.
+//! The agent's stream to the leader: sends reports five times a second, and urgent changes immediately, and passes on
+//! the messages that it receives.
 
 use std::{sync::Arc, time::Duration};
 
@@ -87,7 +88,7 @@ impl Uplink {
                     if was_up {
                         sleep_until(Instant::now() + SPREAD.mul_f64(rand::random())).await;
                     }
-                    tracing::debug!(member = %member.host, port = member.port, %ended, "the line to the coordinator ended");
+                    tracing::debug!(member = %member.host, port = member.port, %ended, "the connection to the coordinator ended");
                     search.failed(Some(&ended));
                 }
             } => {}
@@ -112,7 +113,7 @@ impl Uplink {
         let mut inbox = match timeout(OPEN_TIMEOUT, opening).await {
             Ok(Ok(response)) => response.into_inner(),
             Ok(Err(status)) => return status,
-            Err(_) => return Status::deadline_exceeded("the stream was not opened in time"),
+            Err(_) => return Status::deadline_exceeded("timed out opening the stream"),
         };
         let mut greeted = false;
         loop {
@@ -133,7 +134,7 @@ impl Uplink {
                         match read(message) {
                             Ok(Some(arrival)) => self.hand_over(arrival),
                             Ok(None) => {}
-                            Err(error) => tracing::error!(%error, "a desired state is not understood; upgrade this agent"),
+                            Err(error) => tracing::error!(%error, "cannot decode a desired state; upgrade this agent"),
                         }
                     }
                     Ok(None) => return Status::unavailable("the coordinator ended the stream"),
@@ -186,7 +187,7 @@ impl Uplink {
                 report: None,
                 lost_answer: Some(answer.unwrap_or_else(|| LostAnswer {
                     id,
-                    error: Some("earlier questions wait for the disk".to_owned()),
+                    error: Some("earlier requests are still waiting for the disk".to_owned()),
                     ..LostAnswer::default()
                 })),
             };
@@ -218,7 +219,7 @@ impl Uplink {
         pace.sent(Some(&outgoing.report));
         outbox
             .try_send(message)
-            .map_err(|_| Status::unavailable("the coordinator does not read the reports"))
+            .map_err(|_| Status::unavailable("the coordinator is not reading this agent's reports"))
     }
 }
 

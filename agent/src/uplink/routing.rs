@@ -1,6 +1,7 @@
-//! The routing state: watched, handed to the router, and kept on disk for a start without any coordinator.
+//! Watches the routing state, passes it to the router, and saves it on disk for a start without any coordinator.
 //!
-//! Every member serves it: one is taken at random, so that routers spread. What is known already is not asked for again.
+//! Every coordinator serves it; one is chosen at random to spread the load. State that the agent already has is not
+//! fetched again.
 
 use std::{
     fs, io,
@@ -94,7 +95,7 @@ impl<P: Publish> RoutingWatch<P> {
             };
             self.connected
                 .send_if_modified(|is| std::mem::replace(is, false));
-            tracing::debug!(member = %member.host, port = member.port, %ended, "the watch of the routing ended");
+            tracing::debug!(member = %member.host, port = member.port, %ended, "the stream of routing updates ended");
             search.failed(Some(&ended));
             // It may take long until there is another line, and this process may not live so long.
             saver.save().await;
@@ -117,7 +118,11 @@ impl<P: Publish> RoutingWatch<P> {
         let mut inbox = match timeout(OPEN_TIMEOUT, opening).await {
             Ok(Ok(response)) => response.into_inner(),
             Ok(Err(status)) => return status,
-            Err(_) => return Status::deadline_exceeded("the watch was not opened in time"),
+            Err(_) => {
+                return Status::deadline_exceeded(
+                    "timed out opening the stream of routing updates",
+                );
+            }
         };
         let settled = sleep_until(Instant::now() + SETTLED);
         tokio::pin!(settled);
@@ -130,7 +135,7 @@ impl<P: Publish> RoutingWatch<P> {
                         Ok(()) => true,
                         Err(status) => return status,
                     },
-                    Ok(None) => return Status::unavailable("the coordinator ended the watch"),
+                    Ok(None) => return Status::unavailable("the coordinator ended the stream of routing updates"),
                     Err(status) => return status,
                 },
                 () = &mut settled, if !is_settled => true,
@@ -155,9 +160,9 @@ impl<P: Publish> RoutingWatch<P> {
                 if matches!(error, UpdateError::LeadsOnFromElsewhere(_)) {
                     // The whole state is asked for next.
                     self.known = None;
-                    tracing::warn!(%error, "routing news do not fit; asking for all of them");
+                    tracing::warn!(%error, "a routing update does not follow from the current snapshot; requesting a full snapshot");
                 } else {
-                    tracing::error!(%error, "routing news are not understood; upgrade this agent");
+                    tracing::error!(%error, "cannot decode a routing update; upgrade this agent");
                 }
                 return Err(Status::data_loss(error.to_string()));
             }
@@ -166,12 +171,16 @@ impl<P: Publish> RoutingWatch<P> {
             Kinship::Same | Kinship::Newer => {}
             Kinship::Older => {
                 tracing::error!(theirs = %snapshot.cluster_id, ours = %*self.cluster_id.borrow(),
-                    "the routing state of an older group is refused: stop its coordinators for good");
-                return Err(Status::permission_denied("it serves an older group"));
+                    "refused the routing state of an older coordinator group: stop its coordinators permanently");
+                return Err(Status::permission_denied(
+                    "the coordinator belongs to an older group",
+                ));
             }
             Kinship::Foreign => {
-                tracing::error!(theirs = %snapshot.cluster_id, "the routing state of another cluster is refused: check `coordinators`");
-                return Err(Status::permission_denied("it serves another cluster"));
+                tracing::error!(theirs = %snapshot.cluster_id, "refused the routing state of another cluster: check `coordinators` in the configuration");
+                return Err(Status::permission_denied(
+                    "the coordinator belongs to another cluster",
+                ));
             }
         }
         self.known = Some(snapshot.clone());
@@ -222,7 +231,7 @@ impl Saver {
                 self.newest = None;
             }
             Ok(Err(error)) => {
-                tracing::warn!(path = %self.path.display(), %error, "the routing state is not kept");
+                tracing::warn!(path = %self.path.display(), %error, "cannot save the routing snapshot");
             }
             // The runtime is ending.
             Err(_) => {}
@@ -259,7 +268,7 @@ pub fn load(data_dir: &Path) -> Option<RoutingSnapshot> {
     match read() {
         Ok(snapshot) => Some(snapshot),
         Err(reason) => {
-            tracing::warn!(path = %path.display(), %reason, "the kept routing snapshot cannot be used");
+            tracing::warn!(path = %path.display(), %reason, "the saved routing snapshot cannot be used");
             None
         }
     }

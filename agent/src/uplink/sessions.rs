@@ -1,7 +1,7 @@
-//! The line of a router to all others, by way of the leading coordinator: what its clients ask about sessions goes up, what those of
-//! others ask comes down. The leader's own questions for whoever is on call come this way too, also to an agent without a router.
+//! Carries session requests between this router and all others, through the leading coordinator. The leader's own
+//! diagnostic requests arrive on the same stream, even at an agent without a router.
 //!
-//! It knows nothing of sessions: the router answers.
+//! It knows nothing of sessions: the router answers the requests.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -43,7 +43,7 @@ const INSPECTIONS_MAX: usize = 4;
 /// Why nobody was asked, or nobody's answer came.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Unasked {
-    #[error("no coordinator leads, or it cannot be reached")]
+    #[error("the coordinators have no leader, or it cannot be reached")]
     NoLeader,
     #[error("the leading coordinator did not answer in time")]
     Late,
@@ -96,7 +96,8 @@ impl Elsewhere {
         }
         let (answers, answered) = oneshot::channel();
         let question = Question { question, answers };
-        let full = |_| Unasked::Refused("too many questions wait for the line".to_owned());
+        let full =
+            |_| Unasked::Refused("too many requests are queued for the coordinator".to_owned());
         self.questions.try_send(question).map_err(full)?;
         match timeout(ANSWER_TIME_MAX, answered).await {
             Ok(Ok(SessionAnswers {
@@ -184,7 +185,7 @@ impl<A: Fn(&SessionQuestion) -> SessionAnswer + Send> SessionLink<A> {
             };
             if let Some(found) = found {
                 let ended = self.line(found, || {}).await;
-                tracing::debug!(%ended, "the line to the other routers ended");
+                tracing::debug!(%ended, "the stream to the other routers ended");
             }
             sleep(PAUSE).await;
         }
@@ -198,7 +199,7 @@ impl<A: Fn(&SessionQuestion) -> SessionAnswer + Send> SessionLink<A> {
                 Ok(channel) => self.line(channel, || search.succeeded(&member)).await,
                 Err(status) => status,
             };
-            tracing::debug!(member = %member.host, port = member.port, %ended, "the line to the other routers ended");
+            tracing::debug!(member = %member.host, port = member.port, %ended, "the stream to the other routers ended");
             search.failed(Some(&ended));
         }
     }
@@ -215,7 +216,7 @@ impl<A: Fn(&SessionQuestion) -> SessionAnswer + Send> SessionLink<A> {
         let mut orders = match timeout(OPEN_TIMEOUT, opening).await {
             Ok(Ok(response)) => response.into_inner(),
             Ok(Err(status)) => return status,
-            Err(_) => return Status::deadline_exceeded("the stream was not opened in time"),
+            Err(_) => return Status::deadline_exceeded("timed out opening the stream"),
         };
         opened();
         self.questions.is_connected.send_replace(true);
@@ -302,9 +303,9 @@ impl<A: Fn(&SessionQuestion) -> SessionAnswer + Send> SessionLink<A> {
             cluster_id: self.cluster_id.borrow().clone(),
             what: Some(what),
         };
-        outbox
-            .try_send(message)
-            .map_err(|_| Status::unavailable("the coordinator does not read what routers say"))
+        outbox.try_send(message).map_err(|_| {
+            Status::unavailable("the coordinator is not reading this router's messages")
+        })
     }
 }
 

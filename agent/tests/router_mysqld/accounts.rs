@@ -1,4 +1,4 @@
-//! As whom a statement reaches a server whose accounts lag behind the users that the router knows.
+//! Which account runs a statement on a server whose accounts lag behind the router's users.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

@@ -1,4 +1,4 @@
-//! Query attributes reach the server with the statement that they belong to, and none else.
+//! Query attributes reach the server with the statement that they belong to, and with no other.
 
 use mysql_async::prelude::Queryable;
 use vt_wire::attributes;

@@ -1,4 +1,5 @@
-//! Ways past a user's rights: the router's own account may touch every schema, so what a server runs must be what the router read.
+//! Attempts to bypass a user's rights. The router's own account can access every schema, so a server must run exactly
+//! the statement that the router checked.
 
 use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, Row, Value};

@@ -1,4 +1,4 @@
-//! Users who must show a client certificate besides their password.
+//! Users that require a client certificate in addition to their password.
 
 use mysql_async::prelude::Queryable;
 use mysql_async::{ChangeUserOpts, ClientIdentity, Conn, Error, SslOpts};

@@ -1,4 +1,4 @@
-//! Clients that compress: drivers and the server's own programs, in clear text and through TLS.
+//! Protocol compression with drivers and MySQL's own client programs, in plaintext and over TLS.
 
 use std::process::Command;
 

@@ -1,7 +1,7 @@
-//! The same commands to a server directly and through the router: the same packets come back.
+//! Differential test: the same commands, sent to a server directly and through the router, return the same packets.
 //!
-//! `differential.txt` has the commands, and says where an answer must differ and why; a line that says so of an answer
-//! that is equal fails as well.
+//! `differential.txt` lists the commands, and marks the responses that must differ, with the reason. A marked response
+//! that is equal also fails the test.
 
 use std::fmt::Write as _;
 

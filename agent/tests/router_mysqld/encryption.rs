@@ -1,4 +1,5 @@
-//! Servers that are reached through TLS. On one host that is so where a server insists on it; therefore these do.
+//! TLS between the router and servers. On one host the router uses it only if the server requires it, so these servers
+//! do.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -129,7 +130,10 @@ async fn a_certificate_that_counts_is_of_the_right_ca_and_host() {
     });
     set(&server, &["SET GLOBAL require_secure_transport = ON"]).await;
     let told = refusal(&router).await;
-    assert!(told.contains("no TLS with it: its certificate"), "{told}");
+    assert!(
+        told.contains("TLS with the server failed: its certificate"),
+        "{told}"
+    );
     let foreign = issue(&directory.path().join("foreign"), "127.0.0.1");
     show(&server, &foreign).await;
     let told = refusal(&router).await;
@@ -202,6 +206,6 @@ async fn a_server_without_tls_is_refused_where_it_is_needed() {
     )
     .await;
     let told = refusal(&router).await;
-    assert!(told.contains("offers no TLS"), "{told}");
+    assert!(told.contains("does not offer TLS"), "{told}");
     assert!(told.contains("server_tls"), "{told}");
 }

@@ -1,4 +1,4 @@
-//! What applications see while the primary of their keyspace moves, stops, or is gone.
+//! What applications see while the primary of their keyspace changes, stops or disappears.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

@@ -1,4 +1,4 @@
-//! A primary that hangs while another takes its place: nobody waits for it any longer.
+//! When a hanging primary is replaced, statements stop waiting for it.
 
 use std::time::{Duration, Instant};
 

@@ -1,4 +1,4 @@
-//! Sessions that go from one keyspace to another, also in the middle of a transaction.
+//! Sessions that switch keyspaces, including in the middle of a transaction.
 
 use std::sync::Arc;
 

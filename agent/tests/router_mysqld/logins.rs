@@ -1,4 +1,4 @@
-//! Clients that prove their password in another way than by the first scramble.
+//! Logins that authenticate in other ways than by the scramble in the first handshake response.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;

@@ -1,4 +1,4 @@
-//! The same statement again and again, by a client that asks for no memory meanwhile: so that what is counted is the router's.
+//! Repeats one statement from a client that does not allocate, so that all counted allocations are the router's.
 
 use std::io::{Read, Write};
 

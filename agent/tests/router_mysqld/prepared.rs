@@ -1,4 +1,5 @@
-//! Prepared statements: what servers keep for all sessions that prepared the same, and that nobody notices.
+//! Prepared statements: sessions that prepare the same SQL share a statement on the server, and clients cannot notice
+//! it.
 
 use std::time::Duration;
 

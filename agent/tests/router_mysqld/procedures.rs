@@ -1,4 +1,4 @@
-//! Stored procedures, functions and triggers: what they do, no text of a client says.
+//! Stored procedures, functions and triggers, whose effects are not visible in the client's SQL.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! SHOW PROCESSLIST, SHOW VITRAIL SESSIONS and QUERIES, KILL, and clients that leave: what runs for nobody is ended at the server.
+//! SHOW PROCESSLIST, SHOW VITRAIL SESSIONS and QUERIES, KILL, and clients that disconnect: their statements are killed
+//! on the server.
 
 use std::io::{Read, Write};
 use std::num::NonZeroU32;
@@ -385,11 +386,17 @@ async fn what_sessions_hold_is_told() {
     );
     assert_eq!(
         held(&mut looks, number(&warned)).await,
-        (false, why("warnings or errors to be asked for"))
+        (
+            false,
+            why("warnings or errors that the client may still read")
+        )
     );
     assert_eq!(
         held(&mut looks, number(&keeps)).await,
-        (false, why("state that only that connection has"))
+        (
+            false,
+            why("session state that exists only on that connection")
+        )
     );
     let own = number(&looks);
     assert_eq!(held(&mut looks, own).await, (false, None));

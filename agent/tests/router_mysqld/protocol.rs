@@ -1,4 +1,4 @@
-//! Corners of the protocol: old clients, cursors, long data, resets, refusals, and clients that misbehave.
+//! Edge cases of the protocol: old clients, cursors, long data, resets, refusals, and clients that misbehave.
 
 use std::io::Write;
 

@@ -1,4 +1,4 @@
-//! A client that speaks packets, for what drivers do not do.
+//! A packet-level client, for sending what drivers do not.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;

@@ -1,4 +1,4 @@
-//! Reads that replicas answer: who answers what, and that a session finds what it wrote.
+//! Reads from replicas: which server runs which statement, and that a session reads its own writes.
 
 use std::time::Duration;
 
@@ -196,7 +196,7 @@ async fn what_the_router_would_do_is_told_without_doing_it() {
                 ("replica set", "rs0"),
                 ("server", &server),
                 ("schema there", "shop"),
-                ("connection", "any of the pool"),
+                ("connection", "any pooled connection"),
             ],
         ),
         (

@@ -1,4 +1,4 @@
-//! A real mysqld in a directory of its own, and a router in this process in front of one or two of them.
+//! Test fixture: a real mysqld in its own directory, and an in-process router in front of one or two of them.
 
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};

@@ -1,4 +1,5 @@
-//! A keyspace of four shards on two servers, beside the same table whole. Rows 1, 2 and 3 lie on the first server, 4 and 6 on the second.
+//! A keyspace of four shards on two servers, next to an unsharded copy of the same table. Rows 1, 2 and 3 are on the
+//! first server, 4 and 6 on the second.
 
 #[path = "shards/commits.rs"]
 mod commits;

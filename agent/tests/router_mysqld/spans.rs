@@ -1,4 +1,4 @@
-//! Statements that are traced: what the collector hears of them, and by which id the server knows them.
+//! Traced statements: the spans that the collector receives, and the trace context that the server receives.
 
 use std::collections::BTreeMap;
 use std::num::NonZeroU32;

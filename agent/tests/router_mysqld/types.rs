@@ -1,4 +1,4 @@
-//! Types of parameters: what servers know of them, and how much of them the router keeps.
+//! Parameter types of prepared statements: what servers receive, and how much the router stores.
 
 use vt_wire::command::CommandByte;
 use vt_wire::reader::put_lenenc_bytes;

@@ -1,4 +1,4 @@
-//! Users that the coordinators keep: what each may do, and that it holds for sessions that are open.
+//! Users stored by the coordinators: the rights of each, and that changes apply to open sessions.
 
 use std::time::{Duration, Instant};
 

@@ -1,4 +1,4 @@
-//! XA through a router that has not heard yet that the primary has moved.
+//! XA through a router that does not know yet that the primary has changed.
 
 use std::time::Duration;
 

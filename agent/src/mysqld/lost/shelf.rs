@@ -1,5 +1,5 @@
-//! Operators' questions about transactions that were cut off and are kept on this host: a piece of them is read, or they are removed.
-//! Nothing but what is reported can be named, and no row is ever logged.
+//! Handles operators' requests to read or remove the lost transactions saved on this host. A request can name only what
+//! the agent has reported, and row data is never logged.
 
 use std::{
     fs::{self, File},
@@ -58,7 +58,7 @@ fn answer(directory: &Path, request: &LostRequest) -> Result<LostAnswer, String>
             Ok(LostAnswer::default())
         }
         Some(What::ListPrepared(_) | What::EndPrepared(_)) | None => {
-            Err("this agent does not know what is asked: upgrade it".to_owned())
+            Err("this agent does not support the request: upgrade it".to_owned())
         }
     }
 }
@@ -73,7 +73,7 @@ fn find(directory: &Path, name: &str) -> Result<LostTransactions, String> {
     let found = list(directory).kept.into_iter().find(is_named);
     found.ok_or_else(|| {
         format!(
-            "{} keeps nothing of this name: '{name}'",
+            "{} has no lost transactions named '{name}'",
             directory.display()
         )
     })
@@ -96,16 +96,16 @@ fn read(tail: &Path, offset: u64, length: usize) -> std::io::Result<LostAnswer> 
 fn remove(path: &Path, kept: &GtidSet, named: &str) -> Result<(), String> {
     let named: GtidSet = named
         .parse()
-        .map_err(|error| format!("'{named}' is no GTID set: {error}"))?;
+        .map_err(|error| format!("'{named}' is not a GTID set: {error}"))?;
     if named != *kept {
         return Err(format!(
-            "{} holds {kept}, and {named} are to be removed: look again with `vtctl lost list`",
+            "{} contains {kept}, but the request is to remove {named}: check with `vtctl lost list`",
             path.display()
         ));
     }
     let removed = fs::remove_dir_all(path).and_then(|()| sync_parent(path));
     removed.map_err(|error| format!("{} cannot be removed: {error}", path.display()))?;
-    tracing::info!(directory = %path.display(), gtids = %kept, "lost transactions are removed, as an operator wants it");
+    tracing::info!(directory = %path.display(), gtids = %kept, "lost transactions removed at an operator's request");
     Ok(())
 }
 
@@ -189,6 +189,6 @@ mod tests {
             0
         );
         let again = ask(&shelf, "3-uuid", forget(GTIDS)).await;
-        assert!(again.error.unwrap().contains("nothing of this name"));
+        assert!(again.error.unwrap().contains("no lost transactions named"));
     }
 }

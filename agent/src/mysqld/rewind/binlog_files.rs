@@ -1,4 +1,5 @@
-//! The binary log files of a server that is down: which there are, and where its tail begins. It changes none.
+//! Reads the binary log files of a stopped server: lists them, and finds where the unacknowledged tail begins. It
+//! changes no file.
 
 use std::{
     fs::{self, File},
@@ -69,7 +70,7 @@ pub fn find_tail(mysql_dir: &Path, uuid: &str, kept: &GtidSet) -> Result<Option<
         match (age, found.lost) {
             (0, Some(lost)) if lost.is_followed => {
                 return Err(format!(
-                    "behind {}, which was not kept, {} holds other transactions",
+                    "the lost transactions {} are followed by other transactions in {}",
                     lost.gtids,
                     path.display()
                 ));
@@ -85,7 +86,7 @@ pub fn find_tail(mysql_dir: &Path, uuid: &str, kept: &GtidSet) -> Result<Option<
             }
             (_, Some(lost)) => {
                 return Err(format!(
-                    "{} was not kept and is not in the last binary log file but in {}",
+                    "the lost transactions {} are not in the last binary log file but in {}",
                     lost.gtids,
                     path.display()
                 ));
@@ -193,7 +194,7 @@ fn name(id: &TransactionId) -> Result<(GtidSource, u64), String> {
     let tag = String::from_utf8_lossy(&id.tag);
     let source = GtidSource::from_bytes(id.sid, &tag).map_err(|error| error.to_string())?;
     if id.gno == 0 {
-        return Err(format!("a transaction of {source:?} has no number"));
+        return Err(format!("a transaction of {source:?} has no GTID number"));
     }
     Ok((source, id.gno))
 }

@@ -1,4 +1,4 @@
-//! On a real server: what was not acknowledged is gone after a cut, and everything else is there.
+//! Tests on a real server: truncation removes the unacknowledged transactions and keeps all others.
 
 use std::{fs, time::Duration};
 

@@ -1,5 +1,5 @@
-//! The tables outside a keyspace that its vschema makes routers use: sequences and lookup tables. They are read and written in the user's own
-//! transaction, so the user's account needs privileges on exactly these tables.
+//! Finds the tables outside a keyspace that its vschema uses: sequences and lookup tables. Routers read and write them
+//! in the user's own transaction, so the user's account needs privileges on exactly these tables.
 
 use std::collections::BTreeMap;
 

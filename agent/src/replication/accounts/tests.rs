@@ -1,4 +1,5 @@
-//! On real servers: accounts are made and locked past the binary log, and who is locked out acknowledges nothing.
+//! Tests on real servers: accounts are created and locked without binary logging, and a locked-out replica acknowledges
+//! nothing.
 
 use std::{io::Read, net::TcpStream};
 

@@ -1,4 +1,4 @@
-//! On a real server.
+//! Tests of the semi-sync settings on a real server.
 
 use super::*;
 use crate::mysqld::testing::{TestTablet, value};

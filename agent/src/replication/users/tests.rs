@@ -1,4 +1,4 @@
-//! On a real server: users have their rights and no more, find them at once, and restore themselves.
+//! Tests on a real server: users get exactly their rights, without delay, and changed accounts are repaired.
 
 use std::sync::Arc;
 

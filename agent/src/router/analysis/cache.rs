@@ -1,4 +1,5 @@
-//! What a thread remembers of statements that differ only in their literals, so that each is lexed once and not three times.
+//! A per-thread cache of analyses for statements that differ only in their literals, so that each is lexed once instead
+//! of three times.
 
 use std::cell::RefCell;
 use std::collections::HashMap;

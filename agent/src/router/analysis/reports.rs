@@ -1,7 +1,8 @@
-//! What servers report only where a text asks for it, which is put into the text.
+//! Rewrites SET statements so that servers keep reporting the session variables that the router needs.
 //!
-//! A client may choose of which variables it is told. By two of them the router reads texts, so it is told of these whatever the client
-//! chooses. The collation of a connection changes with its character set, and SET NAMES, above all, does not make the server say to what.
+//! A client may choose which variables are tracked. The router needs two of them to parse statements, so those stay
+//! tracked whatever the client chooses. The connection's collation changes with its character set, but the server does
+//! not report the new collation by itself, in particular after SET NAMES.
 
 use vt_planner::{Assignment, Kind, LexOptions, Lexer, Scope, Span, TokenKind, statements};
 

@@ -1,6 +1,6 @@
-//! Finds the connection for a statement: the one that the session holds, or another, aligned with the session.
+//! Gets the connection for a statement: the one that the session holds, or a pooled one set to the session's state.
 //!
-//! It sends no statement; it waits for a primary, a replica or a free connection.
+//! It waits for a primary, a replica or a free connection, but does not send the statement.
 
 use std::pin::pin;
 use std::rc::Rc;
@@ -405,7 +405,7 @@ async fn checkout(
             Ok(()) => return Ok(Ok(connection)),
             // A connection that went stale in the pool: the next is newer, or new.
             Err(AlignError::Replace(error)) => {
-                tracing::debug!(%error, "a pooled connection is replaced")
+                tracing::debug!(%error, "replacing a stale pooled connection")
             }
             Err(refused) => return Err(align_failed(place, &state.user, refused)),
         }
@@ -437,7 +437,7 @@ fn connect_failed(place: &Place, user: &str, error: ConnectError) -> Result<Abse
         } => return Ok(Absent::Server),
         other => other.to_string(),
     };
-    tracing::warn!(endpoint = %endpoint_text(place), %reason, "a server refuses the router");
+    tracing::warn!(endpoint = %endpoint_text(place), %reason, "a server refuses the router's connection");
     Err(RouterError::BackendRefused {
         endpoint: endpoint_text(place),
         reason,

@@ -1,6 +1,6 @@
-//! One attempt to carry out a command on one connection: send, pass the answer on, say what happened.
+//! One attempt to run a command on one connection: sends it, forwards the response, and returns the outcome.
 //!
-//! It never waits for another server and never repeats.
+//! It never waits for another server and never retries.
 
 use std::io;
 use std::pin::pin;
@@ -333,7 +333,9 @@ fn insert_types(
         return Ok(());
     };
     if parsed.count != statement.typed {
-        return Err(vt_wire::Malformed("an execution without types"));
+        return Err(vt_wire::Malformed(
+            "COM_STMT_EXECUTE without parameter types",
+        ));
     }
     let fixed = &payload[..payload.len() - parameters.len()];
     let with_types = [fixed, &parsed.with_types(&statement.types)].concat();

@@ -1,7 +1,7 @@
-//! Which replica answers a session's reads: one of the router's own cell if it can, of these the one with the least to do; and then the
-//! same one as long as it is fit, so that what the session reads does not go back in time.
+//! Chooses the replica for a session's reads: the least loaded one, in the router's own cell if possible. The session
+//! stays on that replica while it is usable, so that its reads do not go back in time.
 //!
-//! It decides from what it is given; whether a replica is fit is said by the caller.
+//! The caller decides which replicas are usable.
 
 use vt_proto::topology::Endpoint;
 

@@ -1,4 +1,5 @@
-//! Counts and warnings of a statement that ran as several: no server knows them all, so the router keeps them for the next statement.
+//! Row counts and warnings of a statement that ran as several. No single server has them all, so the router keeps them
+//! for the next statement.
 
 use vt_planner::catalogue::Fact;
 use vt_wire::result_set::TextResult;

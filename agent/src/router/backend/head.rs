@@ -1,4 +1,5 @@
-//! Column definitions on their way to the client get the keyspace's name in place of a shard's schema. Rows are not looked at.
+//! Replaces a shard's schema name with the keyspace name in the column definitions sent to the client. Rows are not
+//! inspected.
 
 use vt_wire::packet::{HEADER_LENGTH, Header};
 use vt_wire::reader::put_lenenc_bytes;

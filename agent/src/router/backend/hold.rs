@@ -1,6 +1,6 @@
-//! Bounds how many statements wait, how large, and for how long, while a primary moves.
+//! Limits the number, size and waiting time of the statements that are held during a change of primary.
 //!
-//! It never keeps a statement: each waits in its own session, with a place counted here.
+//! It only counts them: each statement waits in its own session.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};

@@ -1,4 +1,5 @@
-//! Statements that the router itself sends on a session's connection, such as COMMIT or SHOW WARNINGS. Their answers reach no client.
+//! Statements that the router itself sends on a session's connection, such as COMMIT or SHOW WARNINGS. Their responses
+//! are not forwarded to the client.
 
 use vt_wire::Capabilities;
 use vt_wire::error_code::ErrorCode;

@@ -1,4 +1,4 @@
-//! Which keyspaces a statement concerns, and so whether it has to be planned over shards.
+//! Determines which keyspaces a statement uses, and so whether it must be planned over shards.
 
 use super::{Worker, route};
 use crate::router::catalog;

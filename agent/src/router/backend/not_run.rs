@@ -1,6 +1,6 @@
-//! What an error of a server says about its statement: that it did not run, or that nobody knows.
+//! Classifies a server's error: the statement certainly did not run, or its outcome is unknown.
 //!
-//! It sees an error and nothing else; what becomes of the statement, others decide.
+//! It sees only the error; the caller decides what happens to the statement.
 
 use vt_wire::error_code::{self, ErrorCode};
 use vt_wire::response::ErrPacket;

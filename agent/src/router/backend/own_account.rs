@@ -1,4 +1,5 @@
-//! Statements that the router runs with its own account, each in a transaction of its own: for sequences, and for checks of tables.
+//! Statements that the router runs with its own account, each in a separate transaction: for sequences, and for checks
+//! of tables.
 
 use std::rc::Rc;
 use std::sync::Arc;

@@ -1,6 +1,7 @@
-//! Prepares a statement of the session anew, on a connection that does not know it: locks may make that long, like the statement itself.
+//! Prepares a session's statement again, on a connection that does not have it. Like the statement itself, this may
+//! wait a long time for locks.
 //!
-//! It never runs the statement.
+//! It never executes the statement.
 
 use std::io;
 use std::pin::pin;

@@ -1,6 +1,6 @@
-//! Reads that replicas answer: which statements may go there, and that a session finds there what it wrote before.
+//! Reads from replicas: decides which statements may go to a replica, and lets a session read its own writes there.
 //!
-//! It never sends a read; it waits on the connection that will.
+//! It does not send the read; it waits for the replica to catch up, on the connection that will send it.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;

@@ -1,6 +1,5 @@
-//! Passes a server's answer on to the client, by whole reads, with nothing decoded but what ends it.
-//!
-//! It never keeps rows and never injects packets: sequence ids stay as the server set them.
+//! Forwards a server's response to the client or another sink, one socket read at a time. Rows are not decoded: they
+//! are only scanned for the end of the response.
 
 use std::io;
 use std::pin::pin;
@@ -237,7 +236,7 @@ impl Relay<'_, '_> {
                     user = %self.state.user,
                     peer = %self.state.process.peer,
                     limit_s = limit.as_secs(),
-                    "a client takes nothing of its answer and is left"
+                    "disconnecting a client that has stopped reading its result"
                 );
                 Err(Relayed::Abandoned)
             }
@@ -366,7 +365,7 @@ impl Relay<'_, '_> {
         let is_able = self.state.capabilities.contains(Capabilities::LOCAL_FILES);
         match self.uploads && is_able {
             true => Ok(()),
-            false => Err(Malformed("it asks for a file of the client")),
+            false => Err(Malformed("unexpected request for a LOCAL INFILE file")),
         }
     }
 

@@ -1,4 +1,4 @@
-//! Answers about a sharded keyspace, in which the names of its shards' schemas are its own.
+//! Replaces the schema names of shards with the keyspace name in a buffered result.
 
 use vt_planner::catalogue::Renames;
 use vt_wire::packet::{HEADER_LENGTH, Header, put_packet};

@@ -1,4 +1,5 @@
-//! What a statement waits for before it is sent: a primary that moves, or its turn before one does.
+//! The waits before a statement is sent or retried: for a new primary, or for its turn while writes are throttled
+//! before a switchover.
 //!
 //! It never chooses a server and holds no connection.
 

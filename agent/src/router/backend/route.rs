@@ -1,6 +1,6 @@
-//! Where a statement goes: from the session's database and the keyspaces it names to one server.
+//! Chooses the server for a statement, from the session's database and the keyspaces that the statement names.
 //!
-//! It reads the snapshot and never waits; that a primary moves is one of its answers.
+//! It reads the routing snapshot and never waits; one possible result is that the caller must wait for a primary.
 
 use std::ops::Range;
 use std::rc::Rc;

@@ -1,6 +1,6 @@
-//! What a session is after an answer, or after its connection was lost: what it keeps, what it is told.
+//! Updates a session after a response or a lost connection: which state it keeps, and which error its client gets.
 //!
-//! It never waits and never repeats.
+//! It never waits and never retries.
 
 use std::rc::Rc;
 

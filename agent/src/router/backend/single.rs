@@ -1,7 +1,7 @@
-//! Carries a command to one server: waits while the primary moves, repeats what certainly did not run,
-//! and says so when nobody can know.
+//! Runs a command on one server: waits during a change of primary, retries what certainly did not run, and otherwise
+//! reports an unknown outcome.
 //!
-//! It never repeats a statement that may have run, unless running it twice does no harm, and then only once.
+//! A statement that may have run is retried only if running it twice is harmless, and then only once.
 
 use std::pin::pin;
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! Where a server's answer goes: to the client as it comes, or into memory, for statements that are put together out of several.
+//! The destination of a server's response: streamed to the client, or buffered for a statement whose result is built
+//! from several.
 
 use std::io;
 use std::time::Duration;

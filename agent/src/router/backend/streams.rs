@@ -1,4 +1,5 @@
-//! The rows of several servers that answer at once. Each stream holds a few reads at most, so a slow reader holds the servers up.
+//! Row streams from several servers that respond concurrently. Each stream buffers only a few reads, so a slow client
+//! slows the servers down.
 
 use std::collections::VecDeque;
 use std::task::Poll;

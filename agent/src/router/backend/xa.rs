@@ -1,5 +1,5 @@
-//! Keeps XA away from a server that is no primary any more. MySQL takes XA COMMIT in spite of `super_read_only`, so a router whose
-//! routing is old would acknowledge a commit that no other tablet gets.
+//! Keeps XA statements away from a server that is no longer the primary. MySQL accepts XA COMMIT despite
+//! `super_read_only`, so a router with stale routing would acknowledge a commit that no other tablet receives.
 
 use vt_planner::Traits;
 use vt_wire::command::encode_query;

@@ -1,4 +1,4 @@
-//! What the planner may ask about the keyspaces and the session of one statement.
+//! Gives the planner the keyspace and session information for one statement.
 
 use vt_planner::sharding::{Catalog, Column, Details, IdSpacing, Keys, Keyspace, NewIds, Sequence};
 

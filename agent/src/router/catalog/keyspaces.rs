@@ -1,4 +1,5 @@
-//! What the router itself asks about the keyspaces of a statement: their shards, and which one is its home.
+//! The router's own lookups on the keyspaces of a statement: their shards, and which keyspace is the statement's
+//! default.
 
 use std::cell::OnceCell;
 use std::collections::BTreeSet;

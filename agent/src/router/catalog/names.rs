@@ -1,4 +1,4 @@
-//! The schemas of shards, which clients know by their keyspace's name.
+//! Maps the schema names of shards to the keyspace names that clients see.
 
 use std::collections::BTreeMap;
 

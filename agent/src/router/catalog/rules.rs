@@ -1,4 +1,4 @@
-//! The routing rules of the newest snapshot, made ready once for each thread.
+//! The routing rules of the newest snapshot, compiled once per thread.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,6 +1,8 @@
-//! What a router's thread knows of each sequence: the numbers that it has taken and not given out yet, and which ids the sequence is past.
+//! A router thread's cache for each sequence: the ids that it has reserved but not used yet, and the ids that the
+//! sequence is known to have passed.
 //!
-//! Both hold only for a short *lease*. Whoever raises or resets a sequence waits that long, and then all routers have seen the change.
+//! Both are valid only for a short *lease*. Code that raises or resets a sequence waits that long, after which all
+//! routers have seen the change.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;

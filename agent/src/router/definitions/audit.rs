@@ -1,5 +1,5 @@
-//! Looks for tables that were defined or filled before routers checked definitions and gave ids: the leading coordinator makes findings
-//! of them. It runs beside applications, so it reads only samples of rows.
+//! Audits existing tables for definitions and ids that did not pass through a router's checks; the leading coordinator
+//! reports them as findings. It runs alongside applications, so it reads only samples of rows.
 
 use std::collections::BTreeMap;
 

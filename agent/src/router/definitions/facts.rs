@@ -1,4 +1,4 @@
-//! Reads what the checks need to know of a keyspace's tables, with the router's own account.
+//! Reads the table metadata that the checks need, with the router's own account.
 
 use std::collections::BTreeSet;
 

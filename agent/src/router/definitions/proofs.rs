@@ -1,4 +1,4 @@
-//! Looks whether the rows of a table are where a new vschema entry expects them.
+//! Checks that a table's rows are in the shards where a new vschema entry expects them.
 
 use vt_planner::catalogue::{Proof, TableFacts};
 use vt_planner::sharding::{Shard, qualified, quoted};

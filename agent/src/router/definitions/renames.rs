@@ -1,5 +1,6 @@
-//! What RENAME TABLE means for the vschema. A name without an entry gets a copy of the table's. A name with one keeps it, so the table
-//! that takes the name has to fit it. The old name keeps its entry too, as after DROP TABLE, unless it owns lookup vindexes.
+//! Updates the vschema for RENAME TABLE. A new name without an entry gets a copy of the table's entry. A name that has
+//! an entry keeps it, so the table that takes the name must match it. The old name also keeps its entry, as after DROP
+//! TABLE, unless it owns lookup vindexes.
 
 use vt_planner::catalogue::Changes;
 use vt_planner::sharding::quoted;

@@ -1,4 +1,5 @@
-//! COMMIT, ROLLBACK and savepoints of a transaction that spans replica sets, and the deletion of lookup rows that follows a commit.
+//! COMMIT, ROLLBACK and savepoints of a transaction that spans replica sets, and the deletion of lookup rows that
+//! follows a commit.
 
 use vt_interpreter::plan_orphan_deletion;
 use vt_planner::sharding::{Entries, Refusal};

@@ -1,4 +1,5 @@
-//! DDL, SHOW TABLE STATUS and table maintenance in a sharded keyspace: each shard runs the statement for its own tables.
+//! DDL, SHOW TABLE STATUS and table maintenance in a sharded keyspace: each shard runs the statement for its own
+//! tables.
 
 mod lookups;
 mod tables;
@@ -114,7 +115,7 @@ impl Executor<'_> {
         sql: &[u8],
     ) -> Result<Ddl, RouterError> {
         let several = || {
-            let what = "a definition that names tables of several keyspaces; to move a table, create it in its new keyspace and copy \
+            let what = "DDL that names tables of several keyspaces; to move a table, create it in its new keyspace and copy \
                         its rows with INSERT ... SELECT";
             RouterError::OverShards(Refusal::Construct(what.to_owned()))
         };
@@ -129,7 +130,7 @@ impl Executor<'_> {
             });
         }
         if catalog.chosen.is_some() && (definition.is_temporary || definition.source.is_some()) {
-            let what = "temporary tables and CREATE TABLE ... SELECT in a session that has chosen several shards; choose one, or the keyspace";
+            let what = "temporary tables and CREATE TABLE ... SELECT in a session that targets several shards; USE one shard, or the keyspace";
             return Err(RouterError::OverShards(Refusal::Construct(what.to_owned())));
         }
         let is_temporary = self.is_of_temporary_tables(&home, &definition)?;
@@ -138,7 +139,8 @@ impl Executor<'_> {
             && (traits.contains(Traits::READS_USER_VARIABLE)
                 || has_variable_in_trigger(sql, &self.state.lex))
         {
-            let what = "user variables in a definition, because only one replica set has them; write their values into it";
+            let what =
+                "user variables in DDL, because only one replica set has them; use literal values";
             return Err(RouterError::OverShards(Refusal::Construct(what.to_owned())));
         }
         if !is_temporary {

@@ -1,5 +1,6 @@
-//! Has one shard describe a statement without running it. Prepared statements need that for their parameters and columns. So do queries
-//! over a union of shards, whose columns would have no database, table or keys, and might seem nullable: frameworks read all of these.
+//! Asks one shard to describe a statement without running it. Prepared statements need this for their parameters and
+//! columns. So do queries over a union of shards, whose columns would otherwise have no database, table or key flags,
+//! and might appear nullable: frameworks read all of these.
 
 use vt_planner::sharding::{Part, Refusal, Route};
 use vt_planner::{Kind, Traits};

@@ -1,5 +1,5 @@
-//! Checks the stored functions that a query of a sharded keyspace calls. CREATE FUNCTION at a router is checked too, but a function may
-//! also come from `vtctl schema apply`, or from a session that has chosen a shard.
+//! Checks the stored functions that a query in a sharded keyspace calls. The router also checks CREATE FUNCTION, but a
+//! function may have been created by `vtctl schema apply`, or by a session that targets one shard.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -28,7 +28,7 @@ impl Executor<'_> {
         let is_at_home = catalog.home().is_some_and(|it| it.keyspace == own)
             && analysis.schemas.iter().all(|it| it == own);
         if !is_at_home || calls.iter().any(|it| it.1) {
-            let what = "stored functions of another keyspace than the session's, or with a keyspace before their name; USE the function's \
+            let what = "stored functions outside the session's keyspace, or qualified with a keyspace name; USE the function's \
                         keyspace, call it by its name alone, and read only tables of that keyspace";
             return Err(Refusal::Construct(what.to_owned()).into());
         }

@@ -1,4 +1,4 @@
-//! What a statement may not exceed: its time, and the shards and rows that it reads.
+//! Per-statement limits: execution time, and the shards and rows that a statement reads.
 
 use std::rc::Rc;
 

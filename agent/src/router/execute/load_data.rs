@@ -1,4 +1,5 @@
-//! LOAD DATA LOCAL into a sharded keyspace: asks the client for the file, and inserts its rows in batches, all in one transaction.
+//! LOAD DATA LOCAL into a sharded keyspace: asks the client for the file, and inserts its rows in batches, all in one
+//! transaction.
 
 use std::io;
 

@@ -1,4 +1,4 @@
-//! Consistent snapshots over the replica sets of a keyspace, and LOCK TABLES as far as dumps need it.
+//! Consistent snapshots across the replica sets of a keyspace, and the forms of LOCK TABLES that dumps need.
 
 use vt_interpreter::Changes;
 use vt_planner::sharding::Refusal;

@@ -1,4 +1,5 @@
-//! The rows of several servers as one answer: as they come, or merged by the sort key that the plan has put behind each row.
+//! Combines the rows of several servers into one result: in order of arrival, or merged by the sort key that the plan
+//! appends to each row.
 
 use std::sync::Arc;
 
@@ -181,7 +182,7 @@ impl Merge<'_> {
             };
             if self.rows > 0 && order.compare(&self.last_key, key(&row)).is_gt() {
                 return Err(refusal(
-                    "ORDER BY of strings that the servers sort only by their beginning; raise max_sort_length",
+                    "ORDER BY of strings that the servers sort only by a prefix; raise max_sort_length",
                 ));
             }
             key(&row).clone_into(&mut self.last_key);

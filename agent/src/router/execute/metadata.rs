@@ -1,4 +1,5 @@
-//! SHOW, EXPLAIN and `information_schema` in a sharded keyspace: one shard answers, and its schema gets the keyspace's name.
+//! SHOW, EXPLAIN and `information_schema` in a sharded keyspace: one shard answers, and its schema name is replaced
+//! with the keyspace name.
 
 use std::rc::Rc;
 

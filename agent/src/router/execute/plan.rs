@@ -1,8 +1,8 @@
-//! Decides what kind of statement a sharded keyspace has got, and has the interpreter plan those that read or change rows.
+//! Dispatches a statement in a sharded keyspace by its kind. The interpreter plans those that read or change rows.
 
 use vt_interpreter::prepare;
 use vt_planner::sharding::{IdSpacing, Part, Plan, Refusal, Route};
-use vt_planner::{Kind, Statement, Traits, classify};
+use vt_planner::{Kind, LexOptions, Lexer, Statement, TokenKind, Traits, classify};
 
 use super::ddl::Ddl;
 use super::metadata::MetadataQuery;
@@ -16,6 +16,8 @@ use crate::router::transaction::concerns_lock;
 use crate::router::users::Needs;
 
 const SYNTAX_ERROR: u16 = 1064;
+/// Bytes of a client's word that a refusal quotes.
+const WORD_LENGTH_MAX: usize = 32;
 
 pub enum Planned {
     /// It reads or changes rows, or names no table.
@@ -62,16 +64,26 @@ pub(super) fn is_of_session(kind: &Kind) -> bool {
     )
 }
 
+/// The first word of a statement, to name it in a refusal.
+pub(super) fn first_word(sql: &[u8], lex: &LexOptions) -> String {
+    let word = Lexer::new(sql, lex).find(|it| it.kind == TokenKind::Word);
+    let word = word.map_or(sql, |it| it.span.of(sql));
+    String::from_utf8_lossy(&word[..word.len().min(WORD_LENGTH_MAX)]).to_ascii_uppercase()
+}
+
 /// Names a statement that is not planned over shards, and what works instead.
-fn unsupported(kind: &Kind) -> &'static str {
-    match kind {
+fn unsupported(kind: &Kind, word: &str) -> String {
+    let on_one_shard = "choose a shard with USE `keyspace:-80`, and send it there";
+    let what = match kind {
         Kind::Call => {
             "CALL, because a procedure sees only one shard; send its statements from the application"
         }
         Kind::Xa => "XA transactions; use START TRANSACTION",
         Kind::Handler => "HANDLER; use SELECT",
         Kind::Do => "DO with a subquery; use SELECT",
-        Kind::Set(_) => "a subquery for a system variable; SET a user variable to it first",
+        Kind::Set(_) => {
+            "SET of a system variable to a subquery; assign the subquery to a user variable first"
+        }
         Kind::LoadData { .. }
         | Kind::LockTables
         | Kind::Prepare { .. }
@@ -79,10 +91,18 @@ fn unsupported(kind: &Kind) -> &'static str {
         | Kind::Deallocate { .. } => {
             "LOAD DATA, LOCK TABLES, PREPARE and EXECUTE as prepared statements; send them as text"
         }
-        _ => {
-            "this statement, which would reach only one shard; choose a shard with USE `keyspace:-80`, and send it there"
+        Kind::Other => {
+            return format!(
+                "an unrecognised statement that begins with {word}; check its syntax, or {on_one_shard}"
+            );
         }
-    }
+        _ => {
+            return format!(
+                "this {word} statement, which would reach only one shard; {on_one_shard}"
+            );
+        }
+    };
+    what.to_owned()
 }
 
 impl Executor<'_> {
@@ -142,7 +162,10 @@ impl Executor<'_> {
             ));
         }
         if !is_query(&statement.kind) {
-            return refuse(unsupported(&statement.kind));
+            return refuse(&unsupported(
+                &statement.kind,
+                &first_word(sql, &self.state.lex),
+            ));
         }
         Ok(Planned::Rows(
             self.plan_rows(catalog, statement, sql).await?,
@@ -217,7 +240,7 @@ impl Executor<'_> {
                 Route::Anywhere => {}
                 Route::One(part) => (query.part, query.follows_last) = (part, false),
                 _ => {
-                    let what = "a write that reads information_schema and concerns several shards";
+                    let what = "a write to several shards that reads information_schema; run the SELECT first, and write its values as literals";
                     return Err(Refusal::Construct(what.to_owned()).into());
                 }
             }
@@ -330,5 +353,25 @@ impl Executor<'_> {
             Err(Failure::Answer(said)) if said.code() == SYNTAX_ERROR => said,
             _ => error,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_refusal_names_the_statement_and_an_alternative() {
+        let lex = LexOptions::default();
+        for (sql, expected) in [
+            ("/* why */ signal sqlstate '45000'", "this SIGNAL statement"),
+            ("selec 1", "begins with SELEC; check its syntax"),
+        ] {
+            let sql = sql.as_bytes();
+            let text = unsupported(&classify(sql, &lex).kind, &first_word(sql, &lex));
+            assert!(text.contains(expected), "{text}");
+            assert!(text.contains("USE `keyspace:-80`"), "{text}");
+        }
+        assert_eq!(first_word(&[b'x'; 100], &lex).len(), WORD_LENGTH_MAX);
     }
 }

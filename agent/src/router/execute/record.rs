@@ -1,4 +1,4 @@
-//! What is recorded of a statement when it is over: metrics, its digest's figures, a line in the log, its span.
+//! Records a finished statement: metrics, digest statistics, a log line and its span.
 
 use std::time::{Duration, Instant};
 

@@ -1,4 +1,5 @@
-//! Turns the parts of a plan and the router's own statements into requests, and runs those whose answer the router reads.
+//! Turns the parts of a plan and the router's own statements into requests, and runs those whose result the router
+//! reads itself.
 
 use vt_planner::sharding::Part;
 use vt_wire::packet::{HEADER_LENGTH, put_packet};

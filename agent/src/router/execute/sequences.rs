@@ -1,5 +1,5 @@
-//! Takes numbers from sequences, and raises them above the ids that clients choose. Each change commits by itself, whatever becomes of
-//! the client's statement. So ids have gaps, and none is given twice.
+//! Reserves ids from sequences, and raises sequences above the ids that clients supply. Each change commits separately,
+//! whatever happens to the client's statement. So ids have gaps, and none is generated twice.
 
 mod automatic;
 mod explicit;

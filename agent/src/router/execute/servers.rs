@@ -1,4 +1,4 @@
-//! The cluster's servers as the interpreter sees them: through a session's connections, rights and transaction.
+//! Gives the interpreter access to the cluster's servers, through a session's connections, rights and transaction.
 
 use std::time::{Duration, Instant};
 

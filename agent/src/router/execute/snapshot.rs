@@ -1,5 +1,5 @@
-//! Queries that take several round trips. With autocommit they run in a transaction of the router's own, so that all steps see one
-//! snapshot of each replica set.
+//! Queries that take several round trips. With autocommit they run in a transaction that the router starts, so that all
+//! steps see one snapshot of each replica set.
 
 use vt_interpreter::prepare_again;
 use vt_planner::sharding::{Part, Plan, Route};

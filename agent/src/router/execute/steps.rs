@@ -1,4 +1,5 @@
-//! VEXPLAIN QUERIES: runs a query, and lists each statement that a server got for it, with its shards, rows and time.
+//! VEXPLAIN QUERIES: runs a query, and lists each statement that was sent to a server for it, with its shards, rows and
+//! time.
 
 use std::time::{Duration, Instant};
 

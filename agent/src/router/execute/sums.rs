@@ -1,4 +1,5 @@
-//! One answer out of those of all shards, for SHOW TABLE STATUS and for CHECKSUM, CHECK, ANALYZE and OPTIMIZE TABLE.
+//! Combines the results of all shards into one, for SHOW TABLE STATUS and for CHECKSUM, CHECK, ANALYZE and OPTIMIZE
+//! TABLE.
 
 use vt_wire::result_set::TextResult;
 

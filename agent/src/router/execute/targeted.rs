@@ -1,11 +1,11 @@
-//! A session whose database names shards, as `shop:-80` and `shop[40-c0]` do. Each of them gets the statement as it is: no vindex is read or
-//! written, and their rows are appended.
+//! Sessions that target shards through the database name, such as `shop:-80` or `shop[40-c0]`. Each targeted shard gets
+//! the statement as it is: no vindex is read or written, and the results are concatenated.
 
 use vt_planner::Kind;
 use vt_planner::sharding::{Part, Refusal, Route};
 use vt_planner::vitess::in_shard;
 
-use super::plan::is_of_session;
+use super::plan::{first_word, is_of_session};
 use super::{Executor, Planned};
 use crate::router::analysis::Analysis;
 use crate::router::catalog::StatementCatalog;
@@ -26,11 +26,15 @@ impl Executor<'_> {
     ) -> Result<Vec<Part>, RouterError> {
         let home = catalog.home().ok_or(RouterError::NoKeyspace)?;
         if analysis.first.rest.is_some() {
-            return refuse("several statements in one text");
+            return refuse(
+                "a multi-statement query in a session that targets shards; send the statements one by one",
+            );
         }
         let is_other = |name: &String| name != home.keyspace && catalog.has(name);
         if analysis.schemas.iter().any(is_other) {
-            return refuse("another keyspace in a session that has chosen shards");
+            return refuse(
+                "tables of another keyspace in a session that targets shards; USE the keyspace without a shard",
+            );
         }
         let parts = home.shards.iter().map(|shard| {
             let sql = in_shard(sql, &analysis.first, home.keyspace, &shard.schema);
@@ -62,9 +66,10 @@ impl Executor<'_> {
                 Planned::Ddl(Box::new(self.define(catalog, analysis.traits, sql)?))
             }
             _ => {
-                return refuse(
-                    "this statement in a session that has chosen several shards; choose one",
-                );
+                return refuse(&format!(
+                    "{} in a session that targets several shards; USE one shard, or the keyspace",
+                    first_word(sql, &self.state.lex)
+                ));
             }
         })
     }

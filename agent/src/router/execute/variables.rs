@@ -1,4 +1,5 @@
-//! User variables in a sharded keyspace. They stay on the session's own connection; the planner brings their values to other servers.
+//! User variables in a sharded keyspace. They stay on the session's own connection; the planner passes their values to
+//! other servers.
 
 use vt_planner::sharding::{Plan, Refusal, quoted};
 use vt_planner::{Kind, LexOptions, Lexer, Scope, Statement, TokenKind, Traits};

@@ -1,4 +1,5 @@
-//! Makes a write of several steps atomic: by a transaction of the router's own, or by a savepoint within the client's.
+//! Makes a multi-step write atomic, with a transaction that the router starts or a savepoint in the client's
+//! transaction.
 
 use std::rc::Rc;
 use std::time::SystemTime;

@@ -1,6 +1,6 @@
-//! Memory that the commands of a router's clients take while they are under way: one budget for all its sessions.
+//! The memory budget for client commands in progress, shared by all sessions of a router.
 //!
-//! Answers are no part of it: they pass through buffers that do not grow.
+//! Responses are not counted: they pass through buffers that do not grow.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};

@@ -1,4 +1,4 @@
-//! Whether servers are reached through TLS, and whose certificates are believed then.
+//! Decides whether connections to servers use TLS, and which certificates are trusted.
 //!
 //! It opens no connection.
 

@@ -1,6 +1,6 @@
-//! Bytes of one connection: what was read and not yet used, and room to read more.
+//! Buffered I/O for one connection.
 //!
-//! It never holds a buffer while it waits for an idle peer: buffers are lent by the thread.
+//! It holds no buffer while it waits for an idle peer: buffers are borrowed from the thread.
 
 mod packed;
 

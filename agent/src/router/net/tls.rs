@@ -1,7 +1,8 @@
-//! TLS on the MySQL port: what the router shows, and whether a client showed the certificate that its user must show.
+//! TLS on the MySQL port: the router's certificate, and the check of the client certificate that a user requires.
 //!
-//! The handshake takes every certificate whose key the client has. Who signed it counts only where a user needs one: so one that is for
-//! something else keeps nobody out, and who lacks the right one hears what a wrong password hears.
+//! The handshake accepts any certificate whose key the client has. The issuer is checked only for users that require a
+//! certificate. So an unrelated certificate does not block a login, and a client without the right one gets the same
+//! error as for a wrong password.
 
 use std::sync::Arc;
 
@@ -163,17 +164,17 @@ impl ClientCertVerifier for Asking {
 /// Why a client is not let in, whatever its password. For the log alone.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 pub enum Lacking {
-    #[error("this router cannot check any: tls_client_ca is missing in [router]")]
+    #[error("this router cannot verify client certificates: tls_client_ca is missing in [router]")]
     Ca,
-    #[error("the client showed none")]
+    #[error("the client presented no certificate")]
     Certificate,
     #[error(
-        "what the client showed cannot be read: it must be of X.509 version 3, which `openssl x509 -req` makes with -extfile"
+        "the client's certificate cannot be parsed: it must be X.509 version 3, which `openssl x509 -req` creates with -extfile"
     )]
     Version,
-    #[error("what the client showed is not accepted: {0}")]
+    #[error("the client's certificate is not accepted: {0}")]
     Trust(Error),
-    #[error("the client showed that of {shown}, and that of {needed} is needed")]
+    #[error("the client's certificate is for {shown}, but the user requires one for {needed}")]
     Subject { shown: String, needed: String },
 }
 
@@ -198,7 +199,7 @@ pub fn check(
     match subject(own) {
         Some(shown) if shown == *needed => Ok(()),
         shown => Err(Lacking::Subject {
-            shown: shown.map_or_else(|| "somebody unreadable".to_owned(), |it| it.to_string()),
+            shown: shown.map_or_else(|| "an unreadable subject".to_owned(), |it| it.to_string()),
             needed: needed.to_string(),
         }),
     }
@@ -281,7 +282,7 @@ mod tests {
         for (needed, tls, shown, now, outcome) in [
             ("any", Some(&asking), Some(&app), now, ""),
             (subject, Some(&asking), Some(&app), now, ""),
-            ("any", Some(&asking), None, now, "showed none"),
+            ("any", Some(&asking), None, now, "presented no certificate"),
             ("any", Some(&deaf), None, now, "tls_client_ca"),
             ("any", None, None, now, "tls_client_ca"),
             ("any", Some(&asking), Some(&app), later, "not accepted"),
@@ -304,7 +305,7 @@ mod tests {
                 Some(&asking),
                 Some(&issue(&ours, "other")),
                 now,
-                r"that of CN=other,O=Shop\, Inc., and that of CN=app,O=Shop\, Inc. is needed",
+                r"is for CN=other,O=Shop\, Inc., but the user requires one for CN=app,O=Shop\, Inc.",
             ),
         ] {
             let shown: Vec<_> = shown.into_iter().cloned().collect();

@@ -1,6 +1,7 @@
-//! What a router tells the leading coordinator about its work: its load, its most costly statements, its busiest sessions.
+//! The activity that a router reports to the leading coordinator: its load, its most costly statements and its busiest
+//! sessions.
 //!
-//! It runs on none of the router's threads.
+//! It does not run on the router's threads.
 
 use std::{
     cmp::Reverse,

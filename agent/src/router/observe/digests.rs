@@ -1,6 +1,6 @@
-//! What kinds of statements run, how often, and how long they take: texts without their literals, each with its figures.
+//! Statement digests: statements with their literals removed, each with its count and execution times.
 //!
-//! It never keeps a literal, so that what applications write into their statements does not come out here.
+//! Literals are never stored, so that application data is not exposed here.
 
 use std::collections::{BTreeMap, HashMap};
 use std::hash::BuildHasher;

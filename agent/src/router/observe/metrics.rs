@@ -1,6 +1,6 @@
-//! What the router counts. One struct, made by whoever starts the router; clones share the counters.
+//! The router's metrics: one struct, created by the code that starts the router. Clones share the counters.
 //!
-//! It reads a clock for its own age alone, and never labels by anything a client chooses.
+//! It reads the clock only for its uptime, and never uses a client-chosen value as a label.
 
 use std::sync::atomic::AtomicU64;
 use std::time::Instant;
@@ -144,24 +144,20 @@ impl Metrics {
     /// Adds all of them to `registry`; the caller prefixes it (`vitrail_router`).
     pub fn register(&self, registry: &mut Registry) {
         let client = self.client_connections.clone();
-        registry.register(
-            "client_connections",
-            "Connections of applications that are open",
-            client,
-        );
+        registry.register("client_connections", "Open client connections", client);
         registry.register(
             "client_connections_accepted",
-            "Connections of applications that were accepted",
+            "Accepted client connections",
             self.client_connections_accepted.clone(),
         );
         registry.register(
             "plans_made",
-            "Statements over shards that were parsed and planned",
+            "Statements in sharded keyspaces that were parsed and planned",
             self.plans_made.clone(),
         );
         registry.register(
             "plans_reused",
-            "Statements over shards that used a cached plan",
+            "Statements in sharded keyspaces that used a cached plan",
             self.plans_reused.clone(),
         );
         registry.register("queries", "Statements by kind", self.queries.clone());
@@ -172,7 +168,7 @@ impl Metrics {
         );
         registry.register(
             "reads_of_own_writes",
-            "Reads that waited for a replica to have what their session wrote, by outcome",
+            "Reads that waited for a replica to catch up with their session's writes, by outcome",
             self.reads_of_own_writes.clone(),
         );
         registry.register(
@@ -182,7 +178,7 @@ impl Metrics {
         );
         registry.register(
             "held_statements",
-            "Statements that wait for a primary",
+            "Statements that are waiting for a primary",
             self.held.clone(),
         );
         registry.register_with_unit(

@@ -1,6 +1,6 @@
-//! Sessions as routers tell each other of them: what this one answers to another, and what the answers of the others come to.
+//! Session requests between routers: answers those of other routers, and combines their answers to this one.
 //!
-//! It ends nobody: a session is told, and ends by itself.
+//! It does not close sessions: it signals a session, which then closes itself.
 
 use std::sync::Arc;
 

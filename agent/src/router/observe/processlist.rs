@@ -1,6 +1,6 @@
-//! Who is connected to this router and what it runs: what SHOW PROCESSLIST shows, and where KILL finds whom to tell.
+//! The registry of this router's sessions and their current statements, used by SHOW PROCESSLIST and KILL.
 //!
-//! It ends nobody: a session is told, and ends by itself.
+//! It does not close sessions: it signals a session, which then closes itself.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -65,10 +65,19 @@ impl KeptFor {
     pub fn reasons(self) -> impl Iterator<Item = &'static str> {
         let reasons = [
             (self.transaction, "an open transaction"),
-            (self.state, "state that only that connection has"),
-            (self.next_transaction, "what its next transaction shall be"),
+            (
+                self.state,
+                "session state that exists only on that connection",
+            ),
+            (
+                self.next_transaction,
+                "SET TRANSACTION for the next transaction",
+            ),
             (self.cursor, "an open cursor"),
-            (self.diagnostics, "warnings or errors to be asked for"),
+            (
+                self.diagnostics,
+                "warnings or errors that the client may still read",
+            ),
         ];
         let reasons = reasons.into_iter();
         reasons.filter_map(|(holds, why)| holds.then_some(why))

@@ -1,6 +1,6 @@
-//! Which statements get a span, to whose trace it belongs, and how the server hears of it.
+//! Decides which statements get a span and which trace it belongs to, and passes the trace context to the server.
 //!
-//! It never carries a statement out, and changes no byte of a text that its server would run.
+//! It never runs a statement, and changes no SQL that the server would execute.
 
 use std::cell::Cell;
 use std::num::NonZeroU32;

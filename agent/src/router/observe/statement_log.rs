@@ -1,6 +1,6 @@
-//! Which statements get a line in the log: slow ones, and one of so many; and how many lines there may be.
+//! Decides which statements are logged (slow ones, and one in every N), and limits the number of log lines.
 //!
-//! It never sees a text.
+//! It never sees the SQL.
 
 use std::cell::Cell;
 use std::num::NonZeroU32;

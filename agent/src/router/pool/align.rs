@@ -1,6 +1,6 @@
-//! Brings a pooled connection into the state that a session expects: variables, schema, last insert id.
+//! Sets a pooled connection to the state that a session expects: variables, schema and last insert id.
 //!
-//! All in one round trip, and in none when the session used the connection last.
+//! This takes one round trip, or none if the same session used the connection last.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -177,7 +177,7 @@ fn takes_several(capabilities: Capabilities) -> bool {
 
 /// A reset takes the character set back to the server's default, not to the handshake's.
 fn add_reset(batch: &mut Batch, collation_id: u8) -> Result<(), AlignError> {
-    let unknown = ConnectError::Protocol("the client's collation is not known by name");
+    let unknown = ConnectError::Protocol("the client's collation id is unknown");
     let collation = collation::by_id(collation_id).ok_or(AlignError::Replace(unknown))?;
     batch.add(CommandByte::RESET_CONNECTION, b"", Answer::Single);
     let names = format!(

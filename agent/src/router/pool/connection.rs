@@ -1,6 +1,7 @@
-//! One connection to a server: reaching it, proving who we are, and small exchanges of our own.
+//! One connection to a server: connecting, authenticating, and the router's own short commands.
 //!
-//! It knows no session. A connection that broke off inside an answer says so and is never used again.
+//! It knows nothing of sessions. A connection that was interrupted in the middle of a response is marked and never
+//! reused.
 
 use std::io;
 use std::rc::Rc;
@@ -65,10 +66,10 @@ pub enum ConnectError {
     #[error("error {code}: {message}")]
     Refused { code: ErrorCode, message: String },
     #[error(
-        "it offers no TLS, without which nothing leaves this host: switch TLS on there, or set server_tls = \"off\" in [router]"
+        "the server does not offer TLS, which connections to other hosts require: enable TLS there, or set server_tls = \"off\" in [router]"
     )]
     NoTls,
-    #[error("no TLS with it: {0}")]
+    #[error("TLS with the server failed: {0}")]
     Tls(String),
     /// Also in place of a refusal: for a user whom it does not know, a server names any plugin that it has.
     #[error("the server asks for an unknown authentication plugin")]
@@ -265,10 +266,13 @@ async fn begin_tls(
     config: Arc<ClientConfig>,
     host: &str,
 ) -> Result<Channel, ConnectError> {
-    let name = ServerName::try_from(host.to_owned())
-        .map_err(|_| ConnectError::Tls(format!("no certificate can name the host '{host}'")))?;
+    let name = ServerName::try_from(host.to_owned()).map_err(|_| {
+        ConnectError::Tls(format!(
+            "'{host}' is not a valid host name for a certificate"
+        ))
+    })?;
     let stream = channel.take_plain().ok_or(ConnectError::Protocol(
-        "the server speaks before TLS has begun",
+        "the server sent data before the TLS handshake",
     ))?;
     let stream = TlsConnector::from(config).connect(name, stream).await;
     let stream = stream.map_err(tls_failed)?;
@@ -345,7 +349,7 @@ fn refused(payload: &[u8]) -> ConnectError {
 fn of_others() -> ConnectError {
     io::Error::new(
         io::ErrorKind::InvalidData,
-        "the server sends what is meant for another session",
+        "the server sent a packet that is meant for another session",
     )
     .into()
 }
@@ -424,7 +428,9 @@ impl Connection {
                 }
                 Some(Event::Prepared(prepared)) => own.prepared = Some(prepared),
                 Some(Event::LocalInfile) => {
-                    return Err(ConnectError::Protocol("the server asks for a file"));
+                    return Err(ConnectError::Protocol(
+                        "unexpected request for a LOCAL INFILE file",
+                    ));
                 }
                 _ => {}
             }

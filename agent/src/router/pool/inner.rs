@@ -1,4 +1,4 @@
-//! Which connections are idle and how many may be open: the pool's data, without I/O.
+//! The pool's bookkeeping, without I/O: which connections are idle, and how many may be open.
 //!
 //! It never connects and never waits.
 

@@ -1,6 +1,7 @@
-//! LAST_INSERT_ID(): what a session expects, and what a connection has.
+//! Tracks LAST_INSERT_ID(): the value that a session expects, and the value that a connection has.
 //!
-//! Answers do not always say it. Only the connection where it changed last knows it for certain, and is asked when it passes on.
+//! Responses do not always contain it. Only the connection on which it last changed has it for certain, so that
+//! connection is queried before it goes to another session.
 
 use std::cell::Cell;
 use std::rc::Rc;

@@ -1,7 +1,7 @@
-//! Ends what a server runs for a connection of the pool, over a connection of its own.
+//! Kills the statement that runs on a pooled connection, using a separate connection.
 //!
-//! The server lets an account end its own statements, so no right is needed for it. Connections are never killed: what such a session
-//! was about to get can reach whoever connects at this moment.
+//! MySQL lets an account kill its own statements, so this needs no privilege. Connections are never killed: a packet
+//! meant for the killed session can reach another client that connects at that moment.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -103,7 +103,7 @@ impl Pool {
         let outcome = timeout(KILL_TIME_MAX, self.kill_unbounded(running, tries)).await;
         if let Err(error) = outcome.unwrap_or(Err(ConnectError::TimedOut)) {
             tracing::warn!(host = %endpoint.host, port = endpoint.port, number, %error,
-                "a statement of a client could not be ended at its server");
+                "could not kill a client's statement on its server");
         }
     }
 

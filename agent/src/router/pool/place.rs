@@ -1,6 +1,6 @@
-//! A server that was chosen for a session's statements, and the snapshot that named it.
+//! The server that was chosen for a session's statements, with the routing snapshot that it came from.
 //!
-//! It never chooses; `backend` does.
+//! `backend` makes the choice.
 
 use std::rc::Rc;
 use std::sync::Arc;

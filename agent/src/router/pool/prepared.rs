@@ -1,6 +1,7 @@
-//! What connections have prepared: one statement on the server for all sessions that prepared the same.
+//! The prepared statements of pooled connections. Sessions that prepare the same SQL share one statement on the server.
 //!
-//! A session names a statement by the number of its *content*. Texts are remembered only to find that number; values never are.
+//! A session refers to a statement by the id of its *content*. The SQL is stored only to find that id; parameter values
+//! are never stored.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;

@@ -1,6 +1,6 @@
-//! Session variables as the server reported them, and the statement that sets them anew elsewhere.
+//! Session variables as the server reported them, and the statement that sets them on another connection.
 //!
-//! Values come from the session tracker after the server's OK, never from the text of a SET.
+//! Values come from the session tracker in the server's OK, never from the text of a SET.
 
 use std::collections::BTreeMap;
 

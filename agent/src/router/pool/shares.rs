@@ -1,7 +1,7 @@
-//! How many of a server's connections one keyspace may use at a time. Clients that all wait for one table would otherwise take every
-//! connection, and the other keyspaces of that replica set would get none.
+//! Limits how many of a server's connections one keyspace may use at a time. Otherwise clients that all wait for one
+//! table would take every connection, and the other keyspaces of that replica set would get none.
 //!
-//! It only counts; the pool waits.
+//! It only counts; the pool does the waiting.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;

@@ -1,4 +1,4 @@
-//! How long somebody who queues for a connection will wait, by how fast the queue has moved.
+//! Estimates how long a statement will wait for a connection, from how fast the queue has moved.
 //!
 //! It never reads a clock and never waits.
 

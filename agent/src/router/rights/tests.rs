@@ -1,4 +1,4 @@
-//! Statements, what they need, and who may run them.
+//! Tests of the rights that statements need, and of which users may run them.
 
 use vt_planner::{LexOptions, classify, statements};
 use vt_proto::user::PasswordHashes;

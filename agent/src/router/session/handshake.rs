@@ -1,6 +1,6 @@
 //! The connection phase and COM_CHANGE_USER: greeting, TLS, password, database.
 //!
-//! Passwords are never logged; what a client sent is compared in constant time, known user or not.
+//! Passwords are never logged. Credentials are compared in constant time, whether or not the user exists.
 
 use std::io;
 use std::rc::Rc;
@@ -183,7 +183,9 @@ impl Session {
                 Ok(ClientFirst::WantsTls(_)) if is_protected || self.shared.tls.is_none() => {
                     return Err(self
                         .refuse(
-                            RouterError::Malformed("TLS is not to be had here"),
+                            RouterError::Malformed(
+                                "TLS was requested, but is disabled or already active",
+                            ),
                             sequence,
                         )
                         .await);
@@ -198,7 +200,11 @@ impl Session {
     }
 
     async fn start_tls(&mut self) -> Result<(), End> {
-        let injected = || End::Refused(RouterError::Malformed("bytes behind the request for TLS"));
+        let injected = || {
+            End::Refused(RouterError::Malformed(
+                "unexpected data after the TLS request",
+            ))
+        };
         let Some(acceptor) = self.shared.tls.as_ref().map(Tls::acceptor) else {
             return Err(injected());
         };

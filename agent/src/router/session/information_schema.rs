@@ -1,5 +1,6 @@
-//! Queries of `information_schema` about a keyspace that is not the session's own. They run as if that keyspace were selected, because a
-//! server of another replica set would answer with no rows. What no single server can answer is refused.
+//! Queries of `information_schema` about a keyspace other than the session's. They run as if that keyspace were
+//! selected, because a server of another replica set would return no rows. A query that no single server can answer is
+//! refused.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;

@@ -1,4 +1,4 @@
-//! Parameters of prepared statements as literals, so that a server finds in a text what the client sent: the same type, the same bytes.
+//! Formats the parameters of prepared statements as SQL literals, with the same type and bytes that the client sent.
 
 use vt_planner::value::string;
 use vt_planner::{ClientCharset, LexOptions};

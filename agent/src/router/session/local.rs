@@ -1,4 +1,5 @@
-//! Statements that the router answers itself: SHOW DATABASES, SHOW PROCESSLIST, KILL, VEXPLAIN, Vitess' commands and their kin.
+//! Statements that the router answers itself, such as SHOW DATABASES, SHOW PROCESSLIST, KILL, VEXPLAIN and Vitess'
+//! commands.
 
 mod diagnostics;
 mod explain;
@@ -82,7 +83,7 @@ impl Session {
             _ => {
                 return self
                     .reply_error(
-                        &RouterError::CommandRefused("this COM_SET_OPTION"),
+                        &RouterError::CommandRefused("this option of COM_SET_OPTION"),
                         sequence,
                     )
                     .await;

@@ -1,4 +1,4 @@
-//! What a session's commands take of the router's memory budget: those under way, and what prepared statements keep of theirs.
+//! Charges a session's running commands, and the data that its prepared statements keep, to the router's memory budget.
 
 use std::io;
 

@@ -1,5 +1,5 @@
-//! PREPARE, EXECUTE and DEALLOCATE as SQL, for statements of sharded keyspaces. The router keeps the text, and plans it with the values of
-//! each execution.
+//! PREPARE, EXECUTE and DEALLOCATE as SQL, for statements of sharded keyspaces. The router keeps the text, and plans it
+//! with the values of each execution.
 
 use vt_interpreter::values_of;
 use vt_planner::sharding::Refusal;
@@ -155,7 +155,7 @@ impl Session {
         let (options, statement) = (self.state.lex, &self.state.named_statements[name]);
         if statement.database != self.state.database_name() {
             return Err(Refusal::Construct(
-                "EXECUTE in another database than that of its PREPARE; prepare it again".to_owned(),
+                "EXECUTE in a different database than its PREPARE; prepare it again".to_owned(),
             )
             .into());
         }

@@ -1,7 +1,8 @@
-//! COM_STMT_*: statements live in the session, under its own numbers, and are prepared on whatever
+//! COM_STMT_*: prepared statements belong to the session, which assigns their ids, and are prepared on whichever
 //! connection runs them.
 //!
-//! Parameter values are never read; long data wait here until the execution they belong to.
+//! This module forwards parameter values without decoding them. Long data is buffered until the execution that it
+//! belongs to.
 
 mod sharded;
 

@@ -1,4 +1,4 @@
-//! COM_QUERY: what the router answers itself, what a cut transaction refuses, and the rest, which is sent on.
+//! COM_QUERY: answers the router's own statements, refuses statements after a lost transaction, and forwards the rest.
 
 mod engine;
 mod several;

@@ -1,4 +1,4 @@
-//! What the router itself writes to its client, errors above all.
+//! Writes the router's own responses to the client, mainly errors.
 
 use std::io;
 use std::time::Duration;

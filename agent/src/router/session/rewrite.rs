@@ -1,4 +1,5 @@
-//! A client's text as servers have to get it, sharded or not: with the tables that routing rules name, and the values that only the router knows.
+//! Rewrites a client's SQL for the servers, sharded or not: applies routing rules, and fills in values that only the
+//! router knows.
 
 use vt_planner::catalogue::{Fact, defined_table, with_facts};
 use vt_planner::{Kind, Traits};

@@ -1,4 +1,4 @@
-//! What the session's user may do, asked before anything is sent, and SHOW GRANTS. The rules stand in `router::rights`.
+//! Checks the user's rights before a statement is sent, and answers SHOW GRANTS. The rules are in `router::rights`.
 
 use std::sync::Arc;
 use std::time::Instant;

@@ -1,4 +1,4 @@
-//! Hands a statement of a sharded keyspace to the executor, and answers the client with what comes of it.
+//! Passes a statement in a sharded keyspace to the executor, and sends the result to the client.
 
 use std::time::Instant;
 

@@ -1,6 +1,6 @@
-//! Begins the spans of a session's statements, in the trace that the client names.
+//! Starts the spans of a session's statements, in the trace that the client names.
 //!
-//! Without spans in the configuration it never looks at a command.
+//! If tracing is not configured, it never inspects a command.
 
 use vt_planner::TraceParent;
 use vt_wire::packet::{HEADER_LENGTH, Header};

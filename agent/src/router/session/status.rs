@@ -1,4 +1,5 @@
-//! SHOW STATUS: `Ssl_cipher` and `Ssl_version` describe the client's connection to the router, not the router's to the server.
+//! SHOW STATUS: `Ssl_cipher` and `Ssl_version` describe the client's connection to the router, not the router's to the
+//! server.
 
 use rustls::ProtocolVersion;
 use vt_wire::Reader;

@@ -1,4 +1,4 @@
-//! The commands of replicas and connectors, which read the binary log.
+//! Handles the commands with which replicas and connectors read the binary log.
 
 use std::io;
 use std::sync::Arc;
@@ -99,7 +99,7 @@ impl Session {
     /// The session ends with its stream, as at a server.
     async fn serve_stream(&mut self, mut stream: Stream) -> Result<(), End> {
         let (user, replica_set) = (&self.state.user, &stream.set);
-        tracing::info!(%user, %replica_set, from = %stream.feed.have, "a client reads the binary log");
+        tracing::info!(%user, %replica_set, from = %stream.feed.have, "a client started reading the binary log");
         let (process, mut phase) = (
             Arc::clone(&self.state.process),
             self.shared.phase.subscribe(),
@@ -121,7 +121,7 @@ impl Session {
                 End::Refused(error)
             }
             Err(Stop::Lost(why)) => {
-                tracing::warn!(replica_set = %stream.set, why, "a stream has no source, and its client must connect again");
+                tracing::warn!(replica_set = %stream.set, why, "a binary log stream has no source; its client must reconnect");
                 return Err(io::Error::other(why).into());
             }
             Err(Stop::Gone) => return Err(End::Quit),

@@ -1,4 +1,4 @@
-//! PREPARE as SQL text: what a string or a variable holds is read as every other text is, before a server prepares it.
+//! PREPARE as SQL: the statement in the string or variable is checked like any other before a server prepares it.
 
 use std::time::Duration;
 

@@ -1,6 +1,7 @@
-//! What servers say that changed in a session: what the router keeps of it, and what the client hears.
+//! Handles the session state changes that servers report: which the router records, and which it forwards to the
+//! client.
 //!
-//! It never asks a server.
+//! It never queries a server.
 
 use std::rc::Rc;
 

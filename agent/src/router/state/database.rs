@@ -1,4 +1,4 @@
-//! What a session talks to: a keyspace, one of its shards, or a schema of the server's own; and which of its tablets.
+//! A session's target: a keyspace, one of its shards or a system schema, and the kind of tablet.
 
 use vt_planner::vitess;
 use vt_proto::keyrange::KeyRange;

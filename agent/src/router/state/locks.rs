@@ -1,7 +1,8 @@
-//! The locks of GET_LOCK() that a session may hold. One that has released them all needs its connection no longer, and so loses nothing
-//! when the primary moves.
+//! Counts the GET_LOCK() locks that a session may hold. A session that has released them all no longer needs its
+//! connection, and so loses nothing when the primary changes.
 //!
-//! The counts are never too low: an attempt counts although it may have timed out, and only plain statements count as releases.
+//! The counts are never too low: an attempt counts even if it may have timed out, and only plain statements count as
+//! releases.
 
 use std::collections::BTreeMap;
 

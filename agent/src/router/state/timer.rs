@@ -1,4 +1,4 @@
-//! The time limit of a statement that may consist of several, and the interrupts that it shares with KILL QUERY.
+//! The timeout of a statement, which may run as several, and the interrupt mechanism that it shares with KILL QUERY.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,6 +1,7 @@
-//! Variables of a session that only the router has: what replicas may answer, how long a statement may take, and how far it may spread.
+//! Session variables that exist only in the router, such as the limits on replica lag, statement time and scatter
+//! queries.
 //!
-//! `SET vitrail_NAME = number` and `SELECT @@vitrail_NAME`; a server never hears of them.
+//! Clients use `SET vitrail_NAME = number` and `SELECT @@vitrail_NAME`; these are never sent to a server.
 
 use std::time::Duration;
 

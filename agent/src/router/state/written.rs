@@ -1,4 +1,4 @@
-//! What a session wrote at each replica set, so that its reads on replicas find it.
+//! Tracks a session's writes on each replica set, so that its reads on replicas can see them.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;

@@ -1,6 +1,6 @@
-//! What a client gets of the events that sources send, one source after the other. Pure.
+//! Selects the events that a client gets from a succession of sources. Pure.
 //!
-//! A transaction is held until it is whole, so that another source can send it again when this one is lost.
+//! A transaction is buffered until it is complete, so that another source can send it again if this one is lost.
 
 use bytes::Bytes;
 use vt_proto::gtid::{GtidSet, GtidSource};

@@ -1,7 +1,8 @@
-//! Sends the binary log to one client. One connection goes on through failovers, and begins in the archive where the servers have purged
-//! what the client lacks.
+//! Sends the binary log to one client. The connection survives failovers, and starts from the archive if the servers
+//! have purged transactions that the client lacks.
 //!
-//! A passing fault closes the connection and sends no error, because replicas and connectors try again only after the former.
+//! A transient fault closes the connection without an error packet, because replicas and connectors retry after a
+//! disconnect but not after an error.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -187,13 +188,17 @@ impl Streamer<'_> {
     async fn follow_archive(&mut self, stream: &mut Stream, purged: &GtidSet) -> Result<(), Stop> {
         let stop = |why: &str, lasts| match lasts {
             true => Stop::Refused(RouterError::Stream(format!(
-                "the server has purged transactions that you lack, and {why}; begin again from a new copy. Purged are {purged}"
+                "the server has purged transactions that you lack, and {why}; start again from a new copy of the data. Purged GTIDs: {purged}"
             ))),
             false => Stop::Lost(format!("the archive cannot be read: {why}")),
         };
         let archives = self.shared.archives.clone();
-        let archives = archives
-            .ok_or_else(|| stop("only the router on a tablet's host reads the archive", true))?;
+        let archives = archives.ok_or_else(|| {
+            stop(
+                "only a router on a tablet's host can read the archive",
+                true,
+            )
+        })?;
         let opened = archives.open(stream.set.as_str(), &stream.feed.have, purged);
         let mut replay = opened.await.map_err(|it| stop(&it.text, it.lasts))?;
         loop {
@@ -250,7 +255,7 @@ impl Streamer<'_> {
 }
 
 pub(super) fn no_server() -> Stop {
-    Stop::Lost("the primary moves, or no tablet of the wanted kind is fit".to_owned())
+    Stop::Lost("the primary is changing, or no tablet of the requested kind is healthy".to_owned())
 }
 
 fn is_heartbeat(payload: &[u8]) -> bool {
@@ -261,7 +266,7 @@ fn is_heartbeat(payload: &[u8]) -> bool {
 /// A file that was purged a moment ago is in the archive at the next attempt. Any other file that cannot be read stays so.
 fn ended_by(payload: &[u8]) -> Stop {
     let Ok(error) = ErrPacket::parse(payload) else {
-        return Stop::Lost("the server has ended its binary log".to_owned());
+        return Stop::Lost("the server ended the binary log stream".to_owned());
     };
     let text = String::from_utf8_lossy(error.message);
     match error.code == LOG_UNREADABLE && !text.contains("purged") {

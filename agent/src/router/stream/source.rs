@@ -1,4 +1,5 @@
-//! The connections of a stream: one that dumps, and one that asks the primary what is acknowledged.
+//! The server connections of a stream: one dumps the binary log, and one asks the primary which transactions are
+//! acknowledged.
 
 use std::time::Duration;
 
@@ -38,7 +39,7 @@ pub async fn connect(access: &Access, endpoint: &Endpoint) -> Result<Connection,
             code: USER_LIMIT_REACHED,
             ..
         }) => Err(Stop::Lost(format!(
-            "{address} serves as many streams as it may"
+            "{address} has reached its limit of binary log streams"
         ))),
         Err(error) => Err(Stop::Lost(format!("{address}: {error}"))),
         Ok(connection) => Ok(connection),
@@ -50,7 +51,7 @@ pub async fn ask_set(server: &mut Connection, sql: &str) -> Result<GtidSet, Stop
     let rows: Vec<Row> = server.query(sql, ANSWER_TIME_MAX).await?;
     let text = rows.into_iter().flatten().flatten().next();
     let set = text.and_then(|it| String::from_utf8_lossy(&it).parse().ok());
-    set.ok_or_else(|| Stop::Lost("the primary takes no writes".to_owned()))
+    set.ok_or_else(|| Stop::Lost("the primary is not accepting writes".to_owned()))
 }
 
 /// Knows what no failover will take back.
@@ -93,7 +94,7 @@ impl Witness {
         match lost.is_empty() {
             true => Ok(()),
             false => Err(RouterError::Stream(format!(
-                "the replica set lacks transactions that you have, as after a restore; begin again from a new copy: {lost}"
+                "the replica set lacks transactions that you have, for example after a restore; start again from a new copy of the data. Missing GTIDs: {lost}"
             ))),
         }
     }

@@ -1,6 +1,6 @@
-//! The end of a transaction over several replica sets. All participants are checked first. Lookups commit next, so that no row is ever
-//! without its lookup row. The others then commit in the order in which they joined: only a failure between those commits leaves half
-//! a transaction.
+//! Commits a transaction over several replica sets. All participants are checked first. Lookups commit next, so that no
+//! row is ever without its lookup row. The others then commit in the order in which they joined: only a failure between
+//! those commits leaves a partly committed transaction.
 
 use vt_planner::Traits;
 use vt_wire::result_set::TextResult;
@@ -178,7 +178,7 @@ impl Transaction {
             user = %own.user,
             ?committed,
             %failed,
-            "a transaction over several replica sets is committed in part"
+            "a transaction over several replica sets was only partly committed"
         );
         Err(RouterError::PartlyCommitted {
             committed: committed.join(", "),
@@ -210,7 +210,7 @@ impl Transaction {
             user = %own.user,
             unknown = %first,
             rolled_back = ?others,
-            "a transaction over several replica sets may be committed in part"
+            "a transaction over several replica sets may be only partly committed"
         );
         let others = others.join(", ");
         RouterError::FirstCommitUnknown { first, others }.into()

@@ -1,5 +1,6 @@
-//! Where the locks of GET_LOCK() are. A lock excludes only those who ask the same server, so all sessions of a keyspace take theirs at the
-//! replica set of its first shard. A session whose own connection has to stay at another one gets a second connection for them.
+//! Chooses the server for GET_LOCK(). A lock excludes only sessions on the same server, so all sessions of a keyspace
+//! take their locks on the replica set of its first shard. A session whose own connection must stay on another replica
+//! set gets a second connection for them.
 
 use vt_planner::Traits;
 use vt_planner::sharding::Refusal;
@@ -53,7 +54,7 @@ impl Transaction {
         let own =
             Traits::READS_USER_VARIABLE | Traits::ASSIGNS_USER_VARIABLE | Traits::INTO_VARIABLE;
         if request.traits.intersects(own) || request.sight == Sight::Nothing {
-            let what = "a named lock together with user variables, after the session has used another replica set than that of the \
+            let what = "a named lock together with user variables, after the session has used a replica set other than that of the \
                         first shard; send SELECT GET_LOCK('name', n) without variables";
             return Err(RouterError::OverShards(Refusal::Construct(what.to_owned())));
         }

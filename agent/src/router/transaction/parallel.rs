@@ -1,5 +1,5 @@
-//! Reads at several replica sets at once. The first error interrupts the others, and every answer is read to its end, so that connections and
-//! an open transaction survive.
+//! Reads from several replica sets concurrently. The first error interrupts the other reads, and every response is read
+//! to its end, so that the connections and an open transaction survive.
 
 use std::cell::{Cell, RefCell};
 use std::pin::Pin;

@@ -1,4 +1,5 @@
-//! The participants at further replica sets: which one gets a statement, how it joins, and what the loss of one means for the others.
+//! The participants on further replica sets: which one gets a statement, how it joins, and how the loss of one affects
+//! the others.
 
 use std::rc::Rc;
 

@@ -1,4 +1,5 @@
-//! Savepoints over all participants: the client's, and the router's own, which undoes a statement that fails in one of its shards.
+//! Savepoints across all participants: the client's, and the router's own, which undoes a statement that fails in one
+//! of its shards.
 
 use vt_proto::ids::ReplicaSetName;
 use vt_wire::error_code::ErrorCode;

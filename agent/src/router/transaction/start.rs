@@ -1,7 +1,8 @@
-//! How the open transaction was started, so that it can be started alike at another replica set.
+//! Records how the open transaction was started, so that it can be started the same way on another replica set.
 //!
-//! A session without a database starts its transaction at any replica set: mysqldump selects its database only afterwards. Until the
-//! transaction has used a keyspace nothing is in it, and it moves to the replica set of the first statement that needs one.
+//! A session without a database starts its transaction on any replica set: mysqldump selects its database only
+//! afterwards. The transaction is empty until it uses a keyspace, so it moves to the replica set of the first statement
+//! that needs one.
 
 use vt_planner::{Kind, Traits, classify};
 

@@ -1,4 +1,4 @@
-//! How many statements a user may send in a second: a pace that is kept on average, with a second's worth of them at once.
+//! Limits a user's statements per second: an average rate, with bursts of up to one second's allowance.
 //!
 //! It never reads a clock and never waits.
 

@@ -1,4 +1,4 @@
-//! On real servers: whatever lock a client holds on a replica, the applier gets past it.
+//! Tests on real servers: no lock that a client holds on a replica blocks the applier indefinitely.
 
 use mysql_async::prelude::Queryable as _;
 use vt_proto::topology::Endpoint;

@@ -1,5 +1,5 @@
-//! On real servers: what a replica received before it began to acknowledge, it never acknowledges; a later commit that it does
-//! acknowledge releases the earlier ones too, and the core sees when such a commit is needed.
+//! Tests on real servers: a replica never acknowledges what it received before it became an acker. Its acknowledgement
+//! of a later commit also releases the earlier ones, and the core detects when such a commit is needed.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! The watch against a coordinator that says what the test tells it to. No real group here: see the coordinator's own tests.
+//! Tests of the routing watch against a scripted coordinator. The coordinator's own tests cover a real group.
 
 use std::sync::Mutex;
 

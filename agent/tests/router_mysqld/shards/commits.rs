@@ -1,4 +1,4 @@
-//! A COMMIT over two replica sets, of which one has lost its part.
+//! A COMMIT over two replica sets, one of which has lost its part of the transaction.
 
 use std::sync::Arc;
 

@@ -1,4 +1,5 @@
-//! Statements on tables that are too large to read whole. What they cost is counted in rows that the servers read, never in time.
+//! Statements on tables that are too large to scan. Their cost is measured in rows that the servers read, never in
+//! time.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -148,7 +149,7 @@ async fn typical_statements_read_no_whole_table() {
     // A session that keeps its connection would get no snapshot either.
     let explained: Vec<(String, String)> = bed.spread.query("VEXPLAIN SELECT 1").await.unwrap();
     assert!(
-        explained.iter().any(|it| it.1 == "any of the pool"),
+        explained.iter().any(|it| it.1 == "any pooled connection"),
         "{explained:?}"
     );
     bed.same(&["SELECT @@eq_range_index_dive_limit"]).await;

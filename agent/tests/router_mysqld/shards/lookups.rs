@@ -1,4 +1,5 @@
-//! A consistent lookup whose table is sharded by the same function as its owner: a login lies where a member with that id would.
+//! A consistent lookup whose table is sharded by the same function as its owner: a login is stored in the shard where a
+//! member with that id would be.
 
 use mysql_async::Conn;
 use mysql_async::prelude::Queryable;

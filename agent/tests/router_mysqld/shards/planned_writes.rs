@@ -1,4 +1,5 @@
-//! Statements that read rows while they are planned: large answers, the session's settings, and the side connection of a job queue.
+//! Statements that read rows while they are planned: large answers, the session's settings, and the side connection of
+//! a job queue.
 
 use std::time::Duration;
 

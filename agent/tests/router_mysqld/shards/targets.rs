@@ -1,4 +1,4 @@
-//! Sessions and names that choose shards, and sessions that choose nothing.
+//! Sessions and table names that target shards, and sessions without a database.
 
 use mysql_async::Conn;
 use mysql_async::prelude::Queryable;

@@ -1,5 +1,5 @@
-//! Values of every type arrive unchanged, by each way in which a router carries them and whatever the session has set. `VT_SEED` chooses
-//! other random values.
+//! Values of every type arrive unchanged, on every path through the router and with any session settings. `VT_SEED`
+//! selects other random values.
 
 use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, Params, Row, Value};

@@ -1,4 +1,5 @@
-//! The lookup tables that a table owns follow DDL for that table: they lose their rows with it, and get the types of its columns.
+//! Applies a table's DDL to the lookup tables that it owns: their rows are deleted with its rows, and their column
+//! types follow its column types.
 
 use vt_interpreter::{Changes, run_steps};
 use vt_planner::sharding::qualified;
@@ -48,12 +49,12 @@ impl Executor<'_> {
             self.end_implicit(!matches!(cleared, Ok(true))).await;
             let reason = match cleared {
                 Ok(true) => continue,
-                Ok(false) => "the table has new rows already".to_owned(),
+                Ok(false) => "the table already has new rows".to_owned(),
                 Err(Failure::Answer(error)) => error.to_string(),
                 Err(failure) => return Err(failure),
             };
             total.add(warning(&format!(
-                "the old rows of lookup vindex {} stay in {}: {reason}",
+                "the old rows of lookup vindex {} were not deleted from {}: {reason}",
                 vindex.name, lookup.table
             )));
         }
@@ -81,7 +82,7 @@ impl Executor<'_> {
             };
             let sql = String::from_utf8_lossy(&sql);
             total.add(warning(&format!(
-                "a lookup table has another column type than its owner{reason}; run: {sql}"
+                "the column types of a lookup table differ from those of its owner table{reason}; run: {sql}"
             )));
         }
         Ok(total)

@@ -1,5 +1,5 @@
-//! DDL for tables of a sharded keyspace, with what has to happen around it: checks before, and afterwards the work on vschema entries,
-//! lookup rows and sequences.
+//! Table DDL in a sharded keyspace: the checks before it, and the updates of vschema entries, lookup rows and sequences
+//! after it.
 
 use std::rc::Rc;
 
@@ -156,7 +156,7 @@ impl Executor<'_> {
             return Ok(stored);
         } else if stored[0] {
             // A view of the stored table would read the temporary one.
-            let what = "a temporary table with the name of a stored table; choose another name";
+            let what = "a temporary table with the name of a permanent table; choose another name";
             return Err(Refusal::Construct(what.to_owned()).into());
         }
         let mut known = self.state.pins.temporary_tables.iter();
@@ -220,7 +220,7 @@ impl Executor<'_> {
             }
             Err(Failure::Answer(error)) if UNCHECKABLE.contains(&error.code()) => {
                 Ok(warning(&format!(
-                    "the values of ({}) in different shards were not compared: {error}",
+                    "could not check ({}) for duplicates across shards: {error}",
                     names.join(", ")
                 )))
             }

@@ -1,7 +1,7 @@
-//! The counters of AUTO_INCREMENT columns that have no explicit sequence: one row each, in a table of the keyspace's last shard. Clients
-//! do not see that table, because the first shard answers what they ask about the keyspace.
+//! The counters of AUTO_INCREMENT columns that have no explicit sequence: one row each, in a table in the keyspace's
+//! last shard. Clients do not see that table, because the first shard answers their metadata queries.
 //!
-//! A counter can always be made again from those that MySQL keeps in each shard, which are above every id that was stored there.
+//! A counter can always be rebuilt from MySQL's own counters in the shards, which are above every id stored there.
 
 use std::collections::BTreeMap;
 

@@ -50,7 +50,7 @@ impl Executor<'_> {
         let unclear = || {
             let name = String::from_utf8_lossy(sequence);
             RouterError::OverShards(Refusal::Construct(format!(
-                "sequence {name}, whose keyspace is not clear; write KEYSPACE.{name} in the vschema"
+                "sequence {name}, whose keyspace cannot be determined; write KEYSPACE.{name} in the vschema"
             )))
         };
         let mut home = None;
@@ -117,7 +117,7 @@ impl Executor<'_> {
                 .await?
         {
             let sequence = String::from_utf8_lossy(&sequence.table);
-            tracing::warn!(keyspace, %sequence, largest, "a restored sequence is raised above the numbers in use");
+            tracing::warn!(keyspace, %sequence, largest, "raising a restored sequence above the ids in use");
         }
         Ok(())
     }

@@ -1,5 +1,6 @@
-//! A restore can put a sequence back behind rows that have its numbers, since those may lie on other replica sets. So the sequence of a
-//! restored replica set is raised above the largest number in use before a router takes numbers from it.
+//! After a restore, a sequence may be lower than ids that are in use, because their rows may be on other replica sets.
+//! So the sequence of a restored replica set is raised above the largest id in use before a router reserves ids from
+//! it.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;

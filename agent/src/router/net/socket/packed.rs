@@ -1,7 +1,7 @@
-//! A compressed connection, read and written like any other.
+//! A connection with protocol compression, read and written like any other.
 //!
-//! It holds nothing between an answer and the next command. What it holds of a command it counts itself: before a frame is whole,
-//! nobody else can see anything of it.
+//! It holds no buffer between a response and the next command. It charges partly received frames to the memory budget
+//! itself, because no other code sees a frame until it is complete.
 
 use std::io;
 use std::pin::Pin;

@@ -1,4 +1,4 @@
-//! Commands with and without the trace of their client, before and after the server is told.
+//! Tests of commands with and without a client's trace context, before and after it is rewritten for the server.
 
 use prometheus_client::registry::Registry;
 use vt_planner::{Kind, classify};

@@ -1,4 +1,4 @@
-//! SHOW WARNINGS and SHOW ERRORS after a statement that ran on several servers, of which none knows all its warnings.
+//! SHOW WARNINGS and SHOW ERRORS after a statement that ran on several servers, none of which has all its warnings.
 
 use vt_planner::{Kind, Lexer, Show, TokenKind};
 use vt_wire::result_set::{Column, TextResult};

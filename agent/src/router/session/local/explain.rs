@@ -1,4 +1,4 @@
-//! VEXPLAIN: what the router would do with a statement now, and why. No server is asked.
+//! Plain VEXPLAIN: shows how the router would route a statement now, and why. It queries no server.
 
 use vt_wire::result_set::{Column, TextResult};
 
@@ -63,13 +63,13 @@ impl Session {
                     facts.push(("schema there", schema.to_string()));
                 }
                 if place.is_slowed {
-                    let why = "its turn among writes: the primary hands over soon";
+                    let why = "its turn: writes are throttled before a switchover";
                     facts.push(("waits for", why.to_owned()));
                 }
             }
             Resolution::Wait { replica_set, .. } => {
                 facts.push(("replica set", replica_set));
-                facts.push(("waits for", format!("a {} that is fit", role.name())));
+                facts.push(("waits for", format!("an available {}", role.name())));
             }
             Resolution::Refuse(error) => facts.push(("refused", error.to_string())),
         }
@@ -106,7 +106,7 @@ fn target(declared: Role, role: Role) -> String {
 fn kept(state: &State) -> String {
     let reasons: Vec<_> = state.kept_for().reasons().collect();
     match reasons[..] {
-        [] => "any of the pool".to_owned(),
+        [] => "any pooled connection".to_owned(),
         _ => format!("kept for {}", reasons.join(", ")),
     }
 }

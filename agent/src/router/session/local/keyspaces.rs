@@ -1,5 +1,6 @@
-//! CREATE and DROP DATABASE. For a keyspace that exists the router answers CREATE as a server does, which test runners and dumps rely on.
-//! Where an operator has allowed it, a user with ddl on all keyspaces makes and drops unsharded ones.
+//! CREATE and DROP DATABASE. For an existing keyspace the router answers CREATE as a server does, which test runners
+//! and dumps rely on. If an operator has allowed it, a user with the ddl right on all keyspaces can create and drop
+//! unsharded keyspaces.
 
 use std::time::Duration;
 
@@ -153,7 +154,7 @@ impl Session {
             || !matches!(&keyspace.shards[..], [only] if only.replica_set == home)
         {
             let reason = format!(
-                "SQL drops only unsharded keyspaces of replica set {home}; use: vtctl keyspace delete"
+                "DROP DATABASE drops only unsharded keyspaces of replica set {home}; use: vtctl keyspace delete"
             );
             return Err(RouterError::Keyspace {
                 keyspace: name,
@@ -189,13 +190,13 @@ impl Session {
         let told = self.ask_others(what).await;
         if !told.map_err(|why| failed(why.to_string()))?.is_done {
             return Err(failed(
-                "the leading coordinator is of an older version: upgrade it".to_owned(),
+                "the leading coordinator runs an older version: upgrade it".to_owned(),
             ));
         }
         let is_known = || self.worker.topology.load().keyspace(name).is_some();
         let heard = async { while is_known() != home.is_some() && news.changed().await.is_ok() {} };
         timeout(NEWS_TIME_MAX, heard).await.map_err(|_| {
-            failed("it is changed, and this router has not heard of that yet".to_owned())
+            failed("the change was made, but has not reached this router yet".to_owned())
         })
     }
 

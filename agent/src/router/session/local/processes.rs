@@ -1,6 +1,6 @@
-//! SHOW PROCESSLIST, SHOW VITRAIL SESSIONS and QUERIES, and KILL: sessions, and what they run.
+//! SHOW PROCESSLIST, SHOW VITRAIL SESSIONS and QUERIES, and KILL.
 //!
-//! The numbers are the routers' own, as CONNECTION_ID() shows them; a server would know nothing of them.
+//! Session ids are the routers' own, as returned by CONNECTION_ID(); the servers do not know them.
 
 use std::time::Instant;
 

@@ -1,4 +1,4 @@
-//! Statements that people know from Vitess: what there is of shards and tablets, what a vschema says, and what becomes of a statement.
+//! Vitess-compatible statements: SHOW for shards, tablets and the vschema, and VEXPLAIN PLAN, QUERIES and KEYS.
 
 use vt_planner::vitess::{self, Command, Like, Rows, Vexplain};
 use vt_planner::vschema::{AlterVschemaError, Keyspace};

@@ -1,4 +1,5 @@
-//! ALTER VSCHEMA: the leading coordinator changes the vschema, and the session goes on when this router knows of it.
+//! ALTER VSCHEMA: the leading coordinator changes the vschema, and the statement returns once this router has received
+//! the change.
 
 use vt_interpreter::Changes;
 use vt_planner::LexOptions;
@@ -51,7 +52,7 @@ impl Session {
                     .and_then(|it| lookup_table(&keyspace, &owner, it))
                 else {
                     let reason = format!(
-                        "the lookup table of {vindex} gets the types of the columns of {table}; create {table} first"
+                        "the lookup table of {vindex} takes its column types from {table}; create {table} first"
                     );
                     return Err(Refusal::Definition(reason).into());
                 };

@@ -1,6 +1,7 @@
-//! Prepared statements of a sharded keyspace: where one goes follows from its values. So it is prepared in the first shard, for its columns and
-//! parameters; and with each execution the values go into the text, which is planned as any other. Where a cached plan finds one shard,
-//! the client's own packet goes there, to a statement that stays prepared.
+//! Prepared statements in a sharded keyspace, where routing depends on the parameter values. A statement is prepared on
+//! the first shard to get its columns and parameters. At each execution the values are substituted into the SQL, which
+//! is planned as usual. If a cached plan finds a single shard, the client's own packet is forwarded to a statement that
+//! stays prepared there.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;

@@ -1,4 +1,5 @@
-//! Several statements in one query of a sharded keyspace. Each is planned and run by itself, and their answers are joined.
+//! Multi-statement queries in a sharded keyspace. Each statement is planned and run separately, and the results are
+//! returned in order.
 
 use vt_planner::statements;
 use vt_wire::Capabilities;
