@@ -1,5 +1,5 @@
-//! Real clusters under load while their parts are killed: nothing that was acknowledged is missing afterwards, on any
-//! tablet, and whatever was killed comes back. No test says how fast.
+//! Kills the processes of real clusters under load, and checks that every tablet still has every acknowledged write and
+//! that the killed processes come back. These tests do not check how long that takes.
 
 use std::{
     path::Path,
@@ -18,12 +18,16 @@ use vt_tests::cluster::{
     writer::Writers,
 };
 
+#[path = "cluster/admin_api.rs"]
+mod admin_api;
 #[path = "cluster/alone.rs"]
 mod alone;
 #[path = "cluster/backups.rs"]
 mod backups;
 #[path = "cluster/databases.rs"]
 mod databases;
+#[path = "cluster/demo.rs"]
+mod demo;
 #[path = "cluster/disk.rs"]
 mod disk;
 #[path = "cluster/faults.rs"]
@@ -212,6 +216,11 @@ async fn a_sharded_keyspace_stays_right_through_changes() -> anyhow::Result<()> 
         cluster.show_failure(error).await;
     }
     result
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_demo_loses_no_write() -> anyhow::Result<()> {
+    on_a_cluster(demo::runs_only_on_its_own_cluster).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
