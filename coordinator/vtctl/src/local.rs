@@ -1,4 +1,4 @@
-//! A whole cluster on this machine: its directory and ports, its files, its processes. It knows nothing of the admin API.
+//! A complete cluster on this machine: its directory, ports, files and processes. This module does not use the admin API.
 
 use std::{env, path::PathBuf};
 

@@ -1,4 +1,4 @@
-//! `vtctl local`: a whole cluster on this machine.
+//! `vtctl local`: runs a complete cluster on this machine.
 
 use std::path::Path;
 
@@ -10,8 +10,10 @@ use crate::{
     local::cluster::{Cluster, PORTS_HELP},
 };
 
+mod demo;
 mod down;
 mod make;
+mod mysql;
 mod overview;
 mod restart;
 mod seats;
@@ -21,19 +23,21 @@ mod write;
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Start a cluster: coordinators, agents, mysqlds, detached from this terminal
+    /// Start a cluster in the background: coordinators, agents and their mysqld servers
     ///
-    /// Makes the directory and everything in it, or starts again what does not run of the cluster that is there.
-    /// Needs vt-coordinator and vt-agent beside this program, or VT_BIN_DIR.
+    /// Creates the cluster's directory, or starts the stopped processes of the cluster that is already there.
+    /// Needs MySQL 8.0.26 or newer, and vt-coordinator and vt-agent next to this program or in VT_BIN_DIR.
     #[command(after_help = PORTS_HELP)]
     Up(make::Arguments),
-    /// Show the processes and the replica set; exit code 1 if something does not run
+    /// Start a demo cluster, kill its primary under load, shard a keyspace, and restore a dropped table
+    Demo(demo::Arguments),
+    /// Show the processes and the replica sets; exit code 1 if a process is not running
     Status,
-    /// Stop every process of the cluster; its data stays
+    /// Stop every process of the cluster, and keep its data
     Down(down::Arguments),
-    /// Restart coordinators and agents one after the other, as the programs are now; every mysqld goes on
+    /// Restart coordinators and agents one at a time with the installed programs; mysqld keeps running
     Restart,
-    /// Write through every router for a while: how many writes were acknowledged, how long they paused, whether one is lost
+    /// Write through every router for a while, and report acknowledged writes, pauses and lost writes
     Write(write::Arguments),
 }
 
@@ -41,6 +45,7 @@ pub enum Command {
 pub async fn run(command: Command, global: &Global) -> anyhow::Result<()> {
     match command {
         Command::Up(arguments) => up::run(arguments, global).await,
+        Command::Demo(arguments) => Box::pin(demo::run(arguments, global)).await,
         Command::Status => status::run(global).await,
         Command::Down(arguments) => down::run(&arguments, global).await,
         Command::Restart => restart::run(global).await,
@@ -52,9 +57,9 @@ fn existing(dir: &Path) -> anyhow::Result<Cluster> {
     let none = || {
         Failure::new(
             Kind::NotFound,
-            format!("{} is no local cluster", dir.display()),
+            format!("there is no local cluster in {}", dir.display()),
         )
-        .next("`vtctl local up` makes one; --dir names another directory")
+        .next("create one with `vtctl local up`, or name another directory with --dir")
     };
     Ok(Cluster::load(dir)?.ok_or_else(none)?)
 }

@@ -1,4 +1,4 @@
-//! What a local cluster consists of: members, ports, paths. Everything follows from a few settings, kept in `vtctl.toml`.
+//! The members, ports and paths of a local cluster. All are computed from a few settings, which are stored in `vtctl.toml`.
 
 use std::{
     fs, io,
@@ -185,10 +185,15 @@ impl Cluster {
         let text = match fs::read_to_string(&path) {
             Ok(text) => text,
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-            Err(error) => return Err(error).with_context(|| format!("read {}", path.display())),
+            Err(error) => {
+                return Err(error).with_context(|| format!("cannot read {}", path.display()));
+            }
         };
         let file: SettingsFile = toml::from_str(&text).with_context(|| {
-            format!("{} is not the settings of a local cluster", path.display())
+            format!(
+                "{} is not a valid settings file of a local cluster",
+                path.display()
+            )
         })?;
         let cluster = Self {
             dir: dir.to_owned(),
@@ -204,7 +209,7 @@ impl Cluster {
             coordinators: self.coordinator_addresses(),
             local: self.settings.clone(),
         };
-        let text = toml::to_string(&file).context("write the settings")?;
+        let text = toml::to_string(&file).context("cannot write the settings")?;
         Ok(format!(
             "# The local cluster of this directory, as `vtctl local up` made it.\n{text}"
         ))
@@ -216,7 +221,7 @@ impl Cluster {
         let refuse = |what: String, next: &str| Err(Failure::new(Kind::Usage, what).next(next));
         if ![1, 3, 5].contains(&settings.coordinators) {
             let what = format!(
-                "{} coordinators have no useful majority",
+                "a local cluster cannot have {} coordinators: an odd number is needed for a majority",
                 settings.coordinators
             );
             return refuse(what, "use 1, 3 or 5 coordinators");
@@ -224,7 +229,7 @@ impl Cluster {
         if !(TABLETS_MIN..=MEMBERS_MAX).contains(&settings.tablets) {
             return refuse(
                 format!("a local cluster cannot have {} tablets", settings.tablets),
-                "use 2 to 9 tablets: each write is kept on two",
+                "use 2 to 9 tablets: each write is stored on at least two",
             );
         }
         if !(1..=1 + FURTHER_SETS.len() as u16).contains(&settings.replica_sets)
@@ -238,7 +243,7 @@ impl Cluster {
         }
         if settings.base_port < 1024 || settings.base_port > u16::MAX - PORT_SPAN {
             return refuse(
-                format!("no room for ports above {}", settings.base_port),
+                format!("the base port {} is out of range", settings.base_port),
                 "use a base port from 1024 to 65135",
             );
         }
@@ -253,7 +258,7 @@ impl Cluster {
         let longest = self.data_dir(&self.alias(settings.all_tablets() - 1));
         if longest.as_os_str().len() > DATA_PATH_LENGTH_MAX {
             let what = format!(
-                "{} is too long: a unix socket in it would have no valid path",
+                "{} is too long for the path of a Unix socket",
                 longest.display()
             );
             return refuse(what, "choose a shorter directory with --dir");
@@ -454,7 +459,7 @@ pub mod tests {
             ("majority", |c| c.settings.coordinators = 2),
             ("1 tablets", |c| c.settings.tablets = 1),
             ("10 tablets", |c| c.settings.tablets = 10),
-            ("no room", |c| c.settings.base_port = 65300),
+            ("out of range", |c| c.settings.base_port = 65300),
             ("cell 'Zone'", |c| c.settings.cell = "Zone".to_owned()),
             ("replica set ''", |c| c.settings.replica_set.clear()),
             ("too long", |c| {

@@ -1,4 +1,5 @@
-//! The files of a local cluster: configuration, credentials, the router's user. Secrets are random and readable by the owner alone.
+//! Writes the files of a local cluster: configuration, credentials and the router's user. Passwords are random, and only the
+//! owner can read them.
 
 use std::{
     fs::{self, DirBuilder, OpenOptions},
@@ -46,7 +47,7 @@ pub fn write_all(cluster: &Cluster) -> anyhow::Result<()> {
             MemberKind::Coordinator { .. } => coordinator_config(cluster, &member),
             MemberKind::Agent { .. } => agent_config(cluster, &member),
         };
-        let text = toml::to_string(&config).context("write a configuration")?;
+        let text = toml::to_string(&config).context("cannot write a configuration file")?;
         write(&cluster.config_file(&member), 0o644, &text)?;
     }
     write(
@@ -73,7 +74,7 @@ pub fn write_seats(cluster: &Cluster) -> anyhow::Result<()> {
                 coordinator_config(cluster, &member)
             }
             MemberKind::Agent { .. } => {
-                let read = || format!("read {}", path.display());
+                let read = || format!("cannot read {}", path.display());
                 let mut config: Table = fs::read_to_string(&path)
                     .with_context(read)?
                     .parse()
@@ -88,7 +89,7 @@ pub fn write_seats(cluster: &Cluster) -> anyhow::Result<()> {
         write(
             &path,
             0o644,
-            &toml::to_string(&config).context("write a configuration")?,
+            &toml::to_string(&config).context("cannot write a configuration file")?,
         )?;
     }
     write(
@@ -128,12 +129,12 @@ fn issue(pki: &Pki, (role, name): (Role, String), hosts: Vec<String>) -> anyhow:
 /// Makes a directory that only its owner enters, with those above it.
 pub fn make_dir(path: &Path) -> anyhow::Result<()> {
     let made = DirBuilder::new().recursive(true).mode(0o700).create(path);
-    made.with_context(|| format!("make the directory {}", path.display()))
+    made.with_context(|| format!("cannot create the directory {}", path.display()))
 }
 
 /// Writes a file whole: under another name first, so that nobody ever reads a part of it.
 pub fn write(path: &Path, mode: u32, text: &str) -> anyhow::Result<()> {
-    let context = || format!("write {}", path.display());
+    let context = || format!("cannot write {}", path.display());
     let fresh = path.with_extension("new");
     let _ = fs::remove_file(&fresh);
     let mut file = OpenOptions::new()
@@ -170,7 +171,7 @@ fn credentials_text() -> anyhow::Result<String> {
         .map(account)
         .into_iter()
         .collect();
-    toml::to_string(&accounts).context("write the credentials")
+    toml::to_string(&accounts).context("cannot write the credentials file")
 }
 
 fn users_text(password: &str) -> anyhow::Result<String> {
@@ -181,7 +182,7 @@ fn users_text(password: &str) -> anyhow::Result<String> {
         ("sha2", hex(&hashes.sha2).into()),
     ]);
     let users = table([("user", Value::Array(vec![Value::Table(user)]))]);
-    toml::to_string(&users).context("write the users")
+    toml::to_string(&users).context("cannot write the users file")
 }
 
 fn coordinator_config(cluster: &Cluster, member: &Member) -> Table {
@@ -275,6 +276,13 @@ fn path_value(path: &Path) -> Value {
 
 fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
+/// The MySQL prefix in the first agent's configuration, which may have been edited since the cluster was created.
+pub fn mysql_prefix(cluster: &Cluster) -> Option<std::path::PathBuf> {
+    let text = fs::read_to_string(cluster.config_file(&cluster.agents().next()?)).ok()?;
+    let config: toml::Table = text.parse().ok()?;
+    Some(config.get("mysqld")?.get("prefix")?.as_str()?.into())
 }
 
 #[cfg(test)]

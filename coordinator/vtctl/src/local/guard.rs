@@ -1,4 +1,4 @@
-//! Speaks to the guard of a mysqld on its control socket, one JSON object a line, and ends guard and mysqld.
+//! Queries the guard (the parent process of mysqld) on its control socket, and stops both processes.
 
 use std::{path::Path, time::Duration};
 
@@ -85,7 +85,7 @@ async fn ask(data_dir: &Path) -> anyhow::Result<GuardStatus> {
     let status = match serde_json::from_str(&line)? {
         Reply::Status(status) => status,
         Reply::Refused(why) => anyhow::bail!(
-            "the guard of {} refuses to say how it stands: {why}",
+            "the guard of {} refused the status request: {why}",
             data_dir.display()
         ),
     };

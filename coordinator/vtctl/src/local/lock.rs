@@ -1,4 +1,4 @@
-//! One `vtctl local` command changes a cluster at a time. The kernel drops the lock with the process.
+//! A lock file, so that only one `vtctl local` command changes a cluster at a time. The kernel releases it when the process exits.
 
 use std::fs::{File, TryLockError};
 
@@ -15,20 +15,20 @@ pub fn take(cluster: &Cluster) -> anyhow::Result<File> {
         .truncate(false)
         .write(true)
         .open(&path);
-    let file = open.with_context(|| format!("open {}", path.display()))?;
+    let file = open.with_context(|| format!("cannot open {}", path.display()))?;
     match file.try_lock() {
         Ok(()) => Ok(file),
         Err(TryLockError::WouldBlock) => {
             let message = format!(
-                "another vtctl starts or stops the cluster in {}",
+                "another vtctl is starting or stopping the cluster in {}",
                 cluster.dir.display()
             );
             Err(Failure::new(Kind::Refused, message)
-                .next("wait until it has ended")
+                .next("wait until it has finished")
                 .into())
         }
         Err(TryLockError::Error(error)) => {
-            Err(error).with_context(|| format!("lock {}", path.display()))
+            Err(error).with_context(|| format!("cannot lock {}", path.display()))
         }
     }
 }

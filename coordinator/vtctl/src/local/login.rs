@@ -1,4 +1,4 @@
-//! A client file of MySQL: who logs in to a router, and where.
+//! The user, password and address for a router, read from a MySQL option file.
 
 use std::time::{Duration, Instant};
 
@@ -71,8 +71,8 @@ impl Login {
         let connecting = Conn::new(self.options(database));
         let connected = tokio::time::timeout(CONNECT_TIME_MAX, connecting).await;
         connected
-            .context("wait for a connection")?
-            .with_context(|| format!("connect to {}:{}", self.host, self.port))
+            .context("timeout while connecting")?
+            .with_context(|| format!("cannot connect to {}:{}", self.host, self.port))
     }
 
     /// Connects. A server without a free connection is tried again.

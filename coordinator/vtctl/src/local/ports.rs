@@ -1,4 +1,4 @@
-//! Whether ports are free. A look, not a reservation: whoever comes in between is told of by the daemon that then fails.
+//! Checks whether ports are free. It does not reserve them: if another process takes one later, the daemon reports the error.
 
 use std::{io, net::TcpListener, time::Duration};
 

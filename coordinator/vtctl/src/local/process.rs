@@ -1,5 +1,5 @@
-//! The daemons of a local cluster as processes: started in a session of their own, found again by pid and start time, ended
-//! within a time limit. A number that another process got since is never signalled.
+//! Starts the daemons of a local cluster in their own sessions, and stops them with a timeout. A process is identified by its pid
+//! and start time, so a reused pid never gets a signal.
 
 use std::{
     fs,
@@ -63,7 +63,7 @@ impl Mark {
         match kill(Pid::from_raw(self.pid), signal) {
             Ok(()) | Err(nix::Error::ESRCH) => Ok(()),
             Err(error) => {
-                Err(error).with_context(|| format!("send {signal} to process {}", self.pid))
+                Err(error).with_context(|| format!("cannot send {signal} to process {}", self.pid))
             }
         }
     }
@@ -77,7 +77,7 @@ impl Mark {
         self.signal(Signal::SIGKILL)?;
         anyhow::ensure!(
             self.gone_within(KILL_TIMEOUT).await,
-            "process {} does not end, not even by SIGKILL: its disk may hang",
+            "process {} did not exit after SIGKILL; its disk may be hanging",
             self.pid
         );
         Ok(true)
@@ -97,7 +97,7 @@ impl Mark {
 
     /// Keeps it in a file.
     pub fn save(&self, path: &Path) -> anyhow::Result<()> {
-        let text = serde_json::to_string(self).context("write a process mark")?;
+        let text = serde_json::to_string(self).context("cannot write a pid file")?;
         super::files::write(path, 0o644, &text)
     }
 
@@ -106,10 +106,12 @@ impl Mark {
         let text = match fs::read_to_string(path) {
             Ok(text) => text,
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-            Err(error) => return Err(error).with_context(|| format!("read {}", path.display())),
+            Err(error) => {
+                return Err(error).with_context(|| format!("cannot read {}", path.display()));
+            }
         };
         let mark: Self = serde_json::from_str(&text)
-            .with_context(|| format!("{} names no process; remove it", path.display()))?;
+            .with_context(|| format!("{} is not a valid pid file; remove it", path.display()))?;
         Ok(mark.alive().then_some(mark))
     }
 }
@@ -133,9 +135,11 @@ fn boot_id() -> String {
 /// Starts a program with `--config FILE`, detached from this terminal; its output goes to the log.
 pub fn start(program: &Path, config: &Path, log: &Path) -> anyhow::Result<Mark> {
     let open = fs::OpenOptions::new().create(true).append(true).open(log);
-    let output = open.with_context(|| format!("open {}", log.display()))?;
-    let errors = output.try_clone().context("open the log twice")?;
-    let myself = std::env::current_exe().context("find this program's own file")?;
+    let output = open.with_context(|| format!("cannot open {}", log.display()))?;
+    let errors = output
+        .try_clone()
+        .context("cannot duplicate the log's file descriptor")?;
+    let myself = std::env::current_exe().context("cannot find this program's file")?;
     let child = Command::new(myself)
         .arg(DETACH_COMMAND)
         .arg(program)
@@ -146,10 +150,15 @@ pub fn start(program: &Path, config: &Path, log: &Path) -> anyhow::Result<Mark> 
         .stderr(errors)
         .current_dir("/")
         .spawn()
-        .with_context(|| format!("start {}", program.display()))?;
-    let pid = i32::try_from(child.id()).context("a process id")?;
-    Mark::of(pid)
-        .with_context(|| format!("{} ended at once; see {}", program.display(), log.display()))
+        .with_context(|| format!("cannot start {}", program.display()))?;
+    let pid = i32::try_from(child.id()).context("the process id is out of range")?;
+    Mark::of(pid).with_context(|| {
+        format!(
+            "{} exited immediately; see {}",
+            program.display(),
+            log.display()
+        )
+    })
 }
 
 /// Becomes the program in a session of its own. Called in a fresh process; returns only when it fails.
@@ -158,11 +167,11 @@ pub fn detach(words: &[std::ffi::OsString]) -> anyhow::Error {
         return anyhow::anyhow!("nothing to start");
     };
     if let Err(error) = nix::unistd::setsid() {
-        return anyhow::Error::new(error).context("leave the terminal's session");
+        return anyhow::Error::new(error).context("cannot detach from the terminal");
     }
     close_inherited();
     let error = Command::new(program).args(arguments).exec();
-    anyhow::Error::new(error).context(format!("start {}", PathBuf::from(program).display()))
+    anyhow::Error::new(error).context(format!("cannot start {}", PathBuf::from(program).display()))
 }
 
 /// Closes what the caller's caller left open: a daemon that holds somebody's pipe would make its reader wait for ever.

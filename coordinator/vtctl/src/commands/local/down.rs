@@ -48,11 +48,11 @@ pub async fn run(arguments: &Arguments, global: &Global) -> anyhow::Result<()> {
     if arguments.purge {
         progress.step("removing the data");
         fs::remove_dir_all(&cluster.dir)
-            .with_context(|| format!("remove {}", cluster.dir.display()))?;
+            .with_context(|| format!("cannot remove {}", cluster.dir.display()))?;
     }
     drop(lock);
     let gone = if arguments.purge {
-        "and its data are gone"
+        "is stopped, and its data is removed"
     } else {
         "is stopped; `vtctl local up` starts it again"
     };
@@ -93,7 +93,7 @@ async fn end_mysqlds(cluster: &Cluster) -> anyhow::Result<()> {
 async fn report(mut ending: JoinSet<anyhow::Result<(String, bool)>>) -> anyhow::Result<()> {
     let mut failure = None;
     while let Some(ended) = ending.join_next().await {
-        match ended.context("end a process")? {
+        match ended.context("cannot stop a process")? {
             Ok((name, true)) => output::note(&format!("{name} had to be killed")),
             Ok((_, false)) => {}
             Err(error) => failure = failure.or(Some(error)),
@@ -102,8 +102,8 @@ async fn report(mut ending: JoinSet<anyhow::Result<(String, bool)>>) -> anyhow::
     match failure {
         None => Ok(()),
         Some(error) => Err(error.context(
-            Failure::new(Kind::Failed, "something still runs")
-                .next("`vtctl local status` shows what"),
+            Failure::new(Kind::Failed, "a process of the cluster is still running")
+                .next("`vtctl local status` shows which"),
         )),
     }
 }

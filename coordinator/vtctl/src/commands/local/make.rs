@@ -1,13 +1,13 @@
-//! What `local up` checks before it starts anything, and the making of a new cluster. A refusal leaves everything as it was.
+//! Checks the flags and ports of `vtctl local up`, and creates the files of a new cluster. A refusal changes nothing.
 
 use std::{
-    env, fs,
+    fs,
     path::{Path, PathBuf},
 };
 
 use crate::{
     failure::{Failure, Kind},
-    global::Global,
+    global::{Global, named},
     local::{
         cluster::{Cluster, HOST, MemberKind, Settings},
         files, guard, ports,
@@ -20,30 +20,41 @@ const MYSQL_PREFIX_ENV: &str = "VT_MYSQL_PREFIX";
 
 #[derive(Debug, clap::Args)]
 pub struct Arguments {
-    /// How many tablets each replica set has: agents with a mysqld [default: 3]
+    /// The number of tablets (MySQL servers) in each replica set [default: 3]
     #[arg(long)]
     pub tablets: Option<u16>,
-    /// The port from which all others follow [default: 15000]
+    /// The first port; all others are counted from it [default: 15000]
     #[arg(long)]
     pub base_port: Option<u16>,
-    /// The replica set that the tablets form [default: main]
+    /// The name of the first replica set [default: main]
     #[arg(long)]
     pub replica_set: Option<String>,
     /// How many replica sets: further ones are called second, third and fourth [default: 1]
     #[arg(long)]
     pub replica_sets: Option<u16>,
-    /// The failure zone they live in [default: zone1]
+    /// The cell (failure zone) of the tablets [default: zone1]
     #[arg(long)]
     pub cell: Option<String>,
-    /// Where bin/mysqld or sbin/mysqld lies [default: VT_MYSQL_PREFIX, else where the agent finds it]
+    /// The directory that has bin/mysqld or sbin/mysqld [default: VT_MYSQL_PREFIX, else PATH]
     #[arg(long, value_name = "DIR")]
     pub mysql_prefix: Option<PathBuf>,
-    /// Without certificates: everybody on this machine may ask everything
+    /// Use no TLS certificates: any user of this machine can then administer the cluster
     #[arg(long)]
     pub plaintext: bool,
     /// Return once the processes are started
     #[arg(long)]
     pub no_wait: bool,
+}
+
+impl Arguments {
+    /// The flag, else the environment variable. If it is empty, the agent searches for MySQL.
+    pub fn mysql_prefix(&self) -> std::io::Result<Option<PathBuf>> {
+        let prefix = named(self.mysql_prefix.as_ref(), MYSQL_PREFIX_ENV);
+        prefix
+            .filter(|it| !it.as_os_str().is_empty())
+            .map(std::path::absolute)
+            .transpose()
+    }
 }
 
 /// The number after `--coordinators`, which names addresses everywhere else.
@@ -52,7 +63,7 @@ pub fn coordinator_count(global: &Global) -> Result<Option<u16>, Failure> {
         text.parse().map_err(|_| {
             Failure::new(
                 Kind::Usage,
-                format!("`local up` makes its coordinators; '{text}' is not their number"),
+                format!("for `local up`, --coordinators is the number of coordinators to start, and '{text}' is not a number"),
             )
             .next("write --coordinators 3")
         })
@@ -107,7 +118,7 @@ pub fn refuse_difference(
         if arguments.plaintext && settings.tls {
             return Err(Failure::new(
                 Kind::Refused,
-                "the cluster that is there was made with certificates",
+                "the existing cluster was created with certificates",
             )
             .next(
                 "leave --plaintext out, or use another --dir, or `vtctl local down --purge` first",
@@ -115,7 +126,7 @@ pub fn refuse_difference(
         }
         return Ok(());
     };
-    Err(Failure::new(Kind::Refused, format!("the cluster that is there was made with --{flag} {made}"))
+    Err(Failure::new(Kind::Refused, format!("the existing cluster was created with --{flag} {made}"))
         .next("leave the flag out to start it again, or use another --dir, or `vtctl local down --purge` first"))
 }
 
@@ -125,16 +136,12 @@ pub fn make(dir: &Path, arguments: Arguments, count: Option<u16>) -> anyhow::Res
     if occupied || dir.is_file() {
         return Err(Failure::new(
             Kind::Refused,
-            format!("{} holds something that is no local cluster", dir.display()),
+            format!("{} is not empty, and is not a local cluster", dir.display()),
         )
         .next("choose an empty or new directory with --dir")
         .into());
     }
-    let prefix = arguments.mysql_prefix.or_else(|| {
-        env::var_os(MYSQL_PREFIX_ENV)
-            .filter(|it| !it.is_empty())
-            .map(PathBuf::from)
-    });
+    let mysql_prefix = arguments.mysql_prefix()?;
     let cluster = Cluster {
         dir: dir.to_owned(),
         settings: Settings {
@@ -144,10 +151,7 @@ pub fn make(dir: &Path, arguments: Arguments, count: Option<u16>) -> anyhow::Res
             replica_set: arguments.replica_set.unwrap_or_else(|| "main".to_owned()),
             replica_sets: arguments.replica_sets.unwrap_or(1),
             cell: arguments.cell.unwrap_or_else(|| "zone1".to_owned()),
-            mysql_prefix: prefix
-                .filter(|it| !it.as_os_str().is_empty())
-                .map(std::path::absolute)
-                .transpose()?,
+            mysql_prefix,
             tls: !arguments.plaintext,
             seats: Vec::new(),
         },
@@ -195,7 +199,7 @@ fn refuse_ports(taken: Vec<(u16, std::io::Error)>) -> Result<(), Failure> {
         list.join(", ")
     );
     Err(Failure::new(Kind::Refused, message)
-        .next("end what uses them (`ss -ltnp` shows it), or choose others with --base-port for a new cluster"))
+        .next("stop the process that uses them (`ss -ltnp` shows it), or choose others with --base-port for a new cluster"))
 }
 
 #[cfg(test)]

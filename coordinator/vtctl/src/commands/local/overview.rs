@@ -1,4 +1,4 @@
-//! What runs of a local cluster and where it answers.
+//! Lists the processes of a local cluster, with their state and ports.
 
 use std::path::PathBuf;
 

@@ -1,4 +1,4 @@
-//! `vtctl local restart`: the programs as they are now, in a cluster that goes on.
+//! `vtctl local restart`: a rolling restart of coordinators and agents, while the cluster keeps serving.
 
 use std::{
     io,
@@ -37,7 +37,7 @@ pub async fn run(global: &Global) -> anyhow::Result<()> {
     let programs = Programs::find()?;
     let _lock = lock::take(&cluster)?;
     let limit = global.timeout_or(UP_TIMEOUT);
-    let mut progress = Progress::start("starting what does not run");
+    let mut progress = Progress::start("starting the stopped processes");
     start(&cluster, &programs)?;
     wait(&cluster, &mut progress, limit).await?;
     // One after the other, as on hosts: coordinators keep their majority, and applications a router.
@@ -53,7 +53,7 @@ pub async fn run(global: &Global) -> anyhow::Result<()> {
         ready(&member, limit).await?;
         wait(&cluster, &mut progress, limit).await?;
     }
-    progress.finish("all coordinators and agents run anew; every mysqld went on");
+    progress.finish("all coordinators and agents are restarted; no mysqld was stopped");
     Ok(())
 }
 
@@ -68,7 +68,7 @@ async fn ready(member: &Member, limit: Duration) -> anyhow::Result<()> {
         if Instant::now() >= deadline {
             let message = format!("{} is not ready after {} s", member.name, limit.as_secs());
             return Err(Failure::new(Kind::Failed, message)
-                .next("`vtctl local status` shows what runs; the others were left as they are")
+                .next("`vtctl local status` shows the processes; the remaining ones were not restarted")
                 .into());
         }
         tokio::time::sleep(POLL_INTERVAL).await;

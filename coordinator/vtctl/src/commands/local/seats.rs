@@ -1,5 +1,5 @@
-//! The coordinators of a local cluster follow their group: after `vtctl coordinator add`, `remove` or `replace`, `local up` starts
-//! the new member and leaves the old one stopped. It removes no data.
+//! Keeps the coordinator processes of a local cluster in line with the Raft group. After `vtctl coordinator add`, `remove` or
+//! `replace`, `local up` starts the new member and leaves the old one stopped. It removes no data.
 
 use std::time::{Duration, Instant};
 

@@ -34,7 +34,7 @@ pub async fn run(global: &Global) -> anyhow::Result<()> {
     if overview.whole() {
         return Ok(());
     }
-    Err(Failure::new(Kind::Failed, "the cluster is not whole")
-        .next("`vtctl local up` starts what does not run; the logs are in the directory log")
+    Err(Failure::new(Kind::Failed, "the local cluster is not healthy")
+        .next("`vtctl local up` starts the stopped processes; the logs are in the cluster's `log` directory")
         .into())
 }

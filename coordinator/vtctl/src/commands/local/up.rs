@@ -11,6 +11,7 @@ use tokio::{io::AsyncReadExt as _, net::TcpStream};
 
 use super::{
     make::{self, Arguments},
+    mysql,
     overview::Overview,
 };
 use crate::{
@@ -20,7 +21,7 @@ use crate::{
     global::Global,
     local::{
         cluster::{Cluster, HOST, Member, MemberKind},
-        lock,
+        files, lock,
         process::{self, Mark},
     },
     output,
@@ -50,7 +51,7 @@ impl Programs {
         let dir = match env::var_os(BIN_DIR_ENV).filter(|dir| !dir.is_empty()) {
             Some(dir) => std::path::absolute(dir)?,
             None => {
-                let myself = env::current_exe().context("find this program's own file")?;
+                let myself = env::current_exe().context("cannot find this program's file")?;
                 myself.parent().unwrap_or(Path::new("/")).to_owned()
             }
         };
@@ -61,7 +62,7 @@ impl Programs {
             }
             Err(
                 Failure::new(Kind::Usage, format!("{name} is not in {}", dir.display()))
-                    .next(format!("build it (`make build`) or set {BIN_DIR_ENV}")),
+                    .next(format!("install it next to vtctl (packages vitrail-agent and vitrail-coordinator), or set {BIN_DIR_ENV}")),
             )
         };
         Ok(Self {
@@ -79,9 +80,13 @@ pub async fn run(arguments: Arguments, global: &Global) -> anyhow::Result<()> {
     let mut cluster = match Cluster::load(&dir)? {
         Some(cluster) => {
             make::refuse_difference(&cluster.settings, &arguments, count)?;
+            mysql::check(&programs.agent, files::mysql_prefix(&cluster).as_deref())?;
             cluster
         }
-        None => make::make(&dir, arguments, count)?,
+        None => {
+            mysql::check(&programs.agent, arguments.mysql_prefix()?.as_deref())?;
+            make::make(&dir, arguments, count)?
+        }
     };
     let _lock = lock::take(&cluster)?;
     let mut progress = Progress::start(&format!("starting the cluster in {}", dir.display()));
@@ -152,10 +157,10 @@ pub async fn wait(
             let seconds = limit.as_secs_f32();
             return Err(Failure::new(
                 Kind::Failed,
-                format!("the cluster is not whole after {seconds} s: {missing}"),
+                format!("the cluster is not ready after {seconds} s: {missing}"),
             )
             .next(format!(
-                "it goes on trying: look again with `vtctl local status`; the logs are in {}",
+                "it keeps trying; check again with `vtctl local status`; the logs are in {}",
                 cluster.dir.join("log").display()
             ))
             .into());
@@ -188,12 +193,12 @@ fn refuse_ended(cluster: &Cluster, member: &Member) -> anyhow::Result<()> {
     Err(Failure::new(
         Kind::Failed,
         format!(
-            "{} has ended; the end of {}:\n{tail}",
+            "{} has exited; the last lines of {}:\n{tail}",
             member.name,
             log.display()
         ),
     )
-    .next("remove the cause, then `vtctl local up` starts it again")
+    .next("fix the cause, and run `vtctl local up` again")
     .into())
 }
 
@@ -241,7 +246,7 @@ fn farewell(cluster: &Cluster, global: &Global) -> String {
                 cluster.client_file().display()
             ),
         ),
-        ("look", format!("vtctl{dir} local status")),
+        ("status", format!("vtctl{dir} local status")),
         ("console", {
             let port = cluster.coordinators().next().map_or(0, |it| it.kind.http());
             format!("http://{HOST}:{port}/  (to sign in: vtctl{dir} console)")

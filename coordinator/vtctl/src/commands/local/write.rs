@@ -1,4 +1,4 @@
-//! `vtctl local write`: clients that write through every router, and what they saw.
+//! `vtctl local write`: writes through every router, and reports pauses and lost writes.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -9,7 +9,10 @@ use serde::Serialize;
 use crate::{
     failure::{Failure, Kind},
     global::Global,
-    local::{cluster::MemberKind, login::Login},
+    local::{
+        cluster::{Cluster, MemberKind},
+        login::Login,
+    },
     login::{CONNECT_TIMEOUT, connect, read_client_file},
     output,
     progress::Progress,
@@ -19,16 +22,16 @@ use crate::{
 /// Where, for how long, by how many.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
-Writes rows of its own into the table acknowledged_write, which it makes and leaves there. Exit code 1: an acknowledged write is lost.
+Creates the table acknowledged_write, inserts rows into it, and leaves it there. Exit code 1: an acknowledged write was lost.
 
 Example, in two terminals:
   vtctl local write --keyspace commerce --seconds 20
   vtctl replica-set switchover main")]
 pub struct Arguments {
-    /// Where to write
+    /// The keyspace to write to
     #[arg(long, value_name = "NAME")]
     keyspace: String,
-    /// For how long; Ctrl-C ends it earlier, and what was written is looked for all the same
+    /// How long to write; Ctrl-C stops earlier, and the rows are still checked
     #[arg(long, value_name = "N", default_value_t = 10, value_parser = value_parser!(u64).range(1..=86_400))]
     seconds: u64,
     /// Clients at each router
@@ -83,14 +86,20 @@ impl Outcome {
     }
 }
 
-pub async fn run(arguments: &Arguments, global: &Global) -> anyhow::Result<()> {
-    let cluster = super::existing(&global.local_dir()?)?;
+/// The cluster's login at each of its routers.
+pub fn routers(cluster: &Cluster) -> anyhow::Result<Vec<Login>> {
     let login = read_client_file(&cluster.client_file())?;
     let routers = cluster.agents().filter_map(|agent| match agent.kind {
         MemberKind::Agent { router, .. } => Some(login.at_port(router)),
         MemberKind::Coordinator { .. } => None,
     });
-    let routers: Vec<Login> = routers.collect();
+    Ok(routers.collect())
+}
+
+pub async fn run(arguments: &Arguments, global: &Global) -> anyhow::Result<()> {
+    let cluster = super::existing(&global.local_dir()?)?;
+    let login = read_client_file(&cluster.client_file())?;
+    let routers = routers(&cluster)?;
     let (keyspace, seconds) = (&arguments.keyspace, arguments.seconds);
     // For its sentence, where the keyspace is not there.
     connect(&login, keyspace, CONNECT_TIMEOUT).await?;
@@ -101,18 +110,18 @@ pub async fn run(arguments: &Arguments, global: &Global) -> anyhow::Result<()> {
     ));
     tokio::select! {
         () = tokio::time::sleep(Duration::from_secs(seconds)) => {}
-        stop = tokio::signal::ctrl_c() => stop.context("wait for Ctrl-C")?,
+        stop = tokio::signal::ctrl_c() => stop.context("cannot wait for Ctrl-C")?,
     }
     let ledger = writers.finish().await;
     drop(progress);
     let missing = writer::missing(&login, keyspace, &ledger).await;
-    let lost = missing.context("look for what was acknowledged")?.len();
+    let lost = missing.context("cannot read the acknowledged rows")?.len();
     let outcome = Outcome::new(ledger, lost);
     output::print(global.output, &outcome, Outcome::text)?;
     if lost > 0 {
-        let message = format!("{lost} acknowledged writes are not there");
+        let message = format!("{lost} acknowledged writes were lost");
         return Err(Failure::new(Kind::Failed, message)
-            .next("`vtctl why` and `vtctl lost list` say what became of them")
+            .next("run `vtctl why` and `vtctl lost list` to see what happened to them")
             .into());
     }
     Ok(())

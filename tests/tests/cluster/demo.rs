@@ -1,0 +1,41 @@
+//! `vtctl local demo`, and the check for MySQL that precedes a local cluster's start.
+
+use std::time::Duration;
+
+use anyhow::ensure;
+use vt_tests::cluster::local::LocalCluster;
+
+const DEMO_TIMEOUT: Duration = Duration::from_secs(300);
+
+pub async fn runs_only_on_its_own_cluster(cluster: &LocalCluster) -> anyhow::Result<()> {
+    let error =
+        |result: anyhow::Result<String>| result.map_or_else(|it| it.to_string(), |_| String::new());
+    let refusal = error(cluster.vtctl(&["local", "demo"]).await);
+    ensure!(refusal.contains("not the demo's"), "{refusal}");
+
+    let port = cluster.cluster().await?.settings.base_port.to_string();
+    cluster.vtctl(&["local", "down", "--purge"]).await?;
+    let refusal = error(
+        cluster
+            .vtctl(&["local", "up", "--mysql-prefix", "/nonexistent"])
+            .await,
+    );
+    ensure!(
+        refusal.contains("no mysqld found in /nonexistent") && refusal.contains("next: "),
+        "{refusal}"
+    );
+    ensure!(!cluster.dir().exists(), "a refused start has left files");
+
+    let demo = ["local", "demo", "--base-port", &port, "-o", "json"];
+    let printed = cluster.vtctl_within(&demo, DEMO_TIMEOUT).await?;
+    let summary: serde_json::Value = serde_json::from_str(&printed)?;
+    ensure!(
+        summary["lost"] == 0 && summary["restored_rows"] == 5,
+        "{printed}"
+    );
+    for number in 0..2 {
+        let acknowledged = summary["failovers"][number]["acknowledged"].as_u64();
+        ensure!(acknowledged >= Some(2_000), "{printed}");
+    }
+    Ok(())
+}
