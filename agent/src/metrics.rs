@@ -90,16 +90,8 @@ impl SupervisorMetrics {
                 "1 if this tablet is the primary and accepts writes",
                 &self.serving,
             ),
-            (
-                "epoch",
-                "Highest epoch promised: mysqld does not replicate from a primary of an older one",
-                &self.epoch,
-            ),
-            (
-                "generation",
-                "Generation of the desired state that the agent applies",
-                &self.generation,
-            ),
+            ("epoch", "Highest epoch promised", &self.epoch),
+            ("generation", "Desired state generation", &self.generation),
             (
                 "mysqld_incarnation",
                 "Number of times that mysqld was started",
