@@ -1,5 +1,5 @@
-//! What real processes are tried on: network namespaces as hosts, small filesystems as disks, all of it in namespaces that vanish with
-//! the run. Needs root; leaves nothing behind.
+//! The test bed for real processes: network namespaces as hosts and small filesystems as disks, all inside namespaces
+//! that disappear when the run ends. Needs root; leaves nothing behind.
 
 pub mod disk;
 pub mod leftovers;

@@ -1,5 +1,5 @@
-//! The coordinator beside etcd: groups of three real processes, closed-loop clients, figures. Judges nothing but goals; never ends a
-//! process that it did not start.
+//! Benchmarks the coordinator against etcd, with groups of three real processes and closed-loop clients. It checks only
+//! the performance goals, and never ends a process that it did not start.
 
 pub mod agents;
 pub mod client;

@@ -1,5 +1,6 @@
-//! Whole clusters on hosts that fail: each host is a network namespace with a coordinator, an agent, a mysqld and a disk of its own.
-//! Writers go through the router of one more host, and keep account of what they were promised. Needs root; leaves nothing behind.
+//! Real clusters on failing hosts. Each host is a network namespace with a coordinator, an agent, a mysqld and its own
+//! disk. Writers use the router on one more host, and record which writes were acknowledged. Needs root; leaves nothing
+//! behind.
 
 pub mod backups;
 pub mod bed;

@@ -1,4 +1,4 @@
-//! Checkers of the invariants in the design, outside the code under test. They see everything and change nothing.
+//! Checkers for the design's invariants, separate from the code under test. They can read all state and change none.
 
 pub mod acked_writes;
 pub mod acknowledgements;

@@ -1,4 +1,4 @@
-//! Real clusters: real mysqld, agents, coordinators and routers, and the workload that shows what they lose.
+//! Real clusters of mysqld, agents, coordinators and routers, and the workload that detects lost writes.
 
 pub mod data;
 pub mod local;

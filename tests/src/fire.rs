@@ -1,5 +1,6 @@
-//! Real coordinators under fire: three processes, each with a network namespace and a small filesystem of its own, are killed,
-//! paused, cut off and starved while clients write and read; then their history is judged. Needs root; leaves nothing behind.
+//! Fault injection for real coordinators. Three processes, each with its own network namespace and small filesystem,
+//! are killed, paused, partitioned and starved while clients write and read. The history is then checked. Needs root;
+//! leaves nothing behind.
 
 pub mod bed;
 pub mod clients;

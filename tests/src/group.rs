@@ -1,9 +1,10 @@
-//! The whole coordinator group in a simulated world: the shipped member (raft, core, waiting requests, snapshots, membership) on
-//! modelled disks and links, with clients that read and write records, virtual time, one seed.
+//! A deterministic simulation of the coordinator group. The production member code (raft, core, pending requests,
+//! snapshots, membership) runs on modelled disks and links, in virtual time, with clients that read and write records.
 //!
-//! One thread, no real time, no I/O: the same seed is the same story. Two phases per seed: first faults, under which nothing may
-//! become unsafe; then everything is healed, and within [`LIVENESS_MS`] the group must be whole and serve. It differs from the
-//! world in `sim` in what is real: here the log is, there the agents are.
+//! It uses one thread, no real time and no I/O, so the same seed gives the same run. Each run has two phases. First
+//! faults are injected, and no safety property may be violated. Then all faults are repaired, and within
+//! [`LIVENESS_MS`] the group must be complete and serve requests. Here the replicated log is the production code; in
+//! `sim` the agents are.
 
 mod client;
 mod disk;

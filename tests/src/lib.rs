@@ -1,4 +1,4 @@
-//! The worlds that Vitrail is tried in: tidiness of the tree, simulated clusters, real clusters. Nothing here ships.
+//! Vitrail's test harnesses: rules for the source tree, simulated clusters and real clusters. None of this is shipped.
 
 pub mod bed;
 pub mod bench;

@@ -1,4 +1,5 @@
-//! Certificates of one group under test: a CA, one certificate per member, one for those who operate, one for an agent. Checks nothing.
+//! Generates certificates for a group under test: a CA, and one certificate for each member, for operators and for an
+//! agent.
 
 use std::{fs, os::unix::fs::PermissionsExt, path::Path};
 

@@ -1,6 +1,7 @@
-//! Routers under clients that never rest: sessions of every kind come, do something, check that everything they get is theirs, and leave,
-//! most of them politely. Meanwhile connections to servers are killed, strangers come and go, and the primary moves. What must not be:
-//! a row, a variable, a table or a warning of another session; state that is gone without an error; anything that grows with time.
+//! A soak test of routers. Sessions of every kind connect, run statements, check that every result is their own, and
+//! disconnect, most of them cleanly. Meanwhile server connections are killed, misbehaving clients connect, and the
+//! primary is switched. The test fails on a row, variable, table or warning from another session, on session state that
+//! is lost without an error, and on resource use that grows with time.
 
 use std::{
     collections::BTreeMap,

@@ -1,7 +1,9 @@
-//! Simulated clusters: the shipped cores of coordinators and agents, a modelled mysqld and network, virtual time, one seed.
+//! A deterministic simulation of clusters: the production cores of coordinators and agents, with a modelled mysqld and
+//! network, in virtual time.
 //!
-//! One thread, no real time, no I/O: the same seed is the same story. Two phases per seed: first faults, under which nothing
-//! may become unsafe; then everything is healed, and within [`LIVENESS_MS`] one primary must serve and all others follow.
+//! It uses one thread, no real time and no I/O, so the same seed gives the same run. Each run has two phases. First
+//! faults are injected, and no safety property may be violated. Then all faults are repaired, and within
+//! [`LIVENESS_MS`] one primary must serve and all other tablets must replicate from it.
 
 mod agents;
 mod coordinators;

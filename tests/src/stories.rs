@@ -1,7 +1,7 @@
-//! Stories of simulated worlds, one for each seed: many are told at a time, and of one that fails the shortest is looked for.
+//! Runs a simulation for many seeds in parallel, and shrinks a failing run to its shortest form.
 //!
-//! With `VT_SIM` for the name of a world: `VT_SIM_SEEDS=1000` tells more of them, `VT_SIM_FIRST=5000` starts elsewhere,
-//! `VT_SIM_SEED=17` replays one, line by line.
+//! For a simulation with the prefix `VT_SIM`: `VT_SIM_SEEDS=1000` sets the number of seeds, `VT_SIM_FIRST=5000` the
+//! first seed, and `VT_SIM_SEED=17` replays one seed with a full trace.
 
 use std::{
     env,

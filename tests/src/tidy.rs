@@ -1,4 +1,5 @@
-//! Rules about the tree itself: layout, lengths, import order, headers, purity. Each rule returns what breaks it, as `file:line: sentence`.
+//! Rules for the source tree: layout, lengths, import order, opening comments and purity. Each rule returns its
+//! violations as `file:line: message`.
 
 use std::{
     fs,

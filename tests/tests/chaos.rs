@@ -1,4 +1,4 @@
-//! Some rows of the fault matrix, those that are soon over. All of them: `make chaos`.
+//! Runs the short fault scenarios. `make chaos` runs all of them.
 
 use std::process::{Command, Stdio};
 

@@ -1,5 +1,5 @@
-//! Three real coordinators are killed, paused, cut off and starved for half a minute under clients whose history must have an
-//! order. The same for as long as you like: `make fire SECONDS=180`.
+//! Three real coordinators are killed, paused, partitioned and starved for half a minute, and the clients' history must
+//! be linearizable. `make fire SECONDS=180` runs it for longer.
 
 use std::process::{Command, Stdio};
 

@@ -1,6 +1,7 @@
-//! Runs simulated coordinator groups: seeds that once failed first, then many others; and worlds that are broken on purpose.
+//! Runs simulated coordinator groups: first the seeds that once failed, then many others, and simulations that are
+//! broken on purpose.
 //!
-//! `VT_GROUP_SEEDS`, `VT_GROUP_FIRST` and `VT_GROUP_SEED` ask for others: see [`vt_tests::stories`].
+//! `VT_GROUP_SEEDS`, `VT_GROUP_FIRST` and `VT_GROUP_SEED` select other seeds: see [`vt_tests::stories`].
 
 use vt_tests::{
     group::{Focus, Plan, Sabotage},

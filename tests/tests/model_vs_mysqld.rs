@@ -1,5 +1,5 @@
-//! One script of steps on the simulator's model of mysqld and on real ones: both must look alike after every step. Each difference is
-//! something that the simulator gets wrong, and what is proven with it does not hold.
+//! Runs one script on the simulator's model of mysqld and on real servers, and compares them after every step. Any
+//! difference is an error in the model, and invalidates the simulation results that depend on it.
 
 use std::time::Instant;
 

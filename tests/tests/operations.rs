@@ -1,4 +1,4 @@
-//! What docs/coordinators.md tells operators of the coordinators' group, walked with real processes by the commands that stand there.
+//! Runs the manual's procedures for operating the coordinator group, with real processes and the documented commands.
 
 use std::process::{Command, Stdio};
 

@@ -1,6 +1,7 @@
-//! Runs simulated clusters: seeds that once failed first, then many others; and worlds that are broken on purpose.
+//! Runs simulated clusters: first the seeds that once failed, then many others, and simulations that are broken on
+//! purpose.
 //!
-//! `VT_SIM_SEEDS`, `VT_SIM_FIRST` and `VT_SIM_SEED` ask for others: see [`vt_tests::stories`].
+//! `VT_SIM_SEEDS`, `VT_SIM_FIRST` and `VT_SIM_SEED` select other seeds: see [`vt_tests::stories`].
 
 use vt_tests::{
     sim::{Focus, Plan, Sabotage, Seen},

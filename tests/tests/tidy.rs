@@ -1,4 +1,4 @@
-//! The tree keeps its own rules, and the manual is linked and true to the code.
+//! Checks that the source tree follows its rules, and that the manual's links work and its content matches the code.
 
 use std::{fs, path::Path};
 

@@ -1,4 +1,5 @@
-//! Answers of servers: where they end does not depend on the pieces they come in, and is where packets end.
+//! Checks the scanner of server responses: the end that it finds is a packet boundary, and does not depend on how the
+//! input is split.
 
 use vt_wire::packet::{HEADER_LENGTH, Header, PAYLOAD_LENGTH_MAX};
 use vt_wire::prepared::PrepareOk;
@@ -60,7 +61,10 @@ pub(crate) fn pieces_do_not_matter(
     };
     let at_once = follow(&mut std::iter::once(wire.len()));
     let in_pieces = follow(&mut ends);
-    assert_eq!(at_once, in_pieces, "pieces matter");
+    assert_eq!(
+        at_once, in_pieces,
+        "the result depends on how the input is split"
+    );
     if let Ok(end) = at_once.end {
         ends_like_packets(wire, end, &at_once);
     }
@@ -90,7 +94,7 @@ fn follow<'a>(
                 }
             };
             consumed += step.consumed;
-            assert!(consumed <= end, "more than there is");
+            assert!(consumed <= end, "consumed more bytes than the input has");
             assert_eq!(step.done, scanner.is_done());
             let Some(event) = step.event else {
                 assert_eq!(step.event_length, 0);
@@ -118,7 +122,11 @@ fn follow<'a>(
             let more = scanner
                 .feed(&wire[consumed..])
                 .map(|step| (step.consumed, step.event));
-            assert_eq!(more, Ok((0, None)), "goes on behind its end");
+            assert_eq!(
+                more,
+                Ok((0, None)),
+                "continues after the end of the response"
+            );
             break;
         }
     }
@@ -137,7 +145,11 @@ fn follow<'a>(
 
 fn says_what_its_packet_says(event: &Event<'_>, packet: &[u8], capabilities: Capabilities) {
     let length = Header::peek(packet).map(|header| HEADER_LENGTH + header.length);
-    assert_eq!(length, Some(packet.len()), "not one whole packet");
+    assert_eq!(
+        length,
+        Some(packet.len()),
+        "not exactly one complete packet"
+    );
     let payload = &packet[HEADER_LENGTH..];
     match *event {
         Event::Ok { ok, .. } => assert_eq!(OkPacket::parse(payload, capabilities), Ok(ok)),
@@ -167,7 +179,7 @@ fn ends_like_packets(wire: &[u8], end: End, told: &Told<'_>) {
         let rest = &wire[end.consumed..];
         let is_whole =
             Header::peek(rest).is_some_and(|header| rest.len() >= HEADER_LENGTH + header.length);
-        assert!(!is_whole, "a whole packet is left");
+        assert!(!is_whole, "a complete packet was not consumed");
     }
     let has_file = told
         .events

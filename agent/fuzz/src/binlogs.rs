@@ -1,4 +1,5 @@
-//! Binary logs: the walk stays in the file and on the borders of events, and finds the transactions that were put there.
+//! Checks the binary log walker: it stays inside the file and on event boundaries, and finds the transactions that were
+//! written.
 
 use vt_wire::Malformed;
 use vt_wire::binlog::{
@@ -36,7 +37,7 @@ fn walk(file: &[u8], length: usize) -> (Vec<TransactionStart>, Option<u64>) {
     loop {
         walk = match walk {
             Walk::Read { offset, length } => {
-                assert!(offset >= last_offset, "walks back");
+                assert!(offset >= last_offset, "the walker moved backwards");
                 assert!(length <= READ_LENGTH_MAX);
                 last_offset = offset;
                 let start = (offset as usize).min(file.len());
@@ -55,7 +56,7 @@ fn walk(file: &[u8], length: usize) -> (Vec<TransactionStart>, Option<u64>) {
                 assert_eq!(
                     walker.resume(),
                     Walk::End { offset },
-                    "there is more behind the end"
+                    "more events follow the reported end"
                 );
                 assert!(is_end(file, offset as usize));
                 return (found, Some(offset));
@@ -71,7 +72,7 @@ fn header_at(file: &[u8], offset: usize) -> Result<EventHeader, Malformed> {
 fn is_transaction(file: &[u8], transaction: &TransactionStart) {
     let offset = transaction.offset as usize;
     let Ok(header) = header_at(file, offset) else {
-        panic!("a transaction where no event is")
+        panic!("a transaction starts where no event starts")
     };
     assert!([EventType::GTID, EventType::GTID_TAGGED].contains(&header.kind));
     assert!(header.kind == EventType::GTID_TAGGED || transaction.id.tag.is_empty());

@@ -1,4 +1,4 @@
-//! The first bytes of an input as choices. An input that ends too early chooses the first of everything.
+//! Reads the first bytes of an input as choices. If the input is too short, each choice is its first option.
 
 use vt_planner::{ClientCharset, LexOptions};
 use vt_wire::Capabilities;

@@ -1,4 +1,5 @@
-//! Commands of clients: frames are found by their lengths alone, and what is read is what was written.
+//! Checks client commands: frames are found by their lengths alone, and a command that is written parses back to the
+//! same value.
 
 use vt_wire::command::{Command, CommandByte, encode, encode_query};
 use vt_wire::packet::{
@@ -34,7 +35,7 @@ pub fn check(input: &[u8]) {
 fn frames(buffer: &[u8], limit_bytes: usize) {
     match whole(buffer, limit_bytes) {
         Ok(None) => {
-            assert_ne!(missing(buffer), 0, "whole, but not found");
+            assert_ne!(missing(buffer), 0, "a complete frame was not found");
             let mut more = buffer.to_vec();
             more.resize(buffer.len() + missing(buffer).min(1 << 16), 0);
             assert!(missing(&more) < missing(buffer) || more.len() == HEADER_LENGTH);

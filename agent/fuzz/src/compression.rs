@@ -1,4 +1,5 @@
-//! Compressed connections: frames are refused or unpacked to what they announce, and what is packed comes out as it went in.
+//! Checks compressed connections: a frame is rejected or decompresses to its declared length, and compressed data
+//! decompresses to the original.
 
 use vt_wire::Capabilities;
 use vt_wire::compression::{Algorithm, Compression, FRAME_HEADER_LENGTH};
@@ -88,7 +89,7 @@ fn round_trip(algorithm: Algorithm, plain: &[u8], cuts: Cuts) -> Vec<u8> {
         }
     }
     assert_eq!(at, wire.len());
-    assert!(out == plain, "something else comes out");
+    assert!(out == plain, "the decompressed data differs from the input");
     wire
 }
 
@@ -125,7 +126,7 @@ fn numbers(algorithm: Algorithm, plain: &[u8], cuts: Cuts, read_sequence: u8) {
     while let Some(length) = decode(&mut reader, &wire[at..], &mut out) {
         at += length;
     }
-    assert!(out == expected, "packets are numbered otherwise");
+    assert!(out == expected, "packets have the wrong sequence ids");
 }
 
 /// The packets numbered one after another, and whether the last of them is whole.

@@ -1,4 +1,4 @@
-//! The same text with other constants, blanks and comments: token by token, so that all else stays what it is.
+//! Rewrites SQL with other constants, whitespace and comments. It works token by token, so that nothing else changes.
 
 use vt_planner::{LexOptions, Lexer, Token, TokenKind};
 

@@ -1,6 +1,7 @@
-//! Keys of texts: the same for texts that differ in constants, blanks and comments, another where a word differs.
+//! Checks statement keys: they are equal for statements that differ only in constants, whitespace and comments, and
+//! differ if a word differs.
 //!
-//! A key is not itself read as SQL: blanks between signs are gone from it, so that `/ *` seems to open a comment.
+//! A key is never parsed as SQL: it has no spaces between operators, so `/ *` would look like the start of a comment.
 
 use vt_planner::{LexOptions, Lexer, TokenKind, append_key};
 

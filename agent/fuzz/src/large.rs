@@ -1,4 +1,5 @@
-//! Packets of 16 MiB and those that continue them. Only headers and first bytes are written: the rest stays zero, untouched.
+//! Checks packets of 16 MiB and their continuations. Only headers and first bytes are written; the rest stays zero and
+//! is never touched.
 
 use vt_wire::packet::{HEADER_LENGTH, Header, PAYLOAD_LENGTH_MAX, whole};
 use vt_wire::upload::UploadScanner;
@@ -124,7 +125,7 @@ impl Packets {
             assert_eq!(
                 wire[start + HEADER_LENGTH - 1],
                 expected.2,
-                "numbered otherwise"
+                "wrong sequence id"
             );
             expected = (
                 start + HEADER_LENGTH + length,

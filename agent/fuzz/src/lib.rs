@@ -1,9 +1,9 @@
-//! The promises of `vt-wire` and `vt-planner`, kept for any bytes: what `make fuzz` looks for holes in, and what the property
-//! tests ask.
+//! Invariants of `vt-wire` and `vt-planner` that must hold for any input. `make fuzz` and the property tests run these
+//! checks.
 //!
-//! Each check takes bytes: the first few choose (capabilities, character sets, places to cut), the rest is the matter. It panics
-//! where a promise is broken, and says nothing else. It knows the public face of both crates only, and reads nothing but its
-//! input.
+//! Each check takes bytes. The first few select options (capabilities, character sets, split points), and the rest is
+//! the data. A check panics if an invariant is violated, and has no other output. It uses only the public API of both
+//! crates, and reads nothing but its input.
 
 pub mod answers;
 pub mod binlogs;

@@ -1,4 +1,4 @@
-//! The connection phase: what is read and written again is read as the same.
+//! Checks the packets of the connection phase: parsing, writing and parsing again gives the same value.
 
 use vt_wire::auth::Nonce;
 use vt_wire::handshake::{

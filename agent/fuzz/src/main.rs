@@ -1,5 +1,5 @@
-//! One of the checks as a target of libFuzzer. VT_FUZZ_TARGET names it; VT_FUZZ_SEEDS=FOLDER writes the seeds of all of them
-//! there instead, with their dictionaries, and prints their names.
+//! Runs one check as a libFuzzer target, which VT_FUZZ_TARGET names. With VT_FUZZ_SEEDS=FOLDER it instead writes the
+//! seeds and dictionaries of all targets to that folder, and prints the names of the targets.
 
 #![no_main]
 

@@ -1,4 +1,5 @@
-//! Prepared statements and query attributes: parameters are cut into parts that give the whole again, attributes are passed over.
+//! Checks prepared statements and query attributes: the parts of the parameters add up to the input, and attributes are
+//! skipped correctly.
 
 use vt_wire::attributes::{self, null_bitmap_length};
 use vt_wire::command::{Command, CommandByte, encode};
@@ -71,7 +72,7 @@ fn parameters(bytes: &[u8], prepared: u16, flags: u8, capabilities: Capabilities
         assert_eq!(
             found.with_types(types),
             bytes,
-            "the parts are not the whole"
+            "the parts do not add up to the input"
         );
     }
     // The types of another execution: its own, or made up.

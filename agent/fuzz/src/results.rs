@@ -1,4 +1,5 @@
-//! Small results of text: what is read is what was written, and the scanner finds their ends and counts their rows.
+//! Checks small text result sets: they parse back to what was written, and the scanner finds their end and counts their
+//! rows.
 
 use vt_wire::packet::put_packet;
 use vt_wire::result_set::{Column, TextResult};
@@ -64,7 +65,7 @@ fn follow(results: &[TextResult], capabilities: Capabilities) {
         let parsed = TextResult::parse(&wire[start..], capabilities);
         assert_eq!(parsed.as_ref(), Ok(result));
         let cut = TextResult::parse(&wire[start..wire.len() - 1], capabilities);
-        assert!(cut.is_err(), "half of it is taken for the whole");
+        assert!(cut.is_err(), "a partial result was accepted as complete");
     }
     let length = wire.len();
     put_packet(&mut wire, 0, b"what does not belong to it");
@@ -74,7 +75,7 @@ fn follow(results: &[TextResult], capabilities: Capabilities) {
     while !scanner.is_done() {
         match scanner.feed(&wire[at..]) {
             Ok(step) if step.consumed > 0 => at += step.consumed,
-            other => panic!("the scanner stands at {at} of {length}: {other:?}"),
+            other => panic!("the scanner stopped at {at} of {length}: {other:?}"),
         }
     }
     assert_eq!(at, length);

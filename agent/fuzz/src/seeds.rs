@@ -1,4 +1,5 @@
-//! Inputs that are near what servers and clients send: built by the crates' own writers, behind the choices of their check.
+//! Seed inputs that resemble real traffic. They are built by the crates' own writers, and prefixed with the choice
+//! bytes of their check.
 
 use vt_wire::auth::Nonce;
 use vt_wire::command::{CommandByte, encode, encode_query};

@@ -1,4 +1,5 @@
-//! What ends an answer, and what it says of the session: read, written and read again is the same; items can be picked.
+//! Checks the packets that end a response, and their session state: parsing, writing and parsing again gives the same
+//! value, and single items can be extracted.
 
 use vt_wire::response::{EOF_BYTE, EofPacket, ErrPacket, OK_BYTE, OkPacket};
 use vt_wire::session_track::{SessionChange, SessionChanges, wanted};
@@ -71,7 +72,7 @@ fn session_state(block: &[u8], kinds: u8) {
     let broken = all.iter().position(Result::is_err);
     assert!(
         broken.is_none_or(|place| place + 1 == all.len()),
-        "goes on behind a broken item"
+        "continues after a malformed item"
     );
 
     let picked: Vec<_> = all

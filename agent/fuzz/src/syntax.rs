@@ -1,5 +1,5 @@
-//! Trees of queries: nodes lie inside of each other in the order of the text, no deeper than is promised, and say the same as the
-//! classifier. Whatever the text is, names are looked for without end or panic.
+//! Checks parse trees: nodes are nested in source order, stay within the depth limit, and agree with the classifier.
+//! Name resolution terminates without a panic for any input.
 
 use vt_planner::syntax::names::{Names, Owner, Value};
 use vt_planner::syntax::{HEIGHT_MAX, Modes, NodeId, NodeKind, Problem, Tree, parse_from};

@@ -1,4 +1,5 @@
-//! SQL texts: tokens and statements cover them without gap and overlap, and what a statement is does not hang on its constants.
+//! Checks the lexer and classifier: tokens and statements cover the SQL without gaps or overlaps, and a statement's
+//! classification does not depend on its constants.
 
 use vt_planner::{
     Kind, LexOptions, Lexer, Plan, Span, Statement, Token, TokenKind, Traits, classify,
@@ -160,7 +161,7 @@ fn ranges_are_of_the_statement(
         let token = tokens.iter().find(|token| token.span == *schema);
         assert!(
             token.is_some_and(|token| token.kind.is_name()),
-            "{schema:?} is no name"
+            "{schema:?} is not a name"
         );
         let name = schema.name_of(sql);
         assert!(name.len() <= schema.end - schema.start);

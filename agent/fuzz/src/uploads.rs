@@ -1,4 +1,4 @@
-//! Files that clients send: their packets are numbered anew in whatever pieces they come, up to the empty one.
+//! Checks the upload of LOAD DATA LOCAL: packets are renumbered up to the final empty one, however the input is split.
 
 use vt_wire::packet::{HEADER_LENGTH, Header};
 use vt_wire::upload::UploadScanner;
@@ -21,7 +21,10 @@ pub fn check(input: &[u8]) {
         scanner.is_done(),
         scanner.reply_sequence(),
     );
-    assert_eq!(told, in_pieces, "pieces matter");
+    assert_eq!(
+        told, in_pieces,
+        "the result depends on how the input is split"
+    );
     assert_eq!(told, by_headers(bytes, sequence));
 }
 

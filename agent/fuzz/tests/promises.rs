@@ -1,5 +1,5 @@
-//! Every check on random bytes, on inputs near real ones, and on SQL glued together from pieces. What takes longer to find is
-//! looked for by `make fuzz`.
+//! Runs every check on random bytes, on inputs close to real ones, and on SQL assembled from fragments. `make fuzz`
+//! searches for failures that take longer to find.
 
 use proptest::collection::vec;
 use proptest::prelude::*;

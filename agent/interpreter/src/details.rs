@@ -1,4 +1,4 @@
-//! Reads what [`Details`] holds of a table.
+//! Reads the [`Details`] of a table from the servers.
 
 use vt_planner::sharding::{Details, Refusal, View};
 
@@ -35,7 +35,7 @@ pub async fn read<S: Servers>(
         let unread = || {
             let name = String::from_utf8_lossy(table);
             Refusal::Construct(format!(
-                "the view {name}, whose definition the router cannot read; use its query"
+                "the view {name}, whose definition the router cannot parse; run the view's query directly"
             ))
         };
         details.view = Some(View::read(&shown, &shard.schema, keyspace).ok_or_else(unread)?);

@@ -1,8 +1,10 @@
-//! Runs the plans of `vt_planner::sharding` against [`Servers`]. The router implements that trait with its connections and
-//! transactions, and the differential test with a single mysqld, so both run the same code. This crate does no I/O itself.
+//! Runs the plans of `vt_planner::sharding` against [`Servers`]. The router implements that trait with its connections
+//! and transactions, and the differential test with a single mysqld, so both run the same code. This crate does no I/O
+//! itself.
 //!
-//! A statement takes two calls. [`prepare`] plans it, answers the planner's questions and fetches the rows that one server needs
-//! from another. The caller then sends a query's parts and passes their rows on, or gives a write to [`run_steps`].
+//! A statement takes two calls. [`prepare`] plans it, answers the planner's questions and fetches the rows that one
+//! server needs from another. The caller then sends a query's parts and passes their rows on, or gives a write to
+//! [`run_steps`].
 
 mod details;
 mod prepare;

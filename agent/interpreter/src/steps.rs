@@ -1,4 +1,4 @@
-//! Runs the steps of a write one after the other, and adds up their results. Each kind of step has its one arm in [`run_step`].
+//! Runs the steps of a write in order, and adds up their results. [`run_step`] has one match arm for each kind of step.
 
 use vt_planner::sharding::{NewIds, Part, Refusal, Route, Step, StepKind, qualified, quoted};
 

@@ -1,5 +1,6 @@
-//! The words that may stand before a parenthesis in a query without being a stored function: MySQL's own functions (one
-//! of them comes with a component), keywords and types. Whatever else is called may be a stored or loadable function, which may write.
+//! The words that can precede a parenthesis in a query without being a stored function: MySQL's built-in functions (one
+//! of them comes from a component), keywords and types. Any other call may be a stored or loadable function, which may
+//! write.
 
 macro_rules! names {
     ($($name:ident)*) => {

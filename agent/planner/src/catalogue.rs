@@ -1,6 +1,6 @@
-//! What a sharded keyspace says of itself. Each shard is a schema of its own; clients know one, which has the keyspace's name.
-//! One shard answers what they ask of `information_schema` and by SHOW, with a text in which the keyspace's name is its own,
-//! and [`Renames`] turns names back in the answer.
+//! Schema metadata of a sharded keyspace. Each shard is a separate schema, but clients see one schema with the
+//! keyspace's name. One shard answers their SHOW statements and `information_schema` queries: the statement is
+//! rewritten to use that shard's schema name, and [`Renames`] changes the names back in the result.
 //!
 //! ```
 //! use vt_planner::LexOptions;
@@ -101,7 +101,7 @@ pub fn rewrite<'a>(
             query::rewrite(sql, 0, options, modes, place)?
         }
         Kind::Set(_) | Kind::Do if contains(sql, b"information_schema") => {
-            let what = "information_schema in SET and DO; read it by SELECT .. INTO";
+            let what = "information_schema in SET or DO; use SELECT ... INTO";
             return Err(Refusal::Construct(what.to_owned()));
         }
         Kind::Set(_) | Kind::Do => show::with_name(sql, options, place, &statement),

@@ -1,7 +1,8 @@
-//! What the texts of a schema change may be: DDL of one schema, with the settings of their own session that dumps bring along.
+//! Checks the statements of a schema change. Allowed are DDL for one schema and the session settings that dumps
+//! contain.
 //!
-//! All are read before the first one runs. A text that writes rows, leaves the binary log or names another schema would do harm that only
-//! a failover or another keyspace shows.
+//! All statements are checked before the first one runs. A statement that writes rows, bypasses the binary log or names
+//! another schema would cause damage that appears only after a failover, or in another keyspace.
 
 use crate::classify::classify;
 use crate::options::LexOptions;
@@ -28,13 +29,17 @@ pub enum ChangeReason {
         "it writes rows; load a dump with `vtctl keyspace import KEYSPACE FILE`, other rows with `mysql KEYSPACE < FILE`"
     )]
     Rows,
-    #[error("it names the schema {0}, and a change is for one keyspace; apply the rest to its own")]
+    #[error(
+        "it names the schema {0}, but a schema change applies to one keyspace; apply that statement to its own keyspace"
+    )]
     OtherSchema(String),
     #[error(
         "it changes a server's settings or what is written to its binary log; mysqldump leaves that out with --set-gtid-purged=OFF"
     )]
     Settings,
-    #[error("another statement stands behind it in the same text")]
+    #[error(
+        "it is followed by another statement in the same string; pass each statement separately"
+    )]
     Several,
     #[error("it changes no table; run it through a router")]
     NoChange,

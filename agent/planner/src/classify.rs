@@ -1,5 +1,6 @@
-//! From text to [`Statement`]: the head says the kind, one walk over the body finds traits, schema names and the end.
-//! Never rejects anything: what it does not know is `Kind::Other` and the server's to judge.
+//! Classifies SQL as a [`Statement`]. The first words give the kind; one pass over the rest finds the traits, the
+//! schema names and the end. Nothing is rejected: an unknown statement is `Kind::Other`, and the server decides whether
+//! it is valid.
 
 mod body;
 mod definition;

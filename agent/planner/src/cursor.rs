@@ -1,4 +1,4 @@
-//! The meaningful tokens of one text, each with its keyword: what the classifier walks over. Never allocates.
+//! Iterates over the significant tokens of a statement, each with its keyword, for the classifier. Never allocates.
 
 use crate::keyword::{Keyword, keyword};
 use crate::lexer::Lexer;

@@ -1,4 +1,5 @@
-//! CREATE and ALTER TABLE that ask for MyISAM, rewritten for InnoDB. Installers name MyISAM for its FULLTEXT indexes, which InnoDB has too.
+//! CREATE and ALTER TABLE that ask for MyISAM, rewritten for InnoDB. Installers name MyISAM for its FULLTEXT indexes,
+//! which InnoDB has too.
 
 use crate::classify::statements;
 use crate::cursor::{Cursor, Item};

@@ -1,5 +1,5 @@
-//! The literal-free form of a text: the key of plan caches and of digests. Two texts with the same key differ in nothing
-//! but constants, comments and blanks. It is never sent to a server.
+//! Computes the literal-free form of a statement, which is the key for plan caches and digests. Two statements with the
+//! same key differ only in constants, comments and whitespace. The key is never sent to a server.
 
 use crate::lexer::Lexer;
 use crate::options::LexOptions;

@@ -1,4 +1,4 @@
-//! The words that decide what a statement is. Words that decide nothing are `Keyword::None`; no grammar lives here.
+//! The keywords that the classifier needs. Every other word is `Keyword::None`. This module has no grammar.
 
 /// Longer words are never keywords of ours.
 const LENGTH_MAX: usize = 24;

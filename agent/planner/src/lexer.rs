@@ -1,6 +1,6 @@
-//! SQL text into tokens, byte by byte, by the rules of MySQL's own lexer. Every byte of the input belongs to exactly
-//! one token; text that MySQL would refuse (an open string, an open comment) still yields tokens, up to the end.
-//! Never allocates, never decodes characters, never fails.
+//! Splits SQL into tokens by the rules of MySQL's lexer. Every input byte belongs to exactly one token. Input that
+//! MySQL would reject, such as an unterminated string or comment, is still tokenized to its end. Never allocates,
+//! decodes characters or fails.
 
 use crate::options::{ClientCharset, LexOptions};
 use crate::token::{Span, Token, TokenKind};

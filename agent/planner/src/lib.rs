@@ -29,27 +29,29 @@
 //! assert_eq!(Plan::unsharded(&statement), Plan::Forward(Access::Read));
 //! ```
 //!
-//! - [`classify`] reads the first statement of a text, [`statements`] all of them. A text has several when
-//!   [`Statement::rest`] is set; the traits that matter are then those of all of them together.
+//! - [`classify`] reads the first statement of a query, [`statements`] all of them. A query has several when
+//!   [`Statement::rest`] is set; the traits of all of them then apply together.
 //! - [`Statement`]: [`Statement::kind`] with its operands ([`Kind::Set`] has the assignments, [`Kind::Use`] the name),
-//!   [`Statement::traits`] (what pins, what looks back, what commits), [`Statement::schemas`] (where a schema is named,
-//!   as ranges that can be cut out and replaced).
+//!   [`Statement::traits`] (such as pinning a connection, reading the previous result, committing),
+//!   [`Statement::schemas`] (where a schema is named, as ranges that can be cut out and replaced).
 //! - [`Plan::unsharded`] says what to do with it in an unsharded keyspace; [`Plan`] is `Copy`
 //!   and its `Display` is the EXPLAIN text. Refusals are [`Unsupported`], with
 //!   MySQL's error code, SQLSTATE and message.
-//! - [`check_change`] says whether the texts of a schema change may run.
-//! - [`append_key`] writes the literal-free key of a text for plan caches and digests.
-//! - [`find_traceparent`] finds the trace that a client names in a comment, [`summarize`] says a text in a few words.
+//! - [`check_change`] checks whether the statements of a schema change may run.
+//! - [`append_key`] writes the literal-free key of a statement for plan caches and digests.
+//! - [`find_traceparent`] finds the trace that a client names in a comment.
+//! - [`summarize`] describes a statement in a few words.
 //! - [`value`] reads a value of any type from one server and writes it for another.
 //! - [`Lexer`] gives the raw tokens; together they cover every byte of the text.
 //!
-//! Ranges ([`Span`]) always count from the start of the text that was given, also for its later statements.
+//! Ranges ([`Span`]) always count from the start of the text that was given, even for its later statements.
 //! `Span::name_of` gives a name without its quotes.
 //!
-//! # What the options must follow
+//! # Lexer options
 //!
-//! `character_set_client` ([`ClientCharset::from_name`]), `sql_mode` ([`LexOptions::with_sql_mode`]) and, where all
-//! servers have the same, their version. All three belong into the key of every cache.
+//! The options must match the session's `character_set_client` ([`ClientCharset::from_name`]), `sql_mode`
+//! ([`LexOptions::with_sql_mode`]) and, if all servers run the same version, that version. All three must be part of
+//! every cache key.
 
 mod builtin;
 pub mod catalogue;

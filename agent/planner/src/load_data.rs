@@ -1,5 +1,5 @@
-//! LOAD DATA LOCAL in a sharded keyspace. The router reads the file and turns its rows into INSERT statements, which it plans like
-//! any other.
+//! LOAD DATA LOCAL in a sharded keyspace. The router reads the file and turns its rows into INSERT statements, which it
+//! plans like any other.
 
 mod fields;
 
@@ -125,7 +125,9 @@ impl Parser<'_> {
         match self.string()?[..] {
             [] => Ok(None),
             [byte] => Ok(Some(byte)),
-            _ => refuse("with more than one byte in ENCLOSED BY or ESCAPED BY"),
+            _ => refuse(
+                "with more than one byte in ENCLOSED BY or ESCAPED BY; use a single-byte character",
+            ),
         }
     }
 
@@ -238,13 +240,15 @@ impl LoadData {
             false => (None, first),
         };
         if parser.accept("PARTITION") {
-            return refuse("with PARTITION; leave it out");
+            return refuse("with PARTITION; remove that clause");
         }
         let has_charset = parser.accept("CHARACTER SET") || parser.accept("CHARSET");
         let charset = has_charset.then(|| parser.name()).transpose()?;
         let format = parser.format()?;
         if format.field_end == format.line_end {
-            return refuse("with the same terminator for fields and lines; end lines with another");
+            return refuse(
+                "with the same terminator for fields and lines; use different terminators",
+            );
         }
         let mut lines_to_skip = 0;
         if parser.accept("IGNORE") {

@@ -1,4 +1,4 @@
-//! What a session's settings change in the reading of its SQL text. Plain data; never reads a server.
+//! The session settings that affect how SQL is tokenized. Plain data; never queries a server.
 
 /// The classes of client character sets whose text is read alike.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]

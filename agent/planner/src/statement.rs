@@ -1,5 +1,5 @@
-//! What is known of a statement after one pass over its tokens: its kind, its traits, the schemas it names. Everything
-//! points into the text by ranges. Never holds a copy of the statement, never knows tables or columns.
+//! The result of one pass over a statement's tokens: its kind, its traits and the schemas that it names. All of it
+//! refers to the SQL by byte ranges. It holds no copy of the statement, and has no information about tables or columns.
 
 use crate::token::Span;
 use crate::traits::Traits;

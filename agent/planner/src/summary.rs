@@ -1,5 +1,5 @@
-//! A text in a few words: what it does and to which tables, as OpenTelemetry names spans of databases (`SELECT orders
-//! customers`). It never shows a literal, and is for people: nothing is decided by it.
+//! Summarizes a statement by its operation and tables, as OpenTelemetry names database spans
+//! (`SELECT orders customers`). A summary never contains a literal. It is only for display; no decision depends on it.
 
 use crate::lexer::Lexer;
 use crate::options::LexOptions;

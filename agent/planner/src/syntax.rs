@@ -1,5 +1,5 @@
-//! The trees of queries: SELECT, INSERT, REPLACE, UPDATE and DELETE, as MySQL groups them. Never changes or prints a
-//! text: what a planner wants otherwise it cuts out by its range and replaces.
+//! Parses SELECT, INSERT, REPLACE, UPDATE and DELETE into trees, with MySQL's precedence. A tree is never modified or
+//! printed as SQL: the planner rewrites a statement by replacing byte ranges of the original.
 //!
 //! ```
 //! use vt_planner::LexOptions;
@@ -11,8 +11,8 @@
 //! assert_eq!(tree.span(table).of(sql), b"t");
 //! ```
 //!
-//! It does not say whether a server takes the statement: names, types and much of what is rare are left to that. Where it
-//! gives a tree, the server reads the text in the same way.
+//! The parser does not decide whether a statement is valid: the server checks names, types and many rare constructs. If
+//! the parser returns a tree, the server parses the statement in the same way.
 
 mod error;
 mod expression;

@@ -1,4 +1,4 @@
-//! Tokens as byte ranges of the text they came from. They own nothing and never copy.
+//! Tokens as byte ranges of the SQL that they came from. They own no data and never copy.
 
 use std::borrow::Cow;
 

@@ -1,6 +1,6 @@
-//! The trace that a client's statement belongs to, as W3C's `traceparent` names it, and where it stands in a text.
+//! Parses the W3C `traceparent` that names a statement's trace, and finds it in the SQL.
 //!
-//! It never draws an id and never decides what is traced.
+//! It never generates an id and never decides what is traced.
 
 use crate::lexer::Lexer;
 use crate::options::LexOptions;

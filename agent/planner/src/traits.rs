@@ -1,4 +1,4 @@
-//! A set of yes-or-no facts about a statement, in one word of memory. Says what is there, never what to do about it.
+//! A bit set of facts about a statement. It describes the statement, and does not decide how to handle it.
 
 use std::fmt;
 use std::ops::{BitOr, BitOrAssign};

@@ -1,12 +1,12 @@
-//! Every statement that the router refuses by itself, each with the MySQL error that its client sees. Nothing is
-//! refused anywhere else in this crate.
+//! The statements that the router refuses in every keyspace, each with the MySQL error that the client gets. Refusals
+//! that apply only to sharded keyspaces are [`crate::sharding::Refusal`].
 
 use crate::statement::{Assignment, Kind, Scope, Statement};
 use crate::traits::Traits;
 
 macro_rules! unsupported {
     ($($(#[$doc:meta])* $name:ident($code:literal, $state:literal, $message:literal),)*) => {
-        /// A refusal. Its code, SQLSTATE and message are stable: clients and tests may rely on them.
+        /// A refusal. Its code and SQLSTATE are stable: clients and tests may rely on them.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, thiserror::Error)]
         pub enum Unsupported {
             $($(#[$doc])* #[error($message)] $name,)*
@@ -34,10 +34,10 @@ macro_rules! unsupported {
 
 unsupported! {
     OpenVersionComment(1235, b"42000",
-        "The router cannot tell which servers run this version comment; write its code without it"),
+        "The router cannot determine which servers would run this version comment; write its SQL without the comment"),
     Unclear(1235, b"42000",
-        "The router cannot tell how a server reads this text; write 1.0 for 1.e, quote names that begin with $, put blanks behind -- \
-        and behind the version of /*!, and no query within more than 63 parentheses"),
+        "The router cannot determine how a server would parse this statement; write 1.0 instead of 1.e, quote names that begin with $, put a space after -- \
+        and after the version number of /*!, and nest no query in more than 63 parentheses"),
     /// The server would read a file of its own host under the router's account.
     LoadDataInfile(1227, b"42000",
         "The router does not let clients read files of a database host; use LOAD DATA LOCAL"),
@@ -51,23 +51,23 @@ unsupported! {
     DropDatabase(1235, b"42000",
         "The router does not support DROP DATABASE; drop a keyspace with: vtctl keyspace delete"),
     Account(1235, b"42000",
-        "The router does not support account statements; the coordinator keeps the users: vtctl user"),
+        "The router does not support account statements; manage users with: vtctl user"),
     Administration(1227, b"42000",
         "The router does not let clients administer a database host; the agents do that: see vtctl help"),
     FlushServer(1227, b"42000",
-        "The router does not support this FLUSH; leave it out: the agents administer the database hosts, and rights hold without it"),
+        "The router does not support this FLUSH; leave it out: the agents administer the database hosts, and privileges take effect without it"),
     /// No user's account at a server has the right, so advice to grant one would not help. mysqldump sends it by default.
     FlushTables(1227, b"42000",
-        "The router does not support FLUSH TABLES, whatever rights the user has; run mysqldump with --single-transaction \
+        "The router does not support FLUSH TABLES, whatever privileges the user has; run mysqldump with --single-transaction \
         --set-gtid-purged=OFF, and without --source-data, --lock-all-tables and --flush-logs"),
     LockInstance(1227, b"42000",
         "The router does not support LOCK INSTANCE; dump a keyspace with mysqldump --single-transaction"),
     /// CLONE copies the rows of InnoDB alone, so a server that was copied lacks all others.
     Engine(3161, b"HY000",
-        "The router does not let tables have another engine than InnoDB: copies of a server would lack their rows; leave ENGINE out, or make \
+        "The router allows only InnoDB tables: a clone of the server would lack the rows of other engines; leave ENGINE out, or create \
         a temporary table"),
     SetGlobal(1227, b"42000",
-        "The router does not let clients set global variables; the agents keep each server's configuration"),
+        "The router does not let clients set global variables; the agents manage each server's configuration"),
     /// mysqldump writes both lines by default for a server with GTIDs.
     SetOfDump(1227, b"42000",
         "The router does not let clients set sql_log_bin or gtid_purged: replicas would lack the rows; load a dump \
@@ -75,7 +75,7 @@ unsupported! {
     SetProtected(1227, b"42000",
         "The router does not let clients set this variable: replication and routing depend on it"),
     Acker(1227, b"42000",
-        "The router does not let clients acknowledge writes in place of a replica; set rpl_semi_sync_replica_enabled = OFF at yours"),
+        "The router does not let clients acknowledge writes in place of a replica; set rpl_semi_sync_replica_enabled = OFF on your replica"),
 }
 
 /// Session variables on which the safety of replication or of routing rests.

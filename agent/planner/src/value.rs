@@ -1,8 +1,10 @@
-//! The one way in which a value goes from one server to another: between replica sets, in the router's own INSERTs, and in restores.
+//! Copies a value exactly from one server to another. It is used between replica sets, in the router's own INSERTs, and
+//! in restores.
 //!
-//! A server's ordinary answer is not exact. It converts texts into `character_set_results`, rounds a FLOAT, and prints JSON without its
-//! types. So a value is read by the expression of [`Form::select`], whose result is bytes that no session variable changes. [`Form::read`]
-//! turns those into a [`Value`], and [`Value::literal`] into SQL that every session reads alike. What SQL cannot carry is [`Inexact`].
+//! A server's ordinary result is not exact: it converts strings to `character_set_results`, rounds a FLOAT, and prints
+//! JSON without its types. So a value is read with the expression of [`Form::select`], whose result is bytes that no
+//! session variable affects. [`Form::read`] turns those into a [`Value`], and [`Value::literal`] into SQL that means
+//! the same in every session. A value that SQL cannot express is [`Inexact`].
 
 mod json;
 
@@ -52,21 +54,23 @@ pub enum Value<'a> {
 /// Why a value cannot be carried.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Inexact {
-    #[error("a value that is longer than max_allowed_packet; raise that")]
+    #[error("a value that is longer than max_allowed_packet; raise that variable")]
     TooLong,
     #[error(
         "a date that this session's sql_mode would change; take NO_ZERO_DATE and NO_ZERO_IN_DATE out of sql_mode, and add ALLOW_INVALID_DATES"
     )]
     InvalidDate,
     #[error(
-        "a TIMESTAMP in the hour that this session's time zone has twice; use SET time_zone = '+00:00'"
+        "a TIMESTAMP in the hour that repeats when this session's time zone sets its clocks back; use SET time_zone = '+00:00'"
     )]
     AmbiguousTime,
     #[error(
         "JSON with a binary value of MySQL's type {0}, for which SQL has no literal; store such values as text, with TO_BASE64() or HEX()"
     )]
     OpaqueJson(String),
-    #[error("a value of another type than its column had a moment ago; try again")]
+    #[error(
+        "a value that does not match the column's type, which may just have changed; try again"
+    )]
     Unreadable,
 }
 

@@ -1,5 +1,6 @@
-//! From the values of a row to the shard it lies in, exactly as Vitess does it: rows that were sharded there stay where
-//! they are. Functions alone; a vindex that is a table is described and never read, and no shard is known here.
+//! Maps the values of a row to a keyspace id exactly as Vitess does, so that rows sharded by Vitess stay in their
+//! shards. Only functional vindexes are computed here. Lookup vindexes are described but never read, and shards are not
+//! known.
 //!
 //! ```
 //! use vt_planner::vindex::{Destination, Mapping, Params, Value, Vindex};

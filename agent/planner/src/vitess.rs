@@ -1,5 +1,5 @@
-//! What people type who come from Vitess: its own statements, targets and directives. They are read here, and answered as far as a
-//! vschema and a plan say the answer; who may ask, and what routers and servers are doing, is known elsewhere.
+//! Parses the statements, targets and directives that are specific to Vitess, and answers those that need only a
+//! vschema or a plan. Access checks and the state of routers and servers are handled by the caller.
 //!
 //! ```
 //! use vt_planner::LexOptions;

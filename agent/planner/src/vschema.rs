@@ -1,5 +1,6 @@
-//! How the tables of a keyspace lie in its shards, in the words of Vitess' vschema: read, judged, printed, changed by
-//! `ALTER VSCHEMA`, and made ready for a router. It keeps nothing and asks no server.
+//! The vschema, which describes in Vitess's format how the tables of a keyspace are sharded. This module parses,
+//! validates and prints it, applies `ALTER VSCHEMA`, and compiles it for a router. It stores nothing and queries no
+//! server.
 //!
 //! ```
 //! use vt_planner::vschema::Keyspace;

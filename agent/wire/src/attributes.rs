@@ -1,6 +1,6 @@
-//! Query attributes: named values that a client sends with a statement, in front of its text or behind its parameters.
+//! Query attributes: named values that a client sends with a statement, before its SQL or after its parameters.
 //!
-//! They are passed over and passed on; one may be looked up by its name, and nobody here knows any.
+//! They are skipped and forwarded unchanged. One can be looked up by name, but this module gives no name a meaning.
 
 use std::ops::Range;
 
@@ -26,7 +26,9 @@ fn read<'a>(
     let mut reader = Reader::new(arguments);
     let count = reader.lenenc()?;
     if reader.lenenc()? != 1 {
-        return Err(Malformed("query attributes in several sets"));
+        return Err(Malformed(
+            "query attributes whose parameter set count is not 1",
+        ));
     }
     if count == 0 {
         return Ok((None, reader.rest()));
@@ -107,7 +109,7 @@ pub(crate) fn take_value<'a>(reader: &mut Reader<'a>, kind: u16) -> Result<&'a [
         // DECIMAL; TIMESTAMP, DATE, TIME, DATETIME; VARCHAR, BIT, VECTOR; JSON and all texts and bytes
         0 | 7 | 10..=12 | 15 | 16 | 242 | 245..=255 => return reader.lenenc_bytes(),
         // Of NULL, INT24 and YEAR servers take a length in front. No client sends them as values.
-        _ => return Err(Malformed("a value of a type that has none")),
+        _ => return Err(Malformed("parameter value of an unsupported type")),
     };
     reader.take(length)
 }

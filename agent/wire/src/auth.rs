@@ -1,7 +1,7 @@
-//! Passwords on the wire: `mysql_native_password` and `caching_sha2_password`, both sides.
+//! Password authentication for client and server: `mysql_native_password` and `caching_sha2_password`.
 //!
-//! The server side holds double hashes only, so it can verify a client and never learns or keeps a
-//! password. RSA is not here: the shell encrypts what [`obfuscate`] returns.
+//! The server side holds only double hashes, so it can verify a client without storing a password. RSA is not
+//! implemented here: the caller encrypts what [`obfuscate`] returns.
 
 use sha1::Sha1;
 use sha2::{Digest, Sha256};

@@ -1,7 +1,7 @@
-//! Binary log files as sequences of events, without their contents.
+//! Reads a binary log file as a sequence of events.
 //!
-//! It reads headers, the format description and GTID events, and never rows or statements. It does
-//! no I/O: [`BinlogWalker`] says which bytes it wants next.
+//! It parses event headers, the format description and GTID events, but never rows or statements. It does no I/O:
+//! [`BinlogWalker`] tells the caller which bytes it needs next.
 
 pub mod request;
 pub mod stream;
@@ -61,7 +61,7 @@ pub enum BinlogError {
     Malformed { offset: u64, source: Malformed },
     #[error("event at offset {offset}: wrong checksum")]
     Checksum { offset: u64 },
-    #[error("event at offset {offset}: {length} bytes are more than an event of its type has")]
+    #[error("event at offset {offset}: {length} bytes is too long for an event of its type")]
     TooLong { offset: u64, length: usize },
 }
 

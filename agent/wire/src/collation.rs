@@ -1,6 +1,6 @@
-//! Names of the collations that clients ask for by number in their handshake.
+//! The names of the collations that clients request by number in the handshake.
 //!
-//! All up to 255 but those of UCS-2, UTF-16 and UTF-32, which no client may send.
+//! It covers all numbers up to 255 except those of UCS-2, UTF-16 and UTF-32, which clients may not use.
 
 /// The one that servers have where nobody configured another: utf8mb4_0900_ai_ci.
 pub const OF_SERVER: u8 = 255;

@@ -1,8 +1,8 @@
-//! Compressed connections: packets travel in frames of their own, without regard to where a packet ends.
+//! Compressed connections: packets are carried in frames whose boundaries are independent of packet boundaries.
 //!
-//! A frame has a header of seven bytes: its length, a sequence id of its own, and the length of what is packed in it, which is
-//! zero where packing did not pay. Where a server has flushed what it had to say, its packets count on from the number of its
-//! frames, and so do those of its clients; some of them insist on it.
+//! A frame has a seven-byte header: its length, its own sequence id, and the uncompressed length, which is zero if the
+//! content is not compressed. After a server flushes its output, its packet sequence ids continue from the frame
+//! sequence id. Clients do the same, and some of them require it.
 
 use std::io::{Read, Write};
 
@@ -138,7 +138,7 @@ impl Compression {
             let before = out.len();
             let unpacked = self.algorithm.unpack(body, unpacked_length, out);
             if unpacked.is_err() || out.len() - before != unpacked_length {
-                return Err(Malformed("a compressed frame that cannot be unpacked"));
+                return Err(Malformed("a compressed frame that cannot be decompressed"));
             }
         }
         self.read = sequence.wrapping_add(1);

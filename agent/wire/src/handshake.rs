@@ -1,6 +1,6 @@
-//! The connection phase, both roles: greeting, client's answer, request for TLS, authentication switch.
+//! The connection phase for client and server: greeting, handshake response, TLS request and authentication switch.
 //!
-//! It decides nothing about passwords (`auth` does) and never reads past one packet.
+//! Passwords are checked in `auth`. This module never reads beyond one packet.
 
 use crate::auth::{NONCE_LENGTH, Nonce};
 use crate::reader::{put_lenenc, put_lenenc_bytes, put_nul_bytes};

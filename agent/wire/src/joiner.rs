@@ -1,5 +1,5 @@
-//! Joins the answers to several statements into the one answer that a server gives to a query with all of them: packets are numbered
-//! through, and each result but the last says that more follow.
+//! Joins the responses to several statements into the single response that a server gives to a multi-statement query:
+//! sequence ids are consecutive, and each result but the last has the flag that more results follow.
 
 use crate::packet::{HEADER_LENGTH, Header};
 use crate::scanner::{Answer, Event, ResponseScanner};

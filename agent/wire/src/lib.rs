@@ -1,7 +1,7 @@
-//! MySQL packets and binlog events as bytes: what they say, how to build them, where an answer ends.
+//! Parses and builds MySQL packets and binary log events, and finds where a response ends.
 //!
-//! Pure: no sockets, no clock, no randomness (nonces are arguments). It never decodes rows, never
-//! assumes that text is UTF-8, and never panics on bytes that came from a peer.
+//! The crate is pure: no sockets, clock or randomness (nonces are arguments). It never decodes the rows that pass
+//! through the router, never assumes that text is UTF-8, and never panics on bytes from a peer.
 
 pub mod attributes;
 pub mod auth;

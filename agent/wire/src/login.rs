@@ -1,4 +1,4 @@
-//! The client's side of a login, packet by packet. RSA is not here: the shell encrypts what it is given.
+//! The client side of a login, packet by packet. RSA is not implemented here: the caller does the encryption.
 
 use thiserror::Error;
 
@@ -82,16 +82,16 @@ impl<'a> Login<'a> {
         self.packets += 1;
         if self.packets > PACKETS_MAX {
             return Err(LoginError::Protocol(
-                "the server does not come to an end of the authentication",
+                "the server did not finish authentication within the allowed number of packets",
             ));
         }
         Ok(match AuthPacket::parse(payload)? {
             AuthPacket::Ok => Next::Done,
             AuthPacket::Err(_) => return Err(LoginError::Refused),
             AuthPacket::Switch { plugin, nonce } => {
-                self.nonce = nonce
-                    .try_into()
-                    .map_err(|_| LoginError::Protocol("challenge of a wrong length"))?;
+                self.nonce = nonce.try_into().map_err(|_| {
+                    LoginError::Protocol("authentication challenge of the wrong length")
+                })?;
                 Next::Send(self.proof(plugin).ok_or(LoginError::Plugin)?)
             }
             AuthPacket::MoreData([auth::FAST_AUTH_OK]) => Next::Wait,

@@ -1,6 +1,7 @@
-//! Prepared statements: PREPARE_OK, and the statement id inside commands that carry one.
+//! Prepared statements: PREPARE_OK, and the statement id and parameters in commands.
 //!
-//! Parameter values pass as they are, unless a statement's text has to have them; a query attribute may be looked up by its name.
+//! Parameter values are forwarded unchanged, unless they must be written into the SQL. A query attribute can be looked
+//! up by name.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -67,7 +68,7 @@ pub fn replace_statement_id(payload: &mut [u8], statement_id: u32) -> Result<(),
     let place = payload
         .get_mut(STATEMENT_ID_OFFSET..)
         .and_then(|rest| rest.first_chunk_mut::<4>())
-        .ok_or(Malformed("no room for a statement id"))?;
+        .ok_or(Malformed("packet too short for a statement id"))?;
     *place = statement_id.to_le_bytes();
     Ok(())
 }
@@ -116,7 +117,11 @@ impl<'a> Parameters<'a> {
             0 => None,
             1 => Some(take_types(&mut reader, count, are_named)?),
             // Servers take types for anything but 0, and nobody sends it.
-            _ => return Err(Malformed("neither with types nor without")),
+            _ => {
+                return Err(Malformed(
+                    "the flag for new parameter types is neither 0 nor 1",
+                ));
+            }
         };
         Ok(Some(Self {
             count,

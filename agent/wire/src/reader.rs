@@ -36,7 +36,7 @@ impl<'a> Reader<'a> {
         let (head, tail) = self
             .bytes
             .split_at_checked(count)
-            .ok_or(Malformed("ends too early"))?;
+            .ok_or(Malformed("payload ends too early"))?;
         self.bytes = tail;
         Ok(head)
     }
@@ -45,7 +45,7 @@ impl<'a> Reader<'a> {
         let (head, tail) = self
             .bytes
             .split_first_chunk::<N>()
-            .ok_or(Malformed("ends too early"))?;
+            .ok_or(Malformed("payload ends too early"))?;
         self.bytes = tail;
         Ok(*head)
     }
@@ -92,7 +92,7 @@ impl<'a> Reader<'a> {
             .bytes
             .iter()
             .position(|byte| *byte == 0)
-            .ok_or(Malformed("string without its NUL"))?;
+            .ok_or(Malformed("string without a terminating NUL"))?;
         let text = self.take(end)?;
         self.take(1)?;
         Ok(text)

@@ -1,6 +1,6 @@
-//! OK, ERR and EOF packets: built and read.
+//! Builds and parses OK, ERR and EOF packets.
 //!
-//! It never decides whether a packet is one of them: that depends on where it stands (`scanner`).
+//! Whether a packet is one of these depends on its position in the response, which `scanner` tracks.
 
 use crate::error_code::ErrorCode;
 use crate::reader::{put_lenenc, put_lenenc_bytes};

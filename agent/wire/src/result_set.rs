@@ -1,6 +1,6 @@
-//! Small text results that the router answers by itself, and a reader for those it asks for.
+//! Writes the small text result sets that the router produces itself, and reads the results of its own queries.
 //!
-//! Never used on the pass-through path: rows of applications are not decoded.
+//! It is not used for forwarded results: the rows of applications are not decoded.
 
 use crate::packet::{HEADER_LENGTH, Header, put_packet};
 use crate::reader::{put_lenenc, put_lenenc_bytes};
@@ -146,7 +146,7 @@ impl TextResult {
         let mut packets = Payloads { rest: wire };
         let (count, has_definitions) = read_column_count(packets.next_payload()?, capabilities)?;
         if count > COLUMNS_MAX {
-            return Err(Malformed("more columns than a server has"));
+            return Err(Malformed("result with more columns than MySQL allows"));
         }
         let mut result = Self::default();
         if !has_definitions {
@@ -179,7 +179,7 @@ impl TextResult {
             let payload = packets.next_payload()?;
             match payload.first() {
                 Some(0xFE) => return Ok(result),
-                Some(0xFF) | None => return Err(Malformed("rows end in an error")),
+                Some(0xFF) | None => return Err(Malformed("result set ends with an error packet")),
                 Some(_) => result.rows.push(parse_row(payload, result.columns.len())?),
             }
         }

@@ -1,8 +1,8 @@
-//! Finds where an answer of a server ends, by packet headers and first bytes alone.
+//! Finds the end of a server's response from packet headers and first bytes alone.
 //!
-//! It is fed the bytes as they come and never decodes a row, never copies, never allocates. Packets are
-//! looked at when they are whole, so the caller keeps what was not consumed. Only those that are too long
-//! to wait for are passed over in pieces.
+//! It takes bytes as they arrive, and never decodes a row, copies or allocates. A packet is examined once it is
+//! complete, so the caller keeps the bytes that were not consumed. Only packets that are too long to buffer are skipped
+//! in pieces.
 
 use crate::error_code::ErrorCode;
 use crate::packet::{HEADER_LENGTH, Header, PAYLOAD_LENGTH_MAX};
@@ -306,7 +306,7 @@ impl ResponseScanner {
                 Ok(None)
             }
             (State::Prepare, OK_BYTE) => self.begin_definitions(payload).map(Some),
-            _ => Err(Malformed("a packet that its place does not allow")),
+            _ => Err(Malformed("unexpected packet at this point of the response")),
         }
     }
 

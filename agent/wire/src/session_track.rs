@@ -1,6 +1,6 @@
-//! Session tracker items in OK packets: what the server says that changed in a session.
+//! The session tracker items in OK packets, by which a server reports changes of session state.
 //!
-//! It never keeps state; the router's session does.
+//! This module keeps no state; the router's session does.
 
 use crate::{Malformed, Reader};
 

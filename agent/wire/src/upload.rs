@@ -1,6 +1,7 @@
-//! LOAD DATA LOCAL: the file that a client sends when the server asks for it, up to the empty packet that ends it.
+//! LOAD DATA LOCAL: the file that a client sends at the server's request, up to the empty packet that ends it.
 //!
-//! Its packets are passed on in any pieces, with sequence ids as the server expects them; their bytes are not looked at.
+//! Its packets are forwarded in pieces of any size, with the sequence ids that the server expects. Their content is not
+//! examined.
 
 use crate::packet::{HEADER_LENGTH, Header, PAYLOAD_LENGTH_MAX};
 

@@ -1,4 +1,4 @@
-//! Values of the binary protocol as a client sends them with a prepared statement, made readable.
+//! Decodes the binary-protocol values that a client sends as parameters of a prepared statement.
 
 use std::collections::BTreeMap;
 
@@ -57,7 +57,7 @@ pub(crate) fn read(
 }
 
 fn decode(kind: u16, bytes: &[u8]) -> Result<Value, Malformed> {
-    const WRONG: Malformed = Malformed("a value of another length than its type");
+    const WRONG: Malformed = Malformed("parameter value whose length does not match its type");
     let is_unsigned = kind & UNSIGNED != 0;
     let integer = |signed: Option<i64>, unsigned: Option<u64>| match is_unsigned {
         true => unsigned.map(Value::Unsigned).ok_or(WRONG),

@@ -1,4 +1,5 @@
-//! The statements that Vitess' planner is tested with, run on tables made for each: on one schema with all rows, and by our plan.
+//! Runs the statements from Vitess's planner tests on tables created for each one: once on a schema with all rows, and
+//! once with our plan.
 
 mod applications;
 mod court;

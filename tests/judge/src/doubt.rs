@@ -1,5 +1,5 @@
-//! What one server itself answers in more than one way: the first of equal texts in a group, or ties of an order. Copies of the tables with
-//! their rows in other orders tell.
+//! Detects results that are not deterministic even on one server, such as which of equal strings represents a group, or
+//! the order of ties. It compares with copies of the tables whose rows are in other orders.
 
 use anyhow::Result;
 use mysql_async::Conn;

@@ -1,4 +1,4 @@
-//! Statements of a seed over tables of the same seed.
+//! Generates tables and statements from one seed.
 
 mod change;
 mod court;

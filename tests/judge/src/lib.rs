@@ -1,5 +1,6 @@
-//! A judge of the planner: the same rows lie in one schema and in shards, and a statement has to have the same answer from both. One server
-//! has them all; the shards are only said to lie on several, and nothing may read what would lie on another one.
+//! The differential test of the planner. The same rows are stored in one schema and in shards, and a statement must
+//! give the same result on both. One server holds all of them. The shards are only nominally on several replica sets,
+//! and a statement for one set must not read the shards of another.
 
 pub mod cases;
 pub mod command;

@@ -1,4 +1,4 @@
-//! `judge generate` and `judge cases`: is what routers answer over shards what one server answers?
+//! `judge generate` and `judge cases`: check that statements give the same results on shards as on one server.
 
 use std::process::ExitCode;
 

@@ -1,4 +1,5 @@
-//! The router's interpreter on a single mysqld, which has the shards of all replica sets. Writes need a transaction around them.
+//! The router's interpreter on a single mysqld, which has the shards of all replica sets. Writes need a transaction
+//! around them.
 
 use std::collections::BTreeSet;
 

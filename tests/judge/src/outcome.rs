@@ -1,4 +1,4 @@
-//! What a client sees of a statement.
+//! The result of a statement as a client sees it.
 
 use std::fmt;
 

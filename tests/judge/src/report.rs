@@ -1,4 +1,4 @@
-//! What came of many statements.
+//! Counts and prints the outcomes of many statements.
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -1,4 +1,5 @@
-//! A table with a column of every type, and rows of its extreme values and of random ones. Whatever carries values is tested with it.
+//! A table with a column of every type, filled with extreme and random values. All code that copies values is tested
+//! with it.
 
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};

@@ -1,5 +1,6 @@
-//! Generated changes of tables, vschema, triggers and views, between the writes of two sessions. They go through a real router and to
-//! one server. After each step, both sessions must find every row by each of its columns, as on that server.
+//! Generated changes of tables, vschema, triggers and views, between the writes of two sessions. They go through a real
+//! router and to one server. After each step, both sessions must find every row by each of its columns, as on that
+//! server.
 
 mod definitions;
 mod sessions;

@@ -1,4 +1,4 @@
-//! One mysqld for everything: the same rows whole and in shards, however many servers those are said to lie on.
+//! The single mysqld that holds the unsharded rows and all shards, however many replica sets the test simulates.
 
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};

@@ -1,4 +1,5 @@
-//! Makes a statement smaller as long as it stays wrong: clauses and items are left out, expressions give way to a part of theirs.
+//! Shrinks a failing statement for as long as it still fails: it removes clauses and items, and replaces expressions by
+//! their parts.
 
 use vt_planner::syntax::{Modes, NodeId, NodeKind, Tree, parse};
 use vt_planner::{LexOptions, Span};

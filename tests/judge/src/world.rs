@@ -1,4 +1,5 @@
-//! Keyspaces as a router knows them, all on one server. The schema with a keyspace's own name has all rows; the shards are others.
+//! Keyspaces as a router sees them, all on one server. The schema with the keyspace's name has all rows, and each shard
+//! is another schema.
 
 use std::collections::BTreeMap;
 

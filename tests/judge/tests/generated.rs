@@ -1,4 +1,5 @@
-//! Generated statements have the answers of one server over 2, 4 and 16 shards, on one replica set and on two. `make judge` plays more.
+//! Generated statements give the same results as one server on 2, 4 and 16 shards, on one replica set and on two.
+//! `make judge` runs more of them.
 
 use std::time::Duration;
 

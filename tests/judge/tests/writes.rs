@@ -1,4 +1,5 @@
-//! What generated statements cannot show of writes: the rows that they lock, the snapshot that they read, and the plan that they get.
+//! Tests the aspects of writes that generated statements cannot check: the rows that they lock, the snapshot that they
+//! read, and their plan.
 
 use anyhow::{Context, Result};
 use mysql_async::prelude::Queryable;

@@ -1,5 +1,5 @@
-//! A small filesystem of one host: ext4 in a file, mounted in the mount namespace of this process. It can be filled, frozen,
-//! and made to forget what was not synced, as by a power cut.
+//! The disk of one host: ext4 in a file, mounted in this process's mount namespace. It can be filled, frozen, and made
+//! to lose unsynced data as in a power failure.
 
 use std::{
     fs::{self, File},

@@ -1,5 +1,5 @@
-//! The directory of a run: gone after a good one, kept without its disks after a bad one, and taken away by the next run if this
-//! one was killed.
+//! The directory of a run. It is removed after success, kept without its disk images after a failure, and removed by
+//! the next run if this one was killed.
 
 use std::{
     fs,

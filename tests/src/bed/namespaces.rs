@@ -1,4 +1,4 @@
-//! Namespaces for mounts, network and processes in which a run can do what it likes: they end with it, and take everything along.
+//! Mount, network and PID namespaces that isolate a run. They end with the run, together with everything in them.
 
 use std::{
     io,

@@ -1,5 +1,5 @@
-//! One bridge, one network namespace per host, and the ways to cut between them: packets vanish, nobody gets a reset. Lives in
-//! the network namespace of this process, where the clients are, and vanishes with it.
+//! One bridge, one network namespace per host, and partitions between them that drop packets without sending a reset.
+//! The bridge is in this process's network namespace, where the clients run, and disappears with it.
 
 use super::shell::{run, run_on};
 

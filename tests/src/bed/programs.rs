@@ -1,4 +1,4 @@
-//! Where the programs lie that are tried.
+//! Locates the programs under test.
 
 use std::{env, path::PathBuf};
 

@@ -1,5 +1,5 @@
-//! Runs the machine's own programs (ip, nft, mount, ...) and turns what they complain about into an error. Never waits for long
-//! ones: what is run here answers at once.
+//! Runs system programs (ip, nft, mount, ...) and turns their failures into errors. It is only for commands that return
+//! at once.
 
 use std::{
     ffi::OsStr,

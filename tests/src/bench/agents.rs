@@ -1,4 +1,4 @@
-//! What an agent does when it registers its tablet: one report, and again until it is answered.
+//! Registers a tablet as an agent does: it repeats one report until it is answered.
 
 use std::time::Duration;
 

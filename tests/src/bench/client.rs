@@ -1,4 +1,5 @@
-//! What a benchmark asks of either system. Both sides are tonic clients of one design, so that the client costs the same.
+//! The operations that a benchmark runs on either system. Both clients use tonic and have the same design, so that
+//! their overhead is equal.
 
 use std::{fmt, net::SocketAddr, time::Duration};
 

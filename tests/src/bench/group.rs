@@ -1,4 +1,4 @@
-//! Three members of one system on free loopback ports. Ends by pid what it started, also when a benchmark fails.
+//! Starts three members of one system on free loopback ports. It stops them by pid, even if a benchmark fails.
 
 use std::{
     fs::{self, File},

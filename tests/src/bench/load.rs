@@ -1,4 +1,5 @@
-//! Closed-loop load: each client asks, waits for the answer and asks again. Measures a window after a warm-up.
+//! Closed-loop load: each client sends a request, waits for the response and sends the next. It measures an interval
+//! after a warm-up.
 
 use std::{
     sync::{

@@ -1,4 +1,4 @@
-//! What the system says about a process: processor time, memory. Reads /proc and nothing else.
+//! Reads the CPU time and memory of a process from /proc.
 
 use std::fs;
 

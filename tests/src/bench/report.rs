@@ -1,4 +1,4 @@
-//! Figures into a table, into ratios with goals, into a file. Measures nothing.
+//! Formats measurements as a table and as ratios with their goals, and writes them to a file.
 
 use std::{fs, path::Path};
 

@@ -1,4 +1,5 @@
-//! The whole benchmark, in order: idle groups, rounds of load on both in turn, watch fan-out, start-up.
+//! Runs the benchmark's phases in order: idle groups, alternating rounds of load on both systems, watch fan-out, and
+//! start-up.
 
 use std::{collections::BTreeMap, path::PathBuf, time::Duration};
 

@@ -1,5 +1,5 @@
-//! The coordinators of many tablets: agents and routers simulated in this process, a connection each, as in the field. Measures what
-//! the members take, and how soon a new epoch is everywhere.
+//! Benchmarks coordinators with many tablets. Agents and routers are simulated in this process, each with its own
+//! connection as in production. It measures the members' resource use, and how soon a new epoch reaches everyone.
 
 use std::{
     collections::BTreeMap,

@@ -1,4 +1,4 @@
-//! Start-up with the records of many tablets: registers them as their agents would, then starts members again.
+//! Measures start-up with the records of many tablets: it registers them as their agents would, then restarts members.
 
 use std::{
     sync::{

@@ -1,5 +1,5 @@
-//! Watch fan-out: many watchers of one record, each with a connection of its own, spread over the members; one write; the time until
-//! the last of them has it.
+//! Measures watch fan-out: the time until one write reaches the last of many watchers of a record. Each watcher has its
+//! own connection, and they are spread over the members.
 
 use std::{
     sync::{

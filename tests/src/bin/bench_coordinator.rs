@@ -1,7 +1,8 @@
-//! The coordinator beside etcd, measured in one run on one machine. Started by tests/bench/coordinator, which says what it needs.
+//! Benchmarks the coordinator and etcd in one run on one machine. It is started by tests/bench/coordinator, which lists
+//! the requirements.
 //!
-//! `bench_coordinator VT_COORDINATOR ETCD OUTPUT`: the two programs, and the file for the figures. A goal that is not met stands in the
-//! table and does not change the exit code: absolute figures are not stable on shared machines.
+//! `bench_coordinator VT_COORDINATOR ETCD OUTPUT` takes the two programs and the output file. A missed goal is shown in
+//! the table and does not change the exit code, because absolute figures vary on shared machines.
 
 use std::{env, path::PathBuf, process::ExitCode, str::FromStr, time::Duration};
 

@@ -1,7 +1,9 @@
-//! Whole clusters on hosts that fail. `chaos bench [TRIALS [EVENT...]]` tells how long clients wait; `chaos matrix [ROW...]` plays the
-//! rows of the fault matrix; `chaos soak [--restore-every MINUTES] MINUTES [SEED]` draws from them.
-//! VT_BIN_DIR is where the programs lie, VT_MYSQL_PREFIX where MySQL lies. Needs root; leaves nothing behind
-//! but, after a failure, what everybody said.
+//! Runs real clusters on failing hosts. `chaos bench [TRIALS [EVENT...]]` measures how long clients wait.
+//! `chaos matrix [ROW...]` runs the fault scenarios (the rows of the fault matrix).
+//! `chaos soak [--restore-every MINUTES] MINUTES [SEED]` runs random ones.
+//!
+//! VT_BIN_DIR is the directory of the programs, and VT_MYSQL_PREFIX that of MySQL. Needs root; leaves nothing behind
+//! except the logs of a failed run.
 
 use std::{env, fs, mem, path::Path, process::ExitCode};
 

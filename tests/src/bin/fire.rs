@@ -1,5 +1,6 @@
-//! Real coordinators under fire, by hand: `fire` plays a random plan, VT_FIRE_SEED the plan of that seed, VT_FIRE_SECONDS for how
-//! long. VT_BIN_DIR is where vt-coordinator lies. Needs root; leaves nothing behind but, after a failure, what it says.
+//! Injects faults into real coordinators. `fire` runs a random plan; VT_FIRE_SEED chooses the seed and VT_FIRE_SECONDS
+//! the duration. VT_BIN_DIR is the directory of vt-coordinator. Needs root; leaves nothing behind except the logs of a
+//! failed run.
 
 use std::{env, process::ExitCode};
 

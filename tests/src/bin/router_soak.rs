@@ -1,5 +1,5 @@
-//! Routers under clients that never rest, by hand: `router_soak SECONDS OUTPUT`, VT_SOAK_SEED for the plan of that seed. VT_BIN_DIR is where
-//! vtctl and the others lie. Ends with 0 only if nothing was wrong.
+//! A soak test of routers under constant client load: `router_soak SECONDS OUTPUT`. VT_SOAK_SEED chooses the seed, and
+//! VT_BIN_DIR is the directory of vtctl and the other programs. Exits with 0 only if no check failed.
 
 use std::{env, fs, process::ExitCode};
 

@@ -1,4 +1,5 @@
-//! Backups on a bed: a store, copies that faults hit, and restores that are compared with what clients were told.
+//! Backups on the test bed: a store, backups that are interrupted by faults, and restores that are compared with the
+//! acknowledged writes.
 
 use std::{
     collections::BTreeSet,

@@ -1,4 +1,4 @@
-//! The whole cluster on its hosts: made, asked, healed.
+//! Creates the cluster on its hosts, queries it, and repairs it after faults.
 
 use std::{
     fs,

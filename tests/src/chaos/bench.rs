@@ -1,4 +1,4 @@
-//! How long clients wait when something happens: many trials of each kind, as a table with the targets.
+//! Measures how long clients wait after each kind of event, over many trials, and prints a table with the targets.
 
 use std::{path::Path, time::Duration};
 

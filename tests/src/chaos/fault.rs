@@ -1,4 +1,4 @@
-//! What can happen to a primary and its host, and to the coordinators.
+//! The faults that can be injected into a primary, its host and the coordinators.
 
 use nix::sys::signal::Signal;
 

@@ -1,4 +1,4 @@
-//! What is written before anything starts: certificates, passwords, a configuration for every program.
+//! Writes the files that are needed before anything starts: certificates, passwords and each program's configuration.
 
 use std::{
     fs::{self, OpenOptions},

@@ -1,5 +1,5 @@
-//! One host: a network namespace and what runs in it. Its processes are found by that namespace, so that one signal reaches a whole
-//! host, also what its agent started.
+//! One host: a network namespace and its processes. Processes are found by that namespace, so that a signal reaches all
+//! of them, including those that the agent started.
 
 use std::{
     env,

@@ -1,4 +1,5 @@
-//! The fault matrix: rows one after another on one bed, as long as nothing fails; what came of each, as a table and as JSON.
+//! Runs the fault scenarios one after another on one test bed until one fails, and reports the results as a table and
+//! as JSON.
 
 use std::{
     fs::{self, File},

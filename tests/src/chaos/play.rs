@@ -1,5 +1,5 @@
-//! One trial of a row: writers and readers at work, its steps, healing, and then everything that was promised. Whatever goes wrong is
-//! told in the outcome; it never gives up before the bed is healed.
+//! Runs one trial of a fault scenario: starts writers and readers, runs the steps, repairs the faults and checks all
+//! guarantees. Failures are reported in the outcome; it never returns before the test bed is repaired.
 
 use std::{
     slice,

@@ -1,4 +1,4 @@
-//! Readers: what they read from a primary that was open must be there at the end. They write nothing.
+//! Read-only clients. Every row that they read from an open primary must still exist at the end.
 
 use std::{
     collections::BTreeSet,

@@ -1,4 +1,4 @@
-//! A row of the fault matrix, and all of them: see `rows`. It does nothing.
+//! The type that describes one fault scenario (a row of the fault matrix). `rows` lists the scenarios.
 
 use super::{
     Set, rows,

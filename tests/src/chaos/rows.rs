@@ -1,4 +1,5 @@
-//! The rows of the fault matrix by what fails, and those that cannot be played here. Numbers are those of the list of scenarios.
+//! The fault scenarios, grouped by what fails, and those that cannot be run here. Their numbers are those of the
+//! scenario list.
 
 use super::row::Row;
 

@@ -1,4 +1,4 @@
-//! A sharded keyspace on two replica sets: its writers during a trial, and the verdict afterwards.
+//! A sharded keyspace on two replica sets: its writers during a trial, and the checks afterwards.
 
 mod keyspace;
 mod ledger;

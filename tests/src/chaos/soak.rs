@@ -1,12 +1,14 @@
-//! Random faults of the matrix, also several at once, for as long as asked. The plan follows from the seed alone; what it meets does not.
+//! Runs random fault scenarios, sometimes several at once, for a given time. The seed determines the plan, but not the
+//! cluster's timing.
 //!
-//! A phase is a few rows whose steps overlap, then healing, then everything that was promised is looked for. The ledger and its table
-//! begin anew with each phase, so that neither grows with the time it takes.
+//! A phase runs a few scenarios with overlapping steps, repairs the faults, and checks all guarantees. Each phase
+//! starts with an empty ledger and table, so that neither grows with the duration.
 //!
-//! Backups and the archive run through all faults. Now and then the table is restored to a random moment of an earlier phase, and compared
-//! with what its clients had been told by then.
+//! Backups and binary log archiving continue through all faults. From time to time the table is restored to a random
+//! moment of an earlier phase, and compared with the writes that had been acknowledged by then.
 //!
-//! With `VT_SOAK_SHARDED=1` there is also a sharded keyspace on two replica sets, with its rows and checks. That doubles the servers.
+//! `VT_SOAK_SHARDED=1` adds a sharded keyspace on two replica sets, with its scenarios and checks. That doubles the
+//! number of servers.
 
 use std::{
     env,

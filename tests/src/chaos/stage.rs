@@ -1,4 +1,5 @@
-//! Where a row is played: who is who, what is held open, and how each step is done. It judges nothing.
+//! The context of a running scenario: which host has which role, the resources that it holds open, and how each step is
+//! executed. It checks no guarantees.
 
 use std::{
     fs,

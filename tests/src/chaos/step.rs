@@ -1,4 +1,4 @@
-//! What a row of the matrix is made of: things that are done, pauses, and things that must be seen. It does nothing.
+//! The types for the steps of a fault scenario: actions, pauses and expected observations.
 
 use nix::sys::signal::Signal;
 

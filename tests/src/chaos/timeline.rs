@@ -1,4 +1,4 @@
-//! Where the time of a gap went, as `vtctl why` tells it, and what came after that.
+//! Breaks a write outage down into phases, as `vtctl why` reports them, and adds the time after those.
 
 use std::time::SystemTime;
 

@@ -1,4 +1,4 @@
-//! One trial: writers at work, something happens, writes go on, all is healed, and what was promised is looked for.
+//! One trial: start writers, inject a fault, wait for writes to resume, repair the fault, and check the guarantees.
 
 use std::{
     fmt,

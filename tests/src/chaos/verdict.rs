@@ -1,4 +1,5 @@
-//! What must hold after every row, once all is healed: asked of each mysqld, compared with what clients were promised.
+//! The checks after every scenario, once all faults are repaired: each mysqld is queried and compared with the
+//! acknowledged writes.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,4 @@
-//! Invariant 2: an acknowledged write survives. Here no disk is ever destroyed, so that not a single one may be missing.
+//! Invariant 2: an acknowledged write survives. No disk is ever destroyed in these tests, so no write may be missing.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,5 @@
-//! What invariant 2 rests on: a tablet that answers a failover with intact data has everything that it ever acknowledged.
+//! The basis of invariant 2: a tablet that reports intact data in a failover has every transaction that it ever
+//! acknowledged.
 
 use std::collections::BTreeMap;
 

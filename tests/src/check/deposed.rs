@@ -1,4 +1,4 @@
-//! No failover where none is allowed: nobody is deposed who was well and heard.
+//! Checks that no failover deposes a primary that was healthy and reachable.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Invariant 3: epochs and generations only grow, at the agents and at the routers. (The cores assert it of the log.)
+//! Invariant 3: epochs and generations never decrease at agents and routers. (The cores assert this for the log.)
 
 use std::collections::BTreeMap;
 

@@ -1,9 +1,10 @@
-//! Linearizability of the coordinators' records: whether one order of all operations, each between its call and its answer,
-//! explains what every client saw. Wing and Gong's search with Lowe's memory of what was tried, one partition of records at a time.
+//! Checks that the coordinators' records are linearizable: that one order of all operations, each between its call and
+//! its response, explains what every client saw. It uses Wing and Gong's search with Lowe's memoization, on one
+//! partition of the records at a time.
 //!
-//! Records that an operation touches together are checked together, so that a batch that was half applied shows. An operation
-//! without an answer may have happened at any time after its call, or never. Never looks at the code under test: it reads histories,
-//! of simulated groups and of real ones.
+//! Records that one operation touches are checked together, so that a partly applied batch is detected. An operation
+//! without a response may have taken effect at any time after its call, or never. The checker reads only histories,
+//! from simulated or real groups, and does not use the code under test.
 
 use std::{collections::BTreeMap, fmt};
 

@@ -1,4 +1,4 @@
-//! Invariant 1: never two tablets of a replica set that can acknowledge writes at the same true time.
+//! Invariant 1: two tablets of a replica set are never able to acknowledge writes at the same real time.
 
 use std::collections::BTreeMap;
 

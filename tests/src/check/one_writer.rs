@@ -1,7 +1,9 @@
-//! Invariant 1 as clients see it: no OK of an earlier primary for a write that began after the first OK of a later one.
+//! Invariant 1 as clients see it: an earlier primary never acknowledges a write that began after the first OK of a
+//! later primary.
 //!
-//! Clients do not know epochs. They know when a write began and ended, and the row says which server wrote it. The fewest changes of
-//! the writing server that explain all OKs are looked for; they must be changes that the coordinators decided.
+//! Clients do not know epochs. They know when a write began and ended, and the row records which server wrote it. The
+//! checker finds the fewest changes of the writing server that explain all OKs; each must be a change that the
+//! coordinators decided.
 
 use std::time::Instant;
 

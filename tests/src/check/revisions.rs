@@ -1,5 +1,5 @@
-//! What revisions must keep although no order is searched: they are places in one log, so that true time and they agree.
-//! Sees whole histories, over all records at once.
+//! Checks revisions without searching for an order: they are positions in one log, so they must agree with real time.
+//! It examines complete histories, over all records at once.
 
 use std::collections::BTreeMap;
 

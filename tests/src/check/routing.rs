@@ -1,4 +1,5 @@
-//! Published routing: shards cover the key range exactly once and stay on their replica sets, and a failover changes no other set's route.
+//! Published routing: shards cover the key range exactly once and stay on their replica sets, and a failover changes no
+//! other set's route.
 
 use vt_proto::{
     epoch::Epoch,

@@ -1,4 +1,5 @@
-//! Invariant 4: all coordinators at the same log index hold the same state, also one that restarted from a snapshot.
+//! Invariant 4: all coordinators at the same log index hold the same state, including one that restarted from a
+//! snapshot.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,5 @@
-//! What the tablets of a cluster hold, asked of each mysqld directly: whether all hold the same, and all that was
-//! acknowledged.
+//! Queries each mysqld of a cluster directly, to check that all tablets have the same data and every acknowledged
+//! write.
 
 use std::time::{Duration, Instant};
 

@@ -1,5 +1,5 @@
-//! A whole cluster on this machine, by the programs that users run: `vtctl local up` in a directory of its own, on free
-//! ports. It ends with the test, also when the test is killed. It signals only processes of this cluster, by number.
+//! A cluster on this machine, started as users start it: `vtctl local up`, in its own directory and on free ports. It
+//! stops when the test ends or is killed. It signals only this cluster's processes, by pid.
 
 use std::{
     collections::BTreeMap,
@@ -204,7 +204,8 @@ impl LocalCluster {
         self.vtctl_within(arguments, PATIENCE).await
     }
 
-    async fn vtctl_within(&self, arguments: &[&str], limit: Duration) -> anyhow::Result<String> {
+    /// The same with another timeout.
+    pub async fn vtctl_within(&self, arguments: &[&str], limit: Duration) -> anyhow::Result<String> {
         let output = self.run(arguments, limit).await?;
         if output.status.success() {
             return Ok(String::from_utf8_lossy(&output.stdout).into_owned());

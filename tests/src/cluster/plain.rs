@@ -1,4 +1,5 @@
-//! A MySQL server as people have one before they move in. It listens on loopback, and ends with its value.
+//! A standalone MySQL server, such as users have before they migrate. It listens on loopback, and stops when its handle
+//! is dropped.
 
 use std::{
     env, fs,

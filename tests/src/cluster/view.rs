@@ -1,4 +1,4 @@
-//! What `vtctl -o json` says of a cluster, as far as tests look at it.
+//! The parts of the output of `vtctl -o json` that tests use.
 
 use serde::Deserialize;
 

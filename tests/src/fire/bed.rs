@@ -1,5 +1,5 @@
-//! Three members on their network and disks, in namespaces that belong to this process: when it ends, however it ends, the kernel
-//! takes them back together with everything that runs in them.
+//! Three members with their network and disks, in namespaces that this process owns. However the process ends, the
+//! kernel removes them and everything that runs in them.
 
 use std::path::Path;
 

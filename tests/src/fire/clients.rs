@@ -1,6 +1,6 @@
-//! Clients that read and write a few hot records through any member, all the time. A write whose outcome is not known is sent
-//! again with its request id to another member, until its client loses patience: then its outcome stays open. Records what it
-//! was told, judges nothing.
+//! Clients that continuously read and write a few hot records through any member. A write with an unknown outcome is
+//! retried on another member with the same request id until a timeout; its outcome then stays unknown. The clients
+//! record responses and check nothing.
 
 use std::{
     collections::BTreeMap,

@@ -1,4 +1,4 @@
-//! What was done when, and what was found to be wrong meanwhile; also said aloud at once. Never judges.
+//! A log of the injected faults and of the problems found during the run. Each entry is also printed at once.
 
 use std::{
     sync::{Mutex, MutexGuard, PoisonError},

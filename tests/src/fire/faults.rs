@@ -1,4 +1,5 @@
-//! Carries out a plan on the bed, in a thread of its own, and notes it in the diary. Notices who ends without being told to.
+//! Executes a fault plan on the test bed in its own thread, and logs it in the diary. It detects members that exit
+//! unexpectedly.
 
 use std::{
     sync::{

@@ -1,5 +1,5 @@
-//! What must be there before the first operation: a leader, a replica set, which comes from the first report of a tablet, and a
-//! keyspace on it.
+//! Sets up what the first operation needs: a leader, a replica set (created by a tablet's first report), and a keyspace
+//! on it.
 
 use std::time::{Duration, Instant};
 

@@ -1,4 +1,5 @@
-//! One run, in namespaces of its own: bed, clients and faults, then the verdict. Expects the namespaces: see [`crate::bed::namespaces`].
+//! One run: sets up the test bed, clients and faults, then checks the result. It must already be inside its own
+//! namespaces: see [`crate::bed::namespaces`].
 
 use std::{
     fs,

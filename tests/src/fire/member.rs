@@ -1,5 +1,5 @@
-//! One coordinator: a process in a network namespace and on a filesystem of its own. It is only ended when it is told so, and
-//! whatever ends otherwise is a finding.
+//! One coordinator process with its own network namespace and filesystem. Any exit that the test did not cause is a
+//! failure.
 
 use std::{
     fs::{self, File},

@@ -1,4 +1,5 @@
-//! Looks at every member all the time, without asking it to agree with others: who leads, and how far each has come.
+//! Polls each member for its local view, without consensus: which member is the leader, and how far each has
+//! progressed.
 
 use std::{
     sync::{

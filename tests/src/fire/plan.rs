@@ -1,4 +1,5 @@
-//! What is done to whom and for how long, drawn from a seed: the same seed plans the same. Touches nothing.
+//! Generates from a seed which faults hit which members, and for how long. The same seed gives the same plan. It
+//! executes nothing.
 
 use std::{fmt, time::Duration};
 

@@ -1,4 +1,4 @@
-//! The history as clients experience it, by one clock. Never judges.
+//! Records the history that clients observe, with one clock. It checks nothing.
 
 use std::{
     sync::{Mutex, MutexGuard, PoisonError},

@@ -1,4 +1,4 @@
-//! The records as one client of one member reads and writes them. What a status says becomes what it means for the history.
+//! Reads and writes records through one member, and converts each gRPC status into an outcome for the history.
 
 use std::{collections::BTreeMap, time::Duration};
 

@@ -1,4 +1,4 @@
-//! What must hold at the end: the group is whole again and of one mind, the history has an order, nobody broke on the way.
+//! The final checks: all members are back and agree, the history is linearizable, and no member failed unexpectedly.
 
 use std::time::{Duration, Instant};
 

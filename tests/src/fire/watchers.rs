@@ -1,5 +1,5 @@
-//! Subscribers that follow the records through any member: they change members now and then and when a stream breaks, and go on
-//! from where they were. What they were sent must never go back, and nothing that was acknowledged may be missing from it.
+//! Subscribers that watch the records through any member. They switch members from time to time and when a stream
+//! breaks, and resume where they were. Their revisions must never go back, and no acknowledged write may be missing.
 
 use std::{
     collections::BTreeMap,

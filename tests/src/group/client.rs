@@ -1,5 +1,6 @@
-//! Clients: each asks one thing at a time, of any member, and again under the same request id until it is told or gives up.
-//! What was asked and told, with true times, is the history that is judged at the end.
+//! Simulated clients. Each sends one request at a time to any member, and retries with the same request id until it
+//! gets a response or gives up. The requests and responses, with their true times, are the history that is checked at
+//! the end.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,6 @@
-//! A member's disk: batches wait, are flushed together, and are durable when the flush has ended. A crash keeps any first part of
-//! what was being flushed and nothing of what waited. What was reported as written is never lost.
+//! A member's simulated disk. Batches are queued, flushed together, and durable when the flush ends. A crash keeps an
+//! arbitrary prefix of the flush in progress, and none of the queue. A write that was reported as durable is never
+//! lost.
 
 use std::collections::VecDeque;
 

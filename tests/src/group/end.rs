@@ -1,4 +1,5 @@
-//! The end of a story: everything is healed, and within a bounded time the group must be whole and serve. Then the history is judged.
+//! The end of a run: all faults are repaired, and within a time limit the group must be complete and serve requests.
+//! Then the history is checked.
 
 use super::{
     LIVENESS_MS,

@@ -1,4 +1,5 @@
-//! A machine with one member on it: the shell around the member, as thin as the real one, and what can happen to it.
+//! A simulated machine with one member: the I/O layer around the member, as thin as the real one, and the faults that
+//! can hit it.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,5 +1,5 @@
-//! What no member may do, watched from outside after every step: it knows the true log (what the first member applied at each
-//! index), replays it itself, and compares.
+//! Checks the members' invariants after every step. It keeps the reference log (the entry that was first applied at
+//! each index), replays it, and compares each member with the result.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,5 +1,6 @@
-//! Links between the members, and between them and clients: delay, loss, duplication, reordering, cuts in one direction or both.
-//! Messages are datagrams here: worse than the streams that carry them in truth, which lose only what comes last.
+//! Simulated links between members and to clients, with delay, loss, duplication, reordering, and partitions in one or
+//! both directions. Messages are datagrams here, which is harsher than the real streams: those lose only their last
+//! messages.
 
 use std::collections::BTreeMap;
 

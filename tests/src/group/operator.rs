@@ -1,5 +1,5 @@
-//! The operator: adds, replaces and removes members in the middle of everything, by writing their records and nothing else.
-//! What it wants stands here until the true log shows it; how often it has to ask does not matter.
+//! A simulated operator that adds, replaces and removes members during faults, only by writing their records. It
+//! retries each change until the reference log shows it.
 
 use vt_coordinator_core::{
     consensus::{

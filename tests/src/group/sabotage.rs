@@ -1,4 +1,5 @@
-//! Worlds that are broken on purpose, each in one rule that the members rely on: a checker must notice. None of it is shipped code.
+//! Simulations that deliberately break one assumption of the members each, to prove that a checker notices. None of
+//! this is production code.
 
 /// Which rule is broken.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,4 +1,5 @@
-//! What a machine does for clients: it plans a write as the API of records does, proposes it, and tells what came of it.
+//! Serves client requests on a simulated machine: plans a write as the records API does, proposes it, and reports the
+//! outcome.
 
 use vt_coordinator_core::{
     consensus::member::{Input, ReadError, Token, WriteError},

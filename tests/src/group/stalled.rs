@@ -1,4 +1,4 @@
-//! A leader whose disk hangs for good, and a group whose other members are well: they must not need it.
+//! A scenario in which the leader's disk hangs permanently. The other members are healthy and must continue without it.
 
 use super::{
     faults::Focus,

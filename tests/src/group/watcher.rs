@@ -1,5 +1,5 @@
-//! Subscribers of the records: each goes on from its revision at any member, from the window of changes or, beyond it, from a full
-//! state. Wherever it has taken everything, it must hold exactly what that member holds.
+//! Simulated subscribers. Each resumes from its revision at any member, from the window of recent changes or else from
+//! a full state. Once it has caught up, it must hold exactly that member's state.
 
 use std::collections::BTreeMap;
 

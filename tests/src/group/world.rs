@@ -1,4 +1,4 @@
-//! The world: everything there is, the queue of what happens next, and the one loop.
+//! The state of the simulation, its event queue and its main loop.
 
 use std::collections::{BTreeMap, VecDeque};
 

@@ -1,4 +1,4 @@
-//! What routers and servers use while the soak lasts, and whether it grows.
+//! Samples the resource use of routers and servers during the soak test, and checks whether it grows.
 
 use std::{
     collections::BTreeMap,

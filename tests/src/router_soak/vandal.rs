@@ -1,4 +1,5 @@
-//! Who disturbs: ends connections between routers and servers, comes as a stranger that does not behave, moves the primary.
+//! Injects the soak test's faults: kills connections between routers and servers, connects as a misbehaving client, and
+//! switches the primary.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! One session after the other on one router: each has a tag that no other has, and knows what it may see.
+//! Runs sessions one after another on one router. Each has a unique tag, by which it checks that it sees only its own
+//! state.
 
 use std::{
     collections::{BTreeSet, VecDeque},

@@ -1,4 +1,4 @@
-//! The agents' shells in a simulated world: turns, actions and their effects, and the stream to the coordinator.
+//! The simulated I/O layer of the agents: their loop, their actions and effects, and the stream to the coordinator.
 
 use vt_agent_core::{Action, Memory, Record, Work, accept, recall};
 use vt_proto::{

@@ -1,7 +1,7 @@
-//! The coordinators of a simulated world: the shipped core of each member over a modelled replicated log.
+//! The simulated coordinators: each member's production core on top of a modelled replicated log.
 //!
-//! The log keeps raft's promises and breaks everything it may: one member can commit at a time, deposed leaders believe in
-//! themselves for a while, proposals of a lost leader may or may not be committed later, members lag, crash and replay.
+//! The log gives raft's guarantees and no more. Only one member can commit at a time, but a deposed leader acts as
+//! leader for a while, its proposals may or may not be committed later, and members lag, crash and replay.
 
 use vt_coordinator_core::{
     Core,

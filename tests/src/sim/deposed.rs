@@ -1,4 +1,4 @@
-//! Who is well, and who is deposed all the same.
+//! Tracks which tablets are healthy, and detects when a healthy one is deposed.
 
 use vt_proto::{report::WriteCause, topology::Phase};
 

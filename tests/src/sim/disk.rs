@@ -1,4 +1,4 @@
-//! A host's disk that is full or stalled, and a mysqld with too much to do: reads and heartbeats go on, commits do not.
+//! Simulates a full or stalled disk and an overloaded mysqld: reads and heartbeats continue, but commits do not.
 
 use vt_agent_core::Action;
 use vt_proto::report::{DiskProbe, DiskState, ThreadState, WriteCause, WriteFailure, WriteProbe};

@@ -1,4 +1,4 @@
-//! What an agent's action changes on its own host.
+//! Applies an agent's action to its simulated host.
 
 use vt_agent_core::Action;
 

@@ -1,4 +1,5 @@
-//! Which faults a seed brings, drawn before the world starts, so that a failing run can be repeated with fewer of them.
+//! Generates the faults of a seed before the simulation starts, so that a failing run can be repeated with fewer of
+//! them.
 
 use super::{FAULTS_END_MS, random::Random};
 

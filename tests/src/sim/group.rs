@@ -1,4 +1,4 @@
-//! The coordinators' shells in a simulated world: turns, the log's commits, elections, and what follows from effects.
+//! The simulated I/O layer of the coordinators: their loop, log commits, elections, and the handling of effects.
 
 use vt_coordinator_core::{TICK_MS, effect::Effect, event::Event};
 use vt_proto::report::{Report, ThreadState};

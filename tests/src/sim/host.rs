@@ -1,6 +1,8 @@
-//! One simulated host: its mysqld, the guard's markers, and the agent, which is the shipped core around a modelled shell.
+//! One simulated host: its mysqld, the guard's markers, and the agent, which is the production core with a modelled I/O
+//! layer.
 //!
-//! The shell here does what the real one does: observe, ask `vt-agent-core` for the next action, carry it out, one at a time.
+//! That layer works like the real one: it observes, asks `vt-agent-core` for the next action, and executes one action
+//! at a time.
 
 use vt_agent_core::{
     Action, Memory, Observed, Persisted, Process, Schemas, Server, alone, converge,

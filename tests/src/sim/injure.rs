@@ -1,4 +1,4 @@
-//! Faults happen, end, and are healed in the end.
+//! Starts and ends faults, and repairs all of them at the end of the run.
 
 use vt_coordinator_core::{
     Core,

@@ -1,8 +1,8 @@
-//! A model of one mysqld: binary log, relay log, semi-synchronous waits, read-only flags, crashes and their recovery.
+//! A model of one mysqld: binary log, relay log, semi-synchronous waits, read-only flags, crashes and crash recovery.
 //!
-//! It models what the failover rests on and no more: AFTER_SYNC (a commit is in the binary log and seen by replicas before it
-//! is in the engine), acknowledgement by the IO thread after the write to the relay log, crash recovery that commits what the
-//! binary log holds, relay logs that survive a kill and not a power loss.
+//! It models only what failover depends on: AFTER_SYNC (a commit is in the binary log and visible to replicas before it
+//! is in the engine), acknowledgement by the IO thread after the relay log write, crash recovery that commits what the
+//! binary log holds, and relay logs that survive a kill but not a power loss.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,4 @@
-//! Links between the hosts of a simulated world: delay, loss, duplication, reordering, cuts in one or both directions.
+//! Simulated links between hosts, with delay, loss, duplication, reordering, and partitions in one or both directions.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! What is reported of a world when its story has ended.
+//! The result that a simulation reports when its run ends.
 
 use vt_proto::topology::AuditEvent;
 

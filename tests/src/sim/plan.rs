@@ -1,4 +1,4 @@
-//! What a simulated cluster is asked for, and what is counted in it.
+//! The parameters of a simulated cluster, and the counters of a run.
 
 use super::{Focus, Sabotage, world};
 use crate::stories::{Outcome, Story, Telling};

@@ -1,5 +1,5 @@
-//! The only source of chance in a simulated world: a small generator with a seed, forked per subsystem so that a draw added in
-//! one place does not shift all others. Never the operating system's randomness.
+//! The simulation's only source of randomness: a small seeded generator. It is forked for each subsystem, so that an
+//! added draw in one does not shift the others. It never uses the operating system's randomness.
 
 /// SplitMix64: small, fast and the same everywhere.
 #[derive(Clone, Debug)]

@@ -1,4 +1,5 @@
-//! What flows between the modelled servers: binary log events, acknowledgements, applied transactions, clients' writes.
+//! Simulates the traffic between the modelled servers: binary log events, acknowledgements, applied transactions and
+//! client writes.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! Worlds that are broken on purpose: each breaks one rule that the proof of no lost write, or of going on, rests on.
+//! Simulations that are broken on purpose. Each violates one rule that durability or availability depends on.
 
 use vt_agent_core::{Action, Observed};
 use vt_proto::{

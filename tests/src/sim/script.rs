@@ -1,5 +1,5 @@
-//! A script of steps on the modelled servers alone, without agents and coordinators: what a real mysqld does with the same steps is
-//! what the model should do. What is seen after each step is in words that both have.
+//! Runs a script of steps on the modelled servers alone, without agents or coordinators. The model must behave as a
+//! real mysqld does for the same steps, so the state after each step is described in terms that apply to both.
 
 use vt_agent_core::{Action, Channel, Server};
 use vt_proto::{

@@ -1,7 +1,7 @@
 //! A second replica set, and a sharded keyspace on both sets.
 //!
-//! The second set has real agents, but no clients and no faults of its own: its route must stay as it is, whatever happens to the first
-//! set and to the coordinators.
+//! The second set has real agents, but no clients and no faults of its own: its route must stay as it is, whatever
+//! happens to the first set and to the coordinators.
 
 use std::sync::Arc;
 

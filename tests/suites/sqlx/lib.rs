@@ -1,4 +1,4 @@
-//! What sqlx's tests take from a crate of sqlx that is not published: a connection, and tests of a type.
+//! Provides what sqlx's tests import from an unpublished sqlx crate: a connection, and the tests of a type.
 
 use sqlx::{Connection, Database};
 

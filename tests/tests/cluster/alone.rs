@@ -1,4 +1,4 @@
-//! All coordinators are gone for good: everything goes on, also across restarts of agents and of mysqld.
+//! With all coordinators permanently down, the cluster keeps serving, even across restarts of agents and mysqld.
 
 use std::{fs, time::Instant};
 

@@ -1,4 +1,4 @@
-//! The commands of docs/backups.md on a real cluster: what was acknowledged comes back from the store.
+//! Runs the manual's backup commands on a real cluster: acknowledged writes are restored from the store.
 
 use std::{fs, time::Instant};
 

@@ -1,4 +1,4 @@
-//! What tools and dumps bring along besides tables: CREATE and DROP DATABASE, and events.
+//! Tests the statements that tools and dumps send besides those for tables: CREATE and DROP DATABASE, and events.
 
 use std::{
     fs,

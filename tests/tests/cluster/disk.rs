@@ -1,4 +1,5 @@
-//! The disk of the primary is full, or takes nothing: its reads and heartbeats go on, and writes go on elsewhere.
+//! The primary's disk is full or accepts no writes. Its reads and heartbeats continue, and writes move to another
+//! tablet.
 
 use anyhow::ensure;
 use vt_tests::cluster::{

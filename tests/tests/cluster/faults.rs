@@ -1,5 +1,5 @@
-//! One real cluster goes through many faults. Each must give its findings and fire its alerts, and no other alert may page:
-//! `make findings-test`, or `make findings-test FAULTS="lag disk_full"`.
+//! Injects many faults into one real cluster. Each must produce its findings and fire its alerts, and no other alert
+//! may page. Run it with `make findings-test`, or `make findings-test FAULTS="lag disk_full"`.
 
 use std::{env, fs, pin::Pin, time::Instant};
 

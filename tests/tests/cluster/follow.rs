@@ -1,4 +1,5 @@
-//! A replica set follows a server that is being written to, loses a mysqld on the way, and opens with the same rows.
+//! A replica set replicates from an external server that is taking writes, loses a mysqld meanwhile, and opens with the
+//! same rows.
 
 use std::{fs, time::Duration};
 

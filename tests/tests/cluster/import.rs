@@ -1,4 +1,5 @@
-//! Dumps are imported: whole, on every tablet, and each row once whatever dies on the way.
+//! Dumps are imported completely on every tablet, and each row exactly once, whichever process crashes during the
+//! import.
 
 use std::{fs, time::Duration};
 

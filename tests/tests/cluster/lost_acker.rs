@@ -1,5 +1,5 @@
-//! An acker is lost for long, with its host or without: it leaves the ackers, so that a primary that dies later has a successor; and it
-//! comes back.
+//! An acker is down for a long time, with or without its host. It is removed from the ackers, so that a later failure
+//! of the primary can still fail over, and it rejoins when it returns.
 
 use std::{fs, time::Instant};
 

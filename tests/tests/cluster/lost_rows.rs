@@ -1,4 +1,5 @@
-//! What a primary wrote and nobody acknowledged is cut off when it returns: an operator reads it on another host, and removes it.
+//! A former primary's unacknowledged transactions are removed from it when it returns. An operator reads them from
+//! another host, and deletes them.
 
 use anyhow::{Context, bail, ensure};
 use mysql_async::{Conn, prelude::Queryable};

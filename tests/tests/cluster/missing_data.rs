@@ -1,4 +1,5 @@
-//! A tablet's data are missing, as where their volume is not mounted: nothing is made in their place before somebody has given them up.
+//! A tablet's data is missing, as when its volume is not mounted. No new data directory is created until an operator
+//! gives up the old data.
 
 use std::{fs, time::Duration};
 

@@ -1,5 +1,5 @@
-//! Whoever is on call: a dead agent is found and named, no second host may stop, and the console works in a real browser.
-//! `faults.rs` has every finding.
+//! Tests what an on-call operator relies on: a dead agent is detected and named, stopping a second host is refused, and
+//! the console works in a real browser. `faults.rs` covers every finding.
 
 use std::time::Instant;
 

@@ -1,4 +1,4 @@
-//! A sharded keyspace behaves as one database. `one_database.txt` has the statements, and says how they are read.
+//! A sharded keyspace behaves as one database. `one_database.txt` has the statements and explains their format.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! The policy changes while writers write, and a failover keeps to the new one.
+//! The policy is changed under write load, and a failover follows the new policy.
 
 use anyhow::{Context, bail, ensure};
 use mysql_async::{Conn, prelude::Queryable};

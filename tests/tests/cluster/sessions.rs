@@ -1,4 +1,5 @@
-//! Sessions of every kind on all routers at once, while connections to servers are killed and strangers come: a short soak.
+//! A short soak test: sessions of every kind on all routers at once, while server connections are killed and
+//! misbehaving clients connect.
 
 use anyhow::ensure;
 use vt_tests::{cluster::local::LocalCluster, router_soak};

@@ -1,4 +1,5 @@
-//! A sharded keyspace while its definitions change and its primaries fail, and the findings for what earlier versions have left.
+//! Tests a sharded keyspace during schema changes and primary failures, and the findings for tables that earlier
+//! versions did not check.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

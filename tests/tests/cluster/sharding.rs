@@ -1,5 +1,5 @@
-//! The same rows in a keyspace of one schema and in one of several shards: each statement has the same answer in both, or is refused in the
-//! second by an error that names what is not there yet. So on one replica set, and on two.
+//! Stores the same rows in an unsharded and in a sharded keyspace. Each statement gives the same result in both, or the
+//! sharded one refuses it with an error that names the unsupported construct. It runs on one replica set and on two.
 
 use std::time::Duration;
 

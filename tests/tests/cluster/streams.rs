@@ -1,4 +1,5 @@
-//! docs/streams.md on a real cluster: other people's clients get each acknowledged write once, and nothing else.
+//! Tests the manual's change streams on a real cluster: third-party clients get each acknowledged write once, and
+//! nothing else.
 
 #[path = "streams/clients.rs"]
 mod clients;

@@ -1,4 +1,5 @@
-//! A client's own test suite, against a server alone and through a router: see `tests/suites/run`. `make suites` runs all of them.
+//! Runs a client library's own test suite against a standalone server and through a router: see `tests/suites/run`.
+//! `make suites` runs all of them.
 
 use std::time::Duration;
 

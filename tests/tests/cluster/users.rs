@@ -1,4 +1,5 @@
-//! Users by `vtctl user`: they log in at every router, what they may do changes under their open sessions, and no hash is shown.
+//! Users created with `vtctl user` can log in at every router, privilege changes apply to their open sessions, and no
+//! password hash is shown.
 
 use std::{
     fs,

@@ -1,4 +1,4 @@
-//! The line between a replica and its source, which can end in the middle of what it carries.
+//! The connection between a replica and its source, which can be cut in the middle of a transfer.
 
 use std::{
     io,

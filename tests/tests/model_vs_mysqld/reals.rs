@@ -1,4 +1,4 @@
-//! Real servers, each with a directory of its own, that take the steps of a script.
+//! Real servers, each with its own directory, that execute the steps of a script.
 
 use std::{
     fs,

@@ -1,4 +1,4 @@
-//! What the manual draws from the code is fresh, what it says of settings and alerts is complete, and its links lead somewhere.
+//! Checks the manual: its generated parts are up to date, it covers all settings and alerts, and its links resolve.
 
 use std::{collections::BTreeSet, env, fs, path::Path};
 

@@ -1,4 +1,4 @@
-//! What a DDL statement does to a table, as far as that concerns its sharding: columns, keys, names, triggers and emptied tables.
+//! Extracts the effects of a DDL statement that matter for sharding: columns, keys, names, triggers and emptied tables.
 
 use std::ops::Range;
 

@@ -1,5 +1,5 @@
-//! Whether a table's definition and its vschema entry fit together, so that every row is found by each of its keys. DDL is checked
-//! against the entry, and a new entry against the table. Each refusal says what works instead.
+//! Checks that a table's definition and its vschema entry are compatible, so that every row can be found by each of its
+//! keys. DDL is checked against the entry, and a new entry against the table. Each refusal names a workaround.
 
 use super::changes::{Cascade, Changes, ColumnDefinition, Verb, assigned_by_trigger};
 use super::functions::varying_call;
@@ -55,7 +55,7 @@ pub fn check_statement(
             || own.iter().chain(&other).any(|it| it.vindexes.len() > 1)
         {
             return Err(format!(
-                "EXCHANGE PARTITION of {table} would put rows where their vindexes do not look; give both tables the same single vindex, or use INSERT ... SELECT"
+                "EXCHANGE PARTITION of {table} would put rows in shards where their vindexes cannot find them; give both tables the same single vindex, or use INSERT ... SELECT"
             ));
         }
     }
@@ -91,7 +91,7 @@ pub fn check_statement(
         .filter(|_| changes.drops_partition || changes.cascades.iter().any(|it| it.deletes_rows))
     {
         return Err(format!(
-            "MySQL would delete rows of {table} without their rows in the lookup vindex {vindex}; use DELETE in place of ON DELETE CASCADE, DROP PARTITION or TRUNCATE PARTITION"
+            "MySQL would delete rows of {table} but keep their entries in the lookup vindex {vindex}; use DELETE instead of ON DELETE CASCADE, DROP PARTITION or TRUNCATE PARTITION"
         ));
     }
     check_key_columns(changes, vschema, facts, entry)
@@ -214,7 +214,7 @@ fn check_trigger(
     };
     if let Some(column) = sets.iter().find(is_numbered) {
         return Err(format!(
-            "a trigger of {table} cannot set the AUTO_INCREMENT column {column}: its sequence would give that id again. Set it in the INSERT"
+            "a trigger of {table} cannot set the AUTO_INCREMENT column {column}: its sequence would generate the same id again. Set it in the INSERT"
         ));
     }
     match varies.filter(|_| matches!(entry.kind, TableKind::Reference { .. })) {
@@ -292,7 +292,7 @@ fn check_new_column(
     );
     if column.is_updated || column.is_generated || is_cascaded {
         return Err(format!(
-            "{subject}: MySQL sets it by itself. Choose a column that the application sets"
+            "{subject}: MySQL sets its value automatically. Choose a column that the application sets"
         ));
     }
     if vindex.is_owned
@@ -302,7 +302,7 @@ fn check_new_column(
             .any(|it| it.deletes_rows || it.sets_null)
     {
         return Err(format!(
-            "{subject}: a foreign key deletes or changes its rows without the lookup's. Remove ON DELETE CASCADE and SET NULL first"
+            "{subject}: a foreign key deletes or changes the table's rows without updating the lookup table. Remove ON DELETE CASCADE and SET NULL first"
         ));
     }
     Ok(())
@@ -378,7 +378,7 @@ pub fn unenforced_keys(facts: &TableFacts, entry: &CompiledTable, keys: &Keys) -
     });
     let warning = |key: &UniqueKey| {
         let head = format!(
-            "unique key {} of {table} holds only within each shard, because it lacks {}",
+            "unique key {} of {table} is enforced only within each shard, because it does not include {}",
             key.name,
             primary.columns.join(", ")
         );

@@ -1,4 +1,5 @@
-//! DDL that each shard carries out for itself: what must not be, the text for each, and how a second run finishes a first one.
+//! DDL that runs separately on each shard: which statements are refused, the SQL for each shard, and the errors that
+//! show a shard is already changed, so that a second run can finish an interrupted one.
 
 use crate::classify::classify;
 use crate::cursor::{Cursor, Item};
@@ -64,7 +65,7 @@ impl<'a> Definition<'a> {
         if let Some(other) = names.find(|name| **name != *keyspace.as_bytes()) {
             let other = String::from_utf8_lossy(&other);
             return refuse(format!(
-                "{other}.. in the definition of something in {keyspace}: keyspaces lie on servers of their own"
+                "a definition in keyspace {keyspace} that refers to {other}, which may be on other servers; name only objects of {keyspace}"
             ));
         }
         let (tables, has_unqualified_table) = text.tables(thing);
@@ -162,30 +163,30 @@ fn refuse<T>(what: impl Into<String>) -> Result<T, Refusal> {
 fn refused(statement: &Statement, text: &Words<'_>, thing: Keyword) -> Option<&'static str> {
     use Keyword as K;
     if statement.rest.is_some() {
-        return Some("several statements in one text");
+        return Some("DDL in a multi-statement query; send each statement separately");
     }
 
     match (&statement.kind, thing) {
-        (Kind::Maintenance, _) if !text.is_table_at(1) => {
-            Some("this statement about tables, which has another answer in each shard")
-        }
+        (Kind::Maintenance, _) if !text.is_table_at(1) => Some(
+            "CACHE INDEX, LOAD INDEX, or a maintenance statement without the word TABLE; run it in each shard, after USE `keyspace:shard`",
+        ),
         (Kind::Maintenance, _) => None,
 
         (Kind::Ddl, K::Trigger) if text.reaches_other_rows() => Some(
-            "triggers that read or write other rows, which may lie in other shards; do that in the application's transaction",
+            "triggers that read or write other rows, which may be in other shards; do that in the application's transaction",
         ),
         (Kind::Ddl, K::Table | K::View | K::Index | K::Trigger) => None,
         // A session that has chosen shards may have made them.
         (Kind::Ddl, K::Procedure | K::Function) if text.is(0, "drop") => None,
         (Kind::Ddl, K::Function) if text.creates_unusable_function() => Some(
-            "stored functions that use tables, variables of the session, its state, or a name with a keyspace, because they would see \
+            "stored functions that use tables, session variables, session state or a keyspace-qualified name, because they would see \
              only one shard; put the function's query into your statements",
         ),
         (Kind::Ddl, K::Function) => None,
         (Kind::Ddl, _) => Some(
             "stored procedures and events, which would see only one shard; send their statements from the application",
         ),
-        _ => Some("this statement, which changes no table"),
+        _ => Some("a statement that is not DDL for a table, view, index, trigger or function"),
     }
 }
 

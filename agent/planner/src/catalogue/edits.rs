@@ -1,4 +1,4 @@
-//! A text with parts replaced, for one server: [`Splices`] without holes for the rows of others.
+//! Replaces parts of a statement for one server: [`Splices`] without placeholders for rows from other servers.
 
 use std::ops::{Deref, DerefMut};
 

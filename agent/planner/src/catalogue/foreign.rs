@@ -1,5 +1,5 @@
-//! Foreign keys in a sharded keyspace. A server sees the rows of its own shard alone, so both rows have to lie there: the
-//! columns that decide it have to be part of the key.
+//! Checks foreign keys in a sharded keyspace. MySQL enforces them only within one shard, so parent and child row must
+//! be in the same shard: the key must include the sharding columns, or the parent must be a reference table.
 
 use crate::keyword::Keyword;
 use crate::sharding::Refusal;
@@ -33,7 +33,9 @@ pub fn check(text: &Words<'_>, child: &[u8], vschema: &CompiledKeyspace) -> Resu
 
 fn judge(key: &ForeignKey, child: &[u8], vschema: &CompiledKeyspace) -> Result<(), &'static str> {
     if vschema.foreign_key_mode == ForeignKeyMode::Disallow {
-        return Err("foreign_key_mode of the vschema is `disallow`");
+        return Err(
+            "the vschema's foreign_key_mode is `disallow`; set it to `unmanaged`, or remove the foreign key",
+        );
     }
     let (Some(child), Some(parent)) = (vschema.table(child), vschema.table(&key.parent)) else {
         // Migrations make tables before a vschema names them. Should their rows lie apart then, the server refuses those rows.
@@ -41,7 +43,9 @@ fn judge(key: &ForeignKey, child: &[u8], vschema: &CompiledKeyspace) -> Result<(
     };
     match share_shard(key, child, parent) {
         true => Ok(()),
-        false => Err("its columns do not decide for both tables in which shard a row lies"),
+        false => Err(
+            "parent and child row may be in different shards; shard both tables by the key's columns with the same vindex, or make the parent a reference table",
+        ),
     }
 }
 

@@ -1,5 +1,5 @@
-//! Stored functions in a sharded keyspace. Each shard has a copy, and any of them may be the one that runs. So a function may use
-//! neither tables nor the session's state.
+//! Stored functions in a sharded keyspace. Each shard has a copy, and any of them may be the one that runs. So a
+//! function may use neither tables nor the session's state.
 
 use std::collections::BTreeSet;
 

@@ -1,5 +1,6 @@
-//! Tables of `information_schema` without the rows of other shards. Where a query does not name the schema itself, a derived
-//! table stands in the table's place, which servers merge into the query: that is right in every join.
+//! Hides the rows of other shards in `information_schema` tables. If a query does not filter by schema, the table is
+//! replaced by a filtered derived table. MySQL merges that into the query, and the result is correct in every kind of
+//! join.
 
 use crate::syntax::names::{Place as ConditionPlace, Source, TableId, Value};
 use crate::syntax::{NodeId, NodeKind, Operator};

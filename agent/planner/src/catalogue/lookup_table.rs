@@ -1,4 +1,5 @@
-//! The table of a lookup vindex has the types of its owner's columns. With others it would refuse or confuse the owner's values.
+//! The table of a lookup vindex uses the column types of its owner table. With other types it could reject the owner's
+//! values, or treat different values as equal.
 
 use super::check::TableFacts;
 use crate::sharding::{Column, qualified, quoted};

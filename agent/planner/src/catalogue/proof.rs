@@ -1,4 +1,5 @@
-//! What the rows of a table must show before it gets a new vschema entry, and the queries that find out.
+//! The conditions that a table's existing rows must meet before it gets a new vschema entry, and the queries that check
+//! them.
 
 use super::check::{COPY_ADVICE, TableFacts};
 use crate::sharding::{ColumnKind, qualified, quoted};
@@ -25,17 +26,17 @@ impl Proof<'_> {
         let table = facts.name();
         match self {
             Proof::Placed(vindex) => format!(
-                "{table} has rows in other shards than vindex {} would look in; {COPY_ADVICE}",
+                "{table} has rows in shards where vindex {} would not find them; {COPY_ADVICE}",
                 vindex.name
             ),
             Proof::InShard(_) => format!(
-                "{table} has rows in other shards than the one that it would be pinned to; {COPY_ADVICE}"
+                "{table} has rows outside the shard that it would be pinned to; {COPY_ADVICE}"
             ),
             Proof::Copied => format!(
-                "{table} has rows that not all shards have, so it cannot become a reference table; {COPY_ADVICE}"
+                "{table} has different rows in different shards, so it cannot become a reference table; {COPY_ADVICE}"
             ),
             Proof::LookedUp(vindex) => format!(
-                "{table} has rows that the table of lookup vindex {} lacks, and queries would miss them. Fill that table first, or {COPY_ADVICE}",
+                "{table} has rows that are missing from the table of lookup vindex {}, so queries would miss them. Fill that table first, or {COPY_ADVICE}",
                 vindex.name
             ),
         }

@@ -1,6 +1,6 @@
-//! Queries of `information_schema`. A server has the names of schemas in some of its columns, and a client means keyspaces. Where
-//! such a column is compared with a literal or with DATABASE(), the literal becomes the schema's name, for then the server
-//! still finds the rows by its indexes; anywhere else the column's value becomes the keyspace's name.
+//! Rewrites `information_schema` queries. Some columns hold schema names, where the client expects keyspace names. If
+//! such a column is compared with a literal or with DATABASE(), that value is replaced by the schema name, so that the
+//! server can still use its indexes. Everywhere else the column's value is converted to the keyspace name.
 
 use crate::options::LexOptions;
 use crate::sharding::Refusal;

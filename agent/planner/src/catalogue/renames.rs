@@ -1,4 +1,5 @@
-//! Names of shards' schemas in what a server answers: rows, names of columns, errors and warnings.
+//! Replaces the schema names of shards by the keyspace name in a server's response: rows, column names, errors and
+//! warnings.
 
 use super::tables::file_name;
 

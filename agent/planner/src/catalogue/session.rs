@@ -1,4 +1,5 @@
-//! What a client asks about its session and only its router knows. The value takes the place of the call, so a server can run the rest.
+//! Calls that ask for session state which only the router has. Each is replaced by its value, so that a server can run
+//! the rest of the statement.
 
 use super::edits::{Edits, quoted};
 use super::query::shortened;

@@ -1,4 +1,4 @@
-//! SHOW, SET and DO: read by their words, for they have no tree.
+//! Rewrites SHOW, SET and DO token by token, because the parser builds no tree for them.
 
 use crate::cursor::{Cursor, Item};
 use crate::options::LexOptions;

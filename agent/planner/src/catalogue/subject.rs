@@ -1,4 +1,5 @@
-//! Which schemas a query of `information_schema` asks about. A server knows only its own, so this decides which one can answer.
+//! Finds the schemas that an `information_schema` query asks about. A server has only its own schemas, so this
+//! determines which server can answer.
 
 use crate::lexer::Lexer;
 use crate::options::LexOptions;

@@ -1,4 +1,4 @@
-//! The tables of `information_schema` that tell of all schemas, and the columns that have their names.
+//! The `information_schema` tables that cover all schemas, and their columns that hold schema names.
 
 use crate::syntax::names::Columns;
 

@@ -1,5 +1,5 @@
-//! What clients ask of a keyspace `shop`, and the text that its first shard gets. A case is lines of SQL, `----`, what is expected,
-//! an empty line.
+//! Tests the rewriting of metadata statements for the first shard of a keyspace `shop`. A case is lines of SQL, `----`,
+//! the expected output and an empty line.
 
 use proptest::collection::vec;
 use proptest::prelude::*;

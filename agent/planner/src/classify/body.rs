@@ -1,7 +1,7 @@
-//! One walk over all tokens of a statement: traits, schema names, the end.
+//! One pass over all tokens of a statement, to find its traits, its schema names and its end.
 //!
-//! Whether `a.b` is a table of schema `a` or a column of table `a` depends on where it stands. The walk keeps, for each
-//! depth of parentheses, whether a list of tables is being read, and at each token whether a table's name may come next.
+//! `a.b` is either a table of schema `a` or a column of table `a`, depending on its position. So the pass tracks, for
+//! each depth of parentheses, whether it is in a table list, and at each token whether a table name may follow.
 
 use super::Head;
 use super::head::takes_numbers;

@@ -1,4 +1,5 @@
-//! CREATE, ALTER, DROP, TRUNCATE, RENAME: whose business the named thing is.
+//! Classifies CREATE, ALTER, DROP, TRUNCATE and RENAME by their object: a schema object, a database, an account or a
+//! part of the server.
 
 use super::Head;
 use crate::cursor::{Cursor, Item};

@@ -1,4 +1,4 @@
-//! The kind of a statement by its first words.
+//! Determines the kind of a statement from its first words.
 
 use super::{Head, definition, session, set, transaction};
 use crate::cursor::{Cursor, Item};

@@ -1,4 +1,4 @@
-//! Where the body of a stored program ends: the depth of its BEGIN, IF, CASE and loops.
+//! Finds the end of a stored program's body by tracking the nesting of BEGIN, IF, CASE and loops.
 
 use crate::cursor::Item;
 use crate::keyword::Keyword;

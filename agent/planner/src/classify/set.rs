@@ -1,4 +1,4 @@
-//! SET in all its forms, cut into assignments. Values stay the bytes they are; nothing is evaluated here.
+//! Splits every form of SET into assignments. Values are kept as bytes and not evaluated.
 
 use std::borrow::Cow;
 

@@ -1,4 +1,4 @@
-//! Cuts the file of LOAD DATA into lines and fields, by the rules of a MySQL server.
+//! Splits the file of LOAD DATA into lines and fields, as a MySQL server does.
 
 /// None is NULL.
 pub type Field = Option<Vec<u8>>;

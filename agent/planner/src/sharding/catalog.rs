@@ -1,4 +1,4 @@
-//! What the caller tells the planner about keyspaces, shards and tables.
+//! The information about keyspaces, shards and tables that the caller gives to the planner.
 
 pub mod column;
 pub mod details;

@@ -33,7 +33,11 @@ pub fn with_context(
         fetches: &fetches,
         handled: Handled::default(),
         // Only `Context::plan` leads to rewrites, and it sets its own.
-        dispatch: |_| construct("a rewrite of a statement that is only inspected"),
+        dispatch: |_| {
+            construct(
+                "rewriting a statement that is only being inspected (an internal error of the planner)",
+            )
+        },
     };
     let found = plan(context);
     if let Some(question) = questions.open() {

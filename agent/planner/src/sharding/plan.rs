@@ -1,5 +1,4 @@
-//! The planner's output: texts for servers, the steps that order them, and the questions that must
-//! be answered first.
+//! The planner's output: SQL for servers, the steps that order it, and the questions that must be answered first.
 
 mod details;
 pub mod entries;

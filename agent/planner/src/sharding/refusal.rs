@@ -26,27 +26,29 @@ pub enum Refusal {
     StrayRows { keyspace: String, table: String },
     #[error("Out of range value for column '{column}' at row {row}")]
     OutOfRange { column: String, row: usize },
-    #[error("Column '{0}' cannot be null: it says in which shard the row lies")]
+    #[error("Column '{0}' cannot be null: it determines the row's shard")]
     NullKey(String),
     #[error(
-        "Column '{0}' decides in which shard a row lies: its value has to stand in the statement, in the form in which it is stored"
+        "Column '{0}' determines the row's shard: give its value in the statement, in the form in which the column stores it"
     )]
     NoKey(String),
     #[error(
-        "The statement needs too many rows of table {table} from other replica sets (more than {mib} MiB); narrow them by conditions on its own columns, or raise the router's shipped_max_mb"
+        "The statement needs too many rows of table {table} from other replica sets (more than {mib} MiB); add conditions on that table's columns, or raise the router's shipped_max_mb"
     )]
     TooManyRows { table: String, mib: usize },
-    #[error("unsupported: you cannot UPDATE primary vindex columns: {0}")]
+    #[error(
+        "unsupported: this statement cannot UPDATE the vindex column {0}; delete the row and insert it with the new value"
+    )]
     KeyChange(String),
     #[error("could not map [{value}] to a keyspace id, for column '{column}'")]
     NoPlace { column: String, value: String },
     #[error(
-        "Column '{column}' cannot be null: its lookup vindex {vindex} has no rows for that; set its param ignore_nulls"
+        "Column '{column}' cannot be null: its lookup vindex {vindex} does not accept NULL; set the vindex param ignore_nulls"
     )]
     NullLookup { column: String, vindex: String },
     #[error("Column count doesn't match value count at row {0}")]
     ColumnCount(usize),
-    #[error("Data too long for column '{0}', which decides in which shard the row lies")]
+    #[error("Data too long for column '{0}', which determines the row's shard")]
     KeyTooLong(String),
     #[error("You can't specify target table '{0}' for update in FROM clause")]
     ReadsTarget(String),
@@ -54,17 +56,17 @@ pub enum Refusal {
         "plan includes scatter, which is disallowed: no condition narrows the shards of table {0}; add one, or /*vt+ ALLOW_SCATTER */"
     )]
     Scatter(String),
-    #[error("Column {0} cannot be carried between shards unchanged: it has {1}")]
+    #[error("Column {0} cannot be copied exactly between shards: it has {1}")]
     Inexact(String, Inexact),
     /// A routing rule forbids the name, or it fits several tables.
     #[error("{0}")]
     Unrouted(String),
     #[error(
-        "The statement has to know more than {ROWS_ASKED_MAX} rows at once; split it by narrower conditions or LIMIT"
+        "The router would have to hold more than {ROWS_ASKED_MAX} rows to run this statement; split it with narrower conditions or LIMIT"
     )]
     TooManyAnswers,
     #[error(
-        "The statement has to know more than {mib} MiB of rows at once; split it by narrower conditions or LIMIT, or raise the router's shipped_max_mb"
+        "The router would have to hold more than {mib} MiB of rows to run this statement; split it with narrower conditions or LIMIT, or raise the router's shipped_max_mb"
     )]
     AnswerTooLarge { mib: usize },
     /// An upsert has met a row that came after the planner had looked for one. The caller undoes the statement and plans it again.
@@ -73,9 +75,9 @@ pub enum Refusal {
     )]
     Overtaken,
     /// Planning stopped at a question. [`crate::sharding::route()`] returns that in its place.
-    #[error("a question has no answer yet")]
+    #[error("Internal error: the planner is still waiting for the result of one of its queries")]
     Unanswered,
-    #[error("an answer belongs to another question")]
+    #[error("Internal error: the planner received a result that does not match its query")]
     Confused,
 }
 

@@ -102,7 +102,7 @@ fn check_named_locks(statement: &Statement<'_>, all: &[RoutedTable<'_>]) -> Resu
                 .any(|it| it.as_bytes().eq_ignore_ascii_case(name))
         }) {
         true => construct(
-            "named locks in a query of tables on several replica sets; ask for them without FROM",
+            "GET_LOCK() or another named-lock function in a query of tables on several replica sets; call it in a SELECT without FROM",
         ),
         false => Ok(()),
     }

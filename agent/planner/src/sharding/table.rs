@@ -188,7 +188,7 @@ fn choose(
     let is_insert = matches!(tree.kind(tree.root()), NodeKind::Insert { .. });
     if is_insert || names.tables.len() > 1 || used.is_copied {
         return construct(
-            "shards in the name of a table, unless a SELECT, UPDATE or DELETE names this table alone and it is no reference",
+            "a shard or key range in a table name, in an INSERT, with other tables, or on a reference table; use it in a single-table SELECT, UPDATE or DELETE, or run USE `keyspace:shard`",
         );
     }
     let keyspace = used.keyspace;
@@ -200,7 +200,7 @@ fn choose(
     });
     used.shards = whole.ok_or_else(|| {
         Refusal::Unrouted(format!(
-            "no shards of {} make up the range in the table's name; see SHOW VITESS_SHARDS",
+            "the key range in the table name does not match the shard boundaries of {}; see SHOW VITESS_SHARDS",
             keyspace.name
         ))
     })?;

@@ -1,5 +1,6 @@
-//! User variables live on one connection of the session. A statement that reads them gets their values as literals, so it can run on
-//! any server and find its shard by them. A query that assigns them runs on their server.
+//! User variables are stored on one connection of the session. A statement that reads them gets their values as
+//! literals, so it can run on any server and be routed by them. A query that assigns them runs on the server that has
+//! them.
 
 use crate::sharding::context::Statement;
 use crate::sharding::plan::Route;

@@ -1,5 +1,5 @@
-//! Views. Each shard has the view over its own rows, which is wrong for groups, limits and joins. So a statement gets the view's query
-//! in the place of its name, and a write through a view goes to the view's table.
+//! Expands views. Each shard's view covers only its own rows, which gives wrong results for groups, limits and joins.
+//! So the view's name is replaced by its query, and a write through a view goes to the base table.
 
 use crate::sharding::catalog::details::View;
 use crate::sharding::context::Statement;
@@ -61,7 +61,7 @@ fn check_strings(
     let mut strings = Lexer::new(&view.query, &usual).filter(|it| it.kind == TokenKind::Text);
     match strings.any(|it| is_misread(it.span.of(&view.query))) {
         true => construct(format!(
-            "the strings of view {} in this session; use the character set utf8mb4, without NO_BACKSLASH_ESCAPES",
+            "reading view {} in a session that would misread its string literals; use the character set utf8mb4, without NO_BACKSLASH_ESCAPES",
             String::from_utf8_lossy(&table.name)
         )),
         false => Ok(()),
@@ -112,7 +112,7 @@ fn carry_order(
     let Some(keys) = statement.reparse(&view.query, |query| Ok(sort_keys(query)))? else {
         let name = String::from_utf8_lossy(&table.name);
         return construct(format!(
-            "the order of view {name}, which sorts by a value that it does not show; add an ORDER BY"
+            "a query without ORDER BY of view {name}, which sorts by a value that it does not select; add an ORDER BY"
         ));
     };
     let (alias, columns) = (alias(statement, table), table.columns(statement));
@@ -249,7 +249,7 @@ fn obstacle(
             .flat_map(|it| tree.descendants(it))
             .any(|it| tree.kind(it) == NodeKind::Column)
     {
-        Some("with a column in a new value")
+        Some("with a column reference in an inserted value")
     } else if is_limited
         && statement.reparse(&view.query, |it| Ok(sort_keys(it)))? != Some(Vec::new())
     {
@@ -271,7 +271,7 @@ fn written_through(
     let refuse = |why: &str| {
         let name = String::from_utf8_lossy(&table.name);
         Refusal::Construct(format!(
-            "a write through the view {name}, {why}; write to its table"
+            "a write through the view {name}, {why}; write to its base table"
         ))
     };
     if let Some(why) = obstacle(statement, table, view)? {

@@ -1,4 +1,5 @@
-//! Why a text gives no tree. Says what was met and where, so that a gap of ours never looks like the user's mistake.
+//! Parse errors. They have a position, and distinguish unexpected input from constructs that the parser does not
+//! support, so that a known gap in the parser is not reported as the user's mistake.
 
 use crate::token::Span;
 
@@ -16,18 +17,22 @@ pub enum Problem {
     #[error("{0} was expected")]
     Expected(&'static str),
     /// MySQL has it, this parser does not.
-    #[error("{0} is not supported")]
+    #[error("{0}; rewrite the query without it")]
     Unsupported(&'static str),
     /// Neither SELECT, INSERT, REPLACE, UPDATE nor DELETE.
-    #[error("the statement is no query")]
+    #[error("this kind of statement here; use SELECT, INSERT, REPLACE, UPDATE or DELETE")]
     NoQuery,
-    #[error("the statement is nested too deeply")]
+    #[error(
+        "a statement that is nested too deeply; use fewer levels of parentheses, operators and subqueries"
+    )]
     TooDeep,
-    #[error("more than {} tables are joined", super::TABLES_MAX)]
+    #[error("a join of more than {} tables; split the query", super::TABLES_MAX)]
     TooManyTables,
-    #[error("the statement is too long")]
+    #[error("a statement of 4 GiB or more; split it")]
     TooLong,
     /// Servers read it in several ways: an open version comment, an unknown character set.
-    #[error("what the text means depends on the server")]
+    #[error(
+        "SQL that servers may read in different ways; use the character set utf8mb4, and no version comments"
+    )]
     Unclear,
 }

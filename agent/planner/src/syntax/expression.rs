@@ -1,5 +1,5 @@
-//! Expressions, one function for each group of operators that MySQL's grammar has, loosest first. Each comes in two
-//! halves, so that what a parenthesis began can go on as an expression.
+//! Parses expressions, with one function for each precedence level of MySQL's grammar, lowest first. Each level has two
+//! halves, so that parsing can continue after an operand in parentheses that has already been read.
 
 use super::node::{NodeId, NodeKind, Operator, Prefix, Test};
 use super::parser::{Children, Parser, Step};

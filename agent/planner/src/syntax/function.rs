@@ -1,4 +1,4 @@
-//! Function calls, most of all those whose arguments have a syntax of their own.
+//! Parses function calls, including those whose arguments have a special syntax.
 
 use super::node::{Function, NodeId, NodeKind};
 use super::parser::{Children, Parser, Step};

@@ -1,6 +1,6 @@
-//! What the names of a statement stand for: its query blocks, their tables, the table that each column belongs to, and what
-//! its conditions say of columns. Knows columns only as far as it is told; a column that may belong to several tables belongs
-//! to none until then.
+//! Resolves the names in a statement: its query blocks, their tables, the table of each column, and the facts that its
+//! conditions imply about columns. Column lists come from the caller. Without them, a column that could belong to
+//! several tables stays unresolved.
 //!
 //! ```
 //! use vt_planner::LexOptions;

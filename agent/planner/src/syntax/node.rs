@@ -1,5 +1,5 @@
-//! What a tree is made of. One kind of node for everything, with its range of the text; what belongs to a node are its
-//! children, in the order of the text. No node holds text.
+//! The nodes of a parse tree. There is one node type, with a kind, a byte range in the SQL, and children in source
+//! order. No node holds text.
 
 use crate::token::Span;
 

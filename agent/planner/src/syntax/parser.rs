@@ -1,4 +1,4 @@
-//! What all parts of the grammar share: the place in the text, the making of nodes, the limits.
+//! The parser state that all grammar rules share: the current position, node construction and limits.
 
 use super::error::{Problem, SyntaxError};
 use super::node::{Link, Node, NodeId, NodeKind};

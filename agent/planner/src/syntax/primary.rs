@@ -1,4 +1,4 @@
-//! What operators connect: literals, names, parentheses, CASE, and the way to functions.
+//! Parses the operands of expressions: literals, names, parentheses, CASE and the start of function calls.
 
 use super::node::{Literal, NodeId, NodeKind, Operator};
 use super::parser::{Children, Parser, Step};

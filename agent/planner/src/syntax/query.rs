@@ -1,4 +1,4 @@
-//! SELECT, VALUES, TABLE, and what combines them: UNION and its kin, WITH, parentheses.
+//! Parses SELECT, VALUES and TABLE, and what combines them: UNION, INTERSECT, EXCEPT, WITH and parentheses.
 
 use super::node::{NodeId, NodeKind, SetOperator};
 use super::parser::{Children, Parser, Step};

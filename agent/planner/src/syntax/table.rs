@@ -1,4 +1,4 @@
-//! What may stand in FROM: tables, derived tables, joins of every form, parentheses.
+//! Parses the FROM clause: tables, derived tables, all forms of joins, and parentheses.
 
 use super::TABLES_MAX;
 use super::error::Problem;

@@ -1,5 +1,5 @@
-//! What the parser makes of texts. The data are files of `testdata/syntax`; `VT_REWRITE_CASES=1` writes what is expected in
-//! them anew, and the change is then read as a diff.
+//! Parser tests. Their data is in `testdata/syntax`. `VT_REWRITE_CASES=1` regenerates the expected output; review the
+//! diff afterwards.
 #![expect(
     clippy::disallowed_methods,
     reason = "the tests read their data; the crate itself does not"

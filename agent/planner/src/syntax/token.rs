@@ -1,5 +1,5 @@
-//! The tokens that the grammar is written in: words with their meaning, and signs of several bytes as one. Trivia are
-//! left out; a text that servers read in several ways gives no tokens at all.
+//! The parser's tokens: words with their meaning, and multi-byte operators as one token. Whitespace and comments are
+//! dropped. SQL that servers may read in different ways is an error.
 
 use super::error::{Problem, SyntaxError};
 use super::word::{Word, word};

@@ -1,4 +1,4 @@
-//! A parsed statement: an arena of nodes and the ways through it.
+//! A parsed statement: an arena of nodes, and the methods that traverse it.
 
 use super::node::{Link, Node, NodeId, NodeKind};
 use crate::token::Span;

@@ -1,4 +1,4 @@
-//! OVER, WINDOW and what stands in their parentheses.
+//! Parses OVER, WINDOW and window specifications.
 
 use super::node::{NodeId, NodeKind};
 use super::parser::{Children, Parser, Step};
@@ -84,7 +84,7 @@ impl Parser<'_> {
                 What::Plain(TokenKind::Number) | What::Plain(TokenKind::Placeholder) => {
                     self.primary()?
                 }
-                _ => return self.expected("a bound of a window"),
+                _ => return self.expected("a window frame boundary"),
             };
             self.add(children, distance);
         }

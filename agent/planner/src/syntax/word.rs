@@ -1,5 +1,5 @@
-//! The words of MySQL's query language: which ones the grammar looks for, and which may be a name. The classifier has a
-//! table of its own, because for it every word that decides nothing is alike.
+//! The keywords of MySQL's query language: which ones the grammar uses, and which may also be identifiers. The
+//! classifier has a separate table, because it needs to distinguish only a few of them.
 
 /// Longer words are never in the table.
 const LENGTH_MAX: usize = 24;

@@ -1,4 +1,4 @@
-//! INSERT, REPLACE, UPDATE, DELETE, and the choice between all statements.
+//! Parses INSERT, REPLACE, UPDATE and DELETE, and chooses the grammar rule for a statement.
 
 use super::error::Problem;
 use super::node::{NodeId, NodeKind};

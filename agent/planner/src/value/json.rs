@@ -1,5 +1,6 @@
-//! JSON with the types of its scalars. MySQL prints a DECIMAL as any number and a DATE as any string, and 8.0 parses long doubles
-//! inexactly. So a document is read as its text and a list of types, and written as its text with those scalars replaced by literals.
+//! JSON with the types of its scalars. MySQL prints a DECIMAL as any number and a DATE as any string, and 8.0 parses
+//! long doubles inexactly. So a document is read as its text and a list of types, and written as its text with those
+//! scalars replaced by literals.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! The functions of one column that give an id of their own: what `multicol` puts together, too.
+//! The single-column vindex functions that compute a keyspace id. `multicol` combines them.
 
 use std::collections::BTreeMap;
 use std::hash::Hasher as _;
@@ -118,7 +118,8 @@ pub(super) fn md5(bytes: &[u8]) -> [u8; 16] {
 
 fn static_map(params: &mut Reader<'_>) -> Result<Column, VindexError> {
     if params.get("json_path").is_some() {
-        let expected = "left out, for routers read no files: put the file's text into `json`";
+        let expected =
+            "omitted, because routers do not read files: put the file's text into `json`";
         return Err(params.wrong("json_path", expected));
     }
     let json = params.need("json", "the numbers, as in `{\"1\": 2}`")?;
@@ -139,4 +140,4 @@ fn static_map(params: &mut Reader<'_>) -> Result<Column, VindexError> {
 }
 
 pub(super) const OF_ONE_COLUMN: &str =
-    "a type that makes an id of one column without a table, such as `hash` or `xxhash`";
+    "a single-column vindex type that needs no lookup table, such as `hash` or `xxhash`";

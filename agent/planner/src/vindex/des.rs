@@ -1,5 +1,5 @@
-//! One block of DES under the key of all zeros, which is what the vindex `hash` is. It guards no secret, so it may take
-//! as long as it takes.
+//! DES of one block with an all-zero key, which is the `hash` vindex. It protects no secret, so it need not run in
+//! constant time.
 //!
 //! That key makes every round key zero, so encryption and decryption are the same function. Tables: FIPS 46-3.
 

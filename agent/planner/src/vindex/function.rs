@@ -1,4 +1,4 @@
-//! All vindexes that are functions of their columns. Those of several columns, and those that know prefixes, stand here.
+//! All functional vindexes. Those with several columns and those that support prefixes are implemented here.
 
 use std::collections::BTreeMap;
 
@@ -269,19 +269,25 @@ fn parts(params: &mut Reader<'_>) -> Result<Option<Parts>, VindexError> {
         }
         Some("md5") => PartHash::Md5,
         Some("xxhash64") => PartHash::XxHash,
-        Some(_) => return Err(params.wrong("hash", "`md5`, `xxhash64` or left out")),
+        Some(_) => return Err(params.wrong("hash", "`md5`, `xxhash64` or omitted")),
     };
-    let text = params.need("offsets", "where the parts of a key end, as in `[3, 5]`")?;
+    let text = params.need(
+        "offsets",
+        "the offsets at which the parts of a key end, as in `[3, 5]`",
+    )?;
     let ends: Vec<usize> = serde_json::from_str(text).unwrap_or_default();
     let grows = ends.windows(2).all(|pair| pair[0] < pair[1]);
     match ends.first() {
         Some(1..) if grows => Ok(Some(Parts { hash, ends })),
-        _ => Err(params.wrong("offsets", "numbers above zero that grow, as in `[3, 5]`")),
+        _ => Err(params.wrong("offsets", "increasing positive numbers, as in `[3, 5]`")),
     }
 }
 
 fn region_bytes(params: &mut Reader<'_>) -> Result<usize, VindexError> {
-    match params.need("region_bytes", "the length of a region's number, 1 or 2")? {
+    match params.need(
+        "region_bytes",
+        "the length of a region number in bytes, 1 or 2",
+    )? {
         "1" => Ok(1),
         "2" => Ok(2),
         _ => Err(params.wrong("region_bytes", "`1` or `2`")),
@@ -291,13 +297,13 @@ fn region_bytes(params: &mut Reader<'_>) -> Result<usize, VindexError> {
 fn region_map(params: &mut Reader<'_>) -> Result<BTreeMap<String, u64>, VindexError> {
     let text = params.need("region_map", "the regions, as in `{\"France\": 64}`")?;
     serde_json::from_str(text).map_err(|_| {
-        let expected = "a JSON object of numbers, as in `{\"France\": 64}`; if it names a file, put its text here, for routers read no files";
+        let expected = "a JSON object of numbers, as in `{\"France\": 64}`; routers do not read files, so give the file's content instead of its name";
         params.wrong("region_map", expected)
     })
 }
 
 fn multicol(params: &mut Reader<'_>) -> Result<Vec<(Column, usize)>, VindexError> {
-    let count = params.need("column_count", "how many columns it has, 1 to 8")?;
+    let count = params.need("column_count", "the number of columns, 1 to 8")?;
     let count = match count.parse() {
         Ok(count @ 1..=MULTICOL_BYTES) => count,
         _ => return Err(params.wrong("column_count", "a number from 1 to 8")),
@@ -313,7 +319,7 @@ fn multicol(params: &mut Reader<'_>) -> Result<Vec<(Column, usize)>, VindexError
         columns.push((column, length));
     }
     if names.next().is_some() {
-        return Err(params.wrong("column_vindex", "no longer than `column_count` says"));
+        return Err(params.wrong("column_vindex", "a list of at most `column_count` entries"));
     }
     Ok(columns)
 }
@@ -326,7 +332,7 @@ fn column_bytes(params: &mut Reader<'_>, count: usize) -> Result<Vec<usize>, Vin
         "" => Ok(None),
         _ => length.parse::<usize>().map(Some),
     });
-    let wrong = "lengths as in `3,5`, 8 together at most, and one for each column";
+    let wrong = "one length for each column, as in `3,5`, with a sum of at most 8";
     let given: Result<Vec<_>, _> = given.collect();
     let mut given = given.map_err(|_| params.wrong("column_bytes", wrong))?;
     if given.len() > count {

@@ -1,4 +1,5 @@
-//! Keyspace ids and where a vindex sends a row: byte strings that shards are ranges of. They know no shard.
+//! Keyspace ids, and the destinations that a vindex maps a row to. An id is a byte string, and a shard is a range of
+//! ids. This module does not know the shards.
 
 use std::borrow::Borrow;
 use std::fmt;

@@ -1,4 +1,4 @@
-//! Vindexes that are tables: what their definitions say. Reading and writing those tables is a plan, not a function.
+//! The definitions of lookup vindexes. Their tables are read and written by plans, not by this module.
 
 use super::column::Column;
 use super::id::KeyspaceId;
@@ -63,8 +63,11 @@ impl Lookup {
             "lookup_unicodeloosemd5_hash" => (false, true, true),
             _ => return Ok(None),
         };
-        let table = params.need("table", "the table, as in `keyspace.table`")?;
-        let from = params.need("from", "the table's columns with the values, as in `a, b`")?;
+        let table = params.need("table", "the lookup table, as in `keyspace.table`")?;
+        let from = params.need(
+            "from",
+            "the lookup table's columns that hold the values, as in `a, b`",
+        )?;
         let from: Vec<String> = from.split(',').map(|name| name.trim().to_owned()).collect();
         if from.iter().any(String::is_empty) {
             return Err(params.wrong("from", "names of columns, as in `a, b`"));
@@ -79,7 +82,10 @@ impl Lookup {
             table: table.to_owned(),
             from,
             to: params
-                .need("to", "the table's column with the keyspace ids")?
+                .need(
+                    "to",
+                    "the lookup table's column that holds the keyspace ids",
+                )?
                 .to_owned(),
             is_unique,
             is_consistent,

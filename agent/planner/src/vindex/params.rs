@@ -1,5 +1,5 @@
-//! The params of a vindex as its definition has them: all are texts. Each is asked for by name, so that those nobody
-//! asked for can be told.
+//! The params of a vindex definition, which are all strings. Each is read by name, so that unknown params can be
+//! reported.
 
 use std::collections::{BTreeMap, BTreeSet};
 

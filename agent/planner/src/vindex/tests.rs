@@ -1,4 +1,5 @@
-//! Ids that others' vindexes give, and ours must: a row with another id is a row that nobody finds.
+//! Checks that our vindexes give the same keyspace ids as other implementations. A row with a different id could not be
+//! found.
 #![expect(
     clippy::disallowed_methods,
     reason = "the test reads its data; the crate itself does not"
@@ -190,17 +191,17 @@ const WRONG: &str = "
 hsah ; ; there is no vindex type `hsah`
 multicol ; ; needs the param `column_count`
 multicol ; column_count=9 ; from 1 to 8; it is `9`
-multicol ; column_count=2 column_bytes=8 ; 8 together at most
-multicol ; column_count=1 column_bytes=3,5 ; one for each column
-multicol ; column_count=2 column_vindex=cfc ; of one column
-multicol ; column_count=1 column_vindex=hash,hash ; no longer than `column_count`
+multicol ; column_count=2 column_bytes=8 ; a sum of at most 8
+multicol ; column_count=1 column_bytes=3,5 ; one length for each column
+multicol ; column_count=2 column_vindex=cfc ; a single-column vindex type
+multicol ; column_count=1 column_vindex=hash,hash ; at most `column_count` entries
 region_experimental ; region_bytes=3 ; must be `1` or `2`
-region_json ; region_bytes=1 region_map=a.json ; names a file
-numeric_static_map ; json_path=a.json ; read no files
+region_json ; region_bytes=1 region_map=a.json ; give the file's content
+numeric_static_map ; json_path=a.json ; routers do not read files
 numeric_static_map ; json=[1] ; a JSON object of numbers
-numeric_static_map ; json={} fallback_type=null ; of one column
+numeric_static_map ; json={} fallback_type=null ; a single-column vindex type
 cfc ; hash=md5 ; needs the param `offsets`
-cfc ; hash=md5 offsets=[3,3] ; numbers above zero that grow
+cfc ; hash=md5 offsets=[3,3] ; increasing positive numbers
 lookup ; from=a to=b ; needs the param `table`
 lookup ; table=t from=a,,b to=b ; names of columns
 lookup ; table=t from=a to=b write_only=yes ; must be `true` or `false`; it is `yes`

@@ -1,9 +1,9 @@
-//! Text as `unicode_loose_*` compares it: without case, accents and trailing spaces. It is frozen: another table would
-//! send rows that exist to other shards.
+//! Normalizes text as `unicode_loose_*` compares it: without case, accents and trailing spaces. The weights must never
+//! change, because existing rows would then map to other shards.
 //!
-//! The weights are the primary ones of the Unicode collation algorithm as CLDR 23 (Unicode 6.2) tailors it at the root.
-//! They are data of Unicode, Inc., under the Unicode License V3. How they stand in the files: `unicode/table.rs`, which
-//! also makes them.
+//! They are the primary weights of the Unicode collation algorithm, with the root tailoring of CLDR 23 (Unicode 6.2).
+//! They are data of Unicode, Inc., under the Unicode License V3. `unicode/table.rs` describes and generates the weight
+//! files.
 
 #[cfg(test)]
 mod table;

@@ -1,5 +1,5 @@
-//! A value of a sharding column as the router has it, and what vindexes read in it. It knows no column: whoever has the
-//! schema brings a literal into the form in which the column would store it.
+//! A value of a sharding column, and its conversions for vindexes. The column type is not known here: the caller, which
+//! has the schema, first converts a literal to the form that the column would store.
 
 /// Digits of the longest number, with its sign.
 const DIGITS_MAX: usize = 20;

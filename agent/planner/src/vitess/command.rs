@@ -1,4 +1,4 @@
-//! The statements, by their first words.
+//! Recognizes Vitess's statements by their first words.
 
 use super::Like;
 use crate::cursor::{Cursor, Item};

@@ -1,4 +1,5 @@
-//! `SELECT /*vt+ QUERY_TIMEOUT_MS=500 ALLOW_SCATTER */ ..`: what a statement asks of its router. Servers read it as a comment.
+//! Parses directives for the router, as in `SELECT /*vt+ QUERY_TIMEOUT_MS=500 ALLOW_SCATTER */ ..`. Servers treat them
+//! as comments.
 
 use crate::lexer::Lexer;
 use crate::options::LexOptions;

@@ -1,4 +1,5 @@
-//! VEXPLAIN PLAN: what a router does with a statement of a sharded keyspace, as JSON with the names of its own operators.
+//! VEXPLAIN PLAN: what a router does with a statement of a sharded keyspace, as JSON with the names of its own
+//! operators.
 
 use serde::Serialize;
 

@@ -1,4 +1,4 @@
-//! The pattern of `SHOW .. LIKE`, for rows that no server has.
+//! Matches the pattern of `SHOW .. LIKE` against rows that the router produces itself.
 
 use std::fmt;
 

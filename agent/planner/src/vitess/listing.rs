@@ -1,4 +1,4 @@
-//! SHOW VSCHEMA: what documents say, in the columns of Vitess.
+//! SHOW VSCHEMA: lists the contents of vschemas, with the same columns as Vitess.
 
 use super::Rows;
 use crate::vschema::{ForeignKeyMode, Keyspace, VindexDefinition};

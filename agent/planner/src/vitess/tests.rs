@@ -1,4 +1,5 @@
-//! What people type, and what it is or what the answer is. A case is lines of SQL, `----`, what is expected, an empty line.
+//! Tests the parsing and the results of Vitess's statements. A case is lines of SQL, `----`, the expected output and an
+//! empty line.
 
 use super::*;
 use crate::LexOptions;

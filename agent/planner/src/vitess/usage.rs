@@ -1,5 +1,5 @@
-//! VEXPLAIN KEYS: by which columns a statement filters, joins and groups. Those of the statements that run most are what to
-//! shard by.
+//! VEXPLAIN KEYS: lists the columns by which a statement filters, joins and groups. The columns of the most frequent
+//! statements are candidates for the sharding key.
 
 use std::collections::BTreeSet;
 

@@ -1,5 +1,5 @@
-//! `ALTER VSCHEMA`: the statement by which people change a vschema from a client. It is read here and applied to a
-//! document; who may do it, and where the document is kept, is decided elsewhere.
+//! `ALTER VSCHEMA`, the SQL statement that changes a vschema. It is parsed here and applied to a document. The caller
+//! checks privileges and stores the document.
 
 mod apply;
 mod parse;

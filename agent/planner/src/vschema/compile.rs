@@ -1,5 +1,5 @@
-//! From the document of a keyspace to what a router looks up with every statement, and the judgement of it on the way.
-//! Which shard has a keyspace id is not known here, nor what other keyspaces say.
+//! Validates the document of a keyspace, and compiles it into the form that a router uses for every statement. Shard
+//! ranges and other keyspaces are not known here.
 
 mod table;
 mod types;
@@ -151,7 +151,7 @@ impl Keyspace {
             found: Vec::new(),
         };
         if self.foreign_key_mode == ForeignKeyMode::Managed {
-            let message = "foreign_key_mode `managed` is not supported: the servers see to foreign keys, each for its own rows, as with `unmanaged`";
+            let message = "foreign_key_mode `managed` is not supported: each MySQL server enforces foreign keys for its own rows, as with `unmanaged`";
             findings.warn(Item::Whole, message.to_owned());
         }
         let vindexes = self.vindexes(&mut findings);
@@ -201,7 +201,7 @@ impl Keyspace {
             };
             if vindex.lookup().is_some() && !owner.is_empty() && !is_used() {
                 let message = format!(
-                    "vindex {name} is owned by table {owner}, which does not have it: nobody writes the rows by which it finds others"
+                    "vindex {name} is owned by table {owner}, which does not list it in column_vindexes, so its lookup table is never written"
                 );
                 findings.warn(item(), message);
             }

@@ -1,4 +1,4 @@
-//! A vschema as people write it and as it is kept: plain data, which may be wrong. What is left at its default is not
+//! A vschema as it is written and stored: plain data that has not been validated. Fields with default values are not
 //! printed.
 
 use std::collections::BTreeMap;

@@ -1,4 +1,4 @@
-//! What is wrong or odd in a vschema, and where it stands.
+//! Errors and warnings about a vschema, with their location in the document.
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -1,4 +1,4 @@
-//! JSON whose values know their line. It knows no vschema.
+//! Parses JSON and records the line of each value. It is independent of the vschema format.
 
 use std::fmt;
 

@@ -1,4 +1,4 @@
-//! The name of a table as documents and statements have it: alone or behind its keyspace and a dot.
+//! A table name in a vschema or statement: `table` or `keyspace.table`.
 
 use std::fmt;
 use std::str::FromStr;

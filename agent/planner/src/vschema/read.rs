@@ -1,5 +1,5 @@
-//! From JSON to a document. Everything that is wrong with the form is told at once, each with its line; what the document
-//! says is judged elsewhere.
+//! Converts JSON to a vschema document. All structural errors are reported together, each with its line. The meaning of
+//! the document is validated in `compile`.
 
 mod keyspace;
 mod whole;
@@ -55,7 +55,7 @@ fn parse<T>(
         let line = error.line();
         let text = error.to_string();
         let reason = text.split(" at line ").next().unwrap_or_default();
-        reader.add(Severity::Error, line, format!("this is no JSON: {reason}"));
+        reader.add(Severity::Error, line, format!("invalid JSON: {reason}"));
         std::mem::take(&mut reader.findings)
     })?;
     let read = read(&mut reader, node);
@@ -109,7 +109,7 @@ impl Reader {
     }
 
     fn unknown(&mut self, node: Node<'_>, name: &str) {
-        let message = format!("nobody knows the field `{name}`; it is left out");
+        let message = format!("unknown field `{name}` is ignored");
         self.add(Severity::Warning, node.line(), message);
     }
 
@@ -123,7 +123,7 @@ impl Reader {
         entries.retain(|(name, value)| {
             let is_new = seen.insert(name.clone());
             if !is_new {
-                let message = format!("`{name}` stands here for the second time");
+                let message = format!("`{name}` appears more than once");
                 self.add(Severity::Error, value.line(), message);
             }
             is_new
@@ -142,7 +142,7 @@ impl Reader {
             *name = snake_case(name);
             let is_new = seen.insert(name.clone());
             if !is_new {
-                let message = format!("`{name}` stands here for the second time");
+                let message = format!("`{name}` appears more than once");
                 self.add(Severity::Error, value.line(), message);
             }
             is_new && !value.is_null()
@@ -166,7 +166,7 @@ impl Reader {
 
     fn text(&mut self, node: Node<'_>, name: &str) -> String {
         node.get().unwrap_or_else(|| {
-            self.wrong(node, name, "a text in quotes");
+            self.wrong(node, name, "a string in quotes");
             String::new()
         })
     }
@@ -181,7 +181,7 @@ impl Reader {
 
     fn number(&mut self, node: Node<'_>, name: &str) -> i32 {
         node.get().unwrap_or_else(|| {
-            self.wrong(node, name, "a whole number");
+            self.wrong(node, name, "an integer");
             0
         })
     }

@@ -1,5 +1,5 @@
-//! Vschemas as people write them, what is said about wrong ones, and what `ALTER VSCHEMA` makes of them.
-//! `VT_REWRITE_CASES=1` writes the expectations anew; the change is then read as a diff.
+//! Tests the parsing of vschemas, the errors for invalid ones, and `ALTER VSCHEMA`. `VT_REWRITE_CASES=1` regenerates
+//! the expected output; review the diff afterwards.
 #![expect(
     clippy::disallowed_methods,
     reason = "the test reads its data; the crate itself does not"
@@ -92,7 +92,7 @@ fn statements_change_a_document() {
 
 /// What is expected to be wrong in the vschemas that Vitess is tested with, and those people write.
 const KNOWN: [(&str, &str); 5] = [
-    ("example-region-sharded.json", "routers read no files"),
+    ("example-region-sharded.json", "routers do not read files"),
     ("example-region-lookup.json", "cannot be owned"),
     (
         "example-region-countries.json",

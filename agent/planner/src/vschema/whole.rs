@@ -1,4 +1,4 @@
-//! What keyspaces say of each other: sequences, sources of references, routing rules.
+//! Resolves and checks references between keyspaces: sequences, sources of reference tables, and routing rules.
 
 use std::collections::BTreeSet;
 
@@ -84,7 +84,7 @@ impl Vschema {
                 }
                 Ok((_, Some(table))) if table.type_name != "sequence" => {
                     let message = format!(
-                        "table {name} takes its numbers from {sequence}, whose type is not `sequence`"
+                        "table {name} takes its auto-increment values from {sequence}, whose type is not `sequence`"
                     );
                     findings.warn(Item::Table(name.clone()), message);
                 }

@@ -1,8 +1,8 @@
-//! Statements with what is expected of them, one family to a file in `testdata`. `VT_REWRITE_CASES=1` writes the
-//! expectations anew from what the planner says; the change is then read as a diff.
+//! Statements and their expected classification, one family for each file in `testdata`. `VT_REWRITE_CASES=1`
+//! regenerates the expected output; review the diff afterwards.
 //!
-//! A case is: an optional line `@ option option`, lines of SQL, `----`, the expected lines, an empty line. Lines that
-//! begin with `# ` between cases are comments.
+//! A case is an optional line `@ option option`, lines of SQL, `----`, the expected lines and an empty line. Lines
+//! between cases that begin with `# ` are comments.
 #![expect(
     clippy::disallowed_methods,
     reason = "the test reads its data; the crate itself does not"

@@ -1,4 +1,5 @@
-//! Texts whose meaning hangs on the client's character set: second halves of characters that look like `\`, `` ` `` or `'`.
+//! Tests SQL whose meaning depends on the client's character set: multi-byte characters whose second byte is `\`,
+//! `` ` `` or `'`.
 
 use vt_planner::{ClientCharset, LexOptions, Lexer, TokenKind, classify};
 

@@ -1,4 +1,5 @@
-//! What must hold for any constants. What must hold for any bytes whatever, `agent/fuzz` asks.
+//! Properties that must hold for any constants in a statement. `agent/fuzz` checks those that must hold for arbitrary
+//! bytes.
 
 use proptest::collection::vec;
 use proptest::prelude::*;

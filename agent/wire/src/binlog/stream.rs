@@ -1,4 +1,5 @@
-//! The binary log as a source sends it to a replica: where transactions begin and end, and what they touch. It never reads rows.
+//! Parses the binary log stream that a source sends to a replica: where transactions begin and end, and which schemas
+//! they change. It never decodes rows.
 
 use std::ops::Range;
 
@@ -68,7 +69,9 @@ impl StreamReader {
         let header = EventHeader::parse(event)?;
         let found = match (header.kind, self.is_inside()) {
             _ if header.length as usize != event.len() => {
-                return Err(Malformed("event of another length than it says"));
+                return Err(Malformed(
+                    "event whose length differs from the length in its header",
+                ));
             }
             (EventType::HEARTBEAT | EventType::HEARTBEAT_V2, _) => return Ok(Event::Heartbeat),
             (EventType::ANONYMOUS_GTID, _) => return Err(Malformed("transaction without a GTID")),
@@ -93,7 +96,7 @@ impl StreamReader {
                 | EventType::ROTATE,
                 true,
             ) => {
-                return Err(Malformed("transaction shorter than it says"));
+                return Err(Malformed("transaction shorter than its declared length"));
             }
             (EventType::QUERY, true) => statement(self.body(event)?)?,
             (EventType::TABLE_MAP, true) => table(self.body(event)?)?,
@@ -102,7 +105,7 @@ impl StreamReader {
         self.remaining = self
             .remaining
             .checked_sub(event.len() as u64)
-            .ok_or(Malformed("transaction longer than it says"))?;
+            .ok_or(Malformed("transaction longer than its declared length"))?;
         Ok(found)
     }
 
@@ -213,7 +216,11 @@ fn changed_schemas(mut status: Reader<'_>) -> Result<Vec<&[u8]>, Malformed> {
             5 | 6 => short_text(&mut status)?,
             11 => short_text(&mut status).and_then(|_user| short_text(&mut status))?,
             12 => return (0..status.u8()?).map(|_| status.nul_bytes()).collect(),
-            _ => return Err(Malformed("statement that names no schemas")),
+            _ => {
+                return Err(Malformed(
+                    "query event without a readable list of the schemas that it changes",
+                ));
+            }
         };
     }
 }

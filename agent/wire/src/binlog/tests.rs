@@ -1,4 +1,4 @@
-//! Events that a server of version 9.7 wrote, and files put together from them.
+//! Tests with events that MySQL 9.7 wrote, and with files assembled from them.
 
 use super::*;
 use proptest::prelude::*;

@@ -1,4 +1,4 @@
-//! Answers as data: each is built, cut at every place, and must end where it ends.
+//! Table-driven tests: each response is built and split at every position, and the scanner must find its exact end.
 
 use super::*;
 use crate::packet::put_packet;

@@ -1,5 +1,5 @@
-//! What a Rails and a Django application sent, planned for a keyspace in which every table is sharded by `id`, with a sequence. Nothing is
-//! run: tables have the columns that statements name, and no rows.
+//! Plans the statements that a Rails and a Django application sent, for a keyspace in which every table is sharded by
+//! `id` and has a sequence. Nothing is run: the tables have the columns that the statements name, and no rows.
 
 use std::collections::BTreeMap;
 use std::path::Path;

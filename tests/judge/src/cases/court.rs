@@ -1,4 +1,4 @@
-//! One vschema with its tables, on which cases are tried.
+//! One vschema with its tables, on which test cases are run and compared.
 
 use std::collections::BTreeMap;
 use std::path::Path;

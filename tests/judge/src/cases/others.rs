@@ -1,4 +1,5 @@
-//! Where statements go that are no queries. The planner's functions are asked in the order in which a router asks them; nothing is run.
+//! Determines where statements other than queries are routed. It calls the planner's functions in the same order as a
+//! router does, and runs nothing.
 
 use serde_json::Value as Json;
 use vt_planner::catalogue::{self, Definition};

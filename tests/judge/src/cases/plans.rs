@@ -1,4 +1,4 @@
-//! What Vitess does with a statement, as far as one of its plans reaches servers once: then ours has to reach the same shards.
+//! Reads Vitess's plan for a statement. If that plan sends one query to the servers, ours must reach the same shards.
 
 use std::collections::BTreeSet;
 

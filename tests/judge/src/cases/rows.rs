@@ -1,4 +1,5 @@
-//! The statements that make a table of a case, with the same rows whole and in shards, and with what its lookup vindexes need.
+//! The statements that create and fill a case's table, with the same rows unsharded and sharded, and the rows of its
+//! lookup vindexes.
 
 use vt_planner::value::string;
 use vt_planner::vindex::{Destination, KeyspaceId, Params, Value, Vindex};

@@ -1,4 +1,5 @@
-//! The tables that a statement needs, made of what it says of them: which columns it names, and what the schemas beside the cases know.
+//! Derives the tables that a statement needs, from the columns that it names and the schema files that come with the
+//! cases.
 
 use std::collections::BTreeMap;
 use std::path::Path;

@@ -1,4 +1,4 @@
-//! Statements that change rows.
+//! Generates statements that change rows.
 
 mod forms;
 

@@ -1,4 +1,4 @@
-//! The tables of one seed, whole and in shards, and the comparison of one statement on both.
+//! Creates the tables of one seed, unsharded and sharded, and compares the results of a statement on both.
 
 use anyhow::{Context, Result, ensure};
 use mysql_async::prelude::Queryable;

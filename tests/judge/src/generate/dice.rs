@@ -1,4 +1,4 @@
-//! Choices that a seed repeats.
+//! Random choices that are reproducible from a seed.
 
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};

@@ -1,4 +1,4 @@
-//! Expressions over the columns that can be named.
+//! Generates expressions over the columns that are in scope.
 
 use super::dice::Dice;
 use super::tables::Table;

@@ -1,4 +1,4 @@
-//! Queries as applications write them, and some as nobody should.
+//! Generates queries: those typical of applications, and some unusual ones.
 
 mod cast;
 mod form;

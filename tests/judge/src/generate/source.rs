@@ -1,4 +1,4 @@
-//! Where rows come from: tables, joins, queries in queries, and queries that are united.
+//! Generates row sources: tables, joins, derived tables and unions.
 
 use super::expression::{Field, Writer};
 use super::query::Query;

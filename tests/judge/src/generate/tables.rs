@@ -1,4 +1,5 @@
-//! The tables of one seed: every way to shard, and columns of all types under names that several tables share.
+//! Generates the tables of one seed: every kind of sharding, and columns of all types with names that several tables
+//! share.
 
 use serde_json::json;
 

@@ -1,4 +1,4 @@
-//! Types of columns, with values that are alike, that lie at borders, or that mean the same in other words.
+//! Column types and their test values: similar values, boundary values, and different spellings of the same value.
 
 use super::dice::Dice;
 

@@ -1,5 +1,5 @@
-//! Generated DDL, vschema changes, triggers and views. Many would hide rows: the router may refuse any of them, but what it accepts
-//! must work.
+//! Generated DDL, vschema changes, triggers and views. Many would hide rows: the router may refuse any of them, but
+//! what it accepts must work.
 
 use anyhow::Result;
 

@@ -1,4 +1,4 @@
-//! The two sessions of one seed, each at the router and at one server, and the comparison of what they see.
+//! The two sessions of one seed, each connected to the router and to one server, and the comparison of their results.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,5 @@
-//! Generated writes and transactions. They give two rows the same unique value only where the manual says that shards notice it.
+//! Generated writes and transactions. They give two rows the same unique value only where the manual says that the
+//! duplicate is detected across shards.
 
 use anyhow::Result;
 

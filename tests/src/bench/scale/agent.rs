@@ -1,5 +1,5 @@
-//! A simulated agent: its own connection and stream, reports as a healthy tablet makes them, and just enough obedience for a replica
-//! set to form and to switch over. It has no mysqld.
+//! A simulated agent without a mysqld. It has its own connection and stream, reports as a healthy tablet, and follows
+//! enough instructions for a replica set to form and to switch over.
 
 use std::{
     sync::{

@@ -1,5 +1,5 @@
-//! Simulated routers: a connection and a watch of the routing state each, spread over the members. They look for one epoch of one
-//! replica set at a time.
+//! Simulated routers, spread over the members, each with a connection and a watch of the routing state. They wait for
+//! one epoch of one replica set at a time.
 
 use std::{
     sync::{

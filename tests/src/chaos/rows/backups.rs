@@ -1,4 +1,4 @@
-//! Faults in the middle of a backup. Each row leaves a store and an archive, which other rows do not expect.
+//! Faults during a backup. Each scenario leaves a store and an archive behind, which other scenarios do not expect.
 
 use nix::sys::signal::Signal::SIGKILL;
 

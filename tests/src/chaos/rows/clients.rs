@@ -1,4 +1,5 @@
-//! What clients and people do to a server that works: statements, accounts and rows that its next primary must not miss.
+//! Actions of clients and operators on a healthy server: statements, accounts and rows that the next primary must also
+//! have.
 
 use nix::sys::signal::Signal::SIGKILL;
 

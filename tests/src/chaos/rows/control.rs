@@ -1,4 +1,4 @@
-//! Coordinators that are gone, late or stuck, and what operators ask of them.
+//! Coordinators that are down, slow or hung, and operator requests to them.
 
 use nix::sys::signal::Signal::{SIGCONT, SIGKILL, SIGSTOP};
 

@@ -1,4 +1,4 @@
-//! Processes and hosts that end, stop or hang.
+//! Processes and hosts that crash, pause or hang.
 
 use nix::sys::signal::Signal::{SIGCONT, SIGKILL, SIGSTOP, SIGTERM};
 

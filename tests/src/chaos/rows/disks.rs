@@ -1,4 +1,4 @@
-//! Disks that are full, stuck or broken.
+//! Disks that are full, hung or failing.
 
 use crate::chaos::{
     row::{Row, UNNOTICED_MS, row},

@@ -1,4 +1,4 @@
-//! Too much to do.
+//! Overload scenarios.
 
 use nix::sys::signal::Signal::SIGKILL;
 

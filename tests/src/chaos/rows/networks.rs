@@ -1,4 +1,4 @@
-//! Packets that do not arrive.
+//! Network partitions and packet loss.
 
 use nix::sys::signal::Signal::SIGKILL;
 

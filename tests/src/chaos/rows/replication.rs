@@ -1,4 +1,4 @@
-//! Replication that somebody has changed by hand, or that breaks by itself.
+//! Replication that an operator has changed manually, or that breaks by itself.
 
 use crate::chaos::{
     host::Program::{Agent, Guard, Mysqld},

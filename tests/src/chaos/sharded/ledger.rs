@@ -1,4 +1,4 @@
-//! What the clients of the sharded keyspace were told, and which rows that allows.
+//! Records the responses that clients of the sharded keyspace got, and derives which rows must or may exist.
 
 use std::{
     collections::BTreeSet,

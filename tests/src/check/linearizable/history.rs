@@ -1,4 +1,4 @@
-//! What clients asked of the records and what they were told, with times from one clock. Never judges.
+//! A history: the requests of clients and their responses, with times from one clock. It checks nothing.
 
 use std::fmt;
 

@@ -1,4 +1,4 @@
-//! The sequential meaning of the records: what one operation, alone, does and says. Never knows of time.
+//! The sequential model of the records: the effect and the result of one operation. It has no notion of time.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,5 @@
-//! The search for an order: depth first over what may come next, remembering what was tried (Wing and Gong, with Lowe's memory).
-//! Never explains; it says how far it came.
+//! A depth-first search for a valid order, which memoizes visited states (Wing and Gong, with Lowe's memoization). On
+//! failure it reports only how far it got.
 
 use std::collections::HashSet;
 

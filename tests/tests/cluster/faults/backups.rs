@@ -1,4 +1,4 @@
-//! Faults of the store of backups.
+//! Faults of the backup store.
 
 use std::{fs, path::PathBuf, time::Duration};
 

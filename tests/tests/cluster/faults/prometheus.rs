@@ -1,6 +1,7 @@
-//! Scrapes the real programs as Prometheus would, and lets promtool judge the series by docs/alerts.yml.
+//! Scrapes the real programs as Prometheus would, and has promtool evaluate docs/alerts.yml on the series.
 //!
-//! Nobody waits ten minutes for an alert: the last scrape is repeated for that long, as if nobody mended the fault.
+//! The test does not wait ten minutes for an alert: it repeats the last scrape for that long, as if the fault were not
+//! fixed.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

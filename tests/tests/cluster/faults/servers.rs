@@ -1,4 +1,4 @@
-//! Faults of mysqld and of replication, and what operators do on purpose.
+//! Faults of mysqld and of replication, and deliberate operator actions.
 
 use std::fs;
 

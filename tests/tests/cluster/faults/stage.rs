@@ -1,4 +1,4 @@
-//! The cluster that the faults are played on, and how it is asked what is wrong.
+//! The cluster that the faults are injected into, and the helpers that read its findings.
 
 use std::time::Instant;
 

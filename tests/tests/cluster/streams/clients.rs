@@ -1,4 +1,4 @@
-//! Other people's readers of the binary log, as processes that end with the test.
+//! Third-party binary log readers, run as processes that end with the test.
 
 use std::{
     env,

@@ -1,5 +1,6 @@
-//! What few statements need to know of a table: the query of a view, rows in other shards than the first, and triggers. The router
-//! reads these with its own account, because a server hides triggers from users who may only write rows.
+//! Table details that only few statements need: a view's query, whether rows exist outside the first shard, and
+//! triggers. The router reads these with its own account, because a server hides triggers from users who may only write
+//! rows.
 
 use crate::LexOptions;
 use crate::cursor::{Cursor, Item};

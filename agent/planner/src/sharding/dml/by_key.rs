@@ -146,7 +146,7 @@ impl<'s, 'a> Change<'s, 'a> {
             };
             if let Some(column) = tree.descendants(*value).find(reads) {
                 return construct(format!(
-                    "a value that reads {}, which the same UPDATE sets before it, over shards; write what it gets",
+                    "an UPDATE over several shards that reads column {} after setting it; repeat the column's new value instead of its name",
                     String::from_utf8_lossy(self.statement.text(column))
                 ));
             }
@@ -205,7 +205,9 @@ impl<'s, 'a> Change<'s, 'a> {
                 continue;
             }
             if identity.iter().any(|it| is_null(it)) {
-                return construct("a change over several shards of a row without a sharding key");
+                return construct(
+                    "an UPDATE or DELETE over several shards of a row whose sharding column is NULL; change that row in its shard, after USE `keyspace:shard`",
+                );
             }
             if seen.insert(identity) {
                 found.push(MatchedRow {
@@ -285,7 +287,9 @@ impl<'s, 'a> Change<'s, 'a> {
         let mut sorts = order.into_iter().flat_map(|it| tree.children(it));
         let is_number = |it: NodeId| tree.kind(tree.bare(it)) == NodeKind::Literal(Literal::Number);
         if sorts.any(|sort| tree.children(sort).any(is_number)) {
-            return construct("UPDATE or DELETE with ORDER BY a number, over shards");
+            return construct(
+                "an UPDATE or DELETE over several shards with a number in ORDER BY; name the column instead",
+            );
         }
         let with = part(|it| matches!(it, NodeKind::With { .. }));
         Ok([

@@ -1,4 +1,4 @@
-//! The values that the rows of an INSERT have for one column, and the INSERT with others in their places.
+//! Reads the values that the rows of an INSERT have for one column, and rewrites the INSERT with other values.
 
 use super::insert_rows::{InsertRows, Value};
 use crate::sharding::context::Statement;

@@ -82,7 +82,7 @@ fn check(statement: &Statement<'_>, value: NodeId) -> Result<(), Refusal> {
     });
     match own {
         Some(column) => construct(format!(
-            "a value that is computed from column {} of its own row, over shards; write the value itself",
+            "an INSERT value that is computed from column {} of the same row; write the value itself",
             String::from_utf8_lossy(statement.text(column))
         )),
         None => Ok(()),

@@ -147,7 +147,7 @@ fn update_conflict(
     }
     if conflicts.rows.len() > 1 {
         return construct(format!(
-            "ON DUPLICATE KEY UPDATE with several rows of {} in the way; UPDATE them by their keys",
+            "ON DUPLICATE KEY UPDATE that conflicts with several rows of {}; UPDATE those rows by their keys",
             insert.name()
         ));
     }
@@ -198,7 +198,7 @@ fn keys(insert: &Insert<'_, '_>, vschema: &CompiledTable) -> Result<Vec<Vec<Stri
     let known = table::keys(insert.statement, insert.table)?;
     if let Some(key) = known.unique.iter().find(|it| !it.is_plain) {
         return construct(format!(
-            "REPLACE, IGNORE or ON DUPLICATE KEY UPDATE with {}: its unique key {} is over an expression or the beginning of a column",
+            "REPLACE, IGNORE or ON DUPLICATE KEY UPDATE on table {}, whose unique key {} is on an expression or a column prefix; look for the row with SELECT, then INSERT or UPDATE it",
             insert.name(),
             key.name
         ));
@@ -344,7 +344,7 @@ fn values(
 fn as_stored(insert: &Insert<'_, '_>, name: &str, value: &[u8]) -> Result<Vec<u8>, Refusal> {
     let refuse = || {
         construct(format!(
-            "REPLACE, IGNORE or ON DUPLICATE KEY UPDATE with a value that the unique column {name} would change; write it as it is stored"
+            "REPLACE, IGNORE or ON DUPLICATE KEY UPDATE with a value that MySQL would convert for the unique column {name}; write the value as the column stores it"
         ))
     };
     let Some(column) = insert.table.column(insert.statement, name.as_bytes()) else {
@@ -451,7 +451,9 @@ fn update(
     let root = tree.root();
     let row = tree.child(root, |it| it == NodeKind::RowAlias);
     if row.is_some_and(|it| tree.children(it).count() > 1) {
-        return construct("a new row whose columns have names of their own, over shards");
+        return construct(
+            "ON DUPLICATE KEY UPDATE with column aliases, as in AS new (a, b); write AS new, and refer to new.column",
+        );
     }
     let value = |name: NodeId| {
         let name = tree.span(name).name_of(statement.sql);
@@ -484,7 +486,7 @@ fn update(
         };
         let Some(value) = name.and_then(value) else {
             return construct(format!(
-                "{} of a row that does not name it, over shards",
+                "{} in ON DUPLICATE KEY UPDATE, when the new row has no explicit value for that column; give it one in the INSERT",
                 String::from_utf8_lossy(statement.text(node))
             ));
         };

@@ -40,7 +40,7 @@ pub fn route(statement: &Statement<'_>) -> Result<Route, Refusal> {
     let all = used(statement)?;
     let changed = |it: &&RoutedTable<'_>| statement.names.table(it.id).changes;
     let Some(table) = all.iter().find(changed) else {
-        return construct("INSERT into a table of the server itself");
+        return construct("INSERT into a system table; insert only into tables of a keyspace");
     };
     let insert = Insert {
         statement,
@@ -151,7 +151,7 @@ impl Insert<'_, '_> {
         let tree = statement.tree;
         let Some(primary) = vschema.primary() else {
             return construct(format!(
-                "INSERT into {}, which has no primary vindex",
+                "INSERT into {}, which has no primary vindex; add one with ALTER VSCHEMA ON table ADD VINDEX",
                 self.name()
             ));
         };

@@ -118,7 +118,7 @@ pub fn verify(
 
 pub fn disagreement(vindex: &TableVindex) -> String {
     format!(
-        "a row whose {} belongs, by vindex {}, into another place than its primary vindex says",
+        "a row whose {} does not map, by vindex {}, to the keyspace id of the row's primary vindex; use values that both vindexes map to the same keyspace id",
         vindex.columns.join(", "),
         vindex.name
     )

@@ -117,7 +117,7 @@ pub fn check_copy<'v>(
     let empty = string("utf8mb4", b"").into_bytes();
     match definition.starts_with("enum(") && !has_empty && values.any(|it| it == empty) {
         true => construct(format!(
-            "a copy of rows between shards whose ENUM {} has the empty value of an error; correct these rows first",
+            "copying rows between shards when their ENUM column {} holds the error value ''; correct those rows first",
             column.name
         )),
         false => Ok(()),
@@ -141,7 +141,7 @@ fn check_duplicates(insert: &Insert<'_, '_>) -> Result<(), Refusal> {
     };
     match tree.descendants(changes).find(is_of_query) {
         Some(column) => construct(format!(
-            "ON DUPLICATE KEY UPDATE with {}, a column of the query, over shards; use VALUES(..)",
+            "ON DUPLICATE KEY UPDATE that reads {}, a column of the INSERT's SELECT; use VALUES(column)",
             String::from_utf8_lossy(statement.text(column))
         )),
         None => Ok(()),

@@ -80,14 +80,14 @@ pub fn change(
     used: &RoutedTable<'_>,
 ) -> Result<Route, Refusal> {
     let Some(vschema) = used.table else {
-        return construct("a lookup vindex of an unsharded table");
+        return construct("a lookup vindex on a table that is not sharded");
     };
     if let NodeKind::Update { ignore: true } | NodeKind::Delete { ignore: true } =
         statement.tree.kind(statement.tree.root())
     {
         // What leads to a row would change, and the row perhaps not.
         return construct(format!(
-            "IGNORE with {}, which owns lookup vindexes",
+            "UPDATE IGNORE or DELETE IGNORE on table {}, which owns lookup vindexes; remove IGNORE",
             String::from_utf8_lossy(&used.name)
         ));
     }

@@ -49,7 +49,7 @@ pub fn change(
     }
     if table::keys(statement, used)?.is_referenced {
         return construct(format!(
-            "UPDATE of {}, by which rows of {name} would move to other shards: foreign keys refer to them",
+            "an UPDATE of {} that would move rows of {name} to other shards, because foreign keys refer to that table; delete the rows and their child rows, and insert them again",
             primary.join(", ")
         ));
     }
@@ -58,13 +58,13 @@ pub fn change(
         NodeKind::Update { ignore: true, .. }
     ) {
         return construct(format!(
-            "UPDATE IGNORE of {}, by which rows of {name} would move to other shards",
+            "an UPDATE IGNORE of {} that would move rows of {name} to other shards; remove IGNORE",
             primary.join(", ")
         ));
     }
     if table::details(statement, used)?.has_triggers {
         return construct(format!(
-            "UPDATE of {}, by which rows of {name} would move to other shards: that would fire its DELETE and INSERT triggers, and no \
+            "an UPDATE of {} that would move rows of {name} to other shards, because that would fire its DELETE and INSERT triggers, and no \
              UPDATE trigger; delete the rows and insert them again",
             primary.join(", ")
         ));
@@ -104,7 +104,7 @@ fn check_values(
         };
         if column.is_numbered && moving.iter().any(is_zero) {
             return construct(format!(
-                "a row that moves to another shard with 0 in its AUTO_INCREMENT column {}, which would get a new number there",
+                "moving a row with 0 in its AUTO_INCREMENT column {} to another shard, where it would get a new id; set that column to another value first",
                 column.name
             ));
         }

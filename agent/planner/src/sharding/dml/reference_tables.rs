@@ -44,7 +44,7 @@ pub fn insert(
             .or_else(|| stored(it))
     }) {
         return construct(format!(
-            "{name}() in ON DUPLICATE KEY UPDATE of {}, whose copies would differ; put it into the new row, and use VALUES()",
+            "{name}() in ON DUPLICATE KEY UPDATE of the reference table {}, whose copies would differ; call it in the new row, and use VALUES()",
             insert.name()
         ));
     }
@@ -63,7 +63,7 @@ pub fn insert(
         };
         if !given.rows.iter().all(is_given) {
             return construct(format!(
-                "INSERT into {}, of which each shard has a copy, without its AUTO_INCREMENT column {}; write the value, or give the table a sequence",
+                "INSERT into the reference table {} without a value for its AUTO_INCREMENT column {}; write the value, or give the table a sequence",
                 insert.name(),
                 column.name
             ));
@@ -97,7 +97,7 @@ pub fn change(
 ) -> Result<Route, Refusal> {
     if changed.len() > 1 {
         return construct(format!(
-            "changes of several tables at once, one of them {}, of which each shard has a copy",
+            "one UPDATE or DELETE of both the reference table {} and another table; use one statement for each table",
             String::from_utf8_lossy(&copied.name)
         ));
     }
@@ -192,7 +192,7 @@ pub fn with_sources(statement: &Statement<'_>) -> Result<Option<Vec<u8>>, Refusa
             renames.push(rename);
         } else if !statement.names.table(used.id).changes {
             return construct(format!(
-                "reading the copies of {found}, which nothing keeps up; read {found} itself"
+                "reading the copies of the reference table {found}, which are not kept up to date; read {found} itself"
             ));
         }
     }

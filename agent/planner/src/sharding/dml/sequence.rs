@@ -1,5 +1,5 @@
-//! Sequences: fills in the missing auto-increment values of an INSERT before the rest is planned, keeps a sequence above the ids that
-//! clients choose, and plans `SELECT NEXT VALUE`.
+//! Sequences: fills in the missing auto-increment values of an INSERT before the rest is planned, keeps a sequence
+//! above the ids that clients choose, and plans `SELECT NEXT VALUE`.
 
 use super::by_key::assigned;
 use super::column_values::ColumnValues;
@@ -246,16 +246,22 @@ pub fn next(statement: &Statement<'_>) -> Option<Result<Route, Refusal>> {
         _ => return None,
     };
     let [table] = &names.tables[..] else {
-        return Some(construct("NEXT .. VALUES of several tables"));
+        return Some(construct(
+            "NEXT ... VALUES from several tables; name one sequence table",
+        ));
     };
     let Source::Stored { schema, name } = table.source else {
-        return Some(construct("NEXT .. VALUES of a derived table"));
+        return Some(construct(
+            "NEXT ... VALUES from a derived table; name the sequence table itself",
+        ));
     };
     let keyspace = catalog.keyspace(schema.map(|it| it.name_of(sql)).as_deref())?;
     let name = name.name_of(sql);
     let known = keyspace.vschema.and_then(|it| it.table(&name));
     if keyspace.vschema.is_some() && known.is_none_or(|it| it.kind != TableKind::Sequence) {
-        return Some(construct("NEXT used on a non-sequence table"));
+        return Some(construct(
+            "NEXT used on a non-sequence table; name a table whose vschema type is `sequence`",
+        ));
     }
     let count = match count {
         None => 1,
@@ -267,7 +273,7 @@ pub fn next(statement: &Statement<'_>) -> Option<Result<Route, Refusal>> {
     };
     if count == 0 {
         return Some(construct(
-            "NEXT .. VALUES with another count than a number above 0",
+            "NEXT n VALUES where n is not a positive integer; write a number such as NEXT 10 VALUES",
         ));
     }
     let sequence = Sequence {

@@ -6,8 +6,8 @@
 //!    client's.
 //! 2. They are deleted after the client's commit, and only if a locking read finds no owner row.
 //! 3. An INSERT deletes the orphans that conflict with it.
-//! 4. A unique value that passes from one row to another within a transaction is committed with [`ANY_SHARD`], because either row may
-//!    be left after a failure. After the client's commit it gets the id of the row that has it.
+//! 4. A unique value that passes from one row to another within a transaction is committed with [`ANY_SHARD`], because
+//!    either row may be left after a failure. After the client's commit it gets the id of the row that has it.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -73,7 +73,7 @@ impl Leftovers {
         }
         if marking.is_none() {
             return construct(format!(
-                "a value of vindex {} that passes to a row with a keyspace id of under 8 bytes within one transaction, over several \
+                "moving a value of vindex {} to a row with a keyspace id shorter than 8 bytes, in one transaction over several \
                  replica sets; delete the old row, commit, and insert the new one",
                 old.vindex
             ));

@@ -1,5 +1,5 @@
-//! Asks a server for the types of a query's expressions, without reading rows. Values need a declared type to go to another server, and
-//! only MySQL knows what each of its functions returns.
+//! Asks a server for the types of a query's expressions, without reading rows. Values need a declared type to go to
+//! another server, and only MySQL knows what each of its functions returns.
 
 use super::Part;
 use super::query::ResultColumn;

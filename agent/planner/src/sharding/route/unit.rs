@@ -1,5 +1,5 @@
-//! Finds units: query blocks that each shard can compute alone, subqueries and derived tables included, because equal sharding keys tie
-//! all their tables together. The joined rows of all shards are then the joined rows of the block.
+//! Finds units: query blocks that each shard can compute alone, subqueries and derived tables included, because equal
+//! sharding keys tie all their tables together. The joined rows of all shards are then the joined rows of the block.
 
 use super::derived::{TableColumn, select_of, star_columns};
 use super::joins::{ShardingKey, links, links_without_nulls, sharding_key};

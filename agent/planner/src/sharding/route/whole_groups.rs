@@ -1,4 +1,5 @@
-//! Decides whether the groups and window partitions of a query block are whole in one shard, because they contain the sharding key.
+//! Decides whether each group and window partition of a query block is entirely in one shard, because its key contains
+//! the sharding key.
 
 use crate::sharding::context::Statement;
 use crate::sharding::sql::select_item::value_of;

@@ -1,5 +1,6 @@
-//! MySQL indexes derived tables automatically, and such an index misses some values of another type: a text like '1abc' among
-//! fractional numbers or years, bytes among the members of an ENUM, and a BIT under NOT IN. An expression has no index, so the column becomes one.
+//! Works around the automatic indexes that MySQL builds on derived tables. Such an index misses some values of another
+//! type: a string like '1abc' compared with fractional numbers or years, bytes compared with ENUM members, and a BIT
+//! under NOT IN. An expression gets no index, so the column is wrapped in one.
 
 use crate::sharding::catalog::column::ColumnKind;
 use crate::sharding::context::Statement;

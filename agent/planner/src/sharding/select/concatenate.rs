@@ -1,4 +1,4 @@
-//! Splits a query into one text for each replica set, which reads only the shards of that set.
+//! Splits a query into one statement for each replica set, which reads only the shards of that set.
 
 use super::scan::shards_by_set;
 use super::target::Target;

@@ -1,5 +1,5 @@
-//! Replaces expressions that have one value for the whole statement by literals: the current time, and subqueries for a MIN or MAX.
-//! Conditions with them can then go to other replica sets, and use indexes there.
+//! Replaces expressions that have one value for the whole statement by literals: the current time, and subqueries for a
+//! MIN or MAX. Conditions with them can then go to other replica sets, and use indexes there.
 
 use super::columns::ColumnResolver;
 use super::reduce::{is_spread, may_reduce};

@@ -113,7 +113,7 @@ impl<'s, 'a> Dependents<'s, 'a> {
                 && usage(statement, &column.name) == Usage::Computed
             {
                 return construct(format!(
-                    "{}, of type ENUM or SET and not in GROUP BY, over several shards; add it there",
+                    "the ENUM or SET column {} outside GROUP BY, in a grouped query over several shards; add it to GROUP BY",
                     column.name
                 ));
             }

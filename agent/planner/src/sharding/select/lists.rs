@@ -1,4 +1,5 @@
-//! Long IN lists. Each shard looks up every value of a list, so a list costs as many times more as there are shards.
+//! Handles long IN lists. A shard looks up every value of the list that it gets, so the cost of the full list is
+//! multiplied by the number of shards.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,5 @@
-//! Finds the columns that a union of shards has to return. A column that only the shards' own conditions read stays in the shards.
+//! Finds the columns that a union of shards has to return. A column that only the shards' own conditions read stays in
+//! the shards.
 
 use crate::sharding::catalog::column::{Column, ColumnKind};
 use crate::sharding::context::Statement;
@@ -42,7 +43,7 @@ pub fn needed<'a>(
         let named = named(tree.root(), &[]);
         if let Some(hidden) = named.iter().find(|it| !it.is_visible) {
             return construct(format!(
-                "* together with the invisible column {}, over several shards",
+                "* together with the invisible column {}, over several shards; list the columns instead of *",
                 hidden.name
             ));
         }

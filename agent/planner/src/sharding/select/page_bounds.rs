@@ -1,7 +1,7 @@
 //! Keeps a deep page or a long sorted listing from reading OFFSET + LIMIT rows in every shard.
 //!
-//! Each of n shards has about 1/n of the rows before any place in the order. A probe reads the first
-//! sort column at that place in each shard. The last of those values is an upper bound for the page.
+//! Each of n shards has about 1/n of the rows before any position in the order. A probe reads the first
+//! sort column at that position in each shard. The last of those values is an upper bound for the page.
 //! The first is a lower bound, and a count of the rows before it shortens the OFFSET. Skewed shards
 //! make the bounds loose, but never wrong.
 

@@ -1,6 +1,6 @@
-//! Pushes units down: each shard joins and groups its own rows, and the answering server combines the results. Only those are
-//! transferred, and the joins use the indexes of the real tables. The shards send either finished rows (`finished`), or columns and
-//! partial aggregates (`split`).
+//! Pushes units down: each shard joins and groups its own rows, and the answering server combines the results. Only
+//! those are transferred, and the joins use the indexes of the real tables. The shards send either finished rows
+//! (`finished`), or columns and partial aggregates (`split`).
 //!
 //! This applies only where it cannot change the result. Otherwise the answering server reads each table by itself.
 

@@ -1,9 +1,9 @@
-//! Keeps a query from reading whole tables where its joins and subqueries cross shards. The tables are visited from the smallest on.
-//! A probe reads the join keys of each, and they become conditions on the tables that are joined to it. Tables that share their
-//! sharding key need no probe: they are compared inside each shard.
+//! Keeps a query from reading whole tables where its joins and subqueries cross shards. The tables are visited from the
+//! smallest on. A probe reads the join keys of each, and they become conditions on the tables that are joined to it.
+//! Tables that share their sharding key need no probe: they are compared inside each shard.
 //!
-//! The client's statement stays as it is, and still decides which rows match. So an added condition may let too many rows through, and
-//! a wrong estimate costs time but never rows.
+//! The client's statement stays as it is, and still decides which rows match. So an added condition may let too many
+//! rows through, and a wrong estimate costs time but never rows.
 
 mod alternatives;
 mod edges;

@@ -76,7 +76,7 @@ impl VindexQuery {
     /// Answers with the ranges of all shards. A vindex that is a table has no answer here.
     pub fn rows(&self, vindex: &Vindex, shards: &[ShardRange<'_>]) -> Result<Rows, Refusal> {
         let Some(function) = vindex.function() else {
-            let what = "a lookup vindex in FROM; read its own table";
+            let what = "a lookup vindex in FROM; query its lookup table instead";
             return Err(Refusal::Construct(what.to_owned()));
         };
         let names: Vec<_> = self.fields.iter().map(|(name, _)| name.as_str()).collect();

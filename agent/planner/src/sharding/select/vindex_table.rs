@@ -39,13 +39,15 @@ fn answer(
     vindex: &Vindex,
 ) -> Result<Route, Refusal> {
     if statement.names.tables.len() > 1 {
-        return construct("a vindex in FROM beside other tables; ask it by a query of its own");
+        return construct(
+            "a vindex in FROM together with other tables; query the vindex separately",
+        );
     }
     let query = VindexQuery::read(statement.sql, statement.options, statement.modes)?;
     let ranges = (0..keyspace.shards.len()).map(|it| statement.catalog.range(keyspace.name, it));
     let (Some(ranges), Some(home)) = (ranges.collect::<Option<Vec<_>>>(), keyspace.shards.first())
     else {
-        return construct("a vindex in FROM");
+        return construct("a vindex in FROM, when the key ranges of the shards are unknown");
     };
     let ranges: Vec<_> = ranges
         .iter()

@@ -211,7 +211,7 @@ fn check_rollups(statement: &Statement<'_>) -> Result<(), Refusal> {
         }
         if !tree.children(block.query).any(|it| it == block.node) {
             return construct(
-                "WITH ROLLUP in a part of UNION, over several shards; write that part as SELECT * FROM (..) AS part",
+                "WITH ROLLUP in a UNION branch, over several shards; write that branch as SELECT * FROM (...) AS branch",
             );
         }
     }

@@ -16,7 +16,7 @@ use crate::vschema::TableVindex;
 pub fn columns(statement: &Statement<'_>, used: &RoutedTable<'_>) -> Result<Vec<String>, Refusal> {
     let Some(primary) = table::keys(statement, used)?.primary() else {
         return construct(format!(
-            "a change over several shards of {}, which has no primary key to find its rows by; add one",
+            "this write to table {} over several shards, because it needs a primary key to identify the rows; add one",
             String::from_utf8_lossy(&used.name)
         ));
     };
@@ -42,7 +42,9 @@ pub fn id<'v>(
     value: impl Fn(&str) -> Option<&'v [u8]>,
 ) -> Result<KeyspaceId, Refusal> {
     let Some(primary) = used.table.and_then(|it| it.primary()) else {
-        return construct("a change by key of a table without a primary vindex");
+        return construct(
+            "this write to a table without a primary vindex; add one with ALTER VSCHEMA ON table ADD VINDEX",
+        );
     };
     let mut found = Vec::new();
     for name in &primary.columns {

@@ -1,5 +1,5 @@
-//! Plans that pass join keys. A case has a line `= ` for each answer: rows parted by `;`, their fields by `,`. A probe's row has a
-//! shard, a sort key and values; an estimate has examined and matching rows.
+//! Tests plans that pass join keys. A case has a line `= ` for each answer, with rows separated by `;` and fields by
+//! `,`. A probe's row has a shard, a sort key and values; an estimate has the numbers of examined and matching rows.
 
 use super::shop::check_cases;
 use super::*;

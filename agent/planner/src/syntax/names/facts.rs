@@ -1,4 +1,5 @@
-//! What conditions say of columns. Only what holds for every row that matters, and only of columns whose table is known.
+//! Derives facts about columns from conditions. A fact holds for every row that affects the result, and is derived only
+//! for columns whose table is known.
 
 use std::ops::Range;
 

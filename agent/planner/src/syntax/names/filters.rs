@@ -1,4 +1,4 @@
-//! Conditions that can be asked of a table's rows before they are joined.
+//! Finds the conditions that can be applied to a table's rows before the join.
 
 use std::ops::Range;
 

@@ -1,4 +1,4 @@
-//! Columns of derived tables, followed to the stored tables that their values come from.
+//! Traces the columns of derived tables to the base tables that their values come from.
 
 use super::super::node::{Function, NodeId, NodeKind};
 use super::super::tree::Tree;

@@ -1,4 +1,4 @@
-//! Which table a column belongs to.
+//! Resolves the table that a column belongs to.
 
 use std::ops::Range;
 

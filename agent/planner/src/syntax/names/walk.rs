@@ -1,4 +1,5 @@
-//! One walk over a tree: blocks, tables, columns, conditions. The tables of a block come before its columns.
+//! One pass over a tree that collects blocks, tables, columns and conditions. A block's tables are visited before its
+//! columns.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;

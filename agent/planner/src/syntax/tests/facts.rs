@@ -1,5 +1,5 @@
-//! Facts are true if nothing changes where the rows that do not matter are missing: a server answers each query once as it is,
-//! and once for every fact with a table that only has the rows of the fact.
+//! Checks facts against a real server. A fact is true if removing the rows that violate it does not change the result.
+//! So each query runs once unchanged, and once for every fact with a table that has only the rows that satisfy it.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;

@@ -1,4 +1,4 @@
-//! Trees as text: the statement as it was written, with parentheses around every operation.
+//! Prints a tree as the original statement with parentheses around every operation.
 
 use crate::syntax::{NodeId, NodeKind, Operator, Tree};
 

@@ -1,5 +1,6 @@
-//! A real server as judge of the groups and names: it must make the same of a query and of what our tree says it is.
-//! VT_PRECEDENCE may name a file with more expressions: a line each, its first two fields being `sql_mode` and the text.
+//! Checks precedence and name resolution against a real server: a query and the form that our tree gives it must have
+//! the same result. VT_PRECEDENCE may name a file with more expressions, one on each line, whose first two fields are
+//! `sql_mode` and the SQL.
 
 use std::fmt::Write as _;
 

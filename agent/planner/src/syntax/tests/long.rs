@@ -1,4 +1,4 @@
-//! Statements of many parts. Where the time grew with the square of their length, this test would take minutes.
+//! Tests very long statements. If parsing took quadratic time, this test would run for minutes.
 
 use super::parse_in;
 use crate::syntax::names::Names;

@@ -1,5 +1,5 @@
-//! Statements with their blocks, tables, columns and facts. A case is: an optional line `@ table(column, ..) ..` with what is
-//! known of tables, lines of SQL, `----`, what is expected, an empty line.
+//! Tests the blocks, tables, columns and facts found in statements. A case is an optional line `@ table(column, ..) ..`
+//! with the known columns, lines of SQL, `----`, the expected output and an empty line.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;

@@ -1,10 +1,10 @@
-//! Makes the three files of weights out of two tables of text, and says whether they still agree. Only tests use it.
+//! Generates the three weight files from two text tables, and checks that they still agree. Only tests use it.
 //!
 //! `VT_UNICODE_WEIGHTS` names the folder of the tables, `VT_REWRITE_CASES=1` writes the files. All columns are
-//! hexadecimal and parted by tabulators:
+//! hexadecimal and separated by tabs:
 //!
-//! - `unicode-primaries.tsv`: the first and the last character of a range, its weights (`-`: none), and `1` when the last
-//!   weight grows with each character;
+//! - `unicode-primaries.tsv`: the first and the last character of a range, its weights (`-`: none), and `1` when the
+//!   last weight grows with each character;
 //! - `unicode-contractions.tsv`: the characters of a sequence, and its weights.
 #![expect(
     clippy::disallowed_methods,

@@ -1,4 +1,4 @@
-//! What each `ALTER VSCHEMA` does to the document of a keyspace. Errors are in the words of Vitess.
+//! Applies each form of `ALTER VSCHEMA` to the document of a keyspace. Errors that Vitess also has use its wording.
 
 use super::{AlterVschema, AlterVschemaError, VschemaChange};
 use crate::vschema::document::{AutoIncrement, ColumnVindex, Keyspace, Table, VindexDefinition};
@@ -240,7 +240,7 @@ fn drop_column_vindex(own: &str, keyspace: &mut Keyspace, table: &str, name: &st
     if at == 0 && vindexes.len() > 1 {
         // Vitess lets the next one take its place, and finds no row any more.
         return Err(format!(
-            "vindex {name} decides where the rows of table {own}.{table} lie: drop its other vindexes first"
+            "vindex {name} is the primary vindex of table {own}.{table}: drop the table's other vindexes first"
         ));
     }
     vindexes.remove(at);

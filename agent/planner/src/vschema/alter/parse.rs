@@ -208,7 +208,7 @@ impl Parser<'_> {
                 table: first,
             });
         }
-        let table = self.name("a name behind the dot")?;
+        let table = self.name("a name after the dot")?;
         Ok(TableName {
             keyspace: Some(first),
             table,

@@ -1,4 +1,4 @@
-//! One table of a keyspace: what its document says, judged by the rules of Vitess and some that it lacks.
+//! Validates and compiles one table of a keyspace, by the rules of Vitess and some additional ones.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -128,7 +128,7 @@ impl Compiler<'_> {
         } else if !is_primary && vindex.function().is_some() && wanted > 1 {
             format!("multi-column vindex {name} should be a primary vindex for table {table}")
         } else if !fits {
-            format!("table {table} gives vindex {name} {given} columns, not {wanted}")
+            format!("table {table} lists {given} columns for vindex {name}, which takes {wanted}")
         } else {
             let columns = definition
                 .columns

@@ -1,5 +1,5 @@
-//! Whether a column suits a function. A server finds rows by its own idea of what is equal; where the function has
-//! another, they lie in shards that nobody asks.
+//! Checks whether a column's type suits a vindex function. If MySQL treats two values as equal and the function does
+//! not, a query misses matching rows in other shards.
 
 use crate::vindex::Reads;
 use crate::vschema::document::Column;
@@ -43,15 +43,15 @@ impl Stored {
         match (self, reads) {
             (Stored::ManyForms, Reads::Bytes | Reads::LooseText) => Some((
                 Severity::Error,
-                "clients write one value of its type in several ways, and each would lie elsewhere",
+                "a value of this column type can be written in several ways, and each could map to a different shard",
             )),
             (Stored::LooseText | Stored::ExactText | Stored::Bytes, Reads::Numbers) => Some((
                 Severity::Warning,
-                "it holds text, and a row whose text is no number is refused",
+                "the column holds text, and a row whose text is not a number is refused",
             )),
             (Stored::LooseText, Reads::Bytes) => Some((
                 Severity::Warning,
-                "to its collation `a` and `A` are the same, and they lie in different shards; `unicode_loose_xxhash` keeps them together",
+                "the column's collation treats `a` and `A` as equal, but this vindex may put them in different shards; `unicode_loose_xxhash` keeps them together",
             )),
             _ => None,
         }

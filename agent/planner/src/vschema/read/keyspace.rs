@@ -1,4 +1,4 @@
-//! The fields of a keyspace, its vindexes and its tables.
+//! Reads the fields of a keyspace, its vindexes and its tables.
 
 use super::super::document::{
     AutoIncrement, Column, ColumnVindex, ForeignKeyMode, Keyspace, MultiTenantSpec, Table,

@@ -1,4 +1,4 @@
-//! The fields of a document of all keyspaces, and the rules beside them.
+//! Reads a document that has all keyspaces and the routing rules.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,5 @@
-//! Changes that other tables decide about, as forms of `query/form.rs`. Each changes only a, in one way whatever the server's plan is.
-//! Deletions are narrow, so that later queries still find rows.
+//! Templates (see `query/form.rs`) for writes that depend on other tables. Each changes only table a, with the same
+//! result under any server plan. DELETEs match few rows, so that later queries still find some.
 
 pub const CHANGES: &[&str] = &[
     "UPDATE {a} {onward} {b} ON {a.on.b} SET {a.set} WHERE [{b.few}|{a.few}|{a.filter} AND {b.filter}]",

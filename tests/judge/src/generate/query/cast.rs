@@ -1,4 +1,4 @@
-//! The tables of one form, and the words about them that depend on their columns.
+//! The tables chosen for one template, and the placeholders whose SQL depends on their columns.
 
 use crate::generate::dice::Dice;
 use crate::generate::tables::{Column, Table};

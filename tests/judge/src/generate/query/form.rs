@@ -1,11 +1,12 @@
-//! Statements from forms: SQL with choices and blanks, over at most four tables that are called a, b, c and d.
+//! Generates statements from templates (forms): SQL with choices and placeholders, over at most four tables that are
+//! called a, b, c and d.
 //!
-//! - `[one|two|]` is one of its parts, chosen anew each time.
-//! - `{limit}` is a phrase of `phrases.rs`, written anew each time.
+//! - `[one|two|]` is one of its parts, chosen again each time.
+//! - `{limit}` is a phrase of `phrases.rs`, generated again each time.
 //! - `{a}` is a table with its alias.
-//! - `{a.number}` and `{a.tie.b}` say something about one table or two: a phrase, or a word of `cast.rs`. They are the same throughout a
-//!   statement; `{a.number2}` is drawn apart from `{a.number}`.
-//! - `account/member orders: ` before a form says which tables a and b may be. Those that are not named are drawn.
+//! - `{a.number}` and `{a.tie.b}` refer to one table or two: a phrase, or a placeholder of `cast.rs`. They are the same
+//!   throughout a statement; `{a.number2}` is chosen independently of `{a.number}`.
+//! - `account/member orders: ` before a template lists the tables that a and b may be. The others are chosen at random.
 
 use std::collections::BTreeMap;
 

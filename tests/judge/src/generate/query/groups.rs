@@ -1,4 +1,4 @@
-//! Groups and windows that are whole in one shard, and those that are not.
+//! Templates for groups and windows that are entirely in one shard, and for those that span shards.
 
 pub const GROUPS: &[&str] = &[
     // By the sharding key.

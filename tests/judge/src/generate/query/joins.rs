@@ -1,4 +1,5 @@
-//! Joins that run inside each shard, joins whose keys are passed from one table to the next, and those that only look like either.
+//! Templates for joins that run inside each shard, joins whose keys are passed from one table to the next, and joins
+//! that only resemble these.
 
 pub const JOINS: &[&str] = &[
     // Tied by their keys, or not.

@@ -1,4 +1,5 @@
-//! First rows and long listings. Rows that an order leaves tied look the same, so that every LIMIT has one answer.
+//! Templates for first rows and long listings. Rows that tie in the sort order are identical in the result, so that
+//! every LIMIT has one correct answer.
 
 pub const PAGES: &[&str] = &[
     "SELECT [|||SQL_CALC_FOUND_ROWS ]{a.list} FROM {a}{a.where} ORDER BY {a.order} {limit}",

@@ -1,4 +1,4 @@
-//! Parts that many forms share. In one about tables, `@` is the first alias and `#` the second.
+//! SQL fragments that many templates share. In a fragment about tables, `@` is the first alias and `#` the second.
 
 pub const PHRASES: &[(&str, &str)] = &[
     ("join", "[JOIN|JOIN|JOIN|LEFT JOIN|LEFT JOIN|RIGHT JOIN]"),

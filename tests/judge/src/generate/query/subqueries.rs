@@ -1,4 +1,4 @@
-//! Subqueries that the sharding key ties to their query, and those that need rows of other shards.
+//! Templates for subqueries that are correlated by the sharding key, and for those that need rows of other shards.
 
 pub const SUBQUERIES: &[&str] = &[
     "SELECT {a.list} FROM {a} WHERE {a.asks.b}[| AND {a.filter}| AND {a.few}| OR {a.filter}]",

@@ -1,5 +1,5 @@
-//! Replaces AVG by SUM divided by COUNT, where the result is the same. For exact numbers both show the same digits, but AVG keeps more of
-//! them in further arithmetic: `AVG(a) * 1000000` is 1333333.3330 where the quotient gives 1333300.
+//! Replaces AVG by SUM divided by COUNT, where the result is the same. For exact numbers both show the same digits, but
+//! AVG keeps more of them in further arithmetic: `AVG(a) * 1000000` is 1333333.3330 where the quotient gives 1333300.
 
 use super::shape::Form;
 use super::{Pushdown, count, is_group_by};

@@ -1,5 +1,6 @@
-//! Lets each shard compute finished rows of the result, with the client's own select list, GROUP BY, HAVING and windows. That is possible
-//! where every group and partition is whole in one shard. The answering server only applies DISTINCT, ORDER BY and LIMIT again.
+//! Lets each shard compute final result rows, with the client's own select list, GROUP BY, HAVING and windows. That is
+//! possible if every group and partition is entirely in one shard. The answering server only applies DISTINCT, ORDER BY
+//! and LIMIT again.
 
 use super::shape::Form;
 use super::types::has_known_members;

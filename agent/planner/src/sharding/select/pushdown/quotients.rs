@@ -1,5 +1,5 @@
-//! SUM and AVG of quotients, without GROUP BY. MySQL 8.0 adds up more digits of each quotient than its type shows, and rounds only the
-//! total. Partial sums of that type would each be rounded, so the shards send them with more digits.
+//! SUM and AVG of quotients, without GROUP BY. MySQL 8.0 adds up more digits of each quotient than its type shows, and
+//! rounds only the total. Partial sums of that type would each be rounded, so the shards send them with more digits.
 
 use super::{Pushdown, count, is_group_by};
 use crate::sharding::catalog::column::ColumnKind;

@@ -1,5 +1,6 @@
-//! The first rows of each partition: `SELECT .. FROM (SELECT .., RANK() OVER (..) AS n ..) x WHERE n <= 3`. A row's rank in its shard is
-//! at most its rank among all rows, so a shard need not send those that it ranks lower. The answering server ranks the rest again.
+//! The first rows of each partition: `SELECT .. FROM (SELECT .., RANK() OVER (..) AS n ..) x WHERE n <= 3`. A row's
+//! rank in its shard is at most its rank among all rows, so a shard need not send those that it ranks lower. The
+//! answering server ranks the rest again.
 
 use super::shape::Form;
 use super::{Pushdown, name_of};

@@ -1,5 +1,5 @@
-//! Builds the union of the shards' results, from local shards and from other servers. Each other server first combines its own shards,
-//! so that it sends a group, or the first rows, only once.
+//! Builds the union of the shards' results, from local shards and from other servers. Each other server first combines
+//! its own shards, so that it sends a group, or the first rows, only once.
 
 use super::shape::Form;
 use super::{Pushdown, name_of};

@@ -1,4 +1,5 @@
-//! Splits a block in two: the shards send columns or partial aggregates, and the answering server computes the result from them.
+//! Splits a block in two: the shards send columns or partial aggregates, and the answering server computes the result
+//! from them.
 
 use super::shape::Form;
 use super::types::has_known_members;

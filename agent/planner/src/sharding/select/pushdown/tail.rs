@@ -1,4 +1,5 @@
-//! ORDER BY and LIMIT of a block without groups, for each shard and for each other replica set. They also stay in the outer statement.
+//! ORDER BY and LIMIT of a block without groups, for each shard and for each other replica set. They also stay in the
+//! outer statement.
 
 use super::shape::Form;
 use super::{Pushdown, order_and_limit};

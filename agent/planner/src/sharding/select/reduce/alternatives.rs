@@ -1,4 +1,5 @@
-//! What an OR over several tables implies. `(a.x = 1 AND b.y = 2) OR (a.x = 3 AND b.y = 4)` needs only rows of `a` with 1 or 3.
+//! What an OR over several tables implies. `(a.x = 1 AND b.y = 2) OR (a.x = 3 AND b.y = 4)` needs only rows of `a` with
+//! 1 or 3.
 
 use crate::sharding::context::Statement;
 use crate::sharding::sql::clauses::column_of;

@@ -1,4 +1,5 @@
-//! Finds the pairs of columns along which keys may be passed: a row of the target matters only if the source has its value.
+//! Finds the pairs of columns along which keys may be passed: a row of the target matters only if the source has its
+//! value.
 
 use super::alternatives::common_equalities;
 

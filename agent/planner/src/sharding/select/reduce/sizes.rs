@@ -1,4 +1,5 @@
-//! How many rows a table has for a statement. Unique keys tell that for free; otherwise one shard's server is asked for an estimate.
+//! Estimates how many rows of a table a statement reads. A unique key gives the number without a query; otherwise one
+//! shard's server is asked for an estimate.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,5 @@
-//! Conditions that a shard can evaluate with its own tables: the client's subqueries on the sharding key, and semi-joins that the
-//! planner adds.
+//! Conditions that a shard can evaluate with its own tables: the client's subqueries on the sharding key, and
+//! semi-joins that the planner adds.
 
 use super::edges::{Edge, End};
 use super::keys::column_name;
