@@ -128,7 +128,8 @@ check_demo() {
   sed 's/^/     | /' "$dir/demo.log"
   same "$host: vtctl local demo succeeds for an ordinary user" 0 "$status"
   same "$host: it ends with 0 writes lost" yes "$(tail -n 20 "$dir/demo.log" | grep -E '(^|[^0-9,])0 writes lost' >/dev/null && echo yes)"
-  same "$host: its cluster stops" yes "$(on_host "$host" "runuser --login visitor -c 'vtctl local down --purge'" >/dev/null && echo yes)"
+  on_host "$host" "runuser --login visitor -c '$(sed -n 's/^remove  *//p' "$dir/demo.log")'" >/dev/null || true
+  expect "$host: the command that it prints stops its cluster" 0 on_host "$host" 'pgrep -u visitor "vt-|mysqld" | wc -l'
 }
 
 # --- hosts of a running cluster
