@@ -292,7 +292,10 @@ impl Servers for OneServer {
     }
 
     async fn query_catalog(&mut self, _: &Shard, sql: String) -> Result<Vec<Row>, End> {
-        Ok(run(&mut self.conn, sql.as_bytes()).await?.into_rows())
+        match run(&mut self.conn, sql.as_bytes()).await? {
+            failed @ Outcome::Failed { .. } => Err(End::Failed(failed)),
+            outcome => Ok(outcome.into_rows()),
+        }
     }
 
     async fn query_as_router(&mut self, part: &Part) -> Result<Vec<Row>, End> {

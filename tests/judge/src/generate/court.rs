@@ -285,6 +285,8 @@ impl Court {
         if expected.code().is_none() && expected.is_like(&found) {
             self.compare_found_rows(sql, report).await?;
         }
+        // Running it again may take another plan, as the estimates of the server change with time.
+        let sent = self.side.sent();
         match self.judge(sql, &expected, &found).await? {
             Judgement::Right => {}
             Judgement::Fault => {
@@ -298,12 +300,13 @@ impl Court {
             Judgement::Open(reason) => report.add_open(&reason, sql),
             Judgement::Wrong => {
                 let small = self.shrink(sql, (expected.code(), found.code())).await?;
+                let first = expected.beside(&found) + &sent;
                 let (expected, found) = self.both(&small).await?;
-                self.tell(
-                    &format!("{small}\nfrom {sql}"),
-                    &(expected.beside(&found) + &self.side.sent()),
-                    report,
-                );
+                let details = match expected.difference(&found) {
+                    Some(_) => expected.beside(&found) + &self.side.sent(),
+                    None => format!("right when run again; at first:\n{first}"),
+                };
+                self.tell(&format!("{small}\nfrom {sql}"), &details, report);
             }
         }
         Ok(())
