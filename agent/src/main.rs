@@ -15,14 +15,13 @@ use vt_agent::{
     logging,
     mysqld::binaries::Binaries,
     router::users,
-    task,
+    state_file, task,
 };
 
 /// The exit code of mistakes in the command line or the configuration.
 const EXIT_CONFIG: u8 = 2;
 /// The exit code of a guard on a host without mysqld. `vt-mysqld.service` counts it as success.
 const EXIT_NO_MYSQLD: u8 = 3;
-const STATE_FORMAT: u32 = 1;
 
 /// Supervises this host's mysqld and routes SQL to the cluster.
 #[derive(Parser)]
@@ -91,7 +90,7 @@ fn main() -> ExitCode {
         }),
         Command::CheckConfig(args) => check_config(&args),
         Command::FindMysqld { prefix } => finish(find_mysqld(prefix.as_deref())),
-        Command::Formats => finish(print(&format!("agent-state {STATE_FORMAT}\n"))),
+        Command::Formats => finish(print(&format!("agent-state {}\n", state_file::VERSION))),
         Command::HashPassword { name } => finish(hash_password(&name)),
     }
 }

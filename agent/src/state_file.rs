@@ -15,7 +15,7 @@ use crate::{disk_writes::DiskWrites, guard::write_durably};
 /// The file's name in the agent's data directory.
 pub const STATE_FILE: &str = "agent-state.json";
 /// The version of the file's layout.
-const VERSION: u32 = 1;
+pub const VERSION: u32 = 1;
 
 /// Why there is no usable state.
 #[derive(Debug, thiserror::Error)]

@@ -460,7 +460,7 @@ async fn hand_over(cluster: &LocalCluster) -> anyhow::Result<()> {
 
 fn is_too_early(error: &anyhow::Error) -> bool {
     let words = error.to_string();
-    ["taken back", "lags", "no acker can take over now"]
+    ["was rolled back", "lags", "no acker can take over now"]
         .iter()
         .any(|word| words.contains(word))
 }

@@ -51,7 +51,7 @@ fn policies_change_safely() {
 #[test]
 fn sabotage_is_noticed() {
     let unsafe_only = |violation: &str| !violation.contains("after the faults ended");
-    let stuck = |violation: &str| violation.contains("still applies");
+    let stuck = |violation: &str| violation.contains("still applying");
     for (sabotage, focus, wanted) in [
         (Sabotage::SkipRevokeWait, Focus::Disconnection, None),
         (Sabotage::ExecutedForReceived, Focus::Backlog, None),
@@ -163,7 +163,7 @@ fn idle_readers_block_no_failover() {
         sabotage: Some(Sabotage::SpareReaders),
         ..with(Focus::Readers)(seed)
     };
-    let is_stuck = |violation: &str| violation.contains("still applies");
+    let is_stuck = |violation: &str| violation.contains("still applying");
     let found = failing(1..SABOTAGE_SEEDS_MAX, plan, is_stuck, 1);
     assert!(!found.is_empty(), "no reader blocked a failover");
 }

@@ -46,7 +46,7 @@ fn every_scenario_of_backups_has_an_outcome_and_a_test() {
         let cells: Vec<&str> = line.split('|').map(str::trim).collect();
         assert_eq!(cells[1], format!("{number}"));
         assert!(
-            ["holds", "smaller: ", "differs: ", "not played yet"]
+            ["holds", "smaller: ", "differs: ", "not run yet"]
                 .iter()
                 .any(|it| cells[3].starts_with(it)),
             "{line}"

@@ -137,7 +137,7 @@ async fn a_certificate_that_counts_is_of_the_right_ca_and_host() {
     let foreign = issue(&directory.path().join("foreign"), "127.0.0.1");
     show(&server, &foreign).await;
     let told = refusal(&router).await;
-    assert!(told.contains("a CA that is not in our file"), "{told}");
+    assert!(told.contains("not in the local CA file"), "{told}");
     show(&server, &right).await;
     assert_ne!(cipher(&router).await, "");
 
@@ -149,7 +149,7 @@ async fn a_certificate_that_counts_is_of_the_right_ca_and_host() {
     });
     show(&server, &other).await;
     let told = refusal(&router).await;
-    assert!(told.contains("is not for this host"), "{told}");
+    assert!(told.contains("does not match its host name"), "{told}");
 }
 
 /// The agent's files change, and with them the server's certificate: nobody restarts anything.

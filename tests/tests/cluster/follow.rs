@@ -171,7 +171,7 @@ async fn meanwhile(cluster: &LocalCluster, old: &PlainServer) -> anyhow::Result<
     let refusal = early
         .err()
         .context("it opens beside a server that writes")?;
-    ensure!(refusal.to_string().contains("takes writes"), "{refusal}");
+    ensure!(refusal.to_string().contains("still accepts writes"), "{refusal}");
     let mut told = cluster
         .vtctl(&["replica-set", "show", REPLICA_SET, "-o", "json"])
         .await?;
@@ -197,7 +197,7 @@ async fn open(cluster: &LocalCluster, old: &PlainServer) -> anyhow::Result<()> {
         Ok(cluster
             .vtctl(&["replica-set", "show", REPLICA_SET])
             .await?
-            .contains("nothing: "))
+            .contains("nothing to wait for"))
     };
     until("nothing is in the way", level).await?;
     let expected: Option<String> = session.query_first(CONTENTS).await?;

@@ -163,7 +163,7 @@ async fn sharded(cluster: &LocalCluster) -> anyhow::Result<()> {
     .await?;
     let told = cluster.vtctl(&import).await?;
     ensure!(
-        told.contains("cannot come  procedure count_orders"),
+        told.contains("skipped  procedure count_orders"),
         "{told}"
     );
     ask(

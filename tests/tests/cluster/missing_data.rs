@@ -21,7 +21,7 @@ fn is_missed(overview: &Overview, alias: &str) -> bool {
     let tablets = overview.replica_set.iter().flat_map(|set| &set.tablets);
     let reports = tablets.filter(|it| it.alias == alias);
     let mut words = reports.filter_map(|it| it.report.as_ref()?.blocked.as_ref());
-    words.any(|why| why.contains("are missing"))
+    words.any(|why| why.contains("data is missing"))
 }
 
 async fn miss_data(cluster: &LocalCluster) -> anyhow::Result<()> {

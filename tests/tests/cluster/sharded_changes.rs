@@ -87,7 +87,7 @@ async fn old_tables_are_findings(cluster: &LocalCluster, router: &Login) -> anyh
     ] {
         session.query_drop(sql).await.context(sql)?;
     }
-    until_doctor_says(cluster, "", "old_tables.visit has doubled ids").await?;
+    until_doctor_says(cluster, "", "old_tables.visit has duplicate ids").await?;
     let said = cluster.vtctl(&["doctor"]).await?;
     for words in [
         "ids-doubled",

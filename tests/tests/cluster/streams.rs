@@ -114,7 +114,7 @@ pub async fn refusals(cluster: &LocalCluster) -> anyhow::Result<()> {
         "",
         "--read-from-remote-source=BINLOG-DUMP-NON-GTIDS",
     )?;
-    by_file.fails_with("ask by GTID").await?;
+    by_file.fails_with("use GTIDs").await?;
     let mut session = administrator.connect(None).await?;
     for text in [
         "SET @rpl_semi_sync_replica = 1",

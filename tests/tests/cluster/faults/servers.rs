@@ -61,7 +61,7 @@ pub async fn lag(stage: &mut Stage) -> Done {
     ensure!(
         moved
             .as_ref()
-            .is_err_and(|it| it.to_string().contains("taken back")),
+            .is_err_and(|it| it.to_string().contains("was rolled back")),
         "{moved:?}"
     );
     stage.is_told().await
