@@ -3,7 +3,14 @@
 //!
 //! It runs on its own thread, because the directory's disk may hang; until it returns, the last result is reported.
 
-use std::{fs, io::Read, path::Path, thread, time::Duration};
+use std::{
+    fs,
+    io::Read,
+    path::{Path, PathBuf},
+    sync::{Arc, Mutex, PoisonError},
+    thread,
+    time::Duration,
+};
 
 use serde::Deserialize;
 use tokio::sync::watch;
@@ -12,14 +19,11 @@ use vt_proto::{
     report::{Lost, LostTransactions},
 };
 
-use super::{
-    Layout,
-    rewind::{METADATA_FILE, READABLE_FILE},
-};
+use super::rewind::{METADATA_FILE, READABLE_FILE};
 
 pub mod shelf;
 
-/// Between two looks: nobody waits for what is seen, and a new one is told within a moment.
+/// Between two scans. They only have to notice what an operator removes.
 const PERIOD: Duration = Duration::from_secs(1);
 /// Told in each report, five times a second: a host loses its primary seldom, and operators look at the newest first.
 const LOST_MAX: usize = 16;
@@ -36,21 +40,54 @@ struct Metadata {
     cut_at_utc: String,
 }
 
-/// Starts the thread. It ends when nobody looks any more.
-pub fn watch_lost(layout: Layout) -> watch::Receiver<Lost> {
-    let (sender, receiver) = watch::channel(Lost::default());
-    thread::spawn(move || {
-        while !sender.is_closed() {
-            let found = list(&layout.lost_dir());
-            sender.send_if_modified(|known| {
-                let changed = *known != found;
-                *known = found;
-                changed
-            });
-            thread::sleep(PERIOD);
+/// Holds the result of the latest scan.
+pub struct LostScanner {
+    directory: PathBuf,
+    latest: watch::Sender<Lost>,
+    /// Held during a scan, so that a slow scan cannot overwrite the result of a later one.
+    scanning: Mutex<()>,
+}
+
+impl LostScanner {
+    /// A scanner that scans only when asked.
+    pub fn new(directory: PathBuf) -> Arc<Self> {
+        Arc::new(Self {
+            directory,
+            latest: watch::Sender::default(),
+            scanning: Mutex::default(),
+        })
+    }
+
+    /// A scanner with a thread that scans periodically, until the scanner is dropped.
+    pub fn start(directory: PathBuf) -> Arc<Self> {
+        let scanner = Self::new(directory);
+        let weak = Arc::downgrade(&scanner);
+        thread::spawn(move || {
+            while weak.upgrade().map(|scanner| scanner.scan()).is_some() {
+                thread::sleep(PERIOD);
+            }
+        });
+        scanner
+    }
+
+    /// Never waits for the disk.
+    pub fn latest(&self) -> Lost {
+        self.latest.borrow().clone()
+    }
+
+    /// Call this after saving lost transactions. A tablet can rejoin sooner than the next periodic scan, and must not
+    /// look healthy while `vtctl lost list` still shows nothing.
+    pub async fn scan_now(self: &Arc<Self>) {
+        let scanner = self.clone();
+        if let Err(error) = tokio::task::spawn_blocking(move || scanner.scan()).await {
+            tracing::warn!(%error, "the scan of lost transactions failed");
         }
-    });
-    receiver
+    }
+
+    fn scan(&self) {
+        let _scanning = self.scanning.lock().unwrap_or_else(PoisonError::into_inner);
+        self.latest.send_replace(list(&self.directory));
+    }
 }
 
 /// The newest that are kept, oldest first, and how many more there are.
@@ -114,6 +151,16 @@ fn metadata(path: &Path) -> Option<Metadata> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn saved_transactions_are_reported_without_waiting_for_the_next_period() {
+        let directory = tempfile::tempdir().unwrap();
+        let scanner = LostScanner::new(directory.path().to_owned());
+        fs::create_dir(directory.path().join("1-uuid")).unwrap();
+        assert_eq!(scanner.latest(), Lost::default());
+        scanner.scan_now().await;
+        assert_eq!(scanner.latest().kept.len(), 1);
+    }
 
     #[test]
     fn what_lies_there_is_told_newest_last_and_within_a_bound() {

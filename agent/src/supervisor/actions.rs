@@ -67,6 +67,7 @@ pub(super) async fn carry_out(host: &mut Host, action: &Action) -> Settled {
 /// What is impossible is settled by a copy; what only fails is tried again, for a copy takes away what could have been kept.
 async fn cut_tail(host: &Host, kept: &GtidSet, epoch: Epoch) -> Settled {
     let done = rewind(&host.layout, &host.binaries, kept, epoch).await;
+    host.probes.lost.scan_now().await;
     match done.map_err(said)? {
         Rewind::Nothing => Ok(None),
         Rewind::Cut(tail) => {

@@ -11,7 +11,7 @@ use tokio_util::sync::CancellationToken;
 use vt_agent_core::Observed;
 use vt_proto::{
     epoch::Epoch,
-    report::{DiskState, Lost, WriteProbe},
+    report::{DiskState, WriteProbe},
 };
 
 use super::{
@@ -20,7 +20,7 @@ use super::{
     writes::{self, Around, Writer, watch_writes},
 };
 use crate::{
-    mysqld::{Layout, lost::watch_lost},
+    mysqld::{Layout, lost::LostScanner},
     uplink::{desired::Arrival, report::Outgoing},
 };
 
@@ -32,7 +32,7 @@ pub(super) struct Probes {
     disk: watch::Receiver<disk::Progress>,
     open: watch::Sender<writes::Open>,
     writes: watch::Receiver<writes::Progress>,
-    lost: watch::Receiver<Lost>,
+    pub(super) lost: Arc<LostScanner>,
 }
 
 impl Probes {
@@ -40,8 +40,8 @@ impl Probes {
     pub(super) fn start(layout: Layout, writer: Writer, cancel: CancellationToken) -> Self {
         let (open, is_open) = watch::channel(None);
         Self {
-            disk: watch_disk(layout.clone()),
-            lost: watch_lost(layout),
+            lost: LostScanner::start(layout.lost_dir()),
+            disk: watch_disk(layout),
             writes: watch_writes(writer, is_open, cancel),
             open,
         }
@@ -51,7 +51,7 @@ impl Probes {
     pub(super) fn look(&self, observed: &mut Observed) {
         observed.disk_free_bytes = self.disk.borrow().free_bytes();
         observed.disk_probe = self.disk.borrow().probe();
-        observed.lost = self.lost.borrow().clone();
+        observed.lost = self.lost.latest();
         let waits = observed
             .server
             .as_ref()
@@ -96,7 +96,7 @@ impl Probes {
         let mut fresh = outgoing.clone();
         fresh.report.disk_free_bytes = self.disk.borrow().free_bytes();
         fresh.report.disk_probe = self.disk.borrow().probe();
-        fresh.report.lost = self.lost.borrow().clone();
+        fresh.report.lost = self.lost.latest();
         if fresh.report.write_probe.is_some() {
             fresh.report.write_probe = Some(self.write_probe(false));
         }
@@ -155,7 +155,7 @@ mod tests {
             disk: watch::channel(disk).1,
             open: watch::channel(None).0,
             writes: watch::channel(writes::Progress::default()).1,
-            lost: watch::channel(Lost::default()).1,
+            lost: LostScanner::new("lost".into()),
         })
     }
 
