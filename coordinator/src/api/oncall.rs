@@ -136,12 +136,8 @@ impl OnCall {
             next_step: it.next_step.clone(),
             age_ms: found.age_ms(it),
         };
-        let well = || {
-            format!(
-                "{} is healthy",
-                if about.is_empty() { "all" } else { about }
-            )
-        };
+        // Scripts compare the headline with this text.
+        let well = || format!("{} is well", if about.is_empty() { "all" } else { about });
         Ok(wire::StatusView {
             headline: findings::headline(found.findings.iter().find(is_wanted))
                 .unwrap_or_else(well),
