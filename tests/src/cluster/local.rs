@@ -205,7 +205,11 @@ impl LocalCluster {
     }
 
     /// The same with another timeout.
-    pub async fn vtctl_within(&self, arguments: &[&str], limit: Duration) -> anyhow::Result<String> {
+    pub async fn vtctl_within(
+        &self,
+        arguments: &[&str],
+        limit: Duration,
+    ) -> anyhow::Result<String> {
         let output = self.run(arguments, limit).await?;
         if output.status.success() {
             return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
@@ -448,7 +452,7 @@ pub fn bin_dir() -> anyhow::Result<PathBuf> {
 }
 
 /// Below the range from which the kernel gives ports to outgoing connections.
-fn free_base_port() -> anyhow::Result<u16> {
+pub fn free_base_port() -> anyhow::Result<u16> {
     for _ in 0..BASES_TRIED_MAX {
         let base = rand::random_range(16_000..32_000 - PORT_SPAN);
         let is_free = |port: u16| TcpListener::bind(("127.0.0.1", port)).is_ok();

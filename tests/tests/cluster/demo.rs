@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anyhow::ensure;
-use vt_tests::cluster::local::LocalCluster;
+use vt_tests::cluster::local::{LocalCluster, free_base_port};
 
 const DEMO_TIMEOUT: Duration = Duration::from_secs(300);
 
@@ -13,8 +13,8 @@ pub async fn runs_only_on_its_own_cluster(cluster: &LocalCluster) -> anyhow::Res
     let refusal = error(cluster.vtctl(&["local", "demo"]).await);
     ensure!(refusal.contains("not the demo's"), "{refusal}");
 
-    let port = cluster.cluster().await?.settings.base_port.to_string();
     cluster.vtctl(&["local", "down", "--purge"]).await?;
+    let port = free_base_port()?.to_string();
     let refusal = error(
         cluster
             .vtctl(&["local", "up", "--mysql-prefix", "/nonexistent"])

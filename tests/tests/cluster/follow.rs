@@ -171,7 +171,10 @@ async fn meanwhile(cluster: &LocalCluster, old: &PlainServer) -> anyhow::Result<
     let refusal = early
         .err()
         .context("it opens beside a server that writes")?;
-    ensure!(refusal.to_string().contains("still accepts writes"), "{refusal}");
+    ensure!(
+        refusal.to_string().contains("still accepts writes"),
+        "{refusal}"
+    );
     let mut told = cluster
         .vtctl(&["replica-set", "show", REPLICA_SET, "-o", "json"])
         .await?;

@@ -162,10 +162,7 @@ async fn sharded(cluster: &LocalCluster) -> anyhow::Result<()> {
     )
     .await?;
     let told = cluster.vtctl(&import).await?;
-    ensure!(
-        told.contains("skipped  procedure count_orders"),
-        "{told}"
-    );
+    ensure!(told.contains("skipped  procedure count_orders"), "{told}");
     ask(
         cluster,
         "Far-Apart",

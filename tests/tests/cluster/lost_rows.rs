@@ -154,7 +154,10 @@ async fn look(cluster: &LocalCluster, first: &str) -> anyhow::Result<()> {
     // A part, and what it lacks.
     let part = [&show[..], &["--transactions", "1", "--rows", "1"]].concat();
     let part = cluster.vtctl(&part).await?;
-    for words in ["name = \"vier\"", "not shown: 1 more transactions, and 3 rows"] {
+    for words in [
+        "name = \"vier\"",
+        "not shown: 1 more transactions, and 3 rows",
+    ] {
         ensure!(part.contains(words) && !part.contains("drei"), "{part}");
     }
 
