@@ -120,6 +120,12 @@ impl SupervisorMetrics {
         ] {
             registry.register(name, help, gauge.clone());
         }
+        self.register_optional(registry);
+        self.register_probes(registry);
+    }
+
+    /// Gauges that are left out while their value is unknown.
+    fn register_optional(&self, registry: &mut Registry) {
         for (name, help, gauge) in [
             ("replica_lag_ms", "Replication lag", &self.replica_lag_ms),
             (
@@ -140,7 +146,6 @@ impl SupervisorMetrics {
         ] {
             registry.register(name, help, gauge.clone());
         }
-        self.register_probes(registry);
     }
 
     fn register_probes(&self, registry: &mut Registry) {

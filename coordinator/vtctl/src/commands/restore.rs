@@ -204,15 +204,7 @@ pub async fn run(command: Command, global: &Global) -> anyhow::Result<()> {
             how,
         ),
         Command::Cluster(arguments) => return Box::pin(cluster::run(arguments, global)).await,
-        Command::List => {
-            let sets = fetch(&mut global.client()?, None).await?.sets;
-            let all: Vec<Restore> = sets
-                .into_iter()
-                .flat_map(|it| it.restores)
-                .map(Into::into)
-                .collect();
-            return output::print(global.output, &all, |all| Restore::table(all));
-        }
+        Command::List => return list(global).await,
         Command::Cancel { id } => return cancel(id, global).await,
     };
     let plans = Progress::during(
@@ -227,6 +219,13 @@ pub async fn run(command: Command, global: &Global) -> anyhow::Result<()> {
         outcome.follow(&id, !how.no_wait, global).await?;
     }
     output::print(global.output, &outcome, Outcome::text)
+}
+
+async fn list(global: &Global) -> anyhow::Result<()> {
+    let sets = fetch(&mut global.client()?, None).await?.sets;
+    let restores = sets.into_iter().flat_map(|it| it.restores);
+    let all: Vec<Restore> = restores.map(Into::into).collect();
+    output::print(global.output, &all, |all| Restore::table(all))
 }
 
 async fn cancel(id: String, global: &Global) -> anyhow::Result<()> {

@@ -263,14 +263,12 @@ pub fn next(statement: &Statement<'_>) -> Option<Result<Route, Refusal>> {
             "NEXT used on a non-sequence table; name a table whose vschema type is `sequence`",
         ));
     }
-    let count = match count {
-        None => 1,
-        Some(count) if tree.kind(count) == NodeKind::Literal(Literal::Number) => {
-            let text = std::str::from_utf8(tree.span(count).of(sql));
-            text.ok().and_then(|it| it.parse().ok()).unwrap_or(0)
-        }
-        Some(_) => 0,
-    };
+    let count = count.map_or(1, |count| {
+        let is_number = tree.kind(count) == NodeKind::Literal(Literal::Number);
+        let text = std::str::from_utf8(tree.span(count).of(sql)).ok();
+        let number = text.filter(|_| is_number).and_then(|it| it.parse().ok());
+        number.unwrap_or(0)
+    });
     if count == 0 {
         return Some(construct(
             "NEXT n VALUES where n is not a positive integer; write a number such as NEXT 10 VALUES",
