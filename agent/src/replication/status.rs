@@ -145,15 +145,10 @@ pub async fn observe(
     if let (Some(channel), Some(row)) = (&mut channel, &row) {
         let ages: Ages = first(ages)?.unwrap_or_default();
         // A server without GTIDs sends none to compare.
-        let is_counted = channel
-            .foreign
-            .as_ref()
-            .is_none_or(|it| it.applied.is_none());
-        judge_ages(
-            channel,
-            ages,
-            received == executed && (is_counted || ages.2.is_none()),
-        );
+        let foreign = channel.foreign.as_ref();
+        let is_counted = foreign.is_none_or(|it| it.applied.is_none());
+        let is_caught_up = received == executed && (is_counted || ages.2.is_none());
+        judge_ages(channel, ages, is_caught_up);
         let read_to = text(row, "Source_Log_File").zip(text(row, "Read_Source_Log_Pos"));
         let moved_ms = known.stream.moved_ms(Instant::now(), read_to);
         channel.heartbeat_age_ms = youngest(channel.heartbeat_age_ms, moved_ms);

@@ -131,7 +131,7 @@ async fn a_certificate_that_counts_is_of_the_right_ca_and_host() {
     set(&server, &["SET GLOBAL require_secure_transport = ON"]).await;
     let told = refusal(&router).await;
     assert!(
-        told.contains("TLS with the server failed: its certificate"),
+        told.contains("TLS with the server failed: the server's certificate"),
         "{told}"
     );
     let foreign = issue(&directory.path().join("foreign"), "127.0.0.1");
