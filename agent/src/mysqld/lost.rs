@@ -1,7 +1,7 @@
-//! Periodically scans the lost transactions that are saved in the agent's directory. The scan never removes any: only
-//! an operator does, and the scan notices within seconds.
+//! Scans the lost transactions that are saved in the agent's directory: right after the agent saves some, and every
+//! second to notice those that an operator removes. The scan itself removes none.
 //!
-//! It runs on its own thread, because the directory's disk may hang; until it returns, the last result is reported.
+//! The periodic scan has its own thread, because the disk may hang; until it returns, the last result is reported.
 
 use std::{
     fs,

@@ -8,7 +8,7 @@ all_packages=(vitrail-agent vitrail-coordinator vitrail-ctl)
 # A write load ends after this long, whatever happens to the test.
 load_max_s=900
 
-# upload HOST DIRECTORY: its packages replace those in /root/debs.
+# upload HOST DIRECTORY: its packages replace those in the host's ~/debs.
 upload() {
   (cd "$2" && tar -cf - ./*.deb) |
     on_lan ssh -F "$dir/ssh_config" "$(address_of "$1")" 'rm -rf debs && mkdir debs && tar -xf - -C debs'
@@ -192,7 +192,7 @@ check_upgrades() {
 # Inodes and change times of the files of a package: dpkg's rollback would change them too.
 files_of() { on_host "$1" "dpkg-query --listfiles $2 | xargs stat -c '%F %i %z %n' | grep ^regular"; }
 
-# expect_refused HOST PACKAGE REASON: the package in /root/debs.
+# expect_refused HOST PACKAGE REASON: the package that was uploaded to HOST.
 expect_refused() {
   local before
   before=$(files_of "$1" "$2" && version_on "$1" "$2" && all_pids)
