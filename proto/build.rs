@@ -10,6 +10,7 @@ const FILES: &[&str] = &[
     "follow.proto",
     "tasks.proto",
     "backups.proto",
+    "workflows.proto",
     "records.proto",
     "agent.proto",
     "routing.proto",
@@ -51,6 +52,8 @@ fn main() -> Result<(), Box<dyn Error>> {
         .boxed(".vitrail.v1.Report.tasks")
         .boxed(".vitrail.v1.Report.lock_queue")
         .boxed(".vitrail.v1.Desired.tasks")
+        .boxed(".vitrail.v1.Desired.workflows")
+        .boxed(".vitrail.v1.Report.workflows")
         .boxed(".vitrail.v1.Desired.follow")
         .boxed(".vitrail.v1.SessionAnswer.inspection")
         .compile_fds(descriptors)?;

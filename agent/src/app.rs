@@ -47,7 +47,7 @@ use crate::{
     spans,
     state_file::StateFile,
     supervisor::{Handle, Supervisor, host::Host, users::KnownUsers},
-    tasks::{Runner, replay::Archives},
+    tasks::{Runner, replay::Archives, workflows},
     uplink::{
         kept::KeptOrder,
         report::{TaskLine, Uplink},
@@ -114,6 +114,8 @@ pub async fn run(config: Config, config_path: PathBuf) -> anyhow::Result<()> {
         }
         let uplink = uplink(&config, handle, arrivals, line.clone());
         tasks.spawn(uplink.run(cancel.clone()));
+        let workflows = line.workflows(&config_path, handle, &news)?;
+        tasks.spawn(workflows.run(cancel.clone()));
     }
     let (registry, own) = (Arc::new(registry), (&config, config_path.as_path()));
     let inspector = inspection::Inspector::new(own, router.as_ref(), live, registry.clone())?;
@@ -171,6 +173,20 @@ impl Line {
         }
     }
 
+    fn workflows(
+        &self,
+        config_path: &Path,
+        handle: &Handle,
+        news: &watch::Sender<Arc<RoutingSnapshot>>,
+    ) -> anyhow::Result<workflows::Workflows> {
+        Ok(workflows::Workflows {
+            config_path: std::path::absolute(config_path)?,
+            line: self.tasks.clone(),
+            reports: handle.reports.clone(),
+            routing: news.subscribe(),
+        })
+    }
+
     /// Only a tablet's orders name a store.
     fn archives(&self, config: &Config, path: &Path) -> anyhow::Result<Option<Archives>> {
         Ok(config.tablet.is_some().then_some(Archives {
@@ -208,10 +224,13 @@ fn uplink(
         connected: line.connected,
         leader: line.leader,
         tasks: line.tasks,
-        questions: prepared::serve(
-            serve_lost(layout.lost_dir()),
-            layout.socket(),
-            config.credentials.clone(),
+        questions: workflows::serve_checks(
+            prepared::serve(
+                serve_lost(layout.lost_dir()),
+                layout.socket(),
+                config.credentials.clone(),
+            ),
+            workflows::own_server(config),
         ),
     }
 }
@@ -570,30 +589,4 @@ async fn stop(router: Option<RouterHandle>, cancel: CancellationToken, mut tasks
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[tokio::test]
-    async fn a_taken_port_is_refused_and_one_that_becomes_free_is_not() {
-        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-        let taken = listener.local_addr().unwrap();
-        let error = refuse_taken(taken).await.unwrap_err().to_string();
-        assert!(error.contains("[router] listen"), "{error}");
-        let closing = tokio::spawn(async move {
-            sleep(PORT_CLOSE_TIME_MAX / 4).await;
-            drop(listener);
-        });
-        refuse_taken(taken).await.unwrap();
-        closing.await.unwrap();
-    }
-
-    #[test]
-    fn a_second_agent_in_one_directory_is_refused() {
-        let directory = tempfile::tempdir().unwrap();
-        let first = take_lock(directory.path()).unwrap();
-        let error = take_lock(directory.path()).unwrap_err().to_string();
-        assert!(error.contains("another agent is using"), "{error}");
-        drop(first);
-        take_lock(directory.path()).unwrap();
-    }
-}
+mod tests;

@@ -55,6 +55,9 @@ enum Command {
         #[arg(long)]
         background: bool,
     },
+    /// Copy tables for a workflow; started by the agent
+    #[command(hide = true)]
+    Workflow(ConfigArgs),
     /// Check the configuration and the files that it names
     CheckConfig(ConfigArgs),
     /// Print the path and version of the mysqld that the agent would start; exit code 1 if there is none
@@ -87,6 +90,10 @@ fn main() -> ExitCode {
         Command::Task { args, background } => with_config(args, |config, _| {
             logging::start(&config.log)?;
             task::run(config, background)
+        }),
+        Command::Workflow(args) => with_config(args, |config, _| {
+            logging::start(&config.log)?;
+            task::run_workflow(config)
         }),
         Command::CheckConfig(args) => check_config(&args),
         Command::FindMysqld { prefix } => finish(find_mysqld(prefix.as_deref())),

@@ -25,6 +25,7 @@ use crate::{config::Config, tasks::frames};
 mod options;
 mod replay;
 mod work;
+mod workflow;
 
 /// Of a job and the mysqld that it starts: the tablet and the router get the processors first.
 const NICE: i32 = 10;
@@ -35,6 +36,17 @@ const OOM_SCORE: &str = "800";
 
 /// `is_background`: no writer waits for it, so it gets a low priority.
 pub fn run(config: Config, is_background: bool) -> anyhow::Result<()> {
+    as_child(is_background, async |line| serve(config, line).await)
+}
+
+pub fn run_workflow(config: Config) -> anyhow::Result<()> {
+    as_child(false, async |line| workflow::serve(config, line).await)
+}
+
+fn as_child(
+    is_background: bool,
+    work: impl AsyncFnOnce(UnixStream) -> anyhow::Result<()>,
+) -> anyhow::Result<()> {
     // None of these is needed for the task to be right, and a container may forbid them.
     let _ = fs::write("/proc/self/oom_score_adj", OOM_SCORE);
     let _ = fs::write("/proc/self/comm", "vt-agent-task");
@@ -50,7 +62,7 @@ pub fn run(config: Config, is_background: bool) -> anyhow::Result<()> {
         .worker_threads(cores.div_ceil(2).min(2))
         .enable_all()
         .build()?;
-    let outcome = runtime.block_on(async { serve(config, UnixStream::from_std(line)?).await });
+    let outcome = runtime.block_on(async { work(UnixStream::from_std(line)?).await });
     // A thread may hang in a folder that does not answer.
     runtime.shutdown_background();
     outcome

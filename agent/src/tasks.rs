@@ -35,6 +35,7 @@ mod child;
 pub mod frames;
 mod purge;
 pub mod replay;
+pub mod workflows;
 
 const PERIOD: Duration = Duration::from_millis(200);
 /// An archiver whose epoch is over goes on so long: what it has received may be nowhere else.

@@ -12,7 +12,7 @@ use vt_proto::wire::{
     FILE_DESCRIPTOR_SET, admin_server::AdminServer, agent_uplink_server::AgentUplinkServer,
     backups_server::BackupsServer, maintenance_server::MaintenanceServer,
     records_server::RecordsServer, router_link_server::RouterLinkServer,
-    routing_server::RoutingServer,
+    routing_server::RoutingServer, workflows_server::WorkflowsServer,
 };
 
 use crate::{
@@ -49,6 +49,7 @@ mod streams;
 mod users;
 mod views;
 mod waiting;
+mod workflows;
 mod write;
 
 use leadership::Leadership;
@@ -80,13 +81,21 @@ pub fn routes(
     let maintenance = MaintenanceServer::new(maintenance::Maintenance::new(node.clone(), restores));
     let records = RecordsServer::new(records::Records::new(node.clone(), stop.clone()));
     let backups = BackupsServer::new(backups::Backups::new(node.clone(), stores));
+    let workflows = workflows::Workflows::new(node.clone(), streams.clone(), routers.clone());
     let leadership = Leadership::of(node);
     let uplink = agent::Uplink::new(node.clone(), streams, leadership.clone(), stop.clone());
     let uplink = AgentUplinkServer::new(uplink);
     let routing = routing::Watches::new(node.clone(), leadership.clone(), stop.clone());
     let routing = RoutingServer::new(routing);
-    let routers = routers::Links::new(node.clone(), routers, leadership, stop.clone());
+    let routers = routers::Links::new(
+        node.clone(),
+        routers,
+        workflows.clone(),
+        leadership,
+        stop.clone(),
+    );
     let routers = RouterLinkServer::new(routers);
+    let workflows = WorkflowsServer::new(workflows);
     let reflection = tonic_reflection::server::Builder::configure()
         .register_encoded_file_descriptor_set(FILE_DESCRIPTOR_SET)
         .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET)
@@ -98,6 +107,7 @@ pub fn routes(
             .add_service(maintenance.max_decoding_message_size(ADMIN_BYTES_MAX))
             .add_service(records.max_decoding_message_size(ADMIN_BYTES_MAX))
             .add_service(backups.max_decoding_message_size(ADMIN_BYTES_MAX))
+            .add_service(workflows.max_decoding_message_size(ADMIN_BYTES_MAX))
             .add_service(uplink.max_decoding_message_size(REPORT_BYTES_MAX))
             .add_service(routing.max_decoding_message_size(WATCH_BYTES_MAX))
             .add_service(routers.max_decoding_message_size(SESSIONS_BYTES_MAX))

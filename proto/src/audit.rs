@@ -128,6 +128,11 @@ words! {
         UserDropped = "user.dropped",
         VschemaApplied = "vschema.applied",
         VschemaRulesApplied = "vschema.rules_applied",
+        WorkflowChanged = "workflow.changed",
+        WorkflowFinished = "workflow.finished",
+        WorkflowStarted = "workflow.started",
+        WorkflowStopped = "workflow.stopped",
+        WorkflowSwitched = "workflow.switched",
     }
 }
 

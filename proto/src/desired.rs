@@ -8,6 +8,7 @@ use crate::{
     ids::{ReplicaSetName, TabletAlias},
     task::Tasks,
     topology::{Endpoint, FinishedEpoch},
+    wire::WorkflowOrders,
 };
 
 /// DDL to carry out on the primary.
@@ -90,6 +91,8 @@ pub struct Desired {
     pub follow: Option<Box<Follow>>,
     /// None where the replica set is not backed up.
     pub tasks: Option<Box<Tasks>>,
+    /// None unless the tablet is a stable primary that has workflows to run.
+    pub workflows: Option<Box<WorkflowOrders>>,
 }
 
 impl Desired {

@@ -31,6 +31,7 @@ pub mod task;
 pub mod text;
 pub mod topology;
 pub mod user;
+pub mod workflow;
 
 /// What travels between processes, generated from `proto/*.proto`. Other code uses the domain types above.
 #[allow(

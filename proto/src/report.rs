@@ -263,6 +263,8 @@ pub struct Report {
     pub followed: Option<Followed>,
     /// None until the agent is given tasks.
     pub tasks: Option<Box<TaskReports>>,
+    /// None if the agent is too old to run workflows.
+    pub workflows: Option<Box<crate::wire::WorkflowReports>>,
 }
 
 impl Report {

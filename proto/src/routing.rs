@@ -15,6 +15,7 @@ use crate::{
     keyrange::KeyRange,
     topology::{Endpoint, TabletKind},
     user::User,
+    wire::WorkflowRoute,
 };
 
 /// Orders snapshots: first by what was committed, then by what the leader saw since.
@@ -43,6 +44,16 @@ pub struct KeyspaceRoute {
     pub vschema: Option<String>,
     /// The routing rules for names of this keyspace, as a vschema of Vitess that has nothing else.
     pub routing_rules: Option<String>,
+    pub workflows: Vec<WorkflowRoute>,
+    /// As in its record.
+    pub online_ddl: bool,
+}
+
+impl KeyspaceRoute {
+    /// Whether new statements must wait, because the keyspace is switching between layouts.
+    pub fn is_held(&self) -> bool {
+        self.workflows.iter().any(|it| it.holds)
+    }
 }
 
 /// Whether writes may be sent.

@@ -24,6 +24,17 @@ pub struct Cell {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Keyspace {
     pub name: KeyspaceName,
+    /// An ALTER TABLE that a client sends to a router runs as a workflow if its table is large.
+    pub online_ddl: bool,
+}
+
+impl Keyspace {
+    pub fn new(name: KeyspaceName) -> Self {
+        Self {
+            name,
+            online_ddl: false,
+        }
+    }
 }
 
 /// A range of keyspace ids and the replica set that holds it.

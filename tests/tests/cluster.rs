@@ -60,6 +60,8 @@ mod streams;
 mod suites;
 #[path = "cluster/users.rs"]
 mod users;
+#[path = "cluster/workflows.rs"]
+mod workflows;
 
 const KEYSPACE: &str = "commerce";
 const WRITERS_PER_ROUTER: usize = 2;

@@ -110,6 +110,8 @@ pub struct Connection {
     pub version: String,
     /// By which a KILL names it.
     pub number: u32,
+    /// Of the last statement that had no rows.
+    pub affected_rows: u64,
 }
 
 impl Connection {
@@ -201,7 +203,10 @@ impl Connection {
         self.command(CommandByte::QUERY, sql).await?;
         let first = self.payload_within(OWN_PAYLOAD_LENGTH_MAX).await?;
         match first.first() {
-            Some(&response::OK_BYTE) => return Ok(0),
+            Some(&response::OK_BYTE) => {
+                self.affected_rows = Reader::new(&first[1..]).lenenc()?;
+                return Ok(0);
+            }
             Some(&response::ERR_BYTE) => return Err(ConnectionError::refused(&first)),
             _ => {}
         }
@@ -271,6 +276,7 @@ async fn enter(address: &Address, account: &Account) -> Result<Connection, Conne
         capabilities: Capabilities::NONE,
         version: String::new(),
         number: 0,
+        affected_rows: 0,
     };
     let payload = connection.payload_within(OWN_PAYLOAD_LENGTH_MAX).await?;
     if payload.first() == Some(&response::ERR_BYTE) {

@@ -172,6 +172,7 @@ mod tests {
                 replicas: Vec::new(),
                 follow: None,
                 tasks: None,
+                workflows: None,
                 goal: Goal::Standby,
             };
             let answer = accept(&persisted, &Memory::default(), &alias, cluster_id, &desired);

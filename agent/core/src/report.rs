@@ -76,6 +76,7 @@ pub fn report(
         lock_queue: None,
         followed: follow::progress(observed, desired, step),
         tasks: None,
+        workflows: None,
     }
 }
 

@@ -15,6 +15,7 @@
 //! # Ok::<(), vt_planner::sharding::Refusal>(())
 //! ```
 
+mod alter;
 mod changes;
 mod check;
 mod definition;
@@ -44,9 +45,11 @@ use crate::statement::{Kind, Statement};
 use crate::syntax::Modes;
 use crate::token::{Span, TokenKind};
 
+pub use alter::{TableChange, changed_tables};
 pub use changes::{Cascade, Changes, KeyPart, Verb};
 pub use check::{TableFacts, check_entry, check_statement, newly_numbered, unenforced_keys};
 pub use definition::{Definition, defined_table};
+pub use foreign::check_foreign_keys;
 pub use functions::{called_functions, unusable_functions};
 pub use lookup_table::{altered_lookup_table, lookup_table};
 pub use proof::Proof;

@@ -116,7 +116,10 @@ fn access(statement: &Statement) -> Access {
 #[must_use]
 pub fn is_of_router(assignment: &Assignment) -> bool {
     let name = assignment.name.as_slice();
-    let is_of_vitess = matches!(name, b"transaction_mode" | b"query_timeout" | b"workload");
+    let is_of_vitess = matches!(
+        name,
+        b"transaction_mode" | b"query_timeout" | b"workload" | b"ddl_strategy"
+    );
     assignment.scope != Scope::User && (is_of_vitess || name.starts_with(b"vitrail_"))
 }
 

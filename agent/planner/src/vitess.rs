@@ -20,7 +20,7 @@ mod listing;
 mod tests;
 mod usage;
 
-pub use command::{Command, Vexplain};
+pub use command::{Command, MigrationVerb, Vexplain};
 pub use directive::Directives;
 pub use explain::plan;
 pub use like::Like;

@@ -110,9 +110,17 @@ impl Account {
                 everywhere.extend(privileges(*rights));
                 continue;
             };
-            let shards = snapshot.keyspace(name.as_str()).map(|it| &it.shards);
-            let routed = shards.into_iter().flatten().map(|it| it.schema.clone());
-            let mut named: Vec<String> = routed.collect();
+            let keyspace = snapshot.keyspace(name.as_str());
+            let routed = keyspace
+                .iter()
+                .flat_map(|it| &it.shards)
+                .map(|it| &it.schema);
+            // The rights must be there before a workflow switches to these schemas.
+            let coming = keyspace
+                .iter()
+                .flat_map(|it| &it.workflows)
+                .flat_map(|it| &it.other_schemas);
+            let mut named: Vec<String> = routed.chain(coming).cloned().collect();
             if named.is_empty() {
                 // It holds again for one of the same name.
                 named.push(name.to_string());

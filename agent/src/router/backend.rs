@@ -11,6 +11,7 @@ pub mod head;
 pub mod hold;
 pub mod internal;
 mod keyspaces;
+pub mod layout;
 mod not_run;
 pub mod own_account;
 mod preparation;

@@ -5,7 +5,7 @@
 use thiserror::Error;
 use vt_planner::Unsupported;
 use vt_planner::sharding::Refusal;
-use vt_wire::error_code::{self, ErrorCode, USER_LIMIT_REACHED};
+use vt_wire::error_code::{self, ErrorCode, NET_PACKET_TOO_LARGE, USER_LIMIT_REACHED};
 use vt_wire::packet::{FrameError, put_packet};
 use vt_wire::response::ErrPacket;
 
@@ -44,6 +44,8 @@ const STREAM_FAILED: ErrorCode = 1236;
 
 /// MySQL's ER_TABLE_DEF_CHANGED, after which applications retry.
 const TABLE_DEFINITION_CHANGED: ErrorCode = 1412;
+/// Applications repeat a transaction that gets it.
+const DEADLOCK: ErrorCode = 1213;
 
 /// An error for the client.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
@@ -134,6 +136,8 @@ pub enum RouterError {
         "vitrail: the shards or routing rules of keyspace {0} changed while the statement was running; run it again"
     )]
     RoutingChanged(String),
+    #[error(transparent)]
+    Workflow(#[from] WorkflowError),
     #[error(
         "vitrail: XA statements must run on the primary, and this session would send them to a replica; select the keyspace without @replica"
     )]
@@ -330,6 +334,41 @@ pub enum RouterError {
     },
 }
 
+/// Errors that a workflow causes.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum WorkflowError {
+    #[error(
+        "vitrail: keyspace {0} switched between its unsharded and sharded tables before the statement was sent; run it again"
+    )]
+    SwitchedInStatement(String),
+    #[error(
+        "vitrail: keyspace {0} switched between its unsharded and sharded tables, so the transaction was rolled back; try restarting transaction"
+    )]
+    SwitchedInTransaction(String),
+    #[error(
+        "vitrail: keyspace {keyspace} is switching between its unsharded and sharded tables, and has not finished within {waited_ms} ms; the statement was not sent"
+    )]
+    SwitchTooLong { keyspace: String, waited_ms: u64 },
+    #[error(
+        "vitrail: workflow {0} is copying these tables, so they cannot be changed; complete or cancel it first with `vtctl workflow`"
+    )]
+    InWorkflow(String),
+    #[error("vitrail: online schema change: {0}")]
+    Refused(String),
+}
+
+impl WorkflowError {
+    fn code(&self) -> ErrorCode {
+        match self {
+            Self::SwitchedInStatement(_) => TABLE_DEFINITION_CHANGED,
+            Self::SwitchedInTransaction(_) => DEADLOCK,
+            Self::SwitchTooLong { .. } => NO_PRIMARY,
+            Self::InWorkflow(_) => error_code::NOT_SUPPORTED_YET,
+            Self::Refused(_) => error_code::UNKNOWN_ERROR,
+        }
+    }
+}
+
 impl RouterError {
     #[must_use]
     pub fn code(&self) -> ErrorCode {
@@ -370,6 +409,7 @@ impl RouterError {
             Self::OverShards(refusal) => refusal.code(),
             Self::NoDatabase => error_code::NO_DATABASE_SELECTED,
             Self::VschemaUnchanged { .. } | Self::Keyspace { .. } => error_code::UNKNOWN_ERROR,
+            Self::Workflow(error) => error.code(),
             Self::VexplainElsewhere
             | Self::VexplainUnknown
             | Self::NoKeyspace
@@ -396,8 +436,7 @@ impl RouterError {
             Self::StatementTooLong { .. } => error_code::QUERY_TIMEOUT,
             Self::Killed => error_code::SESSION_WAS_KILLED,
             Self::MemoryExhausted { .. } => MEMORY_EXHAUSTED,
-            Self::PacketTooLarge(_) => error_code::NET_PACKET_TOO_LARGE,
-            Self::ShardStatementTooLong(_) => error_code::NET_PACKET_TOO_LARGE,
+            Self::PacketTooLarge(_) | Self::ShardStatementTooLong(_) => NET_PACKET_TOO_LARGE,
             Self::PacketsOutOfOrder => error_code::PACKETS_OUT_OF_ORDER,
             Self::Malformed(_) => error_code::MALFORMED_PACKET,
             Self::TooManyConnections => error_code::TOO_MANY_CONNECTIONS,
@@ -409,7 +448,8 @@ impl RouterError {
     pub fn sql_state(&self) -> [u8; 5] {
         match self {
             // Frameworks repeat a transaction that fails with this state.
-            Self::TransactionLost { .. } => *b"40001",
+            Self::TransactionLost { .. }
+            | Self::Workflow(WorkflowError::SwitchedInTransaction(_)) => *b"40001",
             Self::Unsupported(reason) => *reason.sql_state(),
             Self::OverShards(refusal) => *refusal.sql_state(),
             Self::OfServer { sql_state, .. } => *sql_state,

@@ -20,6 +20,7 @@ mod spans;
 mod status;
 mod stream;
 mod text_prepare;
+mod workflows;
 
 use std::io;
 use std::net::SocketAddr;
@@ -35,7 +36,6 @@ use vt_wire::prepared::replace_statement_id;
 use vt_wire::scanner::Answer;
 
 use self::incoming::Incoming;
-use super::account::renew_account;
 use super::analysis::{Analysis, analyse_classified};
 use super::backend::route::shards;
 use super::backend::sink::Goal;
@@ -84,6 +84,8 @@ pub struct Session {
     replans: u8,
     /// Set when the command is to be planned again, and the client has heard nothing: the packets of its request, if it had one.
     unsent: Option<Vec<u8>>,
+    /// The keyspaces that have switched between layouts during the open transaction.
+    switched: Vec<String>,
 }
 
 impl Session {
@@ -111,6 +113,7 @@ impl Session {
             transaction_since: None,
             replans: 0,
             unsent: None,
+            switched: Vec::new(),
         }
     }
 
@@ -265,9 +268,8 @@ impl Session {
             Err(error) => return Err(self.refuse(error.into(), incoming.reply_sequence).await),
         };
         let sequence = incoming.reply_sequence;
-        if let Err(error) = renew_account(&self.worker, &self.shared, &self.client, &mut self.state)
-        {
-            return Err(self.refuse(error, sequence).await);
+        if self.has_routing_news() && !Box::pin(self.follow_routing(&command, sequence)).await? {
+            return Ok(());
         }
         self.listed.process().begin(command.title(), command.text());
         match command {
@@ -350,6 +352,7 @@ impl Session {
             return Box::pin(self.run_at_all_participants(request, sequence)).await;
         }
         let result = pin!(self.executor().run(&mut request, kind, Goal::Client)).await;
+        let result = result.map_err(|failure| self.explained_by_switch(failure));
         if let Err(Failure::Answer(RouterError::RoutingChanged(_))) = result {
             if let Some(id) = request.execution() {
                 // An earlier attempt has put a server's id there.
@@ -432,6 +435,7 @@ impl Session {
         failure: Failure,
         sequence: u8,
     ) -> Result<(), End> {
+        let failure = self.explained_by_switch(failure);
         let is_unanswered = match &failure {
             Failure::Answer(RouterError::RoutingChanged(_)) => true,
             Failure::AnswerAfterPart(RouterError::RoutingChanged(_), next) => *next == sequence,

@@ -24,6 +24,8 @@ struct Shared {
     current: ArcSwap<RoutingSnapshot>,
     /// Whether a keyspace has routing rules: every statement asks.
     has_rules: AtomicBool,
+    /// Likewise, whether one is held for the switch of a workflow.
+    has_holds: AtomicBool,
     /// Counts the snapshots that were taken over; those who wait for a change wait on it.
     taken: watch::Sender<u64>,
     /// The highest epoch ever seen of each replica set: a primary below it is never used again.
@@ -43,6 +45,7 @@ impl Topology {
             shared: Arc::new(Shared {
                 current: ArcSwap::from_pointee(RoutingSnapshot::default()),
                 has_rules: AtomicBool::new(false),
+                has_holds: AtomicBool::new(false),
                 taken: watch::Sender::new(0),
                 highest: Mutex::new(BTreeMap::new()),
             }),
@@ -98,6 +101,8 @@ impl Topology {
             .iter()
             .any(|it| it.routing_rules.is_some());
         self.shared.has_rules.store(has_rules, Ordering::Release);
+        let has_holds = snapshot.keyspaces.iter().any(|it| it.is_held());
+        self.shared.has_holds.store(has_holds, Ordering::Release);
         self.shared.current.store(snapshot);
         self.shared.taken.send_modify(|count| *count += 1);
         true
@@ -111,6 +116,11 @@ impl Topology {
     #[must_use]
     pub fn has_rules(&self) -> bool {
         self.shared.has_rules.load(Ordering::Acquire)
+    }
+
+    #[must_use]
+    pub fn has_holds(&self) -> bool {
+        self.shared.has_holds.load(Ordering::Acquire)
     }
 
     /// Is `snapshot` the one in use? Cheap: no count is touched.

@@ -176,6 +176,7 @@ mod tests {
                 replicas: Vec::new(),
                 follow: None,
                 tasks: None,
+                workflows: None,
                 goal: Goal::Fence,
             },
         }

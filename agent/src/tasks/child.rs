@@ -59,12 +59,20 @@ impl Drop for Process {
 
 /// Starts a child, and returns it with its socket.
 pub(super) fn spawn(config_path: &Path, is_job: bool) -> anyhow::Result<(Child, UnixStream)> {
+    spawn_as("task", config_path, is_job)
+}
+
+pub(super) fn spawn_as(
+    command: &str,
+    config_path: &Path,
+    is_job: bool,
+) -> anyhow::Result<(Child, UnixStream)> {
     let (ours, theirs) = net::UnixStream::pair()?;
     ours.set_nonblocking(true)?;
     // The program of this process, also where an upgrade has replaced its file.
     let child = Command::new("/proc/self/exe")
         .arg0("vt-agent")
-        .args(["task", "--config"])
+        .args([command, "--config"])
         .arg(config_path)
         .args(is_job.then_some("--background"))
         .env_remove("NOTIFY_SOCKET")

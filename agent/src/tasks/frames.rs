@@ -1,24 +1,20 @@
-//! Messages between an agent and the child process of a task: a length, then protobuf. The agent sends requests, and
-//! the child responds.
+//! Messages between an agent and the child process of a task: a length, then protobuf.
 
 use std::io;
 
 use prost::Message;
-use tokio::{
-    io::{AsyncReadExt, AsyncWriteExt},
-    net::UnixStream,
-};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
 /// Far above the GTID sets and table names that a message holds.
 const LENGTH_MAX: u64 = 16 << 20;
 
-pub async fn send(line: &mut UnixStream, message: &impl Message) -> io::Result<()> {
+pub async fn send(line: &mut (impl AsyncWrite + Unpin), message: &impl Message) -> io::Result<()> {
     let mut bytes = (message.encoded_len() as u64).to_be_bytes().to_vec();
     message.encode(&mut bytes)?;
     line.write_all(&bytes).await
 }
 
-pub async fn receive<M: Message + Default>(line: &mut UnixStream) -> io::Result<M> {
+pub async fn receive<M: Message + Default>(line: &mut (impl AsyncRead + Unpin)) -> io::Result<M> {
     let length = line.read_u64().await?;
     if length > LENGTH_MAX {
         return Err(io::Error::other(format!(

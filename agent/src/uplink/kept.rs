@@ -154,6 +154,7 @@ mod tests {
             replicas: vec!["vtr_zone1-101_0a1b2c3d".to_owned()],
             follow: None,
             tasks: None,
+            workflows: None,
             goal: Goal::Replica {
                 source: Endpoint {
                     host: "h".into(),

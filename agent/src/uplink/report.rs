@@ -4,7 +4,7 @@
 use std::{sync::Arc, time::Duration};
 
 use tokio::{
-    sync::{mpsc, oneshot, watch},
+    sync::{Notify, mpsc, oneshot, watch},
     time::{Instant, sleep_until, timeout},
 };
 use tokio_stream::wrappers::ReceiverStream;
@@ -14,7 +14,10 @@ use vt_proto::{
     report::{Replication, Report},
     task::TaskReports,
     topology::Endpoint,
-    wire::{AgentMessage, LostAnswer, LostRequest, agent_uplink_client::AgentUplinkClient},
+    wire::{
+        AgentMessage, LostAnswer, LostRequest, WorkflowReports,
+        agent_uplink_client::AgentUplinkClient,
+    },
 };
 use vt_tls::files::TlsFiles;
 
@@ -52,6 +55,9 @@ pub struct Outgoing {
 pub struct TaskLine {
     pub orders: watch::Sender<Option<Arrival>>,
     pub reports: watch::Sender<Option<Box<TaskReports>>>,
+    pub workflows: watch::Sender<WorkflowReports>,
+    /// A report on a workflow must not wait for its turn.
+    pub urgent: Arc<Notify>,
 }
 
 /// The line of one tablet.
@@ -146,6 +152,7 @@ impl Uplink {
                         return status;
                     }
                 }
+                () = self.tasks.urgent.notified() => pace.waits = true,
                 () = sleep_until(due) => {
                     if let Err(status) = self.send_due(&outbox, &mut pace) {
                         return status;
@@ -159,7 +166,7 @@ impl Uplink {
     fn hand_over(&self, arrival: Arrival) {
         learn(&self.cluster_id, &arrival.cluster_id);
         let mut goal = arrival.clone();
-        goal.desired.tasks = None;
+        (goal.desired.tasks, goal.desired.workflows) = (None, None);
         // Only the leader that was given the password of a followed server knows it.
         if let Some(follow) = &mut goal.desired.follow
             && let Some(before) = self.arrivals.borrow().as_ref()
@@ -209,6 +216,7 @@ impl Uplink {
         };
         let report = Report {
             tasks: self.tasks.reports.borrow().clone(),
+            workflows: Some(Box::new(self.tasks.workflows.borrow().clone())),
             ..outgoing.report.clone()
         };
         let message = AgentMessage {

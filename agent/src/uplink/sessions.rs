@@ -91,6 +91,14 @@ pub fn asking() -> (Elsewhere, Questions) {
 impl Elsewhere {
     /// What all other routers that are connected say. `id` is set on the way.
     pub async fn ask(&self, question: SessionQuestion) -> Result<SessionAnswers, Unasked> {
+        self.ask_within(question, ANSWER_TIME_MAX).await
+    }
+
+    pub async fn ask_within(
+        &self,
+        question: SessionQuestion,
+        limit: Duration,
+    ) -> Result<SessionAnswers, Unasked> {
         if !*self.is_connected.borrow() {
             return Err(Unasked::NoLeader);
         }
@@ -99,7 +107,7 @@ impl Elsewhere {
         let full =
             |_| Unasked::Refused("too many requests are queued for the coordinator".to_owned());
         self.questions.try_send(question).map_err(full)?;
-        match timeout(ANSWER_TIME_MAX, answered).await {
+        match timeout(limit, answered).await {
             Ok(Ok(SessionAnswers {
                 refused: Some(why), ..
             })) => Err(Unasked::Refused(why)),
@@ -262,6 +270,7 @@ impl<A: Fn(&SessionQuestion) -> SessionAnswer + Send> SessionLink<A> {
                 let answer = SessionAnswer {
                     id,
                     verdict: checked.await,
+                    knows_workflows: true,
                     ..SessionAnswer::default()
                 };
                 let what = Some(router_message::What::Answer(answer));
@@ -273,6 +282,7 @@ impl<A: Fn(&SessionQuestion) -> SessionAnswer + Send> SessionLink<A> {
             let answer = self.answer.as_ref().map(|answer| answer(question));
             let answer = SessionAnswer {
                 id,
+                knows_workflows: true,
                 ..answer.unwrap_or_default()
             };
             return self.send(outbox, router_message::What::Answer(answer));

@@ -40,6 +40,8 @@ fn with_stock(mut snapshot: RoutingSnapshot, replica_set: &str) -> RoutingSnapsh
         shards: vec![shard],
         vschema: None,
         routing_rules: None,
+        online_ddl: false,
+        workflows: Vec::new(),
     }));
     snapshot
 }

@@ -40,6 +40,8 @@ async fn tools_work_on_every_replica_set() {
         }],
         vschema: None,
         routing_rules: None,
+        online_ddl: false,
+        workflows: Vec::new(),
     }));
     assert!(router.topology.publish(snapshot));
     definitions_stay_in_one_keyspace(&router).await;

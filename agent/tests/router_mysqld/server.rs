@@ -332,6 +332,8 @@ pub fn snapshot(
             shards: vec![shard],
             vschema: None,
             routing_rules: None,
+            online_ddl: false,
+            workflows: Vec::new(),
         })],
         replica_sets: vec![Arc::new(ReplicaSetRoute {
             name: "rs0".parse().unwrap(),
@@ -483,6 +485,8 @@ impl TestRouter {
             shards,
             vschema: Some(vschema.into()),
             routing_rules: None,
+            online_ddl: false,
+            workflows: Vec::new(),
         }));
         assert!(self.topology.publish(snapshot));
     }

@@ -4,6 +4,7 @@
 //! [`BinlogWalker`] tells the caller which bytes it needs next.
 
 pub mod request;
+pub mod rows;
 pub mod stream;
 
 use thiserror::Error;

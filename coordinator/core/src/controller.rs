@@ -232,6 +232,7 @@ impl Core {
         for set in turn {
             self.do_duties(now, &set, Occasion::Turn, effects);
         }
+        self.steer_workflows(now, effects);
     }
 
     fn lead(&mut self, now: Now, effects: &mut Vec<Effect>) {
@@ -366,14 +367,20 @@ impl Core {
             return;
         }
         let set = report.tablet.replica_set.clone();
-        let has_schema_results = !report.schema_results.is_empty();
+        let occasion = Occasion::Report {
+            has_schema_results: !report.schema_results.is_empty(),
+            has_workflows: report
+                .workflows
+                .as_ref()
+                .is_some_and(|it| !it.reports.is_empty()),
+        };
         match self.health.report(now, report) {
             Heard::Late => return,
             Heard::AsBefore => {}
             Heard::Changed => self.publisher.set_changed(&set),
         }
         self.send(now, &alias, effects);
-        self.do_duties(now, &set, Occasion::Report { has_schema_results }, effects);
+        self.do_duties(now, &set, occasion, effects);
     }
 
     /// Proposes, unless a proposal about the same record is under way.

@@ -51,6 +51,7 @@ mod sharded;
 mod tablets;
 mod users;
 mod vschema;
+pub mod workflows;
 
 pub use attempt::{Attempt, Plan, plan};
 pub use drains::set_drained;
@@ -160,7 +161,7 @@ pub fn create_keyspace(
         range: KeyRange::full(),
         replica_set: set.value.name.clone(),
     };
-    let keyspace = Keyspace { name: name.clone() };
+    let keyspace = Keyspace::new(name.clone());
     let changes = vec![
         Change::put(Revision::ZERO, RecordValue::Keyspace(keyspace)),
         Change::put(Revision::ZERO, RecordValue::Shard(shard)),
@@ -237,8 +238,15 @@ pub fn delete_keyspace(
     now: Now,
 ) -> Result<Command, Refusal> {
     let keyspace = known_keyspace(state, name)?;
+    workflows::check_idle(state, name, true)?;
     let key = RecordKey::Keyspace(name.clone());
     let mut changes = vec![Change::delete(keyspace.revision, key.clone())];
+    let finished = state
+        .workflows
+        .values()
+        .filter(|it| it.value.keyspace == *name);
+    changes
+        .extend(finished.map(|it| Change::delete(it.revision, RecordKey::Workflow(it.value.id))));
     for shard in state.shards_in(name) {
         let key = RecordKey::Shard(name.clone(), shard.value.range.clone());
         changes.push(Change::delete(shard.revision, key));
@@ -486,6 +494,7 @@ pub fn apply_schema(
              or load a whole schema with `vtctl keyspace import`"
         ));
     }
+    workflows::check_ddl(state, keyspace, &statements)?;
     if let Some(reason) = unproven(state, health, keyspace) {
         return refuse(reason);
     }

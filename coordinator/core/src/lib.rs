@@ -9,7 +9,7 @@
 //! - `controller`: [`Core`] itself, and the work that a leader repeats.
 //! - `intent`: operators' requests, checked and turned into commands.
 //! - `publish`: what the leader sends to agents, routers and watchers.
-//! - `failover`, `schema`, `backup`, `notices`: the decisions. They do not import each other.
+//! - `failover`, `schema`, `backup`, `workflow`, `notices`: the decisions. They do not import each other.
 //! - `health`: the latest report of each tablet.
 //! - `event`, `effect`: the input and the output of a step.
 //! - `log`: commands, the replicated state that they change, and the stored form of both.
@@ -28,6 +28,7 @@ pub mod notices;
 pub mod publish;
 pub mod schema;
 mod timing;
+pub mod workflow;
 
 pub use controller::Core;
 pub use timing::{DISK_STALL_MS, PROPOSAL_PATIENCE_MS, TICK_MS};

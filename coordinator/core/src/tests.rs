@@ -52,6 +52,7 @@ mod skew;
 mod unprotected;
 mod versions;
 mod vschemas;
+mod workflows;
 mod writes;
 
 /// Writes are held for this tablet to take over.
@@ -139,6 +140,7 @@ fn fresh_report(index: u32) -> Report {
         lock_queue: None,
         followed: None,
         tasks: None,
+        workflows: None,
     }
 }
 

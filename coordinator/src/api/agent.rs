@@ -375,6 +375,7 @@ pub mod tests {
             lock_queue: None,
             followed: None,
             tasks: None,
+            workflows: None,
         }
     }
 }

@@ -195,6 +195,11 @@ subjects! {
     ChangeBackupRequest: "backup" id request_id;
     PlanRestoreRequest: "backup" backup;
     CancelRestoreRequest: "restore" id request_id;
+    ListWorkflowsRequest: "workflow" name;
+    PlanSchemaChangeRequest: "keyspace" keyspace;
+    StartWorkflowRequest: "keyspace" keyspace request_id;
+    ChangeWorkflowRequest: "workflow" name request_id;
+    SetOnlineDdlRequest: "keyspace" keyspace request_id;
 }
 
 impl Subject for wire::FollowServerRequest {

@@ -85,6 +85,12 @@ pub const TABLE: &[(&str, Right)] = &[
     ("vitrail.v1.Backups/PlanRestore", Right::Write),
     ("vitrail.v1.Backups/StartRestore", Right::Write),
     ("vitrail.v1.Backups/CancelRestore", Right::Write),
+    ("vitrail.v1.Workflows/ListWorkflows", Right::Read),
+    // It runs the statements on empty tables.
+    ("vitrail.v1.Workflows/PlanSchemaChange", Right::Write),
+    ("vitrail.v1.Workflows/StartWorkflow", Right::Write),
+    ("vitrail.v1.Workflows/ChangeWorkflow", Right::Write),
+    ("vitrail.v1.Workflows/SetOnlineDdl", Right::Write),
     ("vitrail.v1.Maintenance/CoordinatorStatus", Right::Read),
     // Everything that operators see stands in it.
     ("vitrail.v1.Maintenance/BackupTopology", Right::Write),

@@ -32,6 +32,7 @@ use super::{
     outgoing::{Item, outgoing},
     require_cluster, require_leader,
     waiting::Waiting,
+    workflows::Workflows,
     write::{CONFLICTS_MAX, write},
 };
 use crate::node::{Handle, NodeStatus};
@@ -54,6 +55,7 @@ type Outgoing = mpsc::Sender<Item<RouterOrder>>;
 /// The service.
 pub struct Links {
     node: Handle,
+    workflows: Workflows,
     routers: Arc<Routers>,
     leadership: Leadership,
     stop: CancellationToken,
@@ -61,14 +63,16 @@ pub struct Links {
 
 impl Links {
     /// The service of this node; `stop` ends its streams.
-    pub fn new(
+    pub(super) fn new(
         node: Handle,
         routers: Arc<Routers>,
+        workflows: Workflows,
         leadership: Leadership,
         stop: CancellationToken,
     ) -> Self {
         Self {
             node,
+            workflows,
             routers,
             leadership,
             stop,
@@ -90,6 +94,7 @@ impl RouterLink for Links {
         let link = Link {
             node: self.node.clone(),
             routers: Arc::clone(&self.routers),
+            workflows: self.workflows.clone(),
             status,
             incoming: request.into_inner(),
             outgoing: outgoing.clone(),
@@ -113,6 +118,7 @@ impl RouterLink for Links {
 /// One router's stream.
 struct Link {
     node: Handle,
+    workflows: Workflows,
     routers: Arc<Routers>,
     status: watch::Receiver<NodeStatus>,
     incoming: Streaming<RouterMessage>,
@@ -185,6 +191,21 @@ impl Link {
                 let answers = SessionAnswers {
                     id,
                     ..change(&node, &routers, what, user).await
+                };
+                let order = order(router_order::What::Answers(answers));
+                drop(timeout(TAKE_TIME_MAX, outgoing.send(order)).await);
+            });
+            return;
+        }
+        if let Some(What::Workflow(question)) = question.what {
+            let workflows = self.workflows.clone();
+            tokio::spawn(async move {
+                let answered = workflows.answer(question).await;
+                let answers = SessionAnswers {
+                    id,
+                    refused: answered.as_ref().err().map(|it| it.message().to_owned()),
+                    workflow: answered.ok(),
+                    ..SessionAnswers::default()
                 };
                 let order = order(router_order::What::Answers(answers));
                 drop(timeout(TAKE_TIME_MAX, outgoing.send(order)).await);

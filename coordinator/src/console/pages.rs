@@ -20,13 +20,15 @@ mod replica_set;
 pub mod sessions;
 mod tablet;
 mod users;
+mod workflows;
 
-const MENU: [(&str, &str); 8] = [
+const MENU: [(&str, &str); 9] = [
     ("/", "Fleet"),
     ("/keyspaces", "Keyspaces"),
     ("/queries", "Queries"),
     ("/sessions", "Sessions"),
     ("/backups", "Backups"),
+    ("/workflows", "Workflows"),
     ("/events", "Events"),
     ("/users", "Users"),
     ("/coordinators", "Coordinators"),
@@ -86,6 +88,7 @@ fn find(view: &View<'_>, kind: &str, name: &str) -> Option<Page> {
         "queries" => Some(queries::page(view)),
         "sessions" => Some(sessions::page(view)),
         "backups" => Some(backups::page(view)),
+        "workflows" => Some(workflows::page(view)),
         "events" => Some(events::all(view)),
         "event" => events::one(view, name.parse().ok()?),
         "users" => Some(users::page(view)),

@@ -181,9 +181,7 @@ impl Group {
 }
 
 fn create(name: &str) -> Command {
-    let keyspace = Keyspace {
-        name: name.parse().unwrap(),
-    };
+    let keyspace = Keyspace::new(name.parse().unwrap());
     let change = Change::put(Revision::ZERO, RecordValue::Keyspace(keyspace));
     Command::new(format!("create-{name}"), vec![change], Vec::new())
 }

@@ -230,6 +230,7 @@ fn report() -> Report {
         lock_queue: None,
         followed: None,
         tasks: None,
+        workflows: None,
     }
 }
 

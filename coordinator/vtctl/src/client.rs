@@ -13,7 +13,7 @@ use tonic::{
 };
 use vt_proto::wire::{
     admin_client::AdminClient, backups_client::BackupsClient, on_call_client::OnCallClient,
-    records_client::RecordsClient,
+    records_client::RecordsClient, workflows_client::WorkflowsClient,
 };
 use vt_tls::{
     dial::{DialError, connect},
@@ -128,6 +128,21 @@ impl Client {
         R: Future<Output = Result<Response<A>, Status>>,
     {
         let api = |channel| OnCallClient::new(channel).max_decoding_message_size(ANSWER_BYTES_MAX);
+        self.send(request, |channel, request| send(api(channel), request))
+            .await
+    }
+
+    /// The same for the API of workflows.
+    pub async fn call_workflows<Q: Clone, A, R>(
+        &mut self,
+        request: Q,
+        send: impl Fn(WorkflowsClient<Channel>, Request<Q>) -> R,
+    ) -> Result<A, Failure>
+    where
+        R: Future<Output = Result<Response<A>, Status>>,
+    {
+        let api =
+            |channel| WorkflowsClient::new(channel).max_decoding_message_size(ANSWER_BYTES_MAX);
         self.send(request, |channel, request| send(api(channel), request))
             .await
     }

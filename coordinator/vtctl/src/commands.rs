@@ -35,6 +35,7 @@ pub mod user;
 pub mod version;
 pub mod vschema;
 pub mod why;
+pub mod workflow;
 pub mod xa;
 
 #[derive(Debug, Subcommand)]
@@ -118,6 +119,9 @@ pub enum Command {
     /// Apply DDL to a keyspace
     #[command(subcommand)]
     Schema(schema::Command),
+    /// Follow and steer online schema changes and the sharding of running keyspaces
+    #[command(subcommand)]
+    Workflow(workflow::Command),
     /// Define how tables are sharded
     #[command(subcommand)]
     Vschema(vschema::Command),
@@ -168,6 +172,7 @@ pub async fn run(command: Command, global: &Global) -> anyhow::Result<()> {
         Command::Lost(command) => lost::run(command, global).await,
         Command::Xa(command) => xa::run(command, global).await,
         Command::Schema(command) => schema::run(command, global).await,
+        Command::Workflow(command) => workflow::run(command, global).await,
         Command::Vschema(command) => vschema::run(command, global).await,
         Command::Pki(arguments) => pki::run(arguments, global).await,
         Command::Sql(arguments) => sql::run(arguments, global).await,

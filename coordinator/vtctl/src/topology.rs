@@ -15,6 +15,8 @@ pub mod check;
 pub const FORMAT: &str = "vitrail-topology-1";
 /// The same where it has records of backups, or holds.
 pub const FORMAT_WITH_BACKUPS: &str = "vitrail-topology-2";
+/// The same where it has workflows.
+pub const FORMAT_WITH_WORKFLOWS: &str = "vitrail-topology-3";
 
 /// All records of a cluster at one revision.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -52,6 +54,8 @@ pub struct Topology {
     pub restores: Vec<backup::Restore>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub holds: Vec<Hold>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub workflows: Vec<crate::views::workflow::Record>,
     /// The old servers that replica sets follow, as host:port.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub follows: BTreeMap<String, String>,
@@ -98,6 +102,8 @@ pub struct Keyspace {
     pub shards: BTreeMap<String, Shard>,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub vschema: BTreeMap<String, VschemaTable>,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub online_ddl: bool,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -240,6 +246,9 @@ impl Topology {
         {
             FORMAT_WITH_BACKUPS.clone_into(&mut topology.format);
         }
+        if !topology.workflows.is_empty() || topology.keyspaces.values().any(|it| it.online_ddl) {
+            FORMAT_WITH_WORKFLOWS.clone_into(&mut topology.format);
+        }
         topology
     }
 
@@ -247,7 +256,8 @@ impl Topology {
         match value {
             Value::Cell(cell) => drop(self.cells.insert(cell.name, Cell { revision })),
             Value::Keyspace(keyspace) => {
-                self.keyspaces.entry(keyspace.name).or_default().revision = Some(revision);
+                let entry = self.keyspaces.entry(keyspace.name).or_default();
+                (entry.revision, entry.online_ddl) = (Some(revision), keyspace.online_ddl);
             }
             Value::Shard(shard) => {
                 let keyspace = self.keyspaces.entry(shard.keyspace).or_default();
@@ -295,6 +305,7 @@ impl Topology {
                 self.follows
                     .insert(it.replica_set, format!("{host}:{port}"));
             }
+            Value::Workflow(it) => self.workflows.push(it.into()),
             Value::Store(it) => self.stores.push(it.into()),
             Value::BackupPolicy(it) => self.backup_policies.push(it.into()),
             Value::Backup(it) => self.backups.push(it.into()),

@@ -15,6 +15,7 @@ pub mod tail;
 pub mod top;
 pub mod user;
 pub mod why;
+pub mod workflow;
 
 use vt_proto::wire;
 

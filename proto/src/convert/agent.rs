@@ -58,6 +58,7 @@ impl From<Report> for wire::Report {
             lock_queue: report.lock_queue.map(|it| Box::new((*it).into())),
             followed: report.followed.map(Into::into),
             tasks: report.tasks.map(|it| Box::new((*it).into())),
+            workflows: report.workflows,
         }
     }
 }
@@ -111,6 +112,7 @@ impl TryFrom<wire::Report> for Report {
             lock_queue: report.lock_queue.map(|it| Box::new((*it).into())),
             followed: report.followed.map(Into::into),
             tasks: understood(report.tasks),
+            workflows: report.workflows,
         })
     }
 }
@@ -394,6 +396,7 @@ impl From<Desired> for wire::Desired {
             goal: Some(desired.goal.into()),
             follow: desired.follow.map(|it| Box::new((*it).into())),
             tasks: desired.tasks.map(|it| Box::new((*it).into())),
+            workflows: desired.workflows,
         }
     }
 }
@@ -411,6 +414,7 @@ impl TryFrom<wire::Desired> for Desired {
             goal: required("goal", desired.goal)?,
             follow: optional("follow", desired.follow.map(|it| *it))?.map(Box::new),
             tasks: understood(desired.tasks),
+            workflows: desired.workflows,
         })
     }
 }

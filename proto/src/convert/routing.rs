@@ -197,6 +197,8 @@ impl From<&KeyspaceRoute> for wire::KeyspaceRoute {
             shards: keyspace.shards.iter().map(Into::into).collect(),
             vschema: keyspace.vschema.clone().unwrap_or_default(),
             routing_rules: keyspace.routing_rules.clone().unwrap_or_default(),
+            workflows: keyspace.workflows.clone(),
+            online_ddl: keyspace.online_ddl,
         }
     }
 }
@@ -210,6 +212,8 @@ impl TryFrom<wire::KeyspaceRoute> for KeyspaceRoute {
             shards: list("shards", keyspace.shards)?,
             vschema: Some(keyspace.vschema).filter(|it| !it.is_empty()),
             routing_rules: Some(keyspace.routing_rules).filter(|it| !it.is_empty()),
+            workflows: keyspace.workflows,
+            online_ddl: keyspace.online_ddl,
         })
     }
 }
@@ -382,6 +386,8 @@ mod tests {
                 shards: vec![shard("-80", "customer$_80"), shard("80-", "customer$80_")],
                 vschema: Some(r#"{"sharded":true}"#.to_owned()),
                 routing_rules: Some(r#"{"routing_rules":{}}"#.to_owned()),
+                workflows: vec![wire::WorkflowRoute::default()],
+                online_ddl: true,
             })],
             users: vec![Arc::new(User {
                 name: "app".parse().unwrap(),

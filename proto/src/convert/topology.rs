@@ -58,6 +58,7 @@ impl From<Keyspace> for wire::Keyspace {
     fn from(keyspace: Keyspace) -> Self {
         Self {
             name: keyspace.name.to_string(),
+            online_ddl: keyspace.online_ddl,
         }
     }
 }
@@ -67,7 +68,10 @@ impl TryFrom<wire::Keyspace> for Keyspace {
 
     fn try_from(keyspace: wire::Keyspace) -> Result<Self, ConvertError> {
         let name = parse("name", &keyspace.name)?;
-        Ok(Self { name })
+        Ok(Self {
+            name,
+            online_ddl: keyspace.online_ddl,
+        })
     }
 }
 

@@ -238,6 +238,8 @@ mod tests {
                 shards: Vec::new(),
                 vschema: None,
                 routing_rules: None,
+                online_ddl: false,
+                workflows: Vec::new(),
             })
         };
         let mut replica_sets: Vec<_> = sets.iter().map(set).collect();

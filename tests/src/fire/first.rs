@@ -113,5 +113,6 @@ fn report() -> Report {
         lock_queue: None,
         followed: None,
         tasks: None,
+        workflows: None,
     }
 }

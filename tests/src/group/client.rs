@@ -144,9 +144,7 @@ pub(super) fn changes(what: &What) -> Vec<Change> {
     match what {
         What::Read(_) => Vec::new(),
         What::Prepare => {
-            let keyspace = Keyspace {
-                name: KEYSPACE.parse().expect("a name"),
-            };
+            let keyspace = Keyspace::new(KEYSPACE.parse().expect("a name"));
             vec![Change::put(Revision::ZERO, RecordValue::Keyspace(keyspace))]
         }
         What::Write(changes) => changes.iter().map(change).collect(),

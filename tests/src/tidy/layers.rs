@@ -55,7 +55,7 @@ pub const LAYERS: &[Layers] = &[
             &["controller"],
             &["intent"],
             &["publish"],
-            &["failover", "schema", "backup", "notices"],
+            &["failover", "schema", "backup", "notices", "workflow"],
             &["health"],
             &["event", "effect"],
             &["log"],

@@ -2,7 +2,7 @@
 //! nothing else.
 
 #[path = "streams/clients.rs"]
-mod clients;
+pub mod clients;
 
 use std::time::Instant;
 
@@ -25,7 +25,7 @@ use super::{
 const PASSWORD: &str = "a stream's secret";
 const SWITCHOVERS: usize = 18;
 
-async fn until(
+pub async fn until(
     what: &str,
     mut holds: impl AsyncFnMut() -> anyhow::Result<bool>,
 ) -> anyhow::Result<()> {
@@ -41,7 +41,7 @@ async fn until(
 }
 
 /// A new user at the first router.
-async fn user(cluster: &LocalCluster, name: &str, grant: &str) -> anyhow::Result<Login> {
+pub async fn user(cluster: &LocalCluster, name: &str, grant: &str) -> anyhow::Result<Login> {
     let file = cluster.dir().join("password");
     clients::write_secret(&file, PASSWORD)?;
     let create = format!(
@@ -61,7 +61,7 @@ async fn user(cluster: &LocalCluster, name: &str, grant: &str) -> anyhow::Result
     Ok(login)
 }
 
-async fn position(login: &Login) -> anyhow::Result<String> {
+pub async fn position(login: &Login) -> anyhow::Result<String> {
     let mut session = login.connect(None).await?;
     let status: Option<(String, u64, String, String, String)> =
         session.query_first("SHOW MASTER STATUS").await?;

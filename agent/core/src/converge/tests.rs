@@ -166,6 +166,7 @@ impl Host {
                 replicas: Vec::new(),
                 follow: None,
                 tasks: None,
+                workflows: None,
                 goal: replica_goal(),
             },
             now_ms: 100_000,

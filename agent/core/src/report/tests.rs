@@ -26,6 +26,7 @@ fn desired(goal: Goal) -> Desired {
         replicas: Vec::new(),
         follow: None,
         tasks: None,
+        workflows: None,
         goal,
     }
 }

@@ -1,7 +1,9 @@
 //! Checks foreign keys in a sharded keyspace. MySQL enforces them only within one shard, so parent and child row must
 //! be in the same shard: the key must include the sharding columns, or the parent must be a reference table.
 
+use crate::cursor::Cursor;
 use crate::keyword::Keyword;
+use crate::options::LexOptions;
 use crate::sharding::Refusal;
 use crate::vschema::{CompiledKeyspace, CompiledTable, ForeignKeyMode, TableKind};
 
@@ -29,6 +31,20 @@ pub fn check(text: &Words<'_>, child: &[u8], vschema: &CompiledKeyspace) -> Resu
         }
     }
     Ok(())
+}
+
+/// The same for a part of a table's definition.
+pub fn check_foreign_keys(
+    sql: &str,
+    child: &str,
+    vschema: &CompiledKeyspace,
+) -> Result<(), String> {
+    let sql = sql.as_bytes();
+    let items = Vec::from_iter(Cursor::new(sql, 0, &LexOptions::default()));
+    match check(&Words { sql, items: &items }, child.as_bytes(), vschema) {
+        Err(Refusal::Construct(what)) => Err(what),
+        other => other.map_err(|refusal| refusal.to_string()),
+    }
 }
 
 fn judge(key: &ForeignKey, child: &[u8], vschema: &CompiledKeyspace) -> Result<(), &'static str> {

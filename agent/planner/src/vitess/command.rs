@@ -33,12 +33,30 @@ pub enum Command {
     /// SHOW GLOBAL GTID_EXECUTED, perhaps FROM a keyspace: `db_name`, `gtid_executed`, `shard`
     GtidExecuted(Option<String>),
     AlterVschema(AlterVschema),
+    /// SHOW VITESS_MIGRATIONS. LIKE compares the uuid and the status.
+    Migrations(Option<Like>),
+    /// ALTER VITESS_MIGRATION and REVERT VITESS_MIGRATION
+    Migration {
+        uuid: String,
+        /// `None`: a form that is not supported.
+        verb: Option<MigrationVerb>,
+    },
     Vexplain {
         /// `None`: nothing was said.
         what: Option<Vexplain>,
         /// Where the statement behind it begins.
         from: usize,
     },
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum MigrationVerb {
+    Cancel,
+    Complete,
+    ForceCutover,
+    Retry,
+    Cleanup,
+    Revert,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -60,7 +78,13 @@ impl Command {
     pub fn find(sql: &[u8], options: &LexOptions) -> Result<Option<Self>, AlterVschemaError> {
         let mut cursor = Cursor::new(sql, 0, options).of_one_statement();
         let words = Words { sql, options };
-        Ok(match cursor.keyword() {
+        let first = cursor.next();
+        if words.is(cursor.peek(), "vitess_migration")
+            && (words.is(first, "alter") || words.is(first, "revert"))
+        {
+            return Ok(Some(words.migration(words.is(first, "revert"), cursor)));
+        }
+        Ok(match first.map_or(Keyword::None, |it| it.keyword) {
             Keyword::Show => words.show(cursor),
             Keyword::Alter => AlterVschema::parse(sql, options)?.map(Command::AlterVschema),
             Keyword::Vexplain => Some(words.vexplain(cursor)),
@@ -88,6 +112,7 @@ impl Words<'_> {
             b"vitess_shards" => Command::Shards(self.like(cursor)),
             b"vitess_tablets" => Command::Tablets(self.like(cursor)),
             b"vitess_replication_status" => Command::ReplicationStatus(self.like(cursor)),
+            b"vitess_migrations" => Command::Migrations(self.like(cursor)),
             b"vitess_target" => Command::Target,
             b"vitess_metadata" if cursor.accept(Keyword::Variables) => {
                 Command::Metadata(self.like(cursor))
@@ -104,6 +129,30 @@ impl Words<'_> {
             },
             _ => return None,
         })
+    }
+
+    fn migration(&self, is_revert: bool, mut cursor: Cursor<'_>) -> Command {
+        const VERBS: [(&str, MigrationVerb); 5] = [
+            ("cancel", MigrationVerb::Cancel),
+            ("complete", MigrationVerb::Complete),
+            ("force_cutover", MigrationVerb::ForceCutover),
+            ("retry", MigrationVerb::Retry),
+            ("cleanup", MigrationVerb::Cleanup),
+        ];
+        let uuid = cursor.nth(1).filter(|it| it.kind == TokenKind::Text);
+        let verb = match &Vec::from_iter(cursor)[..] {
+            [] if is_revert => Some(MigrationVerb::Revert),
+            [word] if !is_revert => VERBS
+                .iter()
+                .find(|it| self.is(Some(*word), it.0))
+                .map(|it| it.1),
+            _ => None,
+        };
+        let text = uuid.map(|it| string_value(it.span.of(self.sql), self.options));
+        Command::Migration {
+            uuid: String::from_utf8_lossy(&text.unwrap_or_default()).into_owned(),
+            verb: uuid.and(verb),
+        }
     }
 
     /// `LIKE 'pattern'`. Vitess reads past WHERE, too.

@@ -31,6 +31,8 @@ fn wanted_with(users: &[(&str, &[(&str, &str)])], vschema: Option<&str>) -> Vec<
             }],
             vschema: vschema.map(str::to_owned),
             routing_rules: None,
+            online_ddl: false,
+            workflows: Vec::new(),
         })
     };
     let users = users.iter().map(|(name, grants)| {

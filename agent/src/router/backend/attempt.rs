@@ -95,11 +95,24 @@ impl Parts<'_, '_> {
             names: request.names.as_deref(),
         };
         let relayed = pin!(relay.run(request.answer)).await;
-        if matches!(relayed, Relayed::Whole { .. } | Relayed::NotRun(_)) {
+        if matches!(
+            relayed,
+            Relayed::Whole { .. } | Relayed::NotRun(_) | Relayed::Switched(_)
+        ) {
             self.connection.is_busy = false;
             let pool = &self.worker.pool;
             pin!(pool.settle_interrupt(self.connection)).await;
         }
+        self.outcome(relayed, request, statement_id, !prelude.is_empty())
+    }
+
+    fn outcome(
+        &mut self,
+        relayed: Relayed,
+        request: &Request,
+        statement_id: Option<u32>,
+        has_long_data: bool,
+    ) -> Attempt {
         match relayed {
             Relayed::Whole { summary, prepared } => {
                 if let (Some(id), Some(prepared)) = (statement_id, prepared) {
@@ -107,13 +120,17 @@ impl Parts<'_, '_> {
                 }
                 if summary.error.is_some() {
                     self.connection.statements.doubt_types();
-                    if !prelude.is_empty() {
+                    if has_long_data {
                         self.close_spoilt(request);
                     }
                 }
                 Attempt::Answered(summary)
             }
             Relayed::NotRun(reason) => self.not_run(reason, request),
+            Relayed::Switched(error) => {
+                self.connection.statements.doubt_types();
+                Attempt::Refused(*error)
+            }
             Relayed::Lost { sent_any, boundary } => Attempt::Lost { sent_any, boundary },
             Relayed::Protocol {
                 reason,

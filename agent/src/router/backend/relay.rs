@@ -18,6 +18,7 @@ use vt_wire::{Capabilities, Malformed, ServerStatus};
 
 use super::Worker;
 use super::head::Head;
+use super::layout::replan_for;
 use super::not_run::{NotRun, leaves_outcome_open, not_run, refuses_definer, refuses_writes};
 use super::sink::{Sink, TooLong};
 use crate::router::catalog::Names;
@@ -51,6 +52,8 @@ pub enum Relayed {
     },
     /// The server refused by an error that says the statement did not run; nothing went to the client.
     NotRun(NotRun),
+    /// A workflow has moved its tables, so it has to be planned again; nothing went to the client.
+    Switched(Box<RouterError>),
     /// The server went away. `boundary`: part of the answer went out and ends at a packet's end.
     Lost {
         sent_any: bool,
@@ -124,6 +127,7 @@ enum Stop {
     /// It failed in the middle of a commit, or after one, which is as if it had gone away.
     Lost,
     NotRun(NotRun),
+    Switched(RouterError),
 }
 
 /// What becomes of an error of the server.
@@ -173,6 +177,7 @@ impl Relay<'_, '_> {
                     };
                 }
                 Stop::NotRun(reason) => return Relayed::NotRun(reason),
+                Stop::Switched(error) => return Relayed::Switched(Box::new(error)),
                 Stop::Lost => {
                     return Relayed::Lost {
                         sent_any: false,
@@ -320,6 +325,12 @@ impl Relay<'_, '_> {
             _ if is_open && is_all => Judgement::Stop(Stop::Lost),
             _ if is_open => Judgement::Replace(self.outcome_unknown()),
             Some(reason) if is_all => Judgement::Stop(Stop::NotRun(reason)),
+            None if is_all
+                && let Some(error) =
+                    replan_for(self.worker, self.state, error.code, error.message) =>
+            {
+                Judgement::Stop(Stop::Switched(error))
+            }
             None if is_all && self.is_late && is_interrupted => {
                 Judgement::Replace(self.worker.too_long().payload())
             }

@@ -73,7 +73,8 @@ pub fn resolve(
         return Resolution::Ready(place);
     }
     let snapshot = worker.topology.load();
-    let (set, schema) = match find_set(&snapshot, state, request) {
+    let checked = super::layout::check_request(state, request, &snapshot);
+    let (set, schema) = match checked.and_then(|()| find_set(&snapshot, state, request)) {
         Ok(found) => found,
         Err(error) => return Resolution::Refuse(error),
     };

@@ -42,7 +42,7 @@ impl Executor<'_> {
     }
 
     /// Commits without an answer to the client.
-    pub(super) async fn commit_silently(&mut self) -> Result<(), Failure> {
+    pub async fn commit_silently(&mut self) -> Result<(), Failure> {
         let mut request = self.request_for(&self.here("COMMIT"))?;
         let started = self.admit(&mut request, QueryKind::write)?;
         let (by_router, mut answer) = ((&mut request, Committer::Router), Vec::new());

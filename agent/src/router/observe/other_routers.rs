@@ -70,6 +70,7 @@ pub fn answer(list: &Processlist, question: &SessionQuestion) -> SessionAnswer {
             | What::ChangeKeyspace(_)
             | What::Inspect(_)
             | What::Check(_)
+            | What::Workflow(_)
             | What::TablesChanged(_),
         ) => SessionAnswer::default(),
     }

@@ -4,6 +4,7 @@
 mod diagnostics;
 mod explain;
 pub(super) mod keyspaces;
+mod migrations;
 mod processes;
 mod vitess;
 mod vschema;

@@ -63,6 +63,7 @@ impl Session {
                 Err(error) => return self.reply_error(&error, sequence).await,
             }
         }
+        self.allow_replan(true);
         let Shaped { target, whole } = match self.prepare_in_shard(incoming, &mut analysis).await {
             Ok(shaped) => shaped,
             Err(failure) => return self.answer_failure(failure, sequence).await,
@@ -96,10 +97,13 @@ impl Session {
         if !matches!(&result, Ok(summary) if summary.error.is_none()) {
             self.state.statements.remove(&id);
         }
-        match result {
-            Ok(_) => Ok(()),
-            Err(failure) => self.answer_failure(failure, sequence).await,
+        if let Err(failure) = result {
+            self.answer_failure(failure, sequence).await?;
         }
+        if let Some(unsent) = &mut self.unsent {
+            *unsent = request.wire;
+        }
+        Ok(())
     }
 
     /// Whether the session may prepare this statement, and has room for it.
@@ -154,17 +158,13 @@ impl Session {
                 .reply_error(&RouterError::UnknownStatement(id), sequence)
                 .await;
         };
-        let (text, over_shards) = (
-            Rc::clone(&statement.prepare_wire),
-            statement.over_shards.clone(),
-        );
-        let sql = over_shards
-            .as_deref()
-            .unwrap_or(&text[PREPARE_TEXT_OFFSET..]);
+        let text = Rc::clone(&statement.prepare_wire);
+        let over_shards = statement.over_shards.clone();
+        let as_prepared = &text[PREPARE_TEXT_OFFSET..];
+        let sql = over_shards.as_deref().unwrap_or(as_prepared);
         self.state.process.begin("Execute", sql);
-        let capabilities = self.state.capabilities;
         let types_length = statement.types.len();
-        if let Err(error) = keep_types(statement, incoming.payload(), capabilities) {
+        if let Err(error) = keep_types(statement, incoming.payload(), self.state.capabilities) {
             return self.reply_error(&error, sequence).await;
         }
         let keeps_other_length = statement.types.len() != types_length;
@@ -179,6 +179,9 @@ impl Session {
         }
         // They may have changed since it was prepared.
         let mut checked = self.check_rights(needs, &request.schemas, sql);
+        if request.traits.contains(Traits::IMPLICIT_COMMIT) && checked.is_ok() {
+            checked = self.check_workflows(&request.schemas, sql);
+        }
         if is_read_anew && checked.is_ok() {
             checked = self.check_reading(id);
         }
@@ -247,7 +250,7 @@ impl Session {
         Ok(())
     }
 
-    fn forget_long_data(&mut self, id: u32) {
+    pub(super) fn forget_long_data(&mut self, id: u32) {
         if let Some(statement) = self.state.statements.get_mut(&id) {
             self.recounts |= !statement.long_data.is_empty();
             statement.long_data = Vec::new();

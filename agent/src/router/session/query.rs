@@ -45,8 +45,7 @@ impl Session {
         {
             return Box::pin(self.query_in(home, incoming, length)).await;
         }
-        let checked = self.check_rights(analysis.needs, &analysis.schemas, sql);
-        if let Err(error) = checked.and_then(|()| self.check_shard(&analysis.first.kind)) {
+        if let Err(error) = self.admit_query(&analysis, sql) {
             return self.reply_error(&error, sequence).await;
         }
         if analysis.first.rest.is_some() && self.runs_one_by_one(&analysis) {
@@ -97,6 +96,14 @@ impl Session {
             }
         }
         pin!(self.send_query(incoming, length, analysis, digest)).await
+    }
+
+    fn admit_query(&mut self, analysis: &Analysis, sql: &[u8]) -> Result<(), RouterError> {
+        self.check_rights(analysis.needs, &analysis.schemas, sql)?;
+        if analysis.traits.contains(Traits::IMPLICIT_COMMIT) {
+            self.check_workflows(&analysis.schemas, sql)?;
+        }
+        self.check_shard(&analysis.first.kind)
     }
 
     async fn reply_refusal(

@@ -26,6 +26,62 @@ pub struct Variables {
     pub targeted_writes: Option<u64>,
     /// One of [`WORKLOADS`]. Vitess streams by it; here answers always stream.
     pub workload: Option<&'static str>,
+    /// `None`: as the keyspace is set.
+    pub ddl_strategy: Option<DdlStrategy>,
+}
+
+/// How ALTER TABLE runs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum DdlStrategy {
+    Direct,
+    /// As a workflow, whose uuid is the answer.
+    Vitess {
+        postpones: bool,
+        prefers_instant: bool,
+    },
+}
+
+impl DdlStrategy {
+    const CHOICES: &str = "'direct', or 'vitess' with any of --postpone-completion, --prefer-instant-ddl and --allow-concurrent";
+
+    fn parse(text: &str) -> Option<Self> {
+        let words = Vec::from_iter(text.split_whitespace().map(|it| it.trim_start_matches('-')));
+        let known = [
+            "postpone-completion",
+            "prefer-instant-ddl",
+            "allow-concurrent",
+        ];
+        match words.split_first() {
+            None | Some((&"direct", [])) => Some(Self::Direct),
+            Some((&"vitess" | &"online", options))
+                if options.iter().all(|it| known.contains(it)) =>
+            {
+                Some(Self::Vitess {
+                    postpones: options.contains(&known[0]),
+                    prefers_instant: options.contains(&known[1]),
+                })
+            }
+            _ => None,
+        }
+    }
+
+    fn text(self) -> String {
+        let Self::Vitess {
+            postpones,
+            prefers_instant,
+        } = self
+        else {
+            return "direct".to_owned();
+        };
+        let options = [
+            (postpones, " --postpone-completion"),
+            (prefers_instant, " --prefer-instant-ddl"),
+        ];
+        format!(
+            "vitess{}",
+            String::from_iter(options.into_iter().filter(|it| it.0).map(|it| it.1))
+        )
+    }
 }
 
 /// How the router is configured.
@@ -43,7 +99,7 @@ const READ_WAIT: &str = "vitrail_read_wait_ms";
 /// As `max_execution_time` of a server.
 const QUERY_TIMEOUT_MS_MAX: u64 = u32::MAX as u64;
 const WORKLOADS: [&str; 3] = ["OLTP", "OLAP", "DBA"];
-const NAMES: [(&str, Variable); 7] = [
+const NAMES: [(&str, Variable); 8] = [
     (REPLICA_LAG, Variable::ReplicaLag),
     (READ_WAIT, Variable::ReadWait),
     ("query_timeout", Variable::QueryTimeout),
@@ -51,6 +107,7 @@ const NAMES: [(&str, Variable); 7] = [
     ("transaction_mode", Variable::TransactionMode),
     ("vitrail_targeted_writes", Variable::TargetedWrites),
     ("workload", Variable::Workload),
+    ("ddl_strategy", Variable::DdlStrategy),
 ];
 /// Longer texts ask for more than one variable.
 const ASKED_LENGTH_MAX: usize = 64;
@@ -87,6 +144,20 @@ impl Variables {
                 self.workload = match WORKLOADS.iter().find(|it| it.as_bytes() == value) {
                     None if value == b"DEFAULT" => None,
                     found => Some(found.ok_or(RouterError::WrongChoice { name, choices })?),
+                };
+                return Ok(());
+            }
+            Some(Variable::DdlStrategy) => {
+                let (text, choices) = (
+                    String::from_utf8_lossy(&unquote(value)).to_lowercase(),
+                    DdlStrategy::CHOICES,
+                );
+                self.ddl_strategy = match text.as_str() {
+                    "default" => None,
+                    text => Some(
+                        DdlStrategy::parse(text)
+                            .ok_or(RouterError::WrongChoice { name, choices })?,
+                    ),
                 };
                 return Ok(());
             }
@@ -137,6 +208,9 @@ impl Variables {
             Variable::NoScatter => self.no_scatter(defaults).into(),
             Variable::TargetedWrites => self.targeted_writes.unwrap_or(0),
             Variable::Workload => return self.workload.unwrap_or(WORKLOADS[0]).to_owned(),
+            Variable::DdlStrategy => {
+                return self.ddl_strategy.map(DdlStrategy::text).unwrap_or_default();
+            }
             Variable::TransactionMode if self.is_single => return "SINGLE".to_owned(),
             Variable::TransactionMode => return "MULTI".to_owned(),
         };
@@ -154,6 +228,7 @@ pub enum Variable {
     TransactionMode,
     TargetedWrites,
     Workload,
+    DdlStrategy,
 }
 
 /// Whether a text is `SELECT @@name` of one of them and nothing else.

@@ -5,8 +5,10 @@
 use bytes::Bytes;
 use vt_proto::gtid::{GtidSet, GtidSource};
 use vt_proto::user::User;
+use vt_proto::workflow::{Mark, SCHEMA_PREFIX};
 use vt_wire::Malformed;
 use vt_wire::binlog::request::DumpRequest;
+use vt_wire::binlog::rows::statement_event;
 use vt_wire::binlog::stream::{Event, StreamReader, without_checksum, without_rows};
 use vt_wire::binlog::{EventHeader, EventType};
 use vt_wire::packet::put_packet;
@@ -46,6 +48,10 @@ pub struct Feed {
     open_bytes: usize,
     /// Whether all tables of the open transaction so far are the agents' own. `None` before its first table.
     is_internal: Option<bool>,
+    /// The open transaction is a workflow's.
+    is_copy: bool,
+    /// The open transaction has had an event that is no statement and no table.
+    has_rows: bool,
 }
 
 fn source(sid: [u8; 16], tag: &[u8]) -> Result<GtidSource, Malformed> {
@@ -87,6 +93,8 @@ impl Feed {
             held: Vec::new(),
             open_bytes: 0,
             is_internal: None,
+            is_copy: false,
+            has_rows: false,
         })
     }
 
@@ -105,6 +113,11 @@ impl Feed {
     /// Takes the next event. Where it begins a transaction, that one must be known as acknowledged before the next call.
     pub fn take(&mut self, event: Bytes, user: &User) -> Result<Option<Gtid>, Stop> {
         let found = self.reader.take(&event).map_err(unreadable)?;
+        if self.is_of_workflow(&found) {
+            return self
+                .take_of_workflow(&found, event.clone(), user)
+                .map(|()| None);
+        }
         if !may_stream(user, None) {
             check_schemas(&found, &event, user)?;
         }
@@ -124,6 +137,7 @@ impl Feed {
                 self.open = Some((source, begin.id.gno));
                 self.open_bytes = event.len();
                 self.is_internal = None;
+                (self.is_copy, self.has_rows) = (false, false);
                 self.held.push(event);
                 return Ok(self.open.clone());
             }
@@ -132,9 +146,81 @@ impl Feed {
                 self.is_internal = Some(is_internal && self.is_internal != Some(false));
                 self.hold(event);
             }
-            _ => self.hold(event),
+            Event::Statement { .. } => self.hold(event),
+            Event::Inside => {
+                self.has_rows = true;
+                self.hold(event);
+            }
         }
         Ok(None)
+    }
+
+    /// A workflow's transactions begin with a row of its own schema, and its DDL with a comment. Under LOCK TABLES
+    /// the log names all locked tables before that row.
+    fn is_of_workflow(&self, found: &Event<'_>) -> bool {
+        match found {
+            Event::Table { schema, .. } => {
+                self.is_copy || !self.has_rows && schema.starts_with(SCHEMA_PREFIX.as_bytes())
+            }
+            Event::Statement { text, .. } => self.is_copy || Mark::of(text).is_some(),
+            Event::Inside => self.is_copy,
+            _ => false,
+        }
+    }
+
+    /// Copied rows are no changes, so clients get an empty transaction in their place, and an ALTER TABLE for its switch.
+    fn take_of_workflow(
+        &mut self,
+        found: &Event<'_>,
+        event: Bytes,
+        user: &User,
+    ) -> Result<(), Stop> {
+        self.is_copy = true;
+        if self.reader.is_inside() {
+            return Ok(());
+        }
+        let mark = match found {
+            Event::Statement { text, .. } => Mark::of(text).map(|it| it.1),
+            _ => None,
+        };
+        let like = |schema: &str, text: &str| {
+            statement_event(&event, schema, text, self.reader.has_checksums())
+        };
+        let events = match mark {
+            None => vec![event.to_vec()],
+            Some(Mark::Internal) => vec![like("", "BEGIN"), like("", "COMMIT")],
+            Some(Mark::Alter { schema, .. }) if !may_stream(user, schema.split('$').next()) => {
+                return Err(lacks_right(user, "'*'").into());
+            }
+            Some(Mark::Alter { schema, statement }) => vec![like(&schema, &statement)],
+            Some(Mark::Switch) => return Err(self.switched().into()),
+        };
+        self.held.extend(events.into_iter().map(Bytes::from));
+        self.drop_held_rows();
+        for event in std::mem::take(&mut self.held) {
+            self.put(&event);
+        }
+        self.end_transaction();
+        Ok(())
+    }
+
+    /// A client that filters by schema, or keeps the definitions of tables, would go wrong without noticing.
+    fn switched(&self) -> RouterError {
+        let mut gtid = GtidSet::new();
+        if let Some((source, number)) = self.open.clone() {
+            gtid.add(source, number, number);
+        }
+        RouterError::Stream(format!(
+            "a workflow switched tables to other schemas or definitions in transaction {gtid}, which changed no row. You have every \
+             change before it. See `vtctl workflow list --all`, adapt this client, add that GTID to its position, and connect again"
+        ))
+    }
+
+    fn end_transaction(&mut self) {
+        if let Some((source, number)) = self.open.take() {
+            self.have.add(source, number, number);
+            self.open_bytes = 0;
+        }
     }
 
     fn hold(&mut self, event: Bytes) {
@@ -149,9 +235,8 @@ impl Feed {
                 self.put(&event);
             }
         }
-        if let Some((source, number)) = self.open.take_if(|_| is_whole) {
-            self.have.add(source, number, number);
-            self.open_bytes = 0;
+        if is_whole {
+            self.end_transaction();
         }
     }
 

@@ -168,6 +168,7 @@ fn orders(server_uuid: &str) -> (Persisted, Desired) {
         replicas: Vec::new(),
         follow: None,
         tasks: None,
+        workflows: None,
         goal: Goal::Primary {
             start_gtid: GtidSet::new(),
             acks: 1,

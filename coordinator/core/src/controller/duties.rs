@@ -1,6 +1,6 @@
 //! The leader's recurring work on a replica set. Each duty reads state, health and time, and
 //! proposes at most one command for each record. The decisions themselves are made in `failover`,
-//! `schema` and `backup`.
+//! `schema`, `backup` and `workflow`.
 
 use vt_proto::{
     audit::EventKind,
@@ -21,7 +21,7 @@ use crate::{
     },
     intent::backups::Desk,
     log::command::{Change, RecordKey, RecordValue},
-    schema,
+    schema, workflow,
 };
 
 /// Why a leader looks at a replica set now.
@@ -30,7 +30,10 @@ pub(crate) enum Occasion {
     /// The set's turn has come in the rounds.
     Turn,
     /// One of its tablets has reported.
-    Report { has_schema_results: bool },
+    Report {
+        has_schema_results: bool,
+        has_workflows: bool,
+    },
     /// A record that concerns it has changed.
     Commit,
 }
@@ -44,13 +47,17 @@ impl Core {
         occasion: Occasion,
         effects: &mut Vec<Effect>,
     ) {
-        if matches!(
-            occasion,
-            Occasion::Report {
-                has_schema_results: true
+        if let Occasion::Report {
+            has_schema_results,
+            has_workflows,
+        } = occasion
+        {
+            if has_schema_results {
+                self.finish_schema_changes(now, effects);
             }
-        ) {
-            self.finish_schema_changes(now, effects);
+            if has_workflows {
+                self.steer_workflows(now, effects);
+            }
         }
         match backup::installing(&self.state, set) {
             Some(why) => drop(self.blocked.insert(set.clone(), why)),
@@ -172,6 +179,27 @@ impl Core {
                 let change = Change::put(record.revision, RecordValue::ReplicaSet(*new));
                 self.propose(now, key, vec![change], events, effects);
             }
+        }
+    }
+
+    /// A workflow may span replica sets, so this is also done once with each tick.
+    pub(crate) fn steer_workflows(&mut self, now: Now, effects: &mut Vec<Effect>) {
+        let unfinished = self
+            .state
+            .workflows
+            .values()
+            .filter(|it| !it.value.is_finished());
+        let decided = unfinished.filter_map(|it| {
+            let commit = workflow::decide(workflow::Situation {
+                state: &self.state,
+                health: &self.health,
+                now,
+                workflow: &it.value,
+            })?;
+            Some((RecordKey::Workflow(it.value.id), commit))
+        });
+        for (key, (changes, event)) in Vec::from_iter(decided) {
+            self.propose(now, key, changes, vec![event], effects);
         }
     }
 

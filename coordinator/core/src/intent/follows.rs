@@ -116,9 +116,7 @@ impl<'a> Desk<'a> {
                 range: KeyRange::full(),
                 replica_set: name.clone(),
             };
-            let keyspace = Keyspace {
-                name: database.clone(),
-            };
+            let keyspace = Keyspace::new(database.clone());
             let values = [RecordValue::Keyspace(keyspace), RecordValue::Shard(shard)];
             changes.extend(values.map(|value| Change::put(Revision::ZERO, value)));
         }

@@ -9,8 +9,11 @@ use vt_proto::{
     audit::EventKind,
     backups::{Restore, RestoreKind, RestorePoint, RestoreState, SideCopy},
     epoch::Epoch,
+    ids::KeyspaceName,
     ids::{ReplicaSetName, TabletAlias},
+    keyrange::KeyRange,
     topology::{Keyspace, Shard, TabletKind, VschemaTable},
+    workflow::{Phase as WorkflowPhase, VschemaParts, Workflow},
 };
 
 pub use self::split::split_by_restore;
@@ -18,7 +21,8 @@ use super::{backups::Desk, list, missing, refuse};
 use crate::{
     backup::{self, Commit, Scene, calendar},
     failover::restored,
-    log::{command::RecordValue, refusal::Refusal},
+    log::{command::RecordValue, refusal::Refusal, state::State},
+    workflow,
 };
 
 /// What is to be restored.
@@ -47,6 +51,34 @@ pub struct Planned {
     pub newest_epoch: Epoch,
     /// The parts of the new keyspace's vschema, by table.
     pub vschema: Vec<(String, String)>,
+}
+
+impl Planned {
+    /// The keyspace's layout at the restored point, if a workflow has changed it since.
+    pub fn layout<'a>(
+        &self,
+        state: &'a State,
+        keyspace: &KeyspaceName,
+    ) -> Option<(&'a Workflow, Vec<KeyRange>, &'a VschemaParts)> {
+        // Only a keyspace on one replica set has had another layout.
+        let point = self
+            .points
+            .get(&state.shards_in(keyspace).next()?.value.replica_set)?;
+        workflow::layout_at(state, keyspace, &point.gtid)
+    }
+
+    /// Routing follows restored tables to another layout only while their workflow runs.
+    fn check_layouts(&self, state: &State, set: &ReplicaSetName) -> Result<(), Refusal> {
+        let mut past = state
+            .shards_of(set)
+            .filter_map(|it| self.layout(state, &it.value.keyspace));
+        match past.find(|(workflow, ..)| workflow.phase != WorkflowPhase::Running) {
+            Some((Workflow { keyspace, .. }, ..)) => refuse(format!(
+                "keyspace {keyspace} had other shards at that point: choose a later one, or use `vtctl restore keyspace {keyspace} --as NAME`"
+            )),
+            None => Ok(()),
+        }
+    }
 }
 
 impl<'a> Desk<'a> {
@@ -127,6 +159,9 @@ impl<'a> Desk<'a> {
                     "there is no restore plan for replica set {set}: try again"
                 ));
             };
+            if kind == RestoreKind::ReplicaSet {
+                planned.check_layouts(self.state, set)?;
+            }
             let what = format!(
                 "restores {what} from backup {} to {}",
                 point.backup, point.gtid
@@ -160,16 +195,25 @@ impl<'a> Desk<'a> {
         let (mut commit, name) = (Commit::default(), &side.into);
         commit.put(
             self.state,
-            RecordValue::Keyspace(Keyspace { name: name.clone() }),
+            RecordValue::Keyspace(Keyspace::new(name.clone())),
         );
-        for shard in self.state.shards_in(&side.keyspace) {
-            commit.put(
-                self.state,
-                RecordValue::Shard(Shard {
-                    keyspace: name.clone(),
-                    ..shard.value.clone()
-                }),
-            );
+        let mut shards = Vec::from_iter(
+            self.state
+                .shards_in(&side.keyspace)
+                .map(|it| it.value.clone()),
+        );
+        if let Some(((_, ranges, _), home)) = planned
+            .layout(self.state, &side.keyspace)
+            .zip(shards.first().cloned())
+        {
+            shards = Vec::from_iter(ranges.into_iter().map(|range| Shard {
+                range,
+                ..home.clone()
+            }));
+        }
+        for shard in shards {
+            let keyspace = name.clone();
+            commit.put(self.state, RecordValue::Shard(Shard { keyspace, ..shard }));
         }
         for (table, spec_json) in planned.vschema.iter().cloned() {
             commit.put(

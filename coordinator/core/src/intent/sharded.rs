@@ -66,7 +66,7 @@ pub fn create_sharded_keyspace(
     let event = event(now, EventKind::KeyspaceCreated, &key, message);
     let mut changes = vec![Change::put(
         Revision::ZERO,
-        RecordValue::Keyspace(Keyspace { name: name.clone() }),
+        RecordValue::Keyspace(Keyspace::new(name.clone())),
     )];
     let total = ranges.len();
     changes.extend(ranges.into_iter().enumerate().map(|(number, range)| {

@@ -119,6 +119,7 @@ fn check<'a>(
     tables: &'a [(String, String)],
 ) -> Result<(), Refusal> {
     known_keyspace(state, keyspace)?;
+    super::workflows::check_idle(state, keyspace, false)?;
     if tables.iter().any(|(name, _)| name == RULES) {
         return refuse(format!("'{RULES}' is not a valid table name"));
     }

@@ -42,10 +42,12 @@ pub const HOLDS: u32 = BACKUPS;
 pub const STREAMS: u32 = BACKUPS;
 /// Replica sets follow old servers: likewise.
 pub const FOLLOWS: u32 = BACKUPS;
+/// Workflows are records. A group takes this format with its first one.
+pub const WORKFLOWS: u32 = 5;
 /// The newest format that a group takes by itself. Records of coordinators name no higher one before the group has it.
 pub const UNASKED: u32 = REFUSALS;
 /// The newest format that this member understands.
-pub const NEWEST: u32 = BACKUPS;
+pub const NEWEST: u32 = WORKFLOWS;
 
 /// Request ids that are remembered: far more than can be retried at one time.
 pub fn requests_max(format: u32) -> usize {

@@ -19,6 +19,7 @@ use vt_proto::{
     },
     user::User,
     wire,
+    workflow::Workflow,
 };
 
 mod backups;
@@ -34,6 +35,7 @@ mod shard;
 mod tablet;
 mod user;
 mod vschema_table;
+mod workflow;
 
 /// The list. A line names the type, the fields that make its key, its table in the state, its word in keys and, where its ids are
 /// handed out by the state and never again, the state's counter.
@@ -56,6 +58,7 @@ macro_rules! kinds {
             Restore(set: ReplicaSetName, id: String), restores, "restore";
             Hold(set: ReplicaSetName), holds, "hold";
             Follow(set: ReplicaSetName), follows, "follow";
+            Workflow(id: u64), workflows, "workflow";
         }
     };
 }

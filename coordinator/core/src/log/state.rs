@@ -15,6 +15,7 @@ use vt_proto::{
     },
     user::User,
     wire,
+    workflow::Workflow,
 };
 
 use crate::log::{

@@ -16,6 +16,7 @@ use crate::{
         set_members::SetMembers,
         state::{State, Versioned},
     },
+    workflow,
 };
 
 /// How long transactions may end by themselves before a planned switchover ends them.
@@ -46,6 +47,7 @@ pub fn desired(state: &State, members: &SetMembers, alias: &TabletAlias) -> Opti
             .get(&tablet.replica_set)
             .map(|it| Box::new(it.value.clone())),
         tasks: backup::tasks(state, set, alias).map(Box::new),
+        workflows: workflow::orders(state, &set.value, alias).map(Box::new),
     })
 }
 

@@ -25,6 +25,7 @@ use crate::{
     event::Now,
     health::{ARRIVAL_MS, Health, lag_step},
     log::{records::RecordKey, set_members::SetMembers, state::State, vschema},
+    workflow,
 };
 
 /// Least time between two snapshots that differ only in what routers can wait for.
@@ -77,6 +78,11 @@ fn keyspace(state: &State, name: &KeyspaceName) -> KeyspaceRoute {
             .collect(),
         vschema: vschema::document(state, name).map(|it| sequences::qualified(state, it)),
         routing_rules: vschema::rules_of(state, name).map(str::to_owned),
+        workflows: workflow::routes(state, name),
+        online_ddl: state
+            .keyspaces
+            .get(name)
+            .is_some_and(|it| it.value.online_ddl),
     }
 }
 
@@ -305,6 +311,7 @@ impl Publisher {
             | RecordKey::Coordinator(_)
             | RecordKey::Hold(_)
             | RecordKey::Follow(_)
+            | RecordKey::Workflow(_)
             | RecordKey::Drain(_)
             | RecordKey::Store(_)
             | RecordKey::BackupPolicy(_)

@@ -123,11 +123,18 @@ impl Backups {
         }
         match wish.what.clone() {
             What::Side(side) => {
+                let points = planned.clone();
                 let parts = self.read(move |desk| {
-                    Ok(side_vschema::of(
-                        vschema::parts(desk.state, &side.keyspace),
-                        &side.tables,
-                    ))
+                    Ok(match points.layout(desk.state, &side.keyspace) {
+                        Some((.., past)) => side_vschema::of(
+                            past.iter().map(|it| (it.0.as_str(), it.1.as_str())),
+                            &side.tables,
+                        ),
+                        None => side_vschema::of(
+                            vschema::parts(desk.state, &side.keyspace),
+                            &side.tables,
+                        ),
+                    })
                 });
                 planned.vschema = parts.await?;
             }

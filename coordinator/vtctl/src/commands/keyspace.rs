@@ -24,6 +24,7 @@ use crate::{
 };
 
 pub(super) mod import;
+mod shard;
 
 /// How long the schema may take to appear: a primary may have to be found first.
 const CREATE_TIMEOUT: Duration = Duration::from_secs(120);
@@ -62,6 +63,19 @@ Examples:
     /// Reads and checks the whole dump first, and never replaces existing rows. After an interruption, run the same
     /// command again.
     Import(import::Arguments),
+    /// Divide an unsharded keyspace into shards while applications use it
+    ///
+    /// Checks the tables, copies their rows into the shards and compares them. Applications use the shards after
+    /// `vtctl workflow switch`.
+    Shard(shard::Arguments),
+    /// Change a setting of a keyspace
+    Set {
+        #[command(flatten)]
+        keyspace: KeyspaceArgument,
+        /// How an ALTER TABLE runs that a client sends to a router
+        #[arg(long, value_parser = ["online", "direct"])]
+        ddl_strategy: String,
+    },
     /// Remove a keyspace from the topology; its tables are not dropped
     Delete {
         #[command(flatten)]
@@ -93,6 +107,11 @@ pub async fn run(command: Command, global: &Global) -> anyhow::Result<()> {
             let (written, text) = create(&mut client, global, request, no_wait).await?;
             output::print(global.output, &written, |_| text)
         }
+        Command::Shard(arguments) => shard::run(arguments, &mut client, global).await,
+        Command::Set {
+            keyspace,
+            ddl_strategy,
+        } => set(&mut client, global, keyspace.name()?, &ddl_strategy).await,
         Command::Import(arguments) => import::run(arguments, &mut client, global).await,
         Command::Delete {
             keyspace,
@@ -121,6 +140,28 @@ pub async fn run(command: Command, global: &Global) -> anyhow::Result<()> {
             })
         }
     }
+}
+
+async fn set(
+    client: &mut Client,
+    global: &Global,
+    keyspace: String,
+    ddl_strategy: &str,
+) -> anyhow::Result<()> {
+    let request = vt_proto::wire::SetOnlineDdlRequest {
+        keyspace: keyspace.clone(),
+        online: ddl_strategy == "online",
+        request_id: request_id(),
+    };
+    let call = client.call_workflows(request, |mut api, it| async move {
+        api.set_online_ddl(it).await
+    });
+    let written = super::Written {
+        revision: call.await?.revision,
+    };
+    output::print(global.output, &written, |_| {
+        format!("the DDL strategy of {keyspace} is now {ddl_strategy}")
+    })
 }
 
 fn request(

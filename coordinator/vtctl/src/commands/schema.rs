@@ -1,4 +1,4 @@
-//! `vtctl schema apply`: submits DDL to the coordinators and waits for the result.
+//! `vtctl schema apply`: submits DDL to the coordinators, or starts workflows for it, and waits for the result.
 
 use std::{
     fs, io,
@@ -8,12 +8,16 @@ use std::{
 use anyhow::Context as _;
 use clap::Subcommand;
 use serde::Serialize;
-use vt_planner::{LexOptions, with_innodb};
+use vt_planner::{LexOptions, check_change, classify, with_innodb};
 use vt_proto::{
     text::unmarked,
-    wire::{self, ApplySchemaRequest, GetSchemaChangeRequest},
+    wire::{
+        self, AlterTable, ApplySchemaRequest, GetSchemaChangeRequest, SchemaChangeMethod as Method,
+        StartWorkflowRequest, start_workflow_request,
+    },
 };
 
+use super::workflow;
 use crate::{
     client::{Client, request_id},
     failure::{Failure, Kind},
@@ -21,7 +25,10 @@ use crate::{
     output,
     progress::Progress,
     statements,
+    views::workflow::Workflow,
 };
+
+mod method;
 
 /// DDL on large tables takes minutes; the change goes on when nobody waits any more.
 const APPLY_TIMEOUT: Duration = Duration::from_secs(120);
@@ -32,85 +39,258 @@ const INPUT_BYTES_MAX: u64 = 1 << 20;
 #[derive(Debug, Subcommand)]
 pub enum Command {
     /// Run DDL on the primaries of a keyspace, and wait for the result
+    ///
+    /// A large table is altered without blocking writes: by an instant change, or by a workflow that copies it.
     #[command(
         after_help = "Examples:\n  vtctl schema apply --keyspace commerce schema.sql\n  \
         vtctl schema apply --keyspace commerce --sql 'CREATE TABLE a (b INT PRIMARY KEY)'"
     )]
-    Apply {
-        /// The keyspace
-        #[arg(long)]
-        keyspace: String,
-        /// The statements to run, instead of a file
-        #[arg(long, required_unless_present = "file", conflicts_with = "file")]
-        sql: Option<String>,
-        /// A file of statements, or - for standard input
-        file: Option<String>,
-        /// Return once the change is recorded, without waiting for it to finish
-        #[arg(long)]
-        no_wait: bool,
-    },
+    Apply(Arguments),
 }
 
-#[derive(Debug, Serialize)]
+#[derive(Debug, clap::Args)]
+pub struct Arguments {
+    /// The keyspace
+    #[arg(long)]
+    keyspace: String,
+    /// The statements to run, instead of a file
+    #[arg(long, required_unless_present = "file", conflicts_with = "file")]
+    sql: Option<String>,
+    /// A file of statements, or - for standard input
+    file: Option<String>,
+    /// Return once the change is recorded, without waiting for it to finish. Needs --strategy online to copy a table
+    #[arg(long)]
+    no_wait: bool,
+    /// How to alter large tables
+    #[arg(long, value_enum, default_value_t = Strategy::Auto)]
+    strategy: Strategy,
+    /// Only show how each statement would run
+    #[arg(long)]
+    dry_run: bool,
+    /// Copy the table of a single ALTER TABLE, whatever its size, and leave the switch to `vtctl workflow switch`
+    #[arg(long, conflicts_with_all = ["strategy", "dry_run"])]
+    postpone: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+enum Strategy {
+    /// Without blocking writes where that is possible, otherwise with a warning
+    Auto,
+    /// Without blocking writes, or not at all
+    Online,
+    /// As MySQL does it
+    Direct,
+}
+
+#[derive(Debug, Default, Serialize)]
 struct Change {
+    /// Of the last schema change; 0 if only workflows ran.
     id: u64,
     keyspace: String,
     status: &'static str,
     statements: Vec<String>,
     error: Option<String>,
+    /// The names of the workflows that copied tables.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    workflows: Vec<String>,
 }
 
-pub async fn run(command: Command, global: &Global) -> anyhow::Result<()> {
-    let Command::Apply {
-        keyspace,
-        sql,
-        file,
-        no_wait,
-    } = command;
-    let text = match (sql, file) {
-        (Some(sql), _) => sql,
-        (None, Some(file)) => read_input(&file)?,
+pub async fn run(Command::Apply(arguments): Command, global: &Global) -> anyhow::Result<()> {
+    let text = match (&arguments.sql, &arguments.file) {
+        (Some(sql), _) => sql.clone(),
+        (None, Some(file)) => read_input(file)?,
         (None, None) => String::new(),
     };
     let statements = statements::split(&text).map_err(|error| Failure::new(Kind::Usage, error))?;
     if statements.is_empty() {
         return Err(Failure::new(Kind::Usage, "there is no statement to apply").into());
     }
-    let mut client = global.client()?;
-    let request = ApplySchemaRequest {
-        keyspace: keyspace.clone(),
-        statements: statements.into_iter().map(as_innodb).collect(),
-        request_id: request_id(),
+    let statements = Vec::from_iter(statements.into_iter().map(as_innodb));
+    if arguments.dry_run {
+        let mut plans = Vec::new();
+        for statement in &statements {
+            plans.push(method::plan(global, &arguments.keyspace, statement).await?);
+        }
+        return output::print(global.output, &plans, |it| method::table(it));
+    }
+    let mut run = Run {
+        client: global.client()?,
+        global,
+        arguments: &arguments,
+        waiting: Vec::new(),
+        settings: 0,
+        change: Change {
+            keyspace: arguments.keyspace.clone(),
+            status: "done",
+            ..Change::default()
+        },
     };
-    let answer = client
-        .call(request, |mut admin, request| async move {
-            admin.apply_schema(request).await
-        })
-        .await?;
-    let change = if no_wait {
-        fetch(&mut client, answer.id).await?
-    } else {
-        wait(&mut client, answer.id, global.timeout_or(APPLY_TIMEOUT)).await?
+    run.all(&statements).await?;
+    let change = Change {
+        statements,
+        ..run.change
     };
     output::print(global.output, &change, |it| {
+        let (id, keyspace, count) = (it.id, &it.keyspace, it.statements.len());
+        let id = if id > 0 {
+            format!(" {id}")
+        } else {
+            String::new()
+        };
         format!(
-            "schema change {} of {}: {} ({} statements)",
-            it.id,
-            it.keyspace,
-            it.status,
-            it.statements.len()
+            "schema change{id} of {keyspace}: {} ({count} statements)",
+            it.status
         )
     })?;
     match change.error {
         Some(error) => Err(Failure::new(
             Kind::Failed,
-            format!("schema change {} of {keyspace} failed: {error}", change.id),
+            format!("schema change {} of {} failed: {error}", change.id, change.keyspace),
         )
         .next(
             "fix the statement and apply again; if earlier statements ran, leave them out, because they stay applied",
         )
         .into()),
         None => Ok(()),
+    }
+}
+
+/// Runs statements in their order: as one schema change, which each copy of a table divides.
+struct Run<'a> {
+    client: Client,
+    global: &'a Global,
+    arguments: &'a Arguments,
+    /// For the next schema change.
+    waiting: Vec<String>,
+    /// So many of them are SETs of earlier parts. Each part has a session of its own, so they are repeated.
+    settings: usize,
+    change: Change,
+}
+
+impl Run<'_> {
+    async fn all(&mut self, statements: &[String]) -> anyhow::Result<()> {
+        let Arguments {
+            keyspace,
+            strategy,
+            no_wait,
+            postpone,
+            ..
+        } = self.arguments;
+        let is_online = *postpone || *no_wait && *strategy == Strategy::Online;
+        if is_online && statements.len() > 1 {
+            return Err(Failure::new(
+                Kind::Usage,
+                "a copy that is not waited for must be the only statement",
+            )
+            .into());
+        }
+        if *postpone {
+            return self.copy(&statements[0]).await;
+        }
+        // A file that will be refused as a whole is not run in parts.
+        let is_valid = check_change(statements.iter().map(String::as_str), keyspace).is_ok();
+        let is_direct = *strategy == Strategy::Direct || *no_wait && !is_online || !is_valid;
+        for statement in statements {
+            if is_direct {
+                self.waiting.push(statement.clone());
+                continue;
+            }
+            let mut plan = method::plan(self.global, keyspace, statement).await?;
+            if plan.method != Method::Direct && self.waiting.len() > self.settings {
+                // The plan depends on what the earlier statements do.
+                if !self.submit().await? {
+                    return Ok(());
+                }
+                plan = method::plan(self.global, keyspace, statement).await?;
+            }
+            match &plan.reason {
+                Some(reason) if *strategy == Strategy::Online => {
+                    let failure = Failure::new(
+                        Kind::Failed,
+                        format!("`{statement}` cannot run online: {reason}"),
+                    );
+                    return Err(failure.next("the statements before it have run; --strategy direct runs it as MySQL does").into());
+                }
+                Some(reason) => output::note(&format!(
+                    "warning: `{statement}` may block writes, because it cannot run online: {reason}"
+                )),
+                None => {}
+            }
+            match plan.method {
+                Method::Online => self.copy(statement).await?,
+                _ => self.waiting.push(plan.statement_for_mysql()),
+            }
+        }
+        if self.waiting.len() > self.settings {
+            self.submit().await?;
+        }
+        Ok(())
+    }
+
+    /// Returns whether the waiting statements have not failed.
+    async fn submit(&mut self) -> anyhow::Result<bool> {
+        let request = ApplySchemaRequest {
+            keyspace: self.arguments.keyspace.clone(),
+            statements: self.waiting.clone(),
+            request_id: request_id(),
+        };
+        let call = self.client.call(request, |mut admin, request| async move {
+            admin.apply_schema(request).await
+        });
+        let id = call.await?.id;
+        let change = match self.arguments.no_wait {
+            true => fetch(&mut self.client, id).await?,
+            false => wait(&mut self.client, id, self.global.timeout_or(APPLY_TIMEOUT)).await?,
+        };
+        (self.change.id, self.change.status, self.change.error) =
+            (change.id, change.status, change.error);
+        let is_setting = |it: &String| {
+            matches!(
+                classify(it.as_bytes(), &LexOptions::default()).kind,
+                vt_planner::Kind::Set(_)
+            )
+        };
+        self.waiting.retain(is_setting);
+        self.settings = self.waiting.len();
+        Ok(self.change.error.is_none())
+    }
+
+    async fn copy(&mut self, statement: &str) -> anyhow::Result<()> {
+        let Arguments {
+            keyspace,
+            no_wait,
+            postpone,
+            ..
+        } = self.arguments;
+        let request = StartWorkflowRequest {
+            keyspace: keyspace.clone(),
+            kind: Some(start_workflow_request::Kind::AlterTable(AlterTable {
+                table: String::new(),
+                statement: statement.to_owned(),
+            })),
+            switch_wanted: !postpone,
+            dry_run: false,
+            request_id: request_id(),
+        };
+        let id = workflow::start(self.global, request).await?.id.to_string();
+        let name = workflow::fetch(&mut self.client, &id).await?.name;
+        output::note(&format!(
+            "workflow {name} copies the table; `vtctl workflow cancel {name}` cancels the change"
+        ));
+        let is_done =
+            |it: &Workflow| *no_wait || it.record.switched || *postpone && it.state == "ready";
+        match workflow::wait(&mut self.client, &id, self.global.timeout, is_done)
+            .await?
+            .record
+            .switched
+        {
+            true => output::note(&format!(
+                "{name} has been altered; for a day, `vtctl workflow back {name}` reverts that"
+            )),
+            false => self.change.status = "pending",
+        }
+        self.change.workflows.push(name);
+        Ok(())
     }
 }
 
@@ -168,6 +348,7 @@ async fn fetch(client: &mut Client, id: u64) -> Result<Change, Failure> {
         status,
         statements: change.statements,
         error: (status == "failed").then_some(change.error),
+        workflows: Vec::new(),
     })
 }
 

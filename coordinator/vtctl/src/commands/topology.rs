@@ -232,6 +232,7 @@ fn key_text(key: Option<Key>) -> String {
         Some(Key::Coordinator(id)) => format!("coordinator/{id}"),
         Some(Key::Drain(tablet)) => format!("drain/{tablet}"),
         Some(Key::Hold(set)) => format!("hold/{set}"),
+        Some(Key::Workflow(id)) => format!("workflow/{id}"),
         Some(Key::Follow(set)) => format!("follow/{set}"),
         Some(Key::User(name)) => format!("user/{name}"),
         Some(Key::Store(name)) => format!("store/{name}"),

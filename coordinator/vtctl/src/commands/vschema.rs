@@ -66,10 +66,7 @@ pub async fn run(command: Command, global: &Global) -> anyhow::Result<()> {
             file,
             replace,
         } => {
-            let tables = parse(&read_input(&file)?).map_err(|failure| Failure {
-                message: format!("{file}: {}", failure.message),
-                ..failure
-            })?;
+            let tables = read(&file)?;
             let request = ApplyVschemaRequest {
                 keyspace,
                 tables,
@@ -121,6 +118,14 @@ const BESIDES: &[&str] = &[
     "multi_tenant_spec",
     "multiTenantSpec",
 ];
+
+/// The parts of the vschema in a file.
+pub(super) fn read(file: &str) -> anyhow::Result<HashMap<String, String>> {
+    Ok(parse(&read_input(file)?).map_err(|failure| Failure {
+        message: format!("{file}: {}", failure.message),
+        ..failure
+    })?)
+}
 
 /// The tables, and what stands beside them.
 fn parse(text: &str) -> Result<HashMap<String, String>, Failure> {

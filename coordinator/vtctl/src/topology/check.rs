@@ -12,7 +12,8 @@ use vt_proto::{
 };
 
 use super::{
-    Coordinator, FORMAT, FORMAT_WITH_BACKUPS, Keyspace, ReplicaSet, SchemaChange, Tablet, Topology,
+    Coordinator, FORMAT, FORMAT_WITH_BACKUPS, FORMAT_WITH_WORKFLOWS, Keyspace, ReplicaSet,
+    SchemaChange, Tablet, Topology,
 };
 
 /// One broken rule.
@@ -29,7 +30,7 @@ pub fn check(topology: &Topology) -> Vec<Mistake> {
         topology,
         mistakes: Vec::new(),
     };
-    if topology.format != FORMAT && topology.format != FORMAT_WITH_BACKUPS {
+    if ![FORMAT, FORMAT_WITH_BACKUPS, FORMAT_WITH_WORKFLOWS].contains(&topology.format.as_str()) {
         let what = format!("unknown format '{}': use {FORMAT}", topology.format);
         checker.add("format", what);
     }

@@ -182,11 +182,13 @@ fn every_kind_of_record_is_in_the_document() {
         candidate: text("zone1-101"),
         ..Default::default()
     });
+    let name = text("zone1");
     let values = [
-        Value::Cell(wire::Cell {
-            name: text("zone1"),
+        Value::Cell(wire::Cell { name }),
+        Value::Keyspace(wire::Keyspace {
+            name: text("shop"),
+            online_ddl: false,
         }),
-        Value::Keyspace(wire::Keyspace { name: text("shop") }),
         Value::Shard(wire::Shard {
             keyspace: text("shop"),
             range: text("-"),
@@ -223,12 +225,10 @@ fn every_kind_of_record_is_in_the_document() {
             ..wire::Coordinator::default()
         }),
     ];
+    let records = (1..).zip(values).map(|it| record(it.0, it.1));
     let topology = Topology::of(wire::ReadRecordsResponse {
         revision: 9,
-        records: (1..)
-            .zip(values)
-            .map(|(revision, value)| record(revision, value))
-            .collect(),
+        records: records.collect(),
         cluster_id: text("demo-1"),
     });
     let shop = &topology.keyspaces["shop"];

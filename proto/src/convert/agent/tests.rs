@@ -61,6 +61,7 @@ fn bare_report() -> Report {
         lock_queue: None,
         followed: None,
         tasks: None,
+        workflows: None,
     }
 }
 
@@ -184,6 +185,7 @@ fn desired(goal: Goal) -> Desired {
         replicas: vec!["vtr_zone1-101_0a1b2c3d".to_owned()],
         follow: None,
         tasks: None,
+        workflows: None,
         goal,
     }
 }

@@ -115,7 +115,7 @@ impl Reader {
     }
 
     /// Whole lines only.
-    fn text(&self) -> anyhow::Result<String> {
+    pub fn text(&self) -> anyhow::Result<String> {
         let mut text = String::from_utf8_lossy(&fs::read(&self.output)?).into_owned();
         text.truncate(text.rfind('\n').unwrap_or(0));
         Ok(text)

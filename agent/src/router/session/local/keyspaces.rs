@@ -17,7 +17,7 @@ use crate::router::backend::diagnostics::Diagnostics;
 use crate::router::backend::internal::{request, server_error};
 use crate::router::backend::sink::Sink;
 use crate::router::backend::{Failure, settle, single};
-use crate::router::error::RouterError;
+use crate::router::error::{RouterError, WorkflowError};
 use crate::router::rights;
 use crate::router::session::{End, Session};
 use crate::router::state::{Database, parse_database};
@@ -160,6 +160,9 @@ impl Session {
                 keyspace: name,
                 reason,
             });
+        }
+        if let Some(workflow) = keyspace.workflows.first() {
+            return Err(WorkflowError::InWorkflow(workflow.name.clone()).into());
         }
         let drop = [b"DROP DATABASE IF EXISTS ", &quoted(name.as_bytes())[..]].concat();
         self.at_home(&name, &drop).await?;

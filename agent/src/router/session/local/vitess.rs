@@ -6,6 +6,7 @@ use vt_proto::routing::{RoutingSnapshot, ServingState};
 use vt_proto::topology::TabletKind;
 use vt_wire::result_set::{Column, TextResult};
 
+use super::migrations::Outcome;
 use crate::router::analysis::analyse;
 use crate::router::backend::{Failure, Target};
 use crate::router::error::RouterError;
@@ -23,7 +24,28 @@ impl Session {
         sequence: u8,
     ) -> Result<bool, End> {
         let rows = match Command::find(sql, &self.state.lex) {
-            Ok(None | Some(Command::Vexplain { what: None, .. })) => return Ok(false),
+            Ok(Some(Command::Vexplain { what: None, .. })) => return Ok(false),
+            Ok(None) => match Box::pin(self.alter_online(sql)).await.transpose() {
+                None => return Ok(false),
+                Some(Ok(Outcome::Done(changes))) => {
+                    return self.reply_changes(changes, sequence).await.map(|()| true);
+                }
+                Some(Ok(Outcome::Rows(rows))) => Ok(rows),
+                Some(Err(failure)) => Err(failure),
+            },
+            Ok(Some(Command::Migration { uuid, verb })) => {
+                match self.steer_migration(&uuid, verb).await {
+                    Ok(Outcome::Done(changes)) => {
+                        return self.reply_changes(changes, sequence).await.map(|()| true);
+                    }
+                    Ok(Outcome::Rows(rows)) => Ok(rows),
+                    Err(error) => Err(error.into()),
+                }
+            }
+            Ok(Some(Command::Migrations(like))) => self
+                .show_migrations(like.as_ref())
+                .await
+                .map_err(Failure::from),
             Ok(Some(Command::Keyspaces(_))) => {
                 // As SHOW DATABASES: the pattern stands behind it in the same way.
                 self.show_keyspaces(sql, sequence).await?;
@@ -111,6 +133,8 @@ impl Session {
             Command::Keyspaces(_)
             | Command::GtidExecuted(_)
             | Command::AlterVschema(_)
+            | Command::Migrations(_)
+            | Command::Migration { .. }
             | Command::Vexplain { .. } => Rows::default(),
         })
     }

@@ -144,6 +144,8 @@ mod tests {
                 shards: Vec::new(),
                 vschema: None,
                 routing_rules: None,
+                online_ddl: false,
+                workflows: Vec::new(),
             })
         };
         let snapshot = RoutingSnapshot {

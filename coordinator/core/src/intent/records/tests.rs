@@ -23,7 +23,7 @@ fn cell(name: &str) -> RecordValue {
 
 fn keyspace(name: &str) -> RecordValue {
     let name = name.parse().unwrap();
-    RecordValue::Keyspace(Keyspace { name })
+    RecordValue::Keyspace(Keyspace::new(name))
 }
 
 fn shard(keyspace: &str, range: &str, set: &str) -> RecordValue {

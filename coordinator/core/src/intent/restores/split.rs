@@ -89,7 +89,7 @@ mod tests {
             };
             let key = (name.clone(), shard.range.clone());
             state.shards.insert(key, stored(shard));
-            let record = topology::Keyspace { name: name.clone() };
+            let record = topology::Keyspace::new(name.clone());
             state.keyspaces.insert(name, stored(record));
         }
         let table = VschemaTable {

@@ -11,9 +11,7 @@ const NOW: Now = Now {
 fn state() -> State {
     let mut state = State::new("c".to_owned());
     state.format = format::NEWEST;
-    let keyspace = vt_proto::topology::Keyspace {
-        name: "shop".parse().unwrap(),
-    };
+    let keyspace = vt_proto::topology::Keyspace::new("shop".parse().unwrap());
     state.put(Revision(1), RecordValue::Keyspace(keyspace));
     state.applied = 1;
     state

@@ -16,9 +16,7 @@ use super::*;
 use crate::log::format;
 
 fn keyspace(name: &str) -> RecordValue {
-    RecordValue::Keyspace(Keyspace {
-        name: name.parse().unwrap(),
-    })
+    RecordValue::Keyspace(Keyspace::new(name.parse().unwrap()))
 }
 
 fn shard(keyspace: &str, set: &str) -> RecordValue {

@@ -160,7 +160,7 @@ fn coordinator() -> impl Strategy<Value = Coordinator> {
 fn value() -> impl Strategy<Value = RecordValue> {
     prop_oneof![
         cell_name().prop_map(|name| RecordValue::Cell(Cell { name })),
-        keyspace_name().prop_map(|name| RecordValue::Keyspace(Keyspace { name })),
+        keyspace_name().prop_map(|name| RecordValue::Keyspace(Keyspace::new(name))),
         (keyspace_name(), range(), set_name()).prop_map(|(keyspace, range, replica_set)| {
             RecordValue::Shard(Shard {
                 keyspace,

@@ -46,6 +46,7 @@ fn keys_are_shown_by_kind_and_name() {
         ),
         (RecordKey::Hold("a".parse().unwrap()), "hold/a"),
         (RecordKey::Follow("a".parse().unwrap()), "follow/a"),
+        (RecordKey::Workflow(4), "workflow/4"),
     ];
     assert_eq!(cases.len(), RecordKind::ALL.len(), "every kind");
     for ((key, shown), kind) in cases.into_iter().zip(RecordKind::ALL) {

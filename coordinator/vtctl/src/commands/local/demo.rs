@@ -13,7 +13,7 @@ use anyhow::{Context as _, ensure};
 use serde::Serialize;
 
 use self::{
-    cluster::{DemoCluster, Failover},
+    cluster::{DemoCluster, Failover, Sharding},
     examples::{COMMERCE, SHOP},
 };
 use crate::{
@@ -45,6 +45,7 @@ struct Summary {
     dir: PathBuf,
     client_file: PathBuf,
     failovers: [Failover; 2],
+    sharding: Sharding,
     restored_rows: u64,
     lost: usize,
 }
@@ -63,6 +64,7 @@ impl Summary {
             ("remove", format!("{vtctl} local down --purge")),
         ]);
         let acknowledged: usize = self.failovers.iter().map(|it| it.acknowledged).sum();
+        let acknowledged = acknowledged + self.sharding.acknowledged;
         format!(
             "\nThe cluster keeps running:\n{commands}\n\n2 failovers, {acknowledged} writes acknowledged, {} writes lost",
             self.lost
@@ -100,27 +102,16 @@ pub async fn run(arguments: Arguments, global: &Global) -> anyhow::Result<()> {
     let unsharded = step(title, demo.kill_primary("commerce")).await?;
     result(&unsharded.text());
 
-    let loaded = step(
-        "4. Create the keyspace `shop` with 16 shards, and join its tables",
-        async {
-            SHOP.load(&demo).await?;
-            demo.count_at_each_router("shop", "orders JOIN customer ON customer.id = customer_id")
-                .await
-        },
-    );
-    result(&format!(
-        "each router finds {} orders over all shards",
-        loaded.await?
-    ));
-    let title = "5. Kill the new primary while twelve clients write into the shards";
+    let sharding = fill_and_shard(&demo).await?;
+    let title = "6. Kill the new primary while twelve clients write into the shards";
     let sharded = step(title, demo.kill_primary("shop")).await?;
     result(&sharded.text());
 
-    step("6. Take an encrypted backup", back_up(&demo)).await?;
+    step("7. Take an encrypted backup", back_up(&demo)).await?;
     result("the backup is complete, and has passed a test restore");
     let began = Instant::now();
     let restored_rows = step(
-        "7. Add an order, DROP TABLE corder, and restore the table",
+        "8. Add an order, DROP TABLE corder, and restore the table",
         drop_and_restore(&demo),
     )
     .await?;
@@ -132,7 +123,8 @@ pub async fn run(arguments: Arguments, global: &Global) -> anyhow::Result<()> {
     let summary = Summary {
         client_file: demo.cluster.client_file(),
         dir,
-        lost: unsharded.lost + sharded.lost,
+        lost: unsharded.lost + sharding.lost + sharded.lost,
+        sharding,
         failovers: [unsharded, sharded],
         restored_rows,
     };
@@ -143,6 +135,23 @@ pub async fn run(arguments: Arguments, global: &Global) -> anyhow::Result<()> {
         summary.lost
     );
     Ok(())
+}
+
+async fn fill_and_shard(demo: &DemoCluster) -> anyhow::Result<Sharding> {
+    const JOIN: &str = "orders JOIN customer ON customer.id = customer_id";
+    let title = "4. Create the unsharded keyspace `shop`, and fill it";
+    step(title, SHOP.load(demo)).await?;
+    let before = demo.count_at_each_router("shop", JOIN).await?;
+    result(&format!("each router finds {before} orders"));
+    let title = "5. Divide `shop` into 16 shards (vtctl keyspace shard) while twelve clients write";
+    let sharding = step(title, demo.shard("shop", &examples::sharded_shop()?)).await?;
+    let after = demo.count_at_each_router("shop", JOIN).await?;
+    ensure!(
+        after == before,
+        "the shards have {after} of {before} orders"
+    );
+    result(&sharding.text());
+    Ok(sharding)
 }
 
 /// The demo has a directory of its own, and never touches a cluster that somebody made for other purposes.

@@ -23,7 +23,7 @@ use crate::{
     },
     failure::{Failure, Kind},
     fetch::fetch_set,
-    local::{cluster::Cluster, guard, login::Login},
+    local::{cluster::Cluster, files, guard, login::Login},
     views::replica_set::ReplicaSet,
     writer::{self, Writers},
 };
@@ -55,6 +55,27 @@ impl Failover {
         format!(
             "killed {}, and {} is now the primary; writes paused for {} ms; {} of {} were lost",
             self.killed, self.primary, self.longest_pause_ms, self.lost, self.acknowledged
+        )
+    }
+}
+
+/// What the sharding of a running keyspace cost the clients.
+#[derive(Debug, Default, Serialize)]
+pub struct Sharding {
+    longest_pause_ms: u128,
+    errors: u64,
+    pub acknowledged: usize,
+    pub lost: usize,
+}
+
+impl Sharding {
+    pub fn text(&self) -> String {
+        if self.acknowledged == 0 {
+            return "an earlier run has sharded it already".to_owned();
+        }
+        format!(
+            "writes paused for {} ms, and clients saw {} errors; {} of {} were lost",
+            self.longest_pause_ms, self.errors, self.lost, self.acknowledged
         )
     }
 }
@@ -123,6 +144,53 @@ impl DemoCluster {
 
     pub async fn primary(&mut self) -> anyhow::Result<String> {
         Ok(self.healthy_after(0).await?.0)
+    }
+
+    /// The keyspace as `vtctl keyspace list` shows it.
+    pub async fn keyspace(&self, name: &str) -> anyhow::Result<Option<serde_json::Value>> {
+        let listed = self.vtctl(&["keyspace", "list", "-o", "json"]).await?;
+        let listed: Vec<serde_json::Value> = serde_json::from_str(&listed)?;
+        Ok(listed.into_iter().find(|it| it["name"] == name))
+    }
+
+    /// Leaves a keyspace alone that an earlier run has sharded.
+    pub async fn shard(&self, keyspace: &str, vschema: &str) -> anyhow::Result<Sharding> {
+        let listed = self.keyspace(keyspace).await?;
+        if listed.is_some_and(|it| it["shards"][1].is_object()) {
+            return Ok(Sharding::default());
+        }
+        let file = self.path(&format!("examples/{keyspace}-vschema.json"))?;
+        files::write(file.as_ref(), 0o644, vschema)?;
+        let writers = Writers::start(&self.routers, keyspace, WRITERS_PER_ROUTER).await?;
+        ensure!(
+            writers.go_on(WRITES, UP_TIMEOUT).await,
+            "the cluster accepts no writes"
+        );
+        // At full speed they take all CPU time of a small machine, and the copy yields to them.
+        writers.slow_down();
+        writers.forget_gaps();
+        let shard = [
+            "keyspace",
+            "shard",
+            keyspace,
+            "--vschema",
+            &file,
+            "--switch",
+        ];
+        self.vtctl(&shard).await?;
+        self.vtctl(&["workflow", "complete", keyspace]).await?;
+        ensure!(
+            writers.go_on(WRITES / 10, UP_TIMEOUT).await,
+            "writes did not resume after the switch"
+        );
+        let ledger = writers.finish().await;
+        let lost = writer::missing(&self.routers[0], keyspace, &ledger).await?;
+        Ok(Sharding {
+            longest_pause_ms: ledger.longest_gap.as_millis(),
+            errors: ledger.client_errors(),
+            acknowledged: ledger.acknowledged.len(),
+            lost: lost.len(),
+        })
     }
 
     pub async fn kill_primary(&mut self, keyspace: &str) -> anyhow::Result<Failover> {

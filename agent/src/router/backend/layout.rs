@@ -1,0 +1,76 @@
+//! Recognises statements that met a keyspace's switch between its unsharded and its sharded tables.
+//!
+//! The switch renames the tables that were in use, so a statement that was planned for them fails with error 1146, and
+//! has not run.
+
+use vt_proto::routing::{KeyspaceRoute, RoutingSnapshot};
+use vt_wire::error_code::ErrorCode;
+
+use super::{Request, Worker};
+use crate::router::error::{RouterError, WorkflowError};
+use crate::router::state::State;
+
+const NO_SUCH_TABLE: ErrorCode = 1146;
+
+/// Whether the keyspace had other shards in `before`.
+#[must_use]
+pub fn has_switched(before: &RoutingSnapshot, now: &KeyspaceRoute) -> bool {
+    let before = before.keyspace(now.name.as_str());
+    before.is_some_and(|it| it.shards.len() != now.shards.len())
+}
+
+/// The error that makes the session plan its command again, if a switch explains this one.
+#[must_use]
+pub fn replan_for(
+    worker: &Worker,
+    state: &State,
+    code: ErrorCode,
+    message: &[u8],
+) -> Option<RouterError> {
+    let account = state
+        .account
+        .as_ref()
+        .filter(|_| code == NO_SUCH_TABLE && state.may_replan)?;
+    let now = worker.topology.load();
+    let mut moving = now
+        .keyspaces
+        .iter()
+        .filter(|it| it.is_held() || has_switched(&account.snapshot, it));
+    let keyspace =
+        moving.find(|it| it.name.as_str() == state.database_name() || mentions(message, it))?;
+    Some(RouterError::RoutingChanged(keyspace.name.to_string()))
+}
+
+/// Refuses a request that was made for a keyspace's earlier layout. It names no shard, so it would run in the first one.
+pub fn check_request(
+    state: &State,
+    request: &Request,
+    now: &RoutingSnapshot,
+) -> Result<(), RouterError> {
+    let is_unplanned = request.target.is_none() && request.ends_transaction.is_none();
+    let Some(account) = state.account.as_ref().filter(|_| is_unplanned) else {
+        return Ok(());
+    };
+    let named = request
+        .schemas
+        .iter()
+        .map(String::as_str)
+        .chain([state.database_name()]);
+    match named
+        .filter_map(|it| now.keyspace(it))
+        .find(|it| has_switched(&account.snapshot, it))
+    {
+        Some(keyspace) if state.may_replan => {
+            Err(RouterError::RoutingChanged(keyspace.name.to_string()))
+        }
+        Some(keyspace) => Err(WorkflowError::SwitchedInStatement(keyspace.name.to_string()).into()),
+        None => Ok(()),
+    }
+}
+
+/// It may also find the name in a string or in a longer name.
+#[must_use]
+pub fn mentions(text: &[u8], keyspace: &KeyspaceRoute) -> bool {
+    let name = keyspace.name.as_str().as_bytes();
+    text.windows(name.len()).any(|it| it == name)
+}

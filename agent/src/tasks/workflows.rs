@@ -1,0 +1,241 @@
+//! Keeps a child process (`vt-agent workflow`) for each workflow that this tablet is to run as an open primary, and
+//! passes orders and reports between it and the coordinator without delay, because writers wait during a switch.
+
+use std::{
+    collections::BTreeMap,
+    path::{Path, PathBuf},
+    sync::Arc,
+    time::Duration,
+};
+
+use anyhow::Context as _;
+use tokio::{
+    sync::{mpsc, watch},
+    time::sleep,
+};
+use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
+use vt_backup::{
+    Server,
+    connection::{Account, Address},
+};
+use vt_proto::{
+    desired::Desired,
+    routing::RoutingSnapshot,
+    topology::TabletKind,
+    wire::{
+        LostAnswer, WorkflowInput, WorkflowOrder, WorkflowReport, WorkflowReports,
+        lost_request::What,
+    },
+};
+
+use super::{child, frames};
+use crate::{
+    config::Config,
+    mysqld::{ADMIN_USER, Layout, lost::shelf::Question},
+    uplink::report::{Outgoing, TaskLine},
+};
+
+const RESTART_PAUSE: Duration = Duration::from_secs(1);
+/// The coordinator waits a little longer.
+const CHECK_TIME_MAX: Duration = Duration::from_millis(7_500);
+const QUESTIONS_MAX: usize = 2;
+
+/// This host's mysqld, with the agent's account.
+pub fn own_server(config: &Config) -> Server {
+    Server {
+        address: Address::Socket(Layout::new(&config.data_dir, None).socket()),
+        account: Account {
+            user: ADMIN_USER.to_owned(),
+            password: config.credentials.admin.expose().to_owned(),
+        },
+    }
+}
+
+pub struct Workflows {
+    pub config_path: PathBuf,
+    pub line: TaskLine,
+    pub reports: watch::Receiver<Option<Arc<Outgoing>>>,
+    pub routing: watch::Receiver<Arc<RoutingSnapshot>>,
+}
+
+/// Dropping it kills the child.
+struct Running {
+    inputs: watch::Sender<WorkflowInput>,
+    _child: AbortOnDropHandle<()>,
+}
+
+impl Workflows {
+    pub async fn run(mut self, cancel: CancellationToken) {
+        cancel.run_until_cancelled(self.follow_orders()).await;
+    }
+
+    async fn follow_orders(&mut self) {
+        let mut orders = self.line.orders.subscribe();
+        let (mut newest, mut running): (Option<Desired>, _) = (None, BTreeMap::new());
+        loop {
+            let has_orders = newest.as_ref().is_some_and(|it| it.workflows.is_some());
+            tokio::select! {
+                Ok(()) = orders.changed() => {
+                    let new = orders.borrow_and_update().as_ref().map(|it| it.desired.clone());
+                    // A deposed leader may still send older ones.
+                    let generation = |it: &Option<Desired>| it.as_ref().map(|it| it.generation);
+                    if generation(&new) >= generation(&newest) {
+                        newest = new;
+                    }
+                }
+                Ok(()) = self.reports.changed(), if has_orders => {}
+                else => return,
+            }
+            if let Some(desired) = &newest {
+                self.follow(desired, &mut running);
+            }
+        }
+    }
+
+    fn follow(&self, desired: &Desired, running: &mut BTreeMap<u64, Running>) {
+        let is_open = self
+            .reports
+            .borrow()
+            .as_ref()
+            .is_some_and(|it| it.report.serving == Some(desired.epoch));
+        let orders = desired
+            .workflows
+            .iter()
+            .filter(|_| is_open)
+            .flat_map(|it| &it.orders);
+        let orders: BTreeMap<u64, &WorkflowOrder> = orders
+            .filter_map(|it| Some((it.workflow.as_ref()?.id, it)))
+            .collect();
+        running.retain(|id, _| orders.contains_key(id));
+        self.line
+            .workflows
+            .send_modify(|all| all.reports.retain(|it| orders.contains_key(&it.id)));
+        let routing = self.routing.borrow().clone();
+        let replicas = routing
+            .replica_set(&desired.replica_set)
+            .into_iter()
+            .flat_map(|it| &it.replicas);
+        let lags = replicas
+            .filter(|it| it.healthy && it.kind == TabletKind::Replica)
+            .filter_map(|it| it.lag_ms);
+        let replica_lag_ms = lags.max().unwrap_or(0);
+        for (id, order) in orders {
+            let input = WorkflowInput {
+                order: Some(order.clone()),
+                replica_lag_ms,
+            };
+            let Some(known) = running.get(&id) else {
+                tracing::info!(workflow = id, "running a workflow");
+                let (inputs, received) = watch::channel(input);
+                let child = tokio::spawn(keep_child(
+                    self.config_path.clone(),
+                    id,
+                    received,
+                    self.line.clone(),
+                ));
+                let _child = AbortOnDropHandle::new(child);
+                running.insert(id, Running { inputs, _child });
+                continue;
+            };
+            known
+                .inputs
+                .send_if_modified(|it| std::mem::replace(it, input) != *it);
+        }
+    }
+}
+
+async fn keep_child(
+    config_path: PathBuf,
+    id: u64,
+    mut inputs: watch::Receiver<WorkflowInput>,
+    line: TaskLine,
+) {
+    loop {
+        let Err(error) = follow_child(&config_path, &mut inputs, &line).await;
+        tracing::warn!(workflow = id, %error, "restarting the process of a workflow");
+        line.workflows
+            .send_modify(|all| all.reports.retain(|it| it.id != id));
+        sleep(RESTART_PAUSE).await;
+    }
+}
+
+async fn follow_child(
+    config_path: &Path,
+    inputs: &mut watch::Receiver<WorkflowInput>,
+    line: &TaskLine,
+) -> anyhow::Result<std::convert::Infallible> {
+    let (_process, mut socket) = child::spawn_as("workflow", config_path, false)?;
+    let (mut reading, mut writing) = socket.split();
+    let sending = async {
+        loop {
+            let input = inputs.borrow_and_update().clone();
+            frames::send(&mut writing, &input).await?;
+            inputs.changed().await?;
+        }
+    };
+    let receiving = async {
+        loop {
+            let report = frames::receive(&mut reading)
+                .await
+                .context("it has exited")?;
+            let mut is_urgent = false;
+            line.workflows
+                .send_modify(|all| is_urgent = replace(all, report));
+            if is_urgent {
+                line.urgent.notify_one();
+            }
+        }
+    };
+    tokio::select! {
+        ended = sending => ended,
+        ended = receiving => ended,
+    }
+}
+
+/// Returns whether the coordinator may be waiting for this report.
+fn replace(all: &mut WorkflowReports, new: WorkflowReport) -> bool {
+    let essence = |it: &WorkflowReport| {
+        (
+            it.order,
+            it.step,
+            it.switched,
+            it.switch_failure.len(),
+            it.error.len(),
+        )
+    };
+    let old = all.reports.extract_if(.., |it| it.id == new.id).last();
+    let is_urgent = old.is_none_or(|old| essence(&old) != essence(&new));
+    all.reports.push(new);
+    is_urgent
+}
+
+/// Answers the coordinator's checks of workflows, and hands other questions on.
+pub fn serve_checks(others: mpsc::Sender<Question>, server: Server) -> mpsc::Sender<Question> {
+    let (sender, mut questions) = mpsc::channel::<Question>(QUESTIONS_MAX);
+    tokio::spawn(async move {
+        while let Some((request, waiter)) = questions.recv().await {
+            let Some(What::CheckWorkflow(check)) = &request.what else {
+                // A full queue drops the waiter, which is an answer too.
+                let _ = others.try_send((request, waiter));
+                continue;
+            };
+            let order = check.order.clone().unwrap_or_default();
+            let checking = tokio::time::timeout(
+                CHECK_TIME_MAX,
+                Box::pin(vt_workflow::check(&server, &order)),
+            );
+            let checked = match checking.await {
+                Ok(checked) => checked.map_err(|error| error.to_string()),
+                Err(_) => Err("checking the tables took too long: try again".to_owned()),
+            };
+            // Who asked may have gone.
+            let _ = waiter.send(LostAnswer {
+                id: request.id,
+                error: checked.as_ref().err().cloned(),
+                workflow_check: checked.ok(),
+                ..LostAnswer::default()
+            });
+        }
+    });
+    sender
+}

@@ -1,0 +1,78 @@
+//! Sorts errors into those that pass by themselves and those that stop a workflow until an operator acts.
+
+use vt_backup::connection::ConnectionError;
+use vt_wire::Malformed;
+
+pub type Result<T> = std::result::Result<T, Error>;
+
+pub const DUPLICATE_ENTRY: u16 = 1062;
+pub const LOCK_WAIT_TIMEOUT: u16 = 1205;
+pub const INTERRUPTED: u16 = 1317;
+const DEADLOCK: u16 = 1213;
+const LOG_UNREADABLE: u16 = 1236;
+/// Too many connections, a shutdown, a failed commit, a read-only or offline server, a killed connection.
+const SERVER_UNAVAILABLE: [u16; 8] = [1040, 1053, 1180, 1290, 1836, 1927, 3032, 3169];
+
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum Error {
+    /// The engine reconnects and goes on from its saved position.
+    #[error("{0}")]
+    Temporary(String),
+    #[error("{message} (error {code})")]
+    Server { code: u16, message: String },
+    #[error("{0}")]
+    Stop(String),
+    /// DDL has made the copy useless.
+    #[error("{0}")]
+    TableChanged(String),
+}
+
+impl Error {
+    pub fn code(&self) -> Option<u16> {
+        match self {
+            Self::Server { code, .. } => Some(*code),
+            _ => None,
+        }
+    }
+
+    pub fn is_temporary(&self) -> bool {
+        match self {
+            Self::Temporary(_) => true,
+            Self::Server { code, .. } => {
+                SERVER_UNAVAILABLE.contains(code)
+                    || [LOCK_WAIT_TIMEOUT, DEADLOCK, INTERRUPTED].contains(code)
+            }
+            Self::Stop(_) | Self::TableChanged(_) => false,
+        }
+    }
+}
+
+impl From<ConnectionError> for Error {
+    fn from(error: ConnectionError) -> Self {
+        match error {
+            ConnectionError::Refused {
+                code: LOG_UNREADABLE,
+                message,
+            } => Self::Stop(format!(
+                "the binary log no longer has the changes that the copy needs: cancel or complete the workflow. MySQL says: {message}"
+            )),
+            ConnectionError::Refused { code, message } => Self::Server { code, message },
+            other => Self::Temporary(format!("mysqld: {other}")),
+        }
+    }
+}
+
+impl From<Malformed> for Error {
+    fn from(error: Malformed) -> Self {
+        Self::Stop(format!(
+            "the binary log has a {}, which a workflow cannot read: cancel or complete the workflow",
+            error.0
+        ))
+    }
+}
+
+impl From<std::io::Error> for Error {
+    fn from(error: std::io::Error) -> Self {
+        Self::Temporary(format!("the file for changed keys: {error}"))
+    }
+}

@@ -1,0 +1,11 @@
+//! The copy engine. It copies tables within one server while they are in use, keeps the copies current, and switches
+//! between originals and copies in one statement. `docs/internals/copy-engine.md` explains why no change is lost.
+//!
+//! `plan` decides and builds SQL without I/O. `run` talks to the server.
+
+mod error;
+mod plan;
+mod run;
+
+pub use error::Error;
+pub use run::{check::check, engine::run};

@@ -1,0 +1,10 @@
+//! What is copied where, as data and SQL. Nothing here does I/O or reads a clock.
+
+pub mod alter;
+pub mod changes;
+pub mod flow;
+pub mod key;
+pub mod places;
+pub mod shard;
+pub mod table;
+pub mod throttle;

@@ -1,0 +1,175 @@
+//! The flows of an online schema change: which key finds a row in both tables, and which changes a copy cannot make.
+
+use vt_planner::catalogue::TableChange;
+use vt_planner::sharding::{Column, ColumnKind};
+
+use super::flow::{Flow, has_same_type, implicit_default, needs_value};
+use super::key::Key;
+use super::table::{Table, is_integer, type_name};
+
+/// The copy from the old table to the new one, and back.
+#[derive(Debug)]
+pub struct Alteration {
+    pub forward: Flow,
+    pub back: Flow,
+    /// The change converts or computes times, so it must run in the server's time zone as ALTER TABLE would. Otherwise the
+    /// engine uses UTC, in which no hour repeats.
+    pub needs_local_time: bool,
+}
+
+/// Whether values are equal in one column exactly if they are in the other. Otherwise copying one row could delete another.
+fn keeps_identity(old: &Column, new: &Column) -> bool {
+    let is_variable = |it| ["varchar", "varbinary"].contains(&type_name(it));
+    has_same_type(old, new)
+        || is_integer(old) && is_integer(new)
+        || is_variable(old) && is_variable(new) && old.collation == new.collation
+}
+
+/// The same key in the new table, which must have an index for it.
+fn key_in(new: &Table, old: &Table, key: &Key, change: &TableChange) -> Option<Key> {
+    let names = key.columns.iter().map(|it| {
+        let name = change.new_name(&it.name)?;
+        let column = new.column(&name).filter(|it| !it.is_generated)?;
+        keeps_identity(&old.columns[it.position], column).then_some(name)
+    });
+    let names: Vec<String> = names.collect::<Option<_>>()?;
+    let index = new
+        .indexes
+        .iter()
+        .find(|it| it.columns.starts_with(&names))?;
+    Key::of(new, &index.name, &names)
+}
+
+/// Fails with the reason why the change cannot be made by a copy.
+pub fn plan(change: &TableChange, old: &Table, new: &Table) -> Result<Alteration, String> {
+    if Key::candidates(old).next().is_none() {
+        return Err(Key::missing(&old.name));
+    }
+    let mut keys = Key::candidates(old).filter_map(|it| Some((key_in(new, old, &it, change)?, it)));
+    let (new_key, old_key) = keys.next().ok_or(
+        "it drops the table's unique key, or changes the type or collation of one of its columns; \
+         integers may change, and VARCHAR may get another length",
+    )?;
+    let old_name = |name: &str| {
+        let mut names = old.columns.iter().map(|it| &it.name);
+        names
+            .find(|it| change.new_name(it) == Some(name.to_lowercase()))
+            .cloned()
+    };
+    let (from, to) = ((old, old_key), (new, new_key));
+    let forward = Flow::new(from.clone(), to.clone(), |name| change.new_name(name));
+    let mut back = Flow::new(to, from, old_name);
+    back.is_exact = true;
+    let numbered = forward
+        .copied()
+        .iter()
+        .filter(|it| !it.0.is_numbered)
+        .map(|it| &it.1);
+    if let Some(column) = numbered.chain(forward.extra()).find(|it| it.is_numbered) {
+        return Err(format!("it makes {} an AUTO_INCREMENT column", column.name));
+    }
+    let mut extra = forward.extra().iter();
+    if let Some(column) = extra.find(|it| needs_value(it) && implicit_default(it).is_none()) {
+        return Err(format!("the new column {} needs a DEFAULT", column.name));
+    }
+    let needs_local_time = needs_local_time(&forward);
+    if needs_local_time && forward.source_key.has_timestamp() {
+        return Err(
+            "it converts or computes times, and the table's key has a TIMESTAMP column".to_owned(),
+        );
+    }
+    Ok(Alteration {
+        forward,
+        back,
+        needs_local_time,
+    })
+}
+
+fn needs_local_time(flow: &Flow) -> bool {
+    let is_timestamp = |it: &Column| type_name(it) == "timestamp";
+    let is_local = |it: &Column| {
+        matches!(
+            it.kind,
+            ColumnKind::Date | ColumnKind::Time | ColumnKind::DateTime
+        ) && !is_timestamp(it)
+    };
+    let mut copied = flow.copied().iter();
+    copied.any(|(old, new)| is_timestamp(old) != is_timestamp(new))
+        || flow
+            .extra()
+            .iter()
+            .any(|it| is_local(it) && it.default.is_some())
+}
+
+#[cfg(test)]
+mod tests {
+    use vt_planner::LexOptions;
+
+    use super::*;
+    use crate::plan::table::{Name, tests::table};
+
+    fn planned(clauses: &str, old: &Table, new: &Table) -> Result<Alteration, String> {
+        let sql = format!("ALTER TABLE t {clauses}");
+        plan(
+            &TableChange::parse(&sql, &LexOptions::default()).unwrap(),
+            old,
+            new,
+        )
+    }
+
+    #[test]
+    fn renamed_columns_are_copied_and_readded_ones_are_not() {
+        let old = table(&["id int", "a int", "c int"], &["id"]);
+        let new = table(&["k bigint", "b int", "c int"], &["k"]);
+        let found = planned(
+            "CHANGE id k BIGINT, CHANGE a b INT, DROP c, ADD c INT NOT NULL",
+            &old,
+            &new,
+        );
+        let Alteration { forward, back, .. } = found.unwrap();
+        let sql = |flow: &Flow| {
+            flow.insert("s", &Name::new("x", "t"), "TRUE")
+                .replace('`', "")
+        };
+        assert_eq!(
+            sql(&forward),
+            "INSERT INTO x.t (k, b, c) SELECT id, a, 0 FROM s WHERE TRUE"
+        );
+        assert_eq!(
+            sql(&back),
+            "INSERT INTO x.t (id, a, c) SELECT k, b, 0 FROM s WHERE TRUE"
+        );
+    }
+
+    #[test]
+    fn a_key_that_would_merge_rows_is_not_used() {
+        let with = |collation: &str, keys: &[&str]| {
+            table(&[&format!("name varchar(9) {collation}"), "id int"], keys)
+        };
+        let change = "CONVERT TO CHARACTER SET utf8mb4";
+        let refused = planned(
+            change,
+            &with("latin1_bin", &["name"]),
+            &with("utf8mb4_0900_ai_ci", &["name"]),
+        );
+        assert!(refused.unwrap_err().contains("collation"));
+        let keys = ["name", "id"];
+        let found = planned(
+            change,
+            &with("latin1_bin", &keys),
+            &with("utf8mb4_0900_ai_ci", &keys),
+        );
+        assert_eq!(found.unwrap().forward.source_key.names(), "`id`");
+        let keyless = planned("FORCE", &with("", &[]), &with("", &[]));
+        assert!(keyless.unwrap_err().contains("no primary or unique key"));
+    }
+
+    #[test]
+    fn times_are_converted_in_the_servers_zone() {
+        let with = |definition: &str| table(&["id int", &format!("at {definition}")], &["id"]);
+        for (new, needs) in [("timestamp(6)", false), ("datetime", true)] {
+            let found = planned("MODIFY at X", &with("timestamp"), &with(new)).unwrap();
+            assert_eq!(found.needs_local_time, needs);
+        }
+    }
+}

@@ -1,0 +1,230 @@
+//! Reads the binary log for the keys of changed rows, and for what makes a copy useless: DDL on its tables, and writes
+//! to it by anybody else.
+
+use std::collections::BTreeMap;
+
+use vt_planner::LexOptions;
+use vt_planner::catalogue::changed_tables;
+use vt_proto::gtid::{GtidSet, GtidSource};
+use vt_proto::workflow::Mark;
+use vt_wire::Malformed;
+use vt_wire::binlog::rows::{Rows, TableMap, is_xa_prepare};
+use vt_wire::binlog::stream::{Event, StreamReader};
+
+use super::flow::Flow;
+use super::key::RowKey;
+use super::places::Places;
+use super::shard::COUNTER_TABLE;
+use super::table::Name;
+use crate::error::{Error, Result};
+
+/// Keys of rows, each with the number of its flow.
+pub trait KeySet: Sized {
+    fn empty(&self) -> Self;
+    fn is_empty(&self) -> bool;
+    fn add(&mut self, flow: usize, key: RowKey) -> Result<()>;
+    fn append(&mut self, other: Self) -> Result<()>;
+}
+
+#[derive(Debug)]
+struct Transaction<K> {
+    gtid: GtidSet,
+    /// The engine's own transactions begin with a change of its state table. Under LOCK TABLES the log names every locked
+    /// table before those rows, so only rows tell who wrote where.
+    is_own: bool,
+    has_rows: bool,
+    /// The copies among its tables, by their ids.
+    targets: BTreeMap<u64, Name>,
+    /// The source tables, by their ids in this transaction, each with its flow.
+    tables: BTreeMap<u64, (usize, TableMap)>,
+    /// The XID and the keys of an XA transaction.
+    xa: Option<(Vec<u8>, K)>,
+}
+
+#[derive(Debug)]
+pub struct Changes<K> {
+    /// The rows to copy again.
+    pub keys: K,
+    /// Every whole transaction that was read, and all before the start.
+    pub seen: GtidSet,
+    /// The workflow's last switch among them.
+    pub switch: Option<GtidSet>,
+    /// Rows stand in the log at XA PREPARE, but become visible at XA COMMIT. By XID, with the GTID of the PREPARE.
+    prepared: BTreeMap<Vec<u8>, (GtidSet, K)>,
+    open: Option<Transaction<K>>,
+    reader: StreamReader,
+    places: Places,
+    /// The flow of each source table. None for a target.
+    tables: BTreeMap<Name, Option<usize>>,
+}
+
+impl<K: KeySet> Changes<K> {
+    pub fn new(places: &Places, flows: &[Flow], seen: GtidSet, keys: K) -> Self {
+        let mut tables = BTreeMap::new();
+        for (number, flow) in flows.iter().enumerate() {
+            tables.extend(flow.sources.iter().map(|it| (it.clone(), Some(number))));
+            tables.extend(flow.targets.iter().map(|it| (it.clone(), None)));
+        }
+        Self {
+            keys,
+            seen,
+            switch: None,
+            prepared: BTreeMap::new(),
+            open: None,
+            reader: StreamReader::default(),
+            places: places.clone(),
+            tables,
+        }
+    }
+
+    pub fn is_inside(&self) -> bool {
+        self.open.is_some()
+    }
+
+    /// What need not be read again once `keys` have been copied.
+    pub fn position(&self) -> GtidSet {
+        let open = self.prepared.values();
+        open.fold(self.seen.clone(), |position, (gtid, _)| {
+            position.subtract(gtid)
+        })
+    }
+
+    pub fn take(&mut self, event: &[u8], flows: &[Flow]) -> Result<()> {
+        match self.reader.take(event)? {
+            Event::Begin(begin) => {
+                let tag = String::from_utf8_lossy(&begin.id.tag);
+                let source = GtidSource::from_bytes(begin.id.sid, &tag);
+                let mut gtid = GtidSet::new();
+                gtid.add(
+                    source.map_err(|_| Malformed("GTID with an invalid tag"))?,
+                    begin.id.gno,
+                    begin.id.gno,
+                );
+                self.open = Some(Transaction {
+                    gtid,
+                    is_own: false,
+                    has_rows: false,
+                    targets: BTreeMap::new(),
+                    tables: BTreeMap::new(),
+                    xa: None,
+                });
+            }
+            Event::Table { schema, table } => self.table(schema, table, event)?,
+            Event::Statement { schemas, text } => self.statement(&schemas, text)?,
+            Event::Inside => self.rows(event, flows)?,
+            Event::Format | Event::Heartbeat | Event::Between => {}
+        }
+        let is_whole = !self.reader.is_inside();
+        if let Some(whole) = self.open.take_if(|_| is_whole) {
+            self.seen = self.seen.union(&whole.gtid);
+            match whole.xa.filter(|(_, keys)| !keys.is_empty()) {
+                Some((xid, keys)) if is_xa_prepare(event) => {
+                    drop(self.prepared.insert(xid, (whole.gtid, keys)))
+                }
+                Some((_, keys)) => self.keys.append(keys)?,
+                None => {}
+            }
+        }
+        Ok(())
+    }
+
+    fn table(&mut self, schema: &[u8], table: &[u8], event: &[u8]) -> Result<()> {
+        let Some(open) = &mut self.open else {
+            return Ok(());
+        };
+        open.is_own |= !open.has_rows && schema == self.places.control().as_bytes();
+        if open.is_own {
+            return Ok(());
+        }
+        let name = Name::new(
+            &String::from_utf8_lossy(schema),
+            &String::from_utf8_lossy(table),
+        );
+        let Some(flow) = self.tables.get(&name) else {
+            return Ok(());
+        };
+        let map = TableMap::parse(event, self.reader.has_checksums())?;
+        match flow {
+            Some(flow) => drop(open.tables.insert(map.id, (*flow, map))),
+            None => drop(open.targets.insert(map.id, name)),
+        }
+        Ok(())
+    }
+
+    fn rows(&mut self, event: &[u8], flows: &[Flow]) -> Result<()> {
+        let Some(rows) = Rows::parse(event, self.reader.has_checksums())? else {
+            return Ok(());
+        };
+        let Some(open) = self.open.as_mut().filter(|it| !it.is_own) else {
+            return Ok(());
+        };
+        open.has_rows = true;
+        if let Some(name) = open.targets.get(&rows.table_id) {
+            return Err(Error::Stop(format!(
+                "transaction {} wrote to {name}, which is the workflow's copy: cancel or complete the workflow",
+                open.gtid
+            )));
+        }
+        let Some((flow, map)) = open.tables.get(&rows.table_id) else {
+            return Ok(());
+        };
+        let keys = open.xa.as_mut().map_or(&mut self.keys, |(_, keys)| keys);
+        rows.each_image(map, |image| {
+            keys.add(*flow, flows[*flow].source_key.of_image(image)?)
+        })
+    }
+
+    fn statement(&mut self, schemas: &[&[u8]], text: &[u8]) -> Result<()> {
+        let Some(open) = &mut self.open else {
+            return Ok(());
+        };
+        if let Some(xid) = text.strip_prefix(b"XA START ") {
+            open.xa = Some((xid.to_vec(), self.keys.empty()));
+        } else if let Some(xid) = text.strip_prefix(b"XA COMMIT ") {
+            if let Some((_, keys)) = self.prepared.remove(xid) {
+                self.keys.append(keys)?;
+            }
+        } else if let Some(xid) = text.strip_prefix(b"XA ROLLBACK ") {
+            self.prepared.remove(xid);
+        } else if let Some((_, mark)) = Mark::of(text).filter(|it| it.0 == self.places.id) {
+            if mark != Mark::Internal {
+                self.switch = Some(open.gtid.clone());
+            }
+        } else if text != b"BEGIN" {
+            let gtid = open.gtid.clone();
+            if let Some(table) = self.changed_table(schemas, text) {
+                return Err(Error::TableChanged(format!(
+                    "DDL in transaction {gtid} changed table {table}, so its copy no longer matches: cancel or complete the workflow"
+                )));
+            }
+        }
+        Ok(())
+    }
+
+    /// A table of the workflow that the statement changes. While a keyspace is being sharded, a new table counts too.
+    fn changed_table(&self, schemas: &[&[u8]], text: &[u8]) -> Option<String> {
+        let same = |one: &str, other: &str| one.to_lowercase() == other.to_lowercase();
+        let is_ours = |schema: &str, table: &str| {
+            let mut homes = self.places.old_homes.iter().chain(&self.places.new_homes);
+            let mut tables = self.tables.keys();
+            self.places.is_sharding() && table != COUNTER_TABLE && homes.any(|it| same(it, schema))
+                || tables.any(|it| same(&it.schema, schema) && same(&it.table, table))
+        };
+        // The log has the session's sql_mode only as flags, so both meanings of double quotes are tried.
+        let ansi = LexOptions::default().with_sql_mode(b"ANSI_QUOTES");
+        let changed = [LexOptions::default(), ansi].map(|it| changed_tables(text, &it));
+        let found = changed
+            .concat()
+            .into_iter()
+            .find(|(schema, table)| match schema {
+                Some(schema) => is_ours(schema, table),
+                None => schemas
+                    .iter()
+                    .any(|it| is_ours(&String::from_utf8_lossy(it), table)),
+            });
+        found.map(|(_, table)| table)
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,159 @@
+//! Feeds made-up binary logs to the reader of changes.
+
+use super::*;
+use crate::plan::{key::Key, table::tests::table};
+
+impl KeySet for Vec<RowKey> {
+    fn empty(&self) -> Self {
+        Vec::new()
+    }
+
+    fn is_empty(&self) -> bool {
+        Vec::is_empty(self)
+    }
+
+    fn add(&mut self, _flow: usize, key: RowKey) -> Result<()> {
+        self.push(key);
+        Ok(())
+    }
+
+    fn append(&mut self, other: Self) -> Result<()> {
+        self.extend(other);
+        Ok(())
+    }
+}
+
+fn event(kind: u8, parts: &[&[u8]]) -> Vec<u8> {
+    let body = parts.concat();
+    let length = (19 + body.len() as u32).to_le_bytes();
+    [&[0, 0, 0, 0, kind, 0, 0, 0, 0][..], &length, &[0; 6], &body].concat()
+}
+
+fn statement(text: &str) -> Vec<u8> {
+    event(2, &[&[0; 8], &[1, 0, 0, 0, 0], b"s\0", text.as_bytes()])
+}
+
+/// An UPDATE of a table with one TINYINT.
+fn update(schema: &str, from: u8, to: u8) -> Vec<Vec<u8>> {
+    let id = [schema.len() as u8, 0, 0, 0, 0, 0, 0, 0];
+    let map = event(
+        19,
+        &[&id, &id[..1], schema.as_bytes(), b"\0\x01t\0", &[1, 1, 0]],
+    );
+    vec![map, event(31, &[&id, &[2, 0, 1, 1, 1], &[0, from, 0, to]])]
+}
+
+struct Log {
+    changes: Changes<Vec<RowKey>>,
+    flows: Vec<Flow>,
+    count: u64,
+}
+
+impl Log {
+    fn new() -> Self {
+        let table = table(&["id tinyint"], &["id"]);
+        let side = (&table, Key::candidates(&table).next().unwrap());
+        let mut flow = Flow::new(side.clone(), side, |it| Some(it.to_owned()));
+        (flow.sources, flow.targets) = (vec![Name::new("s", "t")], vec![Name::new("copy", "t")]);
+        let places = Places {
+            id: 7,
+            old_homes: vec!["s".to_owned()],
+            new_homes: vec!["s".to_owned()],
+        };
+        let flows = vec![flow];
+        Self {
+            changes: Changes::new(&places, &flows, GtidSet::new(), Vec::new()),
+            flows,
+            count: 0,
+        }
+    }
+
+    fn commit(&mut self, events: &[Vec<u8>]) -> Result<()> {
+        self.count += 1;
+        let head = [
+            &[0][..],
+            &[1; 16],
+            &self.count.to_le_bytes(),
+            &[0; 24],
+            &[0xFE],
+        ]
+        .concat();
+        let length = 19 + head.len() + 8 + events.concat().len();
+        let gtid = event(33, &[&head, &(length as u64).to_le_bytes()]);
+        let mut all = [&gtid].into_iter().chain(events);
+        all.try_for_each(|it| self.changes.take(it, &self.flows))
+    }
+
+    fn xa(&mut self, xid: &str, id: u8, is_one_phase: bool) {
+        let (start, end) = (
+            statement(&format!("XA START {xid}")),
+            event(38, &[&[is_one_phase.into()]]),
+        );
+        self.commit(&[vec![start], update("s", id, id), vec![end]].concat())
+            .unwrap();
+    }
+}
+
+#[test]
+fn both_keys_of_a_moved_row_are_copied_again() {
+    let mut log = Log::new();
+    log.commit(&[update("other", 8, 9), update("s", 1, 2)].concat())
+        .unwrap();
+    assert_eq!(log.changes.keys, ["1", "2"]);
+    assert_eq!(log.changes.position().count(), 1);
+}
+
+#[test]
+fn only_the_engine_may_write_to_the_copy() {
+    let mut log = Log::new();
+    log.commit(&[update("vitrail$w7", 1, 1), update("copy", 1, 2)].concat())
+        .unwrap();
+    // Under LOCK TABLES, with and without rows of the engine.
+    let locked = || update("copy", 0, 0)[..1].to_vec();
+    log.commit(&[locked(), update("vitrail$w7", 1, 1), update("copy", 1, 2)].concat())
+        .unwrap();
+    log.commit(&[locked(), update("s", 1, 1)].concat()).unwrap();
+    assert!(matches!(
+        log.commit(&update("copy", 1, 2)),
+        Err(Error::Stop(_))
+    ));
+}
+
+#[test]
+fn a_prepared_transaction_counts_at_its_commit_and_is_read_again_until_then() {
+    let mut log = Log::new();
+    log.xa("a", 1, false);
+    log.xa("b", 2, false);
+    log.xa("c", 3, true);
+    assert_eq!(log.changes.keys, ["3", "3"]);
+    assert_eq!(
+        (log.changes.seen.count(), log.changes.position().count()),
+        (3, 1)
+    );
+    log.commit(&[statement("XA ROLLBACK b")]).unwrap();
+    log.commit(&[statement("XA COMMIT a")]).unwrap();
+    assert_eq!(log.changes.keys, ["3", "3", "1", "1"]);
+    assert_eq!(log.changes.position().count(), 5);
+}
+
+#[test]
+fn only_others_ddl_on_its_tables_stops_a_workflow() {
+    let own = format!("{}RENAME TABLE s.t TO x.t", Mark::Switch.comment(7));
+    for (sql, stops) in [
+        ("TRUNCATE t", true),
+        ("ALTER TABLE \"T\" FORCE", true),
+        ("ALTER TABLE other.t FORCE", false),
+        ("ALTER TABLE u ADD t INT", false),
+        ("ANALYZE TABLE t", false),
+        (&own, false),
+    ] {
+        let mut log = Log::new();
+        let outcome = log.commit(&[statement(sql)]);
+        assert_eq!(
+            matches!(outcome, Err(Error::TableChanged(_))),
+            stops,
+            "{sql}"
+        );
+        assert_eq!(log.changes.switch.is_some(), sql == own);
+    }
+}

@@ -1,0 +1,277 @@
+//! The copy of one table in one direction, and the SQL that copies and compares its rows. Values stay in the server:
+//! only keys pass through the engine.
+
+use vt_planner::catalogue::{Proof, TableFacts};
+use vt_planner::sharding::{Column, ColumnKind};
+use vt_planner::vindex::KeyspaceId;
+use vt_planner::vschema::TableVindex;
+use vt_proto::keyrange::KeyRange;
+
+use super::key::{Key, RowKey};
+use super::table::{Name, Table, is_integer, joined, quoted, type_name};
+
+#[derive(Clone, Debug)]
+pub struct Flow {
+    /// A value that the target would round is an error. ALTER TABLE rounds, but the way back must lose nothing.
+    pub is_exact: bool,
+    /// For messages.
+    pub table: String,
+    /// Together they have each row once.
+    pub sources: Vec<Name>,
+    pub targets: Vec<Name>,
+    pub source_key: Key,
+    pub target_key: Key,
+    /// Chooses a row's target. None: every target gets every row.
+    pub sharding: Option<Sharding>,
+    pub lookups: Vec<Lookup>,
+    /// Pairs of a source column and its target column.
+    copied: Vec<(Column, Column)>,
+    /// Target columns without a source.
+    extra: Vec<Column>,
+}
+
+/// A vindex over the columns of a table, and the shards that it chooses from.
+#[derive(Clone, Debug)]
+pub struct Sharding {
+    pub vindex: TableVindex,
+    pub facts: TableFacts,
+    pub ranges: Vec<KeyRange>,
+}
+
+/// The table of a lookup vindex, which is derived from the rows in a flow's targets.
+#[derive(Clone, Debug)]
+pub struct Lookup {
+    pub vindex: String,
+    /// One table, or one in each shard.
+    pub tables: Vec<Name>,
+    pub sharding: Option<Sharding>,
+    /// The indexed columns of the owner.
+    pub values: Key,
+    /// The same columns under their names in the lookup table.
+    pub from: Key,
+    pub to: String,
+    pub is_unique: bool,
+    pub ignores_nulls: bool,
+}
+
+impl Sharding {
+    pub fn select(&self) -> String {
+        let item = |name: &String| match self.facts.column(name) {
+            Some(column) if is_integer(column) => format!("{} + 0", quoted(name)),
+            Some(column) if !column.collation.is_empty() => {
+                format!("CONVERT({} USING utf8mb4)", quoted(name))
+            }
+            _ => quoted(name),
+        };
+        joined(self.vindex.columns.iter().map(item), ", ")
+    }
+
+    /// The keyspace id and the shard for the first fields of a row of [`Self::select`].
+    pub fn place(&self, fields: &[Option<impl AsRef<[u8]>>]) -> Option<(KeyspaceId, usize)> {
+        let fields = fields.iter().take(self.vindex.columns.len());
+        let fields = Vec::from_iter(fields.map(|it| it.as_ref().map(|it| it.as_ref().to_vec())));
+        let id = Proof::place(&self.vindex, &self.facts, &fields)?;
+        let shard = self
+            .ranges
+            .iter()
+            .position(|it| it.contains(id.as_bytes()))?;
+        Some((id, shard))
+    }
+}
+
+/// What ALTER TABLE stores in a new NOT NULL column that has no default.
+pub fn implicit_default(column: &Column) -> Option<&'static str> {
+    Some(match column.kind {
+        ColumnKind::Named if type_name(column) == "enum" => "1",
+        ColumnKind::Json => "CAST('null' AS JSON)",
+        ColumnKind::Geometry | ColumnKind::Vector | ColumnKind::Other => return None,
+        kind if kind.is_string() => "''",
+        _ => "0",
+    })
+}
+
+pub fn needs_value(column: &Column) -> bool {
+    !column.is_nullable && column.default.is_none() && !column.is_numbered
+}
+
+pub fn has_same_type(one: &Column, other: &Column) -> bool {
+    (&one.definition, &one.collation) == (&other.definition, &other.collation)
+}
+
+/// The value of `from`, or a text that `to` rejects if it would round that value. Strict mode does not prevent rounding.
+fn unrounded(from: &Column, to: &Column) -> Option<String> {
+    let value = quoted(&from.name);
+    let size = |at| to.definition.split(['(', ',', ')']).nth(at).unwrap_or("0");
+    let stored = match (type_name(from), type_name(to)) {
+        _ if has_same_type(from, to) => return None,
+        ("decimal" | "float" | "double", "decimal") => format!("ROUND({value}, {})", size(2)),
+        ("decimal" | "float" | "double", _) if is_integer(to) => format!("ROUND({value})"),
+        ("double", "float") => format!("CAST({value} AS FLOAT)"),
+        ("datetime" | "timestamp", "date") => format!("CAST({value} AS DATE)"),
+        ("datetime" | "timestamp", "datetime" | "timestamp") => {
+            format!("CAST({value} AS DATETIME({}))", size(1))
+        }
+        ("time", "time") => format!("CAST({value} AS TIME({}))", size(1)),
+        _ => return None,
+    };
+    Some(format!(
+        "IF({value} <=> {stored}, {value}, 'a value that would be rounded')"
+    ))
+}
+
+impl Flow {
+    /// A flow without tables. `target_name` gives the name of a source column in the target.
+    pub fn new(
+        (source, source_key): (&Table, Key),
+        (target, target_key): (&Table, Key),
+        target_name: impl Fn(&str) -> Option<String>,
+    ) -> Self {
+        let pair = |column: &Column| {
+            let target = target.column(&target_name(&column.name)?)?;
+            (!target.is_generated).then(|| (column.clone(), target.clone()))
+        };
+        let copied = Vec::from_iter(source.columns.iter().filter_map(pair));
+        let is_extra = |it: &&Column| !it.is_generated && copied.iter().all(|pair| pair.1 != **it);
+        Self {
+            is_exact: false,
+            table: source.name.clone(),
+            sources: Vec::new(),
+            targets: Vec::new(),
+            source_key,
+            target_key,
+            sharding: None,
+            lookups: Vec::new(),
+            extra: target.columns.iter().filter(is_extra).cloned().collect(),
+            copied,
+        }
+    }
+
+    pub fn copied(&self) -> &[(Column, Column)] {
+        &self.copied
+    }
+
+    pub fn extra(&self) -> &[Column] {
+        &self.extra
+    }
+
+    /// Copies the rows of `source` that meet a condition. Extra columns get their defaults.
+    pub fn insert(&self, source: &str, target: &Name, condition: &str) -> String {
+        let extra = self.extra.iter().filter(|it| needs_value(it));
+        let extra = extra.filter_map(|it| Some((it, implicit_default(it)?.to_owned())));
+        self.insert_with(extra, target, &format!("{source} WHERE {condition}"))
+    }
+
+    fn insert_with<'a>(
+        &'a self,
+        extra: impl Iterator<Item = (&'a Column, String)>,
+        target: &Name,
+        from: &str,
+    ) -> String {
+        let copied = self.copied.iter().map(|(from, to)| {
+            let checked = unrounded(from, to).filter(|_| self.is_exact);
+            (to, checked.unwrap_or_else(|| quoted(&from.name)))
+        });
+        let pairs = copied
+            .chain(extra)
+            .map(|(to, value)| (quoted(&to.name), value));
+        let (names, values): (Vec<_>, Vec<_>) = pairs.unzip();
+        format!(
+            "INSERT INTO {target} ({}) SELECT {} FROM {from}",
+            names.join(", "),
+            values.join(", ")
+        )
+    }
+
+    /// Copies changed rows again. Their extra columns keep the values that [`Self::save_extra`] has put into `saved`, so
+    /// that a dropped column is still filled after a switch back.
+    pub fn reinsert(
+        &self,
+        source: &Name,
+        target: &Name,
+        condition: &str,
+        saved: &Name,
+    ) -> Vec<String> {
+        if self.extra.is_empty() {
+            return vec![self.insert(&source.to_string(), target, condition)];
+        }
+        let keys = self.source_key.columns.iter().enumerate();
+        let same = keys.map(|(at, it)| format!("`vitrail$k{at}` = {}", quoted(&it.name)));
+        let join = format!("JOIN {saved} ON {}", joined(same, " AND "));
+        let extra = self.extra.iter().enumerate();
+        let extra = extra.map(|(at, it)| (it, format!("`vitrail$v{at}`")));
+        let is_new = format!("{condition} AND `vitrail$k0` IS NULL");
+        vec![
+            self.insert_with(
+                extra,
+                target,
+                &format!("{source} STRAIGHT_{join} WHERE {condition}"),
+            ),
+            self.insert(&format!("{source} LEFT {join}"), target, &is_new),
+        ]
+    }
+
+    /// The query for the keys and extra columns of target rows. None: there are no extra columns.
+    pub fn save_extra(&self, condition: &str) -> Option<String> {
+        let target = self.targets.first().filter(|_| !self.extra.is_empty())?;
+        let keys = self.target_key.columns.iter().enumerate();
+        let keys = keys.map(|(at, it)| format!("{} AS `vitrail$k{at}`", quoted(&it.name)));
+        let values = self.extra.iter().enumerate();
+        let values = values.map(|(at, it)| format!("{} AS `vitrail$v{at}`", quoted(&it.name)));
+        let items = joined(keys.chain(values), ", ");
+        Some(format!("SELECT {items} FROM {target} WHERE {condition}"))
+    }
+
+    pub fn create_saved(&self, saved: &Name) -> Option<String> {
+        let keys = (0..self.target_key.columns.len()).map(|at| format!("`vitrail$k{at}`"));
+        Some(format!(
+            "CREATE TEMPORARY TABLE {saved} (PRIMARY KEY ({})) ENGINE = InnoDB {}",
+            joined(keys, ", "),
+            self.save_extra("FALSE")?
+        ))
+    }
+
+    /// Expressions for 64 bits of a row's hash, in the source and in the target. A column whose values the copy may
+    /// convert, as from DECIMAL to INT, is left out.
+    pub fn row_hashes(&self) -> [String; 2] {
+        let pairs = self.copied.iter().filter_map(|(from, to)| {
+            let is_text = |it: &Column| it.kind == ColumnKind::Text;
+            let value: fn(String) -> String = match from.kind {
+                _ if is_integer(from) && is_integer(to) => |it| format!("{it} + 0"),
+                _ if !has_same_type(from, to) && is_text(from) && is_text(to) => {
+                    |it| format!("SHA2(CONVERT({it} USING utf8mb4), 224)")
+                }
+                _ if !has_same_type(from, to) => return None,
+                // As text, a FLOAT has only six digits.
+                ColumnKind::Float => |it| format!("CAST({it} AS DOUBLE)"),
+                _ if is_long(from) => |it| format!("SHA2({it}, 224)"),
+                _ => |it| it,
+            };
+            Some([from, to].map(|it| format!("CAST({} AS BINARY)", value(quoted(&it.name)))))
+        });
+        let pairs = Vec::from_iter(pairs);
+        [0, 1].map(|side| {
+            // The length keeps NULL, empty strings and the borders between values apart.
+            let parts = pairs
+                .iter()
+                .map(|it| format!("IFNULL(LENGTH({0}), '-'), {0}", it[side]));
+            let all = joined(parts, ", ");
+            format!("CAST(CONV(LEFT(SHA2(CONCAT_WS(':', {all}), 256), 16), 16, 10) AS UNSIGNED)")
+        })
+    }
+
+    pub fn row(&self, key: &RowKey) -> String {
+        format!(
+            "table {}, row {}",
+            self.table,
+            self.source_key.describe(key)
+        )
+    }
+}
+
+/// Whether a value may be longer than CONCAT returns.
+fn is_long(column: &Column) -> bool {
+    let name = type_name(column);
+    name.ends_with("text")
+        || name.ends_with("blob")
+        || matches!(column.kind, ColumnKind::Json | ColumnKind::Geometry)
+}

@@ -1,0 +1,131 @@
+//! The schemas of a workflow, and where its old and new tables are before and after a switch.
+//!
+//! Tables that are not in use are parked in schemas of the workflow, under their own names. So their constraints keep
+//! their names too, and a router with outdated routing finds no table to write to.
+
+use vt_proto::workflow::{SCHEMA_PREFIX, Workflow};
+
+use super::table::{Name, joined};
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Places {
+    pub id: u64,
+    /// Where applications use the old tables.
+    pub old_homes: Vec<String>,
+    /// Where they use the new ones. The same schemas for a schema change.
+    pub new_homes: Vec<String>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Side {
+    /// The old tables are in use, and the new ones are parked.
+    Old,
+    /// The old tables are in use. The shards have never been, so they can be in place already, and the first switch has
+    /// fewer tables to rename.
+    OldBesideShards,
+    New,
+}
+
+impl Places {
+    pub fn of(workflow: &Workflow, schemas: &[String]) -> Self {
+        let shards = workflow.layout(true).map(|(ranges, _)| {
+            Vec::from_iter(ranges.iter().map(|it| it.schema_name(&workflow.keyspace)))
+        });
+        Self {
+            id: workflow.id,
+            old_homes: schemas.to_vec(),
+            new_homes: shards.unwrap_or_else(|| schemas.to_vec()),
+        }
+    }
+
+    pub fn is_sharding(&self) -> bool {
+        self.old_homes != self.new_homes
+    }
+
+    /// The schema of the engine's own tables.
+    pub fn control(&self) -> String {
+        format!("{SCHEMA_PREFIX}w{}", self.id)
+    }
+
+    pub fn own_table(&self, table: &str) -> Name {
+        Name::new(&self.control(), table)
+    }
+
+    pub fn parked_old(&self) -> Vec<String> {
+        let numbers = 0..self.old_homes.len();
+        Vec::from_iter(numbers.map(|it| format!("{}$old{it}", self.control())))
+    }
+
+    pub fn parked_new(&self) -> Vec<String> {
+        let numbers = 0..self.new_homes.len();
+        Vec::from_iter(numbers.map(|it| format!("{}$new{it}", self.control())))
+    }
+
+    pub fn old_schemas(&self, side: Side) -> Vec<String> {
+        match side {
+            Side::New => self.parked_old(),
+            Side::Old | Side::OldBesideShards => self.old_homes.clone(),
+        }
+    }
+
+    pub fn new_schemas(&self, side: Side) -> Vec<String> {
+        match side {
+            Side::Old => self.parked_new(),
+            Side::New | Side::OldBesideShards => self.new_homes.clone(),
+        }
+    }
+
+    /// The statement that parks the tables in use and puts the others in place.
+    pub fn switch(&self, side: Side, old_tables: &[String], new_tables: &[String]) -> String {
+        let after = if side == Side::New {
+            Side::Old
+        } else {
+            Side::New
+        };
+        let moves = |from: Vec<String>, to: Vec<String>, tables: &[String]| {
+            let schemas = from.iter().zip(&to).filter(|(from, to)| from != to);
+            let each = schemas.flat_map(|(from, to)| {
+                let tables = tables.iter();
+                tables.map(|it| format!("{} TO {}", Name::new(from, it), Name::new(to, it)))
+            });
+            Vec::from_iter(each)
+        };
+        let mut all = [
+            moves(self.old_schemas(side), self.old_schemas(after), old_tables),
+            moves(self.new_schemas(side), self.new_schemas(after), new_tables),
+        ];
+        if side == Side::New {
+            all.reverse();
+        }
+        format!("RENAME TABLE {}", joined(all.concat(), ", "))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_switch_frees_a_name_before_it_takes_it() {
+        let places = |new_homes: &[&str]| Places {
+            id: 1,
+            old_homes: vec!["s".to_owned()],
+            new_homes: Vec::from_iter(new_homes.iter().map(ToString::to_string)),
+        };
+        let tables = ["t".to_owned()];
+        for (homes, side, moves) in [
+            (&["s"][..], Side::Old, "s.t TO old0.t, new0.t TO s.t"),
+            (&["s"], Side::New, "s.t TO new0.t, old0.t TO s.t"),
+            (&["a", "b"], Side::OldBesideShards, "s.t TO old0.t"),
+            (
+                &["a", "b"],
+                Side::New,
+                "a.t TO new0.t, b.t TO new1.t, old0.t TO s.t",
+            ),
+        ] {
+            let sql = places(homes).switch(side, &tables, &tables);
+            let short = sql.replace('`', "").replace("vitrail$w1$", "");
+            assert_eq!(short, format!("RENAME TABLE {moves}"));
+        }
+    }
+}

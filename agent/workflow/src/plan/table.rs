@@ -1,0 +1,119 @@
+//! A table's definition, as far as a copy depends on it.
+
+use std::fmt;
+
+use vt_planner::sharding::{Column, ColumnKind};
+
+pub fn quoted(name: &str) -> String {
+    format!("`{}`", name.replace('`', "``"))
+}
+
+/// A text as a literal that `information_schema` compares with its indexes.
+pub fn literal(text: &str) -> String {
+    vt_planner::value::string("utf8mb4", text.as_bytes())
+}
+
+pub fn joined(parts: impl IntoIterator<Item = impl ToString>, separator: &str) -> String {
+    Vec::from_iter(parts.into_iter().map(|it| it.to_string())).join(separator)
+}
+
+/// A table with its schema. It is displayed as SQL.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Name {
+    pub schema: String,
+    pub table: String,
+}
+
+impl Name {
+    pub fn new(schema: &str, table: &str) -> Self {
+        Self {
+            schema: schema.to_owned(),
+            table: table.to_owned(),
+        }
+    }
+}
+
+impl fmt::Display for Name {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}.{}", quoted(&self.schema), quoted(&self.table))
+    }
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Index {
+    pub name: String,
+    pub is_unique: bool,
+    /// In lower case. A prefix or an expression is an empty name.
+    pub columns: Vec<String>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Table {
+    pub name: String,
+    /// In the order of the binary log. `default` is set for every column that has one, but is not its value.
+    pub columns: Vec<Column>,
+    /// Only visible B-trees, the primary key first.
+    pub indexes: Vec<Index>,
+}
+
+impl Table {
+    pub fn position(&self, name: &str) -> Option<usize> {
+        let name = name.to_lowercase();
+        let mut names = self.columns.iter().map(|it| it.name.to_lowercase());
+        names.position(|it| it == name)
+    }
+
+    pub fn column(&self, name: &str) -> Option<&Column> {
+        Some(&self.columns[self.position(name)?])
+    }
+}
+
+/// `varchar` of `varchar(20)`.
+pub fn type_name(column: &Column) -> &str {
+    column
+        .definition
+        .split(['(', ' '])
+        .next()
+        .unwrap_or_default()
+}
+
+/// `binary` for a column without a character set.
+pub fn charset(column: &Column) -> &str {
+    match column.collation.split('_').next() {
+        None | Some("") => "binary",
+        Some(charset) => charset,
+    }
+}
+
+pub fn is_integer(column: &Column) -> bool {
+    matches!(column.kind, ColumnKind::Integer { .. })
+}
+
+#[cfg(test)]
+pub mod tests {
+    use super::*;
+
+    /// Columns as `name type`, then perhaps a collation and `null`. Indexes as their columns; the first is the primary key.
+    pub fn table(columns: &[&str], unique: &[&str]) -> Table {
+        let column = |text: &&str| {
+            let words: Vec<&str> = text.split(' ').collect();
+            let collation = words[2..].iter().find(|it| it.contains('_'));
+            let data_type = words[1].split('(').next().unwrap();
+            let collation = collation.copied().unwrap_or_default();
+            Column {
+                is_nullable: words.contains(&"null"),
+                ..Column::described(words[0], data_type, words[1], collation, "")
+            }
+        };
+        let index = |(number, columns): (usize, &&str)| Index {
+            name: if number == 0 { "PRIMARY" } else { columns }.to_owned(),
+            is_unique: true,
+            columns: columns.split(' ').map(str::to_owned).collect(),
+        };
+        Table {
+            name: "t".to_owned(),
+            columns: columns.iter().map(column).collect(),
+            indexes: unique.iter().enumerate().map(index).collect(),
+        }
+    }
+}

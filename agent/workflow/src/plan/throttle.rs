@@ -1,0 +1,153 @@
+//! Decides how long the copy rests between chunks, from the replicas' lag and the response time of applications.
+
+use std::time::Duration;
+
+use vt_proto::workflow::Pace;
+
+/// Replicas are to stay less than a second behind, and routing reports their lag in steps.
+const REPLICA_LAG_MS_MAX: u64 = 500;
+/// How much slower than without the copy a statement may be on average, in percent.
+const SLOWDOWN_MAX: u128 = 120;
+/// The share of time that the copy keeps however slow applications are, in percent: otherwise it might never end.
+const SHARE_MIN: u32 = 10;
+/// Fewer statements in one window say nothing about their speed.
+const STATEMENTS_MIN: u64 = 20;
+const WORK_WINDOW: Duration = Duration::from_secs(1);
+/// The copy rests so long after so many windows, to measure applications without it.
+const REST_WINDOW: Duration = Duration::from_millis(300);
+const WINDOWS_PER_REST: u32 = 5;
+
+/// The statements of applications since the server started.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Load {
+    pub statements: u64,
+    pub micros: u64,
+}
+
+/// Times count from the start of the session.
+#[derive(Debug)]
+pub struct Throttle {
+    share: u32,
+    window: (Duration, Load),
+    is_resting: bool,
+    windows: u32,
+    /// Of a statement while the copy rests, in nanoseconds.
+    baseline: Option<u128>,
+    next_chunk: Duration,
+}
+
+impl Throttle {
+    pub fn new(load: Load) -> Self {
+        Self {
+            share: 100,
+            window: (Duration::ZERO, load),
+            is_resting: false,
+            windows: WINDOWS_PER_REST,
+            baseline: None,
+            next_chunk: Duration::ZERO,
+        }
+    }
+
+    pub fn wants_load(&self, now: Duration) -> bool {
+        now >= self.window.0
+            + if self.is_resting {
+                REST_WINDOW
+            } else {
+                WORK_WINDOW
+            }
+    }
+
+    /// Ends a window.
+    pub fn observe(&mut self, now: Duration, load: Load) {
+        let (_, before) = std::mem::replace(&mut self.window, (now, load));
+        let count = load.statements.saturating_sub(before.statements);
+        let nanos = u128::from(load.micros.saturating_sub(before.micros)) * 1_000;
+        let mean = (count >= STATEMENTS_MIN).then(|| nanos / u128::from(count));
+        if std::mem::take(&mut self.is_resting) {
+            (self.baseline, self.windows) = (mean, 0);
+            return;
+        }
+        self.share = match mean.zip(self.baseline) {
+            Some((mean, baseline)) if mean * 100 > baseline * SLOWDOWN_MAX => {
+                SHARE_MIN.max(self.share / 2)
+            }
+            _ => 100.min(self.share + 10),
+        };
+        self.windows += 1;
+        self.is_resting = mean.is_some() && self.windows >= WINDOWS_PER_REST;
+    }
+
+    pub fn worked(&mut self, now: Duration, took: Duration) {
+        self.next_chunk = now + took * (100 - self.share) / self.share;
+    }
+
+    /// Whether the next chunk may begin, and what slows the copy down.
+    pub fn permit(&self, now: Duration, pace: Pace, replica_lag_ms: u64) -> (bool, Option<String>) {
+        match pace {
+            Pace::Paused => (false, Some("an operator has paused the copy".to_owned())),
+            _ if replica_lag_ms >= REPLICA_LAG_MS_MAX => {
+                (false, Some("a replica is behind".to_owned()))
+            }
+            Pace::Fast => (true, None),
+            Pace::Normal => {
+                let slowed = (self.share < 100).then(|| {
+                    format!(
+                        "applications are slower than usual, so the copy runs {} % of the time",
+                        self.share
+                    )
+                });
+                (!self.is_resting && now >= self.next_chunk, slowed)
+            }
+        }
+    }
+}
+
+/// The size of the next chunk, which is to take about 100 ms: a switchover waits for it.
+pub fn next_chunk_rows(rows: u64, took: Duration) -> u64 {
+    let fitting = u128::from(rows) * 100_000 / took.as_micros().max(1);
+    fitting.clamp(1, u128::from(rows) * 2).min(20_000) as u64
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The share after windows in which a statement takes 100 µs at rest, and this long otherwise.
+    fn share_after(throttle: &mut Throttle, micros: u64, statements: u64, windows: u32) -> u32 {
+        for _ in 0..windows {
+            let (since, mut load) = throttle.window;
+            load.statements += statements;
+            load.micros += statements * if throttle.is_resting { 100 } else { micros };
+            throttle.observe(since + WORK_WINDOW, load);
+        }
+        throttle.share
+    }
+
+    #[test]
+    fn the_copy_yields_to_applications_and_recovers() {
+        let mut throttle = Throttle::new(Load::default());
+        assert_eq!(share_after(&mut throttle, 9_000, 5, 20), 100);
+        assert_eq!(share_after(&mut throttle, 115, 500, 20), 100);
+        assert_eq!(share_after(&mut throttle, 200, 500, 20), SHARE_MIN);
+        let second = Duration::from_secs(1);
+        throttle.worked(second, second);
+        assert!(!throttle.permit(9 * second, Pace::Normal, 0).0);
+        assert!(throttle.permit(9 * second, Pace::Fast, 0).0);
+        assert!(!throttle.permit(99 * second, Pace::Fast, 500).0);
+        assert_eq!(share_after(&mut throttle, 100, 500, 20), 100);
+    }
+
+    #[test]
+    fn chunks_grow_slowly_and_shrink_at_once() {
+        let next = |rows, ms| next_chunk_rows(rows, Duration::from_millis(ms));
+        assert_eq!(
+            [
+                next(100, 0),
+                next(100, 1_000),
+                next(1, 9_000),
+                next(19_000, 1)
+            ],
+            [200, 10, 1, 20_000]
+        );
+    }
+}

@@ -1,0 +1,16 @@
+//! Runs a workflow on the primary's mysqld. `engine` is the loop; the other modules are its steps.
+
+mod apply;
+pub mod check;
+mod clean;
+mod copier;
+mod dictionary;
+mod diff;
+pub mod engine;
+mod job;
+mod keys;
+mod lookups;
+mod prepare;
+mod session;
+mod state;
+mod switch;

@@ -1,0 +1,292 @@
+//! The statements of one transaction of the engine: copies changed rows again, and copies the next chunk.
+//!
+//! A conflict is never resolved by REPLACE or IGNORE. It fails the transaction.
+
+use std::collections::BTreeSet;
+
+use super::keys::{BATCH_BYTES_MAX, ChangedKeys};
+use super::session::Session;
+use super::state::Progress;
+use crate::error::{DUPLICATE_ENTRY, Error, Result};
+use crate::plan::{
+    flow::Flow,
+    key::RowKey,
+    places::Places,
+    table::{Name, quoted},
+};
+
+/// Writes within the session's open transaction.
+pub struct Writer<'a> {
+    pub session: &'a mut Session,
+    pub places: &'a Places,
+    /// A duplicate is no longer taken for a value on its way from one row to another.
+    pub is_last_try: bool,
+}
+
+/// The temporary table for the extra columns of a flow.
+pub fn saved_table(places: &Places, flow: usize) -> Name {
+    places.own_table(&format!("saved{flow}"))
+}
+
+impl Writer<'_> {
+    /// Deletes the rows with these keys from the targets, and inserts those that the sources have now.
+    pub async fn copy_again(
+        &mut self,
+        flows: &[Flow],
+        progress: &[Progress],
+        keys: &ChangedKeys,
+    ) -> Result<()> {
+        let is_begun = |flow: usize| progress[flow].is_done || progress[flow].last_key.is_some();
+        // All old versions go first: one of them may hold a unique value that another row has now.
+        let mut changed = BTreeSet::new();
+        for batch in keys.batches()? {
+            let (number, batch) = batch?;
+            if !is_begun(number) {
+                continue;
+            }
+            let flow = &flows[number];
+            if let Some(query) = flow.save_extra(&flow.target_key.is_among(&batch)) {
+                self.session
+                    .run(&format!(
+                        "INSERT INTO {} {query}",
+                        saved_table(self.places, number)
+                    ))
+                    .await?;
+                changed.insert(number);
+            }
+            self.delete(flow, &batch).await?;
+        }
+        for batch in keys.batches()? {
+            let (number, batch) = batch?;
+            if !is_begun(number) {
+                continue;
+            }
+            if !keys.is_small() {
+                // An earlier batch may have had the same row, perhaps under a key that differs only in case.
+                self.delete(&flows[number], &batch).await?;
+            }
+            self.reinsert(number, &flows[number], &progress[number], &batch)
+                .await?;
+        }
+        for number in changed {
+            self.session
+                .run(&format!("DELETE FROM {}", saved_table(self.places, number)))
+                .await?;
+        }
+        Ok(())
+    }
+
+    async fn delete(&mut self, flow: &Flow, keys: &[RowKey]) -> Result<()> {
+        let condition = flow.target_key.is_among(keys);
+        let indexed = self.lookup_values(flow, &condition).await?;
+        for target in &flow.targets {
+            self.session
+                .run(&format!("DELETE FROM {target} WHERE {condition}"))
+                .await?;
+        }
+        self.rebuild_lookups(flow, indexed).await
+    }
+
+    /// Rows beyond the copied range are left to their chunk.
+    async fn reinsert(
+        &mut self,
+        number: usize,
+        flow: &Flow,
+        progress: &Progress,
+        keys: &[RowKey],
+    ) -> Result<()> {
+        let key = &flow.source_key;
+        let copied = key.is_within(
+            None,
+            progress.last_key.as_deref().filter(|_| !progress.is_done),
+        );
+        let among = |keys: &[RowKey]| format!("{} AND {copied}", key.is_among(keys));
+        if flow.sharding.is_some() {
+            let from = format!("{} WHERE {}", flow.sources[0], among(keys));
+            return self.distribute(flow, &from).await.map(drop);
+        }
+        let saved = saved_table(self.places, number);
+        for source in &flow.sources {
+            for target in &flow.targets {
+                self.insert(flow, keys, |keys| {
+                    flow.reinsert(source, target, &among(keys), &saved)
+                })
+                .await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Copies about `rows` rows after the copied range, and returns the new progress.
+    pub async fn copy_chunk(
+        &mut self,
+        flow: &Flow,
+        before: &Progress,
+        rows: u64,
+    ) -> Result<Progress> {
+        let key = &flow.source_key;
+        let source = format!("{} FORCE INDEX ({})", flow.sources[0], quoted(&key.index));
+        let from = before.last_key.as_deref();
+        let rest = format!(
+            "{source} WHERE {} ORDER BY {}",
+            key.is_within(from, None),
+            key.names()
+        );
+        let (count, last_key) = if flow.sharding.is_some() {
+            let keys = self
+                .distribute(flow, &format!("{rest} LIMIT {rows}"))
+                .await?;
+            (
+                keys.len() as u64,
+                keys.last().filter(|_| keys.len() as u64 == rows).cloned(),
+            )
+        } else {
+            let last = self
+                .keys(flow, &format!("{rest} LIMIT 1 OFFSET {}", rows - 1))
+                .await?
+                .pop();
+            let range = key.is_within(from, last.as_deref());
+            (self.copy_range(flow, &source, &range).await?, last)
+        };
+        Ok(Progress {
+            is_done: last_key.is_none(),
+            last_key,
+            rows: before.rows + count,
+        })
+    }
+
+    async fn copy_range(&mut self, flow: &Flow, source: &str, range: &str) -> Result<u64> {
+        let mut count = 0;
+        for target in &flow.targets {
+            count = match self.session.run(&flow.insert(source, target, range)).await {
+                Err(error) if self.is_final(&error) => {
+                    let keys = self.keys(flow, &format!("{source} WHERE {range}")).await?;
+                    let sql = |keys: &[RowKey]| {
+                        vec![flow.insert(source, target, &flow.source_key.is_among(keys))]
+                    };
+                    return Err(self.blame(flow, &keys, sql, error).await);
+                }
+                other => other?,
+            };
+        }
+        Ok(count)
+    }
+
+    async fn keys(&mut self, flow: &Flow, from: &str) -> Result<Vec<RowKey>> {
+        let key = &flow.source_key;
+        let rows = self
+            .session
+            .rows(&format!("SELECT {} FROM {from}", key.select()))
+            .await?;
+        Ok(rows.iter().filter_map(|row| key.of_result(row)).collect())
+    }
+
+    /// Copies the rows of a query to their shards, and returns their keys.
+    ///
+    /// A row whose sharding column changes between the query and the insert goes to the wrong shard. That change is in
+    /// the binary log, so the row is deleted from all shards and copied again.
+    async fn distribute(&mut self, flow: &Flow, from: &str) -> Result<Vec<RowKey>> {
+        let (key, Some(sharding)) = (&flow.source_key, &flow.sharding) else {
+            return Ok(Vec::new());
+        };
+        let sql = format!("SELECT {}, {} FROM {from}", key.select(), sharding.select());
+        let (mut all, mut by_shard) = (Vec::new(), vec![Vec::new(); flow.targets.len()]);
+        for row in self.session.rows(&sql).await? {
+            let found = key.of_result(&row).unwrap_or_default();
+            let Some((_, shard)) = sharding.place(&row[key.columns.len()..]) else {
+                return Err(Error::Stop(format!(
+                    "{}: its sharding column {} is NULL, or has a value that vindex {} cannot map; change the row and resume the workflow",
+                    flow.row(&found),
+                    sharding.vindex.columns.join(", "),
+                    sharding.vindex.name
+                )));
+            };
+            by_shard[shard].push(found.clone());
+            all.push(found);
+        }
+        let source = flow.sources[0].to_string();
+        for (target, keys) in flow.targets.iter().zip(&by_shard) {
+            for keys in short_lists(keys) {
+                self.insert(flow, keys, |keys| {
+                    vec![flow.insert(&source, target, &key.is_among(keys))]
+                })
+                .await?;
+            }
+        }
+        for keys in short_lists(&all).filter(|_| !flow.lookups.is_empty()) {
+            let indexed = self
+                .lookup_values(flow, &flow.target_key.is_among(keys))
+                .await?;
+            self.rebuild_lookups(flow, indexed).await?;
+        }
+        Ok(all)
+    }
+
+    async fn insert(
+        &mut self,
+        flow: &Flow,
+        keys: &[RowKey],
+        sql: impl Fn(&[RowKey]) -> Vec<String>,
+    ) -> Result<()> {
+        let statements = sql(keys);
+        let outcome = match &statements[..] {
+            [only] => self.session.run(only).await.map(drop),
+            several => self.all_or_none(several).await,
+        };
+        match outcome {
+            Err(error) if self.is_final(&error) => Err(self.blame(flow, keys, sql, error).await),
+            other => other,
+        }
+    }
+
+    async fn all_or_none(&mut self, statements: &[String]) -> Result<()> {
+        self.session.run("SAVEPOINT attempt").await?;
+        for sql in statements {
+            if let Err(error) = self.session.run(sql).await {
+                if !error.is_temporary() {
+                    self.session.run("ROLLBACK TO attempt").await?;
+                }
+                return Err(error);
+            }
+        }
+        Ok(())
+    }
+
+    pub fn is_final(&self, error: &Error) -> bool {
+        !error.is_temporary() && (self.is_last_try || error.code() != Some(DUPLICATE_ENTRY))
+    }
+
+    /// Finds the row that fails a statement, by halving its keys. The caller rolls back what this inserts.
+    async fn blame(
+        &mut self,
+        flow: &Flow,
+        mut keys: &[RowKey],
+        sql: impl Fn(&[RowKey]) -> Vec<String>,
+        error: Error,
+    ) -> Error {
+        while !keys.is_empty() {
+            let (half, rest) = keys.split_at(keys.len().div_ceil(2));
+            match self.all_or_none(&sql(half)).await {
+                Ok(()) => keys = rest,
+                Err(error) if error.is_temporary() => return error,
+                Err(error) if half.len() == 1 => {
+                    return Error::Stop(format!(
+                        "{} cannot be copied: {error}; change the row and resume the workflow",
+                        flow.row(&half[0])
+                    ));
+                }
+                Err(_) => keys = half,
+            }
+        }
+        Error::Temporary(format!(
+            "a row of {} could not be copied, but has changed since: {error}",
+            flow.table
+        ))
+    }
+}
+
+/// Divides keys so that each statement stays far below `max_allowed_packet`.
+pub fn short_lists(keys: &[RowKey]) -> impl Iterator<Item = &[RowKey]> {
+    let longest = keys.iter().map(String::len).max().unwrap_or(0);
+    keys.chunks((BATCH_BYTES_MAX / (longest + 3)).max(1))
+}

@@ -1,0 +1,229 @@
+//! Keeps the copies current: reads the binary log as far as it is committed, and commits the changed rows, the next
+//! chunk and the new position together.
+
+use std::{
+    path::Path,
+    time::{Duration, Instant},
+};
+
+use vt_backup::{
+    Server,
+    connection::{ConnectionError, within},
+};
+use vt_proto::gtid::GtidSet;
+use vt_wire::response::OK_BYTE;
+
+use super::apply::{Writer, saved_table};
+use super::job::{Job, Plan};
+use super::keys::ChangedKeys;
+use super::session::Session;
+use super::state::{Progress, State};
+use crate::error::{DUPLICATE_ENTRY, Error, Result};
+use crate::plan::{
+    changes::{Changes, KeySet as _},
+    places::{Places, Side},
+    throttle::next_chunk_rows,
+};
+
+const HEARTBEAT: Duration = Duration::from_secs(5);
+/// The server may first have to search a large file for the position.
+const EVENT_TIME_MAX: Duration = Duration::from_secs(300);
+/// The position is saved so often even if no row has changed, so that older binary logs can be purged.
+const SAVE_PERIOD: Duration = Duration::from_secs(30);
+/// A duplicate passes once the log shows that the other row has changed. One that stays is real.
+const SAME_DUPLICATES_MAX: u32 = 8;
+const DUPLICATES_MAX: u32 = 50;
+/// Small, because nothing is known yet of the size of a row.
+const FIRST_CHUNK_ROWS: u64 = 16;
+
+pub struct Copier {
+    pub session: Session,
+    pub places: Places,
+    pub side: Side,
+    pub plan: Plan,
+    pub state: State,
+    pub progress: Vec<Progress>,
+    pub changes: Changes<ChangedKeys>,
+    /// Every change that was committed before this has been copied.
+    pub current_at: Option<Instant>,
+    /// The last step has left no change.
+    pub is_current: bool,
+    log: Session,
+    saved_at: Instant,
+    chunk_rows: u64,
+}
+
+impl Copier {
+    pub async fn start(
+        server: &Server,
+        mut session: Session,
+        job: &Job,
+        (side, state): (Side, State),
+        directory: &Path,
+    ) -> Result<Self> {
+        let places = job.places.clone();
+        let plan = job.plan(&mut session, side).await?;
+        let progress = Progress::read(&mut session, &places, plan.flows.len()).await?;
+        session.run("COMMIT").await?;
+        for (number, flow) in plan.flows.iter().enumerate() {
+            if let Some(sql) = flow.create_saved(&saved_table(&places, number)) {
+                session.run(&sql).await?;
+                session.run("COMMIT").await?;
+            }
+        }
+        let mut log = Session::open(server).await?;
+        log.connection
+            .dump(&state.position, HEARTBEAT, false)
+            .await?;
+        let keys = ChangedKeys::new(directory);
+        Ok(Self {
+            changes: Changes::new(&places, &plan.flows, state.position.clone(), keys),
+            session,
+            places,
+            side,
+            plan,
+            state,
+            progress,
+            current_at: None,
+            is_current: false,
+            log,
+            saved_at: Instant::now(),
+            chunk_rows: FIRST_CHUNK_ROWS,
+        })
+    }
+
+    /// The flow whose first copy goes on next.
+    pub fn next_flow(&self) -> Option<usize> {
+        self.progress.iter().position(|it| !it.is_done)
+    }
+
+    /// Reads everything that is committed now, or with `is_bounded` only until there are enough keys for a transaction.
+    /// Returns whether it has read everything.
+    pub async fn read_log(&mut self, is_bounded: bool) -> Result<bool> {
+        let executed = self.session.executed().await?;
+        let is_enough = |it: &Changes<ChangedKeys>| {
+            it.seen.contains(&executed) || is_bounded && it.keys.is_full()
+        };
+        while self.changes.is_inside() || !is_enough(&self.changes) {
+            self.read_event().await?;
+        }
+        self.wait_until_visible(&executed).await?;
+        Ok(self.changes.seen.contains(&executed))
+    }
+
+    /// Transactions of one group commit may enter `gtid_executed` in another order than they have in the log.
+    async fn wait_until_visible(&mut self, executed: &GtidSet) -> Result<()> {
+        if executed.contains(&self.changes.seen) {
+            return Ok(());
+        }
+        let sql = format!(
+            "SELECT WAIT_FOR_EXECUTED_GTID_SET('{}', 5) = 0",
+            self.changes.seen
+        );
+        match self.session.number(&sql).await? {
+            1 => Ok(()),
+            _ => Err(Error::Temporary(
+                "a transaction in the binary log is not committed yet".to_owned(),
+            )),
+        }
+    }
+
+    async fn read_event(&mut self) -> Result<()> {
+        let payload = within(EVENT_TIME_MAX, self.log.connection.payload()).await?;
+        match payload.split_first() {
+            Some((&OK_BYTE, event)) => self.changes.take(event, &self.plan.flows),
+            _ => Err(ConnectionError::refused(&payload).into()),
+        }
+    }
+
+    /// Notes a switch that has happened, with its GTID. It follows the saved position, and no changed row is between them.
+    pub async fn record_switch(&mut self, switched: bool) -> Result<()> {
+        let executed = self.session.executed().await?;
+        let gtid = loop {
+            match self.changes.switch.take() {
+                Some(gtid) => break gtid,
+                None if self.changes.seen.contains(&executed) => {
+                    return Err(Error::Stop(
+                        "the workflow's tables have been moved by hand".to_owned(),
+                    ));
+                }
+                None => self.read_event().await?,
+            }
+        };
+        (self.state.switched, self.state.switch_gtid) = (switched, gtid.to_string());
+        self.state.position = self.changes.position();
+        self.state.commit(&mut self.session, &self.places).await
+    }
+
+    /// Copies changed rows, and with `copies_chunk` the next chunk. Returns whether no change is left.
+    pub async fn step(&mut self, copies_chunk: bool) -> Result<bool> {
+        let chunk = self.next_flow().filter(|_| copies_chunk);
+        let (mut duplicates, mut same, mut last) = (0, 0, None);
+        loop {
+            let began = Instant::now();
+            let is_current = self.read_log(duplicates == 0).await?;
+            let is_last_try = same >= SAME_DUPLICATES_MAX || duplicates >= DUPLICATES_MAX;
+            match self.write(chunk, is_last_try).await {
+                Ok(()) => {
+                    self.current_at = is_current.then_some(began).or(self.current_at);
+                    self.is_current = is_current;
+                    return Ok(is_current);
+                }
+                Err(error) if error.code() == Some(DUPLICATE_ENTRY) && !is_last_try => {
+                    self.session.run("ROLLBACK").await?;
+                    same = if last.as_ref() == Some(&error) {
+                        same + 1
+                    } else {
+                        0
+                    };
+                    (duplicates, last) = (duplicates + 1, Some(error));
+                }
+                Err(error) => return Err(error),
+            }
+        }
+    }
+
+    async fn write(&mut self, chunk: Option<usize>, is_last_try: bool) -> Result<()> {
+        if chunk.is_none() && self.changes.keys.is_empty() && self.saved_at.elapsed() < SAVE_PERIOD
+        {
+            return Ok(());
+        }
+        let state = State {
+            position: self.changes.position(),
+            ..self.state.clone()
+        };
+        state.write(&mut self.session, &self.places).await?;
+        let mut writer = Writer {
+            session: &mut self.session,
+            places: &self.places,
+            is_last_try,
+        };
+        writer
+            .copy_again(&self.plan.flows, &self.progress, &self.changes.keys)
+            .await?;
+        let (began, mut progress) = (Instant::now(), None);
+        if let Some(flow) = chunk {
+            let after = writer
+                .copy_chunk(
+                    &self.plan.flows[flow],
+                    &self.progress[flow],
+                    self.chunk_rows,
+                )
+                .await?;
+            after.write(&mut self.session, &self.places, flow).await?;
+            progress = Some((flow, after));
+        }
+        let took = began.elapsed();
+        self.session.run("COMMIT").await?;
+        if let Some((flow, after)) = progress {
+            self.chunk_rows = match after.is_done {
+                true => FIRST_CHUNK_ROWS,
+                false => next_chunk_rows(self.chunk_rows, took),
+            };
+            self.progress[flow] = after;
+        }
+        self.changes.keys = self.changes.keys.empty();
+        (self.state, self.saved_at) = (state, Instant::now());
+        Ok(())
+    }
+}

@@ -1,0 +1,175 @@
+//! Reads definitions and sizes of tables from the server, and creates empty copies of them.
+
+use vt_planner::sharding::Column;
+
+use super::session::{Session, number};
+use crate::error::{Error, Result};
+use crate::plan::table::{Index, Name, Table, joined, literal, quoted};
+
+fn is_named(name: &Name) -> String {
+    format!(
+        "table_schema = {} AND table_name = {}",
+        literal(&name.schema),
+        literal(&name.table)
+    )
+}
+
+impl Session {
+    /// In the order of their bytes, which is the same on every server.
+    pub async fn tables(&mut self, schema: &str) -> Result<Vec<String>> {
+        let sql = format!(
+            "SELECT table_name FROM information_schema.tables WHERE table_schema = {} AND table_type = 'BASE TABLE'",
+            literal(schema)
+        );
+        let mut tables = self.column(&sql).await?;
+        tables.sort();
+        Ok(tables)
+    }
+
+    pub async fn exists(&mut self, name: &Name) -> Result<bool> {
+        let sql = format!(
+            "SELECT COUNT(*) FROM information_schema.tables WHERE {} AND table_type = 'BASE TABLE'",
+            is_named(name)
+        );
+        Ok(self.number(&sql).await? > 0)
+    }
+
+    pub async fn table(&mut self, name: &Name) -> Result<Table> {
+        let filter = is_named(name);
+        let sql = format!(
+            "SELECT column_name, data_type, column_type, collation_name, extra, is_nullable, column_default IS NOT NULL \
+             FROM information_schema.columns WHERE {filter} ORDER BY ordinal_position"
+        );
+        let column = |[
+            name,
+            kind,
+            whole,
+            collation,
+            extra,
+            is_nullable,
+            has_default,
+        ]: [String; 7]| Column {
+            is_nullable: is_nullable == "YES",
+            default: (has_default == "1").then(|| "DEFAULT".to_owned()),
+            ..Column::described(&name, &kind, &whole, &collation, &extra)
+        };
+        let columns = Vec::from_iter(self.texts(&sql).await?.into_iter().map(column));
+        if columns.is_empty() {
+            return Err(Error::TableChanged(format!(
+                "table {name} does not exist: cancel or complete the workflow"
+            )));
+        }
+        let sql = format!(
+            "SELECT index_name, non_unique, IF(sub_part IS NULL, column_name, '') FROM information_schema.statistics \
+             WHERE {filter} AND index_type = 'BTREE' AND is_visible = 'YES' ORDER BY index_name <> 'PRIMARY', index_name, seq_in_index"
+        );
+        let parts: Vec<[String; 3]> = self.texts(&sql).await?;
+        let indexes = parts
+            .chunk_by(|one, other| one[0] == other[0])
+            .map(|parts| Index {
+                name: parts[0][0].clone(),
+                is_unique: parts[0][1] == "0",
+                columns: parts.iter().map(|it| it[2].to_lowercase()).collect(),
+            });
+        Ok(Table {
+            name: name.table.clone(),
+            columns,
+            indexes: indexes.collect(),
+        })
+    }
+
+    /// InnoDB's estimates of rows and bytes.
+    pub async fn size(&mut self, name: &Name) -> Result<(u64, u64)> {
+        let sql = format!(
+            "SELECT table_rows, data_length + index_length FROM information_schema.tables WHERE {}",
+            is_named(name)
+        );
+        let [rows, bytes] = self.texts(&sql).await?.pop().unwrap_or_default();
+        Ok((number(&rows), number(&bytes)))
+    }
+
+    /// The largest AUTO_INCREMENT counter among tables of one name; 0 if they have none.
+    pub async fn next_id(&mut self, tables: &[Name]) -> Result<u64> {
+        let sql = format!(
+            "SELECT MAX(auto_increment) FROM information_schema.tables WHERE table_schema IN ({}) AND table_name = {}",
+            joined(tables.iter().map(|it| literal(&it.schema)), ", "),
+            literal(tables.first().map_or("", |it| &it.table))
+        );
+        self.number(&sql).await
+    }
+
+    /// The table's CHECK and FOREIGN KEY clauses.
+    pub async fn constraints(&mut self, name: &Name) -> Result<Vec<String>> {
+        let shown = self.texts(&format!("SHOW CREATE TABLE {name}")).await?;
+        let [_, definition] = shown.into_iter().next().unwrap_or_default();
+        let lines = definition
+            .lines()
+            .filter(|it| it.starts_with("  CONSTRAINT `"));
+        Ok(lines
+            .map(|it| it.trim().trim_end_matches(',').to_owned())
+            .collect())
+    }
+
+    /// With the defaults of the schema `like`, which tables that are created or altered there would get.
+    pub async fn create_schema(&mut self, id: u64, schema: &str, like: &str) -> Result<()> {
+        let sql = format!(
+            "SELECT default_collation_name, default_encryption = 'YES' FROM information_schema.schemata WHERE schema_name = {}",
+            literal(like)
+        );
+        let [collation, is_encrypted] = self
+            .texts(&sql)
+            .await?
+            .pop()
+            .ok_or_else(|| Error::Temporary(format!("schema {like} does not exist")))?;
+        let encryption = if is_encrypted == "1" {
+            " ENCRYPTION 'Y'"
+        } else {
+            ""
+        };
+        let sql = format!(
+            "CREATE DATABASE IF NOT EXISTS {} COLLATE {collation}{encryption}",
+            quoted(schema)
+        );
+        self.ddl(id, &sql).await
+    }
+
+    pub async fn drop_schema(&mut self, id: u64, schema: &str) -> Result<()> {
+        self.ddl(id, &format!("DROP DATABASE IF EXISTS {}", quoted(schema)))
+            .await
+    }
+
+    /// An empty table like `source`, with its constraints under their own names. Foreign keys refer to the tables of the
+    /// new table's schema.
+    pub async fn create_like(
+        &mut self,
+        id: u64,
+        target: &Name,
+        source: &Name,
+        constraints: &[String],
+    ) -> Result<()> {
+        // SHOW CREATE TABLE would lose characters of four bytes in defaults and ENUM members.
+        self.ddl(id, &format!("CREATE TABLE {target} LIKE {source}"))
+            .await?;
+        if constraints.is_empty() {
+            return Ok(());
+        }
+        // LIKE has left foreign keys out, and has given new names to checks.
+        let sql = format!(
+            "SELECT constraint_name FROM information_schema.table_constraints WHERE {} AND constraint_type = 'CHECK'",
+            is_named(target)
+        );
+        let drops = self
+            .column(&sql)
+            .await?
+            .into_iter()
+            .map(|it| format!("DROP CHECK {}", quoted(&it)));
+        let adds = constraints.iter().map(|it| format!("ADD {it}"));
+        for clauses in [joined(drops, ", "), joined(adds, ", ")] {
+            if !clauses.is_empty() {
+                self.ddl(id, &format!("ALTER TABLE {target} {clauses}"))
+                    .await?;
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,137 @@
+//! An order in the form that the steps use, and the flows that follow from it and from the server's tables.
+
+use vt_planner::{LexOptions, catalogue::TableChange};
+use vt_proto::{
+    wire::WorkflowOrder,
+    workflow::{Kind, Mark, Workflow},
+};
+
+use super::session::Session;
+use crate::error::{Error, Result};
+use crate::plan::{
+    alter,
+    flow::Flow,
+    places::{Places, Side},
+    shard::{self, Layout},
+    table::Name,
+};
+
+pub struct Job {
+    pub workflow: Workflow,
+    pub places: Places,
+    /// None: the keyspace is being sharded.
+    pub change: Option<TableChange>,
+    vschema: String,
+}
+
+/// Everything that is copied in the present direction.
+pub struct Plan {
+    pub flows: Vec<Flow>,
+    pub old_tables: Vec<String>,
+    /// The old ones and the lookup tables.
+    pub new_tables: Vec<String>,
+}
+
+impl Job {
+    pub fn of(order: &WorkflowOrder) -> Result<Self> {
+        let workflow: Workflow = vt_proto::convert::required("workflow", order.workflow.clone())
+            .map_err(|error| Error::Stop(format!("{error}: upgrade this agent")))?;
+        let change = match &workflow.kind {
+            Kind::AlterTable { statement, .. } => Some(
+                TableChange::parse(statement, &LexOptions::default())
+                    .ok_or_else(|| Error::Stop("the statement alters no table".to_owned()))?,
+            ),
+            Kind::ShardKeyspace { .. } => None,
+        };
+        if order.schemas.is_empty() {
+            return Err(Error::Stop(
+                "the keyspace has no shard on this replica set".to_owned(),
+            ));
+        }
+        Ok(Self {
+            places: Places::of(&workflow, &order.schemas),
+            workflow,
+            change,
+            vschema: order.vschema.clone(),
+        })
+    }
+
+    pub fn layout(&self, tables: &[String]) -> Result<Layout> {
+        let ranges = self.workflow.layout(true).map(|(ranges, _)| ranges);
+        Ok(Layout {
+            keyspace: self.workflow.keyspace.to_string(),
+            vschema: shard::compile(&self.vschema, tables).map_err(Error::Stop)?,
+            ranges: ranges.unwrap_or_default(),
+        })
+    }
+
+    /// Which tables are in use. The tables themselves say so, because one atomic statement moves them.
+    pub async fn side(&self, session: &mut Session) -> Result<Side> {
+        let (old, new) = (self.places.parked_old(), self.places.parked_new());
+        Ok(if !session.tables(&old[0]).await?.is_empty() {
+            Side::New
+        } else if self.places.is_sharding() && session.tables(&new[0]).await?.is_empty() {
+            Side::OldBesideShards
+        } else {
+            Side::Old
+        })
+    }
+
+    /// What readers of the binary log are told of a switch from this side.
+    pub fn mark(&self, side: Side) -> Mark {
+        match (&self.change, &self.places.old_homes[..]) {
+            (Some(change), [schema]) if side != Side::New => Mark::Alter {
+                schema: schema.clone(),
+                statement: change.statement(""),
+            },
+            _ => Mark::Switch,
+        }
+    }
+
+    /// Also sets the session's time zone for the copy.
+    pub async fn plan(&self, session: &mut Session, side: Side) -> Result<Plan> {
+        let (old, new) = (self.places.old_schemas(side), self.places.new_schemas(side));
+        let mut flows = Vec::new();
+        let Some(change) = &self.change else {
+            let old_tables = session.tables(&old[0]).await?;
+            let (layout, mut new_tables) = (self.layout(&old_tables)?, old_tables.clone());
+            for table in &old_tables {
+                let table = session.table(&Name::new(&old[0], table)).await?;
+                let flow = layout.forward(&table, &old[0], &new).map_err(Error::Stop)?;
+                new_tables.extend(flow.lookups.iter().map(|it| it.tables[0].table.clone()));
+                flows.push(if side == Side::New {
+                    shard::reversed(flow)
+                } else {
+                    flow
+                });
+            }
+            return Ok(Plan {
+                flows,
+                old_tables,
+                new_tables,
+            });
+        };
+        for (old, new) in old.iter().zip(&new) {
+            let (old, new) = (Name::new(old, &change.table), Name::new(new, &change.table));
+            let (before, after) = (session.table(&old).await?, session.table(&new).await?);
+            let alteration = alter::plan(change, &before, &after).map_err(Error::Stop)?;
+            if alteration.needs_local_time {
+                session
+                    .run("SET SESSION time_zone = @@GLOBAL.time_zone")
+                    .await?;
+            }
+            let (mut flow, source, target) = match side {
+                Side::New => (alteration.back, new, old),
+                _ => (alteration.forward, old, new),
+            };
+            (flow.sources, flow.targets) = (vec![source], vec![target]);
+            flows.push(flow);
+        }
+        let tables = vec![change.table.clone()];
+        Ok(Plan {
+            flows,
+            old_tables: tables.clone(),
+            new_tables: tables,
+        })
+    }
+}

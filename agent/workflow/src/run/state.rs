@@ -1,0 +1,148 @@
+//! The engine's own tables. They change in the same transactions as the copied rows and are replicated with them, so a
+//! new primary continues exactly where the old one stopped.
+
+use vt_proto::gtid::GtidSet;
+
+use super::session::{Session, number};
+use crate::error::{Error, Result};
+use crate::plan::{key::RowKey, places::Places, table::literal};
+
+pub const STATE: &str = "state";
+pub const PROGRESS: &str = "progress";
+
+#[derive(Clone, Debug, Default)]
+pub struct State {
+    /// The empty copies exist.
+    pub is_prepared: bool,
+    /// The transactions whose changes have been copied.
+    pub position: GtidSet,
+    /// The side after `switch_gtid`. A switch is noted here just after it has happened.
+    pub switched: bool,
+    pub switch_gtid: String,
+    pub diff: u32,
+    /// Tables are being dropped, so only `switched` tells which ones are in use.
+    pub is_cleaning: bool,
+}
+
+/// How far the first copy of a flow is.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Progress {
+    /// The rows up to this key have been copied.
+    pub last_key: Option<RowKey>,
+    pub is_done: bool,
+    pub rows: u64,
+}
+
+impl State {
+    pub async fn create(session: &mut Session, places: &Places) -> Result<Self> {
+        session
+            .create_schema(places.id, &places.control(), &places.old_homes[0])
+            .await?;
+        let state = "(id TINYINT PRIMARY KEY, writes BIGINT NOT NULL DEFAULT 0, prepared BOOL, position LONGBLOB, \
+            switched BOOL, switch_gtid BLOB, diff INT UNSIGNED, cleaning BOOL)";
+        let progress = "(flow INT PRIMARY KEY, last_key BLOB, done BOOL, copied_rows BIGINT)";
+        for (table, columns) in [(STATE, state), (PROGRESS, progress)] {
+            let table = places.own_table(table);
+            session
+                .ddl(
+                    places.id,
+                    &format!("CREATE TABLE IF NOT EXISTS {table} {columns} ENGINE = InnoDB"),
+                )
+                .await?;
+        }
+        session
+            .run(&format!(
+                "INSERT INTO {} (id) VALUES (1)",
+                places.own_table(STATE)
+            ))
+            .await?;
+        session.run("COMMIT").await?;
+        Ok(Self::default())
+    }
+
+    /// None: the workflow has created nothing else yet, or has removed it.
+    pub async fn read(session: &mut Session, places: &Places) -> Result<Option<Self>> {
+        let table = places.own_table(STATE);
+        if !session.exists(&table).await? {
+            return Ok(None);
+        }
+        let sql = format!(
+            "SELECT prepared, position, switched, switch_gtid, diff, cleaning FROM {table}"
+        );
+        let Some([prepared, position, switched, switch_gtid, diff, cleaning]) =
+            session.texts(&sql).await?.pop()
+        else {
+            return Ok(None);
+        };
+        let damaged = |_| Error::Stop(format!("the position in {table} is damaged"));
+        Ok(Some(Self {
+            is_prepared: prepared == "1",
+            position: position.parse().map_err(damaged)?,
+            switched: switched == "1",
+            switch_gtid,
+            diff: diff.parse().unwrap_or(0),
+            is_cleaning: cleaning == "1",
+        }))
+    }
+
+    /// Must be the first write of every transaction. It always changes the row, and by that change readers of the
+    /// binary log know the engine's transactions.
+    pub async fn write(&self, session: &mut Session, places: &Places) -> Result<()> {
+        let sql = format!(
+            "UPDATE {} SET writes = writes + 1, prepared = {}, position = '{}', switched = {}, switch_gtid = {}, diff = {}, cleaning = {}",
+            places.own_table(STATE),
+            self.is_prepared,
+            self.position,
+            self.switched,
+            literal(&self.switch_gtid),
+            self.diff,
+            self.is_cleaning
+        );
+        match session.run(&sql).await? {
+            1 => Ok(()),
+            _ => Err(Error::Stop(format!(
+                "the row of {} has been deleted",
+                places.own_table(STATE)
+            ))),
+        }
+    }
+
+    pub async fn commit(&self, session: &mut Session, places: &Places) -> Result<()> {
+        self.write(session, places).await?;
+        session.run("COMMIT").await.map(drop)
+    }
+}
+
+impl Progress {
+    pub async fn read(session: &mut Session, places: &Places, flows: usize) -> Result<Vec<Self>> {
+        let mut all = vec![Self::default(); flows];
+        let sql = format!(
+            "SELECT flow, last_key, done, copied_rows FROM {}",
+            places.own_table(PROGRESS)
+        );
+        for [flow, last_key, done, rows] in session.texts(&sql).await? {
+            if let Some(progress) = all.get_mut(number(&flow) as usize) {
+                *progress = Self {
+                    last_key: Some(last_key).filter(|it| !it.is_empty()),
+                    is_done: done == "1",
+                    rows: number(&rows),
+                };
+            }
+        }
+        Ok(all)
+    }
+
+    pub async fn write(&self, session: &mut Session, places: &Places, flow: usize) -> Result<()> {
+        let values = format!(
+            "last_key = {}, done = {}, copied_rows = {}",
+            literal(self.last_key.as_deref().unwrap_or_default()),
+            self.is_done,
+            self.rows
+        );
+        let table = places.own_table(PROGRESS);
+        let sql = format!(
+            "INSERT INTO {table} SET flow = {flow}, {values} ON DUPLICATE KEY UPDATE {values}"
+        );
+        session.run(&sql).await.map(drop)
+    }
+}

@@ -1,0 +1,234 @@
+//! The switch: locks all tables, copies the last changes, and exchanges originals and copies with one RENAME TABLE.
+//!
+//! That statement is the workflow's commit point. It is atomic and replicated, so after any crash or failover exactly one
+//! side is in use, and that side has every acknowledged write.
+
+use std::{
+    collections::BTreeSet,
+    pin::pin,
+    time::{Duration, Instant},
+};
+
+use tokio::time::{sleep, timeout};
+use vt_backup::Server;
+use vt_proto::workflow::Mark;
+
+use super::apply::saved_table;
+use super::copier::Copier;
+use super::session::{IS_APPLICATION, Session};
+use super::state::{PROGRESS, STATE};
+use crate::error::{Error, INTERRUPTED, LOCK_WAIT_TIMEOUT, Result};
+use crate::plan::{
+    places::Side,
+    shard::COUNTER_TABLE,
+    table::{Name, joined, literal},
+};
+
+/// Statements queue behind the lock while it waits, so it gives up sooner than `lock_wait_timeout` can.
+const LOCK_TIME_MAX: Duration = Duration::from_millis(400);
+/// For copying the last changes, before the lock and again under it.
+const CATCH_UP_TIME_MAX: Duration = Duration::from_millis(400);
+/// While routers hold new statements, open transactions get so long to end. The lock could deadlock with them.
+const GRACE: Duration = Duration::from_millis(300);
+const GRACE_POLL: Duration = Duration::from_millis(5);
+const BLOCKERS_NAMED_MAX: usize = 3;
+
+pub enum Outcome {
+    /// With the time for which the tables were locked.
+    Switched(Duration),
+    /// Nothing has changed.
+    Failed(String),
+}
+
+impl Copier {
+    /// After `Switched` this copier is of no more use, because the direction has changed.
+    pub async fn switch(&mut self, server: &Server, mark: &Mark, force: bool) -> Result<Outcome> {
+        let mut helper = Session::open(server).await?;
+        if !self.catch_up().await? {
+            return Ok(Outcome::Failed("the copy is too far behind".to_owned()));
+        }
+        let began = Instant::now();
+        while self.places.is_sharding()
+            && began.elapsed() < GRACE
+            && !self.blockers(&mut helper).await?.is_empty()
+        {
+            sleep(GRACE_POLL).await;
+        }
+        let counters = self.counter_table().await?;
+        let sql = self.lock_statement(counters.as_ref());
+        let locked_at = Instant::now();
+        if let Some(failure) = self.lock(&mut helper, &sql, force).await? {
+            return Ok(Outcome::Failed(failure));
+        }
+        let is_current = self.catch_up().await?;
+        if is_current {
+            // Without it, a restart after the switch would read rows of the old tables with the new definition.
+            self.state.position = self.changes.position();
+            self.state.write(&mut self.session, &self.places).await?;
+            self.carry_counters(counters.as_ref()).await?;
+            let rename =
+                self.places
+                    .switch(self.side, &self.plan.old_tables, &self.plan.new_tables);
+            self.session
+                .run(&format!("{}{rename}", mark.comment(self.places.id)))
+                .await?;
+        }
+        self.session.run("UNLOCK TABLES").await?;
+        if !is_current {
+            return Ok(Outcome::Failed(
+                "the last changes took too long to copy".to_owned(),
+            ));
+        }
+        let locked = locked_at.elapsed();
+        self.changes.switch = None;
+        self.record_switch(self.side != Side::New).await?;
+        Ok(Outcome::Switched(locked))
+    }
+
+    async fn catch_up(&mut self) -> Result<bool> {
+        let began = Instant::now();
+        while !self.step(false).await? {
+            if began.elapsed() > CATCH_UP_TIME_MAX {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
+    fn tables(&self, are_new: bool) -> Vec<Name> {
+        let (schemas, tables) = match are_new {
+            true => (self.places.new_schemas(self.side), &self.plan.new_tables),
+            false => (self.places.old_schemas(self.side), &self.plan.old_tables),
+        };
+        let all = schemas
+            .iter()
+            .flat_map(|schema| tables.iter().map(|it| Name::new(schema, it)));
+        all.collect()
+    }
+
+    fn lock_statement(&self, counters: Option<&Name>) -> String {
+        let own = [STATE, PROGRESS].map(|it| self.places.own_table(it));
+        let flows = self
+            .plan
+            .flows
+            .iter()
+            .enumerate()
+            .filter(|(_, it)| !it.extra().is_empty());
+        let saved = flows.map(|(number, _)| saved_table(&self.places, number));
+        let all = [self.tables(false), self.tables(true)]
+            .into_iter()
+            .flatten();
+        let all = all.chain(own).chain(saved).chain(counters.cloned());
+        format!("LOCK TABLES {} WRITE", joined(all, " WRITE, "))
+    }
+
+    /// Returns why the tables could not be locked.
+    async fn lock(
+        &mut self,
+        helper: &mut Session,
+        sql: &str,
+        force: bool,
+    ) -> Result<Option<String>> {
+        let (id, query) = (self.session.connection.number, self.blockers_query());
+        let mut locking = pin!(self.session.run(sql));
+        let mut outcome = timeout(LOCK_TIME_MAX, &mut locking).await;
+        let mut blockers = Vec::new();
+        if outcome.is_err() {
+            blockers = helper.texts::<3>(&query).await?;
+        }
+        if force && !blockers.is_empty() {
+            for [connection, user, _] in &blockers {
+                tracing::warn!(
+                    connection,
+                    user,
+                    "killing a session that blocks a forced switch"
+                );
+                // It may have ended by itself.
+                let _ = helper.run(&format!("KILL {connection}")).await;
+            }
+            outcome = timeout(LOCK_TIME_MAX, &mut locking).await;
+        }
+        let outcome = match outcome {
+            Ok(outcome) => outcome,
+            Err(_) => {
+                helper.run(&format!("KILL QUERY {id}")).await?;
+                locking.await
+            }
+        };
+        match outcome {
+            Err(Error::Server {
+                code: INTERRUPTED | LOCK_WAIT_TIMEOUT,
+                ..
+            }) => Ok(Some(blocked_by(&blockers))),
+            other => other.map(|_| None),
+        }
+    }
+
+    /// The sessions of applications that have one of the tables open: id, user, and seconds in their present state.
+    fn blockers_query(&self) -> String {
+        let tables = self.tables(self.side == Side::New);
+        let list = |names: BTreeSet<&String>| joined(names.into_iter().map(|it| literal(it)), ", ");
+        format!(
+            "SELECT DISTINCT processlist_id, processlist_user, processlist_time FROM performance_schema.metadata_locks \
+             JOIN performance_schema.threads ON thread_id = owner_thread_id \
+             WHERE object_type = 'TABLE' AND lock_status = 'GRANTED' AND object_schema IN ({}) AND object_name IN ({}) \
+             AND processlist_user {IS_APPLICATION} AND COALESCE(processlist_state, '') NOT REGEXP 'semi-sync|handler commit|metadata lock' \
+             ORDER BY 3 DESC",
+            list(tables.iter().map(|it| &it.schema).collect()),
+            list(tables.iter().map(|it| &it.table).collect())
+        )
+    }
+
+    async fn blockers(&self, helper: &mut Session) -> Result<Vec<[String; 3]>> {
+        helper.texts(&self.blockers_query()).await
+    }
+
+    /// The routers' counters from an earlier time on the shards, if the switch leads there again.
+    async fn counter_table(&mut self) -> Result<Option<Name>> {
+        let is_return = self.places.is_sharding() && self.side == Side::Old;
+        let Some(last) = self.places.new_homes.last().filter(|_| is_return) else {
+            return Ok(None);
+        };
+        let table = Name::new(last, COUNTER_TABLE);
+        Ok(self.session.exists(&table).await?.then_some(table))
+    }
+
+    /// Raises AUTO_INCREMENT in the copies, so that the ids of deleted rows are not given again. Commits.
+    async fn carry_counters(&mut self, counters: Option<&Name>) -> Result<()> {
+        let mut raises = Vec::new();
+        for flow in &self.plan.flows {
+            if !flow.copied().iter().any(|(_, target)| target.is_numbered) {
+                continue;
+            }
+            let next = self.session.next_id(&flow.sources).await?;
+            if let Some(counters) = counters {
+                let name = vt_planner::value::string("binary", flow.table.as_bytes());
+                self.session.run(&format!("UPDATE {counters} SET next_id = {next} WHERE name = {name} AND next_id < {next}")).await?;
+            }
+            if next > self.session.next_id(&flow.targets).await? {
+                raises.push(format!(
+                    "ALTER TABLE {} AUTO_INCREMENT = {next}",
+                    flow.targets[0]
+                ));
+            }
+        }
+        self.session.run("COMMIT").await?;
+        for sql in raises {
+            self.session.ddl(self.places.id, &sql).await?;
+        }
+        Ok(())
+    }
+}
+
+fn blocked_by(blockers: &[[String; 3]]) -> String {
+    if blockers.is_empty() {
+        return "the tables could not be locked in time; a backup or a prepared XA transaction may hold them".to_owned();
+    }
+    let named = blockers.iter().take(BLOCKERS_NAMED_MAX);
+    let named =
+        named.map(|[id, user, seconds]| format!("connection {id} of user {user} ({seconds} s)"));
+    format!(
+        "the tables are in use by {}; --force kills such sessions",
+        joined(named, ", ")
+    )
+}

@@ -1,0 +1,366 @@
+//! Requests that start and steer workflows, and the refusals that keep other requests out of their way.
+
+use vt_planner::{
+    LexOptions,
+    catalogue::{TableChange, changed_tables},
+    vschema::{Finding, Keyspace},
+};
+use vt_proto::{
+    audit::EventKind,
+    ids::{KeyspaceName, SCHEMA_LENGTH_MAX},
+    topology::SchemaChangeStatus,
+    wire::WorkflowAction as Action,
+    workflow::{Kind, Pace, Phase, Workflow},
+};
+
+use super::{command, known_keyspace, list, missing, refuse, vschema::new_errors, whole};
+use crate::{
+    event::Now,
+    health::Health,
+    log::{
+        command::{Change, Command, RecordKey, RecordValue},
+        refusal::Refusal,
+        state::State,
+        vschema,
+    },
+    schema::unproven,
+    workflow::{self, Situation},
+};
+
+/// Each takes a process, two connections and a reader of the binary log on its primaries.
+const RUNNING_MAX: usize = 16;
+/// Every shard gets every table, and a switch back renames them all while writes wait.
+const SHARDS_MAX: u16 = 256;
+
+/// An operator's request about a workflow.
+#[derive(Clone, Debug)]
+pub struct Request {
+    pub name: String,
+    pub action: Action,
+    pub force: bool,
+    pub pace: Pace,
+}
+
+/// The workflow that a request would start, if the records allow it. Its tables are checked by the primaries.
+pub fn draft(
+    state: &State,
+    keyspace: &KeyspaceName,
+    mut kind: Kind,
+    now: Now,
+) -> Result<Workflow, Refusal> {
+    known_keyspace(state, keyspace)?;
+    match &mut kind {
+        Kind::AlterTable { table, statement } => {
+            let change = TableChange::parse(statement, &LexOptions::default());
+            let is_own =
+                |it: &TableChange| it.schema.as_ref().is_none_or(|it| it == keyspace.as_str());
+            let Some(change) = change.filter(is_own) else {
+                return refuse(format!(
+                    "the statement is not one ALTER TABLE, CREATE INDEX or DROP INDEX for a table of {keyspace}"
+                ));
+            };
+            vt_planner::check_change([statement.as_str()], keyspace.as_str())
+                .map_err(|error| Refusal::invalid(error.to_string()))?;
+            *table = change.table;
+        }
+        Kind::ShardKeyspace { vschema_before, .. } => {
+            let parts = vschema::parts(state, keyspace);
+            *vschema_before = parts
+                .map(|(table, spec)| (table.to_owned(), spec.to_owned()))
+                .collect();
+        }
+    }
+    let id = state.workflows.keys().next_back().map_or(1, |id| id + 1);
+    let workflow = Workflow::new(id, keyspace.clone(), kind, now.unix_ms);
+    check_layout(state, &workflow)?;
+    Ok(workflow)
+}
+
+fn check_layout(state: &State, workflow: &Workflow) -> Result<(), Refusal> {
+    let (keyspace, Some((ranges, parts))) = (&workflow.keyspace, workflow.layout(true)) else {
+        return Ok(());
+    };
+    if state.shards_in(keyspace).nth(1).is_some() || vschema::document(state, keyspace).is_some() {
+        return refuse(format!("keyspace {keyspace} is sharded already"));
+    }
+    if !(2..=SHARDS_MAX.into()).contains(&ranges.len()) {
+        return refuse(format!(
+            "a running keyspace can be divided into 2 to {SHARDS_MAX} shards"
+        ));
+    }
+    if ranges
+        .iter()
+        .any(|it| it.schema_name(keyspace).len() > SCHEMA_LENGTH_MAX)
+    {
+        return refuse(format!(
+            "the name {keyspace} is too long for the schemas of shards"
+        ));
+    }
+    let text = vschema::join(
+        parts
+            .iter()
+            .map(|(table, spec)| (table.as_str(), spec.as_str())),
+    );
+    let invalid = |findings: Vec<Finding>| {
+        Refusal::invalid(format!(
+            "the vschema is invalid: {}",
+            list(findings.iter().take(5))
+        ))
+    };
+    let document = Keyspace::parse(&text).map_err(invalid)?.document;
+    if !document.sharded || parts.iter().any(|(table, _)| table == vschema::RULES) {
+        return refuse(
+            "the vschema must say \"sharded\": true, and have no routing rules".to_owned(),
+        );
+    }
+    let before = vschema::of_cluster(state);
+    let mut after = before.clone();
+    after.keyspaces.insert(keyspace.to_string(), document);
+    let errors = new_errors(&before, &after);
+    if !errors.is_empty() {
+        return Err(invalid(errors));
+    }
+    // The switch has to fit into one commit.
+    let switched = Workflow {
+        switched: true,
+        ..workflow.clone()
+    };
+    let mut changes = workflow::changes(state, switched);
+    changes.push(Change::delete(Default::default(), RecordKey::Workflow(0)));
+    whole(Command::new(String::new(), changes, Vec::new())).map(drop)
+}
+
+/// Refuses a workflow that must not run now.
+pub fn check_start(state: &State, health: &Health, new: &Workflow) -> Result<(), Refusal> {
+    let keyspace = &new.keyspace;
+    let is_in_the_way = |it: &&Workflow| match (it.table(), new.table()) {
+        // The new change completes one that has switched.
+        (Some(one), Some(other)) => one == other && !(it.switched && it.phase != Phase::Switching),
+        _ => true,
+    };
+    if let Some(other) = workflow::unfinished(state, keyspace).find(is_in_the_way) {
+        return Err(busy(&other.name()));
+    }
+    if state
+        .workflows
+        .values()
+        .filter(|it| !it.value.is_finished())
+        .count()
+        >= RUNNING_MAX
+    {
+        return refuse(format!(
+            "{RUNNING_MAX} workflows are running: complete or cancel one first; see `vtctl workflow list`"
+        ));
+    }
+    let mut changes = state.schema_changes.values().map(|it| &it.value);
+    if changes.any(|it| it.keyspace == *keyspace && it.status == SchemaChangeStatus::Pending) {
+        return refuse(format!(
+            "a schema change of {keyspace} is running: wait for it"
+        ));
+    }
+    if let Some(reason) = unproven(state, health, keyspace) {
+        return refuse(reason);
+    }
+    let sets = workflow::sets(state, new);
+    let mut tablets = sets
+        .iter()
+        .flat_map(|it| state.tablets_of(it))
+        .map(|it| &it.value.alias);
+    match tablets.find(|it| {
+        health
+            .get(it)
+            .is_some_and(|it| it.report.workflows.is_none())
+    }) {
+        Some(alias) => refuse(format!(
+            "the agent of {alias} is too old for workflows: upgrade it"
+        )),
+        None => Ok(()),
+    }
+}
+
+fn busy(name: &str) -> Refusal {
+    Refusal::invalid(format!(
+        "workflow {name} is under way: complete or cancel it first; see `vtctl workflow show {name}`"
+    ))
+}
+
+pub fn start(
+    state: &State,
+    health: &Health,
+    new: Workflow,
+    request_id: &str,
+    now: Now,
+) -> Result<Command, Refusal> {
+    check_start(state, health, &new)?;
+    let event = workflow::event(&new, now, EventKind::WorkflowStarted, "was started");
+    let is_superseded = |it: &&Workflow| it.table() == new.table() && it.phase == Phase::Running;
+    let superseded = workflow::unfinished(state, &new.keyspace)
+        .filter(is_superseded)
+        .map(|it| {
+            let completed = Workflow {
+                phase: Phase::Cleaning,
+                order: it.order + 1,
+                ..it.clone()
+            };
+            Change::put(
+                state.revision_of(&RecordKey::Workflow(it.id)),
+                RecordValue::Workflow(completed),
+            )
+        });
+    let mut changes = Vec::from_iter(superseded);
+    changes.extend(workflow::changes(state, new));
+    whole(command(request_id, changes, event))
+}
+
+pub fn known<'a>(state: &'a State, name: &str) -> Result<&'a Workflow, Refusal> {
+    match workflow::find(state, name) {
+        Some(workflow) => Ok(workflow),
+        None => missing(format!(
+            "there is no workflow {name}: see `vtctl workflow list`"
+        )),
+    }
+}
+
+pub fn change(
+    state: &State,
+    health: &Health,
+    request: &Request,
+    request_id: &str,
+    now: Now,
+) -> Result<Command, Refusal> {
+    let workflow = known(state, &request.name)?;
+    let situation = Situation {
+        state,
+        health,
+        now,
+        workflow,
+    };
+    let name = workflow.name();
+    if workflow.phase != Phase::Running {
+        let state = workflow::view(situation).state;
+        return refuse(format!("workflow {name} is {state}"));
+    }
+    let (mut next, what) = changed(situation, request)
+        .map_err(|why| Refusal::invalid(format!("workflow {name} {why}")))?;
+    (next.order, next.changed_ms) = (next.order + 1, now.unix_ms);
+    let event = workflow::event(&next, now, EventKind::WorkflowChanged, what);
+    Ok(command(request_id, workflow::changes(state, next), event))
+}
+
+fn changed(
+    situation: Situation<'_>,
+    request: &Request,
+) -> Result<(Workflow, &'static str), String> {
+    let mut next = situation.workflow.clone();
+    let reports = situation.reports();
+    let is_split = reports
+        .iter()
+        .flatten()
+        .any(|it| it.switched == Some(!next.switched));
+    let what = match request.action {
+        Action::Switch | Action::Back | Action::Diff if let Some(error) = &next.error => {
+            return Err(format!("has stopped: {error}"));
+        }
+        Action::Switch | Action::Back => {
+            let is_there = next.switched == (request.action == Action::Switch);
+            if is_there && !is_split {
+                return Err(if next.switched {
+                    "has switched already"
+                } else {
+                    "has not switched"
+                }
+                .to_owned());
+            }
+            // Where only some replica sets have switched, either direction is open.
+            next.switched ^= is_there;
+            (next.switch_wanted, next.force, next.failed_switches) = (true, request.force, 0);
+            next.switch_failure.clear();
+            "will switch when it is ready"
+        }
+        Action::Postpone => {
+            next.switch_wanted = false;
+            "will not switch until it is told to"
+        }
+        Action::Complete if !next.switched => {
+            return Err("has not switched: switch it first, or cancel it".to_owned());
+        }
+        Action::Cancel if next.switched => {
+            return Err("has switched: switch back first, or complete it".to_owned());
+        }
+        Action::Complete | Action::Cancel => {
+            // One primary refuses to drop what it uses. Of several, the others would have dropped theirs by then.
+            let is_known = reports.is_some_and(|all| all.iter().all(|it| it.switched.is_some()));
+            if workflow::sets(situation.state, &next).len() > 1 && (is_split || !is_known) {
+                return Err("may have switched on some replica sets only: see that all primaries report, and try again".to_owned());
+            }
+            (next.phase, next.switch_wanted) = (Phase::Cleaning, false);
+            "will drop the tables that are not in use"
+        }
+        Action::Diff => {
+            next.diff += 1;
+            "will compare its tables"
+        }
+        Action::Resume => {
+            next.error.take().ok_or("has not stopped")?;
+            "was resumed"
+        }
+        Action::Pace => {
+            next.pace = request.pace;
+            "has a new pace"
+        }
+        Action::Unspecified => return Err("got a request without an action".to_owned()),
+    };
+    Ok((next, what))
+}
+
+pub fn set_online_ddl(
+    state: &State,
+    keyspace: &KeyspaceName,
+    online: bool,
+    request_id: &str,
+    now: Now,
+) -> Result<Command, Refusal> {
+    let record = known_keyspace(state, keyspace)?;
+    let mut value = record.value.clone();
+    value.online_ddl = online;
+    let message = format!(
+        "ALTER TABLE in keyspace {keyspace} now runs {}",
+        if online { "online" } else { "directly" }
+    );
+    let event = super::event(
+        now,
+        EventKind::WorkflowChanged,
+        &RecordKey::Keyspace(keyspace.clone()),
+        message,
+    );
+    Ok(command(
+        request_id,
+        vec![Change::put(record.revision, RecordValue::Keyspace(value))],
+        event,
+    ))
+}
+
+/// Refuses DDL that would make a workflow's copy useless.
+pub(super) fn check_ddl(
+    state: &State,
+    keyspace: &KeyspaceName,
+    statements: &[String],
+) -> Result<(), Refusal> {
+    for route in workflow::routes(state, keyspace) {
+        let changed = statements
+            .iter()
+            .map(|it| changed_tables(it.as_bytes(), &LexOptions::default()));
+        if route.table.is_empty() || changed.flatten().any(|(_, table)| table == route.table) {
+            return Err(busy(&route.name));
+        }
+    }
+    Ok(())
+}
+
+/// Refuses a change of a keyspace that is being sharded, or with `any` of one that has any workflow.
+pub(super) fn check_idle(state: &State, keyspace: &KeyspaceName, any: bool) -> Result<(), Refusal> {
+    match workflow::unfinished(state, keyspace).find(|it| any || it.table().is_none()) {
+        Some(workflow) => Err(busy(&workflow.name())),
+        None => Ok(()),
+    }
+}

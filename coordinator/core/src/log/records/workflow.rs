@@ -1,0 +1,36 @@
+//! The record of a workflow. Its keyspace must exist as long as it does.
+
+use vt_proto::{convert::ConvertError, wire, workflow::Workflow};
+
+use super::{Concerns, Record, RecordKey};
+use crate::log::format;
+
+impl Record for Workflow {
+    type Key = u64;
+    type Wire = wire::Workflow;
+    type WireKey = u64;
+    const NOUN: &'static str = "workflow";
+    const FORMAT: u32 = format::WORKFLOWS;
+    const WRITTEN_BY: Option<&'static str> = Some("`vtctl workflow`");
+
+    /// It may concern several replica sets. Each of its changes also writes a shard of each.
+    fn concerns(&self) -> Concerns<'_> {
+        Concerns::NoSet
+    }
+
+    fn key_to_wire(id: u64) -> u64 {
+        id
+    }
+
+    fn key_from_wire(id: u64) -> Result<u64, ConvertError> {
+        Ok(id)
+    }
+
+    fn needs(&self, _created: bool, _format: u32) -> Vec<RecordKey> {
+        vec![RecordKey::Keyspace(self.keyspace.clone())]
+    }
+
+    fn holds(&self, format: u32) -> Vec<RecordKey> {
+        self.needs(false, format)
+    }
+}

@@ -1,0 +1,280 @@
+//! The record of a workflow follows its primary, and routing follows the record.
+
+use vt_proto::{
+    backups::DAY_MS,
+    ids::KeyspaceName,
+    wire::{WorkflowAction as Action, WorkflowReport, WorkflowReports, WorkflowStep as Step},
+    workflow::{Kind, Pace, Phase, Workflow},
+};
+
+use super::{Stage, alias, gtids};
+use crate::{
+    intent::{self, workflows},
+    log::{format, refusal::Refusal, vschema::BESIDES},
+    workflow::layout_at,
+};
+
+fn shop() -> KeyspaceName {
+    "shop".parse().unwrap()
+}
+
+fn sharding() -> Kind {
+    Kind::ShardKeyspace {
+        shards: 4,
+        vschema: vec![(BESIDES.to_owned(), r#"{"sharded":true}"#.to_owned())],
+        vschema_before: Vec::new(),
+    }
+}
+
+fn altering() -> Kind {
+    Kind::AlterTable {
+        table: String::new(),
+        statement: "ALTER TABLE t FORCE".to_owned(),
+    }
+}
+
+impl Stage {
+    /// The keyspace `shop` with a shard on each of so many replica sets, whose agents can run workflows.
+    fn with_shop(sets: u32) -> Self {
+        let mut stage = Stage::empty(format::NEWEST).with_stable(sets);
+        let (state, names) = (
+            stage.core.state(),
+            Vec::from_iter((0..sets).map(super::set_name)),
+        );
+        let created = match sets {
+            1 => intent::create_keyspace(state, &shop(), None, "shop", stage.now),
+            _ => intent::create_sharded_keyspace(state, &shop(), sets, &names, "shop", stage.now),
+        };
+        stage.submit(created.unwrap()).unwrap();
+        for index in 0..3 * sets {
+            stage.report(index).workflows = Some(Box::default());
+        }
+        stage.everybody_reports();
+        stage
+    }
+
+    fn start_workflow(&mut self, kind: Kind) -> Result<(), Refusal> {
+        let (state, id) = (self.core.state(), format!("start-{}", self.index));
+        let workflow = workflows::draft(state, &shop(), kind, self.now)?;
+        self.submit(workflows::start(
+            state,
+            self.core.health(),
+            workflow,
+            &id,
+            self.now,
+        )?)
+        .map(drop)
+    }
+
+    fn workflow(&self) -> &Workflow {
+        &self
+            .core
+            .state()
+            .workflows
+            .values()
+            .next_back()
+            .unwrap()
+            .value
+    }
+
+    fn act(&mut self, action: Action) -> Result<(), Refusal> {
+        let request = workflows::Request {
+            name: self.workflow().name(),
+            action,
+            force: false,
+            pace: Pace::Normal,
+        };
+        let id = format!("act-{}", self.index);
+        self.submit(workflows::change(
+            self.core.state(),
+            self.core.health(),
+            &request,
+            &id,
+            self.now,
+        )?)
+        .map(drop)
+    }
+
+    /// The primary of a replica set reports a complete copy under the newest order, with this change.
+    fn engine(&mut self, set: u32, switched: bool, change: impl FnOnce(&mut WorkflowReport)) {
+        let mut report = WorkflowReport {
+            id: self.workflow().id,
+            order: self.workflow().order,
+            step: Step::Following.into(),
+            switched: Some(switched),
+            switch_gtid: gtids(&format!("A:{}", 10 * (self.workflow().switches.len() + 1)))
+                .to_string(),
+            diff: 1,
+            ..WorkflowReport::default()
+        };
+        change(&mut report);
+        self.report(3 * set).workflows = Some(Box::new(WorkflowReports {
+            reports: vec![report],
+        }));
+        self.reports(3 * set);
+    }
+
+    /// The number of shards that routers know, and whether they hold statements.
+    fn routed(&self) -> (usize, bool) {
+        let published = self.core.publisher.last().unwrap();
+        assert_eq!(published.keyspaces, self.scratch_routes().keyspaces);
+        let keyspace = published.keyspace("shop").unwrap();
+        assert_eq!(keyspace.vschema.is_some(), keyspace.shards.len() > 1);
+        (keyspace.shards.len(), keyspace.is_held())
+    }
+
+    fn switching(kind: Kind) -> Self {
+        let mut stage = Stage::with_shop(1);
+        stage.start_workflow(kind).unwrap();
+        stage.act(Action::Switch).unwrap();
+        stage.engine(0, false, |_| ());
+        assert_eq!(stage.workflow().phase, Phase::Switching);
+        stage
+    }
+}
+
+#[test]
+fn routing_changes_only_when_the_primary_has_switched() {
+    let mut stage = Stage::switching(sharding());
+    assert_eq!(stage.routed(), (1, true));
+    assert!(stage.core.desired(&alias(0)).unwrap().workflows.is_some());
+    assert!(stage.core.desired(&alias(1)).unwrap().workflows.is_none());
+    stage.engine(0, true, |it| it.order -= 1);
+    assert_eq!(stage.routed(), (1, true));
+    stage.engine(0, true, |_| ());
+    assert_eq!(stage.routed(), (4, false));
+    assert!(stage.act(Action::Cancel).is_err());
+    stage.act(Action::Back).unwrap();
+    stage.engine(0, true, |_| ());
+    assert_eq!(stage.routed(), (4, true));
+    stage.engine(0, false, |_| ());
+    assert_eq!(stage.routed(), (1, false));
+    let shards_at =
+        |set: &str| layout_at(stage.core.state(), &shop(), &gtids(set)).map(|it| it.1.len());
+    assert_eq!(
+        ["A:1-9", "A:1-10", "A:1-19", "A:1-20"].map(shards_at),
+        [None, Some(4), Some(4), None]
+    );
+}
+
+#[test]
+fn a_switch_waits_for_the_copy_and_the_replicas() {
+    let obstacles: [fn(&mut WorkflowReport); 4] = [
+        |it| it.set_step(Step::Comparing),
+        |it| it.diff = 0,
+        |it| it.lag_ms = 10_000,
+        |it| it.waits_for = "rights".to_owned(),
+    ];
+    let mut stage = Stage::with_shop(1);
+    stage.start_workflow(sharding()).unwrap();
+    stage.act(Action::Switch).unwrap();
+    for obstacle in obstacles {
+        stage.engine(0, false, obstacle);
+        assert_eq!(stage.routed(), (1, false));
+    }
+    stage.replication(1).lag_ms = Some(5_000);
+    stage.reports(1);
+    stage.engine(0, false, |_| ());
+    assert_eq!(stage.routed(), (1, false));
+}
+
+#[test]
+fn a_failed_switch_releases_routers_and_is_tried_again_later() {
+    let mut stage = Stage::switching(sharding());
+    stage.engine(0, false, |it| it.switch_failure = "locked".to_owned());
+    stage.engine(0, false, |_| ());
+    assert_eq!(stage.routed(), (1, false));
+    stage.now.unix_ms += 1_000;
+    stage.engine(0, false, |_| ());
+    assert_eq!(stage.routed(), (1, true));
+}
+
+#[test]
+fn a_switch_that_was_given_up_and_cancelled_is_still_followed() {
+    let mut stage = Stage::switching(sharding());
+    stage.pass(4_000, &[0]);
+    assert_eq!(stage.routed(), (1, false));
+    stage.act(Action::Cancel).unwrap();
+    stage.engine(0, true, |_| ());
+    assert_eq!(
+        (stage.routed(), stage.workflow().phase),
+        ((4, false), Phase::Running)
+    );
+}
+
+#[test]
+fn a_schema_change_that_is_half_switched_cannot_be_cancelled_and_goes_on() {
+    let mut stage = Stage::with_shop(2);
+    stage.start_workflow(altering()).unwrap();
+    stage.act(Action::Switch).unwrap();
+    (0..2).for_each(|set| stage.engine(set, false, |_| ()));
+    stage.engine(0, true, |_| ());
+    stage.engine(1, false, |it| it.switch_failure = "locked".to_owned());
+    stage.act(Action::Postpone).unwrap();
+    assert!(stage.act(Action::Cancel).is_err());
+    (0..2).for_each(|set| stage.engine(set, set == 0, |_| ()));
+    assert!(stage.act(Action::Cancel).is_err());
+    stage.now.unix_ms += 1_000;
+    stage.everybody_reports();
+    (0..2).for_each(|set| stage.engine(set, true, |_| ()));
+    assert!(stage.workflow().switched);
+}
+
+#[test]
+fn the_way_back_of_a_schema_change_ends_after_a_day() {
+    let mut stage = Stage::switching(altering());
+    let ddl = |stage: &Stage, sql: &str| {
+        intent::apply_schema(
+            stage.core.state(),
+            stage.core.health(),
+            &shop(),
+            vec![sql.to_owned()],
+            "ddl",
+            stage.now,
+        )
+        .is_ok()
+    };
+    assert!(!ddl(&stage, "DROP TABLE t") && ddl(&stage, "DROP TABLE u"));
+    assert!(stage.start_workflow(altering()).is_err() && stage.start_workflow(sharding()).is_err());
+    stage.engine(0, true, |_| ());
+    assert!(ddl(&stage, "DROP TABLE t"));
+    for (passed_ms, phase) in [(DAY_MS - 1, Phase::Running), (1, Phase::Cleaning)] {
+        stage.now.unix_ms += passed_ms;
+        stage.engine(0, true, |_| ());
+        assert_eq!(stage.workflow().phase, phase);
+    }
+    stage.engine(0, true, |it| it.set_step(Step::Cleaned));
+    assert!(
+        stage.workflow().is_finished()
+            && stage.core.desired(&alias(0)).unwrap().workflows.is_none()
+    );
+}
+
+#[test]
+fn an_old_agent_or_a_full_disk_stops_a_workflow() {
+    let mut stage = Stage::with_shop(1);
+    stage.report(2).workflows = None;
+    stage.reports(2);
+    assert!(
+        stage
+            .start_workflow(sharding())
+            .unwrap_err()
+            .to_string()
+            .contains("too old")
+    );
+    stage.report(2).workflows = Some(Box::default());
+    stage.report(2).disk_free_bytes = Some(1 << 30);
+    stage.reports(2);
+    stage.start_workflow(sharding()).unwrap();
+    stage.engine(0, false, |it| {
+        (it.step, it.rows_total, it.bytes_total) = (Step::Copying.into(), 9, 1 << 30)
+    });
+    assert!(
+        stage
+            .workflow()
+            .error
+            .as_ref()
+            .unwrap()
+            .contains("zone1-102 has 1")
+    );
+}

@@ -1,0 +1,78 @@
+//! A workflow as operators see it: one word for its state, its progress over all replica sets, and what it waits for.
+
+use vt_proto::{
+    wire::{WorkflowReport, WorkflowStep as Step, WorkflowView},
+    workflow::{Phase, Workflow},
+};
+
+use super::Situation;
+use crate::log::state::State;
+
+/// The newest workflow of this name, or else the one with this id.
+pub fn find<'a>(state: &'a State, name: &str) -> Option<&'a Workflow> {
+    let mut all = state.workflows.values().map(|it| &it.value);
+    let by_id = || {
+        Some(
+            &state
+                .workflows
+                .get(&name.trim_start_matches('#').parse().ok()?)?
+                .value,
+        )
+    };
+    all.rfind(|it| it.name() == name).or_else(by_id)
+}
+
+fn sum(reports: &[&WorkflowReport]) -> WorkflowReport {
+    let total = |of: fn(&WorkflowReport) -> u64| reports.iter().map(|it| of(it)).sum();
+    let largest =
+        |of: fn(&WorkflowReport) -> u64| reports.iter().map(|it| of(it)).max().unwrap_or(0);
+    let first = |of: fn(&WorkflowReport) -> &String| {
+        let mut texts = reports.iter().map(|it| of(it));
+        texts.find(|it| !it.is_empty()).cloned().unwrap_or_default()
+    };
+    WorkflowReport {
+        step: reports.iter().map(|it| it.step).min().unwrap_or_default(),
+        error: first(|it| &it.error),
+        waits_for: first(|it| &it.waits_for),
+        rows_done: total(|it| it.rows_done),
+        rows_total: total(|it| it.rows_total),
+        bytes_total: total(|it| it.bytes_total),
+        remaining_ms: reports.iter().filter_map(|it| it.remaining_ms).max(),
+        lag_ms: largest(|it| it.lag_ms),
+        diff: reports.iter().map(|it| it.diff).min().unwrap_or(0),
+        locked_ms: largest(|it| it.locked_ms),
+        ..WorkflowReport::default()
+    }
+}
+
+pub fn view(situation: Situation<'_>) -> WorkflowView {
+    let workflow = situation.workflow;
+    let reports = situation.reports().unwrap_or_default();
+    let mut progress = sum(&reports);
+    let is_copied = !reports.is_empty() && situation.is_copied(&reports);
+    if is_copied && workflow.phase == Phase::Running {
+        progress.waits_for = situation.obstacle(&reports).unwrap_or_default();
+    } else if reports.is_empty() && !workflow.is_finished() {
+        progress.waits_for = "a primary has not reported yet".to_owned();
+    }
+    let state = match (workflow.phase, workflow.switched) {
+        (Phase::Finished, true) => "completed",
+        (Phase::Finished, false) => "cancelled",
+        (Phase::Cleaning, true) => "completing",
+        (Phase::Cleaning, false) => "cancelling",
+        (Phase::Switching, _) => "switching",
+        _ if workflow.error.is_some() => "stopped",
+        _ if progress.step() == Step::Comparing => "comparing",
+        (_, true) => "switched",
+        _ if progress.step() == Step::Copying => "copying",
+        _ if progress.step() == Step::Preparing => "preparing",
+        _ if is_copied && progress.waits_for.is_empty() => "ready",
+        _ => "catching up",
+    };
+    WorkflowView {
+        name: workflow.name(),
+        workflow: Some(workflow.clone().into()),
+        state: state.to_owned(),
+        progress: Some(progress),
+    }
+}

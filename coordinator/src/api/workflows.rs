@@ -1,0 +1,397 @@
+//! The operator's API for workflows. The core checks requests against the records; primaries check them against the
+//! tables.
+
+use std::sync::Arc;
+
+use tonic::{Request, Response, Status};
+use vt_coordinator_core::{
+    Core,
+    intent::{
+        self,
+        workflows::{self as intents, check_start, draft},
+    },
+    log::{command::RecordKey, refusal::Refusal},
+    workflow::{self, Situation},
+};
+use vt_proto::{
+    convert::parse,
+    ids::{KeyspaceName, ReplicaSetName, TabletAlias},
+    wire::{
+        self, SchemaChangeMethod as Method, WorkflowAction as Action,
+        WorkflowCheckResult as Checked, lost_request::What, start_workflow_request,
+        workflows_server,
+    },
+    workflow::{Kind, Workflow},
+};
+
+use super::{
+    caller,
+    definitions::{self, Change},
+    error,
+    lost::ask,
+    require_leader,
+    routers::Routers,
+    streams::Streams,
+    write::write,
+};
+use crate::node::{Handle, NodeStatus};
+
+/// The leader's own decisions write the same records.
+const CONFLICTS_MAX: usize = 8;
+
+type Answer<T> = Result<Response<T>, Status>;
+
+#[derive(Clone)]
+pub struct Workflows {
+    node: Handle,
+    streams: Arc<Streams>,
+    routers: Arc<Routers>,
+}
+
+/// A check for the primary of one replica set.
+struct Question {
+    set: ReplicaSetName,
+    primary: TabletAlias,
+    /// None: its agent is too old.
+    order: Option<wire::WorkflowOrder>,
+}
+
+fn keyspace_name(text: &str) -> Result<KeyspaceName, Status> {
+    parse("keyspace", text).map_err(|error| error::of_conversion(&error))
+}
+
+fn questions(core: &Core, workflow: &Workflow) -> Result<Vec<Question>, Refusal> {
+    let state = core.state();
+    let question = |set: ReplicaSetName| {
+        let primary = intent::holder(state, &set)?;
+        let is_old = core
+            .health()
+            .get(&primary)
+            .is_some_and(|it| it.report.workflows.is_none());
+        Ok(Question {
+            order: (!is_old).then(|| workflow::order(state, workflow, &set)),
+            set,
+            primary,
+        })
+    };
+    workflow::sets(state, workflow)
+        .into_iter()
+        .map(question)
+        .collect()
+}
+
+impl Workflows {
+    pub(super) fn new(node: Handle, streams: Arc<Streams>, routers: Arc<Routers>) -> Self {
+        Self {
+            node,
+            streams,
+            routers,
+        }
+    }
+
+    /// For a client of a router.
+    pub(super) async fn answer(
+        &self,
+        question: wire::WorkflowQuestion,
+    ) -> Result<wire::WorkflowAnswer, Status> {
+        use wire::workflow_question::What as Asked;
+        let mut answer = wire::WorkflowAnswer::default();
+        match question
+            .what
+            .ok_or_else(|| Status::invalid_argument("the question is empty"))?
+        {
+            Asked::List(request) => {
+                answer.workflows = self.list(request.name).await?;
+                // Vschemas are large, and no statement shows them.
+                answer.workflows.retain(|it| it.name.contains('.'));
+            }
+            Asked::Plan(request) => {
+                answer.check = Some(
+                    self.plan(&request.keyspace, request.statements.concat())
+                        .await?,
+                )
+            }
+            Asked::Start(request) => {
+                let started = self.start(request).await?;
+                (answer.id, answer.check) = (started.id, started.check);
+            }
+            Asked::Change(request) => drop(self.change(request).await?),
+        }
+        Ok(answer)
+    }
+
+    async fn read<T: Send + 'static>(
+        &self,
+        look: impl FnOnce(&Core, &NodeStatus) -> Result<T, Refusal> + Send + 'static,
+    ) -> Result<T, Status> {
+        require_leader(&self.node.status().borrow())?;
+        let found = self.node.read(true, look).await.map_err(error::of_read)?;
+        found.map_err(|refusal| error::of_refusal(&refusal))
+    }
+
+    /// The answers of all primaries as one. The costliest method counts.
+    async fn check(&self, questions: Vec<Question>, needs_room: bool) -> Result<Checked, Status> {
+        let mut all = Checked::default();
+        for Question {
+            set,
+            primary,
+            order,
+        } in questions
+        {
+            if order.is_none() {
+                all.warnings.push(format!(
+                    "the agent of {primary} is too old for online schema changes"
+                ));
+                continue;
+            }
+            let what = What::CheckWorkflow(wire::WorkflowCheck { order });
+            let answer = ask(&self.streams, &primary, String::new(), what).await?;
+            let mut checked = answer.workflow_check.unwrap_or_default();
+            if needs_room {
+                let bytes = checked.bytes;
+                let look = move |core: &Core, _: &NodeStatus| {
+                    Ok(workflow::lacks_room(
+                        core.state(),
+                        core.health(),
+                        &set,
+                        bytes,
+                    ))
+                };
+                checked.problems.extend(self.read(look).await?);
+            }
+            all.method = all.method.max(checked.method);
+            (all.rows, all.bytes) = (all.rows + checked.rows, all.bytes + checked.bytes);
+            all.problems.extend(checked.problems);
+            all.warnings.extend(checked.warnings);
+        }
+        all.problems.dedup();
+        Ok(all)
+    }
+
+    /// A router of an older version would send its prepared statements to the first shard after a switch.
+    async fn check_routers(&self) -> Result<(), Status> {
+        let answers = definitions::await_routers(&self.routers, 0).await;
+        let old = answers
+            .answers
+            .iter()
+            .find(|it| it.answer.as_ref().is_some_and(|it| !it.knows_workflows));
+        match old.map(|it| &it.router).or(answers.silent.first()) {
+            Some(router) => Err(Status::failed_precondition(format!(
+                "router {router} is too old for workflows, or does not answer: upgrade or stop it"
+            ))),
+            None => Ok(()),
+        }
+    }
+
+    async fn list(&self, name: String) -> Result<Vec<wire::WorkflowView>, Status> {
+        self.read(move |core, status| {
+            let state = core.state();
+            let chosen = match name.as_str() {
+                "" => state.workflows.values().map(|it| &it.value).collect(),
+                name => vec![intents::known(state, name)?],
+            };
+            let view = |workflow| {
+                workflow::view(Situation {
+                    state,
+                    health: core.health(),
+                    now: status.now,
+                    workflow,
+                })
+            };
+            Ok(chosen.into_iter().map(view).collect())
+        })
+        .await
+    }
+
+    async fn plan(&self, keyspace: &str, statement: String) -> Result<Checked, Status> {
+        let keyspace = keyspace_name(keyspace)?;
+        let kind = Kind::AlterTable {
+            table: String::new(),
+            statement,
+        };
+        let asked = self.read(move |core, status| {
+            intent::known_keyspace(core.state(), &keyspace)?;
+            // Any other statement runs as it is, and so does one that has to wait for a first primary.
+            let drafted = draft(core.state(), &keyspace, kind, status.now);
+            Ok(drafted
+                .and_then(|it| questions(core, &it))
+                .unwrap_or_default())
+        });
+        let mut checked = self.check(asked.await?, false).await?;
+        if checked.method() == Method::Online && !checked.warnings.is_empty() {
+            checked.set_method(Method::Blocking);
+            checked.problems.append(&mut checked.warnings);
+        }
+        Ok(checked)
+    }
+
+    /// The id of the workflow that an earlier attempt of this request has started.
+    async fn started(
+        &self,
+        request_id: &str,
+        keyspace: &KeyspaceName,
+    ) -> Result<Option<u64>, Status> {
+        let (request_id, keyspace) = (request_id.to_owned(), keyspace.clone());
+        self.read(move |core, _| {
+            let is_done = core
+                .state()
+                .requests
+                .get(&request_id)
+                .is_some_and(|it| it.is_ok());
+            let mut all = core.state().workflows.values().filter(|_| is_done);
+            Ok(all
+                .rfind(|it| it.value.keyspace == keyspace)
+                .map(|it| it.value.id))
+        })
+        .await
+    }
+
+    async fn start(
+        &self,
+        request: wire::StartWorkflowRequest,
+    ) -> Result<wire::StartWorkflowResponse, Status> {
+        let keyspace = keyspace_name(&request.keyspace)?;
+        let kind = match request.kind {
+            Some(start_workflow_request::Kind::AlterTable(it)) => Kind::from(it),
+            Some(start_workflow_request::Kind::ShardKeyspace(it)) => it
+                .try_into()
+                .map_err(|error| error::of_conversion(&error))?,
+            None => {
+                return Err(Status::invalid_argument(
+                    "the request names no kind of workflow",
+                ));
+            }
+        };
+        if let Some(id) = self.started(&request.request_id, &keyspace).await? {
+            return Ok(wire::StartWorkflowResponse { id, check: None });
+        }
+        let (name, wanted) = (keyspace.clone(), kind.clone());
+        let asked = self.read(move |core, status| {
+            let workflow = draft(core.state(), &name, wanted, status.now)?;
+            check_start(core.state(), core.health(), &workflow)?;
+            questions(core, &workflow)
+        });
+        let asked = asked.await?;
+        match &kind {
+            Kind::ShardKeyspace { .. } => self.check_routers().await?,
+            Kind::AlterTable { statement, .. } => {
+                let change = Change::Schema(vec![statement.clone()]);
+                definitions::check(&self.node, &self.routers, &keyspace, change).await?;
+            }
+        }
+        let checked = self.check(asked, true).await?;
+        let mut id = 0;
+        if checked.problems.is_empty() && !request.dry_run {
+            let (name, switch_wanted) = (keyspace.clone(), request.switch_wanted);
+            let make = move |core: &Core, request_id: &str, now| {
+                let workflow = Workflow {
+                    switch_wanted,
+                    ..draft(core.state(), &name, kind.clone(), now)?
+                };
+                intents::start(core.state(), core.health(), workflow, request_id, now)
+            };
+            let written =
+                write(&self.node, request.request_id.clone(), CONFLICTS_MAX, make).await?;
+            let keys = written
+                .command
+                .iter()
+                .flat_map(|it| &it.changes)
+                .map(|it| &it.key);
+            let ids = keys.filter_map(|key| {
+                if let RecordKey::Workflow(id) = key {
+                    Some(*id)
+                } else {
+                    None
+                }
+            });
+            id = match ids.max() {
+                Some(id) => id,
+                None => self
+                    .started(&request.request_id, &keyspace)
+                    .await?
+                    .unwrap_or(0),
+            };
+        }
+        Ok(wire::StartWorkflowResponse {
+            id,
+            check: Some(checked),
+        })
+    }
+
+    async fn change(&self, request: wire::ChangeWorkflowRequest) -> Result<u64, Status> {
+        let asked = intents::Request {
+            action: request.action(),
+            pace: request.pace(),
+            name: request.name,
+            force: request.force,
+        };
+        if asked.action == Action::Switch {
+            let name = asked.name.clone();
+            if self
+                .read(move |core, _| Ok(intents::known(core.state(), &name)?.table().is_none()))
+                .await?
+            {
+                self.check_routers().await?;
+            }
+        }
+        let make = move |core: &Core, id: &str, now| {
+            intents::change(core.state(), core.health(), &asked, id, now)
+        };
+        Ok(write(&self.node, request.request_id, CONFLICTS_MAX, make)
+            .await?
+            .revision)
+    }
+}
+
+#[tonic::async_trait]
+impl workflows_server::Workflows for Workflows {
+    async fn list_workflows(
+        &self,
+        request: Request<wire::ListWorkflowsRequest>,
+    ) -> Answer<wire::ListWorkflowsResponse> {
+        let workflows = self.list(caller::take(request).name).await?;
+        Ok(Response::new(wire::ListWorkflowsResponse { workflows }))
+    }
+
+    async fn plan_schema_change(
+        &self,
+        request: Request<wire::PlanSchemaChangeRequest>,
+    ) -> Answer<wire::PlanSchemaChangeResponse> {
+        let (request, mut plans) = (caller::take(request), Vec::new());
+        for statement in request.statements {
+            plans.push(self.plan(&request.keyspace, statement).await?);
+        }
+        Ok(Response::new(wire::PlanSchemaChangeResponse { plans }))
+    }
+
+    async fn start_workflow(
+        &self,
+        request: Request<wire::StartWorkflowRequest>,
+    ) -> Answer<wire::StartWorkflowResponse> {
+        self.start(caller::take(request)).await.map(Response::new)
+    }
+
+    async fn change_workflow(
+        &self,
+        request: Request<wire::ChangeWorkflowRequest>,
+    ) -> Answer<wire::ChangeWorkflowResponse> {
+        let revision = self.change(caller::take(request)).await?;
+        Ok(Response::new(wire::ChangeWorkflowResponse { revision }))
+    }
+
+    async fn set_online_ddl(
+        &self,
+        request: Request<wire::SetOnlineDdlRequest>,
+    ) -> Answer<wire::ChangeWorkflowResponse> {
+        let request = caller::take(request);
+        let (keyspace, online) = (keyspace_name(&request.keyspace)?, request.online);
+        let make = move |core: &Core, id: &str, now| {
+            intents::set_online_ddl(core.state(), &keyspace, online, id, now)
+        };
+        let revision = write(&self.node, request.request_id, CONFLICTS_MAX, make)
+            .await?
+            .revision;
+        definitions::await_routers(&self.routers, revision).await;
+        Ok(Response::new(wire::ChangeWorkflowResponse { revision }))
+    }
+}

@@ -1,0 +1,89 @@
+//! `vtctl keyspace shard`: starts the workflow that divides a running keyspace into shards.
+
+use serde::Serialize;
+use vt_proto::{
+    text::bytes_text,
+    wire::{ShardKeyspace, StartWorkflowRequest, VschemaPart, start_workflow_request::Kind},
+};
+
+use crate::{
+    client::{Client, request_id},
+    commands::{vschema, workflow},
+    global::Global,
+    keyspace_argument::KeyspaceArgument,
+    output,
+};
+
+#[derive(Debug, clap::Args)]
+#[command(after_help = "\
+Example:
+  vtctl keyspace shard shop --vschema vschema.json --shards 16
+  vtctl workflow switch shop
+  vtctl workflow complete shop")]
+pub struct Arguments {
+    #[command(flatten)]
+    keyspace: KeyspaceArgument,
+    /// A JSON file that says how each table is sharded, or - for standard input
+    #[arg(long, value_name = "FILE")]
+    vschema: String,
+    /// The number of shards
+    #[arg(long, value_name = "N", default_value_t = 16)]
+    shards: u32,
+    /// Only check the vschema against the tables
+    #[arg(long)]
+    dry_run: bool,
+    /// Switch to the shards as soon as the copy is ready
+    #[arg(long)]
+    switch: bool,
+    /// Return once the workflow has started
+    #[arg(long)]
+    no_wait: bool,
+}
+
+#[derive(Serialize)]
+struct Checked {
+    rows: u64,
+    bytes: u64,
+    warnings: Vec<String>,
+}
+
+pub async fn run(arguments: Arguments, client: &mut Client, global: &Global) -> anyhow::Result<()> {
+    let mut parts = Vec::from_iter(vschema::read(&arguments.vschema)?);
+    parts.sort();
+    let parts = parts
+        .into_iter()
+        .map(|(table, spec_json)| VschemaPart { table, spec_json });
+    let request = StartWorkflowRequest {
+        keyspace: arguments.keyspace.name()?,
+        kind: Some(Kind::ShardKeyspace(ShardKeyspace {
+            shards: arguments.shards,
+            vschema: parts.collect(),
+            vschema_before: Vec::new(),
+        })),
+        switch_wanted: arguments.switch,
+        dry_run: arguments.dry_run,
+        request_id: request_id(),
+    };
+    let answer = workflow::start(global, request).await?;
+    if arguments.dry_run {
+        let check = answer.check.unwrap_or_default();
+        let checked = Checked {
+            rows: check.rows,
+            bytes: check.bytes,
+            warnings: check.warnings,
+        };
+        return output::print(global.output, &checked, |it| {
+            format!(
+                "no problem was found; about {} rows and {} would be copied",
+                it.rows,
+                bytes_text(it.bytes)
+            )
+        });
+    }
+    let id = answer.id.to_string();
+    let is_done = |it: &crate::views::workflow::Workflow| {
+        arguments.no_wait || it.record.switched || !arguments.switch && it.state == "ready"
+    };
+    let workflow = workflow::wait(client, &id, global.timeout, is_done).await?;
+    workflow::print(global, &workflow)
+}

@@ -1,0 +1,218 @@
+//! Workflows as `vtctl workflow` shows them.
+
+use serde::{Deserialize, Serialize};
+use vt_proto::{
+    text::{bytes_text, duration_text},
+    wire::{self, workflow::Kind},
+    workflow::progress_text,
+};
+
+use crate::{output, when};
+
+#[derive(Clone, Debug, Serialize)]
+pub struct Workflow {
+    pub name: String,
+    pub state: String,
+    #[serde(flatten)]
+    pub record: Record,
+    pub rows_done: u64,
+    pub rows_total: u64,
+    pub bytes_total: u64,
+    pub remaining_ms: Option<u64>,
+    pub lag_ms: u64,
+    pub waits_for: Option<String>,
+    /// How long the last switch kept the tables locked.
+    pub locked_ms: Option<u64>,
+    /// The last requested comparison has found the tables equal.
+    pub compared: bool,
+    #[serde(skip)]
+    pub progress: String,
+}
+
+/// What the coordinators store, without the vschemas.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Record {
+    pub id: u64,
+    pub keyspace: String,
+    pub statement: Option<String>,
+    pub shards: Option<u32>,
+    pub phase: String,
+    pub switched: bool,
+    pub switch_wanted: bool,
+    pub switch_failure: Option<String>,
+    pub error: Option<String>,
+    pub pace: String,
+    pub created_ms: u64,
+}
+
+fn unless_empty(text: String) -> Option<String> {
+    Some(text).filter(|it| !it.is_empty())
+}
+
+impl From<wire::Workflow> for Record {
+    fn from(it: wire::Workflow) -> Self {
+        let (phase, pace) = (format!("{:?}", it.phase()), format!("{:?}", it.pace()));
+        let (statement, shards) = match it.kind {
+            Some(Kind::AlterTable(change)) => (Some(change.statement), None),
+            Some(Kind::ShardKeyspace(sharding)) => (None, Some(sharding.shards)),
+            None => (None, None),
+        };
+        Self {
+            id: it.id,
+            keyspace: it.keyspace,
+            statement,
+            shards,
+            phase: phase.to_lowercase(),
+            switched: it.switched,
+            switch_wanted: it.switch_wanted,
+            switch_failure: unless_empty(it.switch_failure),
+            error: unless_empty(it.error),
+            pace: pace.to_lowercase(),
+            created_ms: it.created_ms,
+        }
+    }
+}
+
+impl From<wire::WorkflowView> for Workflow {
+    fn from(view: wire::WorkflowView) -> Self {
+        let progress = progress_text(&view);
+        let (record, report) = (
+            view.workflow.unwrap_or_default(),
+            view.progress.unwrap_or_default(),
+        );
+        Self {
+            name: view.name,
+            state: view.state,
+            compared: report.diff == record.diff,
+            record: record.into(),
+            rows_done: report.rows_done,
+            rows_total: report.rows_total,
+            bytes_total: report.bytes_total,
+            remaining_ms: report.remaining_ms,
+            lag_ms: report.lag_ms,
+            waits_for: unless_empty(report.waits_for),
+            locked_ms: Some(report.locked_ms).filter(|it| *it > 0),
+            progress,
+        }
+    }
+}
+
+impl Workflow {
+    pub fn is_finished(&self) -> bool {
+        self.record.phase == "finished"
+    }
+
+    /// One line, for somebody who waits.
+    pub fn line(&self) -> String {
+        let failure = self
+            .record
+            .switch_failure
+            .as_ref()
+            .map(|it| format!("the last switch failed: {it}"));
+        let details = [
+            unless_empty(self.progress.clone()),
+            self.waits_for.clone().or(failure),
+        ];
+        let details = details.into_iter().flatten().map(|it| format!("; {it}"));
+        format!(
+            "{} is {}{}",
+            self.name,
+            self.state,
+            String::from_iter(details)
+        )
+    }
+
+    pub fn next_step(&self) -> Option<String> {
+        let name = &self.name;
+        Some(match (self.state.as_str(), self.record.switched) {
+            ("stopped", false) => {
+                format!("`vtctl workflow resume {name}`, or `vtctl workflow cancel {name}`")
+            }
+            ("stopped", true) => {
+                format!("`vtctl workflow resume {name}`, or `vtctl workflow complete {name}`")
+            }
+            ("ready", _) if !self.record.switch_wanted => {
+                format!("`vtctl workflow switch {name}`, or `vtctl workflow cancel {name}`")
+            }
+            ("switched", _) => format!(
+                "`vtctl workflow complete {name}` drops the old tables; until then `vtctl workflow back {name}` returns to them"
+            ),
+            _ => return None,
+        })
+    }
+
+    pub fn text(&self) -> String {
+        let record = &self.record;
+        let is_running = record.phase == "running" && record.error.is_none();
+        let items = [
+            (
+                "workflow",
+                Some(format!("{} (id {})", self.name, record.id)),
+            ),
+            ("change", record.statement.clone()),
+            (
+                "change",
+                record
+                    .shards
+                    .map(|it| format!("divide the keyspace into {it} shards")),
+            ),
+            ("started", Some(when::text(record.created_ms))),
+            ("state", Some(self.state.clone())),
+            ("progress", unless_empty(self.progress.clone())),
+            (
+                "size",
+                (self.bytes_total > 0).then(|| format!("about {}", bytes_text(self.bytes_total))),
+            ),
+            ("lag", is_running.then(|| duration_text(self.lag_ms))),
+            (
+                "pace",
+                Some(record.pace.clone()).filter(|it| it != "normal"),
+            ),
+            ("waits for", self.waits_for.clone()),
+            (
+                "switch",
+                record
+                    .switch_wanted
+                    .then(|| "as soon as it is ready".to_owned()),
+            ),
+            ("last attempt", record.switch_failure.clone()),
+            (
+                "last switch",
+                self.locked_ms
+                    .map(|it| format!("locked the tables for {}", duration_text(it))),
+            ),
+            ("error", record.error.clone()),
+            ("next", self.next_step()),
+        ];
+        output::list(&Vec::from_iter(
+            items
+                .into_iter()
+                .filter_map(|(label, value)| Some((label, value?))),
+        ))
+    }
+}
+
+pub fn table(workflows: &[Workflow]) -> String {
+    if workflows.is_empty() {
+        return "there are no workflows".to_owned();
+    }
+    let row = |it: &Workflow| {
+        let note = it
+            .record
+            .error
+            .as_ref()
+            .or(it.waits_for.as_ref())
+            .or(it.record.switch_failure.as_ref());
+        [
+            it.record.id.to_string(),
+            it.name.clone(),
+            it.state.clone(),
+            it.progress.clone(),
+            note.cloned().unwrap_or_default(),
+        ]
+    };
+    output::table(
+        ["ID", "NAME", "STATE", "PROGRESS", "WAITS FOR"],
+        workflows.iter().map(row),
+    )
+}

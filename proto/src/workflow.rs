@@ -1,0 +1,315 @@
+//! The record of a workflow, which copies tables while they are in use, and the names of the schemas that it creates.
+//!
+//! Orders and reports are only passed on and shown, so they keep their protobuf types.
+
+pub use crate::wire::{WorkflowPace as Pace, WorkflowPhase as Phase, WorkflowSwitch as Switch};
+use crate::{
+    convert::{ConvertError, parse},
+    ids::KeyspaceName,
+    keyrange::KeyRange,
+    text::duration_text,
+    wire::{self, workflow::Kind as WireKind},
+};
+
+/// The schemas that workflows create begin with this. No keyspace can have such a schema.
+pub const SCHEMA_PREFIX: &str = "vitrail$";
+/// Begins the DDL of a workflow, so that readers of the binary log can tell it from an application's.
+pub const DDL_MARK: &str = "/* vitrail workflow ";
+
+/// The parts of a vschema, as table and JSON.
+pub type VschemaParts = Vec<(String, String)>;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Kind {
+    AlterTable {
+        table: String,
+        statement: String,
+    },
+    ShardKeyspace {
+        shards: u16,
+        vschema: VschemaParts,
+        vschema_before: VschemaParts,
+    },
+}
+
+/// `workflows.proto` describes the fields.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Workflow {
+    pub id: u64,
+    pub keyspace: KeyspaceName,
+    pub kind: Kind,
+    pub phase: Phase,
+    pub switched: bool,
+    pub switch_wanted: bool,
+    pub force: bool,
+    pub order: u64,
+    pub error: Option<String>,
+    pub failed_switches: u32,
+    pub switch_failure: String,
+    pub created_ms: u64,
+    pub changed_ms: u64,
+    pub switches: Vec<Switch>,
+    pub diff: u32,
+    pub pace: Pace,
+}
+
+impl Workflow {
+    pub fn new(id: u64, keyspace: KeyspaceName, kind: Kind, now_ms: u64) -> Self {
+        Self {
+            id,
+            keyspace,
+            kind,
+            phase: Phase::Running,
+            switched: false,
+            switch_wanted: false,
+            force: false,
+            order: 1,
+            error: None,
+            failed_switches: 0,
+            switch_failure: String::new(),
+            created_ms: now_ms,
+            changed_ms: now_ms,
+            switches: Vec::new(),
+            // The first comparison follows the copy without a request.
+            diff: 1,
+            pace: Pace::Normal,
+        }
+    }
+
+    /// What operators call it.
+    pub fn name(&self) -> String {
+        match self.table() {
+            Some(table) => format!("{}.{table}", self.keyspace),
+            None => self.keyspace.to_string(),
+        }
+    }
+
+    /// The table of a schema change.
+    pub fn table(&self) -> Option<&str> {
+        match &self.kind {
+            Kind::AlterTable { table, .. } => Some(table),
+            Kind::ShardKeyspace { .. } => None,
+        }
+    }
+
+    pub fn is_finished(&self) -> bool {
+        self.phase == Phase::Finished
+    }
+
+    /// The shards and vschema of a keyspace that is being sharded, after or before its switch.
+    pub fn layout(&self, switched: bool) -> Option<(Vec<KeyRange>, &VschemaParts)> {
+        match &self.kind {
+            Kind::AlterTable { .. } => None,
+            Kind::ShardKeyspace {
+                shards, vschema, ..
+            } if switched => Some((KeyRange::split(*shards), vschema)),
+            Kind::ShardKeyspace { vschema_before, .. } => {
+                Some((vec![KeyRange::full()], vschema_before))
+            }
+        }
+    }
+}
+
+/// How far the copy or the comparison is, for people. Empty in other states.
+pub fn progress_text(view: &wire::WorkflowView) -> String {
+    let is_counted = ["copying", "comparing"].contains(&view.state.as_str());
+    let Some(report) = view.progress.as_ref().filter(|_| is_counted) else {
+        return String::new();
+    };
+    let percent = (report.rows_done * 100 / report.rows_total.max(1)).min(99);
+    let left = report
+        .remaining_ms
+        .filter(|it| *it >= 1_000)
+        .map(|it| format!(", about {} left", duration_text(it)));
+    format!(
+        "{} rows, {percent} %{}",
+        report.rows_done,
+        left.unwrap_or_default()
+    )
+}
+
+// prost derives `Eq` only for messages without lists of messages. None of these has a float.
+impl Eq for wire::WorkflowOrders {}
+impl Eq for wire::WorkflowReports {}
+
+fn parts_to_wire(parts: VschemaParts) -> Vec<wire::VschemaPart> {
+    let part = |(table, spec_json)| wire::VschemaPart { table, spec_json };
+    parts.into_iter().map(part).collect()
+}
+
+fn parts_from_wire(parts: Vec<wire::VschemaPart>) -> VschemaParts {
+    let parts = parts.into_iter();
+    parts.map(|it| (it.table, it.spec_json)).collect()
+}
+
+impl From<wire::AlterTable> for Kind {
+    fn from(wire::AlterTable { table, statement }: wire::AlterTable) -> Self {
+        Self::AlterTable { table, statement }
+    }
+}
+
+impl TryFrom<wire::ShardKeyspace> for Kind {
+    type Error = ConvertError;
+
+    fn try_from(it: wire::ShardKeyspace) -> Result<Self, ConvertError> {
+        let shards = u16::try_from(it.shards).ok().filter(|count| *count > 0);
+        Ok(Self::ShardKeyspace {
+            shards: shards.ok_or_else(|| ConvertError::new("shards", "it is out of range"))?,
+            vschema: parts_from_wire(it.vschema),
+            vschema_before: parts_from_wire(it.vschema_before),
+        })
+    }
+}
+
+impl From<Workflow> for wire::Workflow {
+    fn from(it: Workflow) -> Self {
+        let kind = match it.kind {
+            Kind::AlterTable { table, statement } => {
+                WireKind::AlterTable(wire::AlterTable { table, statement })
+            }
+            Kind::ShardKeyspace {
+                shards,
+                vschema,
+                vschema_before,
+            } => WireKind::ShardKeyspace(wire::ShardKeyspace {
+                shards: shards.into(),
+                vschema: parts_to_wire(vschema),
+                vschema_before: parts_to_wire(vschema_before),
+            }),
+        };
+        Self {
+            id: it.id,
+            keyspace: it.keyspace.to_string(),
+            kind: Some(kind),
+            phase: it.phase.into(),
+            switched: it.switched,
+            switch_wanted: it.switch_wanted,
+            force: it.force,
+            order: it.order,
+            error: it.error.unwrap_or_default(),
+            failed_switches: it.failed_switches,
+            switch_failure: it.switch_failure,
+            created_ms: it.created_ms,
+            changed_ms: it.changed_ms,
+            switches: it.switches,
+            diff: it.diff,
+            pace: it.pace.into(),
+        }
+    }
+}
+
+impl TryFrom<wire::Workflow> for Workflow {
+    type Error = ConvertError;
+
+    fn try_from(it: wire::Workflow) -> Result<Self, ConvertError> {
+        let kind = match it.kind.ok_or_else(|| ConvertError::missing("kind"))? {
+            WireKind::AlterTable(change) => change.into(),
+            WireKind::ShardKeyspace(sharding) => sharding.try_into()?,
+        };
+        Ok(Self {
+            id: it.id,
+            keyspace: parse("keyspace", &it.keyspace)?,
+            kind,
+            phase: Phase::try_from(it.phase).map_err(|error| ConvertError::new("phase", error))?,
+            switched: it.switched,
+            switch_wanted: it.switch_wanted,
+            force: it.force,
+            order: it.order,
+            error: Some(it.error).filter(|error| !error.is_empty()),
+            failed_switches: it.failed_switches,
+            switch_failure: it.switch_failure,
+            created_ms: it.created_ms,
+            changed_ms: it.changed_ms,
+            switches: it.switches,
+            diff: it.diff,
+            pace: Pace::try_from(it.pace).map_err(|error| ConvertError::new("pace", error))?,
+        })
+    }
+}
+
+/// What the comment before a workflow's DDL says.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Mark {
+    /// It concerns only tables that applications do not use.
+    Internal,
+    /// The switch of a keyspace's layout, or of a schema change that no single statement describes.
+    Switch,
+    /// A switch that has the effect of this statement in this schema.
+    Alter { schema: String, statement: String },
+}
+
+impl Mark {
+    /// The comment. Texts are in hexadecimal, so that they cannot end it.
+    pub fn comment(&self, id: u64) -> String {
+        let hex = |text: &str| {
+            let digits = String::from_iter(text.bytes().map(|it| format!("{it:02x}")));
+            format!("0x{digits}")
+        };
+        match self {
+            Self::Internal => format!("{DDL_MARK}{id} internal */ "),
+            Self::Switch => format!("{DDL_MARK}{id} switch */ "),
+            Self::Alter { schema, statement } => {
+                format!(
+                    "{DDL_MARK}{id} alter {} {} */ ",
+                    hex(schema),
+                    hex(statement)
+                )
+            }
+        }
+    }
+
+    /// The workflow's id and the mark, if the statement begins with such a comment.
+    pub fn of(statement: &[u8]) -> Option<(u64, Self)> {
+        let mut words = statement
+            .strip_prefix(DDL_MARK.as_bytes())?
+            .split(|it| *it == b' ');
+        let mut word = || std::str::from_utf8(words.next()?).ok();
+        let text = |hex: &str| String::from_utf8(crate::prepared::bytes(hex)).ok();
+        let id = word()?.parse().ok()?;
+        let mark = match word()? {
+            "internal" => Self::Internal,
+            "switch" => Self::Switch,
+            "alter" => Self::Alter {
+                schema: text(word()?)?,
+                statement: text(word()?)?,
+            },
+            _ => return None,
+        };
+        Some((id, mark))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_mark_is_read_back_whatever_its_statement_contains() {
+        let alter = Mark::Alter {
+            schema: "shop".to_owned(),
+            statement: "ALTER TABLE t COMMENT '*/ é'".to_owned(),
+        };
+        for mark in [Mark::Internal, Mark::Switch, alter] {
+            let sql = format!("{}RENAME TABLE a TO b", mark.comment(7));
+            assert_eq!(sql.matches("*/").count(), 1);
+            assert_eq!(Mark::of(sql.as_bytes()), Some((7, mark)));
+        }
+        assert_eq!(Mark::of(b"/* other */ DO 0"), None);
+    }
+
+    #[test]
+    fn a_record_survives_its_message() {
+        let kind = Kind::ShardKeyspace {
+            shards: 4,
+            vschema: vec![("t".to_owned(), "{}".to_owned())],
+            vschema_before: Vec::new(),
+        };
+        let workflow = Workflow {
+            error: Some("why".to_owned()),
+            phase: Phase::Cleaning,
+            ..Workflow::new(3, "shop".parse().unwrap(), kind, 9)
+        };
+        let message = wire::Workflow::from(workflow.clone());
+        assert_eq!(Workflow::try_from(message), Ok(workflow));
+    }
+}

@@ -1,0 +1,203 @@
+//! Online schema changes and the sharding of a running keyspace, on real servers and under load, as a user who is not
+//! the administrator.
+
+use anyhow::{Context as _, ensure};
+use mysql_async::{Conn, prelude::Queryable as _};
+use serde_json::Value;
+use vt_tests::cluster::{
+    local::{LocalCluster, REPLICA_SET, kill_now},
+    login::Login,
+};
+
+use self::load::{Load, WITNESS};
+use super::{
+    KEYSPACE,
+    backups::{ask, back_up, kill_primary},
+    on_a_cluster, primary,
+    streams::{position, until, user},
+};
+
+#[path = "workflows/alter.rs"]
+mod alter;
+#[path = "workflows/load.rs"]
+mod load;
+#[path = "workflows/shard.rs"]
+mod shard;
+
+/// A cluster whose keyspace and witness are filled, and the application's login at each router.
+struct Shop<'a> {
+    cluster: &'a LocalCluster,
+    routers: Vec<Login>,
+}
+
+impl<'a> Shop<'a> {
+    async fn open(cluster: &'a LocalCluster) -> anyhow::Result<Self> {
+        ask(
+            cluster,
+            &format!("keyspace create {WITNESS} --replica-set {REPLICA_SET}"),
+            &[],
+        )
+        .await?;
+        let grants = format!("read,write,ddl:{KEYSPACE}");
+        let login = user(cluster, "shop", &grants).await?;
+        ask(
+            cluster,
+            &format!("user grant shop read,write,ddl {WITNESS}"),
+            &[],
+        )
+        .await?;
+        let routers = Vec::from_iter(
+            cluster
+                .routers()
+                .await?
+                .iter()
+                .map(|it| login.at_port(it.port)),
+        );
+        for keyspace in [KEYSPACE, WITNESS] {
+            load::fill(&routers[0], keyspace).await?;
+        }
+        Ok(Self { cluster, routers })
+    }
+
+    async fn session(&self) -> anyhow::Result<Conn> {
+        self.routers[0].connect(Some(KEYSPACE)).await
+    }
+
+    async fn vtctl(&self, line: &str) -> anyhow::Result<Value> {
+        ask(self.cluster, line, &[]).await
+    }
+
+    async fn load(&self) -> anyhow::Result<Load> {
+        Load::start(&self.routers, KEYSPACE).await
+    }
+
+    async fn wait_for(&self, name: &str, state: &str) -> anyhow::Result<Value> {
+        let show = format!("workflow show {name}");
+        let mut last = Value::Null;
+        let waited = until(state, async || {
+            last = self.vtctl(&show).await?;
+            ensure!(
+                last["state"] != "stopped" || state == "stopped",
+                "it has stopped"
+            );
+            Ok(last["state"] == state)
+        });
+        waited.await.with_context(|| last.to_string())?;
+        Ok(last)
+    }
+
+    /// Kills the primary's mysqld, and brings it back as a replica.
+    async fn fail_over(&self, load: &mut Load, during: &str) -> anyhow::Result<()> {
+        load.expect_failover(true);
+        kill_primary(self.cluster).await?;
+        self.cluster.heal().await?;
+        load.goes_on(&format!("a failover during {during}")).await?;
+        load.expect_failover(false);
+        Ok(())
+    }
+
+    /// Kills the process that runs the workflow.
+    async fn kill_engine(&self) -> anyhow::Result<()> {
+        let overview = self.cluster.overview().await?;
+        let agent = overview.agent(&primary(&overview).0).pid.context("a pid")?;
+        let mut children = Vec::new();
+        for task in std::fs::read_dir(format!("/proc/{agent}/task"))? {
+            let pids = std::fs::read_to_string(task?.path().join("children")).unwrap_or_default();
+            children.extend(
+                pids.split_whitespace()
+                    .filter_map(|it| it.parse::<i32>().ok()),
+            );
+        }
+        let is_engine = |pid: &i32| {
+            std::fs::read_to_string(format!("/proc/{pid}/cmdline"))
+                .is_ok_and(|it| it.contains("\0workflow\0"))
+        };
+        kill_now(Some(
+            children
+                .into_iter()
+                .find(is_engine)
+                .context("no process runs a workflow")?,
+        ))
+    }
+
+    /// The agent's own session at the primary.
+    async fn admin(&self) -> anyhow::Result<Conn> {
+        let (alias, _) = primary(&self.cluster.overview().await?);
+        Ok(Conn::new(self.cluster.admin(&alias, "vitrail")?).await?)
+    }
+
+    /// Checks that the workflows have left no schema on any tablet.
+    async fn has_schemas(&self, count: usize) -> anyhow::Result<()> {
+        let sql = format!(
+            "SELECT schema_name FROM information_schema.schemata WHERE schema_name REGEXP '^(vitrail.|{KEYSPACE})'"
+        );
+        for agent in self.cluster.overview().await?.agents() {
+            let mut session = Conn::new(
+                self.cluster
+                    .admin(agent.tablet.as_deref().unwrap_or_default(), "vitrail")?,
+            )
+            .await?;
+            let mut found: Vec<String> = Vec::new();
+            let waited = until("only the keyspace's schemas are left", async || {
+                found = session.query(&sql).await?;
+                Ok(found.len() == count)
+            });
+            waited.await.with_context(|| format!("{found:?}"))?;
+        }
+        Ok(())
+    }
+}
+
+/// Checks that something failed with these words.
+fn fails<T>(outcome: Result<T, impl Into<anyhow::Error>>, words: &[&str]) -> anyhow::Result<()> {
+    let error = outcome
+        .err()
+        .with_context(|| format!("it did not fail with {words:?}"))?;
+    let text = format!("{:#}", error.into());
+    ensure!(
+        words.iter().all(|it| text.contains(it)),
+        "{words:?} are not in: {text}"
+    );
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn large_tables_change_under_load() -> anyhow::Result<()> {
+    on_a_cluster(async |cluster| {
+        let shop = Shop::open(cluster).await?;
+        alter::methods_are_chosen(&shop).await.context("methods")?;
+        alter::bad_rows_stop_the_copy(&shop)
+            .await
+            .context("bad rows")?;
+        alter::the_way_back_rounds_nothing(&shop)
+            .await
+            .context("rounding")?;
+        alter::sql_starts_workflows(&shop).await.context("SQL")?;
+        alter::what_the_log_shows_is_followed(&shop)
+            .await
+            .context("the log")?;
+        alter::survives_faults_and_reverts(&shop)
+            .await
+            .context("faults")
+    })
+    .await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_running_keyspace_is_sharded_and_returns() -> anyhow::Result<()> {
+    on_a_cluster(async |cluster| {
+        let shop = Shop::open(cluster).await?;
+        back_up(cluster).await?;
+        shard::problems_are_listed(&shop)
+            .await
+            .context("preflight")?;
+        let unsharded = position(&shop.cluster.routers().await?[0]).await?;
+        shard::survives_faults_and_returns(&shop)
+            .await
+            .context("faults")?;
+        shard::the_past_is_restored(&shop, &unsharded)
+            .await
+            .context("restores")
+    })
+    .await
+}

@@ -1,0 +1,180 @@
+//! The scenarios of sharding a running keyspace.
+
+use anyhow::ensure;
+use mysql_async::prelude::Queryable as _;
+use serde_json::{Value, json};
+
+use super::{KEYSPACE, Shop, ask, fails, load, position, until, user};
+use crate::streams::clients::Reader;
+
+const SHARDS: usize = 4;
+
+fn by(column: &str, vindex: &str) -> Value {
+    json!({"column": column, "name": vindex})
+}
+
+fn vschema() -> Value {
+    let lookup = |kind: &str, table: &str, from: &str| json!({"type": kind, "owner": "item", "params": {"table": table, "from": from, "to": "place"}});
+    json!({
+        "sharded": true,
+        "vindexes": {
+            "hash": {"type": "hash"},
+            "loose": {"type": "unicode_loose_xxhash"},
+            "by_id": lookup("consistent_lookup_unique", "item_ids", "id"),
+            "by_token": lookup("lookup_unique", "item_tokens", "token"),
+        },
+        "tables": {
+            "item": {"column_vindexes": [by("owner", "hash"), by("id", "by_id"), by("token", "by_token")]},
+            "item_ids": {"column_vindexes": [by("id", "hash")]},
+            "ledger": {"column_vindexes": [by("owner", "hash")]},
+            "keyed": {"column_vindexes": [by("a", "loose")]},
+            "sample": {"type": "reference"},
+        },
+    })
+}
+
+async fn shard(shop: &Shop<'_>, vschema: &Value, flags: &str) -> anyhow::Result<Value> {
+    let file = shop.cluster.dir().join("vschema.json");
+    std::fs::write(&file, vschema.to_string())?;
+    let line = format!(
+        "keyspace shard {KEYSPACE} --shards {SHARDS} --vschema {} {flags}",
+        file.display()
+    );
+    shop.vtctl(line.trim()).await
+}
+
+pub async fn problems_are_listed(shop: &Shop<'_>) -> anyhow::Result<()> {
+    let mut session = shop.session().await?;
+    let create = "CREATE TABLE keyless (a INT); CREATE TABLE holey (id INT PRIMARY KEY, a INT); INSERT INTO holey VALUES (5, NULL); \
+        CREATE TABLE child (id INT PRIMARY KEY, item BIGINT, FOREIGN KEY (item) REFERENCES item (id)); CREATE VIEW few AS SELECT 1";
+    session.query_drop(create).await?;
+    let mut vschema = vschema();
+    vschema["tables"]["holey"] = json!({"column_vindexes": [by("a", "hash")]});
+    let problems = [
+        "table keyless has no primary",
+        "table holey, row id = 5",
+        "foreign key from child to item",
+        "view few",
+    ];
+    fails(shard(shop, &vschema, "").await, &problems)?;
+    session
+        .query_drop("DROP VIEW few; DROP TABLE keyless, child; UPDATE holey SET a = 1")
+        .await?;
+    shard(shop, &vschema, "--dry-run").await?;
+    shop.has_schemas(1).await?;
+
+    shard(shop, &vschema, "").await?;
+    session
+        .query_drop("INSERT INTO holey VALUES (6, NULL)")
+        .await?;
+    let stopped = shop.wait_for(KEYSPACE, "stopped").await?;
+    ensure!(
+        stopped["error"]
+            .to_string()
+            .contains("table holey, row id = 6"),
+        "{stopped}"
+    );
+    session.query_drop("DELETE FROM holey WHERE id = 6").await?;
+    shop.vtctl("workflow resume commerce").await?;
+    shop.wait_for(KEYSPACE, "ready").await?;
+    fails(
+        session.query_drop("DROP TABLE holey").await,
+        &["workflow commerce"],
+    )?;
+    fails(
+        shop.vtctl("keyspace delete commerce").await,
+        &["workflow commerce"],
+    )?;
+    shop.vtctl("workflow cancel commerce").await?;
+    shop.has_schemas(1).await
+}
+
+pub async fn survives_faults_and_returns(shop: &Shop<'_>) -> anyhow::Result<()> {
+    let (login, mut load) = (&shop.routers[0], shop.load().await?);
+    shard(shop, &vschema(), "--no-wait").await?;
+    shop.vtctl("workflow pace commerce fast").await?;
+    shop.wait_for(KEYSPACE, "copying").await?;
+    shop.fail_over(&mut load, "the copy").await?;
+    shop.wait_for(KEYSPACE, "ready").await?;
+    load::touch_all(login, KEYSPACE).await?;
+
+    let streamer = user(shop.cluster, "cdc", "read,stream:*").await?;
+    let mut reader = Reader::mysqlbinlog(
+        shop.cluster,
+        &streamer,
+        &position(&streamer).await?,
+        "--stop-never",
+    )?;
+    let mut older = shop.session().await?;
+    older
+        .query_drop("START TRANSACTION WITH CONSISTENT SNAPSHOT")
+        .await?;
+    load.goes_on("the copy").await?;
+    shop.vtctl("workflow switch commerce").await?;
+    load.goes_on("the switch").await?;
+    fails(
+        older.query_drop("SELECT COUNT(*) FROM item").await,
+        &["ERROR 1213"],
+    )?;
+    let shards: Vec<String> = older.query("SHOW VITESS_SHARDS LIKE 'commerce/%'").await?;
+    ensure!(shards.len() == SHARDS, "{shards:?}");
+    until("the stream ends", async || Ok(reader.ended()?.is_some())).await?;
+    ensure!(
+        reader
+            .ended()?
+            .is_some_and(|it| it.contains("a workflow switched"))
+            && !reader.text()?.contains("commerce$")
+    );
+    // What a router with the old routing would send.
+    fails(
+        shop.admin()
+            .await?
+            .query_drop("DELETE FROM commerce.item")
+            .await,
+        &["ERROR 1146"],
+    )?;
+
+    load::touch_all(login, KEYSPACE).await?;
+    shop.vtctl("workflow diff commerce").await?;
+    shop.vtctl("workflow back commerce").await?;
+    load.goes_on("the way back").await?;
+    shop.vtctl("workflow switch commerce --no-wait").await?;
+    shop.fail_over(&mut load, "the switch").await?;
+    shop.wait_for(KEYSPACE, "switched").await?;
+    shop.vtctl("workflow complete commerce").await?;
+    load.goes_on("the completion").await?;
+    load.finish(login, KEYSPACE).await?;
+    let mut session = shop.session().await?;
+    for (lookup, column) in [("item_ids", "id"), ("item_tokens", "token")] {
+        let sum = |table: &str| format!("SELECT COUNT(*), SUM({column}) FROM {table}");
+        let entries: Option<(u64, i64)> = session.query_first(sum(lookup)).await?;
+        ensure!(
+            entries == session.query_first(sum("item")).await?,
+            "{lookup} has other values than its owner"
+        );
+    }
+    shop.has_schemas(SHARDS).await
+}
+
+/// `unsharded` is a position from before the load began.
+pub async fn the_past_is_restored(shop: &Shop<'_>, unsharded: &str) -> anyhow::Result<()> {
+    let admin = &shop.cluster.routers().await?[0];
+    for (keyspace, name) in [(KEYSPACE, "past"), (load::WITNESS, "past_witness")] {
+        ask(
+            shop.cluster,
+            &format!("restore keyspace {keyspace} --as {name} --to"),
+            &[unsharded],
+        )
+        .await?;
+    }
+    load::are_equal(admin, "past", "past_witness").await?;
+    shop.vtctl("restore keyspace commerce --as present").await?;
+    load::are_equal(admin, "present", load::WITNESS).await?;
+    let whole = ask(
+        shop.cluster,
+        "restore replica-set main --replace --to",
+        &[unsharded],
+    )
+    .await;
+    fails(whole, &["had other shards"])
+}
