@@ -1,0 +1,95 @@
+"""Starts the cluster, plays the chosen scenarios, and prints their results."""
+
+import argparse
+import os
+import shutil
+import signal
+import subprocess
+import sys
+import tempfile
+import textwrap
+import time
+import traceback
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
+from pathlib import Path
+
+from . import scenarios
+from .cluster import Cluster
+from .expect import Failure, NotPlayed
+from .stage import SCENARIOS, Scenario, Stage
+
+FAILED = "FAILED"
+
+
+@contextmanager
+def running_cluster(wants_own_mount: bool) -> Iterator[Cluster]:
+    with ExitStack() as stack:
+        folder = stack.enter_context(tempfile.TemporaryDirectory(prefix="vt-movement-"))
+        is_mounted = wants_own_mount and subprocess.run(["mount", "-t", "tmpfs", "-o", "mode=700", "tmpfs", folder], check=False).returncode == 0
+        if is_mounted:
+            stack.callback(subprocess.run, ["umount", "--lazy", folder], check=False)
+        cluster = Cluster(Path(folder), is_mounted)
+        stack.callback(cluster.remove)
+        cluster.start()
+        yield cluster
+
+
+def line(scenario: Scenario) -> str:
+    return f"{', '.join(map(str, scenario.numbers)):<16}{scenario.title:<66}"
+
+
+def play(scenario: Scenario, cluster: Cluster) -> str:
+    began, result, detail = time.monotonic(), "passed", ""
+    try:
+        with Stage(cluster) as stage:
+            scenario.play(stage)
+    except NotPlayed as reason:
+        result, detail = "not played", str(reason)
+    except Exception as error:  # noqa: BLE001 - the other scenarios are played whatever has gone wrong in this one
+        frames = [it for it in traceback.extract_tb(error.__traceback__) if Path(it.filename).parent.name == "scenarios"]
+        places = ", ".join(f"{Path(it.filename).name}:{it.lineno}" for it in frames)
+        result, detail = FAILED, f"at {places}\n{error}" if isinstance(error, Failure) and frames else traceback.format_exc()
+    print(f"{line(scenario)}{result:<11}{time.monotonic() - began:5.0f} s", flush=True)
+    if detail:
+        print(textwrap.indent(detail, "    "), flush=True)
+    return result
+
+
+def keep_logs(cluster: Cluster) -> None:
+    folder = Path(os.environ["MOVEMENT_LOGS"])
+    shutil.copytree(cluster.local / "log", folder, dirs_exist_ok=True)
+    for log in cluster.local.glob("data/*/mysqld.log"):
+        shutil.copy(log, folder / f"mysqld-{log.parent.name}.log")
+    print(f"the logs are in {folder}")
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(prog="tests/movement/run")
+    parser.add_argument("numbers", nargs="*", type=int, metavar="SCENARIO_NUMBER")
+    parser.add_argument("--list", action="store_true", help="name the scenarios, and play none")
+    parser.add_argument("--own-mount", action="store_true", help=argparse.SUPPRESS)
+    arguments = parser.parse_args()
+    scenarios.load()
+    if unknown := set(arguments.numbers).difference(*(it.numbers for it in SCENARIOS)):
+        parser.error(f"there is no scenario {min(unknown)}; tests/movement/__init__.py lists those that are not played")
+    chosen = [it for it in SCENARIOS if not arguments.numbers or set(it.numbers) & set(arguments.numbers)]
+    chosen.sort(key=lambda it: it.numbers)
+    if arguments.list:
+        print("\n".join(line(it).rstrip() for it in chosen))
+        return 0
+    for ending in (signal.SIGTERM, signal.SIGHUP):
+        signal.signal(ending, signal.default_int_handler)
+    began = time.monotonic()
+    with running_cluster(arguments.own_mount) as cluster:
+        print(f"MySQL {'.'.join(map(str, cluster.version))}", flush=True)
+        results = [play(it, cluster) for it in chosen]
+        if FAILED in results:
+            keep_logs(cluster)
+    counts = ", ".join(f"{results.count(it)} {it.lower()}" for it in ("passed", FAILED, "not played"))
+    print(f"movement: {counts} in {time.monotonic() - began:.0f} s")
+    return int(FAILED in results)
+
+
+if __name__ == "__main__":
+    sys.exit(main())

@@ -1,0 +1,178 @@
+"""The local cluster: its processes, and the ways to its routers and servers."""
+
+import json
+import os
+import secrets
+import signal
+import socket
+import subprocess
+import tomllib
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager, suppress
+from pathlib import Path
+from typing import Any
+
+from .expect import PATIENCE_SECONDS, CommandError, Failure, equal, until
+from .session import HOST, Session
+
+MAIN, SECOND = "main", "second"
+USER = "shopper"
+# vtctl says itself what it waits for. This is for when it does not.
+VTCTL_SECONDS_MAX = 600
+# The servers' time zone has daylight saving time. As a POSIX rule it needs no time zone files.
+TIME_ZONE = "CET-1CEST,M3.5.0,M10.5.0/3"
+
+
+def free_base_port() -> int:
+    for base in range(23000, 31000, 500):
+        with ExitStack() as holders, suppress(OSError):
+            for port in range(base + 100, base + 400):
+                holder = holders.enter_context(socket.socket())
+                holder.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+                holder.bind((HOST, port))
+            return base
+    raise Failure("there is no free range of ports between 23000 and 31000")
+
+
+def port_of(address: str) -> int:
+    return int(address.rsplit(":", 1)[1])
+
+
+class Cluster:
+    def __init__(self, folder: Path, has_own_mount: bool) -> None:
+        self.folder = folder
+        self.local = folder / "cluster"
+        self.has_own_mount = has_own_mount
+        self.password = secrets.token_hex(12)
+        # By the alias of their tablet.
+        self.routers: dict[str, int] = {}
+        self.version: tuple[int, ...] = ()
+
+    def run_vtctl(self, *arguments: str, stdin: str = "") -> subprocess.CompletedProcess[str]:
+        command = [str(Path(os.environ["VT_BIN_DIR"]) / "vtctl"), "--dir", str(self.local), "-o", "json", *arguments]
+        environment = {name: value for name, value in os.environ.items() if name not in ("VT_COORDINATORS", "VT_TLS_DIR")}
+        environment["TZ"] = TIME_ZONE
+        return subprocess.run(command, env=environment, input=stdin, capture_output=True, text=True, check=False, timeout=VTCTL_SECONDS_MAX)
+
+    def vtctl(self, *arguments: str, stdin: str = "") -> Any:
+        done = self.run_vtctl(*arguments, stdin=stdin)
+        if done.returncode != 0:
+            raise CommandError(f"vtctl {' '.join(arguments):.200}: {done.stderr.strip()[-1500:]}")
+        return json.loads(done.stdout or "null")
+
+    def findings(self) -> str:
+        """What `vtctl status` says. Its exit code depends on the findings."""
+        return self.run_vtctl("status").stdout
+
+    def start(self) -> None:
+        self.vtctl("local", "up", f"--base-port={free_base_port()}", "--replica-sets=2")
+        self.vtctl("user", "create", USER, stdin=self.password + "\n")
+        tablets = self.vtctl("tablet", "list")
+        self.routers = {it["alias"]: port_of(it["router"]) for it in tablets}
+        with self.admin() as admin:
+            self.version = tuple(int(it) for it in admin.value("SELECT VERSION()").split("-")[0].split("."))
+
+    def remove(self) -> None:
+        if self.local.exists():
+            self.vtctl("local", "down", "--purge")
+
+    def heal(self) -> None:
+        """Starts what was killed, and waits until every replica acknowledges again."""
+        self.vtctl("local", "up")
+        until("both replica sets are whole", lambda: self.is_whole(MAIN) and self.is_whole(SECOND), pause=0.1)
+
+    def is_intact(self) -> bool:
+        with suppress(CommandError):
+            self.vtctl("local", "status")
+            return self.is_whole(MAIN) and self.is_whole(SECOND)
+        return False
+
+    def is_whole(self, name: str) -> bool:
+        shown = self.vtctl("replica-set", "show", name)
+        tablets = shown["tablets"]
+        is_up = all(it["connected"] and it["report"] and it["report"]["mysqld"] == "running" for it in tablets)
+        is_stable = is_up and shown["serving"] and shown["phase"] == "stable" and len(shown["ackers"]) == len(tablets) - 1
+        return is_stable and all(it["report"]["semi_sync_replica"] for it in tablets if it["alias"] != shown["primary"])
+
+    def primary(self, replica_set: str = MAIN) -> str:
+        return self.vtctl("replica-set", "show", replica_set)["primary"]
+
+    def replicas(self, replica_set: str = MAIN) -> list[str]:
+        shown = self.vtctl("replica-set", "show", replica_set)
+        return [it["alias"] for it in shown["tablets"] if it["alias"] != shown["primary"]]
+
+    def application(self, keyspace: str, router: str | None = None) -> Session:
+        port = self.routers[router or min(self.routers)]
+        return Session(host=HOST, port=port, user=USER, password=self.password, database=keyspace)
+
+    def admin(self, alias: str | None = None) -> Session:
+        """Directly at a mysqld, by default the primary of `main`."""
+        credentials = tomllib.loads((self.local / "config" / "credentials.toml").read_text())
+        path = self.local / "data" / (alias or self.primary()) / "mysqld.sock"
+        return Session(unix_socket=str(path), user="vt_admin", password=credentials["admin"]["password"])
+
+    def servers(self, replica_set: str = MAIN) -> Iterator[tuple[str, Session]]:
+        """The primary, and then each replica once it has applied what the primary has."""
+        primary = self.primary(replica_set)
+        with self.admin(primary) as admin:
+            executed = admin.value("SELECT @@GLOBAL.gtid_executed")
+            yield primary, admin
+        for alias in self.replicas(replica_set):
+            with self.admin(alias) as admin:
+                waited = admin.value(f"SELECT WAIT_FOR_EXECUTED_GTID_SET('{executed}', {PATIENCE_SECONDS - 5})")
+                equal(waited, 0, f"waiting for replica {alias}")
+                yield alias, admin
+
+    def pid(self, process: str) -> int:
+        return json.loads((self.local / "run" / f"{process}.json").read_text())["pid"]
+
+    def leader(self) -> str:
+        return f"coordinator-{self.vtctl('cluster', 'show')['leader_id']}"
+
+    def engines(self, alias: str) -> list[int]:
+        """The agent's child processes that run workflows."""
+        found = []
+        for task in Path(f"/proc/{self.pid(f'agent-{alias}')}/task").iterdir():
+            with suppress(FileNotFoundError, ProcessLookupError):
+                children = (task / "children").read_text().split()
+                found += [int(it) for it in children if b"\0workflow\0" in Path(f"/proc/{it}/cmdline").read_bytes()]
+        return found
+
+    def victims(self, kind: str, replica_set: str = MAIN) -> list[int]:
+        """The process ids of the leading coordinator, or of the primary's mysqld, agent or engines."""
+        primary = self.primary(replica_set)
+        match kind:
+            case "mysqld":
+                return [int((self.local / "data" / primary / "mysqld.pid").read_text())]
+            case "agent":
+                return [self.pid(f"agent-{primary}")]
+            case "engine":
+                return until("an engine runs", lambda: self.engines(primary))
+            case "coordinator":
+                return [self.pid(self.leader())]
+        raise ValueError(kind)
+
+
+def kill(pids: list[int]) -> None:
+    """Returns once the processes have ended."""
+
+    def has_ended(pid: int) -> bool:
+        with suppress(FileNotFoundError, ProcessLookupError):
+            return Path(f"/proc/{pid}/stat").read_text().rsplit(")", 1)[1].split()[0] == "Z"
+        return True
+
+    for pid in pids:
+        os.kill(pid, signal.SIGKILL)
+    until("the killed processes have ended", lambda: all(map(has_ended, pids)), pause=0.01)
+
+
+@contextmanager
+def frozen(pids: list[int]) -> Iterator[None]:
+    try:
+        for pid in pids:
+            os.kill(pid, signal.SIGSTOP)
+        yield
+    finally:
+        for pid in pids:
+            with suppress(ProcessLookupError):
+                os.kill(pid, signal.SIGCONT)

@@ -1,0 +1,81 @@
+"""One workflow, as an operator steers it."""
+
+import json
+from typing import Any
+
+from .cluster import MAIN, Cluster
+from .expect import Failure, equal, expect, until
+
+SHARDS = ("_40", "40_80", "80_c0", "c0_")
+
+
+class Workflow:
+    def __init__(self, cluster: Cluster, name: str, replica_sets: tuple[str, ...] = (MAIN,)) -> None:
+        shown = cluster.vtctl("workflow", "show", name)
+        self.cluster = cluster
+        self.name = name
+        self.replica_sets = replica_sets
+        self.id: int = shown["id"]
+        self.keyspace: str = shown["keyspace"]
+        self.is_sharding = shown["statement"] is None
+        self.control = f"vitrail$w{self.id}"
+        self.parked_old = f"{self.control}$old0"
+        # The schemas of the copies before the first switch.
+        self.copies = shard_schemas(self.keyspace) if self.is_sharding else [f"{self.control}$new0"]
+
+    def do(self, command: str, *arguments: str) -> dict[str, Any]:
+        return self.cluster.vtctl("workflow", command, str(self.id), *arguments)
+
+    def show(self) -> dict[str, Any]:
+        return self.do("show")
+
+    def wait(self, *states: str) -> dict[str, Any]:
+        last: dict[str, Any] = {}
+
+        def has_arrived() -> bool:
+            last.update(self.show())
+            expect(last["state"] in states or last["state"] not in ("stopped", "completed", "cancelled"), f"it is not {states}")
+            return last["state"] in states
+
+        try:
+            until(f"it is {states}", has_arrived)
+        except Failure as error:
+            raise Failure(f"workflow {self.name}: {error}: {json.dumps(last)}") from error
+        return last
+
+    def wait_for_words(self, field: str, words: str, unless: str = "stopped") -> str:
+        def text() -> str:
+            shown = self.show()
+            expect(shown["state"] != unless, f"workflow {self.name} is {unless} before {field} says {words!r}: {json.dumps(shown)}")
+            found = shown[field] or ""
+            return found if words in found else ""
+
+        return until(f"{field} of {self.name} says {words!r}", text)
+
+    def stopped(self) -> str:
+        """Waits until it has stopped, and returns why."""
+        return self.wait("stopped")["error"]
+
+    def finish(self, command: str) -> None:
+        """Completes or cancels it, and checks that no tablet keeps a schema that is no longer in use."""
+        is_completed = command == "complete"
+        equal(self.do(command)["state"], "completed" if is_completed else "cancelled", self.name)
+        unused = [self.control]
+        if self.is_sharding:
+            unused += [self.keyspace] if is_completed else self.copies
+        for replica_set in self.replica_sets:
+            for alias, server in self.cluster.servers(replica_set):
+                left = [it for it in server.column("SHOW DATABASES") if it in unused or it.startswith(f"{self.control}$")]
+                equal(left, [], f"schemas left on {alias} after {command}")
+
+    def switch_and_complete(self) -> None:
+        self.do("switch")
+        self.finish("complete")
+
+    def back_and_cancel(self) -> None:
+        self.do("back")
+        self.finish("cancel")
+
+
+def shard_schemas(keyspace: str) -> list[str]:
+    return [f"{keyspace}${it}" for it in SHARDS]
