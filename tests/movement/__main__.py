@@ -14,6 +14,8 @@ from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
+import pymysql
+
 from . import scenarios
 from .cluster import Cluster
 from .expect import Failure, NotPlayed
@@ -26,7 +28,8 @@ FAILED = "FAILED"
 def running_cluster(wants_own_mount: bool) -> Iterator[Cluster]:
     with ExitStack() as stack:
         folder = stack.enter_context(tempfile.TemporaryDirectory(prefix="vt-movement-"))
-        is_mounted = wants_own_mount and subprocess.run(["mount", "-t", "tmpfs", "-o", "mode=700", "tmpfs", folder], check=False).returncode == 0
+        mount = ["mount", "-t", "tmpfs", "-o", "mode=700", "tmpfs", folder]
+        is_mounted = wants_own_mount and subprocess.run(mount, check=False).returncode == 0
         if is_mounted:
             stack.callback(subprocess.run, ["umount", "--lazy", folder], check=False)
         cluster = Cluster(Path(folder), is_mounted)
@@ -49,7 +52,8 @@ def play(scenario: Scenario, cluster: Cluster) -> str:
     except Exception as error:  # noqa: BLE001 - the other scenarios are played whatever has gone wrong in this one
         frames = [it for it in traceback.extract_tb(error.__traceback__) if Path(it.filename).parent.name == "scenarios"]
         places = ", ".join(f"{Path(it.filename).name}:{it.lineno}" for it in frames)
-        result, detail = FAILED, f"at {places}\n{error}" if isinstance(error, Failure) and frames else traceback.format_exc()
+        is_of_product = frames and isinstance(error, Failure | pymysql.MySQLError)
+        result, detail = FAILED, f"at {places}\n{error}" if is_of_product else traceback.format_exc()
     print(f"{line(scenario)}{result:<11}{time.monotonic() - began:5.0f} s", flush=True)
     if detail:
         print(textwrap.indent(detail, "    "), flush=True)

@@ -1,7 +1,7 @@
 """The keyspace that most scenarios use, and the check that it holds exactly what its writers were told."""
 
 import json
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from functools import cache
 from typing import Any
@@ -16,7 +16,9 @@ from .stage import Stage, vschema_of
 from .workflow import SHARDS, Workflow, shard_schemas
 from .writers import COLUMNS, OWNERS, Books, Habits, Item, Load
 
-ROWS = 1200
+# Multiples of 100 belong to no writer: scenarios use them.
+LARGE = range(1, 1201)
+SMALL = [*range(1, 25), 100, 200, 300, 700]
 KINDS = ("alter", "shard")
 TABLES = (
     (
@@ -50,7 +52,7 @@ def vschema(has_lookups: bool = True) -> dict[str, Any]:
 
 
 class Shop:
-    def __init__(self, stage: Stage, is_spread: bool = False) -> None:
+    def __init__(self, stage: Stage, ids: Sequence[int] = SMALL, is_spread: bool = False) -> None:
         """With `is_spread`, the keyspace is sharded from the start, and lies on both replica sets."""
         self.stage, self.cluster, self.is_spread = stage, stage.cluster, is_spread
         self.replica_sets = (MAIN, SECOND) if is_spread else (MAIN,)
@@ -60,7 +62,9 @@ class Shop:
             stage.apply(self.name, ";".join(TABLES))
         else:
             self.name = stage.keyspace()
-        self.books = Books({it: Item(it, it % OWNERS, it, 0) for it in range(1, ROWS + 1)})
+        self.books = Books({it: Item(it, it % OWNERS, it, 0) for it in ids})
+        # Writers also insert rows after the last one.
+        self.writable = [it for it in (*ids, *range(ids[-1] + 1, ids[-1] + 20)) if it % 100]
         values = ", ".join(str(tuple(it)) for it in self.books.items.values())
         self.run(*(() if is_spread else TABLES), f"INSERT INTO item ({COLUMNS}) VALUES {values}")
 
@@ -90,7 +94,7 @@ class Shop:
 
     @contextmanager
     def load(self, **habits: Any) -> Iterator[Load]:
-        load = Load(self.cluster, self.name, self.books, Habits(**habits), ROWS + 100)
+        load = Load(self.cluster, self.name, self.books, Habits(**habits), self.writable)
         try:
             load.goes_on(1)
             yield load

@@ -68,8 +68,7 @@ class Writer(threading.Thread):
         self.load, self.habits, self.items = load, load.habits, load.books.items
         self.number = number
         self.dice = random.Random(number)
-        # Multiples of 100 belong to no writer: scenarios use them.
-        self.ids = [it for it in range(1, load.id_max) if it % WRITERS == number and it % 100]
+        self.ids = load.ids[number::WRITERS]
         self.session: Session | None = None
         # The change whose COMMIT was not answered.
         self.in_doubt: Change | None = None
@@ -180,8 +179,8 @@ class Writer(threading.Thread):
 
 
 class Load:
-    def __init__(self, cluster: Cluster, keyspace: str, books: Books, habits: Habits, id_max: int) -> None:
-        self.cluster, self.keyspace, self.books, self.habits, self.id_max = cluster, keyspace, books, habits, id_max
+    def __init__(self, cluster: Cluster, keyspace: str, books: Books, habits: Habits, ids: list[int]) -> None:
+        self.cluster, self.keyspace, self.books, self.habits, self.ids = cluster, keyspace, books, habits, ids
         self.is_over = threading.Event()
         self.writers = [Writer(self, it) for it in range(WRITERS)]
         for writer in self.writers:

@@ -20,7 +20,7 @@ from ..holds import (
     start_paused,
     table_in_use,
 )
-from ..shop import KINDS, Shop
+from ..shop import KINDS, LARGE, SMALL, Shop
 from ..stage import Stage, scenario
 from ..workflow import Workflow
 from ..writers import Load
@@ -42,7 +42,7 @@ def both_kinds(stage: Stage, ends_switched: bool, is_paused: bool = False) -> It
     runs = []
     with ExitStack() as loads:
         for kind in KINDS:
-            shop = Shop(stage)
+            shop = Shop(stage, LARGE if is_paused else SMALL)
             load = loads.enter_context(shop.load(expects_faults=True, pause_seconds=0.1))
             workflow = start_paused(stage.cluster, lambda shop=shop, kind=kind: shop.start(kind)) if is_paused else shop.ready(kind)
             runs.append(Run(kind, shop, load, workflow))
@@ -137,6 +137,9 @@ def kill_at_each_step(stage: Stage, victim: str) -> None:
             pids, wanted = stage.cluster.victims(victim), not run.workflow.show()["switched"]
             with inside_switch(run.workflow, step):
                 kill(pids)
+            if (victim, step) == ("agent", "the end"):
+                # Longer than the coordinator waits for a report. The tables have moved, and nobody has told the routers.
+                time.sleep(5)
             recover(stage, runs)
             until(f"the switch ends after a kill at {step}", lambda it=run.workflow, wanted=wanted: it.show()["switched"] == wanted)
             run.load.goes_on()
@@ -231,7 +234,7 @@ def cancel_in_every_phase_twice(stage: Stage) -> None:
             cancelling.result()
 
             workflow = start_paused(cluster, lambda kind=kind: shop.start(kind))
-            pause_before(workflow, 1100)
+            pause_before(workflow, 700)
             cancel_twice(workflow)
 
             workflow = shop.ready(kind)

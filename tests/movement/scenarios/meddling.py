@@ -260,7 +260,7 @@ def the_disk_has_too_little_space(stage: Stage) -> None:
     shop, other = Shop(stage), Shop(stage)
     with shop.load() as load:
         workflow = start_paused(stage.cluster, lambda: shop.start("shard"))
-        pause_before(workflow, 1100)
+        pause_before(workflow, 700)
         with little_disk(stage.cluster, 230):
             for kind in KINDS:
                 with fails("free disk space"):

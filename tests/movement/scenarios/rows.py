@@ -9,7 +9,7 @@ from pathlib import Path
 from ..cluster import MAIN, kill
 from ..expect import contains, equal, expect, fails
 from ..holds import pause_before, start_paused
-from ..shop import KINDS, Shop, keyspace_id, shard_of
+from ..shop import KINDS, LARGE, Shop, keyspace_id, shard_of
 from ..stage import Stage, scenario, vschema_of
 from ..twins import Twins
 from ..workflow import shard_schemas
@@ -21,7 +21,7 @@ ENGINE_MIB_MAX = 128
 def rows_and_unique_values_cross_the_end_of_the_copied_part(stage: Stage) -> None:
     """With the copy paused half way, rows change their key and their shard, and pairs of rows swap a unique value."""
     for kind in KINDS:
-        shop = Shop(stage)
+        shop = Shop(stage, LARGE)
         workflow = start_paused(stage.cluster, lambda shop=shop, kind=kind: shop.start(kind))
         last, items = pause_before(workflow, 1100), shop.books.items
         statements = [shop.change(1101, id=-1), shop.change(2, id=5002), shop.change(1103, id=-3), shop.change(-3, id=1103)]
@@ -43,7 +43,7 @@ def rows_and_unique_values_cross_the_end_of_the_copied_part(stage: Stage) -> Non
 def a_unique_value_wanders_from_row_to_row(stage: Stage) -> None:
     """Copies of two rows from different moments collide in the unique key. That must not stop the workflow."""
     for kind in KINDS:
-        shop, dice = Shop(stage), random.Random(10)
+        shop, dice = Shop(stage, LARGE), random.Random(10)
         session, holder, moves = stage.application(shop.name), 1, 0
         workflow = start_paused(stage.cluster, lambda shop=shop, kind=kind: shop.start(kind))
         with ThreadPoolExecutor() as pool:

@@ -72,6 +72,8 @@ def a_router_is_frozen_through_the_switch_and_the_completion(stage: Stage) -> No
                 updated = pool.submit(sessions[1].run, shop.change(200, n=number, owner=number))
                 read = pool.submit(sessions[2].value, "SELECT n FROM item WHERE id = 100")
                 until("the statements are sent", lambda sent=(inserted, updated, read): all(it.running() for it in sent))
+            errors = [it.exception() for it in (inserted, updated, read)]
+            expect(not any(errors), f"after switch number {number}, the late statements failed: {errors}")
             shop.books.ledger[serials[1]] = inserted.result()
             equal((updated.result(), read.result()), (1, number), f"the late statements after {command}")
         shop.check("shard", is_switched=command == "switch")
@@ -181,5 +183,5 @@ def a_sharded_table_on_two_replica_sets_is_altered(stage: Stage) -> None:
     shop.check("alter", is_switched=True)
     for replica_set in (MAIN, SECOND):
         with cluster.admin(cluster.primary(replica_set)) as admin:
-            changed = admin.value(f"SELECT COUNT(*) FROM information_schema.columns WHERE table_schema LIKE '{shop.name}$%' AND column_name = 'fresh'")
-            equal(changed, 2, f"changed shards on {replica_set}")
+            schemas = admin.column("SELECT table_schema FROM information_schema.columns WHERE column_name = 'fresh'")
+            equal(len(set(schemas) & set(shard_schemas(shop.name))), 2, f"changed shards on {replica_set}")
