@@ -189,17 +189,17 @@ def each_process_is_killed_during_complete_and_cancel(stage: Stage) -> None:
     for victim, is_last_drop in zip(VICTIMS, (False, True, False), strict=True):
         cases = [(Shop(stage), kind, command) for kind in KINDS for command in ("complete", "cancel")]
         workflows = [shop.start(kind) for shop, kind, _ in cases]
+        for workflow, (_, _, command) in zip(workflows, cases, strict=True):
+            workflow.wait("ready")
+            if command == "complete":
+                workflow.do("switch")
         with ExitStack() as loads, ThreadPoolExecutor() as pool:
             for shop, _, _ in cases:
                 loads.enter_context(shop.load(expects_faults=True, pause_seconds=0.3))
             with ExitStack() as holds:
                 for workflow, (_, _, command) in zip(workflows, cases, strict=True):
-                    workflow.wait("ready")
-                    place = (workflow.copies[len(workflow.copies) // 2], "item")
-                    if command == "complete":
-                        workflow.do("switch")
-                        place = (workflow.parked_old, "item")
-                    place = (workflow.control, "progress") if is_last_drop else place
+                    unused = workflow.parked_old if command == "complete" else workflow.copies[len(workflow.copies) // 2]
+                    place = (workflow.control, "progress") if is_last_drop else (unused, "item")
                     holder = holds.enter_context(table_in_use(cluster, *place))
                     pool.submit(ask_without_caring, workflow, command)
                     until(f"{place[0]} is being dropped", lambda it=holder, place=place: running(it, f"%DROP DATABASE%`{place[0]}`"))

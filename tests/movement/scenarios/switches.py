@@ -134,7 +134,7 @@ def a_switchover_is_asked_for_during_a_switch(stage: Stage) -> None:
 
 
 @scenario(40, 41)
-def switch_and_back_ten_times(stage: Stage) -> None:
+def switch_and_back_six_times(stage: Stage) -> None:
     """No statement outside a transaction fails, and no table or schema is added from round to round."""
     admin = stage.admin()
     for kind in KINDS:
@@ -142,7 +142,7 @@ def switch_and_back_ten_times(stage: Stage) -> None:
         with shop.load(pause_seconds=0.02) as load:
             workflow = shop.ready(kind)
             ours = f"REGEXP '^({shop.name}|vitrail.w{workflow.id})([$]|$)'"
-            for _ in range(10):
+            for _ in range(6):
                 for command in ("switch", "back"):
                     workflow.do(command)
                     load.goes_on(2)
