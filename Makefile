@@ -2,11 +2,11 @@
 # Every target honours CARGO_TARGET_DIR (default: target) and VT_MYSQL_PREFIX (see install-mysql).
 
 .DEFAULT_GOAL := overview
-.PHONY: overview help test-all hosts-restore-test demo demo-stop run build build-tools packages test test-long versions upgrade-mysql upgrade-test check sim judge judge-router bench bench-coordinator bench-failover bench-sharding bench-backup restore-test streams-test suites chaos soak router-soak fire fuzz hosts-test install-mysql follow-test bench-import findings-test hosts-replace-test
+.PHONY: overview help bench-movement movement-test test-all hosts-restore-test demo demo-stop run build build-tools packages test test-long versions upgrade-mysql upgrade-test check sim judge judge-router bench bench-coordinator bench-failover bench-sharding bench-backup restore-test streams-test suites chaos soak router-soak fire fuzz hosts-test install-mysql follow-test bench-import findings-test hosts-replace-test
 
 scripts := tests/scripts
 # Benchmarks and long suites use the optimised programs.
-bench bench-import bench-sharding bench-failover suites chaos soak router-soak fire hosts-test hosts-replace-test hosts-restore-test: export VT_BIN_DIR ?= $(abspath $(or $(CARGO_TARGET_DIR),target)/release)
+bench bench-import bench-movement movement-test bench-sharding bench-failover suites chaos soak router-soak fire hosts-test hosts-replace-test hosts-restore-test: export VT_BIN_DIR ?= $(abspath $(or $(CARGO_TARGET_DIR),target)/release)
 
 # Prints the targets that match a regular expression, each with its description.
 list = awk -F ':.*\#\# ' '/^($(1)):.*\#\# / { printf "  make %-18s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -65,7 +65,7 @@ check: ## format and lints, also of new scripts, as CI wants them
 	$(scripts)/lint-scripts
 	cargo clippy --workspace --all-targets --locked -- -D warnings
 
-sim: ## SEEDS=N FIRST_SEED=M: simulated coordinator groups and failovers, a seed each; prints the events of failing seeds
+sim: ## SEEDS=N FIRST_SEED=M: simulated coordinator groups, workflows and failovers, a seed each; prints the events of failing seeds
 	$(scripts)/sim $(or $(SEEDS),5000) $(or $(FIRST_SEED),1)
 
 judge: ## SEED=1 STATEMENTS=2000 CASES="": answers over shards compared with those of one server; CASES is a folder with Vitess' cases
@@ -87,12 +87,16 @@ bench-sharding: build ## a sharded keyspace beside the same work unsharded, also
 	tests/bench/sharding
 	tests/bench/queries
 
+bench-movement: build ## MIB=1024: an online ALTER TABLE beside INSERT ... SELECT and pt-online-schema-change
+	tests/bench/movement $(or $(MIB),1024)
 bench-backup: ## MIB=2048 ROUNDS=5: backups, restores and the archive beside MySQL's own tools
 	$(scripts)/bench-backup $(or $(MIB),2048) $(or $(ROUNDS),5)
 
 restore-test: ## a table, a tablet, a replica set and a wiped cluster come back from a store
 	$(scripts)/restore-test
 
+movement-test: build ## SCENARIOS="": online ALTER TABLE and the sharding of a running keyspace, under writers and faults
+	tests/movement/run $(SCENARIOS)
 streams-test: ## mysqlbinlog, a plain mysqld and Debezium read the binary log through failovers and a purge
 	$(scripts)/streams-test
 

@@ -56,6 +56,7 @@ use self::net::tls::Tls;
 use self::observe::digests::Digests;
 use self::observe::metrics::Metrics;
 use self::observe::processlist::Processlist;
+use self::observe::recorder::Recorders;
 use self::observe::statement_log::Wanted;
 use self::pool::connection::Access;
 use self::state::variables::Defaults;
@@ -205,6 +206,7 @@ pub(crate) struct Shared {
     elsewhere: Option<Elsewhere>,
     archives: Option<Archives>,
     digests: Digests,
+    recorders: Arc<Recorders>,
     next_session: AtomicU64,
     session_ended: Notify,
 }
@@ -222,9 +224,7 @@ impl Router {
     ) -> io::Result<RouterHandle> {
         let metrics = Metrics::default();
         metrics.register(registry);
-        let threads = config.threads.max(1);
-        let listeners = listener::listen(config.listen, threads)?;
-        let local_address = listeners[0].local_addr()?;
+        let listeners = listener::listen(config.listen, config.threads.max(1))?;
         let shared = Arc::new(Shared {
             topology,
             directory: Directory::new(config.users),
@@ -264,16 +264,17 @@ impl Router {
             elsewhere: config.elsewhere,
             archives: config.archives,
             digests: Digests::default(),
+            recorders: Arc::default(),
             next_session: AtomicU64::new(first_session()),
             session_ended: Notify::new(),
         });
         let (checker, checks) = sessions::checking();
         let mut checks = Some(checks);
         let mut handle = RouterHandle {
-            local_address,
+            local_address: listeners[0].local_addr()?,
             checker,
             shared,
-            threads: Vec::with_capacity(threads),
+            threads: Vec::new(),
         };
         for (index, listener) in listeners.into_iter().enumerate() {
             let shared = Arc::clone(&handle.shared);

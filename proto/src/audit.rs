@@ -190,6 +190,7 @@ words! {
         RestoreGap = "restore-gap",
         BackupOld = "backup-old",
         BackupTrouble = "backup-trouble",
+        WorkflowStopped = "workflow-stopped",
         Held = "held",
         Drained = "drained",
         VersionMixed = "version-mixed",

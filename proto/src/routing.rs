@@ -54,6 +54,15 @@ impl KeyspaceRoute {
     pub fn is_held(&self) -> bool {
         self.workflows.iter().any(|it| it.holds)
     }
+
+    pub fn is_in_doubt(&self) -> bool {
+        self.workflows.iter().any(|it| it.in_doubt)
+    }
+
+    /// Whether a workflow can switch it between unsharded and sharded tables.
+    pub fn has_two_layouts(&self) -> bool {
+        self.workflows.iter().any(|it| !it.other_schemas.is_empty())
+    }
 }
 
 /// Whether writes may be sent.

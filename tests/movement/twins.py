@@ -33,7 +33,8 @@ def dump(server: Session, schema: str, table: str, is_digested: bool = False) ->
     )
     values = [f"CAST({exact_value(*it)} AS BINARY)" for it in columns]
     if is_digested:
-        values = [values[0], f"SHA2(CONCAT_WS(',', {', '.join(f'QUOTE({it})' for it in values)}), 224)"]
+        parts = ", ".join(f"IFNULL(HEX({it}), '-')" for it in values)
+        values = [values[0], f"SHA2(CONCAT_WS(',', {parts}), 224)"]
     return server.rows(f"SELECT {', '.join(values)} FROM {quoted(schema)}.{quoted(table)}")
 
 

@@ -12,3 +12,4 @@ pub mod router_soak;
 pub mod sim;
 pub mod stories;
 pub mod tidy;
+pub mod workflow_sim;

@@ -114,6 +114,19 @@ pub struct Connection {
     pub affected_rows: u64,
 }
 
+/// The payload of several packets. It is joined in place, because a copy would double the memory for a huge row.
+fn joined(mut wire: BytesMut) -> Bytes {
+    let (mut from, mut length) = (0, 0);
+    while let Some(header) = Header::peek(&wire[from..]) {
+        let start = from + HEADER_LENGTH;
+        from = start + header.length;
+        wire.copy_within(start..from, length);
+        length += header.length;
+    }
+    wire.truncate(length);
+    wire.freeze()
+}
+
 impl Connection {
     /// Reaches the server and logs in, within [`CONNECT_TIME_MAX`].
     pub async fn open(address: &Address, account: &Account) -> Result<Self, ConnectionError> {
@@ -172,7 +185,7 @@ impl Connection {
                 if let Some(whole) = whole {
                     let wire = self.input.split_to(whole.wire_length);
                     self.sequence = whole.last_sequence.wrapping_add(1);
-                    return Ok(packet::join_payload(&wire).into());
+                    return Ok(joined(wire));
                 }
                 self.input.reserve(READ_LENGTH);
             }

@@ -39,6 +39,7 @@
 //!   MySQL's error code, SQLSTATE and message.
 //! - [`check_change`] checks whether the statements of a schema change may run.
 //! - [`append_key`] writes the literal-free key of a statement for plan caches and digests.
+//! - [`mask`] replaces the values of a statement by stand-ins, for recordings.
 //! - [`find_traceparent`] finds the trace that a client names in a comment.
 //! - [`summarize`] describes a statement in a few words.
 //! - [`value`] reads a value of any type from one server and writes it for another.
@@ -63,6 +64,7 @@ mod key;
 mod keyword;
 mod lexer;
 pub mod load_data;
+mod mask;
 mod options;
 mod plan;
 mod rows;
@@ -86,6 +88,7 @@ pub use classify::{classify, statements};
 pub use engine::{WAS_MYISAM, with_innodb};
 pub use key::append_key;
 pub use lexer::Lexer;
+pub use mask::mask;
 pub use options::{ClientCharset, LexOptions};
 pub use plan::{Access, Plan, Transaction, is_of_router};
 pub use statement::{Assignment, Begin, Completion, Flush, Kill, Kind, Scope, Show, Statement};

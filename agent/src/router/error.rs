@@ -355,6 +355,8 @@ pub enum WorkflowError {
     InWorkflow(String),
     #[error("vitrail: online schema change: {0}")]
     Refused(String),
+    #[error("vitrail: this router has too many recordings running; end one of them")]
+    TooManyRecorders,
 }
 
 impl WorkflowError {
@@ -364,7 +366,7 @@ impl WorkflowError {
             Self::SwitchedInTransaction(_) => DEADLOCK,
             Self::SwitchTooLong { .. } => NO_PRIMARY,
             Self::InWorkflow(_) => error_code::NOT_SUPPORTED_YET,
-            Self::Refused(_) => error_code::UNKNOWN_ERROR,
+            Self::Refused(_) | Self::TooManyRecorders => error_code::UNKNOWN_ERROR,
         }
     }
 }

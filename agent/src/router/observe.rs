@@ -5,5 +5,6 @@ pub mod digests;
 pub mod metrics;
 pub mod other_routers;
 pub mod processlist;
+pub mod recorder;
 pub mod spans;
 pub mod statement_log;

@@ -12,6 +12,7 @@ mod memory;
 mod named_statements;
 mod prepared;
 mod query;
+mod recording;
 mod replies;
 mod rewrite;
 mod rights;
@@ -39,7 +40,7 @@ use self::incoming::Incoming;
 use super::analysis::{Analysis, analyse_classified};
 use super::backend::route::shards;
 use super::backend::sink::Goal;
-use super::backend::{Failure, Request, Worker, settle};
+use super::backend::{Failure, Request, Target, Worker, settle};
 use super::error::RouterError;
 use super::execute::{Context, Executor};
 use super::net::memory::Share;
@@ -47,6 +48,7 @@ use super::net::socket::{Channel, give_back};
 use super::observe::digests::DigestId;
 use super::observe::metrics::QueryKind;
 use super::observe::processlist::{Kill, Listed};
+use super::observe::recorder::{Recorded, Recorder};
 use super::state::{Broken, Database, State, TransactionEnd, parse_database};
 use super::transaction::{self, Transaction};
 use super::users::Needs;
@@ -86,6 +88,11 @@ pub struct Session {
     unsent: Option<Vec<u8>>,
     /// The keyspaces that have switched between layouts during the open transaction.
     switched: Vec<String>,
+    /// During the first command after such a switch: where the last statement ran, which FOUND_ROWS() asks about.
+    before_switch: Option<Box<Target>>,
+    /// The open transaction, while any session has a recorder.
+    recorded: Option<Box<Recorded>>,
+    recorder: Option<Box<Recorder>>,
 }
 
 impl Session {
@@ -114,6 +121,9 @@ impl Session {
             replans: 0,
             unsent: None,
             switched: Vec::new(),
+            before_switch: None,
+            recorded: None,
+            recorder: None,
         }
     }
 
@@ -150,6 +160,9 @@ impl Session {
     /// Runs a command, and again if it has to be planned anew.
     async fn run_command(&mut self, incoming: &mut Incoming) -> Result<(), End> {
         self.replans = 0;
+        if self.shared.recorders.is_active() {
+            self.record_command(incoming);
+        }
         let result = loop {
             let result = pin!(self.dispatch(incoming)).await;
             match (result, self.unsent.take()) {
@@ -222,6 +235,7 @@ impl Session {
     fn end_command(&mut self) {
         self.state.timer = None;
         self.state.may_replan = false;
+        self.before_switch = None;
         self.context.end_command();
         self.transaction.end_command(&self.worker, &self.state);
         self.transaction_since = match self.state.is_in_transaction() {
@@ -231,6 +245,9 @@ impl Session {
         let kept_for = self.state.kept_for();
         self.listed.process().end(kept_for, self.transaction_since);
         self.hold_kept();
+        if self.recorded.is_some() {
+            self.end_recorded();
+        }
     }
 
     fn transaction_deadline(&self) -> Option<Instant> {

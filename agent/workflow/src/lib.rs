@@ -8,4 +8,8 @@ mod plan;
 mod run;
 
 pub use error::Error;
+pub use plan::{
+    places::{Places, Side},
+    resume::{Noted, Start, resume},
+};
 pub use run::{check::check, engine::run};

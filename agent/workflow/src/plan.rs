@@ -2,9 +2,11 @@
 
 pub mod alter;
 pub mod changes;
+pub mod exact;
 pub mod flow;
 pub mod key;
 pub mod places;
+pub mod resume;
 pub mod shard;
 pub mod table;
 pub mod throttle;

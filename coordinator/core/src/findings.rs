@@ -9,6 +9,7 @@ use vt_proto::{
     ids::{ReplicaSetName, TabletAlias},
     report::Report,
     topology::Tablet,
+    workflow::Phase,
 };
 
 use crate::{
@@ -150,6 +151,7 @@ pub fn findings(
             }
         }
     }
+    workflows(sight, &mut all);
     for member in &sight.status.members {
         let (id, address) = (member.id, &member.address);
         let mut about = About {
@@ -176,6 +178,29 @@ pub fn findings(
     }
     all.sort();
     all
+}
+
+/// The reason may quote a row, so only `vtctl workflow show` has it.
+fn workflows(sight: Sight<'_>, all: &mut Vec<Finding>) {
+    let workflows = sight.core.state().workflows.values().map(|it| &it.value);
+    for workflow in workflows.filter(|it| it.error.is_some() && it.phase == Phase::Running) {
+        let (subject, name) = (RecordKey::Workflow(workflow.id), workflow.name());
+        let effect = if workflow.switched {
+            "it cannot switch back"
+        } else {
+            "it cannot switch"
+        };
+        About {
+            subject,
+            set: None,
+            all,
+        }
+        .warn(
+            FindingId::WorkflowStopped,
+            format!("workflow {name} has stopped; {effect}"),
+            format!("`vtctl workflow show {name}` says why"),
+        );
+    }
 }
 
 /// The answer to "is anything wrong?", of findings that are sorted.

@@ -11,12 +11,14 @@ use vt_proto::{
     backups::DAY_MS,
     ids::ReplicaSetName,
     text::bytes_text,
-    topology::{AuditEvent, Phase as SetPhase},
+    topology::{AuditEvent, Phase as SetPhase, ReplicaSet},
     wire::{WorkflowReport, WorkflowStep as Step},
     workflow::{Phase, Switch, Workflow},
 };
 
-pub use self::records::{changes, event, layout_at, order, orders, routes, sets, unfinished};
+pub use self::records::{
+    changes, event, is_in_doubt, layout_at, order, orders, routes, sets, unfinished,
+};
 pub use self::view::{find, view};
 use crate::{
     event::Now,
@@ -132,6 +134,17 @@ impl<'a> Situation<'a> {
         let is_whole = reports
             .iter()
             .all(|it| it.switched == Some(workflow.switched));
+        if is_whole && is_in_doubt(workflow) && workflow.phase == Phase::Running {
+            let next = Workflow {
+                switch_failure: "the primary was silent for a while".to_owned(),
+                ..workflow.clone()
+            };
+            return Some((
+                next,
+                EventKind::WorkflowChanged,
+                "has not switched while its primary was silent".to_owned(),
+            ));
+        }
         if let Some(why) = self.ends_way_back(&reports).filter(|_| is_whole) {
             return Some((
                 self.in_phase(Phase::Cleaning),
@@ -300,12 +313,17 @@ impl<'a> Situation<'a> {
         }
         let sets = sets(self.state, self.workflow);
         let sets = sets.iter().filter_map(|it| self.state.replica_sets.get(it));
-        let mut primaries = sets
-            .filter(|it| it.value.phase == SetPhase::Stable)
-            .filter_map(|it| it.value.primary.as_ref());
-        let is_silent =
-            primaries.any(|it| self.health.silent_ms(it, self.now) > SILENT_SWITCH_MS_MAX);
+        let silent_ms = |set: &ReplicaSet| match &set.primary {
+            Some(primary) if set.phase == SetPhase::Stable => {
+                self.health.silent_ms(primary, self.now)
+            }
+            // A long failover must not also hold the reads that replicas could serve.
+            _ => self.age_ms(),
+        };
+        let is_silent = sets
+            .map(|it| silent_ms(&it.value))
+            .any(|it| it > SILENT_SWITCH_MS_MAX);
         (is_silent || self.age_ms() > SWITCH_MS_MAX)
-            .then(|| self.failed_switch("the primary did not report in time".to_owned()))
+            .then(|| self.failed_switch(records::SILENT_PRIMARY.to_owned()))
     }
 }

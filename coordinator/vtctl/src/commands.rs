@@ -129,7 +129,7 @@ pub enum Command {
     Pki(pki::Arguments),
     /// Run SQL through a router
     Sql(sql::Arguments),
-    /// Show statement statistics from the routers
+    /// Show statement statistics from the routers, or record a workload
     #[command(subcommand)]
     Queries(queries::Command),
     /// List or kill client sessions at the routers

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-use mysql_async::{Row, prelude::Queryable as _};
+use mysql_async::{Conn, Row, prelude::Queryable as _};
 use serde::Serialize;
 use tokio::task::JoinSet;
 
@@ -45,12 +45,11 @@ pub struct Missing {
     error: String,
 }
 
-/// Asks all of them the same. Fails if none answers; who does not is told to people.
-pub async fn ask_all(
+/// The credentials, and the routers as host:port.
+pub async fn find(
     arguments: &RoutersArguments,
-    sql: &'static str,
     global: &Global,
-) -> anyhow::Result<Answers> {
+) -> anyhow::Result<(Login, BTreeSet<String>)> {
     let login = login::credentials(&arguments.login, !arguments.router.is_empty(), global)?;
     if login.user.is_empty() {
         return Err(Failure::new(Kind::Usage, "no user was given")
@@ -62,6 +61,32 @@ pub async fn ask_all(
         let tablets = fetch_tablets(&mut global.client()?, String::new()).await?;
         routers.extend(tablets.into_iter().filter_map(|tablet| tablet.router));
     }
+    Ok((login, routers))
+}
+
+/// A session at one router, in a keyspace or in none.
+pub async fn connect_to(
+    login: Login,
+    router: &str,
+    keyspace: &str,
+    limit: Duration,
+) -> anyhow::Result<Conn> {
+    let (host, port) = login::host_and_port(router)?;
+    let login = Login {
+        host,
+        port,
+        ..login
+    };
+    connect(&login, keyspace, limit.min(CONNECT_TIMEOUT)).await
+}
+
+/// Asks all of them the same. Fails if none answers; who does not is told to people.
+pub async fn ask_all(
+    arguments: &RoutersArguments,
+    sql: &'static str,
+    global: &Global,
+) -> anyhow::Result<Answers> {
+    let (login, routers) = find(arguments, global).await?;
     let limit = global.timeout_or(ANSWER_TIMEOUT);
     let (mut rows, mut missing) = (Vec::new(), Vec::new());
     let mut asked = JoinSet::new();
@@ -108,13 +133,7 @@ pub async fn ask_all(
 }
 
 async fn ask(login: Login, router: &str, sql: &str, limit: Duration) -> anyhow::Result<Vec<Row>> {
-    let (host, port) = login::host_and_port(router)?;
-    let login = Login {
-        host,
-        port,
-        ..login
-    };
-    let mut connection = connect(&login, "", limit.min(CONNECT_TIMEOUT)).await?;
+    let mut connection = connect_to(login, router, "", limit).await?;
     let rows = tokio::time::timeout(limit, connection.query(sql))
         .await
         .map_err(|_| anyhow::anyhow!("timed out after {} s", limit.as_secs_f32()))??;

@@ -1,5 +1,6 @@
 //! Converts answers of the admin API for printing: stable snake_case keys for scripts, tables for people.
 
+pub mod advice;
 pub mod backup;
 pub mod cluster;
 pub mod coordinator;

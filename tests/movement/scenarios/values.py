@@ -5,7 +5,7 @@ import os
 from concurrent.futures import ThreadPoolExecutor
 from threading import Event
 
-from ..expect import Cases, equal, expect, same_rows
+from ..expect import Cases, equal, expect, fails, same_rows
 from ..samples import KEYS, Samples
 from ..shop import keyspace_id, shard_of
 from ..stage import Stage, scenario, vschema_of
@@ -148,6 +148,11 @@ def times_survive_the_night_when_the_clocks_go_back(stage: Stage) -> None:
                 f"CREATE TABLE {table} (id INT PRIMARY KEY, a TIMESTAMP NULL, b DATETIME, untouched TIMESTAMP(2) NULL, n INT)",
                 f"INSERT INTO {table} VALUES {rows}",
             )
+            if number > 0:
+                # The conversion needs the server's zone, in which the other TIMESTAMP columns would move.
+                with fails("daylight saving time"):
+                    twins.alter(table, clauses)
+                twins.run(f"ALTER TABLE {table} DROP untouched" + (", DROP a" if "MODIFY b" in clauses else ""))
             workflow = twins.alter(table, clauses)
             workflow.wait("ready")
             twins.run(f"UPDATE {table} SET n = 1 WHERE id < 5")

@@ -64,7 +64,7 @@ async fn make_keyspace(agent: &Register, operator: &Register, member: usize) -> 
     }
 }
 
-fn report() -> Report {
+pub(crate) fn report() -> Report {
     Report {
         tablet: Tablet {
             alias: "zone1-100".parse().expect("an alias"),

@@ -86,8 +86,12 @@ const FAULTS: &[Fault] = faults! {
     backups::segments_removed: "restore-gap", "ArchiveBroken";
 };
 
-/// Findings that take hours, shards, or another release of MySQL or of the agent, and the tests that cause them.
-const ELSEWHERE: [(FindingId, &str); 5] = [
+/// Findings that take hours, shards, workflows, or another release of MySQL or of the agent, and the tests that cause them.
+const ELSEWHERE: [(FindingId, &str); 6] = [
+    (
+        FindingId::WorkflowStopped,
+        "tests/tests/cluster/workflows/alter.rs",
+    ),
     (
         FindingId::RowsHidden,
         "tests/tests/cluster/sharded_changes.rs",

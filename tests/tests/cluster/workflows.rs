@@ -172,6 +172,12 @@ async fn large_tables_change_under_load() -> anyhow::Result<()> {
         alter::the_way_back_rounds_nothing(&shop)
             .await
             .context("rounding")?;
+        alter::dates_are_checked_as_by_alter_table(&shop)
+            .await
+            .context("dates")?;
+        alter::no_snapshot_sees_half_a_copy(&shop)
+            .await
+            .context("snapshots")?;
         alter::sql_starts_workflows(&shop).await.context("SQL")?;
         alter::what_the_log_shows_is_followed(&shop)
             .await
@@ -188,6 +194,7 @@ async fn a_running_keyspace_is_sharded_and_returns() -> anyhow::Result<()> {
     on_a_cluster(async |cluster| {
         let shop = Shop::open(cluster).await?;
         back_up(cluster).await?;
+        shard::keys_are_suggested(&shop).await.context("suggest")?;
         shard::problems_are_listed(&shop)
             .await
             .context("preflight")?;

@@ -2,6 +2,7 @@
 //! wrong result over shards is refused, and the message names a workaround.
 
 use crate::sharding::limits::ROWS_ASKED_MAX;
+use crate::statement::Kind;
 use crate::syntax::{Problem, SyntaxError};
 use crate::value::Inexact;
 
@@ -82,6 +83,22 @@ pub enum Refusal {
 }
 
 impl Refusal {
+    /// For the kinds of statements that applications use and a sharded keyspace does not run.
+    pub fn of_kind(kind: &Kind) -> Option<Self> {
+        let what = match kind {
+            Kind::Call => {
+                "CALL, because a procedure sees only one shard; send its statements from the application"
+            }
+            Kind::Xa => "XA transactions; use START TRANSACTION",
+            Kind::Handler => "HANDLER; use SELECT",
+            Kind::LockTables => {
+                "LOCK TABLES, except as mysqldump and its dumps use it; use a transaction with SELECT ... FOR UPDATE, or GET_LOCK()"
+            }
+            _ => return None,
+        };
+        Some(Refusal::Construct(what.to_owned()))
+    }
+
     /// MySQL's error number.
     pub fn code(&self) -> u16 {
         match self {

@@ -41,6 +41,8 @@ pub enum Command {
         /// `None`: a form that is not supported.
         verb: Option<MigrationVerb>,
     },
+    /// SHOW VITRAIL RECORDING, which is not of Vitess: `Transaction`, `Statement`, `Skipped`
+    Recording,
     Vexplain {
         /// `None`: nothing was said.
         what: Option<Vexplain>,
@@ -113,6 +115,7 @@ impl Words<'_> {
             b"vitess_tablets" => Command::Tablets(self.like(cursor)),
             b"vitess_replication_status" => Command::ReplicationStatus(self.like(cursor)),
             b"vitess_migrations" => Command::Migrations(self.like(cursor)),
+            b"vitrail" if self.is(cursor.next(), "recording") => Command::Recording,
             b"vitess_target" => Command::Target,
             b"vitess_metadata" if cursor.accept(Keyword::Variables) => {
                 Command::Metadata(self.like(cursor))

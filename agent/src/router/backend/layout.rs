@@ -1,16 +1,16 @@
 //! Recognises statements that met a keyspace's switch between its unsharded and its sharded tables.
 //!
-//! The switch renames the tables that were in use, so a statement that was planned for them fails with error 1146, and
-//! has not run.
+//! The switch renames the tables that were in use, so a statement that was planned for them fails with error 1146, or
+//! with 1049 once their schema has been dropped, and has not run.
 
 use vt_proto::routing::{KeyspaceRoute, RoutingSnapshot};
-use vt_wire::error_code::ErrorCode;
+use vt_wire::error_code::{BAD_DATABASE, ErrorCode};
 
 use super::{Request, Worker};
 use crate::router::error::{RouterError, WorkflowError};
 use crate::router::state::State;
 
-const NO_SUCH_TABLE: ErrorCode = 1146;
+pub const NO_SUCH_TABLE: ErrorCode = 1146;
 
 /// Whether the keyspace had other shards in `before`.
 #[must_use]
@@ -19,7 +19,8 @@ pub fn has_switched(before: &RoutingSnapshot, now: &KeyspaceRoute) -> bool {
     before.is_some_and(|it| it.shards.len() != now.shards.len())
 }
 
-/// The error that makes the session plan its command again, if a switch explains this one.
+/// The error that makes the session plan its command again, if a switch may explain this one. The router may not have
+/// heard of the switch yet.
 #[must_use]
 pub fn replan_for(
     worker: &Worker,
@@ -30,12 +31,12 @@ pub fn replan_for(
     let account = state
         .account
         .as_ref()
-        .filter(|_| code == NO_SUCH_TABLE && state.may_replan)?;
+        .filter(|_| [NO_SUCH_TABLE, BAD_DATABASE].contains(&code) && state.may_replan)?;
     let now = worker.topology.load();
     let mut moving = now
         .keyspaces
         .iter()
-        .filter(|it| it.is_held() || has_switched(&account.snapshot, it));
+        .filter(|it| it.has_two_layouts() || has_switched(&account.snapshot, it));
     let keyspace =
         moving.find(|it| it.name.as_str() == state.database_name() || mentions(message, it))?;
     Some(RouterError::RoutingChanged(keyspace.name.to_string()))

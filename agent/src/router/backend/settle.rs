@@ -222,7 +222,8 @@ pub fn release(worker: &Worker, state: &mut State) {
     else {
         return;
     };
-    if !connection.is_at_boundary() {
+    // Before MySQL 8.0.29, only a disconnect detaches a prepared XA transaction from its connection.
+    if !connection.is_at_boundary() || state.pins.xa == Xa::Prepared {
         return;
     }
     let pool = Rc::clone(&worker.pool);

@@ -35,9 +35,10 @@ impl Executor<'_> {
         let is_loading_dump = count("READ") == 0
             && self.state.has_setting(b"unique_checks", b"OFF")
             && self.state.has_setting(b"foreign_key_checks", b"OFF");
-        if *kind == Kind::LockTables && !is_reading_dump && !is_loading_dump {
-            let what = "LOCK TABLES, except as mysqldump and its dumps use it; use a transaction with SELECT ... FOR UPDATE, or GET_LOCK()";
-            return Err(Refusal::Construct(what.to_owned()).into());
+        if let Some(refusal) =
+            Refusal::of_kind(kind).filter(|_| !is_reading_dump && !is_loading_dump)
+        {
+            return Err(refusal.into());
         }
         let commits =
             *kind != Kind::UnlockTables || std::mem::take(&mut self.context.has_dump_locks);

@@ -73,13 +73,13 @@ pub(super) fn first_word(sql: &[u8], lex: &LexOptions) -> String {
 
 /// Names a statement that is not planned over shards, and what works instead.
 fn unsupported(kind: &Kind, word: &str) -> String {
+    if let Some(Refusal::Construct(what)) =
+        Refusal::of_kind(kind).filter(|_| *kind != Kind::LockTables)
+    {
+        return what;
+    }
     let on_one_shard = "choose a shard with USE `keyspace:-80`, and send it there";
     let what = match kind {
-        Kind::Call => {
-            "CALL, because a procedure sees only one shard; send its statements from the application"
-        }
-        Kind::Xa => "XA transactions; use START TRANSACTION",
-        Kind::Handler => "HANDLER; use SELECT",
         Kind::Do => "DO with a subquery; use SELECT",
         Kind::Set(_) => {
             "SET of a system variable to a subquery; assign the subquery to a user variable first"

@@ -150,7 +150,7 @@ fn choose<'a>(
 }
 
 /// The strings that an execution binds. `None`: they cannot be read here.
-fn parameters(
+pub(super) fn parameters(
     statement: &Prepared,
     payload: &[u8],
     capabilities: Capabilities,

@@ -243,11 +243,10 @@ impl Session {
                 Err(error) => return self.reply_error(&error, sequence).await,
             };
         }
+        let target = self.target_before_switch(&analysis).or(target);
         let wire = std::mem::take(&mut incoming.wire);
         let mut request = self.request_of(wire, analysis, is_alone);
-        request.digest = Some(digest);
-        request.target = target;
-        request.names = names;
+        (request.digest, request.target, request.names) = (Some(digest), target, names);
         request.origins = self.context.origins.take();
         self.trace_query(&mut request, length);
         if was_myisam && is_alone {

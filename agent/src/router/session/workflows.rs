@@ -2,22 +2,29 @@
 //! statements follow the switch, and DDL on tables that are being copied is refused.
 
 use std::rc::Rc;
+use std::time::Duration;
 
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep_until, timeout};
+use vt_planner::Traits;
 use vt_planner::catalogue::changed_tables;
 use vt_proto::routing::{KeyspaceRoute, RoutingSnapshot};
 use vt_wire::command::Command;
+use vt_wire::error_code::TOO_BIG_SELECT;
 use vt_wire::packet::{join_payload, put_packet};
 
 use super::{End, Session};
 use crate::router::account::renew_account;
-use crate::router::analysis::analyse;
-use crate::router::backend::Failure;
-use crate::router::backend::layout::{has_switched, mentions, replan_for};
+use crate::router::analysis::{Analysis, analyse};
+use crate::router::backend::layout::{NO_SUCH_TABLE, has_switched, mentions, replan_for};
+use crate::router::backend::{Failure, Target};
 use crate::router::catalog::is_sharded;
 use crate::router::error::{RouterError, WorkflowError};
 use crate::router::execute::COM_STMT_PREPARE;
 use crate::router::state::{Broken, Database, Prepared};
+use crate::router::users::Needs;
+
+/// For each new attempt of a statement. If its table really does not exist, the error is late by that.
+const NEWS_TIME_MAX: Duration = Duration::from_millis(200);
 
 fn is_in(database: Option<&Database>, keyspace: &KeyspaceRoute) -> bool {
     match database {
@@ -41,6 +48,7 @@ impl Session {
     pub(super) fn has_routing_news(&self) -> bool {
         let (topology, account) = (&self.worker.topology, self.state.account.as_ref());
         topology.has_holds()
+            || self.replans > 0
             || !self.switched.is_empty()
             || account.is_some_and(|it| !topology.is_current(&it.snapshot))
     }
@@ -82,10 +90,17 @@ impl Session {
         let Failure::Answer(error) = &failure else {
             return failure;
         };
+        // The planner finds no columns for a table that has been moved, and may refuse the statement for that.
+        let is_refusal =
+            matches!(error, RouterError::OverShards(_)) && error.code() != TOO_BIG_SELECT;
         replan_for(
             &self.worker,
             &self.state,
-            error.code(),
+            if is_refusal {
+                NO_SUCH_TABLE
+            } else {
+                error.code()
+            },
             error.to_string().as_bytes(),
         )
         .map_or(failure, Failure::Answer)
@@ -108,6 +123,19 @@ impl Session {
         }
     }
 
+    /// Whether a statement has found its tables gone, and no routing has come since to explain it.
+    fn may_lack_news(&self) -> bool {
+        let is_current = |it: &&_| self.worker.topology.is_current(it);
+        let snapshot = self
+            .state
+            .account
+            .as_ref()
+            .map(|it| &it.snapshot)
+            .filter(is_current);
+        self.replans > 0
+            && snapshot.is_some_and(|it| it.keyspaces.iter().any(|it| it.has_two_layouts()))
+    }
+
     /// An open transaction goes on, because the switch waits for it, unless it has found the tables gone already.
     async fn wait_for_switch(&mut self, command: &Command<'_>) -> Result<(), RouterError> {
         if self.state.is_in_transaction() && self.replans == 0 {
@@ -115,13 +143,14 @@ impl Session {
         }
         let (mut changes, mut place, since) =
             (self.worker.topology.subscribe(), None, Instant::now());
+        if self.may_lack_news() {
+            let _ = timeout(NEWS_TIME_MAX, changes.changed()).await;
+        }
         let outcome = loop {
             let snapshot = self.worker.topology.load();
-            let Some(held) = snapshot
-                .keyspaces
-                .iter()
-                .find(|it| it.is_held() && self.concerns(command, it))
-            else {
+            let Some(held) = snapshot.keyspaces.iter().find(|it| {
+                (it.is_held() || self.replans > 0 && it.is_in_doubt()) && self.concerns(command, it)
+            }) else {
                 break Ok(());
             };
             let place = match &mut place {
@@ -153,11 +182,19 @@ impl Session {
         outcome
     }
 
+    /// Where a statement has to run that uses no table, and asks about one from before a switch.
+    pub(super) fn target_before_switch(&self, analysis: &Analysis) -> Option<Target> {
+        let asks_back =
+            analysis.traits.intersects(Traits::ASKS_BACK) && analysis.needs == Needs::NONE;
+        self.before_switch.as_deref().filter(|_| asks_back).cloned()
+    }
+
     /// Whether a statement runs over shards was decided when it was prepared.
     fn follow_switch(&mut self, keyspace: &KeyspaceRoute, snapshot: &RoutingSnapshot) {
         if self.state.is_in_transaction() {
             self.switched.push(keyspace.name.to_string());
         }
+        self.before_switch = self.state.lease_target().map(Box::new);
         self.state.forget_places();
         for statement in self
             .state

@@ -112,7 +112,7 @@ impl TableMap {
 #[derive(Debug)]
 pub struct Rows<'a> {
     pub table_id: u64,
-    is_update: bool,
+    pub is_update: bool,
     rest: Reader<'a>,
 }
 

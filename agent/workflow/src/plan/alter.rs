@@ -3,18 +3,15 @@
 use vt_planner::catalogue::TableChange;
 use vt_planner::sharding::{Column, ColumnKind};
 
-use super::flow::{Flow, has_same_type, implicit_default, needs_value};
+use super::flow::{Flow, implicit_default, needs_value};
 use super::key::Key;
-use super::table::{Table, is_integer, type_name};
+use super::table::{Table, has_same_type, is_integer, type_name};
 
 /// The copy from the old table to the new one, and back.
 #[derive(Debug)]
 pub struct Alteration {
     pub forward: Flow,
     pub back: Flow,
-    /// The change converts or computes times, so it must run in the server's time zone as ALTER TABLE would. Otherwise the
-    /// engine uses UTC, in which no hour repeats.
-    pub needs_local_time: bool,
 }
 
 /// Whether values are equal in one column exactly if they are in the other. Otherwise copying one row could delete another.
@@ -57,7 +54,7 @@ pub fn plan(change: &TableChange, old: &Table, new: &Table) -> Result<Alteration
             .cloned()
     };
     let (from, to) = ((old, old_key), (new, new_key));
-    let forward = Flow::new(from.clone(), to.clone(), |name| change.new_name(name));
+    let mut forward = Flow::new(from.clone(), to.clone(), |name| change.new_name(name));
     let mut back = Flow::new(to, from, old_name);
     back.is_exact = true;
     let numbered = forward
@@ -72,20 +69,19 @@ pub fn plan(change: &TableChange, old: &Table, new: &Table) -> Result<Alteration
     if let Some(column) = extra.find(|it| needs_value(it) && implicit_default(it).is_none()) {
         return Err(format!("the new column {} needs a DEFAULT", column.name));
     }
-    let needs_local_time = needs_local_time(&forward);
-    if needs_local_time && forward.source_key.has_timestamp() {
-        return Err(
-            "it converts or computes times, and the table's key has a TIMESTAMP column".to_owned(),
-        );
+    if converts_times(&forward) {
+        if forward.source_key.has_timestamp() {
+            return Err(
+                "it converts or computes times, and the table's key has a TIMESTAMP column"
+                    .to_owned(),
+            );
+        }
+        (forward.needs_local_time, back.needs_local_time) = (true, true);
     }
-    Ok(Alteration {
-        forward,
-        back,
-        needs_local_time,
-    })
+    Ok(Alteration { forward, back })
 }
 
-fn needs_local_time(flow: &Flow) -> bool {
+fn converts_times(flow: &Flow) -> bool {
     let is_timestamp = |it: &Column| type_name(it) == "timestamp";
     let is_local = |it: &Column| {
         matches!(
@@ -98,7 +94,7 @@ fn needs_local_time(flow: &Flow) -> bool {
         || flow
             .extra()
             .iter()
-            .any(|it| is_local(it) && it.default.is_some())
+            .any(|it| is_local(it) && it.default_expression.is_some())
 }
 
 #[cfg(test)]
@@ -126,7 +122,7 @@ mod tests {
             &old,
             &new,
         );
-        let Alteration { forward, back, .. } = found.unwrap();
+        let Alteration { forward, back } = found.unwrap();
         let sql = |flow: &Flow| {
             flow.insert("s", &Name::new("x", "t"), "TRUE")
                 .replace('`', "")
@@ -169,7 +165,80 @@ mod tests {
         let with = |definition: &str| table(&["id int", &format!("at {definition}")], &["id"]);
         for (new, needs) in [("timestamp(6)", false), ("datetime", true)] {
             let found = planned("MODIFY at X", &with("timestamp"), &with(new)).unwrap();
-            assert_eq!(found.needs_local_time, needs);
+            assert_eq!(found.forward.needs_local_time, needs);
+        }
+    }
+
+    #[test]
+    fn only_an_expression_over_times_needs_the_servers_zone() {
+        for (expression, needs) in [("(`id` + 1)", false), ("cast(`At` as date)", true)] {
+            let mut table = table(&["id int", "at timestamp"], &["id"]);
+            table.expressions.push(expression.to_owned());
+            let flow = planned("FORCE", &table, &table).unwrap().forward;
+            assert_eq!(
+                (flow.needs_local_time, flow.time_zone_problem().is_some()),
+                (needs, needs)
+            );
+        }
+    }
+
+    #[test]
+    fn new_dates_are_checked_but_existing_ones_are_not() {
+        let with = |definition: &str| table(&["id int", definition], &["id"]);
+        for (change, old, new, wanted) in [
+            ("MODIFY a X", "a varchar(20)", "a date", (true, false)),
+            ("MODIFY a X", "a datetime", "a bigint", (false, true)),
+            ("MODIFY a X", "a date", "a datetime", (false, false)),
+            ("DROP a, ADD b X", "a date", "b date", (true, false)),
+            ("DROP a, ADD b X", "a date", "b date null", (false, false)),
+        ] {
+            let found = planned(change, &with(old), &with(new)).unwrap();
+            assert_eq!(
+                (found.forward.makes_dates(), found.back.makes_dates()),
+                wanted,
+                "{old} to {new}"
+            );
+        }
+    }
+
+    #[test]
+    fn the_way_back_rounds_nothing() {
+        let with = |definition: &str| table(&["id int", &format!("a {definition}")], &["id"]);
+        for (old, new, check) in [
+            ("decimal(5,2)", "decimal(9,4)", "a <=> ROUND(a, 2)"),
+            ("int", "double", "a <=> ROUND(a)"),
+            (
+                "int",
+                "varchar(9)",
+                "CAST(a AS DECIMAL(65, 30)) <=> ROUND(CAST(a AS DECIMAL(65, 30)))",
+            ),
+            (
+                "date",
+                "text",
+                "CAST(a AS DATETIME(6)) <=> CAST(CAST(a AS DATETIME(6)) AS DATE)",
+            ),
+            ("datetime", "datetime(3)", "a <=> CAST(a AS DATETIME(0))"),
+            (
+                "float",
+                "decimal(9,2)",
+                "a <=> CAST(CAST(a AS FLOAT) AS DECIMAL(65, 2))",
+            ),
+            ("float(7,2)", "double", "a <=> CAST(ROUND(a, 2) AS FLOAT)"),
+            ("varchar(2)", "varchar(9)", "IFNULL(CHAR_LENGTH(a), 0) <= 2"),
+            ("time(1)", "time(3)", "a <=> CAST(a AS TIME(1))"),
+        ] {
+            let Alteration { forward, back } =
+                planned("MODIFY a X", &with(old), &with(new)).unwrap();
+            let sql = |flow: &Flow| {
+                flow.insert("s", &Name::new("x", "t"), "TRUE")
+                    .replace('`', "")
+            };
+            assert!(
+                sql(&back).contains(&format!("IF({check}, a, ")),
+                "{}",
+                sql(&back)
+            );
+            assert!(!sql(&forward).contains("IF("));
         }
     }
 }

@@ -3,8 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use vt_planner::LexOptions;
 use vt_planner::catalogue::changed_tables;
+use vt_planner::{Kind, LexOptions, classify};
 use vt_proto::gtid::{GtidSet, GtidSource};
 use vt_proto::workflow::Mark;
 use vt_wire::Malformed;
@@ -18,7 +18,18 @@ use super::shard::COUNTER_TABLE;
 use super::table::Name;
 use crate::error::{Error, Result};
 
-/// Keys of rows, each with the number of its flow.
+/// The event's type of a LOAD DATA that is logged as a statement, and where an event has its type.
+const EXECUTE_LOAD_QUERY: u8 = 18;
+const TYPE_OFFSET: usize = 4;
+
+fn logged_as_statement(gtid: &GtidSet) -> Error {
+    Error::Stop(format!(
+        "transaction {gtid} was logged with binlog_format = STATEMENT, so the binary log lacks the rows that it changed: cancel or complete the workflow"
+    ))
+}
+
+/// Keys of rows, each with the number of its flow. If a flow has extra columns, a key that now means another row or none
+/// is also there under that number plus the number of flows. Its new row must not inherit their values.
 pub trait KeySet: Sized {
     fn empty(&self) -> Self;
     fn is_empty(&self) -> bool;
@@ -152,6 +163,9 @@ impl<K: KeySet> Changes<K> {
     }
 
     fn rows(&mut self, event: &[u8], flows: &[Flow]) -> Result<()> {
+        if let (Some(&EXECUTE_LOAD_QUERY), Some(open)) = (event.get(TYPE_OFFSET), &self.open) {
+            return Err(logged_as_statement(&open.gtid));
+        }
         let Some(rows) = Rows::parse(event, self.reader.has_checksums())? else {
             return Ok(());
         };
@@ -169,8 +183,23 @@ impl<K: KeySet> Changes<K> {
             return Ok(());
         };
         let keys = open.xa.as_mut().map_or(&mut self.keys, |(_, keys)| keys);
+        let (own, is_update, mut before) = (&flows[*flow], rows.is_update, None);
         rows.each_image(map, |image| {
-            keys.add(*flow, flows[*flow].source_key.of_image(image)?)
+            let key = own.source_key.of_image(image)?;
+            if !own.extra().is_empty() {
+                let replaced = match before.take() {
+                    Some(before) => (before != key).then_some(before),
+                    None if is_update => {
+                        before = Some(key.clone());
+                        None
+                    }
+                    None => Some(key.clone()),
+                };
+                if let Some(key) = replaced {
+                    keys.add(flows.len() + flow, key)?;
+                }
+            }
+            keys.add(*flow, key)
         })
     }
 
@@ -192,6 +221,9 @@ impl<K: KeySet> Changes<K> {
             }
         } else if text != b"BEGIN" {
             let gtid = open.gtid.clone();
+            if self.may_change_rows(schemas, text) {
+                return Err(logged_as_statement(&gtid));
+            }
             if let Some(table) = self.changed_table(schemas, text) {
                 return Err(Error::TableChanged(format!(
                     "DDL in transaction {gtid} changed table {table}, so its copy no longer matches: cancel or complete the workflow"
@@ -199,6 +231,16 @@ impl<K: KeySet> Changes<K> {
             }
         }
         Ok(())
+    }
+
+    /// A view, a trigger or a function can hide the table's name, but the event lists every schema that was changed.
+    fn may_change_rows(&self, schemas: &[&[u8]], text: &[u8]) -> bool {
+        let is_ours = |schema: &&[u8]| self.tables.keys().any(|it| it.schema.as_bytes() == *schema);
+        schemas.iter().any(is_ours)
+            && matches!(
+                classify(text, &LexOptions::default()).kind,
+                Kind::Insert | Kind::Replace | Kind::Update | Kind::Delete | Kind::Select
+            )
     }
 
     /// A table of the workflow that the statement changes. While a keyspace is being sharded, a new table counts too.

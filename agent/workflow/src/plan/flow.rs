@@ -7,13 +7,17 @@ use vt_planner::vindex::KeyspaceId;
 use vt_planner::vschema::TableVindex;
 use vt_proto::keyrange::KeyRange;
 
+use super::exact::unrounded;
 use super::key::{Key, RowKey};
-use super::table::{Name, Table, is_integer, joined, quoted, type_name};
+use super::table::{Name, Table, has_same_type, is_date, is_integer, joined, quoted, type_name};
 
 #[derive(Clone, Debug)]
 pub struct Flow {
     /// A value that the target would round is an error. ALTER TABLE rounds, but the way back must lose nothing.
     pub is_exact: bool,
+    /// The copy converts or computes values, so it runs in the server's time zone as ALTER TABLE would. Otherwise it runs
+    /// in UTC, in which no hour repeats.
+    pub needs_local_time: bool,
     /// For messages.
     pub table: String,
     /// Together they have each row once.
@@ -94,29 +98,16 @@ pub fn needs_value(column: &Column) -> bool {
     !column.is_nullable && column.default.is_none() && !column.is_numbered
 }
 
-pub fn has_same_type(one: &Column, other: &Column) -> bool {
-    (&one.definition, &one.collation) == (&other.definition, &other.collation)
-}
-
-/// The value of `from`, or a text that `to` rejects if it would round that value. Strict mode does not prevent rounding.
-fn unrounded(from: &Column, to: &Column) -> Option<String> {
-    let value = quoted(&from.name);
-    let size = |at| to.definition.split(['(', ',', ')']).nth(at).unwrap_or("0");
-    let stored = match (type_name(from), type_name(to)) {
-        _ if has_same_type(from, to) => return None,
-        ("decimal" | "float" | "double", "decimal") => format!("ROUND({value}, {})", size(2)),
-        ("decimal" | "float" | "double", _) if is_integer(to) => format!("ROUND({value})"),
-        ("double", "float") => format!("CAST({value} AS FLOAT)"),
-        ("datetime" | "timestamp", "date") => format!("CAST({value} AS DATE)"),
-        ("datetime" | "timestamp", "datetime" | "timestamp") => {
-            format!("CAST({value} AS DATETIME({}))", size(1))
-        }
-        ("time", "time") => format!("CAST({value} AS TIME({}))", size(1)),
-        _ => return None,
-    };
-    Some(format!(
-        "IF({value} <=> {stored}, {value}, 'a value that would be rounded')"
-    ))
+/// For a string column, ALTER TABLE takes a number as it is displayed: 0.1 for a FLOAT, and with the zeros of ZEROFILL.
+/// For an ENUM or SET, it first takes a number as the name of a member, not as its position.
+fn converted(from: &Column, to: &Column) -> String {
+    let is_formatted = matches!(from.kind, ColumnKind::Float | ColumnKind::Double)
+        || from.definition.contains(" zerofill");
+    let is_name = to.kind == ColumnKind::Named && from.kind != ColumnKind::Named;
+    match is_name || is_formatted && to.kind.is_string() {
+        true => format!("CONCAT({})", quoted(&from.name)),
+        false => quoted(&from.name),
+    }
 }
 
 impl Flow {
@@ -134,6 +125,7 @@ impl Flow {
         let is_extra = |it: &&Column| !it.is_generated && copied.iter().all(|pair| pair.1 != **it);
         Self {
             is_exact: false,
+            needs_local_time: target.computes_local_times(),
             table: source.name.clone(),
             sources: Vec::new(),
             targets: Vec::new(),
@@ -154,6 +146,29 @@ impl Flow {
         &self.extra
     }
 
+    /// Whether the copy stores dates that were none before. They are held to the server's rules, as by ALTER TABLE.
+    /// Otherwise zero and invalid dates are allowed, so that those which a table has survive.
+    pub fn makes_dates(&self) -> bool {
+        let fills_zero = |it: &Column| is_date(it) && needs_value(it) && !self.is_exact;
+        self.copied
+            .iter()
+            .any(|(from, to)| is_date(to) && !is_date(from))
+            || self.extra.iter().any(fills_zero)
+    }
+
+    /// Why it cannot run on a server with daylight saving time. MySQL passes a TIMESTAMP through the session's zone, so one
+    /// in the hour that repeats would move by an hour.
+    pub fn time_zone_problem(&self) -> Option<String> {
+        let mut copied = self.copied.iter().filter(|_| self.needs_local_time);
+        let (column, _) =
+            copied.find(|(from, to)| [from, to].iter().all(|it| type_name(it) == "timestamp"))?;
+        Some(format!(
+            "table {} needs values that are computed in the server's time zone, where daylight saving time could shift \
+             its TIMESTAMP column {}; set default_time_zone to an offset such as +00:00",
+            self.table, column.name
+        ))
+    }
+
     /// Copies the rows of `source` that meet a condition. Extra columns get their defaults.
     pub fn insert(&self, source: &str, target: &Name, condition: &str) -> String {
         let extra = self.extra.iter().filter(|it| needs_value(it));
@@ -169,7 +184,7 @@ impl Flow {
     ) -> String {
         let copied = self.copied.iter().map(|(from, to)| {
             let checked = unrounded(from, to).filter(|_| self.is_exact);
-            (to, checked.unwrap_or_else(|| quoted(&from.name)))
+            (to, checked.unwrap_or_else(|| converted(from, to)))
         });
         let pairs = copied
             .chain(extra)
@@ -221,10 +236,28 @@ impl Flow {
         Some(format!("SELECT {items} FROM {target} WHERE {condition}"))
     }
 
+    /// CREATE TABLE ... SELECT would also take over DEFAULT expressions, which may name other columns.
     pub fn create_saved(&self, saved: &Name) -> Option<String> {
         let keys = (0..self.target_key.columns.len()).map(|at| format!("`vitrail$k{at}`"));
+        let values = self
+            .extra
+            .iter()
+            .enumerate()
+            .filter(|it| it.1.default_expression.is_some())
+            .map(|(at, it)| {
+                let collate = if it.collation.is_empty() {
+                    ""
+                } else {
+                    " COLLATE "
+                };
+                format!(
+                    "`vitrail$v{at}` {}{collate}{} NULL, ",
+                    it.definition, it.collation
+                )
+            });
         Some(format!(
-            "CREATE TEMPORARY TABLE {saved} (PRIMARY KEY ({})) ENGINE = InnoDB {}",
+            "CREATE TEMPORARY TABLE {saved} ({}PRIMARY KEY ({})) ENGINE = InnoDB {}",
+            String::from_iter(values),
             joined(keys, ", "),
             self.save_extra("FALSE")?
         ))
@@ -241,6 +274,8 @@ impl Flow {
                     |it| format!("SHA2(CONVERT({it} USING utf8mb4), 224)")
                 }
                 _ if !has_same_type(from, to) => return None,
+                // In local time, an hour repeats.
+                _ if type_name(from) == "timestamp" => |it| format!("UNIX_TIMESTAMP({it})"),
                 // As text, a FLOAT has only six digits.
                 ColumnKind::Float => |it| format!("CAST({it} AS DOUBLE)"),
                 _ if is_long(from) => |it| format!("SHA2({it}, 224)"),

@@ -50,13 +50,28 @@ pub struct Index {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Table {
     pub name: String,
-    /// In the order of the binary log. `default` is set for every column that has one, but is not its value.
+    /// In the order of the binary log. `default` and `default_expression` only say whether a column has one.
     pub columns: Vec<Column>,
     /// Only visible B-trees, the primary key first.
     pub indexes: Vec<Index>,
+    /// Of generated columns and functional indexes, as the server shows them.
+    pub expressions: Vec<String>,
 }
 
 impl Table {
+    /// Whether the value of one of its expressions may depend on the session's time zone.
+    pub fn computes_local_times(&self) -> bool {
+        let timestamps = self
+            .columns
+            .iter()
+            .filter(|it| type_name(it) == "timestamp");
+        let words = timestamps.map(|it| quoted(&it.name.to_lowercase()));
+        let words =
+            Vec::from_iter(words.chain(["from_unixtime(", "unix_timestamp("].map(str::to_owned)));
+        let mut expressions = self.expressions.iter().map(|it| it.to_lowercase());
+        expressions.any(|expression| words.iter().any(|it| expression.contains(it)))
+    }
+
     pub fn position(&self, name: &str) -> Option<usize> {
         let name = name.to_lowercase();
         let mut names = self.columns.iter().map(|it| it.name.to_lowercase());
@@ -89,6 +104,14 @@ pub fn is_integer(column: &Column) -> bool {
     matches!(column.kind, ColumnKind::Integer { .. })
 }
 
+pub fn has_same_type(one: &Column, other: &Column) -> bool {
+    (&one.definition, &one.collation) == (&other.definition, &other.collation)
+}
+
+pub fn is_date(column: &Column) -> bool {
+    matches!(column.kind, ColumnKind::Date | ColumnKind::DateTime)
+}
+
 #[cfg(test)]
 pub mod tests {
     use super::*;
@@ -114,6 +137,7 @@ pub mod tests {
             name: "t".to_owned(),
             columns: columns.iter().map(column).collect(),
             indexes: unique.iter().enumerate().map(index).collect(),
+            expressions: Vec::new(),
         }
     }
 }

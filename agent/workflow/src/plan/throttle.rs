@@ -103,9 +103,16 @@ impl Throttle {
 }
 
 /// The size of the next chunk, which is to take about 100 ms: a switchover waits for it.
-pub fn next_chunk_rows(rows: u64, took: Duration) -> u64 {
+pub fn next_chunk_rows(rows: u64, took: Duration, rows_min: u64) -> u64 {
     let fitting = u128::from(rows) * 100_000 / took.as_micros().max(1);
-    fitting.clamp(1, u128::from(rows) * 2).min(20_000) as u64
+    (fitting.min(u128::from(rows) * 2).min(20_000) as u64).max(rows_min)
+}
+
+/// On a busy server, or with many shards, the statements of a chunk take 100 ms however few rows it has. A chunk of less
+/// than 1 MiB would then only make the copy slower.
+pub fn chunk_rows_min(table_rows: u64, table_bytes: u64) -> u64 {
+    let row_bytes = table_bytes / table_rows.max(1);
+    ((1 << 20) / row_bytes.max(1)).clamp(1, 1_000)
 }
 
 #[cfg(test)]
@@ -139,7 +146,7 @@ mod tests {
 
     #[test]
     fn chunks_grow_slowly_and_shrink_at_once() {
-        let next = |rows, ms| next_chunk_rows(rows, Duration::from_millis(ms));
+        let next = |rows, ms| next_chunk_rows(rows, Duration::from_millis(ms), 1);
         assert_eq!(
             [
                 next(100, 0),
@@ -149,5 +156,17 @@ mod tests {
             ],
             [200, 10, 1, 20_000]
         );
+    }
+
+    #[test]
+    fn a_slow_server_shrinks_only_the_chunks_of_large_rows() {
+        let after = |row_bytes: u64| {
+            next_chunk_rows(
+                16,
+                Duration::from_secs(9),
+                chunk_rows_min(500, 500 * row_bytes),
+            )
+        };
+        assert_eq!([100, 16 << 10, 60 << 20].map(after), [1_000, 64, 1]);
     }
 }

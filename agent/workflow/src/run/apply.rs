@@ -36,7 +36,20 @@ impl Writer<'_> {
         progress: &[Progress],
         keys: &ChangedKeys,
     ) -> Result<()> {
-        let is_begun = |flow: usize| progress[flow].is_done || progress[flow].last_key.is_some();
+        let is_begun = |flow: usize| {
+            progress
+                .get(flow)
+                .is_some_and(|it| it.is_done || it.last_key.is_some())
+        };
+        if flows.iter().any(|it| !it.extra().is_empty()) {
+            for batch in keys.batches()? {
+                let (number, batch) = batch?;
+                if let Some(replaced) = number.checked_sub(flows.len()) {
+                    self.session.adapt_to(&flows[replaced]).await?;
+                    self.delete(&flows[replaced], &batch).await?;
+                }
+            }
+        }
         // All old versions go first: one of them may hold a unique value that another row has now.
         let mut changed = BTreeSet::new();
         for batch in keys.batches()? {
@@ -45,6 +58,7 @@ impl Writer<'_> {
                 continue;
             }
             let flow = &flows[number];
+            self.session.adapt_to(flow).await?;
             if let Some(query) = flow.save_extra(&flow.target_key.is_among(&batch)) {
                 self.session
                     .run(&format!(
@@ -61,6 +75,7 @@ impl Writer<'_> {
             if !is_begun(number) {
                 continue;
             }
+            self.session.adapt_to(&flows[number]).await?;
             if !keys.is_small() {
                 // An earlier batch may have had the same row, perhaps under a key that differs only in case.
                 self.delete(&flows[number], &batch).await?;
@@ -124,6 +139,7 @@ impl Writer<'_> {
         before: &Progress,
         rows: u64,
     ) -> Result<Progress> {
+        self.session.adapt_to(flow).await?;
         let key = &flow.source_key;
         let source = format!("{} FORCE INDEX ({})", flow.sources[0], quoted(&key.index));
         let from = before.last_key.as_deref();

@@ -38,14 +38,15 @@ pub async fn check(server: &Server, order: &WorkflowOrder) -> Result<Checked> {
 /// What prevents the copy, as far as the existing tables and the server's settings show it.
 pub(super) async fn problems(session: &mut Session, job: &Job) -> Result<Checked> {
     let mut checked = Checked::default();
-    let sql = "SELECT @@GLOBAL.binlog_row_image <> 'FULL', @@GLOBAL.binlog_row_value_options <> '', @@GLOBAL.binlog_transaction_compression";
+    let sql = "SELECT @@GLOBAL.binlog_format <> 'ROW', @@GLOBAL.binlog_row_image <> 'FULL', @@GLOBAL.binlog_row_value_options <> '', @@GLOBAL.binlog_transaction_compression";
     let names = [
+        "binlog_format",
         "binlog_row_image",
         "binlog_row_value_options",
         "binlog_transaction_compression",
     ];
     let changed = session
-        .texts::<3>(sql)
+        .texts::<4>(sql)
         .await?
         .concat()
         .into_iter()
@@ -178,8 +179,10 @@ async fn try_methods(
             return Ok(method);
         }
     }
-    alter::plan(change, &old, &session.table(&copy).await?).map_err(Error::Stop)?;
-    Ok(Method::Online)
+    let alteration =
+        alter::plan(change, &old, &session.table(&copy).await?).map_err(Error::Stop)?;
+    let problem = session.time_zone_problem(&alteration.forward).await?;
+    problem.map_or(Ok(Method::Online), |it| Err(Error::Stop(it)))
 }
 
 /// InnoDB spells the `$` of a schema's name as `@0024`.
@@ -267,6 +270,9 @@ async fn sharding(session: &mut Session, job: &Job, checked: &mut Checked) -> Re
             }
             taken.push(lookup.clone());
         }
+        checked
+            .problems
+            .extend(session.time_zone_problem(&flow).await?);
         checked.problems.extend(null_key(session, &flow).await?);
     }
     let named = layout

@@ -22,7 +22,7 @@ use crate::error::{DUPLICATE_ENTRY, Error, Result};
 use crate::plan::{
     changes::{Changes, KeySet as _},
     places::{Places, Side},
-    throttle::next_chunk_rows,
+    throttle::{chunk_rows_min, next_chunk_rows},
 };
 
 const HEARTBEAT: Duration = Duration::from_secs(5);
@@ -48,6 +48,10 @@ pub struct Copier {
     pub current_at: Option<Instant>,
     /// The last step has left no change.
     pub is_current: bool,
+    /// Since when the copies have had all rows, as far as this session knows.
+    pub complete_since: Option<Instant>,
+    /// For each flow, the fewest rows of a chunk.
+    pub rows_min: Vec<u64>,
     log: Session,
     saved_at: Instant,
     chunk_rows: u64,
@@ -64,8 +68,16 @@ impl Copier {
         let places = job.places.clone();
         let plan = job.plan(&mut session, side).await?;
         let progress = Progress::read(&mut session, &places, plan.flows.len()).await?;
+        let mut rows_min = Vec::new();
+        for flow in &plan.flows {
+            let (rows, bytes) = session.size(&flow.sources[0]).await?;
+            rows_min.push(chunk_rows_min(rows, bytes));
+        }
         session.run("COMMIT").await?;
         for (number, flow) in plan.flows.iter().enumerate() {
+            if let Some(problem) = session.time_zone_problem(flow).await? {
+                return Err(Error::Stop(problem));
+            }
             if let Some(sql) = flow.create_saved(&saved_table(&places, number)) {
                 session.run(&sql).await?;
                 session.run("COMMIT").await?;
@@ -86,6 +98,8 @@ impl Copier {
             progress,
             current_at: None,
             is_current: false,
+            complete_since: None,
+            rows_min,
             log,
             saved_at: Instant::now(),
             chunk_rows: FIRST_CHUNK_ROWS,
@@ -167,6 +181,9 @@ impl Copier {
                 Ok(()) => {
                     self.current_at = is_current.then_some(began).or(self.current_at);
                     self.is_current = is_current;
+                    if is_current && self.next_flow().is_none() {
+                        self.complete_since.get_or_insert_with(Instant::now);
+                    }
                     return Ok(is_current);
                 }
                 Err(error) if error.code() == Some(DUPLICATE_ENTRY) && !is_last_try => {
@@ -218,7 +235,7 @@ impl Copier {
         if let Some((flow, after)) = progress {
             self.chunk_rows = match after.is_done {
                 true => FIRST_CHUNK_ROWS,
-                false => next_chunk_rows(self.chunk_rows, took),
+                false => next_chunk_rows(self.chunk_rows, took, self.rows_min[flow]),
             };
             self.progress[flow] = after;
         }

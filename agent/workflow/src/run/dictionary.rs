@@ -51,6 +51,9 @@ impl Session {
         ]: [String; 7]| Column {
             is_nullable: is_nullable == "YES",
             default: (has_default == "1").then(|| "DEFAULT".to_owned()),
+            default_expression: extra
+                .contains("DEFAULT_GENERATED")
+                .then(|| "DEFAULT".to_owned()),
             ..Column::described(&name, &kind, &whole, &collation, &extra)
         };
         let columns = Vec::from_iter(self.texts(&sql).await?.into_iter().map(column));
@@ -71,7 +74,12 @@ impl Session {
                 is_unique: parts[0][1] == "0",
                 columns: parts.iter().map(|it| it[2].to_lowercase()).collect(),
             });
+        let sql = format!(
+            "SELECT generation_expression FROM information_schema.columns WHERE {filter} AND generation_expression <> '' \
+             UNION ALL SELECT expression FROM information_schema.statistics WHERE {filter} AND expression IS NOT NULL"
+        );
         Ok(Table {
+            expressions: self.column(&sql).await?,
             name: name.table.clone(),
             columns,
             indexes: indexes.collect(),

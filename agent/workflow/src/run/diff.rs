@@ -116,8 +116,39 @@ async fn compare(
             different.extend(keys.filter(|it| one.get(*it) != other.get(*it)).cloned());
         }
     }
+    different.extend(misplaced(session, flow, condition).await?);
     session.run("COMMIT").await?;
     Ok((sum.0, different))
+}
+
+/// The keys of rows that are in another shard than their vindex says. No query by the sharding key would find them.
+async fn misplaced(
+    session: &mut Session,
+    flow: &Flow,
+    condition: Condition<'_>,
+) -> Result<Vec<RowKey>> {
+    let (key, mut found) = (&flow.target_key, Vec::new());
+    let Some(sharding) = &flow.sharding else {
+        return Ok(found);
+    };
+    for (shard, tables) in flow.targets.chunks(1).enumerate() {
+        let items = format!("{}, {}", key.select(), sharding.select());
+        let sql = Part {
+            tables,
+            key,
+            hash: "",
+        }
+        .query(&items, condition);
+        for row in session.rows(&sql).await? {
+            if sharding
+                .place(&row[key.columns.len()..])
+                .is_none_or(|it| it.1 != shard)
+            {
+                found.extend(key.of_result(&row));
+            }
+        }
+    }
+    Ok(found)
 }
 
 impl Diff {
@@ -137,6 +168,7 @@ impl Diff {
             return Ok(true);
         };
         let began = Instant::now();
+        copier.session.adapt_to(&flow).await?;
         let (table, key) = match &flow.sources[..] {
             [source] => (source, &flow.source_key),
             _ => (&flow.targets[0], &flow.target_key),
@@ -159,7 +191,8 @@ impl Diff {
         let range = |key: &Key| key.is_within(from.as_deref(), to.as_deref());
         let (rows, different) = compare(&mut copier.session, &flow, &range).await?;
         self.rows += rows;
-        self.range_rows = next_chunk_rows(self.range_rows, began.elapsed());
+        self.range_rows =
+            next_chunk_rows(self.range_rows, began.elapsed(), copier.rows_min[self.flow]);
         self.confirm(copier, &flow, &range, different).await?;
         if to.is_none() {
             (self.flow, self.range_rows) = (self.flow + 1, FIRST_ROWS);

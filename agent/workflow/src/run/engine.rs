@@ -27,6 +27,7 @@ use super::switch::Outcome;
 use crate::error::{Error, Result};
 use crate::plan::{
     places::Side,
+    resume::{Start, resume},
     table::{joined, literal},
     throttle::Throttle,
 };
@@ -151,13 +152,8 @@ impl Engine<'_> {
         session.claim(&job.places.control()).await?;
         let state = State::read(&mut session, &job.places).await?;
         let side = job.side(&mut session).await?;
-        let switched = match &state {
-            Some(state) if state.is_cleaning => state.switched,
-            None if job.workflow.phase == Phase::Cleaning => job.workflow.switched,
-            _ => side == Side::New,
-        };
-        if let Some(state) = state.clone().filter(|it| it.switched != switched) {
-            // The last session ended between the switch and its note.
+        let (switched, start) = resume(&job.workflow, state.as_ref().map(State::noted), side);
+        if let (Start::NoteSwitch, Some(state)) = (start, state.clone()) {
             let mut copier =
                 Copier::start(self.server, session, &job, (side, state), self.directory).await?;
             return copier.record_switch(switched).await;
@@ -171,18 +167,23 @@ impl Engine<'_> {
             .as_ref()
             .map(|it| it.switch_gtid.clone())
             .unwrap_or_default();
-        if job.workflow.phase == Phase::Cleaning && job.workflow.switched == switched {
-            self.begin(Step::Cleaning);
-            clean(&mut session, &job.places, state, switched).await?;
-            self.begin(Step::Cleaned);
-        } else if job.workflow.phase != Phase::Cleaning && job.workflow.error.is_none() {
-            let Some(state) = state.clone().filter(|it| it.is_prepared) else {
+        match (start, state) {
+            (Start::Clean, state) => {
+                self.begin(Step::Cleaning);
+                clean(&mut session, &job.places, state, switched).await?;
+                self.begin(Step::Cleaned);
+            }
+            (Start::Prepare, state) => {
                 self.begin(Step::Preparing);
                 return prepare(&mut session, &job, state).await.map(drop);
-            };
-            let copier =
-                Copier::start(self.server, session, &job, (side, state), self.directory).await?;
-            return self.work(copier).await;
+            }
+            (Start::Copy, Some(state)) => {
+                let copier =
+                    Copier::start(self.server, session, &job, (side, state), self.directory)
+                        .await?;
+                return self.work(copier).await;
+            }
+            _ => {}
         }
         drop(session);
         self.wait_for_order().await;

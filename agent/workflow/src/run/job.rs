@@ -88,7 +88,6 @@ impl Job {
         }
     }
 
-    /// Also sets the session's time zone for the copy.
     pub async fn plan(&self, session: &mut Session, side: Side) -> Result<Plan> {
         let (old, new) = (self.places.old_schemas(side), self.places.new_schemas(side));
         let mut flows = Vec::new();
@@ -115,11 +114,6 @@ impl Job {
             let (old, new) = (Name::new(old, &change.table), Name::new(new, &change.table));
             let (before, after) = (session.table(&old).await?, session.table(&new).await?);
             let alteration = alter::plan(change, &before, &after).map_err(Error::Stop)?;
-            if alteration.needs_local_time {
-                session
-                    .run("SET SESSION time_zone = @@GLOBAL.time_zone")
-                    .await?;
-            }
             let (mut flow, source, target) = match side {
                 Side::New => (alteration.back, new, old),
                 _ => (alteration.forward, old, new),

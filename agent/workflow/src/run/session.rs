@@ -9,7 +9,7 @@ use vt_backup::{
 use vt_proto::{gtid::GtidSet, workflow::Mark};
 
 use crate::error::{Error, Result};
-use crate::plan::{table::literal, throttle::Load};
+use crate::plan::{flow::Flow, table::literal, throttle::Load};
 
 /// One statement copies a bounded number of rows, but its commit may wait for a replica, and a row may be huge.
 const STATEMENT_TIME_MAX: Duration = Duration::from_secs(3_600);
@@ -28,6 +28,8 @@ const SETTINGS: &str = "SET SESSION transaction_isolation = 'READ-COMMITTED', au
 
 pub struct Session {
     pub connection: Connection,
+    /// Whether it has the server's time zone, and the server's rules for dates.
+    rules: (bool, bool),
 }
 
 pub fn text(field: Option<&Option<impl AsRef<[u8]>>>) -> String {
@@ -44,9 +46,45 @@ impl Session {
         let connection = Connection::open(&server.address, &server.account).await;
         let mut session = Self {
             connection: connection.map_err(|error| Error::Temporary(format!("mysqld: {error}")))?,
+            rules: (false, false),
         };
         session.run(SETTINGS).await?;
         Ok(session)
+    }
+
+    /// Sets the time zone and the rules for dates that a flow needs.
+    pub async fn adapt_to(&mut self, flow: &Flow) -> Result<()> {
+        let rules = (flow.needs_local_time, flow.makes_dates());
+        if rules == self.rules {
+            return Ok(());
+        }
+        let zone = if rules.0 {
+            "@@GLOBAL.time_zone"
+        } else {
+            "'+00:00'"
+        };
+        let of_server = |it| format!("IF(FIND_IN_SET('{it}', @@GLOBAL.sql_mode), '{it}', NULL)");
+        let dates = match rules.1 {
+            true => ["NO_ZERO_DATE", "NO_ZERO_IN_DATE", "ALLOW_INVALID_DATES"]
+                .map(of_server)
+                .join(", "),
+            false => "'ALLOW_INVALID_DATES'".to_owned(),
+        };
+        let modes = "'STRICT_ALL_TABLES,NO_AUTO_VALUE_ON_ZERO,NO_ENGINE_SUBSTITUTION'";
+        self.run(&format!(
+            "SET SESSION time_zone = {zone}, sql_mode = CONCAT_WS(',', {modes}, {dates})"
+        ))
+        .await?;
+        self.rules = rules;
+        Ok(())
+    }
+
+    pub async fn time_zone_problem(&mut self, flow: &Flow) -> Result<Option<String>> {
+        let Some(problem) = flow.time_zone_problem() else {
+            return Ok(None);
+        };
+        let sql = "SELECT IF(@@GLOBAL.time_zone = 'SYSTEM', @@system_time_zone, @@GLOBAL.time_zone) REGEXP '^(UTC$|[-+].*:)'";
+        Ok((self.number(sql).await? == 0).then_some(problem))
     }
 
     pub async fn rows(&mut self, sql: &str) -> Result<Vec<Row>> {

@@ -5,7 +5,7 @@ use vt_proto::gtid::GtidSet;
 
 use super::session::{Session, number};
 use crate::error::{Error, Result};
-use crate::plan::{key::RowKey, places::Places, table::literal};
+use crate::plan::{key::RowKey, places::Places, resume::Noted, table::literal};
 
 pub const STATE: &str = "state";
 pub const PROGRESS: &str = "progress";
@@ -34,6 +34,14 @@ pub struct Progress {
 }
 
 impl State {
+    pub fn noted(&self) -> Noted {
+        Noted {
+            is_prepared: self.is_prepared,
+            switched: self.switched,
+            is_cleaning: self.is_cleaning,
+        }
+    }
+
     pub async fn create(session: &mut Session, places: &Places) -> Result<Self> {
         session
             .create_schema(places.id, &places.control(), &places.old_homes[0])

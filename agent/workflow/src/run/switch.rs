@@ -14,6 +14,7 @@ use vt_backup::Server;
 use vt_proto::workflow::Mark;
 
 use super::apply::saved_table;
+use super::check::stored_objects;
 use super::copier::Copier;
 use super::session::{IS_APPLICATION, Session};
 use super::state::{PROGRESS, STATE};
@@ -44,8 +45,23 @@ impl Copier {
     /// After `Switched` this copier is of no more use, because the direction has changed.
     pub async fn switch(&mut self, server: &Server, mark: &Mark, force: bool) -> Result<Outcome> {
         let mut helper = Session::open(server).await?;
+        if self.places.is_sharding() {
+            // The log shows only DDL on tables, and the schemas' other objects would be left behind.
+            let used = if self.side == Side::New {
+                &self.places.new_homes
+            } else {
+                &self.places.old_homes
+            };
+            let objects = stored_objects(&mut helper, &used[0]).await?;
+            if !objects.is_empty() {
+                return Ok(Outcome::Failed(objects.join("; ")));
+            }
+        }
         if !self.catch_up().await? {
             return Ok(Outcome::Failed("the copy is too far behind".to_owned()));
+        }
+        if let Some(failure) = self.end_old_snapshots(&mut helper, force).await? {
+            return Ok(Outcome::Failed(failure));
         }
         let began = Instant::now();
         while self.places.is_sharding()
@@ -95,6 +111,29 @@ impl Copier {
         Ok(true)
     }
 
+    /// A snapshot from during the first copy would see a half-filled table after the switch. Returns who has one. In a
+    /// sharding, routers end such transactions.
+    async fn end_old_snapshots(&self, helper: &mut Session, force: bool) -> Result<Option<String>> {
+        if self.places.is_sharding() || !self.state.switch_gtid.is_empty() {
+            return Ok(None);
+        }
+        let sql = format!(
+            "SELECT processlist_id, processlist_user, timer_wait DIV 1000000000000 \
+             FROM performance_schema.events_transactions_current JOIN performance_schema.threads USING (thread_id) \
+             WHERE state = 'ACTIVE' AND isolation_level = 'REPEATABLE READ' AND timer_wait DIV 1000000 > {} \
+             AND processlist_user {IS_APPLICATION} AND COALESCE(processlist_db IN ({}), TRUE) ORDER BY 3 DESC",
+            self.complete_since.map_or(0, |it| it.elapsed().as_micros()),
+            joined(self.places.old_homes.iter().map(|it| literal(it)), ", ")
+        );
+        let open = helper.texts::<3>(&sql).await?;
+        if force {
+            kill(helper, &open).await;
+        }
+        Ok((!force && !open.is_empty()).then(|| {
+            format!("a transaction that began before the copy was complete would see only part of it: {}", named(&open))
+        }))
+    }
+
     fn tables(&self, are_new: bool) -> Vec<Name> {
         let (schemas, tables) = match are_new {
             true => (self.places.new_schemas(self.side), &self.plan.new_tables),
@@ -137,15 +176,7 @@ impl Copier {
             blockers = helper.texts::<3>(&query).await?;
         }
         if force && !blockers.is_empty() {
-            for [connection, user, _] in &blockers {
-                tracing::warn!(
-                    connection,
-                    user,
-                    "killing a session that blocks a forced switch"
-                );
-                // It may have ended by itself.
-                let _ = helper.run(&format!("KILL {connection}")).await;
-            }
+            kill(helper, &blockers).await;
             outcome = timeout(LOCK_TIME_MAX, &mut locking).await;
         }
         let outcome = match outcome {
@@ -220,15 +251,28 @@ impl Copier {
     }
 }
 
+async fn kill(helper: &mut Session, blockers: &[[String; 3]]) {
+    for [connection, user, _] in blockers {
+        tracing::warn!(
+            connection,
+            user,
+            "killing a session that blocks a forced switch"
+        );
+        // It may have ended by itself.
+        let _ = helper.run(&format!("KILL {connection}")).await;
+    }
+}
+
 fn blocked_by(blockers: &[[String; 3]]) -> String {
     if blockers.is_empty() {
         return "the tables could not be locked in time; a backup or a prepared XA transaction may hold them".to_owned();
     }
-    let named = blockers.iter().take(BLOCKERS_NAMED_MAX);
-    let named =
-        named.map(|[id, user, seconds]| format!("connection {id} of user {user} ({seconds} s)"));
-    format!(
-        "the tables are in use by {}; --force kills such sessions",
-        joined(named, ", ")
-    )
+    format!("the tables are in use by {}", named(blockers))
+}
+
+fn named(blockers: &[[String; 3]]) -> String {
+    let first = blockers.iter().take(BLOCKERS_NAMED_MAX);
+    let each =
+        first.map(|[id, user, seconds]| format!("connection {id} of user {user} ({seconds} s)"));
+    format!("{}; --force kills such sessions", joined(each, ", "))
 }

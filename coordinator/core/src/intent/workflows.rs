@@ -274,7 +274,9 @@ fn changed(
             // Where only some replica sets have switched, either direction is open.
             next.switched ^= is_there;
             (next.switch_wanted, next.force, next.failed_switches) = (true, request.force, 0);
-            next.switch_failure.clear();
+            if !workflow::is_in_doubt(&next) {
+                next.switch_failure.clear();
+            }
             "will switch when it is ready"
         }
         Action::Postpone => {

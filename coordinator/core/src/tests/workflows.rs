@@ -134,6 +134,26 @@ impl Stage {
 }
 
 #[test]
+fn a_switch_is_in_doubt_until_its_silent_primary_reports() {
+    let in_doubt = |stage: &Stage| {
+        stage
+            .scratch_routes()
+            .keyspace("shop")
+            .unwrap()
+            .is_in_doubt()
+    };
+    for (switched, shards) in [(false, 1), (true, 4)] {
+        let mut stage = Stage::switching(sharding());
+        stage.pass(4_000, &[0]);
+        assert!(in_doubt(&stage) && stage.routed() == (1, false));
+        stage.act(Action::Switch).unwrap();
+        assert!(in_doubt(&stage));
+        stage.engine(0, switched, |_| ());
+        assert!(!in_doubt(&stage) && stage.routed().0 == shards);
+    }
+}
+
+#[test]
 fn routing_changes_only_when_the_primary_has_switched() {
     let mut stage = Stage::switching(sharding());
     assert_eq!(stage.routed(), (1, true));

@@ -25,6 +25,13 @@ use crate::{
 /// Finished schema changes that are kept for people to read. The records of sharded keyspaces stay: restores need them.
 const FINISHED_KEPT_MAX: usize = 200;
 
+/// The failure of a switch whose outcome is unknown. It stays in the record until the primary has reported again.
+pub(super) const SILENT_PRIMARY: &str = "the primary did not report in time";
+
+pub fn is_in_doubt(workflow: &Workflow) -> bool {
+    workflow.switch_failure == SILENT_PRIMARY
+}
+
 pub fn unfinished<'a>(
     state: &'a State,
     keyspace: &'a KeyspaceName,
@@ -157,6 +164,7 @@ pub fn routes(state: &State, keyspace: &KeyspaceName) -> Vec<WorkflowRoute> {
             name: workflow.name(),
             table: workflow.table().unwrap_or_default().to_owned(),
             holds: other.is_some() && workflow.phase == Phase::Switching,
+            in_doubt: other.is_some() && is_in_doubt(workflow),
             other_schemas: other
                 .iter()
                 .flatten()

@@ -1,4 +1,4 @@
-//! `vtctl queries`: adds up the statement statistics of the routers.
+//! `vtctl queries`: adds up the statement statistics of the routers, or records their transactions.
 
 use clap::{Subcommand, ValueEnum};
 use serde::Serialize;
@@ -9,6 +9,8 @@ use crate::{
     routers::{Missing, RoutersArguments, ask_all},
     views::query::{self, Query},
 };
+
+mod record;
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
@@ -25,6 +27,11 @@ Examples:
   vtctl queries top --by p99 --limit 5 --user dba
   vtctl queries top --router db1:15306 --router db2:15306 -o json")]
     Top(Top),
+    /// Record the transactions of a keyspace, without their values, for `vtctl vschema suggest` and `check`
+    ///
+    /// An administrator records all users' transactions; other users record their own. Ctrl-C ends the recording early,
+    /// and writes the file.
+    Record(record::Arguments),
 }
 
 #[derive(Debug, clap::Args)]
@@ -61,7 +68,10 @@ struct Found {
 }
 
 pub async fn run(command: Command, global: &Global) -> anyhow::Result<()> {
-    let Command::Top(top) = command;
+    let top = match command {
+        Command::Top(top) => top,
+        Command::Record(arguments) => return record::run(arguments, global).await,
+    };
     let answers = ask_all(&top.routers, "SHOW VITRAIL QUERIES", global).await?;
     let (mut all, mut routers) = (Vec::new(), Vec::new());
     for (router, rows) in answers.rows {

@@ -1,4 +1,4 @@
-//! `vtctl vschema`: checks, applies and shows the vschema of a keyspace.
+//! `vtctl vschema`: suggests, checks, applies and shows the vschema of a keyspace.
 
 use std::collections::HashMap;
 
@@ -20,7 +20,9 @@ use crate::{
     views::keyspace::Vschema,
 };
 
+mod advice;
 mod rules;
+mod tables;
 
 const EXAMPLE: &str = r#"The file is a vschema of Vitess, as `vtctl vschema show -o json` prints it:
   {"sharded": true,
@@ -29,6 +31,15 @@ const EXAMPLE: &str = r#"The file is a vschema of Vitess, as `vtctl vschema show
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
+    /// Find sharding keys for a keyspace from its tables and a recording of its workload
+    ///
+    /// Prints the best vschema to standard output, and a report to standard error. With -o json, it prints the best
+    /// three with their reports.
+    Suggest(advice::Suggest),
+    /// Name the recorded statements that would be refused or would go to all shards under a vschema
+    ///
+    /// Exits with code 4 if a statement would be refused, or if the vschema does not fit the tables.
+    Check(advice::Check),
     /// Define how the tables of a keyspace are sharded
     ///
     /// Definitions that the file does not mention are kept.
@@ -59,8 +70,9 @@ pub enum Command {
 }
 
 pub async fn run(command: Command, global: &Global) -> anyhow::Result<()> {
-    let mut client = global.client()?;
     match command {
+        Command::Suggest(arguments) => advice::suggest(arguments, global).await,
+        Command::Check(arguments) => advice::check(arguments, global).await,
         Command::Apply {
             keyspace,
             file,
@@ -73,7 +85,8 @@ pub async fn run(command: Command, global: &Global) -> anyhow::Result<()> {
                 replace,
                 request_id: request_id(),
             };
-            let answer = client
+            let answer = global
+                .client()?
                 .call(request, |mut admin, request| async move {
                     admin.apply_vschema(request).await
                 })
@@ -88,11 +101,11 @@ pub async fn run(command: Command, global: &Global) -> anyhow::Result<()> {
                 format!("the vschema is applied, at revision {}", it.revision)
             })
         }
-        Command::ApplyRules { file } => rules::apply(&file, &mut client, global).await,
-        Command::ShowRules => rules::show(&mut client, global).await,
+        Command::ApplyRules { file } => rules::apply(&file, &mut global.client()?, global).await,
+        Command::ShowRules => rules::show(&mut global.client()?, global).await,
         Command::Show { keyspace } => output::print(
             global.output,
-            &fetch(&mut client, keyspace.name()?).await?,
+            &fetch(&mut global.client()?, keyspace.name()?).await?,
             Vschema::text,
         ),
     }

@@ -111,7 +111,8 @@ impl Workflow {
             .map(|it| format!("the last switch failed: {it}"));
         let details = [
             unless_empty(self.progress.clone()),
-            self.waits_for.clone().or(failure),
+            self.waits_for.clone(),
+            failure,
         ];
         let details = details.into_iter().flatten().map(|it| format!("; {it}"));
         format!(

@@ -5,7 +5,7 @@ use mysql_async::prelude::Queryable as _;
 use serde_json::Value;
 
 use super::{KEYSPACE, Shop, WITNESS, ask, fails, load, position, until, user};
-use crate::streams::clients::Reader;
+use crate::{on_call::until_doctor_says, streams::clients::Reader};
 
 const ITEM: &str = "commerce.item";
 
@@ -112,6 +112,7 @@ pub async fn the_way_back_rounds_nothing(shop: &Shop<'_>) -> anyhow::Result<()> 
             error.contains("row id = 7") && error.contains("rounded"),
             "{error}"
         );
+        until_doctor_says(shop.cluster, "-ojson", "workflow-stopped").await?;
         session.query_drop("DELETE FROM price").await?;
         shop.vtctl("workflow resume commerce.price").await?;
     }
@@ -127,6 +128,46 @@ pub async fn the_way_back_rounds_nothing(shop: &Shop<'_>) -> anyhow::Result<()> 
         "{row:?}"
     );
     shop.vtctl("workflow cancel commerce.price").await?;
+    shop.has_schemas(1).await
+}
+
+pub async fn dates_are_checked_as_by_alter_table(shop: &Shop<'_>) -> anyhow::Result<()> {
+    let mut session = shop.session().await?;
+    let create = "CREATE TABLE day (id INT PRIMARY KEY, d VARCHAR(10)); INSERT INTO day VALUES (1, '2020-02-29'), (2, '2020-02-31')";
+    session.query_drop(create).await?;
+    for (clause, row) in [
+        ("MODIFY d DATE", "row id = 2"),
+        ("ADD e DATE NOT NULL", "row id = 1"),
+    ] {
+        let sql = format!("ALTER TABLE day {clause}");
+        fails(
+            apply(shop, "--postpone", &sql).await,
+            &[row, "Incorrect date value"],
+        )?;
+        shop.vtctl("workflow cancel commerce.day").await?;
+    }
+    shop.has_schemas(1).await
+}
+
+pub async fn no_snapshot_sees_half_a_copy(shop: &Shop<'_>) -> anyhow::Result<()> {
+    let mut older = shop.session().await?;
+    older
+        .query_drop("START TRANSACTION WITH CONSISTENT SNAPSHOT")
+        .await?;
+    apply(shop, "--postpone", "ALTER TABLE day FORCE").await?;
+    shop.vtctl("workflow switch commerce.day --no-wait").await?;
+    until("the switch names the snapshot", async || {
+        let shown = shop.vtctl("workflow show commerce.day").await?;
+        ensure!(shown["switched"] == false, "{shown}");
+        Ok(shown["switch_failure"]
+            .to_string()
+            .contains("before the copy was complete"))
+    })
+    .await?;
+    older.query_drop("COMMIT").await?;
+    shop.wait_for("commerce.day", "switched").await?;
+    shop.vtctl("workflow complete commerce.day").await?;
+    older.query_drop("DROP TABLE day").await?;
     shop.has_schemas(1).await
 }
 

@@ -43,6 +43,73 @@ async fn shard(shop: &Shop<'_>, vschema: &Value, flags: &str) -> anyhow::Result<
     shop.vtctl(line.trim()).await
 }
 
+/// A recording has no values, and leads to a vschema that a workflow accepts.
+pub async fn keys_are_suggested(shop: &Shop<'_>) -> anyhow::Result<()> {
+    let (load, file) = (
+        shop.cluster.dir().join("shop.load"),
+        shop.cluster.dir().join("suggested.json"),
+    );
+    let (line, mut session) = (
+        format!("queries record {KEYSPACE} {} --for 3s", load.display()),
+        shop.session().await?,
+    );
+    let is_over = std::cell::Cell::new(false);
+    let record = async {
+        let recorded = shop.vtctl(&line).await;
+        is_over.set(true);
+        recorded
+    };
+    let work = async {
+        while !is_over.get() {
+            session
+                .exec_drop(
+                    "SELECT id FROM item WHERE owner = ? AND note LIKE 'private'",
+                    (987_654_321,),
+                )
+                .await?;
+            fails(
+                session.query_drop("CALL refund('private')").await,
+                &["does not exist"],
+            )?;
+        }
+        Ok(())
+    };
+    tokio::try_join!(record, work)?;
+    let text = std::fs::read_to_string(&load)?;
+    ensure!(
+        text.contains("WHERE owner =") && !text.contains("private") && !text.contains("987654321"),
+        "{text}"
+    );
+    let best = shop
+        .vtctl(&format!(
+            "vschema suggest {KEYSPACE} --load {}",
+            load.display()
+        ))
+        .await?[0]
+        .take();
+    ensure!(
+        best["tables"]["item"]
+            .as_str()
+            .is_some_and(|it| it.starts_with("by owner")),
+        "{best}"
+    );
+    ensure!(
+        best["report"]["refused"][0]["text"] == "CALL refund(?)",
+        "{best}"
+    );
+    shard(shop, &best["vschema"], "--dry-run").await?;
+    std::fs::write(&file, best["vschema"].to_string())?;
+    let check = format!(
+        "vschema check {KEYSPACE} {} --load {}",
+        file.display(),
+        load.display()
+    );
+    fails(
+        shop.vtctl(&check).await,
+        &["refused statements: 1, problems of the vschema: 0"],
+    )
+}
+
 pub async fn problems_are_listed(shop: &Shop<'_>) -> anyhow::Result<()> {
     let mut session = shop.session().await?;
     let create = "CREATE TABLE keyless (a INT); CREATE TABLE holey (id INT PRIMARY KEY, a INT); INSERT INTO holey VALUES (5, NULL); \
@@ -89,6 +156,20 @@ pub async fn problems_are_listed(shop: &Shop<'_>) -> anyhow::Result<()> {
     shop.has_schemas(1).await
 }
 
+/// Runs `vtctl workflow COMMAND` between the two statements by which WordPress counts posts.
+async fn found_rows_survive(shop: &Shop<'_>, command: &str) -> anyhow::Result<()> {
+    let mut session = shop.session().await?;
+    let all: Option<u64> = session.query_first("SELECT COUNT(*) FROM sample").await?;
+    session
+        .query_drop("SELECT SQL_CALC_FOUND_ROWS 1 FROM sample LIMIT 1")
+        .await?;
+    shop.vtctl(&format!("workflow {command} {KEYSPACE}"))
+        .await?;
+    let found: Option<u64> = session.query_first("SELECT FOUND_ROWS()").await?;
+    ensure!(found == all, "{found:?} of {all:?} rows after {command}");
+    Ok(())
+}
+
 pub async fn survives_faults_and_returns(shop: &Shop<'_>) -> anyhow::Result<()> {
     let (login, mut load) = (&shop.routers[0], shop.load().await?);
     shard(shop, &vschema(), "--no-wait").await?;
@@ -110,7 +191,7 @@ pub async fn survives_faults_and_returns(shop: &Shop<'_>) -> anyhow::Result<()> 
         .query_drop("START TRANSACTION WITH CONSISTENT SNAPSHOT")
         .await?;
     load.goes_on("the copy").await?;
-    shop.vtctl("workflow switch commerce").await?;
+    found_rows_survive(shop, "switch").await?;
     load.goes_on("the switch").await?;
     fails(
         older.query_drop("SELECT COUNT(*) FROM item").await,
@@ -136,7 +217,7 @@ pub async fn survives_faults_and_returns(shop: &Shop<'_>) -> anyhow::Result<()> 
 
     load::touch_all(login, KEYSPACE).await?;
     shop.vtctl("workflow diff commerce").await?;
-    shop.vtctl("workflow back commerce").await?;
+    found_rows_survive(shop, "back").await?;
     load.goes_on("the way back").await?;
     shop.vtctl("workflow switch commerce --no-wait").await?;
     shop.fail_over(&mut load, "the switch").await?;

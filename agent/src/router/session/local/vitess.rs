@@ -62,6 +62,7 @@ impl Session {
                 what: Some(what),
                 from,
             })) => self.vexplain(what, sql, from).await,
+            Ok(Some(Command::Recording)) => self.show_recording().map_err(Failure::from),
             Ok(Some(Command::GtidExecuted(keyspace))) => self.gtid_executed(keyspace).await,
             Ok(Some(command)) => self.rows_of(&command).map_err(Failure::from),
             Err(error) => Err(self.unreadable(&error).into()),
@@ -134,6 +135,7 @@ impl Session {
             | Command::GtidExecuted(_)
             | Command::AlterVschema(_)
             | Command::Migrations(_)
+            | Command::Recording
             | Command::Migration { .. }
             | Command::Vexplain { .. } => Rows::default(),
         })

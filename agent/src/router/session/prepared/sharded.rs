@@ -31,8 +31,8 @@ pub(in crate::router::session) struct Shaped {
 }
 
 /// A statement's text with the values of one execution.
-struct Bound {
-    sql: Vec<u8>,
+pub(in crate::router::session) struct Bound {
+    pub sql: Vec<u8>,
     /// Up to here it is the client's text.
     first: usize,
     wants_cursor: bool,
@@ -183,7 +183,12 @@ impl Session {
         result
     }
 
-    fn bind(&self, payload: &[u8], id: u32, sql: &[u8]) -> Result<Bound, RouterError> {
+    pub(in crate::router::session) fn bind(
+        &self,
+        payload: &[u8],
+        id: u32,
+        sql: &[u8],
+    ) -> Result<Bound, RouterError> {
         let Some(statement) = self.state.statements.get(&id) else {
             return Err(RouterError::UnknownStatement(id));
         };
@@ -200,7 +205,7 @@ impl Session {
             None => Vec::new(),
             Some(parsed) => {
                 let long = long_data(&statement.long_data);
-                let types = &statement.types;
+                let types = parsed.types.unwrap_or(&statement.types);
                 let values = long.and_then(|long| parsed.values(count, types, &long, capabilities));
                 values?
             }

@@ -157,3 +157,20 @@ fn only_others_ddl_on_its_tables_stops_a_workflow() {
         assert_eq!(log.changes.switch.is_some(), sql == own);
     }
 }
+
+#[test]
+fn a_write_without_rows_in_the_log_stops_a_workflow() {
+    for (event, stops) in [
+        (statement("UPDATE some_view SET n = 1"), true),
+        (statement("SELECT `s`.`f`(1)"), true),
+        (event(EXECUTE_LOAD_QUERY, &[&[0; 40]]), true),
+        (statement("SAVEPOINT `a`"), false),
+        (statement("COMMIT"), false),
+    ] {
+        let outcome = Log::new().commit(&[statement("BEGIN"), event]);
+        assert_eq!(
+            matches!(outcome, Err(Error::Stop(it)) if it.contains("STATEMENT")),
+            stops
+        );
+    }
+}

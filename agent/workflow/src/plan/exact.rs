@@ -1,0 +1,82 @@
+//! Keeps the way back of a schema change from altering a value. Strict mode refuses values that are too large, but it
+//! rounds numbers and times, and drops spaces at the end of a text.
+
+use vt_planner::sharding::{Column, ColumnKind};
+
+use super::table::{has_same_type, is_date, is_integer, quoted, type_name};
+
+/// The numbers of `decimal(10,2)`, counted from 1.
+fn size(column: &Column, at: usize) -> Option<u32> {
+    column
+        .definition
+        .split(['(', ',', ')'])
+        .nth(at)?
+        .parse()
+        .ok()
+}
+
+/// The value of `from`, or a text that `to` rejects if it would alter that value. None: it alters none.
+pub fn unrounded(from: &Column, to: &Column) -> Option<String> {
+    let value = quoted(&from.name);
+    if has_same_type(from, to) {
+        return None;
+    }
+    if to.kind.is_string() {
+        let length = size(to, 1).filter(|_| from.kind.is_string())?;
+        let fits = match to.kind {
+            ColumnKind::FixedText => {
+                format!("CHAR_LENGTH({value}) <=> CHAR_LENGTH(RTRIM({value}))")
+            }
+            ColumnKind::Text => format!("IFNULL(CHAR_LENGTH({value}), 0) <= {length}"),
+            _ => return None,
+        };
+        return Some(format!("IF({fits}, {value}, REPEAT('x', {}))", length + 1));
+    }
+    let exact = match to.kind {
+        _ if !from.kind.is_string() => value.clone(),
+        ColumnKind::Time => format!("CAST({value} AS TIME(6))"),
+        _ if is_date(to) => format!("CAST({value} AS DATETIME(6))"),
+        _ => format!("CAST({value} AS DECIMAL(65, 30))"),
+    };
+    let stored = stored(from, to, &exact)?;
+    Some(format!(
+        "IF({exact} <=> {stored}, {value}, 'a value that would be rounded')"
+    ))
+}
+
+/// What `to` would hold of a value, in a type that compares exactly with it.
+fn stored(from: &Column, to: &Column, value: &str) -> Option<String> {
+    let is_text = from.kind.is_string();
+    let has_fraction = is_text
+        || matches!(
+            from.kind,
+            ColumnKind::Decimal | ColumnKind::Float | ColumnKind::Double
+        );
+    let digits = |at| size(to, at).unwrap_or(0);
+    Some(match to.kind {
+        ColumnKind::Decimal if has_fraction => format!("ROUND({value}, {})", digits(2)),
+        ColumnKind::Integer { .. } if has_fraction => format!("ROUND({value})"),
+        ColumnKind::Float | ColumnKind::Double if has_fraction || is_integer(from) => {
+            let rounded =
+                size(to, 2).map_or(value.to_owned(), |it| format!("ROUND({value}, {it})"));
+            let stored = format!("CAST({rounded} AS {})", type_name(to).to_uppercase());
+            // 0.10 has no exact FLOAT, but it is 0.10 again with the digits of its own column.
+            match from.kind {
+                ColumnKind::Float | ColumnKind::Double => stored,
+                _ if is_text => format!("CAST(CAST({stored} AS CHAR) AS DECIMAL(65, 30))"),
+                _ => format!(
+                    "CAST({stored} AS DECIMAL(65, {}))",
+                    size(from, 2).unwrap_or(0)
+                ),
+            }
+        }
+        ColumnKind::Date if is_text || is_date(from) => format!("CAST({value} AS DATE)"),
+        ColumnKind::DateTime if is_text || is_date(from) => {
+            format!("CAST({value} AS DATETIME({}))", digits(1))
+        }
+        ColumnKind::Time if is_text || from.kind == ColumnKind::Time => {
+            format!("CAST({value} AS TIME({}))", digits(1))
+        }
+        _ => return None,
+    })
+}

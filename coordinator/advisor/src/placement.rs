@@ -1,0 +1,197 @@
+//! The choices for one table, and the vschema that a choice for every table gives.
+
+use std::collections::BTreeSet;
+
+use vt_planner::sharding::{Column, ColumnKind};
+use vt_planner::vschema::{self, ColumnVindex, Keyspace, VindexDefinition};
+
+use crate::schema::{Schema, Table, can_shard_by};
+
+/// MySQL's limit for a table's name.
+const NAME_LENGTH_MAX: usize = 64;
+
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum Placement {
+    /// Whole, in the first shard.
+    Pinned,
+    /// Whole, in every shard.
+    Reference,
+    Sharded {
+        column: usize,
+        /// Columns with a lookup for searches. Unique keys get theirs in any case.
+        searched: BTreeSet<usize>,
+    },
+}
+
+impl Placement {
+    pub fn by(column: usize) -> Self {
+        Self::Sharded {
+            column,
+            searched: BTreeSet::new(),
+        }
+    }
+
+    pub fn describe(&self, table: &Table) -> String {
+        let Self::Sharded { column, searched } = self else {
+            let kind = if *self == Self::Pinned {
+                "pinned"
+            } else {
+                "reference"
+            };
+            return kind.to_owned();
+        };
+        let lookups = lookups(table, *column, searched).into_iter();
+        let lookups = lookups.map(|it| format!(", lookup for {}", it.names(table).join(" and ")));
+        format!(
+            "by {}{}",
+            table.columns[*column].name,
+            String::from_iter(lookups)
+        )
+    }
+}
+
+struct Lookup {
+    columns: Vec<usize>,
+    is_unique: bool,
+}
+
+impl Lookup {
+    fn names(&self, table: &Table) -> Vec<String> {
+        self.columns
+            .iter()
+            .map(|it| table.columns[*it].name.clone())
+            .collect()
+    }
+}
+
+fn lookups(table: &Table, key: usize, searched: &BTreeSet<usize>) -> Vec<Lookup> {
+    let mut lookups: Vec<Lookup> = Vec::new();
+    for index in table.indexes.iter().filter(|it| it.is_unique) {
+        let columns: Option<Vec<usize>> =
+            index.columns.iter().map(|it| table.position(it)).collect();
+        let Some(columns) =
+            columns.filter(|all| all.iter().all(|it| can_shard_by(&table.columns[*it])))
+        else {
+            continue;
+        };
+        let is_enforced = columns
+            .iter()
+            .any(|it| *it == key || table.columns[*it].is_numbered);
+        let is_searched = columns.len() == 1 && searched.contains(&columns[0]);
+        if (!is_enforced || is_searched) && lookups.iter().all(|it| it.columns != columns) {
+            lookups.push(Lookup {
+                columns,
+                is_unique: true,
+            });
+        }
+    }
+    for column in searched {
+        if lookups.iter().all(|it| it.columns[0] != *column) {
+            lookups.push(Lookup {
+                columns: vec![*column],
+                is_unique: false,
+            });
+        }
+    }
+    lookups
+}
+
+/// Adds the function that maps equal values of the column to one shard, and returns the entry for it.
+fn by_function(document: &mut Keyspace, column: &Column) -> ColumnVindex {
+    let name = match column.kind {
+        ColumnKind::Integer { .. } => "hash",
+        _ if column.collation.is_empty() || column.collation.ends_with("_bin") => "xxhash",
+        _ => "unicode_loose_xxhash",
+    };
+    let definition = VindexDefinition {
+        type_name: name.to_owned(),
+        ..Default::default()
+    };
+    document.vindexes.insert(name.to_owned(), definition);
+    ColumnVindex {
+        name: name.to_owned(),
+        columns: vec![column.name.clone()],
+    }
+}
+
+fn add_lookup(
+    document: &mut Keyspace,
+    schema: &Schema,
+    table: &Table,
+    lookup: &Lookup,
+) -> ColumnVindex {
+    let columns = lookup.names(table);
+    let stem = format!("{}_by_{}", table.name, columns.join("_"));
+    let stem = String::from_iter(
+        stem.chars()
+            .filter(|it| it.is_ascii_alphanumeric() || *it == '_')
+            .take(NAME_LENGTH_MAX - 4),
+    );
+    let is_free = |name: &String| {
+        schema.position(name.as_bytes()).is_none() && !document.tables.contains_key(name)
+    };
+    let mut names = std::iter::once(stem.clone()).chain((2..).map(|it| format!("{stem}_{it}")));
+    let name = names.find(is_free).unwrap_or_default();
+    let mut params = vec![
+        ("table", name.clone()),
+        ("from", columns.join(",")),
+        ("to", "keyspace_id".to_owned()),
+    ];
+    if lookup
+        .columns
+        .iter()
+        .any(|it| table.columns[*it].is_nullable)
+    {
+        params.push(("ignore_nulls", "true".to_owned()));
+    }
+    let definition = VindexDefinition {
+        type_name: if lookup.is_unique {
+            "consistent_lookup_unique"
+        } else {
+            "consistent_lookup"
+        }
+        .to_owned(),
+        params: params
+            .into_iter()
+            .map(|(name, value)| (name.to_owned(), value))
+            .collect(),
+        owner: table.name.clone(),
+    };
+    document.vindexes.insert(name.clone(), definition);
+    let own = vschema::Table {
+        column_vindexes: vec![by_function(document, &table.columns[lookup.columns[0]])],
+        ..Default::default()
+    };
+    document.tables.insert(name.clone(), own);
+    ColumnVindex { name, columns }
+}
+
+/// The vschema with the entries of some tables.
+pub fn document<'a>(
+    schema: &Schema,
+    placements: impl Iterator<Item = (usize, &'a Placement)>,
+) -> Keyspace {
+    let mut document = Keyspace {
+        sharded: true,
+        ..Keyspace::default()
+    };
+    for (at, placement) in placements {
+        let (table, mut entry) = (&schema.tables[at], vschema::Table::default());
+        match placement {
+            Placement::Pinned => "00".clone_into(&mut entry.pinned),
+            Placement::Reference => "reference".clone_into(&mut entry.type_name),
+            Placement::Sharded { column, searched } => {
+                entry
+                    .column_vindexes
+                    .push(by_function(&mut document, &table.columns[*column]));
+                for lookup in lookups(table, *column, searched) {
+                    entry
+                        .column_vindexes
+                        .push(add_lookup(&mut document, schema, table, &lookup));
+                }
+            }
+        }
+        document.tables.insert(table.name.clone(), entry);
+    }
+    document
+}

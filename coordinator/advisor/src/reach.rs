@@ -1,0 +1,158 @@
+//! Plans one statement, and notes which shards it needs. Nothing is run: each query that the planner asks finds no rows.
+
+use std::collections::BTreeSet;
+
+use vt_planner::catalogue::Definition;
+use vt_planner::sharding::{
+    Answer, Catalog as _, Part, Query, Question, Refusal, Route, StepKind, route,
+};
+use vt_planner::syntax::Modes;
+use vt_planner::vschema::TableKind;
+use vt_planner::{Kind, LexOptions, classify};
+
+use crate::catalog::Sharded;
+use crate::workload::Statement;
+
+const QUESTIONS_MAX: usize = 64;
+const DEPTH_MAX: usize = 8;
+
+#[derive(Debug, Clone, Default)]
+pub struct Reach {
+    /// Empty: any shard will do, or it uses no table.
+    pub shards: BTreeSet<usize>,
+    /// Statements and round trips that the router adds, such as those for a lookup.
+    pub extra_steps: usize,
+    /// It joins tables, whose rows go from one replica set to another.
+    pub ships_rows: bool,
+    pub advice: Option<String>,
+    pub refusal: Option<String>,
+}
+
+impl Reach {
+    pub fn of(statement: &Statement, sharded: &Sharded<'_>) -> Self {
+        let (sql, options) = (statement.sql.as_bytes(), LexOptions::default());
+        let (schema, mut reach) = (sharded.tables.schema, Self::default());
+        let kind = classify(sql, &options).kind;
+        let outcome = match kind {
+            _ if statement.has_unknown_table => Ok(()),
+            Kind::Select | Kind::Insert | Kind::Replace | Kind::Update | Kind::Delete => {
+                reach.plan(sql, sharded, 0)
+            }
+            Kind::Ddl | Kind::Maintenance => {
+                Definition::read(sql, &options, &schema.keyspace, &sharded.vschema).map(drop)
+            }
+            _ => Refusal::of_kind(&kind).map_or(Ok(()), Err),
+        };
+        reach.refusal = outcome.err().map(|it| it.to_string());
+        let is_reference = |table: &usize| {
+            let entry = sharded.vschema.table(schema.tables[*table].name.as_bytes());
+            entry.is_some_and(|it| matches!(it.kind, TableKind::Reference { .. }))
+        };
+        match statement.tables.iter().all(is_reference) {
+            true if statement.is_write => {
+                reach.advice = Some("every shard has a copy of a reference table".to_owned())
+            }
+            true => reach.shards.clear(),
+            false => {}
+        }
+        // Of one table, only what the shards have summed up or sorted is sent.
+        reach.ships_rows &= statement.tables.len() > 1;
+        reach
+    }
+
+    fn plan(&mut self, sql: &[u8], sharded: &Sharded<'_>, depth: usize) -> Result<(), Refusal> {
+        let mut answers = Vec::new();
+        while answers.len() < QUESTIONS_MAX && depth < DEPTH_MAX {
+            let plan = route(
+                sql,
+                &LexOptions::default(),
+                Modes::default(),
+                sharded,
+                &answers,
+            )?;
+            self.advice = self.advice.take().or(plan.scatter.advice);
+            if let Route::Ask(question) = plan.route {
+                answers.push(self.answer(question, sharded, depth)?);
+                continue;
+            }
+            for fetch in &plan.fetches {
+                self.ships_rows = true;
+                self.extra_steps += 1;
+                self.add(&fetch.part, sharded);
+            }
+            let mut route = plan.route;
+            for part in route.parts_mut() {
+                self.add(part, sharded);
+            }
+            let Route::Steps(steps) = route else {
+                return Ok(());
+            };
+            for step in steps {
+                if let StepKind::Statement(sql) | StepKind::Lookup(sql) = step.what {
+                    self.extra_steps += 1;
+                    self.plan(&sql, sharded, depth + 1)?;
+                }
+            }
+            return Ok(());
+        }
+        Err(Refusal::Unanswered)
+    }
+
+    fn answer(
+        &mut self,
+        question: Question,
+        sharded: &Sharded<'_>,
+        depth: usize,
+    ) -> Result<Answer, Refusal> {
+        Ok(match question {
+            Question::Types(_) => Answer::Types(Vec::new()),
+            Question::Estimates(_) => Answer::Estimates(Vec::new()),
+            Question::Probe(_) | Question::Snapshot | Question::LockLookup(_) => Answer::Nothing,
+            Question::Numbers { .. } => Answer::Numbers(1),
+            Question::Rows(query)
+            | Question::Lookup(query)
+            | Question::Attempt(query)
+            | Question::Uncommitted(query) => {
+                let Query { sql, parts, .. } = query;
+                self.extra_steps += 1;
+                parts.iter().for_each(|it| self.add(it, sharded));
+                if parts.is_empty() {
+                    self.plan(&sql, sharded, depth + 1)?;
+                }
+                Answer::Rows(Vec::new())
+            }
+            Question::Columns { keyspace, table }
+            | Question::Keys { keyspace, table }
+            | Question::Details { keyspace, table } => {
+                let table = String::from_utf8_lossy(&table).into_owned();
+                return Err(Refusal::UnknownTable { keyspace, table });
+            }
+            Question::RaiseSequence { .. } => return Err(Refusal::Unanswered),
+        })
+    }
+
+    /// The shards whose schemas the text names, or else the one in which it runs.
+    fn add(&mut self, part: &Part, sharded: &Sharded<'_>) {
+        let Some(keyspace) = sharded.keyspace(None) else {
+            return;
+        };
+        let (text, prefix) = (
+            String::from_utf8_lossy(&part.text.bytes),
+            format!("`{}$", keyspace.name),
+        );
+        let named = text
+            .split(&prefix)
+            .skip(1)
+            .filter_map(|it| it.split('`').next()?.parse().ok());
+        let named: Vec<usize> = named.filter(|it| *it < keyspace.shards.len()).collect();
+        match named.is_empty() {
+            true => self.shards.extend(
+                keyspace
+                    .shards
+                    .iter()
+                    .position(|it| it.schema == part.schema),
+            ),
+            false => self.shards.extend(named),
+        }
+    }
+}

@@ -1,0 +1,213 @@
+//! What a vschema means for a workload, and the comparison of the best vschemas that the search has found.
+
+use std::collections::BTreeMap;
+
+use serde::Serialize;
+use vt_planner::vschema::{self, Keyspace};
+
+use crate::catalog::{Cluster, Sharded, Tables};
+use crate::placement::document;
+use crate::recording::{Recording, digest};
+use crate::schema::Schema;
+use crate::score::{Cost, Planned, fullest_bytes, problems};
+use crate::search::Search;
+use crate::workload::Workload;
+
+const SUGGESTIONS_MAX: usize = 3;
+
+#[derive(Debug, Clone, Default, Serialize)]
+pub struct Report {
+    /// What has to change before `vtctl keyspace shard`, whatever the vschema is.
+    pub obstacles: Vec<String>,
+    /// Where the vschema does not fit the tables.
+    pub problems: Vec<String>,
+    pub transactions: Shares,
+    /// The busiest replica set's work, where the unsharded keyspace has 1.
+    pub load: f64,
+    /// The fullest replica set's data, where the unsharded keyspace has 1.
+    pub data: f64,
+    /// Each list has the most frequent first.
+    pub refused: Vec<Statement>,
+    /// They need more than half of the shards.
+    pub scattered: Vec<Statement>,
+    /// They name a table that the keyspace does not have.
+    pub not_planned: Vec<Statement>,
+}
+
+/// Of the transactions that use a table or are refused. They add up to 1.
+#[derive(Debug, Clone, Copy, Default, Serialize)]
+pub struct Shares {
+    pub one_shard: f64,
+    /// Several shards of one replica set.
+    pub one_set: f64,
+    pub several_sets: f64,
+    pub refused: f64,
+}
+
+#[derive(Debug, Clone, Default, Serialize)]
+pub struct Statement {
+    /// Without its values.
+    pub text: String,
+    /// How often it ran during the recording, estimated from the examples.
+    pub count: u64,
+    /// Why it is refused, or what would keep it from scattering.
+    pub advice: String,
+    /// Rows go from one replica set to another, which fails with error 1104 if they are too many.
+    pub ships_rows: bool,
+}
+
+#[derive(Debug, Clone, Serialize)]
+pub struct Suggestion {
+    pub vschema: Keyspace,
+    /// For each table, how it is placed.
+    pub tables: BTreeMap<String, String>,
+    pub score: f64,
+    pub report: Report,
+}
+
+/// Fails if the planner refuses the vschema. As in a workflow, the tables that it does not name are pinned.
+pub fn check(
+    schema: &Schema,
+    recording: &Recording,
+    mut vschema: Keyspace,
+    cluster: Cluster,
+) -> Result<Report, String> {
+    for table in &schema.tables {
+        vschema
+            .tables
+            .entry(table.name.clone())
+            .or_insert_with(|| vschema::Table {
+                pinned: "00".to_owned(),
+                ..Default::default()
+            });
+    }
+    let tables = Tables::new(schema, cluster);
+    Ok(report(
+        &tables.sharded(vschema)?,
+        &Workload::of(recording, schema),
+    ))
+}
+
+/// The best vschemas, the best first. `progress` gets the steps done and in all.
+pub fn suggest(
+    schema: &Schema,
+    recording: &Recording,
+    cluster: Cluster,
+    progress: &mut dyn FnMut(usize, usize),
+) -> Result<Vec<Suggestion>, String> {
+    let (tables, workload) = (
+        Tables::new(schema, cluster),
+        Workload::of(recording, schema),
+    );
+    let layouts = Search::new(&tables, &workload).run(progress);
+    let suggestions = layouts.iter().take(SUGGESTIONS_MAX).map(|layout| {
+        let vschema = document(schema, layout.placements.iter().enumerate());
+        let placed = schema.tables.iter().zip(&layout.placements);
+        Ok(Suggestion {
+            report: report(&tables.sharded(vschema.clone())?, &workload),
+            tables: placed
+                .map(|(table, it)| (table.name.clone(), it.describe(table)))
+                .collect(),
+            score: layout.score,
+            vschema,
+        })
+    });
+    suggestions.collect()
+}
+
+fn report(sharded: &Sharded<'_>, workload: &Workload) -> Report {
+    let (schema, cluster) = (sharded.tables.schema, sharded.tables.cluster);
+    let planned = Vec::from_iter(
+        workload
+            .statements
+            .iter()
+            .map(|it| Planned::of(it, sharded)),
+    );
+    let (mut shares, mut counts) = ([0.0; 4], vec![0.0; planned.len()]);
+    let (mut load, mut statements) = (0.0, 0.0);
+    for transaction in &workload.transactions {
+        let (own, weight) = (transaction.statements.iter(), transaction.weight);
+        own.clone().for_each(|it| counts[*it] += weight);
+        let cost = Cost::of(own.map(|it| &planned[*it]), cluster);
+        load += weight * cost.load;
+        statements += weight * cost.statements;
+        shares[match cost {
+            Cost {
+                is_refused: true, ..
+            } => 3,
+            Cost {
+                statements: 0.0, ..
+            } => continue,
+            Cost { sets: 2.., .. } => 2,
+            Cost { shards: 2.., .. } => 1,
+            _ => 0,
+        }] += weight;
+    }
+    let all = shares.iter().sum::<f64>().max(1.0);
+    let [one_shard, one_set, several_sets, refused] = shares.map(|it| it / all);
+    let tables = 0..schema.tables.len();
+    let bytes = schema.tables.iter().map(|it| it.bytes as f64).sum::<f64>();
+    let listed = |is_wanted: &dyn Fn(usize) -> bool| list(workload, &planned, &counts, is_wanted);
+    let is_refused = |at: usize| planned[at].reach.refusal.is_some();
+    Report {
+        obstacles: obstacles(schema),
+        problems: tables
+            .clone()
+            .flat_map(|it| problems(sharded, it))
+            .collect(),
+        transactions: Shares {
+            one_shard,
+            one_set,
+            several_sets,
+            refused,
+        },
+        load: load / f64::max(statements, 1.0),
+        data: tables.map(|it| fullest_bytes(sharded, it)).sum::<f64>() / bytes.max(1.0),
+        refused: listed(&is_refused),
+        scattered: listed(&|at| {
+            !is_refused(at) && planned[at].reach.shards.len() > cluster.shards / 2
+        }),
+        not_planned: listed(&|at| workload.statements[at].has_unknown_table),
+    }
+}
+
+fn obstacles(schema: &Schema) -> Vec<String> {
+    let objects = schema
+        .objects
+        .iter()
+        .map(|it| format!("{it} cannot be copied to the shards; drop it first"));
+    let keyless = schema.tables.iter().filter(|it| !it.has_key()).map(|it| {
+        format!(
+            "table {} has no primary key, which the copy needs; add one, such as `id BIGINT AUTO_INCREMENT INVISIBLE PRIMARY KEY`",
+            it.name
+        )
+    });
+    objects.chain(keyless).collect()
+}
+
+fn list(
+    workload: &Workload,
+    planned: &[Planned],
+    counts: &[f64],
+    is_wanted: &dyn Fn(usize) -> bool,
+) -> Vec<Statement> {
+    let mut all: BTreeMap<String, (f64, Statement)> = BTreeMap::new();
+    for at in (0..planned.len()).filter(|it| is_wanted(*it)) {
+        let (reach, statement) = (&planned[at].reach, &workload.statements[at]);
+        let (count, listed) = all.entry(digest(&statement.sql)).or_default();
+        *count += counts[at];
+        listed.ships_rows |= reach.ships_rows;
+        listed.advice = reach
+            .refusal
+            .clone()
+            .or(reach.advice.clone())
+            .unwrap_or_default();
+    }
+    let mut all = Vec::from_iter(all.into_iter().map(|(text, (count, it))| Statement {
+        text,
+        count: count.round() as u64,
+        ..it
+    }));
+    all.sort_by_key(|it| std::cmp::Reverse(it.count));
+    all
+}

@@ -1,0 +1,149 @@
+//! The tables of a keyspace: their definitions, their sizes, and how the values of their columns are spread.
+
+use std::collections::BTreeMap;
+
+use vt_planner::catalogue::TableFacts;
+use vt_planner::sharding::{Column, ColumnKind, Keys, quoted};
+
+#[derive(Debug, Clone, Default)]
+pub struct Schema {
+    pub keyspace: String,
+    pub tables: Vec<Table>,
+    /// Views, triggers, routines and events, each as its kind and name.
+    pub objects: Vec<String>,
+}
+
+#[derive(Debug, Clone, Default)]
+pub struct Table {
+    pub name: String,
+    pub bytes: u64,
+    pub columns: Vec<Column>,
+    pub indexes: Vec<Index>,
+    pub foreign_keys: Vec<ForeignKey>,
+    /// By the column's name in lower case. An empty table has none.
+    pub spreads: BTreeMap<String, Spread>,
+}
+
+#[derive(Debug, Clone, Default)]
+pub struct Index {
+    pub name: String,
+    pub is_unique: bool,
+    /// In lower case. A prefix or an expression is an empty name.
+    pub columns: Vec<String>,
+}
+
+#[derive(Debug, Clone, Default)]
+pub struct ForeignKey {
+    pub parent: String,
+    /// Pairs of a column and the parent's column, in lower case.
+    pub columns: Vec<(String, String)>,
+}
+
+/// What a sample of rows shows of a column.
+#[derive(Debug, Clone, Copy, Default, PartialEq)]
+pub struct Spread {
+    /// The share of the rows that have the most frequent value.
+    pub largest: f64,
+    /// Different values per row.
+    pub distinct: f64,
+    pub has_null: bool,
+}
+
+impl Spread {
+    /// From hashes of the values. None: there are no rows.
+    pub fn of(values: impl IntoIterator<Item = Option<u64>>) -> Option<Self> {
+        let mut counts: BTreeMap<Option<u64>, f64> = BTreeMap::new();
+        for value in values {
+            *counts.entry(value).or_default() += 1.0;
+        }
+        let rows: f64 = counts.values().sum();
+        Some(Self {
+            largest: counts.values().copied().reduce(f64::max)? / rows,
+            distinct: counts.len() as f64 / rows,
+            has_null: counts.contains_key(&None),
+        })
+    }
+}
+
+/// Whether a vindex can read the column, and a workflow can fill a lookup for it.
+pub fn can_shard_by(column: &Column) -> bool {
+    let is_short = ["char", "varchar", "binary", "varbinary"]
+        .iter()
+        .any(|it| column.definition.starts_with(it));
+    !column.is_generated && (is_short || matches!(column.kind, ColumnKind::Integer { .. }))
+}
+
+impl Schema {
+    pub fn position(&self, table: &[u8]) -> Option<usize> {
+        self.tables
+            .iter()
+            .position(|it| it.name.as_bytes() == table)
+    }
+
+    pub(crate) fn keys(&self, table: &Table) -> Keys {
+        let unique = table.indexes.iter().filter(|it| it.is_unique);
+        let parts = unique.flat_map(|index| {
+            index
+                .columns
+                .iter()
+                .map(|it| (index.name.clone(), it.clone()))
+        });
+        let mut foreign_keys = self.tables.iter().flat_map(|it| &it.foreign_keys);
+        Keys {
+            is_referenced: foreign_keys.any(|it| it.parent == table.name),
+            ..Keys::of_rows(parts)
+        }
+    }
+}
+
+impl Table {
+    pub fn position(&self, column: &str) -> Option<usize> {
+        let name = column.to_lowercase();
+        self.columns
+            .iter()
+            .position(|it| it.name.to_lowercase() == name)
+    }
+
+    pub(crate) fn spread(&self, column: &str) -> Spread {
+        self.spreads
+            .get(&column.to_lowercase())
+            .copied()
+            .unwrap_or_default()
+    }
+
+    pub(crate) fn facts(&self) -> TableFacts {
+        TableFacts {
+            name: self.name.clone().into_bytes(),
+            columns: self.columns.clone(),
+            ..TableFacts::default()
+        }
+    }
+
+    /// Whether it has a key by which a workflow can find its rows.
+    pub(crate) fn has_key(&self) -> bool {
+        let is_set = |name: &String| {
+            self.position(name)
+                .is_some_and(|at| !self.columns[at].is_nullable)
+        };
+        self.indexes
+            .iter()
+            .any(|it| it.is_unique && it.columns.iter().all(is_set))
+    }
+}
+
+impl ForeignKey {
+    pub(crate) fn definition(&self) -> String {
+        let name = |name: &String| String::from_utf8_lossy(&quoted(name.as_bytes())).into_owned();
+        let (own, parents): (Vec<_>, Vec<_>) = self
+            .columns
+            .iter()
+            .map(|it| (name(&it.0), name(&it.1)))
+            .unzip();
+        format!(
+            "FOREIGN KEY ({}) REFERENCES {} ({})",
+            own.join(", "),
+            name(&self.parent),
+            parents.join(", ")
+        )
+    }
+}

@@ -1,0 +1,154 @@
+//! What a vschema costs. The unsharded keyspace on one server has load 1 and data 1, and lower is better.
+//!
+//! The prices are estimates, in units of one statement on one shard. They only have to rank vschemas.
+
+use std::collections::BTreeSet;
+
+use vt_planner::catalogue::{check_entry, check_foreign_keys, unenforced_keys};
+use vt_planner::vschema::{CompiledTable, TableKind};
+
+use crate::catalog::{Cluster, Sharded};
+use crate::reach::Reach;
+use crate::workload::Statement;
+
+/// For each further shard of a statement.
+const SHARD_PRICE: f64 = 0.25;
+/// For each statement that the router adds.
+const STEP_PRICE: f64 = 1.0;
+/// For each further replica set of a transaction that writes. One more commit takes as long as about ten queries.
+const COMMIT_PRICE: f64 = 10.0;
+/// For a join whose rows go from one replica set to another. It takes several round trips, and has a limit.
+const JOIN_PRICE: f64 = 4.0;
+/// Data counts double, because replicas can take over reads, but each of them needs room for all rows.
+pub const DATA_PRICE: f64 = 2.0;
+/// No gain in load or data is worth a refused statement, or a key that is no longer enforced.
+pub const REFUSAL_PRICE: f64 = 100.0;
+
+/// A planned statement.
+#[derive(Debug, Clone, Default)]
+pub struct Planned {
+    pub reach: Reach,
+    /// The share of its work that falls on the busiest replica set.
+    busiest: f64,
+    uses_tables: bool,
+    is_write: bool,
+}
+
+/// A planned transaction.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Cost {
+    /// The statements that use tables.
+    pub statements: f64,
+    /// The work of the busiest replica set.
+    pub load: f64,
+    /// Those between replica sets.
+    joins: f64,
+    pub shards: usize,
+    pub sets: usize,
+    pub is_write: bool,
+    pub is_refused: bool,
+}
+
+fn entry<'a>(sharded: &'a Sharded<'_>, table: usize) -> &'a CompiledTable {
+    let name = &sharded.tables.schema.tables[table].name;
+    sharded
+        .vschema
+        .table(name.as_bytes())
+        .unwrap_or(CompiledTable::unlisted())
+}
+
+/// The share of a table's rows that the fullest replica set has. None: it is a reference table.
+fn fullest_share(sharded: &Sharded<'_>, table: usize) -> Option<f64> {
+    let entry = entry(sharded, table);
+    if matches!(entry.kind, TableKind::Reference { .. }) {
+        return None;
+    }
+    let key = entry
+        .primary()
+        .filter(|_| entry.pinned.is_none())
+        .and_then(|it| it.columns.first());
+    let largest = key.map_or(1.0, |it| {
+        sharded.tables.schema.tables[table].spread(it).largest
+    });
+    Some(largest + (1.0 - largest) / sharded.tables.cluster.sets as f64)
+}
+
+/// The bytes of a table on the fullest replica set. Each shard has a copy of a reference table.
+pub fn fullest_bytes(sharded: &Sharded<'_>, table: usize) -> f64 {
+    let Cluster { shards, sets } = sharded.tables.cluster;
+    let share = fullest_share(sharded, table).unwrap_or(shards.div_ceil(sets) as f64);
+    share * sharded.tables.schema.tables[table].bytes as f64
+}
+
+/// What a table would lose under the vschema, or why its entry would be refused.
+pub fn problems(sharded: &Sharded<'_>, at: usize) -> Vec<String> {
+    let (schema, entry) = (sharded.tables.schema, entry(sharded, at));
+    let (table, vschema) = (&schema.tables[at], &sharded.vschema);
+    let facts = table.facts();
+    let mut problems = Vec::from_iter(check_entry(vschema, &facts, None, entry).err());
+    for key in &table.foreign_keys {
+        problems.extend(check_foreign_keys(&key.definition(), &table.name, vschema).err());
+    }
+    let mut keys = schema.keys(table);
+    // Leaves out the advice for empty tables.
+    keys.unique.iter_mut().for_each(|it| it.is_plain = false);
+    let unenforced = unenforced_keys(&facts, entry, &keys).into_iter();
+    problems.extend(unenforced.map(|it| format!("{it}; a unique lookup vindex would enforce it")));
+    let columns = entry.primary().into_iter().flat_map(|it| &it.columns);
+    for column in columns.filter(|it| table.spread(it).has_null) {
+        problems.push(format!(
+            "the sharding column {column} of {} has NULL in some rows; give them a value",
+            table.name
+        ));
+    }
+    problems
+}
+
+impl Planned {
+    pub fn of(statement: &Statement, sharded: &Sharded<'_>) -> Self {
+        let shares = statement
+            .tables
+            .iter()
+            .filter_map(|it| fullest_share(sharded, *it));
+        Self {
+            reach: Reach::of(statement, sharded),
+            busiest: shares.fold(1.0 / sharded.tables.cluster.sets as f64, f64::max),
+            uses_tables: !statement.tables.is_empty() && !statement.has_unknown_table,
+            is_write: statement.is_write,
+        }
+    }
+}
+
+impl Cost {
+    pub fn of<'a>(statements: impl Iterator<Item = &'a Planned>, cluster: Cluster) -> Self {
+        let (mut cost, mut shards) = (Self::default(), BTreeSet::<usize>::new());
+        for statement in statements {
+            let reach = &statement.reach;
+            cost.is_refused |= reach.refusal.is_some();
+            if !statement.uses_tables {
+                continue;
+            }
+            let further = reach.shards.len().saturating_sub(1) as f64;
+            cost.load += statement.busiest
+                * (1.0 + SHARD_PRICE * further + STEP_PRICE * reach.extra_steps as f64);
+            cost.statements += 1.0;
+            cost.joins += f64::from(reach.ships_rows);
+            cost.is_write |= statement.is_write;
+            shards.extend(&reach.shards);
+        }
+        cost.shards = shards.len();
+        cost.sets = BTreeSet::from_iter(shards.iter().map(|it| cluster.set_of(*it))).len();
+        cost
+    }
+
+    /// The load, and what the application waits for because the transaction is not in one place.
+    pub fn price(self) -> f64 {
+        let further = |count: usize| count.saturating_sub(1) as f64;
+        let for_set = if self.is_write {
+            COMMIT_PRICE
+        } else {
+            SHARD_PRICE
+        };
+        self.load + JOIN_PRICE * self.joins + for_set * further(self.sets)
+    }
+}

@@ -1,0 +1,351 @@
+//! Searches for the cheapest placement of all tables. It has no randomness.
+//!
+//! A family is one column of each of several tables that foreign keys, joins or equal values tie together. The search
+//! starts once from each family. It then changes one table, or one family, at a time for as long as that lowers the score.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+
+use crate::catalog::{Sharded, Tables};
+use crate::placement::{Placement, document};
+use crate::schema::{Table, can_shard_by};
+use crate::score::{Cost, DATA_PRICE, Planned, REFUSAL_PRICE, fullest_bytes, problems};
+use crate::workload::{ColumnId, Usage, Workload};
+
+const KEYS_PER_TABLE_MAX: usize = 8;
+const FAMILIES_MAX: usize = 16;
+const ROUNDS_MAX: usize = 8;
+/// Columns are of one family if they are equal in at least this share of their transactions.
+const TIE_MIN: f64 = 0.5;
+/// A lookup for searches needs so many different values per row. Otherwise a value leads to most shards.
+const DISTINCT_MIN: f64 = 0.25;
+/// A table stays pinned unless something else saves this much.
+const GAIN_MIN: f64 = 0.000_1;
+
+type Family = BTreeMap<usize, usize>;
+/// Some tables, each with its placement.
+type Subset = Vec<(usize, Placement)>;
+
+/// A placement for every table.
+#[derive(Debug, Clone)]
+pub struct Layout {
+    pub placements: Vec<Placement>,
+    pub score: f64,
+    /// Positions in [`Search::planned`], by statement.
+    statements: Vec<usize>,
+    transactions: Vec<f64>,
+    tables: Vec<f64>,
+}
+
+pub struct Search<'a> {
+    tables: &'a Tables<'a>,
+    workload: &'a Workload,
+    usage: Usage,
+    /// For each table: its columns that are worth trying, its statements, and its transactions.
+    keys: Vec<Vec<usize>>,
+    statements: Vec<Vec<usize>>,
+    transactions: Vec<BTreeSet<usize>>,
+    /// The weight of all statements that use tables, and the bytes of all tables.
+    totals: (f64, f64),
+    /// A statement's plan depends only on its own tables, so most are known already.
+    vschemas: HashMap<Subset, Option<Sharded<'a>>>,
+    known: HashMap<(usize, Subset), usize>,
+    planned: Vec<Planned>,
+}
+
+fn keys_of(at: usize, table: &Table, usage: &Usage) -> Vec<usize> {
+    let is_usable = |column: &usize| {
+        let column = &table.columns[*column];
+        can_shard_by(column) && !table.spread(&column.name).has_null
+    };
+    let rank = |column: usize| {
+        let is_unique = |it: &crate::Index| {
+            it.is_unique && it.columns.first().and_then(|it| table.position(it)) == Some(column)
+        };
+        let ties = usage
+            .ties
+            .range(((at, column), (0, 0))..((at, column + 1), (0, 0)));
+        let tie = ties
+            .map(|it| *it.1)
+            .filter(|it| *it >= TIE_MIN)
+            .sum::<f64>();
+        let searches = usage.searches.get(&(at, column)).map_or(0.0, |it| it + 1.0);
+        searches + tie + f64::from(table.indexes.iter().any(is_unique))
+    };
+    let mut keys = Vec::from_iter(
+        (0..table.columns.len())
+            .filter(is_usable)
+            .filter(|it| rank(*it) > 0.0),
+    );
+    keys.sort_by(|one, other| rank(*other).total_cmp(&rank(*one)));
+    keys.truncate(KEYS_PER_TABLE_MAX);
+    keys
+}
+
+impl<'a> Search<'a> {
+    pub fn new(tables: &'a Tables<'a>, workload: &'a Workload) -> Self {
+        let all = &tables.schema.tables;
+        let usage = workload.usage(tables.schema);
+        let (mut statements, mut transactions) = (
+            vec![Vec::new(); all.len()],
+            vec![BTreeSet::new(); all.len()],
+        );
+        for (at, statement) in workload.statements.iter().enumerate() {
+            statement
+                .tables
+                .iter()
+                .for_each(|it| statements[*it].push(at));
+        }
+        let mut weight = 0.0;
+        for (at, transaction) in workload.transactions.iter().enumerate() {
+            for statement in transaction
+                .statements
+                .iter()
+                .map(|it| &workload.statements[*it])
+            {
+                weight += transaction.weight * f64::from(!statement.tables.is_empty());
+                for table in &statement.tables {
+                    transactions[*table].insert(at);
+                }
+            }
+        }
+        Self {
+            keys: all
+                .iter()
+                .enumerate()
+                .map(|(at, it)| keys_of(at, it, &usage))
+                .collect(),
+            totals: (
+                weight.max(1.0),
+                all.iter().map(|it| it.bytes as f64).sum::<f64>().max(1.0),
+            ),
+            tables,
+            workload,
+            usage,
+            statements,
+            transactions,
+            vschemas: HashMap::new(),
+            known: HashMap::new(),
+            planned: vec![Planned::default()],
+        }
+    }
+
+    /// The different layouts that the search has ended with, the best first. `progress` gets the starts done and in all.
+    pub fn run(&mut self, progress: &mut dyn FnMut(usize, usize)) -> Vec<Layout> {
+        let count = self.keys.len();
+        let empty = Layout {
+            placements: vec![Placement::Pinned; count],
+            score: 0.0,
+            statements: vec![0; self.workload.statements.len()],
+            transactions: vec![0.0; self.workload.transactions.len()],
+            tables: vec![0.0; count],
+        };
+        let pinned = self.changed(
+            &empty,
+            (0..count).map(|it| (it, Placement::Pinned)).collect(),
+        );
+        let families = self.families();
+        let mut found = Vec::new();
+        for (done, family) in families.iter().enumerate() {
+            progress(done, families.len());
+            let start = self.changed(&pinned, subset(family));
+            // The other families would turn most starts into the same layout, and leave nothing to compare it with.
+            found.push(self.improved(start, &[]));
+        }
+        found.push(self.improved(pinned, &[]));
+        let order = |one: &Layout, other: &Layout| one.score.total_cmp(&other.score);
+        found.sort_by(order);
+        let best = self.improved(found.remove(0), &families);
+        found.insert(0, best);
+        let mut seen = BTreeSet::new();
+        found.retain(|it| seen.insert(it.placements.clone()));
+        found
+    }
+
+    fn families(&self) -> Vec<Family> {
+        let all = self.keys.iter().enumerate();
+        let mut starts =
+            Vec::from_iter(all.flat_map(|(table, keys)| keys.iter().map(move |it| (table, *it))));
+        let weight = |column: &ColumnId| {
+            let searches = self.usage.searches.get(column).unwrap_or(&0.0) / self.totals.0;
+            searches + self.tables.schema.tables[column.0].bytes as f64 / self.totals.1
+        };
+        starts.sort_by(|one, other| weight(other).total_cmp(&weight(one)));
+        let mut families = Vec::new();
+        for start in starts {
+            let family = self.family(start);
+            if families.len() < FAMILIES_MAX && !families.contains(&family) {
+                families.push(family);
+            }
+        }
+        families
+    }
+
+    /// Adds the column with the strongest ties to the family, until no other table has one.
+    fn family(&self, start: ColumnId) -> Family {
+        let (mut family, mut next) = (Family::new(), Some(start));
+        let mut ties: BTreeMap<ColumnId, f64> = BTreeMap::new();
+        while let Some((table, column)) = next {
+            family.insert(table, column);
+            let own = self
+                .usage
+                .ties
+                .range(((table, column), (0, 0))..((table, column + 1), (0, 0)));
+            for ((_, other), tie) in own.filter(|it| *it.1 >= TIE_MIN) {
+                *ties.entry(*other).or_default() += tie;
+            }
+            ties.retain(|it, _| !family.contains_key(&it.0) && self.keys[it.0].contains(&it.1));
+            next = ties
+                .iter()
+                .max_by(|one, other| one.1.total_cmp(other.1))
+                .map(|it| *it.0);
+        }
+        family
+    }
+
+    fn improved(&mut self, mut layout: Layout, families: &[Family]) -> Layout {
+        for _ in 0..ROUNDS_MAX {
+            let before = layout.score;
+            for table in 0..self.keys.len() {
+                for placement in self.choices(table, &layout.placements[table]) {
+                    self.try_change(&mut layout, vec![(table, placement)]);
+                }
+            }
+            for family in families {
+                self.try_change(&mut layout, subset(family));
+            }
+            if layout.score >= before {
+                break;
+            }
+        }
+        layout
+    }
+
+    fn try_change(&mut self, layout: &mut Layout, mut change: Subset) {
+        change.retain(|(table, placement)| layout.placements[*table] != *placement);
+        if !change.is_empty() {
+            let other = self.changed(layout, change);
+            if other.score < layout.score - GAIN_MIN / 100.0 {
+                *layout = other;
+            }
+        }
+    }
+
+    fn choices(&self, at: usize, present: &Placement) -> Vec<Placement> {
+        let table = &self.tables.schema.tables[at];
+        let mut choices = vec![Placement::Pinned];
+        // Nothing shows that an empty table will stay small.
+        choices.extend((!table.spreads.is_empty()).then_some(Placement::Reference));
+        choices.extend(self.keys[at].iter().copied().map(Placement::by));
+        let Placement::Sharded { column, searched } = present else {
+            return choices;
+        };
+        let indexed = table
+            .indexes
+            .iter()
+            .filter_map(|it| table.position(it.columns.first()?));
+        for other in BTreeSet::from_iter(indexed.filter(|it| it != column)) {
+            let definition = &table.columns[other];
+            let is_selective = table.spread(&definition.name).distinct >= DISTINCT_MIN;
+            if is_selective
+                && can_shard_by(definition)
+                && self.usage.searches.contains_key(&(at, other))
+            {
+                let searched = searched ^ &BTreeSet::from([other]);
+                choices.push(Placement::Sharded {
+                    column: *column,
+                    searched,
+                });
+            }
+        }
+        choices
+    }
+
+    /// Scores only what the change concerns.
+    fn changed(&mut self, layout: &Layout, change: Subset) -> Layout {
+        let (mut layout, workload, schema) = (layout.clone(), self.workload, self.tables.schema);
+        let changed = BTreeSet::from_iter(change.iter().map(|it| it.0));
+        for (table, placement) in change {
+            layout.placements[table] = placement;
+        }
+        let statements = changed.iter().flat_map(|it| &self.statements[*it]);
+        for at in BTreeSet::from_iter(statements.copied()) {
+            layout.statements[at] = self.plan(at, &layout.placements);
+        }
+        for at in BTreeSet::from_iter(changed.iter().flat_map(|it| &self.transactions[*it])) {
+            let transaction = &workload.transactions[*at];
+            let planned = transaction
+                .statements
+                .iter()
+                .map(|it| &self.planned[layout.statements[*it]]);
+            let cost = Cost::of(planned, self.tables.cluster);
+            layout.transactions[*at] = transaction.weight * cost.price() / self.totals.0
+                + REFUSAL_PRICE * f64::from(cost.is_refused);
+        }
+        for (at, table) in schema.tables.iter().enumerate() {
+            let parents = table
+                .foreign_keys
+                .iter()
+                .filter_map(|it| schema.position(it.parent.as_bytes()));
+            let related = BTreeSet::from_iter(parents.chain([at]));
+            if related.is_disjoint(&changed) {
+                continue;
+            }
+            let (bytes, is_pinned) = (self.totals.1, layout.placements[at] == Placement::Pinned);
+            let price = |it: &Sharded<'_>| {
+                DATA_PRICE * fullest_bytes(it, at) / bytes
+                    + REFUSAL_PRICE * problems(it, at).len() as f64
+            };
+            let price = self
+                .vschema(own(&related, &layout.placements))
+                .map_or(REFUSAL_PRICE, price);
+            layout.tables[at] = price + GAIN_MIN * f64::from(!is_pinned);
+        }
+        layout.score = layout.transactions.iter().chain(&layout.tables).sum();
+        layout
+    }
+
+    /// None: the planner refuses it.
+    fn vschema(&mut self, subset: Subset) -> Option<&Sharded<'a>> {
+        let tables = self.tables;
+        let compile = |subset: &Subset| {
+            tables
+                .sharded(document(
+                    tables.schema,
+                    subset.iter().map(|it| (it.0, &it.1)),
+                ))
+                .ok()
+        };
+        self.vschemas
+            .entry(subset)
+            .or_insert_with_key(compile)
+            .as_ref()
+    }
+
+    fn plan(&mut self, at: usize, placements: &[Placement]) -> usize {
+        let statement = &self.workload.statements[at];
+        let key = (at, own(&statement.tables, placements));
+        if let Some(known) = self.known.get(&key) {
+            return *known;
+        }
+        let planned = self
+            .vschema(key.1.clone())
+            .map(|it| Planned::of(statement, it));
+        self.planned.push(planned.unwrap_or_default());
+        self.known.insert(key, self.planned.len() - 1);
+        self.planned.len() - 1
+    }
+}
+
+fn subset(family: &Family) -> Subset {
+    family
+        .iter()
+        .map(|(table, column)| (*table, Placement::by(*column)))
+        .collect()
+}
+
+fn own(tables: &BTreeSet<usize>, placements: &[Placement]) -> Subset {
+    tables
+        .iter()
+        .map(|it| (*it, placements[*it].clone()))
+        .collect()
+}

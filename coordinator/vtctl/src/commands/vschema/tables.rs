@@ -1,0 +1,190 @@
+//! Reads what the advisor needs to know of a keyspace's tables, through a router. Of rows it reads only checksums.
+
+use std::time::Duration;
+
+use anyhow::Context as _;
+use mysql_async::{Conn, Row, prelude::Queryable as _};
+use vt_advisor::{ForeignKey, Index, Schema, Spread, Table, can_shard_by};
+use vt_planner::sharding::{Column, quoted};
+
+use crate::{
+    local::login::Login,
+    login::{CONNECT_TIMEOUT, connect},
+    progress::Progress,
+};
+
+const SAMPLE_ROWS: u64 = 2_000;
+/// A sample of a table with more rows is not random, because that would read all of them.
+const SCANNED_ROWS_MAX: u64 = 2_000_000;
+const QUERY_TIMEOUT: Duration = Duration::from_secs(120);
+
+type Fields = Vec<Option<Vec<u8>>>;
+
+struct Reader {
+    session: Conn,
+}
+
+fn text(field: Option<&Option<Vec<u8>>>) -> String {
+    String::from_utf8_lossy(field.and_then(Option::as_deref).unwrap_or_default()).into_owned()
+}
+
+fn name(name: &str) -> String {
+    String::from_utf8_lossy(&quoted(name.as_bytes())).into_owned()
+}
+
+pub async fn read(login: &Login, keyspace: &str) -> anyhow::Result<Schema> {
+    let mut reader = Reader {
+        session: connect(login, keyspace, CONNECT_TIMEOUT).await?,
+    };
+    let mut schema = Schema {
+        keyspace: keyspace.to_owned(),
+        ..Schema::default()
+    };
+    let own = vt_planner::value::string("utf8mb4", keyspace.as_bytes());
+    for (kind, column, rest) in [
+        ("'view'", "table_name", "views WHERE table_schema"),
+        ("'trigger'", "trigger_name", "triggers WHERE trigger_schema"),
+        (
+            "LOWER(routine_type)",
+            "routine_name",
+            "routines WHERE routine_schema",
+        ),
+        ("'event'", "event_name", "events WHERE event_schema"),
+    ] {
+        let sql = format!("SELECT {kind}, {column} FROM information_schema.{rest} = {own}");
+        schema
+            .objects
+            .extend(reader.texts::<2>(&sql).await?.iter().map(|it| it.join(" ")));
+    }
+    let sql = format!(
+        "SELECT table_name, table_rows, data_length + index_length FROM information_schema.tables \
+         WHERE table_schema = {own} AND table_type = 'BASE TABLE' ORDER BY 1"
+    );
+    let (tables, mut progress) = (reader.texts(&sql).await?, Progress::quietly());
+    let sql = format!(
+        "SELECT table_name, constraint_name, referenced_table_name, LOWER(column_name), LOWER(referenced_column_name) \
+         FROM information_schema.key_column_usage WHERE table_schema = {own} AND referenced_table_name IS NOT NULL \
+         ORDER BY 1, 2, ordinal_position"
+    );
+    let foreign_keys = reader.texts::<5>(&sql).await?;
+    for [name, rows, bytes] in tables {
+        progress.count(&format!("reading table {name}"));
+        let keys = foreign_keys
+            .chunk_by(|one, other| one[..2] == other[..2])
+            .filter(|it| it[0][0] == name);
+        let keys = keys.map(|parts| ForeignKey {
+            parent: parts[0][2].clone(),
+            columns: parts
+                .iter()
+                .map(|it| (it[3].clone(), it[4].clone()))
+                .collect(),
+        });
+        let mut table = Table {
+            foreign_keys: keys.collect(),
+            bytes: bytes.parse().unwrap_or(0),
+            name,
+            ..Table::default()
+        };
+        let read = reader.table(&mut table, rows.parse().unwrap_or(0)).await;
+        read.with_context(|| format!("cannot read table {}", table.name))?;
+        schema.tables.push(table);
+    }
+    Ok(schema)
+}
+
+impl Reader {
+    async fn rows(&mut self, sql: &str) -> anyhow::Result<Vec<Fields>> {
+        let rows = tokio::time::timeout(QUERY_TIMEOUT, self.session.query::<Row, _>(sql)).await;
+        let fields = |row: Row| (0..row.len()).map(|at| row.get(at).flatten()).collect();
+        Ok(rows
+            .context("the query timed out")??
+            .into_iter()
+            .map(fields)
+            .collect())
+    }
+
+    async fn texts<const N: usize>(&mut self, sql: &str) -> anyhow::Result<Vec<[String; N]>> {
+        let rows = self.rows(sql).await?;
+        Ok(rows
+            .iter()
+            .map(|row| std::array::from_fn(|at| text(row.get(at))))
+            .collect())
+    }
+
+    async fn table(&mut self, table: &mut Table, estimated_rows: u64) -> anyhow::Result<()> {
+        let own = name(&table.name);
+        let columns = self.rows(&format!("SHOW FULL COLUMNS FROM {own}")).await?;
+        table.columns = columns.into_iter().filter_map(Column::of_shown).collect();
+        let parts = self.texts::<8>(&format!("SHOW INDEX FROM {own}")).await?;
+        let column = |[_, _, _, _, column, _, _, prefix]: &[String; 8]| match prefix.is_empty() {
+            true => column.to_lowercase(),
+            false => String::new(),
+        };
+        for parts in parts.chunk_by(|one, other| one[2] == other[2]) {
+            table.indexes.push(Index {
+                name: parts[0][2].clone(),
+                is_unique: parts[0][1] == "0",
+                columns: parts.iter().map(column).collect(),
+            });
+        }
+        // The estimate may be far behind just after a load.
+        let sql = format!(
+            "SELECT COUNT(*) FROM (SELECT 1 FROM {own} LIMIT {}) AS t",
+            SCANNED_ROWS_MAX + 1
+        );
+        let rows = match estimated_rows {
+            ..=SCANNED_ROWS_MAX => self.texts::<1>(&sql).await?.concat().concat().parse()?,
+            more => more,
+        };
+        self.sample(table, rows).await?;
+        if rows > SCANNED_ROWS_MAX {
+            // The first rows of a table all have the same start of their key, so the index's statistics tell more.
+            for part in parts.iter().filter(|it| it[3] == "1") {
+                if let (Some(spread), Ok(values @ 1.0..)) =
+                    (table.spreads.get_mut(&column(part)), part[6].parse::<f64>())
+                {
+                    (spread.largest, spread.distinct) = (1.0 / values, values / rows as f64);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    async fn sample(&mut self, table: &mut Table, rows: u64) -> anyhow::Result<()> {
+        let columns = Vec::from_iter(table.columns.iter().filter(|it| can_shard_by(it)));
+        let items = columns
+            .iter()
+            .map(|it| format!("CRC32({}), ", name(&it.name)));
+        // The server's figure for the size may be a day old. InnoDB adds about 20 bytes to a row.
+        let sizes = table
+            .columns
+            .iter()
+            .map(|it| format!("IFNULL(LENGTH({}), 0) + ", name(&it.name)));
+        let share = match rows {
+            ..=SCANNED_ROWS_MAX => SAMPLE_ROWS as f64 / rows.max(1) as f64,
+            _ => 1.0,
+        };
+        let sql = format!(
+            "SELECT {}{}20 FROM {} WHERE RAND() < {share} LIMIT {}",
+            String::from_iter(items),
+            String::from_iter(sizes),
+            name(&table.name),
+            2 * SAMPLE_ROWS
+        );
+        let sample = self.rows(&sql).await?;
+        for (at, column) in columns.iter().enumerate() {
+            let spread = Spread::of(sample.iter().map(|row| text(row.get(at)).parse().ok()));
+            table
+                .spreads
+                .extend(spread.map(|it| (column.name.to_lowercase(), it)));
+        }
+        let bytes: u64 = sample
+            .iter()
+            .filter_map(|row| text(row.last()).parse::<u64>().ok())
+            .sum();
+        table.bytes = table
+            .bytes
+            .max((bytes / sample.len().max(1) as u64).saturating_mul(rows));
+        Ok(())
+    }
+}
