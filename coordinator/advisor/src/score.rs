@@ -20,7 +20,7 @@ const COMMIT_PRICE: f64 = 10.0;
 /// For a join whose rows go from one replica set to another. It takes several round trips, and has a limit.
 const JOIN_PRICE: f64 = 4.0;
 /// Data counts double, because replicas can take over reads, but each of them needs room for all rows.
-pub const DATA_PRICE: f64 = 2.0;
+const DATA_PRICE: f64 = 2.0;
 /// No gain in load or data is worth a refused statement, or a key that is no longer enforced.
 pub const REFUSAL_PRICE: f64 = 100.0;
 
@@ -78,6 +78,13 @@ pub fn fullest_bytes(sharded: &Sharded<'_>, table: usize) -> f64 {
     let Cluster { shards, sets } = sharded.tables.cluster;
     let share = fullest_share(sharded, table).unwrap_or(shards.div_ceil(sets) as f64);
     share * sharded.tables.schema.tables[table].bytes as f64
+}
+
+/// The same for the score, where a reference table counts once on each replica set. Otherwise more shards would drive
+/// small tables, and the transactions that read them, apart.
+pub fn data_price(sharded: &Sharded<'_>, table: usize) -> f64 {
+    let bytes = sharded.tables.schema.tables[table].bytes as f64;
+    DATA_PRICE * bytes * fullest_share(sharded, table).unwrap_or(1.0)
 }
 
 /// What a table would lose under the vschema, or why its entry would be refused.

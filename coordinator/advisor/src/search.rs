@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use crate::catalog::{Sharded, Tables};
 use crate::placement::{Placement, document};
 use crate::schema::{Table, can_shard_by};
-use crate::score::{Cost, DATA_PRICE, Planned, REFUSAL_PRICE, fullest_bytes, problems};
+use crate::score::{Cost, Planned, REFUSAL_PRICE, data_price, problems};
 use crate::workload::{ColumnId, Usage, Workload};
 
 const KEYS_PER_TABLE_MAX: usize = 8;
@@ -292,8 +292,7 @@ impl<'a> Search<'a> {
             }
             let (bytes, is_pinned) = (self.totals.1, layout.placements[at] == Placement::Pinned);
             let price = |it: &Sharded<'_>| {
-                DATA_PRICE * fullest_bytes(it, at) / bytes
-                    + REFUSAL_PRICE * problems(it, at).len() as f64
+                data_price(it, at) / bytes + REFUSAL_PRICE * problems(it, at).len() as f64
             };
             let price = self
                 .vschema(own(&related, &layout.placements))

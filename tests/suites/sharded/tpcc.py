@@ -59,15 +59,21 @@ CONDITIONS = {
             AND o_w_id = c_w_id AND o_d_id = c_d_id AND o_c_id = c_id AND ol_delivery_d IS NOT NULL)""",
 }
 
-connection = mysql.connector.connect(
-    host=os.environ["VT_HOST"],
-    port=int(os.environ["VT_PORT"]),
-    user=os.environ["VT_USER"],
-    password=os.environ["VT_PASSWORD"],
-    database=os.environ["VT_DATABASE"],
-)
+connection = None
 cursors = {}
 dice = random.Random(1)
+
+
+def connect():
+    global connection
+    cursors.clear()
+    connection = mysql.connector.connect(
+        host=os.environ["VT_HOST"],
+        port=int(os.environ["VT_PORT"]),
+        user=os.environ["VT_USER"],
+        password=os.environ["VT_PASSWORD"],
+        database=os.environ["VT_DATABASE"],
+    )
 
 
 def ask(sql, *values):
@@ -95,7 +101,6 @@ def last_name(number):
     return parts[number // 5 % 10] + parts[number % 5]
 
 
-@step
 def schema():
     for statement in SCHEMA.split(";"):
         with connection.cursor() as cursor:
@@ -103,7 +108,6 @@ def schema():
     yield ask("SHOW TABLES")
 
 
-@step
 def load():
     customers = [(*place, number) for place in districts() for number in range(1, CUSTOMERS + 1)]
     paid = decimal.Decimal(10)
@@ -117,7 +121,7 @@ def load():
         ),
     )
     insert("history", ((number, district, warehouse, district, warehouse, DAY, paid, "load") for warehouse, district, number in customers))
-    insert("item", ((at, f"item {at}", at + 0.5, "ORIGINAL" if at % 10 == 0 else "data") for at in range(1, ITEMS + 1)))
+    insert("item", ((at, f"item {at}", at % 100 + 0.5, "ORIGINAL" if at % 10 == 0 else "data") for at in range(1, ITEMS + 1)))
     insert("stock", ((warehouse, at, 50, 0, 0, 0, "data") for warehouse in range(1, WAREHOUSES + 1) for at in range(1, ITEMS + 1)))
     connection.commit()
     yield from ((table, ask(f"SELECT COUNT(*) FROM {table}")) for table in ("warehouse", "district", "customer", "history", "item", "stock"))
@@ -287,15 +291,15 @@ def stock_level(warehouse, district, _):
     return low
 
 
-@step
+KINDS = [new_order] * 45 + [payment] * 43 + [order_status] * 4 + [delivery] * 4 + [stock_level] * 4
+
+
 def transactions():
-    kinds = [new_order] * 45 + [payment] * 43 + [order_status] * 4 + [delivery] * 4 + [stock_level] * 4
     for _ in range(TRANSACTIONS):
-        kind = dice.choice(kinds)
+        kind = dice.choice(KINDS)
         yield kind.__name__, kind(dice.randint(1, WAREHOUSES), dice.randint(1, DISTRICTS), dice.randint(1, CUSTOMERS))
 
 
-@step
 def rows():
     for table, order in (
         ("warehouse", "w_id"),
@@ -307,7 +311,6 @@ def rows():
         yield from ask(f"SELECT * FROM {table} ORDER BY {order}")
 
 
-@step
 def reports():
     yield ask(
         "SELECT i_name, SUM(ol_quantity) AS n FROM order_line JOIN item ON i_id = ol_i_id GROUP BY i_id, i_name ORDER BY n DESC, i_name LIMIT 5"
@@ -324,5 +327,7 @@ def condition(number, sql):
     return check
 
 
-for at, query in CONDITIONS.items():
-    step(condition(at, query))
+if __name__ == "__main__":
+    connect()
+    for work in (schema, load, transactions, rows, reports, *(condition(*it) for it in CONDITIONS.items())):
+        step(work)

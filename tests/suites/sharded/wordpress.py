@@ -26,14 +26,12 @@ def timeless(page: str) -> str:
     return re.sub(r"<lastBuildDate>.*|nonce[^\n]*|\d\.gravatar", "", page)
 
 
-@step
 def install() -> Iterator[str]:
     yield php("wordpress.php", "install")
     run("UPDATE wp_posts SET post_date = '2019-01-01' + INTERVAL ID DAY, post_date_gmt = post_date, post_modified = post_date, post_modified_gmt = post_date")
     run("UPDATE wp_comments SET comment_date = '2019-02-01', comment_date_gmt = comment_date")
 
 
-@step
 def fill() -> Iterator[object]:
     terms = [(id, "category", f"category-{id}") for id in CATEGORIES] + [(id, "post_tag", f"tag-{id - TAGS[0]}") for id in TAGS]
     insert("wp_terms", "term_id, name, slug", [(id, name, name) for id, _, name in terms])
@@ -53,15 +51,22 @@ def fill() -> Iterator[object]:
     yield run("SELECT COUNT(*), COUNT(DISTINCT meta_id) FROM wp_posts JOIN wp_postmeta ON post_id = ID")
 
 
-with serve("blog.test", "wordpress.php") as site:
-    for path in PAGES:
-        print(f"== page {path}\n{timeless(site.get(path))}", flush=True)
+def main() -> None:
+    step(install)
+    step(fill)
+    with serve("blog.test", "wordpress.php") as site:
+        for path in PAGES:
+            print(f"== page {path}\n{timeless(site.get(path))}", flush=True)
 
-    @step
-    def write() -> Iterator[object]:
-        post, comment, *seen = json.loads(php("wordpress.php", "write"))
-        yield seen
-        for path in ("/", f"/?p={post}", "/?cat=11", "/?p=25000", "/?p=24990"):
-            # New ids may have gaps.
-            page = timeless(site.get(path)).replace(f"comment-{comment}", "comment-NEW").replace(f'commentid="{comment}"', "")
-            yield re.sub(rf"\b{post}\b|replytocom=\d+", "NEW", page)
+        @step
+        def write() -> Iterator[object]:
+            post, comment, *seen = json.loads(php("wordpress.php", "write"))
+            yield seen
+            for path in ("/", f"/?p={post}", "/?cat=11", "/?p=25000", "/?p=24990"):
+                # New ids may have gaps.
+                page = timeless(site.get(path)).replace(f"comment-{comment}", "comment-NEW").replace(f'commentid="{comment}"', "")
+                yield re.sub(rf"\b{post}\b|replytocom=\d+", "NEW", page)
+
+
+if __name__ == "__main__":
+    main()
