@@ -117,10 +117,12 @@ impl Copier {
         if self.places.is_sharding() || !self.state.switch_gtid.is_empty() {
             return Ok(None);
         }
+        // A prepared XA transaction reads no more, but is shown as active until its session begins another, even after XA COMMIT.
         let sql = format!(
             "SELECT processlist_id, processlist_user, timer_wait DIV 1000000000000 \
              FROM performance_schema.events_transactions_current JOIN performance_schema.threads USING (thread_id) \
-             WHERE state = 'ACTIVE' AND isolation_level = 'REPEATABLE READ' AND timer_wait DIV 1000000 > {} \
+             WHERE state = 'ACTIVE' AND NOT xa_state <=> 'PREPARED' \
+             AND isolation_level = 'REPEATABLE READ' AND timer_wait DIV 1000000 > {} \
              AND processlist_user {IS_APPLICATION} AND COALESCE(processlist_db IN ({}), TRUE) ORDER BY 3 DESC",
             self.complete_since.map_or(0, |it| it.elapsed().as_micros()),
             joined(self.places.old_homes.iter().map(|it| literal(it)), ", ")

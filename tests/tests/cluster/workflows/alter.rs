@@ -1,6 +1,6 @@
 //! The scenarios of online schema changes.
 
-use anyhow::ensure;
+use anyhow::{Context as _, ensure};
 use mysql_async::prelude::Queryable as _;
 use serde_json::Value;
 
@@ -150,6 +150,10 @@ pub async fn dates_are_checked_as_by_alter_table(shop: &Shop<'_>) -> anyhow::Res
 }
 
 pub async fn no_snapshot_sees_half_a_copy(shop: &Shop<'_>) -> anyhow::Result<()> {
+    // MySQL shows this session's transaction as active until it begins another. The lock keeps others off its connection.
+    let mut idle = shop.session().await?;
+    let xa = "DO GET_LOCK('idle', 0); XA START 'i'; DELETE FROM day WHERE id = 2; XA END 'i'; XA PREPARE 'i'; XA COMMIT 'i'";
+    idle.query_drop(xa).await?;
     let mut older = shop.session().await?;
     older
         .query_drop("START TRANSACTION WITH CONSISTENT SNAPSHOT")
@@ -166,6 +170,7 @@ pub async fn no_snapshot_sees_half_a_copy(shop: &Shop<'_>) -> anyhow::Result<()>
     .await?;
     older.query_drop("COMMIT").await?;
     shop.wait_for("commerce.day", "switched").await?;
+    idle.disconnect().await?;
     shop.vtctl("workflow complete commerce.day").await?;
     older.query_drop("DROP TABLE day").await?;
     shop.has_schemas(1).await
@@ -337,11 +342,12 @@ pub async fn survives_faults_and_reverts(shop: &Shop<'_>) -> anyhow::Result<()> 
         .await?;
     shop.vtctl(&format!("workflow back {ITEM} --no-wait"))
         .await?;
-    until("the blocker is named", async || {
-        let shown = shop.vtctl(&format!("workflow show {ITEM}")).await?;
+    let mut shown = Value::Null;
+    let named = until("the blocker is named", async || {
+        shown = shop.vtctl(&format!("workflow show {ITEM}")).await?;
         Ok(shown.to_string().contains("of user shop"))
-    })
-    .await?;
+    });
+    named.await.with_context(|| shown.to_string())?;
     shop.vtctl(&format!("workflow back {ITEM} --force")).await?;
     load.goes_on("the way back").await?;
     let without_counter = |text: &str| {
