@@ -2,6 +2,7 @@
 
 pub mod alter;
 pub mod changes;
+pub mod duplicates;
 pub mod exact;
 pub mod flow;
 pub mod key;

@@ -14,3 +14,4 @@ mod prepare;
 mod session;
 mod state;
 mod switch;
+mod transaction;

@@ -3,16 +3,21 @@
 import os
 import random
 import re
+import threading
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
+
+import pymysql
 
 from ..cluster import MAIN, kill
 from ..expect import contains, equal, expect, fails
 from ..holds import pause_before, start_paused
+from ..session import Session
 from ..shop import KINDS, LARGE, Shop, keyspace_id, shard_of
 from ..stage import Stage, scenario, vschema_of
 from ..twins import Twins
 from ..workflow import shard_schemas
+from ..writers import DEADLOCK
 
 ENGINE_MIB_MAX = 128
 
@@ -57,6 +62,59 @@ def a_unique_value_wanders_from_row_to_row(stage: Stage) -> None:
             ready.result()
         workflow.switch_and_complete()
         shop.check(kind, is_switched=True)
+
+
+@scenario(10)
+def a_unique_value_wanders_while_a_large_transaction_is_copied(stage: Stage) -> None:
+    """Its rows take many statements, and nearly every pass over them meets a collision. The copy must still catch up."""
+    for kind in KINDS:
+        shop, is_over = Shop(stage, range(1, 20_001)), threading.Event()
+        workflow, wanderers = shop.ready(kind), [1, *range(1000, 20_001, 1000)]
+
+        def wander(shop: Shop = shop, is_over: threading.Event = is_over, rows: list[int] = wanderers) -> None:
+            dice, holder = random.Random(10), 1
+            with stage.cluster.application(shop.name) as session:
+                while not is_over.wait(0.005):
+                    taker = dice.choice([it for it in rows if it != holder])
+                    steps = [shop.change(holder, token=-holder), shop.change(taker, token=1)]
+                    while not commits(session, steps):
+                        pass
+                    holder = taker
+
+        def change_all(shop: Shop = shop, rows: list[int] = wanderers) -> None:
+            shop.run(f"UPDATE item SET n = n + 1 WHERE id NOT IN {tuple(rows)}")
+            for key in set(range(1, 20_001)) - set(rows):
+                shop.change(key, n=shop.books.items[key].n + 1)
+
+        with ThreadPoolExecutor() as pool:
+            wandering = pool.submit(wander)
+            try:
+                change_all()
+                workflow.do("switch")
+                if kind == "alter":
+                    shop.run("UPDATE item SET fresh = id")
+                workflow.do("back")
+                change_all()
+                workflow.do("switch")
+            finally:
+                is_over.set()
+            wandering.result()
+        if kind == "alter":
+            equal(stage.application(shop.name).value("SELECT COUNT(*) FROM item WHERE fresh <> id"), 0, "rows that lost the new column")
+        workflow.do("diff")
+        workflow.finish("complete")
+        shop.check(kind, is_switched=True)
+
+
+def commits(session: Session, statements: list[str]) -> bool:
+    """False if a switch or a deadlock has rolled the transaction back."""
+    try:
+        session.run("BEGIN", *statements, "COMMIT")
+    except pymysql.MySQLError as error:
+        if error.args[0] != DEADLOCK:
+            raise
+        return False
+    return True
 
 
 @scenario(13)

@@ -236,6 +236,15 @@ impl Flow {
         Some(format!("SELECT {items} FROM {target} WHERE {condition}"))
     }
 
+    /// Finds rows by their keys in the table of [`Self::create_saved`].
+    pub fn saved_among(&self, keys: &[RowKey]) -> String {
+        let mut key = self.target_key.clone();
+        for (at, column) in key.columns.iter_mut().enumerate() {
+            column.name = format!("vitrail$k{at}");
+        }
+        key.is_among(keys)
+    }
+
     /// CREATE TABLE ... SELECT would also take over DEFAULT expressions, which may name other columns.
     pub fn create_saved(&self, saved: &Name) -> Option<String> {
         let keys = (0..self.target_key.columns.len()).map(|at| format!("`vitrail$k{at}`"));

@@ -1,6 +1,6 @@
 //! The statements of one transaction of the engine: copies changed rows again, and copies the next chunk.
 //!
-//! A conflict is never resolved by REPLACE or IGNORE. It fails the transaction.
+//! A conflict is never resolved by REPLACE or IGNORE. It fails the statement.
 
 use std::collections::BTreeSet;
 
@@ -29,69 +29,47 @@ pub fn saved_table(places: &Places, flow: usize) -> Name {
 }
 
 impl Writer<'_> {
-    /// Deletes the rows with these keys from the targets, and inserts those that the sources have now.
-    pub async fn copy_again(
+    /// Deletes the rows with these keys from the targets, and keeps the values of their extra columns. Returns the flows
+    /// whose table for those may have rows now.
+    pub async fn remove(
         &mut self,
         flows: &[Flow],
         progress: &[Progress],
         keys: &ChangedKeys,
-    ) -> Result<()> {
-        let is_begun = |flow: usize| {
-            progress
-                .get(flow)
-                .is_some_and(|it| it.is_done || it.last_key.is_some())
-        };
+    ) -> Result<BTreeSet<usize>> {
         if flows.iter().any(|it| !it.extra().is_empty()) {
             for batch in keys.batches()? {
                 let (number, batch) = batch?;
                 if let Some(replaced) = number.checked_sub(flows.len()) {
-                    self.session.adapt_to(&flows[replaced]).await?;
-                    self.delete(&flows[replaced], &batch).await?;
+                    let (flow, saved) = (&flows[replaced], saved_table(self.places, replaced));
+                    self.delete(flow, &batch).await?;
+                    let sql = format!("DELETE FROM {saved} WHERE {}", flow.saved_among(&batch));
+                    self.session.run(&sql).await?;
                 }
             }
         }
-        // All old versions go first: one of them may hold a unique value that another row has now.
-        let mut changed = BTreeSet::new();
+        let mut saving = BTreeSet::new();
         for batch in keys.batches()? {
             let (number, batch) = batch?;
-            if !is_begun(number) {
+            if !progress.get(number).is_some_and(Progress::is_begun) {
                 continue;
             }
-            let flow = &flows[number];
+            let (flow, saved) = (&flows[number], saved_table(self.places, number));
             self.session.adapt_to(flow).await?;
             if let Some(query) = flow.save_extra(&flow.target_key.is_among(&batch)) {
-                self.session
-                    .run(&format!(
-                        "INSERT INTO {} {query}",
-                        saved_table(self.places, number)
-                    ))
-                    .await?;
-                changed.insert(number);
+                // A row that changes again during the transaction has been saved before, with the same values.
+                let keep = "ON DUPLICATE KEY UPDATE `vitrail$k0` = `vitrail$k0`";
+                let sql = format!("INSERT INTO {saved} {query} {keep}");
+                self.session.run(&sql).await?;
+                saving.insert(number);
             }
             self.delete(flow, &batch).await?;
         }
-        for batch in keys.batches()? {
-            let (number, batch) = batch?;
-            if !is_begun(number) {
-                continue;
-            }
-            self.session.adapt_to(&flows[number]).await?;
-            if !keys.is_small() {
-                // An earlier batch may have had the same row, perhaps under a key that differs only in case.
-                self.delete(&flows[number], &batch).await?;
-            }
-            self.reinsert(number, &flows[number], &progress[number], &batch)
-                .await?;
-        }
-        for number in changed {
-            self.session
-                .run(&format!("DELETE FROM {}", saved_table(self.places, number)))
-                .await?;
-        }
-        Ok(())
+        Ok(saving)
     }
 
-    async fn delete(&mut self, flow: &Flow, keys: &[RowKey]) -> Result<()> {
+    pub async fn delete(&mut self, flow: &Flow, keys: &[RowKey]) -> Result<()> {
+        self.session.adapt_to(flow).await?;
         let condition = flow.target_key.is_among(keys);
         let indexed = self.lookup_values(flow, &condition).await?;
         for target in &flow.targets {
@@ -103,13 +81,14 @@ impl Writer<'_> {
     }
 
     /// Rows beyond the copied range are left to their chunk.
-    async fn reinsert(
+    pub async fn reinsert(
         &mut self,
         number: usize,
         flow: &Flow,
         progress: &Progress,
         keys: &[RowKey],
     ) -> Result<()> {
+        self.session.adapt_to(flow).await?;
         let key = &flow.source_key;
         let copied = key.is_within(
             None,

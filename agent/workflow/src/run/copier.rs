@@ -13,12 +13,13 @@ use vt_backup::{
 use vt_proto::gtid::GtidSet;
 use vt_wire::response::OK_BYTE;
 
-use super::apply::{Writer, saved_table};
+use super::apply::saved_table;
 use super::job::{Job, Plan};
 use super::keys::ChangedKeys;
 use super::session::Session;
 use super::state::{Progress, State};
-use crate::error::{DUPLICATE_ENTRY, Error, Result};
+use super::transaction::Transaction;
+use crate::error::{Error, Result};
 use crate::plan::{
     changes::{Changes, KeySet as _},
     places::{Places, Side},
@@ -30,9 +31,6 @@ const HEARTBEAT: Duration = Duration::from_secs(5);
 const EVENT_TIME_MAX: Duration = Duration::from_secs(300);
 /// The position is saved so often even if no row has changed, so that older binary logs can be purged.
 const SAVE_PERIOD: Duration = Duration::from_secs(30);
-/// A duplicate passes once the log shows that the other row has changed. One that stays is real.
-const SAME_DUPLICATES_MAX: u32 = 8;
-const DUPLICATES_MAX: u32 = 50;
 /// Small, because nothing is known yet of the size of a row.
 const FIRST_CHUNK_ROWS: u64 = 16;
 
@@ -52,9 +50,9 @@ pub struct Copier {
     pub complete_since: Option<Instant>,
     /// For each flow, the fewest rows of a chunk.
     pub rows_min: Vec<u64>,
+    pub chunk_rows: u64,
     log: Session,
     saved_at: Instant,
-    chunk_rows: u64,
 }
 
 impl Copier {
@@ -169,78 +167,35 @@ impl Copier {
         self.state.commit(&mut self.session, &self.places).await
     }
 
-    /// Copies changed rows, and with `copies_chunk` the next chunk. Returns whether no change is left.
+    /// Copies changed rows, and with `copies_chunk` the next chunk. Returns whether no change is left. After an error
+    /// this copier is of no more use, because it may be ahead of what is committed.
     pub async fn step(&mut self, copies_chunk: bool) -> Result<bool> {
         let chunk = self.next_flow().filter(|_| copies_chunk);
-        let (mut duplicates, mut same, mut last) = (0, 0, None);
-        loop {
-            let began = Instant::now();
-            let is_current = self.read_log(duplicates == 0).await?;
-            let is_last_try = same >= SAME_DUPLICATES_MAX || duplicates >= DUPLICATES_MAX;
-            match self.write(chunk, is_last_try).await {
-                Ok(()) => {
-                    self.current_at = is_current.then_some(began).or(self.current_at);
-                    self.is_current = is_current;
-                    if is_current && self.next_flow().is_none() {
-                        self.complete_since.get_or_insert_with(Instant::now);
-                    }
-                    return Ok(is_current);
-                }
-                Err(error) if error.code() == Some(DUPLICATE_ENTRY) && !is_last_try => {
-                    self.session.run("ROLLBACK").await?;
-                    same = if last.as_ref() == Some(&error) {
-                        same + 1
-                    } else {
-                        0
-                    };
-                    (duplicates, last) = (duplicates + 1, Some(error));
-                }
-                Err(error) => return Err(error),
+        let began = Instant::now();
+        let is_current = self.read_log(true).await?;
+        if chunk.is_some()
+            || !self.changes.keys.is_empty()
+            || self.saved_at.elapsed() >= SAVE_PERIOD
+        {
+            let mut transaction = Transaction::begin(self).await?;
+            let took = match chunk {
+                Some(flow) => Some((flow, transaction.copy_chunk(flow).await?)),
+                None => None,
+            };
+            transaction.commit().await?;
+            self.saved_at = Instant::now();
+            if let Some((flow, took)) = took {
+                self.chunk_rows = match self.progress[flow].is_done {
+                    true => FIRST_CHUNK_ROWS,
+                    false => next_chunk_rows(self.chunk_rows, took, self.rows_min[flow]),
+                };
             }
         }
-    }
-
-    async fn write(&mut self, chunk: Option<usize>, is_last_try: bool) -> Result<()> {
-        if chunk.is_none() && self.changes.keys.is_empty() && self.saved_at.elapsed() < SAVE_PERIOD
-        {
-            return Ok(());
+        self.current_at = is_current.then_some(began).or(self.current_at);
+        self.is_current = is_current;
+        if is_current && self.next_flow().is_none() {
+            self.complete_since.get_or_insert_with(Instant::now);
         }
-        let state = State {
-            position: self.changes.position(),
-            ..self.state.clone()
-        };
-        state.write(&mut self.session, &self.places).await?;
-        let mut writer = Writer {
-            session: &mut self.session,
-            places: &self.places,
-            is_last_try,
-        };
-        writer
-            .copy_again(&self.plan.flows, &self.progress, &self.changes.keys)
-            .await?;
-        let (began, mut progress) = (Instant::now(), None);
-        if let Some(flow) = chunk {
-            let after = writer
-                .copy_chunk(
-                    &self.plan.flows[flow],
-                    &self.progress[flow],
-                    self.chunk_rows,
-                )
-                .await?;
-            after.write(&mut self.session, &self.places, flow).await?;
-            progress = Some((flow, after));
-        }
-        let took = began.elapsed();
-        self.session.run("COMMIT").await?;
-        if let Some((flow, after)) = progress {
-            self.chunk_rows = match after.is_done {
-                true => FIRST_CHUNK_ROWS,
-                false => next_chunk_rows(self.chunk_rows, took, self.rows_min[flow]),
-            };
-            self.progress[flow] = after;
-        }
-        self.changes.keys = self.changes.keys.empty();
-        (self.state, self.saved_at) = (state, Instant::now());
-        Ok(())
+        Ok(is_current)
     }
 }

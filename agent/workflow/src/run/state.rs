@@ -33,6 +33,12 @@ pub struct Progress {
     pub rows: u64,
 }
 
+impl Progress {
+    pub fn is_begun(&self) -> bool {
+        self.is_done || self.last_key.is_some()
+    }
+}
+
 impl State {
     pub fn noted(&self) -> Noted {
         Noted {

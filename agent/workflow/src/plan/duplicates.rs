@@ -1,0 +1,105 @@
+//! Tells a real duplicate from a unique value that has moved from one row to another between their copies.
+
+/// While the log shows no change. It may show one a moment after the change has become visible.
+const QUIET_TRIES_MAX: u32 = 8;
+/// With the same value, while other rows change.
+const SAME_TRIES_MAX: u32 = 50;
+const TRIES_MAX: u32 = 200;
+
+#[derive(Debug, Default)]
+struct Count {
+    /// Since the last insert that succeeded.
+    tries: u32,
+    passes: u32,
+}
+
+impl Count {
+    fn most(&self) -> u32 {
+        self.tries.max(self.passes)
+    }
+}
+
+/// The duplicates of one transaction of the engine.
+#[derive(Debug, Default)]
+pub struct Duplicates {
+    all: Count,
+    /// MySQL's last message, which has the value and the key.
+    message: String,
+    same: Count,
+    quiet_tries: u32,
+}
+
+impl Duplicates {
+    /// An insert has met a duplicate. `has_changes` says whether the log has had more changed rows since.
+    pub fn failed(&mut self, message: &str, has_changes: bool) {
+        if self.message != message {
+            (self.message, self.same) = (message.to_owned(), Count::default());
+        }
+        self.all.tries += 1;
+        self.same.tries += 1;
+        self.quiet_tries = if has_changes { 0 } else { self.quiet_tries + 1 };
+    }
+
+    pub fn succeeded(&mut self) {
+        (self.all.tries, self.same.tries, self.quiet_tries) = (0, 0, 0);
+    }
+
+    /// The rows that were deleted to make room are inserted now. Two equal rows that change all the time would push
+    /// each other out for ever.
+    pub fn begin_pass(&mut self) {
+        self.all.passes += 1;
+        self.same.passes += 1;
+    }
+
+    /// Whether one more duplicate is a real one.
+    pub fn is_last_try(&self) -> bool {
+        self.quiet_tries >= QUIET_TRIES_MAX || self.same.most() >= SAME_TRIES_MAX
+    }
+
+    /// Whether values move faster than rows are copied. That says nothing against the data.
+    pub fn is_outrun(&self) -> bool {
+        self.all.most() >= TRIES_MAX
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The attempt after which the engine gives up, and whether it blames the data.
+    fn end(attempt: impl Fn(&mut Duplicates, &str)) -> Option<(u32, bool)> {
+        let mut duplicates = Duplicates::default();
+        (1..1_000).find_map(|number| {
+            attempt(&mut duplicates, &number.to_string());
+            let is_real = duplicates.is_last_try();
+            (is_real || duplicates.is_outrun()).then_some((number, is_real))
+        })
+    }
+
+    fn once(duplicates: &mut Duplicates, message: &str) {
+        duplicates.failed(message, true);
+        duplicates.succeeded();
+    }
+
+    fn in_a_pass(duplicates: &mut Duplicates, message: &str) {
+        once(duplicates, message);
+        duplicates.begin_pass();
+    }
+
+    #[test]
+    fn a_duplicate_that_stays_is_real() {
+        let real = |tries| Some((tries, true));
+        assert_eq!(end(|it, _| it.failed("a", false)), real(QUIET_TRIES_MAX));
+        assert_eq!(end(|it, _| it.failed("a", true)), real(SAME_TRIES_MAX));
+        assert_eq!(end(|it, _| in_a_pass(it, "a")), real(SAME_TRIES_MAX));
+    }
+
+    #[test]
+    fn values_that_move_are_not_blamed() {
+        let outrun = Some((TRIES_MAX, false));
+        assert_eq!(end(|it, value| it.failed(value, true)), outrun);
+        assert_eq!(end(in_a_pass), outrun);
+        let in_each_batch = end(|it, _| once(it, "a"));
+        assert_eq!(in_each_batch, None, "of a huge transaction");
+    }
+}
