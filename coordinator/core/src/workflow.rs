@@ -100,8 +100,9 @@ impl<'a> Situation<'a> {
         sets.iter().map(|set| self.report(set)).collect()
     }
 
+    /// A clock that was set back must not prolong a pause or a hold by as much.
     fn age_ms(&self) -> u64 {
-        self.now.unix_ms.saturating_sub(self.workflow.changed_ms)
+        self.now.unix_ms.abs_diff(self.workflow.changed_ms)
     }
 
     fn decision(&self) -> Option<Decision> {

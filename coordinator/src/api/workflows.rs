@@ -1,7 +1,10 @@
 //! The operator's API for workflows. The core checks requests against the records; primaries check them against the
 //! tables.
 
-use std::sync::Arc;
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
 use tonic::{Request, Response, Status};
 use vt_coordinator_core::{
@@ -21,7 +24,7 @@ use vt_proto::{
         WorkflowCheckResult as Checked, lost_request::What, start_workflow_request,
         workflows_server,
     },
-    workflow::{Kind, Workflow},
+    workflow::{Kind, Phase, Workflow},
 };
 
 use super::{
@@ -38,6 +41,9 @@ use crate::node::{Handle, NodeStatus};
 
 /// The leader's own decisions write the same records.
 const CONFLICTS_MAX: usize = 8;
+/// An attempt to switch takes about a second.
+const ATTEMPT_WAIT_MAX: Duration = Duration::from_secs(4);
+const ATTEMPT_POLL: Duration = Duration::from_millis(20);
 
 type Answer<T> = Result<Response<T>, Status>;
 
@@ -318,6 +324,21 @@ impl Workflows {
         })
     }
 
+    /// A blocked switch is attempted again and again, and a request during an attempt would be refused.
+    async fn await_attempt(&self, name: &str) -> Result<(), Status> {
+        let began = Instant::now();
+        while began.elapsed() < ATTEMPT_WAIT_MAX {
+            let name = name.to_owned();
+            let phase = self
+                .read(move |core, _| Ok(workflow::find(core.state(), &name).map(|it| it.phase)));
+            if phase.await? != Some(Phase::Switching) {
+                break;
+            }
+            tokio::time::sleep(ATTEMPT_POLL).await;
+        }
+        Ok(())
+    }
+
     async fn change(&self, request: wire::ChangeWorkflowRequest) -> Result<u64, Status> {
         let asked = intents::Request {
             action: request.action(),
@@ -334,6 +355,7 @@ impl Workflows {
                 self.check_routers().await?;
             }
         }
+        self.await_attempt(&asked.name).await?;
         let make = move |core: &Core, id: &str, now| {
             intents::change(core.state(), core.health(), &asked, id, now)
         };

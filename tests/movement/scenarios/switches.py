@@ -24,7 +24,8 @@ def an_open_transaction_blocks_the_switch(stage: Stage) -> None:
             contains(workflow.wait_for_words("switch_failure", "of user shopper", unless="switched"), "--force")
             load.goes_on(20)
             expect(not workflow.show()["switched"], "the switch has passed an open transaction")
-            workflow.wait("ready")
+            # A request during an attempt waits for its end.
+            until("the next attempt begins", lambda it=workflow: it.show()["state"] == "switching", pause=0)
             workflow.do("switch", "--force")
             with fails():
                 blocker.run("COMMIT")

@@ -125,6 +125,7 @@ impl Stage {
 
     fn switching(kind: Kind) -> Self {
         let mut stage = Stage::with_shop(1);
+        stage.now.unix_ms += DAY_MS;
         stage.start_workflow(kind).unwrap();
         stage.act(Action::Switch).unwrap();
         stage.engine(0, false, |_| ());
@@ -151,6 +152,17 @@ fn a_switch_is_in_doubt_until_its_silent_primary_reports() {
         stage.engine(0, switched, |_| ());
         assert!(!in_doubt(&stage) && stage.routed().0 == shards);
     }
+}
+
+#[test]
+fn a_failed_switch_is_repeated_although_the_clock_was_set_back() {
+    let mut stage = Stage::switching(sharding());
+    stage.engine(0, false, |it| it.switch_failure = "blocked".to_owned());
+    stage.engine(0, false, |_| ());
+    assert_eq!(stage.workflow().phase, Phase::Running);
+    stage.now.unix_ms -= 600_000;
+    stage.engine(0, false, |_| ());
+    assert_eq!(stage.workflow().phase, Phase::Switching);
 }
 
 #[test]
