@@ -7,7 +7,7 @@ import signal
 import socket
 import subprocess
 import tomllib
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 from typing import Any
@@ -48,14 +48,14 @@ class Cluster:
         self.routers: dict[str, int] = {}
         self.version: tuple[int, ...] = ()
 
-    def run_vtctl(self, *arguments: str, stdin: str = "") -> subprocess.CompletedProcess[str]:
+    def run_vtctl(self, *arguments: str, stdin: str = "", settings: dict[str, str] | None = None) -> subprocess.CompletedProcess[str]:
         command = [str(Path(os.environ["VT_BIN_DIR"]) / "vtctl"), "--dir", str(self.local), "-o", "json", *arguments]
         environment = {name: value for name, value in os.environ.items() if name not in ("VT_COORDINATORS", "VT_TLS_DIR")}
-        environment["TZ"] = TIME_ZONE
+        environment.update(settings or {}, TZ=TIME_ZONE)
         return subprocess.run(command, env=environment, input=stdin, capture_output=True, text=True, check=False, timeout=VTCTL_SECONDS_MAX)
 
-    def vtctl(self, *arguments: str, stdin: str = "") -> Any:
-        done = self.run_vtctl(*arguments, stdin=stdin)
+    def vtctl(self, *arguments: str, stdin: str = "", settings: dict[str, str] | None = None) -> Any:
+        done = self.run_vtctl(*arguments, stdin=stdin, settings=settings)
         if done.returncode != 0:
             raise CommandError(f"vtctl {' '.join(arguments):.200}: {done.stderr.strip()[-1500:]}")
         return json.loads(done.stdout or "null")
@@ -76,9 +76,9 @@ class Cluster:
         if self.local.exists():
             self.vtctl("local", "down", "--purge")
 
-    def heal(self) -> None:
-        """Starts what was killed, and waits until every replica acknowledges again."""
-        self.vtctl("local", "up")
+    def heal(self, settings: dict[str, str] | None = None) -> None:
+        """Starts what was killed, with these environment variables, and waits until every replica acknowledges again."""
+        self.vtctl("local", "up", settings=settings)
         until("both replica sets are whole", lambda: self.is_whole(MAIN) and self.is_whole(SECOND), pause=0.1)
 
     def is_intact(self) -> bool:
@@ -167,12 +167,17 @@ def kill(pids: list[int]) -> None:
 
 
 @contextmanager
-def frozen(pids: list[int]) -> Iterator[None]:
-    try:
-        for pid in pids:
-            os.kill(pid, signal.SIGSTOP)
-        yield
-    finally:
+def frozen(pids: list[int]) -> Iterator[Callable[[], None]]:
+    """Yields the function that lets the processes go on early."""
+
+    def thaw() -> None:
         for pid in pids:
             with suppress(ProcessLookupError):
                 os.kill(pid, signal.SIGCONT)
+
+    try:
+        for pid in pids:
+            os.kill(pid, signal.SIGSTOP)
+        yield thaw
+    finally:
+        thaw()
