@@ -259,7 +259,9 @@ def delivery(warehouse, *_):
         if number is None:
             continue
         place = warehouse, district, number
-        ask("DELETE FROM new_order WHERE no_w_id = %s AND no_d_id = %s AND no_o_id = %s", *place)
+        # Another terminal may have delivered it since this one's snapshot.
+        if not ask("DELETE FROM new_order WHERE no_w_id = %s AND no_d_id = %s AND no_o_id = %s", *place):
+            continue
         ((customer,),) = ask("SELECT o_c_id FROM orders WHERE o_w_id = %s AND o_d_id = %s AND o_id = %s", *place)
         ask("UPDATE orders SET o_carrier_id = %s WHERE o_w_id = %s AND o_d_id = %s AND o_id = %s", dice.randint(1, 10), *place)
         ask("UPDATE order_line SET ol_delivery_d = %s WHERE ol_w_id = %s AND ol_d_id = %s AND ol_o_id = %s", DAY, *place)
