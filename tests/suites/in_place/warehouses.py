@@ -8,6 +8,7 @@ import time
 from collections import Counter
 from collections.abc import Iterator
 from concurrent.futures import ProcessPoolExecutor
+from pathlib import Path
 from threading import Event
 from typing import Any
 
@@ -15,12 +16,14 @@ import mysql.connector
 import tpcc
 from movement.cluster import Cluster, kill
 from movement.expect import contains, equal, expect, until
+from movement.holds import inside_switch
 from movement.workflow import Workflow
 
 from .advice import create_keyspace, suggest
 
 KEYSPACE = "tpcc"
 TERMINALS = 4
+KEY_PAGE = Path(__file__).parents[3] / "docs" / "add-a-primary-key.md"
 # About 210,000 rows.
 tpcc.WAREHOUSES, tpcc.DISTRICTS, tpcc.CUSTOMERS, tpcc.ITEMS = 20, 10, 150, 7_500
 WANTED = {
@@ -95,15 +98,10 @@ def check_conditions(cluster: Cluster, when: str) -> None:
     print(f"all {len(tpcc.CONDITIONS)} conditions hold {when}", flush=True)
 
 
-def kill_primary_while(cluster: Cluster, workflow: Workflow, state: str, victims: list[int]) -> None:
-    def has_begun() -> bool:
-        shown = workflow.show()
-        expect(not shown["switched"], f"the workflow has switched before it was seen {state}")
-        return shown["state"] == state and shown["rows_done"] > 10_000
-
-    until(f"the workflow is {state}", has_begun, pause=0)
+def kill_primary_during_copy(workflow: Workflow, victims: list[int]) -> None:
+    until("the copy has begun", lambda: (shown := workflow.show())["state"] == "copying" and shown["rows_done"] > 10_000, pause=0)
     kill(victims)
-    print(f"killed the primary while the workflow was {state}", flush=True)
+    print("killed the primary during the copy", flush=True)
 
 
 def wait_until_ready(workflow: Workflow) -> None:
@@ -117,21 +115,30 @@ def shard(cluster: Cluster, load: Load, vschema: str) -> Workflow:
     victims = cluster.victims("mysqld")
     cluster.vtctl("keyspace", "shard", KEYSPACE, "--vschema", vschema, "--shards", "16", "--no-wait")
     workflow = Workflow(cluster, KEYSPACE)
-    kill_primary_while(cluster, workflow, "copying", victims)
+    kill_primary_during_copy(workflow, victims)
     cluster.heal()
     cluster.vtctl("workflow", "pace", KEYSPACE, "fast")
     wait_until_ready(workflow)
     for command in ("switch", "back"):
-        print(f"{command}: the tables were locked for {workflow.do(command)['locked_ms']} ms", flush=True)
+        workflow.do(command)
         load.goes_on()
+        print(f"{command}: the tables were locked for {workflow.show()['locked_ms']} ms", flush=True)
         check_conditions(cluster, f"after {command}")
     victims = cluster.victims("mysqld")
-    workflow.do("switch", "--no-wait")
-    kill_primary_while(cluster, workflow, "switching", victims)
+    with inside_switch(workflow, "RENAME TABLE"):
+        kill(victims)
+    print("killed the primary at the switch's RENAME TABLE", flush=True)
     cluster.heal()
     until("the workflow has switched", lambda: workflow.show()["switched"])
     load.goes_on()
     return workflow
+
+
+def add_key_to_history(cluster: Cluster) -> None:
+    """With the statements of the manual. A plain ALTER TABLE would number the rows differently on each replica."""
+    statements = [it.strip(" ;") for it in KEY_PAGE.read_text().splitlines() if it.startswith("    ")]
+    with cluster.application(KEYSPACE) as session:
+        session.run(*statements)
 
 
 def play(cluster: Cluster) -> None:
@@ -148,8 +155,7 @@ def play(cluster: Cluster) -> None:
         expect(best["tables"].pop("history") in ("by h_w_id", "by h_c_w_id"), "history is not sharded by a warehouse")
         equal(best["tables"], WANTED, "the suggested keys")
         contains(best["report"]["obstacles"], "history has no primary key")
-        add_key = "ALTER TABLE history ADD id BIGINT AUTO_INCREMENT INVISIBLE PRIMARY KEY"
-        cluster.vtctl("schema", "apply", "--keyspace", KEYSPACE, "--sql", add_key)
+        add_key_to_history(cluster)
         workflow = shard(cluster, load, str(vschema))
         workflow.do("diff")
         workflow.finish("complete")
