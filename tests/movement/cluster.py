@@ -48,14 +48,14 @@ class Cluster:
         self.routers: dict[str, int] = {}
         self.version: tuple[int, ...] = ()
 
-    def run_vtctl(self, *arguments: str, stdin: str = "", settings: dict[str, str] | None = None) -> subprocess.CompletedProcess[str]:
+    def run_vtctl(self, *arguments: str, stdin: str = "", variables: dict[str, str] | None = None) -> subprocess.CompletedProcess[str]:
         command = [str(Path(os.environ["VT_BIN_DIR"]) / "vtctl"), "--dir", str(self.local), "-o", "json", *arguments]
         environment = {name: value for name, value in os.environ.items() if name not in ("VT_COORDINATORS", "VT_TLS_DIR")}
-        environment.update(settings or {}, TZ=TIME_ZONE)
+        environment.update(variables or {}, TZ=TIME_ZONE)
         return subprocess.run(command, env=environment, input=stdin, capture_output=True, text=True, check=False, timeout=VTCTL_SECONDS_MAX)
 
-    def vtctl(self, *arguments: str, stdin: str = "", settings: dict[str, str] | None = None) -> Any:
-        done = self.run_vtctl(*arguments, stdin=stdin, settings=settings)
+    def vtctl(self, *arguments: str, stdin: str = "", variables: dict[str, str] | None = None) -> Any:
+        done = self.run_vtctl(*arguments, stdin=stdin, variables=variables)
         if done.returncode != 0:
             raise CommandError(f"vtctl {' '.join(arguments):.200}: {done.stderr.strip()[-1500:]}")
         return json.loads(done.stdout or "null")
@@ -76,9 +76,9 @@ class Cluster:
         if self.local.exists():
             self.vtctl("local", "down", "--purge")
 
-    def heal(self, settings: dict[str, str] | None = None) -> None:
+    def heal(self, variables: dict[str, str] | None = None) -> None:
         """Starts what was killed, with these environment variables, and waits until every replica acknowledges again."""
-        self.vtctl("local", "up", settings=settings)
+        self.vtctl("local", "up", variables=variables)
         until("both replica sets are whole", lambda: self.is_whole(MAIN) and self.is_whole(SECOND), pause=0.1)
 
     def is_intact(self) -> bool:

@@ -71,11 +71,11 @@ def a_consumer_is_away_through_two_failovers_and_a_sharding(stage: Stage) -> Non
 
 
 @scenario(55)
-def a_consumer_of_one_keyspace_sees_no_workflow_of_another(stage: Stage) -> None:
+def a_consumer_with_rights_in_one_keyspace_is_refused(stage: Stage) -> None:
+    """A stream is of a whole replica set, so it would have the rows of the other keyspace."""
     own, other = Shop(stage), Shop(stage)
     consumer = Consumer(stage, own.name, own.name)
-    workflow = other.ready("alter")
-    own.run(own.change(100, n=424242))
-    workflow.switch_and_complete()
-    contains(consumer.read(), "stream")
-    expect(not re.search(rf"\b{other.name}\b|vitrail\$|fresh", consumer.text), f"the stream names the other keyspace: {consumer.text[-2000:]}")
+    other.ready("alter").switch_and_complete()
+    other.run(other.change(100, n=1))
+    contains(consumer.read(), "lacks the right read,stream")
+    expect("###" not in consumer.text, f"the stream has rows: {consumer.text[-2000:]}")

@@ -30,8 +30,8 @@ def own_clock(cluster: Cluster, processes: list[str]) -> Iterator[Path]:
     clock = cluster.folder / f"clock-{processes[0]}"
     set_clock(clock, "+0")
     kill([cluster.pid(it) for it in processes])
-    settings = {"FAKETIME_TIMESTAMP_FILE": str(clock), "FAKETIME_NO_CACHE": "1", "FAKETIME_DONT_FAKE_MONOTONIC": "1"}
-    cluster.heal({"LD_PRELOAD": FAKETIME, **settings})
+    variables = {"FAKETIME_TIMESTAMP_FILE": str(clock), "FAKETIME_NO_CACHE": "1", "FAKETIME_DONT_FAKE_MONOTONIC": "1"}
+    cluster.heal({"LD_PRELOAD": FAKETIME, **variables})
     try:
         yield clock
     finally:
