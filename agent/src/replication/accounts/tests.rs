@@ -43,7 +43,11 @@ async fn accounts_are_made_on_a_closed_server_and_leave_no_trace_in_its_log() {
     assert_eq!(value(&mut admin, closed).await, "1");
     // Whatever an earlier call still does in mysqld comes first.
     let mut earlier = tablet.admin().await;
-    earlier.rows::<Option<u8>>(ONE_AT_A_TIME).await.unwrap();
+    until("the end of the last call's session", async || {
+        let taken = earlier.rows::<Option<u8>>(ONE_AT_A_TIME).await.unwrap();
+        (taken == [Some(1)]).then_some(())
+    })
+    .await;
     let late = settle(tablet.admin().await, &mut admin, &others, password).await;
     assert!(matches!(late, Err(AccountsError::Busy)), "{late:?}");
     let late = lock_out(tablet.admin().await, &others).await;
