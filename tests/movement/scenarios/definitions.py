@@ -32,6 +32,7 @@ CONVERSIONS = [
     ("DATETIME(6)", "DATETIME", ["'2026-12-31 23:59:59.5'"]),
     ("DATETIME", "DATE", ["'2026-12-31 00:00:00'"]),
     ("DATE", "INT", ["'2026-12-31'"]),
+    ("DATE", "BIGINT", ["'2026-12-31'"]),
     ("TIME(3)", "TIME", ["'-00:00:01.5'"]),
     ("VARCHAR(9) CHARSET latin1", "VARCHAR(9) CHARSET utf8mb4", ["'é€'", "_latin1 x'81'"]),
     ("VARCHAR(9) CHARSET latin1", "VARBINARY(9)", ["'é '"]),
@@ -57,13 +58,13 @@ LOSSES = [
     ("VARCHAR(9)", "VARCHAR(2)", "'abc'"),
     ("TEXT", "TINYTEXT", "REPEAT('a', 300)"),
     ("BLOB", "TINYBLOB", "REPEAT('a', 300)"),
-    ("VARCHAR(9)", "VARCHAR(9) CHARSET latin1", "'😀'"),
-    ("VARBINARY(9)", "VARCHAR(9)", "x'ff'"),
+    ("VARCHAR(9) CHARSET utf8mb4", "VARCHAR(9) CHARSET latin1", "'😀'"),
+    ("VARBINARY(9)", "VARCHAR(9) CHARSET utf8mb4", "x'ff'"),
     ("VARCHAR(9)", "INT", "'1x'"),
     ("ENUM('a', 'b')", "ENUM('a', 'c')", "'b'"),
     ("SET('a', 'b')", "SET('a', 'c')", "'a,b'"),
     ("DATETIME", "TIMESTAMP NULL", "'1960-01-01'"),
-    ("INT", "INT CHECK (v > 0)", "0"),
+    ("INT", "INT, ADD CHECK (v > 0)", "0"),
 ]
 
 # The columns and options of a table that has `id` and `n`, and a change of it.
@@ -120,7 +121,7 @@ def a_value_that_does_not_fit_stops_the_copy(stage: Stage) -> None:
             twins.alter_twin(f"t{number}", f"MODIFY v {new}")
         except pymysql.MySQLError:
             workflows.append((number, twins.alter(f"t{number}", f"MODIFY v {new}")))
-    equal(len(workflows), len(LOSSES), "changes that MySQL refuses")
+    equal([LOSSES[it] for it, _ in workflows], LOSSES, "changes that MySQL refuses")
     for number, workflow in workflows:
         with cases.case(" to ".join(LOSSES[number][:2])):
             shown = workflow.wait("stopped", "ready")

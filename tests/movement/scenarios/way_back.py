@@ -19,7 +19,10 @@ WIDENINGS = [
     ("TIME", "TIME(3)", "'10:00:00.5'"),
     ("VARCHAR(2)", "VARCHAR(99)", "'ab  '"),
     ("CHAR(9)", "VARCHAR(9)", "'ab  '"),
-    ("VARCHAR(9) CHARSET latin1", "VARCHAR(9)", "'😀'"),
+    ("VARCHAR(9) CHARSET latin1", "VARCHAR(9) CHARSET utf8mb4", "'😀'"),
+    ("FLOAT", "VARCHAR(20)", "'0.1234567'"),
+    ("FLOAT", "DOUBLE", "1.0000001e-44"),
+    ("FLOAT", "BIGINT", "16777217"),
     ("TINYTEXT", "TEXT", "REPEAT('a', 300)"),
     ("ENUM('a')", "ENUM('b', 'a')", "'b'"),
 ]
@@ -28,12 +31,21 @@ WIDENINGS = [
 @scenario(42)
 def the_old_table_cannot_hold_a_new_value(stage: Stage) -> None:
     """`back` names the row and changes nothing. It never returns with another value than was written."""
-    twins, cases, workflows = Twins(stage, is_lenient=False), Cases(), []
-    for number, (old, new, _) in enumerate(WIDENINGS):
+    cases = Cases()
+    # At most 16 workflows run at a time.
+    for widenings in (WIDENINGS[::2], WIDENINGS[1::2]):
+        go_back(stage, cases, widenings)
+        stage.end_workflows()
+    cases.finish()
+
+
+def go_back(stage: Stage, cases: Cases, widenings: list[tuple[str, str, str]]) -> None:
+    twins, workflows = Twins(stage, is_lenient=False), []
+    for number, (old, new, _) in enumerate(widenings):
         twins.session.run(f"CREATE TABLE t{number} (id INT PRIMARY KEY, v {old})")
         workflows.append(twins.alter(f"t{number}", f"MODIFY v {new}"))
         workflows[-1].do("switch", "--no-wait")
-    for number, ((old, new, value), workflow) in enumerate(zip(WIDENINGS, workflows, strict=True)):
+    for number, ((old, new, value), workflow) in enumerate(zip(widenings, workflows, strict=True)):
         with cases.case(f"{old} to {new}"):
             workflow.wait("switched")
             twins.session.run(f"INSERT INTO t{number} VALUES (7, {value})")
@@ -43,7 +55,18 @@ def the_old_table_cannot_hold_a_new_value(stage: Stage) -> None:
             except CommandError as error:
                 contains(error, "has stopped", "row id = 7")
             equal(dump(twins.admin, twins.name, f"t{number}"), written, "the row after `back`")
-    cases.finish()
+
+
+@scenario(42)
+def values_that_a_float_can_hold_come_back(stage: Stage) -> None:
+    twins = Twins(stage, is_lenient=False)
+    exact = ["0, 0, '0'", "0.5, 0.10, '0.1'", "-POW(2, 127), -1234.56, '-123456000'", "POW(2, -149), 16777216, '1.5e3'", "16777215, NULL, NULL"]
+    twins.run("CREATE TABLE t (id INT PRIMARY KEY, a FLOAT, b FLOAT, c FLOAT)")
+    workflow = twins.alter("t", "MODIFY a DOUBLE, MODIFY b DECIMAL(12, 2), MODIFY c VARCHAR(20)")
+    workflow.do("switch")
+    twins.run(*(f"INSERT INTO t VALUES ({at}, {it})" for at, it in enumerate(exact)))
+    workflow.back_and_cancel()
+    twins.check("t")
 
 
 @scenario(42)

@@ -3,7 +3,7 @@
 
 use vt_planner::sharding::{Column, ColumnKind};
 
-use super::table::{has_same_type, is_date, is_integer, quoted, type_name};
+use super::table::{has_same_type, is_date, is_integer, quoted};
 
 /// The numbers of `decimal(10,2)`, counted from 1.
 fn size(column: &Column, at: usize) -> Option<u32> {
@@ -44,6 +44,13 @@ pub fn unrounded(from: &Column, to: &Column) -> Option<String> {
     ))
 }
 
+/// Rounds a DOUBLE to the 24 bits of a FLOAT. In MySQL 8.0.26, CAST(... AS FLOAT) leaves it as it is.
+fn nearest_float(double: &str) -> String {
+    let exponent = format!("GREATEST(FLOOR(LOG2(GREATEST(ABS({double}), 1e-40))), -126)");
+    let unit = format!("POW(2, {exponent} - 23)");
+    format!("ROUND({double} / {unit}) * {unit}")
+}
+
 /// What `to` would hold of a value, in a type that compares exactly with it.
 fn stored(from: &Column, to: &Column, value: &str) -> Option<String> {
     let is_text = from.kind.is_string();
@@ -59,10 +66,20 @@ fn stored(from: &Column, to: &Column, value: &str) -> Option<String> {
         ColumnKind::Float | ColumnKind::Double if has_fraction || is_integer(from) => {
             let rounded =
                 size(to, 2).map_or(value.to_owned(), |it| format!("ROUND({value}, {it})"));
-            let stored = format!("CAST({rounded} AS {})", type_name(to).to_uppercase());
+            let double = format!("CAST({rounded} AS DOUBLE)");
+            let is_float = to.kind == ColumnKind::Float;
+            let stored = if is_float {
+                nearest_float(&double)
+            } else {
+                double
+            };
             // 0.10 has no exact FLOAT, but it is 0.10 again with the digits of its own column.
             match from.kind {
                 ColumnKind::Float | ColumnKind::Double => stored,
+                // As text, a FLOAT has six digits.
+                _ if is_text && is_float => format!(
+                    "IF(LENGTH(TRIM('0' FROM REPLACE(ABS({rounded}), '.', ''))) <= 6, {rounded}, NULL)"
+                ),
                 _ if is_text => format!("CAST(CAST({stored} AS CHAR) AS DECIMAL(65, 30))"),
                 _ => format!(
                     "CAST({stored} AS DECIMAL(65, {}))",

@@ -101,6 +101,10 @@ pub fn needs_value(column: &Column) -> bool {
 /// For a string column, ALTER TABLE takes a number as it is displayed: 0.1 for a FLOAT, and with the zeros of ZEROFILL.
 /// For an ENUM or SET, it first takes a number as the name of a member, not as its position.
 fn converted(from: &Column, to: &Column) -> String {
+    // In MySQL 8.0.26, INSERT ... SELECT would add six zeros for the time.
+    if from.kind == ColumnKind::Date && is_integer(to) {
+        return format!("{} + 0", quoted(&from.name));
+    }
     let is_formatted = matches!(from.kind, ColumnKind::Float | ColumnKind::Double)
         || from.definition.contains(" zerofill");
     let is_name = to.kind == ColumnKind::Named && from.kind != ColumnKind::Named;
