@@ -153,6 +153,20 @@ class Cluster:
         raise ValueError(kind)
 
 
+def are_connected(one: int, other: int) -> bool:
+    """Whether two processes have a TCP connection with each other."""
+
+    def connections(pid: int) -> set[tuple[str, str]]:
+        files = set()
+        for link in Path(f"/proc/{pid}/fd").iterdir():
+            with suppress(FileNotFoundError):
+                files.add(str(link.readlink()))
+        rows = [it.split() for it in Path(f"/proc/{pid}/net/tcp").read_text().splitlines()[1:]]
+        return {(it[1], it[2]) for it in rows if f"socket:[{it[9]}]" in files}
+
+    return bool(connections(one) & {(remote, local) for local, remote in connections(other)})
+
+
 def kill(pids: list[int]) -> None:
     """Returns once the processes have ended."""
 

@@ -8,7 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from pathlib import Path
 
-from ..cluster import SECOND, Cluster, frozen, kill
+from ..cluster import SECOND, Cluster, are_connected, frozen, kill
 from ..expect import equal, expect, fails, until
 from ..holds import start_paused, table_in_use
 from ..shop import KINDS, Shop
@@ -71,14 +71,16 @@ def a_router_never_hears_of_the_switch(stage: Stage) -> None:
     cluster = stage.cluster
     shop, router = Shop(stage), cluster.replicas(SECOND)[0]
     workflow, session, leader = shop.ready("shard"), stage.application(shop.name, router), cluster.leader()
-    others = [cluster.pid(it) for it in COORDINATORS if it != leader]
     session.run(shop.change(100, n=1))
     agent = cluster.pid(f"agent-{router}")
+    # Any coordinator may serve its routing. Its other connections go to the leader.
+    source = next((it for it in COORDINATORS if it != leader and are_connected(agent, cluster.pid(it))), leader)
+    others = [cluster.pid(it) for it in COORDINATORS if it != source]
     with table_in_use(cluster, shop.name, "item") as blocker:
         workflow.do("switch", "--no-wait")
         with frozen([agent]) as thaw:
             # The news would otherwise wait in the router's connection.
-            kill([cluster.pid(leader)])
+            kill([cluster.pid(source)])
             blocker.run("ROLLBACK")
             until("it has switched", lambda: workflow.show()["switched"])
             with frozen(others):
