@@ -73,6 +73,17 @@ impl KeyRange {
             .collect()
     }
 
+    /// The same ids under another name: `-8000` for `-80` and one zero.
+    #[must_use]
+    pub fn padded(mut self, zeros: u8) -> Self {
+        for bound in [&mut self.from, &mut self.to] {
+            if !bound.is_empty() {
+                bound.resize(BOUNDARY_LENGTH_MAX.min(bound.len() + usize::from(zeros)), 0);
+            }
+        }
+        self
+    }
+
     /// The MySQL schema that holds this shard: the keyspace's name for the full range, else `<keyspace>$<from>_<to>`.
     pub fn schema_name(&self, keyspace: &KeyspaceName) -> String {
         if self.is_full() {

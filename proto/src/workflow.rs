@@ -21,15 +21,25 @@ pub type VschemaParts = Vec<(String, String)>;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Kind {
-    AlterTable {
-        table: String,
-        statement: String,
-    },
-    ShardKeyspace {
-        shards: u16,
-        vschema: VschemaParts,
-        vschema_before: VschemaParts,
-    },
+    AlterTable { table: String, statement: String },
+    ShardKeyspace(Sharding),
+}
+
+/// A keyspace's shards and vschema before and after a switch. `workflows.proto` describes the fields.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Sharding {
+    pub shards: u16,
+    pub padding: u8,
+    pub vschema: VschemaParts,
+    pub shards_before: Vec<KeyRange>,
+    pub vschema_before: VschemaParts,
+}
+
+impl Sharding {
+    pub fn ranges(&self) -> Vec<KeyRange> {
+        let ranges = KeyRange::split(self.shards).into_iter();
+        ranges.map(|it| it.padded(self.padding)).collect()
+    }
 }
 
 /// `workflows.proto` describes the fields.
@@ -88,7 +98,7 @@ impl Workflow {
     pub fn table(&self) -> Option<&str> {
         match &self.kind {
             Kind::AlterTable { table, .. } => Some(table),
-            Kind::ShardKeyspace { .. } => None,
+            Kind::ShardKeyspace(_) => None,
         }
     }
 
@@ -100,12 +110,11 @@ impl Workflow {
     pub fn layout(&self, switched: bool) -> Option<(Vec<KeyRange>, &VschemaParts)> {
         match &self.kind {
             Kind::AlterTable { .. } => None,
-            Kind::ShardKeyspace {
-                shards, vschema, ..
-            } if switched => Some((KeyRange::split(*shards), vschema)),
-            Kind::ShardKeyspace { vschema_before, .. } => {
-                Some((vec![KeyRange::full()], vschema_before))
+            Kind::ShardKeyspace(it) if switched => Some((it.ranges(), &it.vschema)),
+            Kind::ShardKeyspace(it) if it.shards_before.is_empty() => {
+                Some((vec![KeyRange::full()], &it.vschema_before))
             }
+            Kind::ShardKeyspace(it) => Some((it.shards_before.clone(), &it.vschema_before)),
         }
     }
 }
@@ -152,12 +161,16 @@ impl TryFrom<wire::ShardKeyspace> for Kind {
     type Error = ConvertError;
 
     fn try_from(it: wire::ShardKeyspace) -> Result<Self, ConvertError> {
-        let shards = u16::try_from(it.shards).ok().filter(|count| *count > 0);
-        Ok(Self::ShardKeyspace {
-            shards: shards.ok_or_else(|| ConvertError::new("shards", "it is out of range"))?,
+        let before = it.shards_before.iter().map(|it| parse("shards_before", it));
+        Ok(Self::ShardKeyspace(Sharding {
+            shards: u16::try_from(it.shards)
+                .map_err(|_| ConvertError::new("shards", "it is out of range"))?,
+            padding: u8::try_from(it.padding)
+                .map_err(|_| ConvertError::new("padding", "it is out of range"))?,
+            shards_before: before.collect::<Result<_, _>>()?,
             vschema: parts_from_wire(it.vschema),
             vschema_before: parts_from_wire(it.vschema_before),
-        })
+        }))
     }
 }
 
@@ -167,14 +180,12 @@ impl From<Workflow> for wire::Workflow {
             Kind::AlterTable { table, statement } => {
                 WireKind::AlterTable(wire::AlterTable { table, statement })
             }
-            Kind::ShardKeyspace {
-                shards,
-                vschema,
-                vschema_before,
-            } => WireKind::ShardKeyspace(wire::ShardKeyspace {
-                shards: shards.into(),
-                vschema: parts_to_wire(vschema),
-                vschema_before: parts_to_wire(vschema_before),
+            Kind::ShardKeyspace(it) => WireKind::ShardKeyspace(wire::ShardKeyspace {
+                shards: it.shards.into(),
+                padding: it.padding.into(),
+                shards_before: it.shards_before.iter().map(KeyRange::to_string).collect(),
+                vschema: parts_to_wire(it.vschema),
+                vschema_before: parts_to_wire(it.vschema_before),
             }),
         };
         Self {
@@ -299,11 +310,13 @@ mod tests {
 
     #[test]
     fn a_record_survives_its_message() {
-        let kind = Kind::ShardKeyspace {
+        let kind = Kind::ShardKeyspace(Sharding {
             shards: 4,
+            padding: 1,
             vschema: vec![("t".to_owned(), "{}".to_owned())],
+            shards_before: KeyRange::split(2),
             vschema_before: Vec::new(),
-        };
+        });
         let workflow = Workflow {
             error: Some("why".to_owned()),
             phase: Phase::Cleaning,

@@ -157,7 +157,8 @@ def main(mib: int) -> None:
         bench.measure("Vitrail, pace fast", lambda: bench.copy("fast"))
         bench.vtctl("workflow", "cancel", WORKFLOW)
         bench.measure("Vitrail, pace normal", lambda: bench.copy("normal"))
-        bench.measure("its comparison", lambda: bench.wait("ready"))
+        bench.vtctl("workflow", "pace", WORKFLOW, "fast")
+        bench.measure("the comparison, pace fast", lambda: bench.wait("ready"))
         bench.switches()
         bench.memory()
 

@@ -45,9 +45,10 @@ def definition(server: Session, schema: str, table: str) -> list[str]:
 
 
 class Twins:
-    def __init__(self, stage: Stage, is_lenient: bool = True) -> None:
+    def __init__(self, stage: Stage, is_lenient: bool = True, options: tuple[str, ...] = ()) -> None:
+        """`options` are for creating the first keyspace."""
         self.stage = stage
-        self.name, self.twin = stage.keyspace(), stage.keyspace()
+        self.name, self.twin = stage.keyspace(*options), stage.keyspace()
         self.session, self.twin_session = stage.application(self.name), stage.application(self.twin)
         self.admin = stage.admin()
         if is_lenient:

@@ -222,6 +222,10 @@ impl CatalogCache {
         route: &Arc<KeyspaceRoute>,
         revision: Revision,
     ) -> Known {
+        if let Some(last) = route.shards.last() {
+            self.sequences
+                .follow_home(route.name.as_str(), &last.schema);
+        }
         let text = route.vschema.as_deref();
         let compiled = text.and_then(|text| {
             let mut document = vschema::Keyspace::parse(text).ok()?.document;

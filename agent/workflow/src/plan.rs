@@ -6,6 +6,7 @@ pub mod duplicates;
 pub mod exact;
 pub mod flow;
 pub mod key;
+pub mod layout;
 pub mod places;
 pub mod resume;
 pub mod shard;

@@ -2,11 +2,13 @@
 
 mod apply;
 pub mod check;
+mod check_sharding;
 mod clean;
 mod copier;
 mod dictionary;
 mod diff;
 pub mod engine;
+mod inventory;
 mod job;
 mod keys;
 mod lookups;

@@ -17,7 +17,7 @@ use vt_proto::{
 };
 
 pub use self::records::{
-    changes, event, is_in_doubt, layout_at, order, orders, routes, sets, unfinished,
+    changes, event, is_in_doubt, layout_at, order, orders, routes, sets, shardings, unfinished,
 };
 pub use self::view::{find, view};
 use crate::{

@@ -279,7 +279,7 @@ impl Workflows {
         });
         let asked = asked.await?;
         match &kind {
-            Kind::ShardKeyspace { .. } => self.check_routers().await?,
+            Kind::ShardKeyspace(_) => self.check_routers().await?,
             Kind::AlterTable { statement, .. } => {
                 let change = Change::Schema(vec![statement.clone()]);
                 definitions::check(&self.node, &self.routers, &keyspace, change).await?;

@@ -21,7 +21,7 @@ use vt_proto::{
     report::Report,
     topology::{Durability, Phase as SetPhase, ReplicaSet},
     wire::{WorkflowAction, WorkflowOrder, WorkflowReport, WorkflowReports},
-    workflow::{Kind, Pace, Workflow},
+    workflow::{Kind, Pace, Sharding, Workflow},
 };
 
 pub struct Coordinator {
@@ -94,11 +94,11 @@ impl Coordinator {
         };
         own.commit(&created.expect("a new keyspace"));
         let kind = match is_sharding {
-            true => Kind::ShardKeyspace {
+            true => Kind::ShardKeyspace(Sharding {
                 shards: 2,
                 vschema: vec![(BESIDES.to_owned(), r#"{"sharded":true}"#.to_owned())],
-                vschema_before: Vec::new(),
-            },
+                ..Sharding::default()
+            }),
             false => Kind::AlterTable {
                 table: String::new(),
                 statement: "ALTER TABLE t FORCE".to_owned(),

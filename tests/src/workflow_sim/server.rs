@@ -152,7 +152,7 @@ impl Server {
 
     /// Runs the engine's own statement for a switch.
     pub fn rename(&mut self) {
-        let tables = [TABLE.to_owned()];
+        let tables = vec![vec![TABLE.to_owned()]; self.places.new_homes.len()];
         let sql = self.places.switch(self.side(), &tables, &tables);
         let schemas = Vec::from_iter(sql.split('`').skip(1).step_by(4));
         for pair in schemas.chunks(2) {

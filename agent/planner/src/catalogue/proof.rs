@@ -7,6 +7,9 @@ use crate::splice::quoted_name;
 use crate::vindex::{Destination, KeyspaceId, Value};
 use crate::vschema::TableVindex;
 
+const WORKFLOW_ADVICE: &str =
+    "On one replica set, `vtctl keyspace shard --vschema FILE` does the copy";
+
 /// What has to hold for the rows of a table before it gets a new entry.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Proof<'a> {
@@ -26,17 +29,17 @@ impl Proof<'_> {
         let table = facts.name();
         match self {
             Proof::Placed(vindex) => format!(
-                "{table} has rows in shards where vindex {} would not find them; {COPY_ADVICE}",
+                "{table} has rows in shards where vindex {} would not find them; {COPY_ADVICE}. {WORKFLOW_ADVICE}",
                 vindex.name
             ),
             Proof::InShard(_) => format!(
-                "{table} has rows outside the shard that it would be pinned to; {COPY_ADVICE}"
+                "{table} has rows outside the shard that it would be pinned to; {COPY_ADVICE}. {WORKFLOW_ADVICE}"
             ),
             Proof::Copied => format!(
-                "{table} has different rows in different shards, so it cannot become a reference table; {COPY_ADVICE}"
+                "{table} has different rows in different shards, so it cannot become a reference table; {COPY_ADVICE}. {WORKFLOW_ADVICE}"
             ),
             Proof::LookedUp(vindex) => format!(
-                "{table} has rows that are missing from the table of lookup vindex {}, so queries would miss them. Fill that table first, or {COPY_ADVICE}",
+                "{table} has rows that are missing from the table of lookup vindex {}, so queries would miss them. Fill that table first, or {COPY_ADVICE}. {WORKFLOW_ADVICE}",
                 vindex.name
             ),
         }

@@ -1,4 +1,4 @@
-//! Recognises statements that met a keyspace's switch between its unsharded and its sharded tables.
+//! Recognises statements that met a keyspace's switch between its old and its new shards.
 //!
 //! The switch renames the tables that were in use, so a statement that was planned for them fails with error 1146, or
 //! with 1049 once their schema has been dropped, and has not run.
@@ -12,11 +12,15 @@ use crate::router::state::State;
 
 pub const NO_SUCH_TABLE: ErrorCode = 1146;
 
-/// Whether the keyspace had other shards in `before`.
+/// Whether the keyspace had other shards in `before`. A switch changes the schemas of all of them.
 #[must_use]
 pub fn has_switched(before: &RoutingSnapshot, now: &KeyspaceRoute) -> bool {
     let before = before.keyspace(now.name.as_str());
-    before.is_some_and(|it| it.shards.len() != now.shards.len())
+    before.is_some_and(|it| first_schema(it) != first_schema(now))
+}
+
+fn first_schema(keyspace: &KeyspaceRoute) -> Option<&str> {
+    keyspace.shards.first().map(|it| it.schema.as_str())
 }
 
 /// The error that makes the session plan its command again, if a switch may explain this one. The router may not have

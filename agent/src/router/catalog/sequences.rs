@@ -30,7 +30,11 @@ pub fn lease(kind: SequenceKind) -> Duration {
 }
 
 #[derive(Default)]
-pub struct Counters(RefCell<BTreeMap<Sequence, Rc<Counter>>>);
+pub struct Counters {
+    all: RefCell<BTreeMap<Sequence, Rc<Counter>>>,
+    /// For each keyspace, the schema of the counters that this thread has used.
+    homes: RefCell<BTreeMap<String, String>>,
+}
 
 #[derive(Default)]
 pub struct Counter {
@@ -75,12 +79,23 @@ impl Drop for Waiting<'_> {
 
 impl Counters {
     pub fn of(&self, sequence: &Sequence) -> Rc<Counter> {
-        Rc::clone(self.0.borrow_mut().entry(sequence.clone()).or_default())
+        Rc::clone(self.all.borrow_mut().entry(sequence.clone()).or_default())
+    }
+
+    /// After a workflow's switch, another table has the keyspace's counters, and it knows nothing of this thread's ids.
+    /// They are replaced and not emptied, because an answer from the old table may still be on its way.
+    pub fn follow_home(&self, keyspace: &str, schema: &str) {
+        let mut homes = self.homes.borrow_mut();
+        let before = homes.insert(keyspace.to_owned(), schema.to_owned());
+        if before.is_some_and(|it| it != schema) {
+            let mut all = self.all.borrow_mut();
+            all.retain(|sequence, _| sequence.keyspace != keyspace);
+        }
     }
 
     /// Also counts the statement that asks.
     pub fn is_past(&self, sequence: &Sequence, id: u64) -> bool {
-        let (all, now) = (self.0.borrow(), Instant::now());
+        let (all, now) = (self.all.borrow(), Instant::now());
         let counter = all.get(sequence).filter(|it| it.is_past(id, now));
         counter.inspect(|it| it.count_statement(now)).is_some()
     }

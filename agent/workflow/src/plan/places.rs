@@ -75,16 +75,22 @@ impl Places {
         }
     }
 
-    /// The statement that parks the tables in use and puts the others in place.
-    pub fn switch(&self, side: Side, old_tables: &[String], new_tables: &[String]) -> String {
+    /// The statement that parks the tables in use and puts the others in place. Each schema has its own list of tables.
+    pub fn switch(
+        &self,
+        side: Side,
+        old_tables: &[Vec<String>],
+        new_tables: &[Vec<String>],
+    ) -> String {
         let after = if side == Side::New {
             Side::Old
         } else {
             Side::New
         };
-        let moves = |from: Vec<String>, to: Vec<String>, tables: &[String]| {
-            let schemas = from.iter().zip(&to).filter(|(from, to)| from != to);
-            let each = schemas.flat_map(|(from, to)| {
+        let moves = |from: Vec<String>, to: Vec<String>, tables: &[Vec<String>]| {
+            let schemas = from.iter().zip(&to).zip(tables);
+            let moved = schemas.filter(|((from, to), _)| from != to);
+            let each = moved.flat_map(|((from, to), tables)| {
                 let tables = tables.iter();
                 tables.map(|it| format!("{} TO {}", Name::new(from, it), Name::new(to, it)))
             });
@@ -112,7 +118,7 @@ mod tests {
             old_homes: vec!["s".to_owned()],
             new_homes: Vec::from_iter(new_homes.iter().map(ToString::to_string)),
         };
-        let tables = ["t".to_owned()];
+        let tables = vec![vec!["t".to_owned()]; 2];
         for (homes, side, moves) in [
             (&["s"][..], Side::Old, "s.t TO old0.t, new0.t TO s.t"),
             (&["s"], Side::New, "s.t TO new0.t, old0.t TO s.t"),

@@ -1,204 +1,63 @@
-//! The flows that divide an unsharded keyspace among its shards and gather it again, and the checks of a vschema against
-//! the tables.
+//! The flows between a keyspace's old and new layout, and the checks of the new vschema against the tables.
 
-use vt_planner::catalogue::{TableFacts, check_entry, unenforced_keys};
-use vt_planner::sharding::{ColumnKind, Keys, UniqueKey};
-use vt_planner::vindex::Reads;
-use vt_planner::vschema::{CompiledKeyspace, CompiledTable, Keyspace, TableKind, TableVindex};
-use vt_proto::keyrange::KeyRange;
+use vt_planner::catalogue::{check_entry, unenforced_keys};
+use vt_planner::sharding::{Keys, UniqueKey};
 
-use super::flow::{Flow, Lookup, Sharding};
+use super::flow::Flow;
 use super::key::Key;
-use super::table::{Name, Table, is_integer, joined, quoted};
+use super::layout::{Layout, Placement, facts};
+use super::table::Table;
 
-/// The routers' counters for AUTO_INCREMENT, in the last shard.
+/// The routers' counters for AUTO_INCREMENT, in the last shard. Each layout has its own, so it is never copied or moved.
 pub const COUNTER_TABLE: &str = "_vitrail_sequences";
 
 #[derive(Debug)]
-pub struct Layout {
-    pub keyspace: String,
-    pub vschema: CompiledKeyspace,
-    pub ranges: Vec<KeyRange>,
+pub struct Layouts {
+    pub old: Layout,
+    pub new: Layout,
 }
 
-/// The vschema, in which the tables that it does not name are pinned to the first shard, where routers expect them.
-pub fn compile(document: &str, tables: &[String]) -> Result<CompiledKeyspace, String> {
-    let mut document = Keyspace::parse(document)
-        .map_err(|it| joined(it, "; "))?
-        .document;
-    for table in tables {
-        let entry = document.tables.entry(table.clone());
-        entry.or_insert_with(|| vt_planner::vschema::Table {
-            pinned: "00".to_owned(),
-            ..Default::default()
-        });
+fn flow(table: &Table, mut from: Placement, to: Placement) -> Result<Flow, String> {
+    let key = Key::candidates(table)
+        .next()
+        .ok_or_else(|| Key::missing(&table.name))?;
+    if from.sharding.is_none() {
+        // All copies of a reference table are equal.
+        from.tables.truncate(1);
     }
-    document.compile().map_err(|it| joined(it, "; "))
+    let mut flow = Flow::new((table, key.clone()), (table, key), |it| Some(it.to_owned()));
+    (flow.sources, flow.targets) = (from.tables, to.tables);
+    (flow.sharding, flow.lookups) = (to.sharding, to.lookups);
+    Ok(flow)
 }
 
-fn facts(table: &Table) -> TableFacts {
-    TableFacts {
-        name: table.name.clone().into_bytes(),
-        columns: table.columns.clone(),
-        ..TableFacts::default()
-    }
-}
-
-impl Layout {
-    pub fn entry(&self, table: &str) -> &CompiledTable {
-        let entry = self.vschema.table(table.as_bytes());
-        entry.unwrap_or(CompiledTable::unlisted())
-    }
-
-    /// The table in each shard that gets rows of it.
-    fn homes(&self, table: &str, schemas: &[String]) -> Vec<Name> {
-        let pinned = self.entry(table).pinned.as_ref();
-        let shards = self.ranges.iter().zip(schemas);
-        let homes =
-            shards.filter(|(range, _)| pinned.is_none_or(|it| range.contains(it.as_bytes())));
-        homes.map(|(_, schema)| Name::new(schema, table)).collect()
-    }
-
-    fn sharding(&self, vindex: TableVindex, table: &Table) -> Result<Sharding, String> {
-        let name = &vindex.name;
-        let function = vindex.vindex.function().ok_or_else(|| {
-            format!(
-                "the primary vindex {name} of {} is a lookup; use a function such as hash",
-                table.name
-            )
-        })?;
-        for (at, column) in vindex.columns.iter().enumerate() {
-            let subject = format!("column {column} of {}", table.name);
-            let column = table
-                .column(column)
-                .ok_or_else(|| format!("there is no {subject}"))?;
-            if !is_integer(column) && !column.kind.is_string() {
+impl Layouts {
+    /// The flows to the new layout and back. Routers keep the lookup tables of the layout in use current. Fails with what
+    /// is wrong with the table's entries.
+    pub fn flows(&self, table: &Table) -> Result<[Flow; 2], String> {
+        let name = &table.name;
+        let (before, entry) = (self.old.entry(name), self.new.entry(name));
+        match &before.auto_increment {
+            same if *same == entry.auto_increment => {}
+            None => {
                 return Err(format!(
-                    "{subject} is a {}; shard by an integer or a string",
-                    column.definition
+                    "the entry of {name} names a sequence; remove `auto_increment`, because the column's own counter continues over all shards"
                 ));
             }
-            let is_text = matches!(column.kind, ColumnKind::Text | ColumnKind::FixedText);
-            if is_text && column.collation.ends_with("_ci") && function.reads(at) == Reads::Bytes {
+            Some(_) => {
                 return Err(format!(
-                    "{subject} ignores case, but vindex {name} does not, so queries would miss rows; use unicode_loose_xxhash"
+                    "the entry of {name} must keep its `auto_increment`, or ids could repeat after a switch"
                 ));
             }
         }
-        Ok(Sharding {
-            vindex,
-            facts: facts(table),
-            ranges: self.ranges.clone(),
-        })
-    }
-
-    fn lookup(
-        &self,
-        vindex: &TableVindex,
-        owner: &Table,
-        schemas: &[String],
-    ) -> Result<Lookup, String> {
-        let subject = format!("vindex {} of {}", vindex.name, owner.name);
-        let lookup = vindex.vindex.lookup().filter(|it| {
-            let is_own = it.keyspace().is_none_or(|it| it == self.keyspace);
-            vindex.is_owned && is_own && !it.holds_numbers
-        });
-        let lookup = lookup.ok_or_else(|| {
-            format!(
-                "{subject} cannot be filled: after its primary vindex a table may have only vindexes that it owns, of type \
-                 lookup or consistent_lookup (or their _unique forms), with their table in this keyspace"
-            )
-        })?;
-        let values = Key::of(owner, "", &vindex.columns).ok_or_else(|| {
-            format!("{subject} needs columns of an integer, DECIMAL, CHAR, VARCHAR or date type")
-        })?;
-        if !owner
-            .indexes
-            .iter()
-            .any(|it| it.columns.first() == vindex.columns.first())
-        {
-            return Err(format!(
-                "{subject} needs an index that begins with its first column; add one"
-            ));
-        }
-        let mut from = values.clone();
-        for (column, name) in from.columns.iter_mut().zip(&lookup.from) {
-            column.name.clone_from(name);
-        }
-        // The lookup table's own vindex, over the owner's columns that have the same values.
-        let sharding = self.entry(lookup.table_name()).primary().map(|primary| {
-            let columns = primary.columns.iter().map(|name| {
-                let at = lookup
-                    .from
-                    .iter()
-                    .position(|it| it.eq_ignore_ascii_case(name))?;
-                vindex.columns.get(at).cloned()
-            });
-            let columns = columns.collect::<Option<_>>();
-            let columns = columns.ok_or_else(|| {
-                format!("the table of {subject} must be sharded by its `from` columns")
-            })?;
-            self.sharding(
-                TableVindex {
-                    columns,
-                    ..primary.clone()
-                },
-                owner,
-            )
-        });
-        Ok(Lookup {
-            vindex: vindex.name.clone(),
-            tables: self.homes(lookup.table_name(), schemas),
-            sharding: sharding.transpose()?,
-            values,
-            from,
-            to: lookup.to.clone(),
-            is_unique: lookup.is_unique,
-            ignores_nulls: lookup.ignore_nulls,
-        })
-    }
-
-    /// From the unsharded table to its shards. Fails with what is wrong with the table's entry.
-    pub fn forward(&self, table: &Table, old: &str, shards: &[String]) -> Result<Flow, String> {
-        let (name, entry) = (&table.name, self.entry(&table.name));
-        if matches!(
-            entry.kind,
-            TableKind::Sequence | TableKind::Reference { source: Some(_) }
-        ) {
-            return Err(format!(
-                "table {name} is a sequence or has a `source`, which cannot be sharded in place; remove that from its entry"
-            ));
-        }
-        if entry.auto_increment.is_some() {
-            return Err(format!(
-                "the entry of {name} names a sequence; remove `auto_increment`, because the column's own counter continues over all shards"
-            ));
-        }
-        check_entry(&self.vschema, &facts(table), None, entry)?;
-        let key = Key::candidates(table)
-            .next()
-            .ok_or_else(|| Key::missing(name))?;
-        let mut flow = Flow::new((table, key.clone()), (table, key), |it| Some(it.to_owned()));
-        flow.sources = vec![Name::new(old, name)];
-        flow.targets = self.homes(name, shards);
-        let primary = entry
-            .primary()
-            .filter(|_| entry.pinned.is_none() && entry.kind == TableKind::Ordinary);
-        flow.sharding = primary
-            .map(|it| self.sharding(it.clone(), table))
-            .transpose()?;
-        if flow.sharding.is_none() && !entry.vindexes.is_empty() {
-            return Err(format!(
-                "table {name} is pinned or a reference table; remove its vindexes"
-            ));
-        }
-        let lookups = entry
-            .vindexes
-            .iter()
-            .skip(1)
-            .map(|it| self.lookup(it, table, shards));
-        flow.lookups = lookups.collect::<Result<_, _>>()?;
-        Ok(flow)
+        check_entry(&self.new.vschema, &facts(table), None, entry)?;
+        let old = self.old.placement(table);
+        let old = old.map_err(|problem| format!("in the present vschema, {problem}"))?;
+        let new = self.new.placement(table)?;
+        Ok([
+            flow(table, old.clone(), new.clone())?,
+            flow(table, new, old)?,
+        ])
     }
 
     /// A warning for each unique key that shards cannot enforce.
@@ -217,73 +76,51 @@ impl Layout {
             unique: unique.collect(),
             is_referenced: false,
         };
-        let warnings = unenforced_keys(&facts(table), self.entry(&table.name), &keys).into_iter();
+        let warnings =
+            unenforced_keys(&facts(table), self.new.entry(&table.name), &keys).into_iter();
         warnings
             .map(|it| format!("{it}; a unique lookup vindex would enforce it"))
             .collect()
     }
 }
 
-/// From the shards back to the unsharded table. Routers keep the lookup tables current meanwhile.
-pub fn reversed(mut flow: Flow) -> Flow {
-    std::mem::swap(&mut flow.sources, &mut flow.targets);
-    if flow.sharding.take().is_none() {
-        // All copies of a reference table are equal.
-        flow.sources.truncate(1);
-    }
-    flow.lookups.clear();
-    flow
-}
-
-/// What follows the name in the CREATE TABLE of a lookup table. With other types than its owner's, it could treat
-/// different values as equal.
-pub fn lookup_definition(lookup: &Lookup, owner: &Table) -> String {
-    let columns = lookup.from.columns.iter().map(|it| {
-        let like = &owner.columns[it.position];
-        let collate = if like.collation.is_empty() {
-            ""
-        } else {
-            " COLLATE "
-        };
-        format!(
-            "{} {}{collate}{} NOT NULL",
-            quoted(&it.name),
-            like.definition,
-            like.collation
-        )
-    });
-    let to = quoted(&lookup.to);
-    let key = [
-        Some(lookup.from.names()),
-        (!lookup.is_unique).then(|| to.clone()),
-    ];
-    format!(
-        "({}, {to} VARBINARY(128) NOT NULL, PRIMARY KEY ({})) ENGINE = InnoDB",
-        joined(columns, ", "),
-        joined(key.into_iter().flatten(), ", ")
-    )
-}
-
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::plan::table::tests::table;
+    use vt_proto::keyrange::KeyRange;
 
-    fn forward(entry: &str) -> Result<Flow, String> {
+    use super::*;
+    use crate::plan::{
+        layout::compile,
+        table::{Name, joined, tests::table},
+    };
+
+    /// Each letter is the schema of a shard.
+    fn layout(entry: &str, schemas: &str, is_new: bool) -> Result<Layout, String> {
         let document = format!(
             r#"{{"sharded": true, "tables": {{{entry}}}, "vindexes": {{"hash": {{"type": "hash"}}, "xxhash": {{"type": "xxhash"}},
                 "mail": {{"type": "lookup_unique", "owner": "t", "params": {{"table": "l", "from": "m", "to": "id"}}}}}}}}"#
         );
-        let layout = Layout {
+        let document = if schemas.len() == 1 { "" } else { &document };
+        Ok(Layout {
             keyspace: "s".to_owned(),
-            vschema: compile(&document, &["t".to_owned()])?,
-            ranges: KeyRange::split(2),
-        };
+            vschema: compile(document, &["t".to_owned()])?,
+            ranges: KeyRange::split(schemas.len() as u16),
+            schemas: schemas.chars().map(String::from).collect(),
+            is_new,
+        })
+    }
+
+    fn flows(old: Layout, entry: &str) -> Result<[Flow; 2], String> {
+        let new = layout(entry, "ab", true)?;
         let table = table(
             &["id int", "mail varchar(9) utf8mb4_0900_ai_ci", "day date"],
             &["id", "mail"],
         );
-        layout.forward(&table, "s", &["a".to_owned(), "b".to_owned()])
+        Layouts { old, new }.flows(&table)
+    }
+
+    fn unsharded() -> Layout {
+        layout("", "s", false).unwrap()
     }
 
     fn by(pairs: &[(&str, &str)]) -> String {
@@ -293,23 +130,58 @@ mod tests {
         format!(r#""t": {{"column_vindexes": [{}]}}"#, joined(each, ","))
     }
 
+    /// The schemas of sources and targets, and a `+` for each lookup.
+    fn shown(flow: &Flow) -> String {
+        let schemas = |names: &[Name]| joined(names.iter().map(|it| &it.schema), "");
+        let lookups = "+".repeat(flow.lookups.len());
+        format!(
+            "{}>{}{lookups}",
+            schemas(&flow.sources),
+            schemas(&flow.targets)
+        )
+    }
+
     #[test]
     fn each_kind_of_table_goes_to_its_shards_and_comes_back_once() {
-        let schemas = |names: &[Name]| joined(names.iter().map(|it| &it.schema), "");
         for (entry, there, back) in [
-            ("", "a", "a"),
-            (r#""t": {"pinned": "c0"}"#, "b", "b"),
-            (r#""t": {"type": "reference"}"#, "ab", "a"),
-            (&by(&[("id", "hash"), ("mail", "mail")]), "ab", "ab"),
+            ("", "s>a", "a>s"),
+            (r#""t": {"pinned": "c0"}"#, "s>b", "b>s"),
+            (r#""t": {"type": "reference"}"#, "s>ab", "a>s"),
+            (&by(&[("id", "hash"), ("mail", "mail")]), "s>ab+", "ab>s"),
         ] {
-            let flow = forward(entry).unwrap();
-            assert_eq!(schemas(&flow.targets), there);
-            assert_eq!(schemas(&reversed(flow).sources), back);
+            let flows = flows(unsharded(), entry).unwrap();
+            assert_eq!(flows.each_ref().map(shown), [there, back]);
         }
-        let sharding = forward(&by(&[("id", "hash")])).unwrap().sharding.unwrap();
+        let [forward, _] = flows(unsharded(), &by(&[("id", "hash")])).unwrap();
+        let sharding = forward.sharding.unwrap();
         let shards = ["1", "4"].map(|id| sharding.place(&[Some(id)]).map(|it| it.1));
         assert_eq!(shards, [Some(0), Some(1)]);
         assert_eq!(sharding.place(&[None::<&str>]), None);
+    }
+
+    #[test]
+    fn the_way_back_keeps_the_old_keys_and_lookups() {
+        let with_lookup = by(&[("id", "hash"), ("mail", "mail")]);
+        for (old, new, there, back) in [
+            (&with_lookup[..], "", "xyz>a", "a>xyz+"),
+            (
+                &by(&[("mail", "xxhash")]),
+                &with_lookup,
+                "xyz>ab+",
+                "ab>xyz",
+            ),
+            (
+                r#""t": {"type": "reference"}"#,
+                &by(&[("id", "hash")]),
+                "x>ab",
+                "ab>xyz",
+            ),
+        ] {
+            let flows = flows(layout(old, "xyz", false).unwrap(), new).unwrap();
+            assert_eq!(flows.each_ref().map(shown), [there, back]);
+        }
+        let (old, tables) = (layout(&with_lookup, "xy", false).unwrap(), ["t".to_owned()]);
+        assert!(old.is_lookup_table("l", &tables) && !old.is_lookup_table("l", &[]));
     }
 
     #[test]
@@ -320,8 +192,12 @@ mod tests {
             (by(&[("day", "xxhash")]), "day"),
             (by(&[("id", "hash"), ("id", "xxhash")]), "cannot be filled"),
             (by(&[("id", "hash"), ("day", "mail")]), "needs an index"),
+            (
+                by(&[("id", "hash"), ("mail", "mail")]) + r#", "l": {"type": "reference"}"#,
+                "sharded or pinned",
+            ),
         ] {
-            let problem = forward(&entry).unwrap_err();
+            let problem = flows(unsharded(), &entry).unwrap_err();
             assert!(problem.contains(words), "{problem}");
         }
     }

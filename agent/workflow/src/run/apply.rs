@@ -96,8 +96,7 @@ impl Writer<'_> {
         );
         let among = |keys: &[RowKey]| format!("{} AND {copied}", key.is_among(keys));
         if flow.sharding.is_some() {
-            let from = format!("{} WHERE {}", flow.sources[0], among(keys));
-            return self.distribute(flow, &from).await.map(drop);
+            return self.distribute(flow, "", &among(keys)).await.map(drop);
         }
         let saved = saved_table(self.places, number);
         for source in &flow.sources {
@@ -119,30 +118,19 @@ impl Writer<'_> {
         rows: u64,
     ) -> Result<Progress> {
         self.session.adapt_to(flow).await?;
-        let key = &flow.source_key;
-        let source = format!("{} FORCE INDEX ({})", flow.sources[0], quoted(&key.index));
-        let from = before.last_key.as_deref();
-        let rest = format!(
-            "{source} WHERE {} ORDER BY {}",
-            key.is_within(from, None),
-            key.names()
-        );
-        let (count, last_key) = if flow.sharding.is_some() {
-            let keys = self
-                .distribute(flow, &format!("{rest} LIMIT {rows}"))
-                .await?;
-            (
-                keys.len() as u64,
-                keys.last().filter(|_| keys.len() as u64 == rows).cloned(),
-            )
+        let (key, from) = (&flow.source_key, before.last_key.as_deref());
+        let last_key = self.session.range_end(flow, from, rows).await?;
+        let range = key.is_within(from, last_key.as_deref());
+        let (hint, mut count) = (format!("FORCE INDEX ({})", quoted(&key.index)), 0);
+        if flow.sharding.is_some() {
+            count = self.distribute(flow, &hint, &range).await?;
         } else {
-            let last = self
-                .keys(flow, &format!("{rest} LIMIT 1 OFFSET {}", rows - 1))
-                .await?
-                .pop();
-            let range = key.is_within(from, last.as_deref());
-            (self.copy_range(flow, &source, &range).await?, last)
-        };
+            for source in &flow.sources {
+                count += self
+                    .copy_range(flow, &format!("{source} {hint}"), &range)
+                    .await?;
+            }
+        }
         Ok(Progress {
             is_done: last_key.is_none(),
             last_key,
@@ -176,16 +164,43 @@ impl Writer<'_> {
         Ok(rows.iter().filter_map(|row| key.of_result(row)).collect())
     }
 
-    /// Copies the rows of a query to their shards, and returns their keys.
+    /// Copies the rows that meet a condition to their shards, and returns their number.
     ///
-    /// A row whose sharding column changes between the query and the insert goes to the wrong shard. That change is in
-    /// the binary log, so the row is deleted from all shards and copied again.
-    async fn distribute(&mut self, flow: &Flow, from: &str) -> Result<Vec<RowKey>> {
+    /// A row whose sharding column changes between the query and the insert goes to the wrong shard, and one that moves
+    /// between two sources is copied twice or never. That change is in the binary log, so the row is deleted from all
+    /// shards and copied again.
+    async fn distribute(&mut self, flow: &Flow, hint: &str, condition: &str) -> Result<u64> {
+        let mut all = Vec::new();
+        for source in &flow.sources {
+            let by_shard = self
+                .keys_by_shard(flow, &format!("{source} {hint} WHERE {condition}"))
+                .await?;
+            let source = source.to_string();
+            for (target, keys) in flow.targets.iter().zip(by_shard) {
+                for keys in short_lists(&keys) {
+                    self.insert(flow, keys, |keys| {
+                        vec![flow.insert(&source, target, &flow.source_key.is_among(keys))]
+                    })
+                    .await?;
+                }
+                all.extend(keys);
+            }
+        }
+        for keys in short_lists(&all).filter(|_| !flow.lookups.is_empty()) {
+            let indexed = self
+                .lookup_values(flow, &flow.target_key.is_among(keys))
+                .await?;
+            self.rebuild_lookups(flow, indexed).await?;
+        }
+        Ok(all.len() as u64)
+    }
+
+    async fn keys_by_shard(&mut self, flow: &Flow, from: &str) -> Result<Vec<Vec<RowKey>>> {
         let (key, Some(sharding)) = (&flow.source_key, &flow.sharding) else {
             return Ok(Vec::new());
         };
         let sql = format!("SELECT {}, {} FROM {from}", key.select(), sharding.select());
-        let (mut all, mut by_shard) = (Vec::new(), vec![Vec::new(); flow.targets.len()]);
+        let mut by_shard = vec![Vec::new(); flow.targets.len()];
         for row in self.session.rows(&sql).await? {
             let found = key.of_result(&row).unwrap_or_default();
             let Some((_, shard)) = sharding.place(&row[key.columns.len()..]) else {
@@ -196,25 +211,9 @@ impl Writer<'_> {
                     sharding.vindex.name
                 )));
             };
-            by_shard[shard].push(found.clone());
-            all.push(found);
+            by_shard[shard].push(found);
         }
-        let source = flow.sources[0].to_string();
-        for (target, keys) in flow.targets.iter().zip(&by_shard) {
-            for keys in short_lists(keys) {
-                self.insert(flow, keys, |keys| {
-                    vec![flow.insert(&source, target, &key.is_among(keys))]
-                })
-                .await?;
-            }
-        }
-        for keys in short_lists(&all).filter(|_| !flow.lookups.is_empty()) {
-            let indexed = self
-                .lookup_values(flow, &flow.target_key.is_among(keys))
-                .await?;
-            self.rebuild_lookups(flow, indexed).await?;
-        }
-        Ok(all)
+        Ok(by_shard)
     }
 
     async fn insert(

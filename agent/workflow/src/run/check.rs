@@ -1,20 +1,20 @@
 //! Checks a workflow before it starts, and finds the cheapest way to run an ALTER TABLE.
 
 use vt_backup::Server;
-use vt_planner::catalogue::{TableChange, check_foreign_keys};
+use vt_planner::catalogue::TableChange;
 use vt_proto::{
     wire::{SchemaChangeMethod as Method, WorkflowCheckResult as Checked, WorkflowOrder},
     workflow::SCHEMA_PREFIX,
 };
 
+use super::check_sharding::sharding;
 use super::job::Job;
 use super::prepare::alter_copy;
-use super::session::{Session, number};
+use super::session::Session;
 use crate::error::{Error, Result};
 use crate::plan::{
     alter,
-    flow::Flow,
-    table::{Name, joined, literal, quoted},
+    table::{Name, joined, literal},
 };
 
 /// MySQL rebuilds a smaller table in well under a second.
@@ -22,9 +22,6 @@ const SMALL_ROWS_MAX: u64 = 20_000;
 const SMALL_BYTES_MAX: u64 = 8 << 20;
 /// After so many instant changes, MySQL before 9.1 has to rebuild a table.
 const ROW_VERSIONS_MAX: u64 = 64;
-/// For looking for NULL in one column. What is not found now stops the copy later.
-const SCAN_MS_MAX: u32 = 200;
-const SCAN_TIMED_OUT: u16 = 3024;
 
 /// Changes nothing that is replicated.
 pub async fn check(server: &Server, order: &WorkflowOrder) -> Result<Checked> {
@@ -218,148 +215,4 @@ async fn row_versions(session: &mut Session, schemas: &[String], table: &str) ->
         Err(error) if error.code() == Some(UNKNOWN_COLUMN) => Ok(0),
         other => other,
     }
-}
-
-async fn sharding(session: &mut Session, job: &Job, checked: &mut Checked) -> Result<()> {
-    let (home, shards) = (&job.places.old_homes[0], &job.places.new_homes);
-    let tables = session.tables(home).await?;
-    if tables.is_empty() {
-        checked.problems.push(format!(
-            "{home} has no tables; use `vtctl keyspace create --sharded`"
-        ));
-    }
-    for shard in shards {
-        if !session.tables(shard).await?.is_empty() {
-            checked.problems.push(format!(
-                "schema {shard} has tables, perhaps of a deleted keyspace; drop it"
-            ));
-        }
-    }
-    checked
-        .problems
-        .extend(stored_objects(session, home).await?);
-    checked.problems.extend(foreign_keys(session, home).await?);
-    let (layout, mut taken) = (job.layout(&tables)?, tables.clone());
-    for name in &tables {
-        let source = Name::new(home, name);
-        let (table, (rows, bytes)) = (session.table(&source).await?, session.size(&source).await?);
-        for constraint in session.constraints(&source).await? {
-            checked
-                .problems
-                .extend(check_foreign_keys(&constraint, name, &layout.vschema).err());
-        }
-        checked.warnings.extend(layout.warnings(&table));
-        let flow = match layout.forward(&table, home, shards) {
-            Ok(flow) => flow,
-            Err(problem) => {
-                checked.problems.push(problem);
-                continue;
-            }
-        };
-        let copies = if flow.sharding.is_some() {
-            1
-        } else {
-            flow.targets.len() as u64
-        };
-        (checked.rows, checked.bytes) = (checked.rows + rows, checked.bytes + bytes * copies);
-        for lookup in flow.lookups.iter().map(|it| &it.tables[0].table) {
-            if taken.contains(lookup) {
-                checked.problems.push(format!(
-                    "the name of the lookup table {lookup} is in use; choose another"
-                ));
-            }
-            taken.push(lookup.clone());
-        }
-        checked
-            .problems
-            .extend(session.time_zone_problem(&flow).await?);
-        checked.problems.extend(null_key(session, &flow).await?);
-    }
-    let named = layout
-        .vschema
-        .tables()
-        .map(|(name, _)| String::from_utf8_lossy(name).into_owned());
-    let unknown = named.filter(|it| !taken.contains(it));
-    checked
-        .warnings
-        .extend(unknown.map(|it| format!("the vschema names {it}, but there is no such table")));
-    Ok(())
-}
-
-/// They have definers, so the agent's account cannot create them in the shards.
-pub(super) async fn stored_objects(session: &mut Session, schema: &str) -> Result<Vec<String>> {
-    let schema = literal(schema);
-    let sql = format!(
-        "SELECT 'view', table_name FROM information_schema.views WHERE table_schema = {schema} \
-         UNION ALL SELECT 'trigger', trigger_name FROM information_schema.triggers WHERE trigger_schema = {schema} \
-         UNION ALL SELECT LOWER(routine_type), routine_name FROM information_schema.routines WHERE routine_schema = {schema} \
-         UNION ALL SELECT 'event', event_name FROM information_schema.events WHERE event_schema = {schema} \
-         UNION ALL SELECT CONCAT(engine, ' table'), table_name FROM information_schema.tables WHERE table_schema = {schema} AND engine <> 'InnoDB'"
-    );
-    let found = session.texts(&sql).await?.into_iter();
-    Ok(found.map(|[kind, name]| format!("{kind} {name} cannot be copied to the shards; drop it, and create it again after `vtctl workflow complete`")).collect())
-}
-
-async fn foreign_keys(session: &mut Session, schema: &str) -> Result<Vec<String>> {
-    // MySQL 9.6 added this variable. While it is OFF, the rows that a cascade changes are in the binary log.
-    let native = session
-        .texts::<2>("SHOW GLOBAL VARIABLES LIKE 'innodb_native_foreign_keys'")
-        .await?;
-    let logs_cascades = native.first().is_some_and(|[_, value]| value == "OFF");
-    let schema = literal(schema);
-    let sql = format!(
-        "SELECT constraint_name, table_name, constraint_schema <> unique_constraint_schema, CONCAT(update_rule, delete_rule) REGEXP 'CASCADE|SET' \
-         FROM information_schema.referential_constraints WHERE constraint_schema = {schema} OR unique_constraint_schema = {schema}"
-    );
-    let problem = |[name, table, leaves, cascades]: [String; 4]| match () {
-        () if number(&leaves) == 1 => Some(format!(
-            "foreign key {name} of {table} connects two keyspaces; drop it"
-        )),
-        () if number(&cascades) == 1 && !logs_cascades => Some(format!(
-            "foreign key {name} of {table} cascades, and this MySQL leaves cascaded changes out of the binary log; \
-             remove CASCADE and SET NULL, or upgrade to MySQL 9.6"
-        )),
-        () => None,
-    };
-    Ok(session
-        .texts(&sql)
-        .await?
-        .into_iter()
-        .filter_map(problem)
-        .collect())
-}
-
-async fn null_key(session: &mut Session, flow: &Flow) -> Result<Option<String>> {
-    let Some(sharding) = &flow.sharding else {
-        return Ok(None);
-    };
-    let (key, columns) = (&flow.source_key, &sharding.vindex.columns);
-    let is_null = joined(
-        columns.iter().map(|it| format!("{} IS NULL", quoted(it))),
-        " OR ",
-    );
-    let sql = format!(
-        "SELECT /*+ MAX_EXECUTION_TIME({SCAN_MS_MAX}) */ {} FROM {} WHERE {is_null} LIMIT 1",
-        key.select(),
-        flow.sources[0]
-    );
-    let rows = match session.rows(&sql).await {
-        Err(error)
-            if matches!(
-                error.code(),
-                Some(SCAN_TIMED_OUT | crate::error::INTERRUPTED)
-            ) =>
-        {
-            Vec::new()
-        }
-        other => other?,
-    };
-    let found = rows.first().and_then(|it| key.of_result(it));
-    Ok(found.map(|it| {
-        format!(
-            "{}: its sharding column {} is NULL; give it a value",
-            flow.row(&it),
-            columns.join(", ")
-        )
-    }))
 }

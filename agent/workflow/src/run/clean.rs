@@ -1,6 +1,6 @@
 //! Removes everything of a workflow except the tables that are in use.
 
-use super::check::stored_objects;
+use super::check_sharding::stored_objects;
 use super::session::Session;
 use super::state::State;
 use crate::error::Result;
@@ -33,13 +33,14 @@ pub async fn drop_copies(session: &mut Session, places: &Places, switched: bool)
         schemas.extend_from_slice(&places.new_homes);
     }
     // Somebody may have created something there by hand since the switch.
-    let home = &places.old_homes[0];
-    if places.is_sharding()
-        && switched
-        && session.tables(home).await?.is_empty()
-        && stored_objects(session, home).await?.is_empty()
-    {
-        schemas.extend_from_slice(&places.old_homes);
+    for home in places.old_homes.chunks(1) {
+        if places.is_sharding()
+            && switched
+            && session.tables(&home[0]).await?.is_empty()
+            && stored_objects(session, home).await?.is_empty()
+        {
+            schemas.extend_from_slice(home);
+        }
     }
     for schema in schemas {
         session.drop_schema(places.id, &schema).await?;

@@ -5,6 +5,7 @@ use vt_planner::sharding::Column;
 use super::session::{Session, number};
 use crate::error::{Error, Result};
 use crate::plan::table::{Index, Name, Table, joined, literal, quoted};
+use crate::plan::{flow::Flow, key::RowKey, shard::COUNTER_TABLE};
 
 fn is_named(name: &Name) -> String {
     format!(
@@ -15,13 +16,14 @@ fn is_named(name: &Name) -> String {
 }
 
 impl Session {
-    /// In the order of their bytes, which is the same on every server.
+    /// In the order of their bytes, which is the same on every server. Without the routers' counters.
     pub async fn tables(&mut self, schema: &str) -> Result<Vec<String>> {
         let sql = format!(
             "SELECT table_name FROM information_schema.tables WHERE table_schema = {} AND table_type = 'BASE TABLE'",
             literal(schema)
         );
         let mut tables = self.column(&sql).await?;
+        tables.retain(|it| it != COUNTER_TABLE);
         tables.sort();
         Ok(tables)
     }
@@ -94,6 +96,30 @@ impl Session {
         );
         let [rows, bytes] = self.texts(&sql).await?.pop().unwrap_or_default();
         Ok((number(&rows), number(&bytes)))
+    }
+
+    /// A key that ends a range of about `rows` rows after `from`, over all of a flow's sources. None: the rest is smaller.
+    pub async fn range_end(
+        &mut self,
+        flow: &Flow,
+        from: Option<&str>,
+        rows: u64,
+    ) -> Result<Option<RowKey>> {
+        let (key, mut to) = (&flow.source_key, None::<RowKey>);
+        let offset = rows.div_ceil(flow.sources.len() as u64) - 1;
+        // Each source can only shorten the range, so the server does all comparisons of keys.
+        for source in &flow.sources {
+            let sql = format!(
+                "SELECT {} FROM {source} FORCE INDEX ({}) WHERE {} ORDER BY {} LIMIT 1 OFFSET {offset}",
+                key.select(),
+                quoted(&key.index),
+                key.is_within(from, to.as_deref()),
+                key.names()
+            );
+            let found = self.rows(&sql).await?.pop();
+            to = found.and_then(|it| key.of_result(&it)).or(to);
+        }
+        Ok(to)
     }
 
     /// The largest AUTO_INCREMENT counter among tables of one name; 0 if they have none.

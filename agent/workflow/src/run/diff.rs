@@ -72,6 +72,8 @@ impl Part<'_> {
             let key = self.key.of_result(&row).unwrap_or_default();
             hashes.entry(key).or_default().push(text(row.last()));
         }
+        // Only the shard makes some keys unique.
+        hashes.values_mut().for_each(|it| it.sort());
         Ok(hashes)
     }
 }
@@ -169,25 +171,11 @@ impl Diff {
         };
         let began = Instant::now();
         copier.session.adapt_to(&flow).await?;
-        let (table, key) = match &flow.sources[..] {
-            [source] => (source, &flow.source_key),
-            _ => (&flow.targets[0], &flow.target_key),
-        };
         let from = self.last_key.take();
-        let sql = format!(
-            "SELECT {} FROM {table} FORCE INDEX ({}) WHERE {} ORDER BY {} LIMIT 1 OFFSET {}",
-            key.select(),
-            quoted(&key.index),
-            key.is_within(from.as_deref(), None),
-            key.names(),
-            self.range_rows - 1
-        );
         let to = copier
             .session
-            .rows(&sql)
-            .await?
-            .first()
-            .and_then(|it| key.of_result(it));
+            .range_end(&flow, from.as_deref(), self.range_rows)
+            .await?;
         let range = |key: &Key| key.is_within(from.as_deref(), to.as_deref());
         let (rows, different) = compare(&mut copier.session, &flow, &range).await?;
         self.rows += rows;

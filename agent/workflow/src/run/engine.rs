@@ -15,7 +15,7 @@ use vt_proto::{
     workflow::Phase,
 };
 
-use super::check::stored_objects;
+use super::check_sharding::stored_objects;
 use super::clean::clean;
 use super::copier::Copier;
 use super::diff::Diff;
@@ -333,7 +333,7 @@ impl Work {
         }
         if copier.places.is_sharding() && copier.side != Side::New {
             // The log shows only DDL on tables, and the schema's other objects would be lost with it.
-            let objects = stored_objects(&mut copier.session, &copier.places.old_homes[0]).await?;
+            let objects = stored_objects(&mut copier.session, &copier.places.old_homes).await?;
             if !objects.is_empty() {
                 return Err(Error::Stop(objects.join("; ")));
             }

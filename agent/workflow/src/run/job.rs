@@ -6,13 +6,12 @@ use vt_proto::{
     workflow::{Kind, Mark, Workflow},
 };
 
-use super::session::Session;
+use super::{inventory::Inventory, session::Session};
 use crate::error::{Error, Result};
 use crate::plan::{
     alter,
     flow::Flow,
     places::{Places, Side},
-    shard::{self, Layout},
     table::Name,
 };
 
@@ -21,15 +20,16 @@ pub struct Job {
     pub places: Places,
     /// None: the keyspace is being sharded.
     pub change: Option<TableChange>,
-    vschema: String,
+    /// Of the old layout and of the new one.
+    pub vschemas: [String; 2],
 }
 
 /// Everything that is copied in the present direction.
 pub struct Plan {
     pub flows: Vec<Flow>,
-    pub old_tables: Vec<String>,
-    /// The old ones and the lookup tables.
-    pub new_tables: Vec<String>,
+    /// For each schema, the tables that a switch moves. They include the lookup tables.
+    pub old_tables: Vec<Vec<String>>,
+    pub new_tables: Vec<Vec<String>>,
 }
 
 impl Job {
@@ -41,7 +41,7 @@ impl Job {
                 TableChange::parse(statement, &LexOptions::default())
                     .ok_or_else(|| Error::Stop("the statement alters no table".to_owned()))?,
             ),
-            Kind::ShardKeyspace { .. } => None,
+            Kind::ShardKeyspace(_) => None,
         };
         if order.schemas.is_empty() {
             return Err(Error::Stop(
@@ -52,16 +52,7 @@ impl Job {
             places: Places::of(&workflow, &order.schemas),
             workflow,
             change,
-            vschema: order.vschema.clone(),
-        })
-    }
-
-    pub fn layout(&self, tables: &[String]) -> Result<Layout> {
-        let ranges = self.workflow.layout(true).map(|(ranges, _)| ranges);
-        Ok(Layout {
-            keyspace: self.workflow.keyspace.to_string(),
-            vschema: shard::compile(&self.vschema, tables).map_err(Error::Stop)?,
-            ranges: ranges.unwrap_or_default(),
+            vschemas: [order.vschema_before.clone(), order.vschema.clone()],
         })
     }
 
@@ -92,22 +83,19 @@ impl Job {
         let (old, new) = (self.places.old_schemas(side), self.places.new_schemas(side));
         let mut flows = Vec::new();
         let Some(change) = &self.change else {
-            let old_tables = session.tables(&old[0]).await?;
-            let (layout, mut new_tables) = (self.layout(&old_tables)?, old_tables.clone());
-            for table in &old_tables {
-                let table = session.table(&Name::new(&old[0], table)).await?;
-                let flow = layout.forward(&table, &old[0], &new).map_err(Error::Stop)?;
-                new_tables.extend(flow.lookups.iter().map(|it| it.tables[0].table.clone()));
-                flows.push(if side == Side::New {
-                    shard::reversed(flow)
-                } else {
-                    flow
-                });
+            let inventory = Inventory::read(session, self, side).await?;
+            let mut new_tables = Vec::new();
+            for name in &inventory.copied {
+                let table = session.table(name).await?;
+                let [forward, back] = inventory.layouts.flows(&table).map_err(Error::Stop)?;
+                new_tables.push(table.name);
+                new_tables.extend(forward.lookups.iter().map(|it| it.tables[0].table.clone()));
+                flows.push(if side == Side::New { back } else { forward });
             }
             return Ok(Plan {
                 flows,
-                old_tables,
-                new_tables,
+                old_tables: inventory.tables,
+                new_tables: vec![new_tables; new.len()],
             });
         };
         for (old, new) in old.iter().zip(&new) {
@@ -121,7 +109,7 @@ impl Job {
             (flow.sources, flow.targets) = (vec![source], vec![target]);
             flows.push(flow);
         }
-        let tables = vec![change.table.clone()];
+        let tables = vec![vec![change.table.clone()]; old.len()];
         Ok(Plan {
             flows,
             old_tables: tables.clone(),

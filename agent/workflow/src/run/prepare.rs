@@ -4,12 +4,14 @@ use std::time::Duration;
 
 use super::check::problems;
 use super::clean::drop_copies;
+use super::inventory::Inventory;
 use super::job::Job;
 use super::session::Session;
 use super::state::State;
 use crate::error::{Error, Result};
 use crate::plan::{
-    shard::lookup_definition,
+    layout::lookup_definition,
+    places::Side,
     table::{Name, quoted},
 };
 
@@ -112,18 +114,16 @@ async fn create_shards(session: &mut Session, job: &Job) -> Result<()> {
     for shard in shards {
         session.create_schema(id, shard, home).await?;
     }
-    let tables = session.tables(home).await?;
-    let layout = job.layout(&tables)?;
-    for name in &tables {
-        let source = Name::new(home, name);
+    let inventory = Inventory::read(session, job, Side::OldBesideShards).await?;
+    for source in &inventory.copied {
         let (table, constraints) = (
-            session.table(&source).await?,
-            session.constraints(&source).await?,
+            session.table(source).await?,
+            session.constraints(source).await?,
         );
-        let flow = layout.forward(&table, home, shards).map_err(Error::Stop)?;
+        let [flow, _] = inventory.layouts.flows(&table).map_err(Error::Stop)?;
         for shard in shards {
             session
-                .create_like(id, &Name::new(shard, name), &source, &constraints)
+                .create_like(id, &Name::new(shard, &table.name), source, &constraints)
                 .await?;
             for lookup in &flow.lookups {
                 let target = Name::new(shard, &lookup.tables[0].table);

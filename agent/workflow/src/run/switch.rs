@@ -14,7 +14,7 @@ use vt_backup::Server;
 use vt_proto::workflow::Mark;
 
 use super::apply::saved_table;
-use super::check::stored_objects;
+use super::check_sharding::stored_objects;
 use super::copier::Copier;
 use super::session::{IS_APPLICATION, Session};
 use super::state::{PROGRESS, STATE};
@@ -52,7 +52,7 @@ impl Copier {
             } else {
                 &self.places.old_homes
             };
-            let objects = stored_objects(&mut helper, &used[0]).await?;
+            let objects = stored_objects(&mut helper, used).await?;
             if !objects.is_empty() {
                 return Ok(Outcome::Failed(objects.join("; ")));
             }
@@ -143,7 +143,8 @@ impl Copier {
         };
         let all = schemas
             .iter()
-            .flat_map(|schema| tables.iter().map(|it| Name::new(schema, it)));
+            .zip(tables)
+            .flat_map(|(schema, tables)| tables.iter().map(|it| Name::new(schema, it)));
         all.collect()
     }
 
@@ -218,8 +219,11 @@ impl Copier {
 
     /// The routers' counters from an earlier time on the shards, if the switch leads there again.
     async fn counter_table(&mut self) -> Result<Option<Name>> {
-        let is_return = self.places.is_sharding() && self.side == Side::Old;
-        let Some(last) = self.places.new_homes.last().filter(|_| is_return) else {
+        let homes = match self.side {
+            Side::New => &self.places.old_homes,
+            Side::Old | Side::OldBesideShards => &self.places.new_homes,
+        };
+        let Some(last) = homes.last().filter(|_| self.places.is_sharding()) else {
             return Ok(None);
         };
         let table = Name::new(last, COUNTER_TABLE);

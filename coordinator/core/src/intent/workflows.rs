@@ -1,19 +1,20 @@
 //! Requests that start and steer workflows, and the refusals that keep other requests out of their way.
 
+mod layout;
+
 use vt_planner::{
     LexOptions,
     catalogue::{TableChange, changed_tables},
-    vschema::{Finding, Keyspace},
 };
 use vt_proto::{
     audit::EventKind,
-    ids::{KeyspaceName, SCHEMA_LENGTH_MAX},
+    ids::KeyspaceName,
     topology::SchemaChangeStatus,
     wire::WorkflowAction as Action,
     workflow::{Kind, Pace, Phase, Workflow},
 };
 
-use super::{command, known_keyspace, list, missing, refuse, vschema::new_errors, whole};
+use super::{command, known_keyspace, missing, refuse, whole};
 use crate::{
     event::Now,
     health::Health,
@@ -21,7 +22,6 @@ use crate::{
         command::{Change, Command, RecordKey, RecordValue},
         refusal::Refusal,
         state::State,
-        vschema,
     },
     schema::unproven,
     workflow::{self, Situation},
@@ -29,8 +29,6 @@ use crate::{
 
 /// Each takes a process, two connections and a reader of the binary log on its primaries.
 const RUNNING_MAX: usize = 16;
-/// Every shard gets every table, and a switch back renames them all while writes wait.
-const SHARDS_MAX: u16 = 256;
 
 /// An operator's request about a workflow.
 #[derive(Clone, Debug)]
@@ -63,71 +61,12 @@ pub fn draft(
                 .map_err(|error| Refusal::invalid(error.to_string()))?;
             *table = change.table;
         }
-        Kind::ShardKeyspace { vschema_before, .. } => {
-            let parts = vschema::parts(state, keyspace);
-            *vschema_before = parts
-                .map(|(table, spec)| (table.to_owned(), spec.to_owned()))
-                .collect();
-        }
+        Kind::ShardKeyspace(sharding) => layout::complete(state, keyspace, sharding),
     }
     let id = state.workflows.keys().next_back().map_or(1, |id| id + 1);
     let workflow = Workflow::new(id, keyspace.clone(), kind, now.unix_ms);
-    check_layout(state, &workflow)?;
+    layout::check(state, &workflow)?;
     Ok(workflow)
-}
-
-fn check_layout(state: &State, workflow: &Workflow) -> Result<(), Refusal> {
-    let (keyspace, Some((ranges, parts))) = (&workflow.keyspace, workflow.layout(true)) else {
-        return Ok(());
-    };
-    if state.shards_in(keyspace).nth(1).is_some() || vschema::document(state, keyspace).is_some() {
-        return refuse(format!("keyspace {keyspace} is sharded already"));
-    }
-    if !(2..=SHARDS_MAX.into()).contains(&ranges.len()) {
-        return refuse(format!(
-            "a running keyspace can be divided into 2 to {SHARDS_MAX} shards"
-        ));
-    }
-    if ranges
-        .iter()
-        .any(|it| it.schema_name(keyspace).len() > SCHEMA_LENGTH_MAX)
-    {
-        return refuse(format!(
-            "the name {keyspace} is too long for the schemas of shards"
-        ));
-    }
-    let text = vschema::join(
-        parts
-            .iter()
-            .map(|(table, spec)| (table.as_str(), spec.as_str())),
-    );
-    let invalid = |findings: Vec<Finding>| {
-        Refusal::invalid(format!(
-            "the vschema is invalid: {}",
-            list(findings.iter().take(5))
-        ))
-    };
-    let document = Keyspace::parse(&text).map_err(invalid)?.document;
-    if !document.sharded || parts.iter().any(|(table, _)| table == vschema::RULES) {
-        return refuse(
-            "the vschema must say \"sharded\": true, and have no routing rules".to_owned(),
-        );
-    }
-    let before = vschema::of_cluster(state);
-    let mut after = before.clone();
-    after.keyspaces.insert(keyspace.to_string(), document);
-    let errors = new_errors(&before, &after);
-    if !errors.is_empty() {
-        return Err(invalid(errors));
-    }
-    // The switch has to fit into one commit.
-    let switched = Workflow {
-        switched: true,
-        ..workflow.clone()
-    };
-    let mut changes = workflow::changes(state, switched);
-    changes.push(Change::delete(Default::default(), RecordKey::Workflow(0)));
-    whole(Command::new(String::new(), changes, Vec::new())).map(drop)
 }
 
 /// Refuses a workflow that must not run now.

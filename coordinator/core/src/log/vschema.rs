@@ -55,7 +55,11 @@ pub fn of_cluster(state: &State) -> Vschema {
 
 /// The whole document. None where nothing says that the keyspace is sharded: routers take every document for that of a sharded one.
 pub fn document(state: &State, keyspace: &KeyspaceName) -> Option<String> {
-    let parts: Vec<(&str, &str)> = parts(state, keyspace).collect();
+    sharded_document(parts(state, keyspace).collect())
+}
+
+/// Like [`document`], for parts that are not a keyspace's present ones.
+pub fn sharded_document(parts: Vec<(&str, &str)>) -> Option<String> {
     let (_, besides) = parts.iter().find(|(name, _)| *name == BESIDES)?;
     let is_unsharded = Keyspace::parse(besides).is_ok_and(|it| !it.document.sharded);
     (!is_unsharded).then(|| join(parts))

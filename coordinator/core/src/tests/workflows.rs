@@ -4,7 +4,7 @@ use vt_proto::{
     backups::DAY_MS,
     ids::KeyspaceName,
     wire::{WorkflowAction as Action, WorkflowReport, WorkflowReports, WorkflowStep as Step},
-    workflow::{Kind, Pace, Phase, Workflow},
+    workflow::{Kind, Pace, Phase, Sharding, Workflow},
 };
 
 use super::{Stage, alias, gtids};
@@ -19,11 +19,11 @@ fn shop() -> KeyspaceName {
 }
 
 fn sharding() -> Kind {
-    Kind::ShardKeyspace {
+    Kind::ShardKeyspace(Sharding {
         shards: 4,
         vschema: vec![(BESIDES.to_owned(), r#"{"sharded":true}"#.to_owned())],
-        vschema_before: Vec::new(),
-    }
+        ..Sharding::default()
+    })
 }
 
 fn altering() -> Kind {
@@ -187,6 +187,49 @@ fn routing_changes_only_when_the_primary_has_switched() {
         ["A:1-9", "A:1-10", "A:1-19", "A:1-20"].map(shards_at),
         [None, Some(4), Some(4), None]
     );
+}
+
+#[test]
+fn a_sharded_keyspace_is_sharded_again_and_each_past_layout_is_known() {
+    let mut stage = Stage::switching(sharding());
+    stage.engine(0, true, |_| ());
+    stage.act(Action::Complete).unwrap();
+    stage.engine(0, true, |it| it.set_step(Step::Cleaned));
+    let refusal = stage.start_workflow(sharding()).unwrap_err();
+    assert!(refusal.to_string().contains("sharded already"));
+    let vschema = r#"{"sharded":true,"vindexes":{"hash":{"type":"hash"}}}"#;
+    let again = Kind::ShardKeyspace(Sharding {
+        vschema: vec![(BESIDES.to_owned(), vschema.to_owned())],
+        ..Sharding::default()
+    });
+    stage.start_workflow(again.clone()).unwrap();
+    let orders = stage.core.desired(&alias(0)).unwrap().workflows.unwrap();
+    let order = &orders.orders[0];
+    assert_eq!(order.schemas[1], "shop$40_80");
+    assert!(order.vschema.contains("hash") && order.vschema_before.contains("sharded"));
+    let first_shards = |stage: &Stage| {
+        ["A:1-9", "A:1-19", "A:1-29", "A:1-30"].map(|set| {
+            let layout = layout_at(stage.core.state(), &shop(), &gtids(set));
+            layout.map_or("today".to_owned(), |it| it.1[0].to_string())
+        })
+    };
+    for (action, forward, gtid, past) in [
+        (Action::Switch, true, "A:20", ["-", "-40", "today", "today"]),
+        (
+            Action::Back,
+            false,
+            "A:30",
+            ["-", "today", "-4000", "today"],
+        ),
+    ] {
+        stage.act(action).unwrap();
+        stage.engine(0, !forward, |_| ());
+        stage.engine(0, forward, |it| it.switch_gtid = gtids(gtid).to_string());
+        assert_eq!(stage.routed(), (4, false));
+        assert_eq!(first_shards(&stage), past);
+    }
+    let refusal = Stage::with_shop(2).start_workflow(again).unwrap_err();
+    assert!(refusal.to_string().contains("several replica sets"));
 }
 
 #[test]

@@ -116,28 +116,24 @@ pub fn changes(state: &State, workflow: Workflow) -> Vec<Change> {
 
 /// A workflow as the primary of a replica set gets it.
 pub fn order(state: &State, workflow: &Workflow, set: &ReplicaSetName) -> WorkflowOrder {
-    let shards = state.shards_in(&workflow.keyspace).map(|it| &it.value);
-    let (schemas, vschema) = match workflow.layout(true) {
-        Some((_, parts)) => (
-            vec![KeyRange::full().schema_name(&workflow.keyspace)],
-            vschema::join(
-                parts
-                    .iter()
-                    .map(|(table, spec)| (table.as_str(), spec.as_str())),
-            ),
-        ),
-        None => (
-            shards
-                .filter(|it| it.replica_set == *set)
-                .map(Shard::schema_name)
-                .collect(),
-            String::new(),
-        ),
+    let document = |switched| {
+        let parts = workflow.layout(switched)?.1.iter();
+        vschema::sharded_document(parts.map(|it| (it.0.as_str(), it.1.as_str())).collect())
+    };
+    let keyspace = &workflow.keyspace;
+    let schemas = match workflow.layout(false) {
+        Some((ranges, _)) => ranges.iter().map(|it| it.schema_name(keyspace)).collect(),
+        None => state
+            .shards_in(keyspace)
+            .filter(|it| it.value.replica_set == *set)
+            .map(|it| it.value.schema_name())
+            .collect(),
     };
     WorkflowOrder {
         workflow: Some(workflow.clone().into()),
         schemas,
-        vschema,
+        vschema: document(true).unwrap_or_default(),
+        vschema_before: document(false).unwrap_or_default(),
     }
 }
 
@@ -178,29 +174,32 @@ pub fn routes(state: &State, keyspace: &KeyspaceName) -> Vec<WorkflowRoute> {
         .collect()
 }
 
-/// The shards and vschema that a keyspace had after these transactions, if they differ from today's, with the workflow
-/// that has changed them since.
+/// The shards and vschema that a keyspace had after these transactions, if they differ from today's, with the first
+/// workflow that has changed them since.
 pub fn layout_at<'a>(
     state: &'a State,
     keyspace: &KeyspaceName,
     executed: &GtidSet,
 ) -> Option<(&'a Workflow, Vec<KeyRange>, &'a VschemaParts)> {
-    let all = state.workflows.values().map(|it| &it.value);
-    let all = all.filter(|it| it.keyspace == *keyspace && it.table().is_none());
-    let switches = Vec::from_iter(
-        all.flat_map(|workflow| workflow.switches.iter().map(move |it| (workflow, it))),
-    );
     let is_past = |gtid: &str| {
         gtid.parse()
             .is_ok_and(|it: GtidSet| !it.is_empty() && executed.contains(&it))
     };
-    let last = switches.iter().rfind(|(_, switch)| is_past(&switch.gtid));
-    let (newest, _) = *switches.last()?;
-    let (workflow, was_switched) = match last {
-        Some((workflow, switch)) => (*workflow, switch.forward),
-        None => (switches[0].0, false),
-    };
-    let is_today = was_switched == newest.switched && (!was_switched || workflow.id == newest.id);
-    let (ranges, parts) = workflow.layout(was_switched).filter(|_| !is_today)?;
-    Some((newest, ranges, parts))
+    shardings(state, keyspace).find_map(|workflow| {
+        let last = workflow.switches.iter().rfind(|it| is_past(&it.gtid));
+        let was_switched = last.is_some_and(|it| it.forward);
+        let (ranges, parts) = workflow.layout(was_switched)?;
+        (was_switched != workflow.switched).then_some((workflow, ranges, parts))
+    })
+}
+
+/// The workflows that have ever changed a keyspace's layout, the oldest first. Each began after the one before had finished.
+pub fn shardings<'a>(
+    state: &'a State,
+    keyspace: &KeyspaceName,
+) -> impl Iterator<Item = &'a Workflow> {
+    let all = state.workflows.values().map(|it| &it.value);
+    all.filter(move |it| {
+        it.keyspace == *keyspace && it.table().is_none() && !it.switches.is_empty()
+    })
 }

@@ -46,7 +46,7 @@ pub fn page(view: &View<'_>) -> Page {
             td { (link("keyspace", &workflow.keyspace)) }
             td { @match &workflow.kind {
                 Kind::AlterTable { statement: text, .. } => (statement(text)),
-                Kind::ShardKeyspace { shards, .. } => { "Divide into " (shards) " shards" },
+                Kind::ShardKeyspace(sharding) => { "Divide into " (sharding.shards) " shards" },
             } }
             td { (time(workflow.created_ms)) }
             td { (shown.state) }

@@ -63,10 +63,10 @@ Examples:
     /// Reads and checks the whole dump first, and never replaces existing rows. After an interruption, run the same
     /// command again.
     Import(import::Arguments),
-    /// Divide an unsharded keyspace into shards while applications use it
+    /// Divide a keyspace into new shards while applications use it
     ///
     /// Checks the tables, copies their rows into the shards and compares them. Applications use the shards after
-    /// `vtctl workflow switch`.
+    /// `vtctl workflow switch`. A sharded keyspace gets other sharding keys, lookups or another number of shards this way.
     Shard(shard::Arguments),
     /// Change a setting of a keyspace
     Set {

@@ -1,6 +1,6 @@
 //! The scenarios of sharding a running keyspace.
 
-use anyhow::ensure;
+use anyhow::{Context as _, ensure};
 use mysql_async::prelude::Queryable as _;
 use serde_json::{Value, json};
 
@@ -170,6 +170,26 @@ async fn found_rows_survive(shop: &Shop<'_>, command: &str) -> anyhow::Result<()
     Ok(())
 }
 
+/// Most rows and every lookup entry change, and the number of shards stays.
+async fn keys_change(shop: &Shop<'_>, load: &mut load::Load) -> anyhow::Result<()> {
+    let mut vschema = vschema();
+    vschema["vindexes"]["other"] = json!({"type": "xxhash"});
+    vschema["tables"]["item"]["column_vindexes"][0] = by("owner", "other");
+    vschema["tables"]["ledger"]["column_vindexes"][0] = by("owner", "other");
+    shard(shop, &vschema, "--no-wait").await?;
+    for command in [
+        "pace commerce fast",
+        "switch commerce",
+        "back commerce",
+        "switch commerce",
+        "complete commerce",
+    ] {
+        shop.vtctl(&format!("workflow {command}")).await?;
+        load.goes_on(command).await?;
+    }
+    Ok(())
+}
+
 pub async fn survives_faults_and_returns(shop: &Shop<'_>) -> anyhow::Result<()> {
     let (login, mut load) = (&shop.routers[0], shop.load().await?);
     shard(shop, &vschema(), "--no-wait").await?;
@@ -224,6 +244,7 @@ pub async fn survives_faults_and_returns(shop: &Shop<'_>) -> anyhow::Result<()> 
     shop.wait_for(KEYSPACE, "switched").await?;
     shop.vtctl("workflow complete commerce").await?;
     load.goes_on("the completion").await?;
+    keys_change(shop, &mut load).await.context("other keys")?;
     load.finish(login, KEYSPACE).await?;
     let mut session = shop.session().await?;
     for (lookup, column) in [("item_ids", "id"), ("item_tokens", "token")] {

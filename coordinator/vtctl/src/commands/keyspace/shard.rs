@@ -1,4 +1,4 @@
-//! `vtctl keyspace shard`: starts the workflow that divides a running keyspace into shards.
+//! `vtctl keyspace shard`: starts the workflow that gives a running keyspace new shards.
 
 use serde::Serialize;
 use vt_proto::{
@@ -23,12 +23,12 @@ Example:
 pub struct Arguments {
     #[command(flatten)]
     keyspace: KeyspaceArgument,
-    /// A JSON file that says how each table is sharded, or - for standard input
+    /// A JSON file that says how each table is sharded, or - for standard input [default: a sharded keyspace's own]
     #[arg(long, value_name = "FILE")]
-    vschema: String,
-    /// The number of shards
-    #[arg(long, value_name = "N", default_value_t = 16)]
-    shards: u32,
+    vschema: Option<String>,
+    /// The number of shards [default: as many as a sharded keyspace has, otherwise 16]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
+    shards: Option<u32>,
     /// Only check the vschema against the tables
     #[arg(long)]
     dry_run: bool,
@@ -48,7 +48,8 @@ struct Checked {
 }
 
 pub async fn run(arguments: Arguments, client: &mut Client, global: &Global) -> anyhow::Result<()> {
-    let mut parts = Vec::from_iter(vschema::read(&arguments.vschema)?);
+    let parts = arguments.vschema.as_deref().map(vschema::read);
+    let mut parts = Vec::from_iter(parts.transpose()?.unwrap_or_default());
     parts.sort();
     let parts = parts
         .into_iter()
@@ -56,9 +57,9 @@ pub async fn run(arguments: Arguments, client: &mut Client, global: &Global) -> 
     let request = StartWorkflowRequest {
         keyspace: arguments.keyspace.name()?,
         kind: Some(Kind::ShardKeyspace(ShardKeyspace {
-            shards: arguments.shards,
+            shards: arguments.shards.unwrap_or(0),
             vschema: parts.collect(),
-            vschema_before: Vec::new(),
+            ..ShardKeyspace::default()
         })),
         switch_wanted: arguments.switch,
         dry_run: arguments.dry_run,

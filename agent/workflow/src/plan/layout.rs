@@ -1,0 +1,242 @@
+//! Where the shards and vschema of a keyspace put the rows of a table and the entries of its lookups.
+
+use vt_planner::catalogue::TableFacts;
+use vt_planner::sharding::ColumnKind;
+use vt_planner::vindex::Reads;
+use vt_planner::vschema::{CompiledKeyspace, CompiledTable, Keyspace, TableKind, TableVindex};
+use vt_proto::keyrange::KeyRange;
+
+use super::flow::{Lookup, Sharding};
+use super::key::Key;
+use super::table::{Name, Table, is_integer, joined, quoted};
+
+/// An unsharded keyspace is one shard with an empty vschema.
+#[derive(Debug)]
+pub struct Layout {
+    pub keyspace: String,
+    pub vschema: CompiledKeyspace,
+    pub ranges: Vec<KeyRange>,
+    /// Where the tables of each shard are now.
+    pub schemas: Vec<String>,
+    /// An unsuitable vindex is refused only in the new layout, because replacing one is a reason to shard again.
+    pub is_new: bool,
+}
+
+#[derive(Clone)]
+pub struct Placement {
+    /// The table in each shard that gets rows of it.
+    pub tables: Vec<Name>,
+    /// None: each of them has every row.
+    pub sharding: Option<Sharding>,
+    pub lookups: Vec<Lookup>,
+}
+
+/// The vschema, in which the tables that it does not name are pinned to the first shard, where routers expect them.
+pub fn compile(document: &str, tables: &[String]) -> Result<CompiledKeyspace, String> {
+    let document = match document {
+        "" => r#"{"sharded": true}"#,
+        document => document,
+    };
+    let mut document = Keyspace::parse(document)
+        .map_err(|it| joined(it, "; "))?
+        .document;
+    for table in tables {
+        let entry = document.tables.entry(table.clone());
+        entry.or_insert_with(|| vt_planner::vschema::Table {
+            pinned: "00".to_owned(),
+            ..Default::default()
+        });
+    }
+    document.compile().map_err(|it| joined(it, "; "))
+}
+
+pub fn facts(table: &Table) -> TableFacts {
+    TableFacts {
+        name: table.name.clone().into_bytes(),
+        columns: table.columns.clone(),
+        ..TableFacts::default()
+    }
+}
+
+impl Layout {
+    pub fn entry(&self, table: &str) -> &CompiledTable {
+        let entry = self.vschema.table(table.as_bytes());
+        entry.unwrap_or(CompiledTable::unlisted())
+    }
+
+    /// The table in each shard that gets rows of it.
+    fn homes(&self, table: &str) -> Vec<Name> {
+        let pinned = self.entry(table).pinned.as_ref();
+        let shards = self.ranges.iter().zip(&self.schemas);
+        let homes =
+            shards.filter(|(range, _)| pinned.is_none_or(|it| range.contains(it.as_bytes())));
+        homes.map(|(_, schema)| Name::new(schema, table)).collect()
+    }
+
+    fn sharding(&self, vindex: TableVindex, table: &Table) -> Result<Sharding, String> {
+        let name = &vindex.name;
+        let function = vindex.vindex.function().ok_or_else(|| {
+            format!(
+                "the primary vindex {name} of {} is a lookup; use a function such as hash",
+                table.name
+            )
+        })?;
+        for (at, column) in vindex.columns.iter().enumerate() {
+            let subject = format!("column {column} of {}", table.name);
+            let column = table
+                .column(column)
+                .ok_or_else(|| format!("there is no {subject}"))?;
+            if !is_integer(column) && !column.kind.is_string() {
+                return Err(format!(
+                    "{subject} is a {}; shard by an integer or a string",
+                    column.definition
+                ));
+            }
+            let is_text = matches!(column.kind, ColumnKind::Text | ColumnKind::FixedText);
+            let ignores_case = is_text && column.collation.ends_with("_ci");
+            if self.is_new && ignores_case && function.reads(at) == Reads::Bytes {
+                return Err(format!(
+                    "{subject} ignores case, but vindex {name} does not, so queries would miss rows; use unicode_loose_xxhash"
+                ));
+            }
+        }
+        Ok(Sharding {
+            vindex,
+            facts: facts(table),
+            ranges: self.ranges.clone(),
+        })
+    }
+
+    fn lookup(&self, vindex: &TableVindex, owner: &Table) -> Result<Lookup, String> {
+        let subject = format!("vindex {} of {}", vindex.name, owner.name);
+        let lookup = vindex.vindex.lookup().filter(|it| {
+            let is_own = it.keyspace().is_none_or(|it| it == self.keyspace);
+            vindex.is_owned && is_own && !it.holds_numbers
+        });
+        let lookup = lookup.ok_or_else(|| {
+            format!(
+                "{subject} cannot be filled: after its primary vindex a table may have only vindexes that it owns, of type \
+                 lookup or consistent_lookup (or their _unique forms), with their table in this keyspace"
+            )
+        })?;
+        let values = Key::of(owner, "", &vindex.columns).ok_or_else(|| {
+            format!("{subject} needs columns of an integer, DECIMAL, CHAR, VARCHAR or date type")
+        })?;
+        if !owner
+            .indexes
+            .iter()
+            .any(|it| it.columns.first() == vindex.columns.first())
+        {
+            return Err(format!(
+                "{subject} needs an index that begins with its first column; add one"
+            ));
+        }
+        let mut from = values.clone();
+        for (column, name) in from.columns.iter_mut().zip(&lookup.from) {
+            column.name.clone_from(name);
+        }
+        if self.entry(lookup.table_name()).kind != TableKind::Ordinary {
+            return Err(format!(
+                "the table of {subject} must be sharded or pinned; remove its `type`"
+            ));
+        }
+        // The lookup table's own vindex, over the owner's columns that have the same values.
+        let sharding = self.entry(lookup.table_name()).primary().map(|primary| {
+            let columns = primary.columns.iter().map(|name| {
+                let at = lookup
+                    .from
+                    .iter()
+                    .position(|it| it.eq_ignore_ascii_case(name))?;
+                vindex.columns.get(at).cloned()
+            });
+            let columns = columns.collect::<Option<_>>();
+            let columns = columns.ok_or_else(|| {
+                format!("the table of {subject} must be sharded by its `from` columns")
+            })?;
+            self.sharding(
+                TableVindex {
+                    columns,
+                    ..primary.clone()
+                },
+                owner,
+            )
+        });
+        Ok(Lookup {
+            vindex: vindex.name.clone(),
+            tables: self.homes(lookup.table_name()),
+            sharding: sharding.transpose()?,
+            values,
+            from,
+            to: lookup.to.clone(),
+            is_unique: lookup.is_unique,
+            ignores_nulls: lookup.ignore_nulls,
+        })
+    }
+
+    /// Fails with what is wrong with the table's entry.
+    pub fn placement(&self, table: &Table) -> Result<Placement, String> {
+        let (name, entry) = (&table.name, self.entry(&table.name));
+        if matches!(
+            entry.kind,
+            TableKind::Sequence | TableKind::Reference { source: Some(_) }
+        ) {
+            return Err(format!(
+                "table {name} is a sequence or has a `source`, which cannot be sharded in place; remove that from its entry"
+            ));
+        }
+        let primary = entry
+            .primary()
+            .filter(|_| entry.pinned.is_none() && entry.kind == TableKind::Ordinary);
+        if primary.is_none() && !entry.vindexes.is_empty() {
+            return Err(format!(
+                "table {name} is pinned or a reference table; remove its vindexes"
+            ));
+        }
+        let sharding = primary.map(|it| self.sharding(it.clone(), table));
+        let lookups = entry.vindexes.iter().skip(1);
+        Ok(Placement {
+            tables: self.homes(name),
+            sharding: sharding.transpose()?,
+            lookups: lookups
+                .map(|it| self.lookup(it, table))
+                .collect::<Result<_, _>>()?,
+        })
+    }
+
+    /// Whether routers derive the rows of this table from those of one of `tables`.
+    pub fn is_lookup_table(&self, table: &str, tables: &[String]) -> bool {
+        let mut lookups = tables.iter().flat_map(|it| self.entry(it).owned_lookups());
+        lookups.any(|(_, it)| {
+            it.table_name() == table && it.keyspace().is_none_or(|it| it == self.keyspace)
+        })
+    }
+}
+
+/// What follows the name in the CREATE TABLE of a lookup table. With other types than its owner's, it could treat
+/// different values as equal.
+pub fn lookup_definition(lookup: &Lookup, owner: &Table) -> String {
+    let columns = lookup.from.columns.iter().map(|it| {
+        let like = &owner.columns[it.position];
+        let collate = if like.collation.is_empty() {
+            ""
+        } else {
+            " COLLATE "
+        };
+        format!(
+            "{} {}{collate}{} NOT NULL",
+            quoted(&it.name),
+            like.definition,
+            like.collation
+        )
+    });
+    let to = quoted(&lookup.to);
+    let key = [
+        Some(lookup.from.names()),
+        (!lookup.is_unique).then(|| to.clone()),
+    ];
+    format!(
+        "({}, {to} VARBINARY(128) NOT NULL, PRIMARY KEY ({})) ENGINE = InnoDB",
+        joined(columns, ", "),
+        joined(key.into_iter().flatten(), ", ")
+    )
+}

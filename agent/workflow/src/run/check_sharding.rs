@@ -1,0 +1,238 @@
+//! What prevents a keyspace from getting new shards.
+
+use std::collections::BTreeSet;
+
+use vt_planner::catalogue::check_foreign_keys;
+use vt_proto::wire::WorkflowCheckResult as Checked;
+
+use super::inventory::Inventory;
+use super::job::Job;
+use super::session::{Session, number};
+use crate::error::Result;
+use crate::plan::{
+    flow::Flow,
+    places::Side,
+    table::{joined, literal, quoted},
+};
+
+/// For looking for NULL in one column. What is not found now stops the copy later.
+const SCAN_MS_MAX: u32 = 200;
+const SCAN_TIMED_OUT: u16 = 3024;
+
+fn list(schemas: &[String]) -> String {
+    joined(schemas.iter().map(|it| literal(it)), ", ")
+}
+
+pub async fn sharding(session: &mut Session, job: &Job, checked: &mut Checked) -> Result<()> {
+    let inventory = Inventory::read(session, job, Side::OldBesideShards).await?;
+    checked
+        .problems
+        .extend(schemas(session, job, &inventory).await?);
+    let (layouts, copied) = (&inventory.layouts, &inventory.copied);
+    let mut taken = Vec::from_iter(copied.iter().map(|it| it.table.clone()));
+    for name in copied {
+        let (table, problems) = (session.table(name).await?, &mut checked.problems);
+        for constraint in session.constraints(name).await? {
+            problems
+                .extend(check_foreign_keys(&constraint, &name.table, &layouts.new.vschema).err());
+        }
+        checked.warnings.extend(layouts.warnings(&table));
+        let [flow, back] = match layouts.flows(&table) {
+            Ok(flows) => flows,
+            Err(problem) => {
+                problems.push(problem);
+                continue;
+            }
+        };
+        if let Some(problem) = old_tables(session, &inventory, &back).await? {
+            problems.push(problem);
+            continue;
+        }
+        let copies = if flow.sharding.is_some() {
+            1
+        } else {
+            flow.targets.len() as u64
+        };
+        for source in &flow.sources {
+            let (rows, bytes) = session.size(source).await?;
+            (checked.rows, checked.bytes) = (checked.rows + rows, checked.bytes + bytes * copies);
+        }
+        for lookup in flow.lookups.iter().map(|it| &it.tables[0].table) {
+            if taken.contains(lookup) {
+                problems.push(format!(
+                    "the name of the lookup table {lookup} is in use; choose another"
+                ));
+            }
+            taken.push(lookup.clone());
+        }
+        problems.extend(session.time_zone_problem(&flow).await?);
+        problems.extend(null_key(session, &flow).await?);
+    }
+    let old = BTreeSet::from_iter(inventory.tables.concat());
+    let dropped = old.iter().filter(|it| !taken.contains(it));
+    checked.warnings.extend(dropped.map(|it| {
+        format!("lookup table {it} is not copied, because no vindex of the new vschema fills it")
+    }));
+    let named = layouts.new.vschema.tables();
+    let named = named.map(|(name, _)| String::from_utf8_lossy(name).into_owned());
+    let unknown = named.filter(|it| !taken.contains(it) && !old.contains(it));
+    checked
+        .warnings
+        .extend(unknown.map(|it| format!("the vschema names {it}, but there is no such table")));
+    Ok(())
+}
+
+async fn schemas(session: &mut Session, job: &Job, inventory: &Inventory) -> Result<Vec<String>> {
+    let (homes, mut problems) = (&job.places.old_homes, Vec::new());
+    if inventory.tables[0].is_empty() {
+        problems.push(format!(
+            "{} has no tables; use `vtctl keyspace create --sharded`",
+            homes[0]
+        ));
+    }
+    for shard in &job.places.new_homes {
+        if !session.tables(shard).await?.is_empty() {
+            problems.push(format!(
+                "schema {shard} has tables, perhaps of a deleted keyspace; drop it"
+            ));
+        }
+    }
+    problems.extend(stored_objects(session, homes).await?);
+    problems.extend(foreign_keys(session, homes).await?);
+    // One shard's definition is used for all, also to find keys in the binary log.
+    let sql = format!(
+        "SELECT table_name FROM (SELECT table_name, BIT_XOR(CRC32(CONCAT_WS(',', ordinal_position, HEX(column_name), HEX(column_type), \
+         HEX(collation_name), HEX(is_nullable)))) AS shape FROM information_schema.columns WHERE table_schema IN ({}) \
+         GROUP BY table_schema, table_name) AS t GROUP BY table_name HAVING COUNT(DISTINCT shape) > 1",
+        list(homes)
+    );
+    let different = session.column(&sql).await?.into_iter();
+    problems.extend(different.map(|it| {
+        format!("table {it} has different columns in different shards; make them equal")
+    }));
+    Ok(problems)
+}
+
+/// Where the old shards differ from their vschema, so that a table is missing or data would be left behind.
+async fn old_tables(
+    session: &mut Session,
+    inventory: &Inventory,
+    back: &Flow,
+) -> Result<Option<String>> {
+    let mut needed = back
+        .targets
+        .iter()
+        .chain(back.lookups.iter().flat_map(|it| &it.tables));
+    if let Some(name) = needed.find(|it| !inventory.instances(&it.table).contains(it)) {
+        return Ok(Some(format!(
+            "table {name} does not exist, but the present vschema puts rows there; create it"
+        )));
+    }
+    let others = inventory.instances(&back.table).into_iter();
+    for name in others.filter(|it| !back.targets.contains(it)) {
+        if session
+            .number(&format!("SELECT 1 FROM {name} LIMIT 1"))
+            .await?
+            == 1
+        {
+            return Ok(Some(format!(
+                "table {name} has rows, but the present vschema keeps {} in another shard; move or delete them",
+                back.table
+            )));
+        }
+    }
+    for lookup in &back.lookups {
+        let table = session.table(&lookup.tables[0]).await?;
+        if table.columns.len() > lookup.from.columns.len() + 1 {
+            return Ok(Some(format!(
+                "lookup table {} has columns that vindex {} does not fill, and they would be lost; drop them",
+                table.name, lookup.vindex
+            )));
+        }
+    }
+    Ok(None)
+}
+
+/// They have definers, so the agent's account cannot create them in the shards.
+pub(super) async fn stored_objects(
+    session: &mut Session,
+    schemas: &[String],
+) -> Result<Vec<String>> {
+    let schemas = list(schemas);
+    let sql = format!(
+        "SELECT DISTINCT 'view', table_name FROM information_schema.views WHERE table_schema IN ({schemas}) \
+         UNION ALL SELECT DISTINCT 'trigger', trigger_name FROM information_schema.triggers WHERE trigger_schema IN ({schemas}) \
+         UNION ALL SELECT DISTINCT LOWER(routine_type), routine_name FROM information_schema.routines WHERE routine_schema IN ({schemas}) \
+         UNION ALL SELECT DISTINCT 'event', event_name FROM information_schema.events WHERE event_schema IN ({schemas}) \
+         UNION ALL SELECT DISTINCT CONCAT(engine, ' table'), table_name FROM information_schema.tables WHERE table_schema IN ({schemas}) AND engine <> 'InnoDB'"
+    );
+    let found = session.texts(&sql).await?.into_iter();
+    Ok(found.map(|[kind, name]| format!("{kind} {name} cannot be copied to the shards; drop it, and create it again after `vtctl workflow complete`")).collect())
+}
+
+async fn foreign_keys(session: &mut Session, schemas: &[String]) -> Result<Vec<String>> {
+    // MySQL 9.6 added this variable. While it is OFF, the rows that a cascade changes are in the binary log.
+    let native = session
+        .texts::<2>("SHOW GLOBAL VARIABLES LIKE 'innodb_native_foreign_keys'")
+        .await?;
+    let logs_cascades = native.first().is_some_and(|[_, value]| value == "OFF");
+    let schemas = list(schemas);
+    let sql = format!(
+        "SELECT DISTINCT constraint_name, table_name, constraint_schema <> unique_constraint_schema, CONCAT(update_rule, delete_rule) REGEXP 'CASCADE|SET' \
+         FROM information_schema.referential_constraints WHERE constraint_schema IN ({schemas}) OR unique_constraint_schema IN ({schemas})"
+    );
+    let problem = |[name, table, leaves, cascades]: [String; 4]| match () {
+        () if number(&leaves) == 1 => Some(format!(
+            "foreign key {name} of {table} connects two keyspaces; drop it"
+        )),
+        () if number(&cascades) == 1 && !logs_cascades => Some(format!(
+            "foreign key {name} of {table} cascades, and this MySQL leaves cascaded changes out of the binary log; \
+             remove CASCADE and SET NULL, or upgrade to MySQL 9.6"
+        )),
+        () => None,
+    };
+    Ok(session
+        .texts(&sql)
+        .await?
+        .into_iter()
+        .filter_map(problem)
+        .collect())
+}
+
+async fn null_key(session: &mut Session, flow: &Flow) -> Result<Option<String>> {
+    let Some(sharding) = &flow.sharding else {
+        return Ok(None);
+    };
+    let (key, columns) = (&flow.source_key, &sharding.vindex.columns);
+    let is_null = joined(
+        columns.iter().map(|it| format!("{} IS NULL", quoted(it))),
+        " OR ",
+    );
+    let each = flow
+        .sources
+        .iter()
+        .map(|it| format!("{} FROM {it} WHERE {is_null}", key.select()));
+    let sql = format!(
+        "SELECT /*+ MAX_EXECUTION_TIME({SCAN_MS_MAX}) */ {} LIMIT 1",
+        joined(each, " UNION ALL SELECT ")
+    );
+    let rows = match session.rows(&sql).await {
+        Err(error)
+            if matches!(
+                error.code(),
+                Some(SCAN_TIMED_OUT | crate::error::INTERRUPTED)
+            ) =>
+        {
+            Vec::new()
+        }
+        other => other?,
+    };
+    let found = rows.first().and_then(|it| key.of_result(it));
+    Ok(found.map(|it| {
+        format!(
+            "{}: its sharding column {} is NULL; give it a value",
+            flow.row(&it),
+            columns.join(", ")
+        )
+    }))
+}
