@@ -204,6 +204,8 @@ mod tests {
     #[test]
     fn the_way_back_rounds_nothing() {
         let with = |definition: &str| table(&["id int", &format!("a {definition}")], &["id"]);
+        let as_float =
+            |it: &str| crate::plan::exact::nearest_float(&format!("CAST({it} AS DOUBLE)"));
         for (old, new, check) in [
             ("decimal(5,2)", "decimal(9,4)", "a <=> ROUND(a, 2)"),
             ("int", "double", "a <=> ROUND(a)"),
@@ -221,9 +223,13 @@ mod tests {
             (
                 "float",
                 "decimal(9,2)",
-                "a <=> CAST(CAST(a AS FLOAT) AS DECIMAL(65, 2))",
+                &format!("a <=> CAST({} AS DECIMAL(65, 2))", as_float("a")),
             ),
-            ("float(7,2)", "double", "a <=> CAST(ROUND(a, 2) AS FLOAT)"),
+            (
+                "float(7,2)",
+                "double",
+                &format!("a <=> {}", as_float("ROUND(a, 2)")),
+            ),
             ("varchar(2)", "varchar(9)", "IFNULL(CHAR_LENGTH(a), 0) <= 2"),
             ("time(1)", "time(3)", "a <=> CAST(a AS TIME(1))"),
         ] {

@@ -45,7 +45,7 @@ pub fn unrounded(from: &Column, to: &Column) -> Option<String> {
 }
 
 /// Rounds a DOUBLE to the 24 bits of a FLOAT. In MySQL 8.0.26, CAST(... AS FLOAT) leaves it as it is.
-fn nearest_float(double: &str) -> String {
+pub fn nearest_float(double: &str) -> String {
     let exponent = format!("GREATEST(FLOOR(LOG2(GREATEST(ABS({double}), 1e-40))), -126)");
     let unit = format!("POW(2, {exponent} - 23)");
     format!("ROUND({double} / {unit}) * {unit}")
