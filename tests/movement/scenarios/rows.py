@@ -145,8 +145,8 @@ def a_new_unique_key_meets_duplicates(stage: Stage) -> None:
 
 
 @scenario(14)
-def deleting_a_parent_cascades_to_its_children(stage: Stage) -> None:
-    """Before 9.6, MySQL leaves cascaded changes out of the binary log, so the workflow has to refuse."""
+def cascades_are_refused_and_other_foreign_keys_hold(stage: Stage) -> None:
+    """MySQL can leave cascaded changes out of the binary log, so the copy would keep deleted rows."""
     twins = Twins(stage)
     twins.run(
         "CREATE TABLE parent (id INT PRIMARY KEY)",
@@ -159,16 +159,15 @@ def deleting_a_parent_cascades_to_its_children(stage: Stage) -> None:
         with fails("foreign key"):
             twins.alter(table, "ADD fresh INT")
     vschema = vschema_of(parent=("id", "hash"), child=("parent", "hash"))
-    if stage.cluster.version < (9, 6):
-        with fails("owned", "cascades"):
-            stage.shard(twins.name, vschema)
-        return
+    with fails("owned", "cascades"):
+        stage.shard(twins.name, vschema)
+    twins.run("ALTER TABLE child DROP FOREIGN KEY owned", "ALTER TABLE child ADD CONSTRAINT owned FOREIGN KEY (parent) REFERENCES parent (id)")
     workflow = stage.shard(twins.name, vschema)
     workflow.wait("ready")
     for first in (0, 20):
-        twins.run(f"DELETE FROM parent WHERE id < {first + 10}")
+        twins.run(f"DELETE FROM child WHERE parent < {first + 10}", f"DELETE FROM parent WHERE id < {first + 10}")
         workflow.do("switch")
-        twins.run(f"DELETE FROM parent WHERE id < {first + 20}")
+        twins.run(f"DELETE FROM child WHERE parent < {first + 20}", f"DELETE FROM parent WHERE id < {first + 20}")
         for table in ("parent", "child"):
             twins.check_shards(table)
         workflow.do("back")
@@ -177,6 +176,12 @@ def deleting_a_parent_cascades_to_its_children(stage: Stage) -> None:
     workflow.switch_and_complete()
     with fails("1452"):
         twins.session.run("INSERT INTO child VALUES (1, 1)")
+    # Over shards, DDL does not report how many rows it has copied.
+    for session in (twins.session, twins.twin_session):
+        session.run("ALTER TABLE child DROP FOREIGN KEY owned")
+        session.run("ALTER TABLE child ADD CONSTRAINT owned FOREIGN KEY (parent) REFERENCES parent (id) ON DELETE CASCADE")
+    twins.run("DELETE FROM parent WHERE id < 45")
+    twins.check_shards("child")
 
 
 @scenario(19)

@@ -171,11 +171,6 @@ pub(super) async fn stored_objects(
 }
 
 async fn foreign_keys(session: &mut Session, schemas: &[String]) -> Result<Vec<String>> {
-    // MySQL 9.6 added this variable. While it is OFF, the rows that a cascade changes are in the binary log.
-    let native = session
-        .texts::<2>("SHOW GLOBAL VARIABLES LIKE 'innodb_native_foreign_keys'")
-        .await?;
-    let logs_cascades = native.first().is_some_and(|[_, value]| value == "OFF");
     let schemas = list(schemas);
     let sql = format!(
         "SELECT DISTINCT constraint_name, table_name, constraint_schema <> unique_constraint_schema, CONCAT(update_rule, delete_rule) REGEXP 'CASCADE|SET' \
@@ -185,9 +180,10 @@ async fn foreign_keys(session: &mut Session, schemas: &[String]) -> Result<Vec<S
         () if number(&leaves) == 1 => Some(format!(
             "foreign key {name} of {table} connects two keyspaces; drop it"
         )),
-        () if number(&cascades) == 1 && !logs_cascades => Some(format!(
-            "foreign key {name} of {table} cascades, and this MySQL leaves cascaded changes out of the binary log; \
-             remove CASCADE and SET NULL, or upgrade to MySQL 9.6"
+        // From 9.6 on MySQL can log cascades, but 9.7.4 stops doing so on a connection that was reset, as pooled ones are.
+        () if number(&cascades) == 1 => Some(format!(
+            "foreign key {name} of {table} cascades, and MySQL can leave cascaded changes out of the binary log; \
+             remove CASCADE and SET NULL until the workflow is complete"
         )),
         () => None,
     };
