@@ -157,8 +157,7 @@ def main(mib: int) -> None:
         bench.measure("Vitrail, pace fast", lambda: bench.copy("fast"))
         bench.vtctl("workflow", "cancel", WORKFLOW)
         bench.measure("Vitrail, pace normal", lambda: bench.copy("normal"))
-        bench.vtctl("workflow", "pace", WORKFLOW, "fast")
-        bench.measure("the comparison, pace fast", lambda: bench.wait("ready"))
+        bench.measure("its comparison", lambda: bench.wait("ready"))
         bench.switches()
         bench.memory()
 
