@@ -193,3 +193,48 @@ def shards_that_differ_from_their_vschema_are_refused(stage: Stage) -> None:
     equal(session.column("SELECT a FROM t ORDER BY a"), [1, 4], "the rows")
     with fails("several replica sets"):
         shard(stage, Shop(stage, is_spread=True).name, "--shards=8")
+
+
+@scenario(67)
+def lookups_that_cannot_be_filled_anew_are_refused(stage: Stage) -> None:
+    shop, other = Shop(stage), stage.keyspace(*SHARDED)
+    shop.ready("shard").switch_and_complete()
+    as_reference = vschema_by_id()
+    as_reference["tables"]["item_owners"] = {"type": "reference"}
+    with fails("must be sharded or pinned"):
+        shard(stage, shop.name, document=as_reference)
+    shop.run("ALTER TABLE item_tokens ADD note INT")
+    with fails("item_tokens has columns", "would be lost"):
+        shard(stage, shop.name, "--shards=2")
+    reader = vschema_of(t=("item", "by_item"))
+    reader["vindexes"]["by_item"] = {"type": "lookup_unique", "params": {"table": f"{shop.name}.item_ids", "from": "id", "to": "place"}}
+    stage.cluster.vtctl("vschema", "apply", "--keyspace", other, "-", stdin=json.dumps(reader))
+    with fails(f"keyspace {other} finds its rows", "item_ids"):
+        shard(stage, shop.name, "--shards=2")
+
+
+@scenario(67)
+def a_table_keeps_its_sequence_table(stage: Stage) -> None:
+    """Its new sharding column is NULL in one shard at first."""
+    keyspace, home = stage.keyspace(*SHARDED), stage.keyspace()
+    stage.application(home).run(
+        "CREATE TABLE ids (id INT PRIMARY KEY, next_id BIGINT, cache BIGINT) COMMENT 'vitess_sequence'", "INSERT INTO ids VALUES (0, 500, 10)"
+    )
+    stage.cluster.vtctl("vschema", "apply", "--keyspace", home, "-", stdin=json.dumps({"tables": {"ids": {"type": "sequence"}}}))
+    before, after = vschema_of(t=("a", "hash")), vschema_of(t=("b", "hash"))
+    before["tables"]["t"]["auto_increment"] = {"column": "id", "sequence": f"{home}.ids"}
+    stage.cluster.vtctl("vschema", "apply", "--keyspace", keyspace, "-", stdin=json.dumps(before))
+    session = stage.application(keyspace)
+    session.run("CREATE TABLE t (id BIGINT PRIMARY KEY, a INT, b INT)", "INSERT INTO t (a, b) VALUES (1, 4), (4, NULL)")
+    with fails("must keep its `auto_increment`"):
+        shard(stage, keyspace, document=after)
+    after["tables"]["t"]["auto_increment"] = before["tables"]["t"]["auto_increment"]
+    with fails("row id = 501", "NULL"):
+        shard(stage, keyspace, document=after)
+    session.run("UPDATE t SET b = 1 WHERE a = 4")
+    workflow, given = shard(stage, keyspace, document=after), [500, 501]
+    for command in ("switch", "back", "switch", "complete"):
+        workflow.do(command)
+        given.append(session.insert("INSERT INTO t (a, b) VALUES (2, 3)"))
+    equal(session.column("SELECT id FROM t ORDER BY id"), sorted(set(given)), "the ids")
+    equal(len(set(given)), 6, "different ids")
