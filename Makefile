@@ -65,7 +65,7 @@ check: ## format and lints, also of new scripts, as CI wants them
 	$(scripts)/lint-scripts
 	cargo clippy --workspace --all-targets --locked -- -D warnings
 
-sim: ## SEEDS=N FIRST_SEED=M: simulated coordinator groups, workflows and failovers, a seed each; prints the events of failing seeds
+sim: ## SEEDS=N FIRST_SEED=M: simulated coordinator groups, workflows, atomic commits and failovers, a seed each; prints the events of failing seeds
 	$(scripts)/sim $(or $(SEEDS),5000) $(or $(FIRST_SEED),1)
 
 judge: ## SEED=1 STATEMENTS=2000 CASES="": answers over shards compared with those of one server; CASES is a folder with Vitess' cases
@@ -83,9 +83,10 @@ bench-coordinator: build-tools ## vt-coordinator side by side with etcd; figures
 bench-failover: build-tools ## TRIALS=20 EVENTS="": how long clients wait when hosts, servers and disks fail; needs root
 	BENCH_TRIALS=$(or $(TRIALS),20) BENCH_EVENTS="$(EVENTS)" tests/bench/failover
 
-bench-sharding: build ## a sharded keyspace beside the same work unsharded, also for queries on large tables
+bench-sharding: build ## a sharded keyspace beside the same work unsharded, also for queries on large tables; atomic commits
 	tests/bench/sharding
 	tests/bench/queries
+	tests/movement/run --time-commits
 
 bench-movement: build ## MIB=1024: an online ALTER TABLE beside INSERT ... SELECT and pt-online-schema-change
 	tests/bench/movement $(or $(MIB),1024)
@@ -95,7 +96,7 @@ bench-backup: ## MIB=2048 ROUNDS=5: backups, restores and the archive beside MyS
 restore-test: ## a table, a tablet, a replica set and a wiped cluster come back from a store
 	$(scripts)/restore-test
 
-movement-test: build ## SCENARIOS="": online ALTER TABLE and the sharding of a running keyspace, under writers and faults
+movement-test: build ## SCENARIOS="": online ALTER TABLE, the sharding of a running keyspace and atomic commits, under writers and faults
 	tests/movement/run $(SCENARIOS)
 streams-test: ## mysqlbinlog, a plain mysqld and Debezium read the binary log through failovers and a purge
 	$(scripts)/streams-test

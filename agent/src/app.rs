@@ -41,6 +41,7 @@ use crate::{
     http::{self, Pages},
     metrics::SupervisorMetrics,
     mysqld::{APP_USER, Layout, certificates::renew, error_log, lost::shelf::serve_lost, prepared},
+    recovery::Recovery,
     router::{
         self, Router, RouterHandle, Tracing, net::server_tls::ServerTls, topology::Topology, users,
     },
@@ -108,14 +109,15 @@ pub async fn run(config: Config, config_path: PathBuf) -> anyhow::Result<()> {
     let router = start_router(&config, live, &topology, others, tracing, &mut registry)
         .context("cannot start the router")?;
     if let Some((handle, arrivals, known)) = &supervised {
-        // The router may have heard of a newer group than its tablet.
-        if !known.is_empty() && kinship(&line.cluster_id.borrow(), known) != Kinship::Newer {
-            line.cluster_id.send_replace(known.clone());
-        }
+        line.learn_cluster_id(known);
         let uplink = uplink(&config, handle, arrivals, line.clone());
         tasks.spawn(uplink.run(cancel.clone()));
         let workflows = line.workflows(&config_path, handle, &news)?;
         tasks.spawn(workflows.run(cancel.clone()));
+        tasks.spawn(
+            line.recovery(&config, handle, &topology)
+                .run(cancel.clone()),
+        );
     }
     let (registry, own) = (Arc::new(registry), (&config, config_path.as_path()));
     let inspector = inspection::Inspector::new(own, router.as_ref(), live, registry.clone())?;
@@ -173,6 +175,14 @@ impl Line {
         }
     }
 
+    /// The router may have heard of a newer group than its tablet.
+    fn learn_cluster_id(&self, of_tablet: &str) {
+        if !of_tablet.is_empty() && kinship(&self.cluster_id.borrow(), of_tablet) != Kinship::Newer
+        {
+            self.cluster_id.send_replace(of_tablet.to_owned());
+        }
+    }
+
     fn workflows(
         &self,
         config_path: &Path,
@@ -185,6 +195,16 @@ impl Line {
             reports: handle.reports.clone(),
             routing: news.subscribe(),
         })
+    }
+
+    fn recovery(&self, config: &Config, handle: &Handle, topology: &Topology) -> Recovery {
+        Recovery {
+            socket: Layout::new(&config.data_dir, None).socket(),
+            credentials: config.credentials.clone(),
+            topology: topology.clone(),
+            reports: handle.reports.clone(),
+            is_ready: self.tasks.commits_atomically.clone(),
+        }
     }
 
     /// Only a tablet's orders name a store.

@@ -12,6 +12,7 @@ pub mod http;
 pub mod logging;
 pub mod metrics;
 pub mod mysqld;
+pub mod recovery;
 pub mod replication;
 pub mod router;
 pub mod spans;

@@ -35,7 +35,8 @@ mod accounts;
 mod template;
 
 pub(crate) use accounts::{
-    REPLICATION_RIGHTS, after_restore, app_account, clone_account, stream_account,
+    REPLICATION_RIGHTS, after_restore, app_account, app_commit_grants, clone_account,
+    stream_account,
 };
 
 #[cfg(test)]

@@ -237,6 +237,7 @@ mod tests {
                 replicas: Vec::new(),
                 candidate: None,
                 knows_users: false,
+                atomic_commits: Default::default(),
                 lineage: 0,
             })
         };

@@ -32,7 +32,9 @@ use crate::node::{Handle, NodeStatus, WriteError};
 
 mod chores;
 mod keeper;
+mod marks;
 pub mod plan;
+mod whole_commits;
 
 pub use keeper::keep;
 

@@ -92,6 +92,7 @@ words! {
         FollowOpened = "follow.opened",
         HoldBegun = "hold.begun",
         HoldEnded = "hold.ended",
+        KeyspaceChanged = "keyspace.changed",
         KeyspaceCreated = "keyspace.created",
         KeyspaceDeleted = "keyspace.deleted",
         LostForget = "lost.forget",

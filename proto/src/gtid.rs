@@ -163,6 +163,19 @@ impl GtidSet {
         rest
     }
 
+    /// The transactions that are among the `count` highest numbers of their source.
+    #[must_use]
+    pub fn newest(&self, count: u64) -> GtidSet {
+        let mut older = GtidSet::new();
+        for (source, intervals) in &self.sources {
+            let highest = intervals.last().map_or(0, |it| it.1);
+            if highest > count {
+                older.add(source.clone(), 1, highest - count);
+            }
+        }
+        self.subtract(&older)
+    }
+
     /// The transactions of one server, whatever their tags.
     #[must_use]
     pub fn of_server(&self, uuid: &str) -> GtidSet {

@@ -8,6 +8,7 @@
 //!
 //! Nothing here does I/O, reads a clock or generates random numbers.
 
+pub mod atomic_commit;
 pub mod audit;
 pub mod backup;
 pub mod backups;

@@ -251,6 +251,7 @@ pub struct Report {
     pub committing: Option<GtidSet>,
     /// Its agent makes an account in mysqld for each user that the coordinators keep. Some may be missing yet.
     pub knows_users: bool,
+    pub atomic_commits: crate::wire::AtomicCommits,
     /// Tables of other engines than InnoDB, whose rows copies lack, as `schema.table (ENGINE)`; the first few.
     pub not_copied: Vec<String>,
     /// Its data are a copy that lacks rows of these.

@@ -47,6 +47,8 @@ pub struct KeyspaceRoute {
     pub workflows: Vec<WorkflowRoute>,
     /// As in its record.
     pub online_ddl: bool,
+    /// As in its record.
+    pub transaction_mode: Option<crate::atomic_commit::TransactionMode>,
 }
 
 impl KeyspaceRoute {
@@ -102,6 +104,7 @@ pub struct ReplicaSetRoute {
     pub knows_users: bool,
     /// The epoch in which its data last went back in time, by a restore or an accepted loss; zero if they never did.
     pub lineage: u64,
+    pub atomic_commits: crate::wire::AtomicCommits,
 }
 
 /// Everything a router knows about the cluster.
@@ -124,6 +127,12 @@ impl RoutingSnapshot {
             .keyspaces
             .binary_search_by(|keyspace| keyspace.name.as_str().cmp(name));
         found.ok().map(|index| &*self.keyspaces[index])
+    }
+
+    /// Whether the replica set can take part in an atomic commit.
+    pub fn commits_atomically(&self, name: &ReplicaSetName) -> bool {
+        let set = self.replica_set(name);
+        set.is_some_and(|it| it.atomic_commits == crate::wire::AtomicCommits::Ready)
     }
 
     /// The replica set of that name.

@@ -26,6 +26,8 @@ pub struct Keyspace {
     pub name: KeyspaceName,
     /// An ALTER TABLE that a client sends to a router runs as a workflow if its table is large.
     pub online_ddl: bool,
+    /// None: commits are atomic if all their replica sets can do that.
+    pub transaction_mode: Option<crate::atomic_commit::TransactionMode>,
 }
 
 impl Keyspace {
@@ -33,6 +35,7 @@ impl Keyspace {
         Self {
             name,
             online_ddl: false,
+            transaction_mode: None,
         }
     }
 }

@@ -1,4 +1,4 @@
-"""Fault scenarios for the copy engine: online ALTER TABLE, and sharding a running keyspace. Start them with `run`.
+"""Fault scenarios for online ALTER TABLE, sharding a running keyspace and, from 70 on, atomic commits. Start them with `run`.
 
 Applications write through routers, as a user who is not the administrator. Each scenario ends by comparing the tables with
 what the writers were told, or with twins that no workflow has touched. No duration is asserted: a time limit only ends

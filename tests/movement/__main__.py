@@ -16,7 +16,7 @@ from pathlib import Path
 
 import pymysql
 
-from . import scenarios
+from . import commit_times, scenarios
 from .cluster import Cluster
 from .expect import Failure, NotPlayed
 from .stage import SCENARIOS, Scenario, Stage
@@ -72,6 +72,7 @@ def main() -> int:
     parser = argparse.ArgumentParser(prog="tests/movement/run")
     parser.add_argument("numbers", nargs="*", type=int, metavar="SCENARIO_NUMBER")
     parser.add_argument("--list", action="store_true", help="name the scenarios, and play none")
+    parser.add_argument("--time-commits", action="store_true", help="measure atomic commits, and play no scenario")
     parser.add_argument("--own-mount", action="store_true", help=argparse.SUPPRESS)
     arguments = parser.parse_args()
     scenarios.load()
@@ -84,6 +85,11 @@ def main() -> int:
         return 0
     for ending in (signal.SIGTERM, signal.SIGHUP):
         signal.signal(ending, signal.default_int_handler)
+    if arguments.time_commits:
+        # On a real disk, because a commit mostly waits for fsync.
+        with running_cluster(wants_own_mount=False) as cluster, Stage(cluster) as stage:
+            commit_times.measure(stage)
+        return 0
     began = time.monotonic()
     with running_cluster(arguments.own_mount) as cluster:
         print(f"MySQL {'.'.join(map(str, cluster.version))}", flush=True)

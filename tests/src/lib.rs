@@ -5,6 +5,7 @@ pub mod bench;
 pub mod chaos;
 pub mod check;
 pub mod cluster;
+pub mod commit_sim;
 pub mod fire;
 pub mod group;
 pub mod pki;

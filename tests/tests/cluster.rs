@@ -22,6 +22,8 @@ use vt_tests::cluster::{
 mod admin_api;
 #[path = "cluster/alone.rs"]
 mod alone;
+#[path = "cluster/atomic_commits.rs"]
+mod atomic_commits;
 #[path = "cluster/backups.rs"]
 mod backups;
 #[path = "cluster/databases.rs"]

@@ -9,6 +9,7 @@
 
 pub mod accept;
 pub mod action;
+pub mod atomic_commit;
 pub mod claims;
 pub mod converge;
 pub mod events;

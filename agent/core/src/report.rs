@@ -3,10 +3,12 @@
 use std::collections::BTreeMap;
 
 use vt_proto::{
+    atomic_commit::MYSQL_VERSION_MIN,
     desired::{Desired, Goal, SchemaTask},
     epoch::Incarnation,
     report::{GtidPosition, MysqldState, Replication, Report, SchemaResult, ThreadState},
     topology::Tablet,
+    wire::AtomicCommits,
 };
 
 use crate::{
@@ -70,6 +72,11 @@ pub fn report(
         committing: server.and_then(|server| server.committing.clone()),
         // Also while accounts cannot be made: routers would else run everybody's statements with their own account, which may everything.
         knows_users: true,
+        atomic_commits: match server.and_then(|server| server.version) {
+            Some(version) if version < MYSQL_VERSION_MIN => AtomicCommits::Unsupported,
+            // The task that checks the tables makes it `Ready`.
+            _ => AtomicCommits::Unknown,
+        },
         not_copied: observed.not_copied.tables.clone(),
         lacks_rows: observed.not_copied.lacks_rows,
         starved: observed.starved,

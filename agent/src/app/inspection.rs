@@ -113,7 +113,10 @@ impl Inspector {
 
     /// Sessions are still worth showing if mysqld does not answer in time.
     fn lock_waits(&self, wanted: &Inspect) -> Option<Vec<LockWait>> {
-        let (server, socket, password) = self.mysqld.as_ref().filter(|_| wanted.rows_max > 0)?;
+        let (server, socket, password) = self
+            .mysqld
+            .as_ref()
+            .filter(|_| wanted.rows_max > 0 || wanted.waiting_ms > 0)?;
         let asking = async {
             timeout(
                 LOCK_WAITS_LIMIT,

@@ -8,6 +8,7 @@
 
 use std::fmt;
 
+use vt_proto::atomic_commit::{DECISIONS, GATE, SCHEMA};
 use vt_proto::user::{STREAM_USER, stream_password};
 
 use super::{ADMIN_USER, APP_USER, CLONE_USER, INTERNAL_SCHEMAS};
@@ -143,7 +144,20 @@ pub(crate) fn app_account(password: &str) -> Option<Vec<String>> {
         INTERNAL_SCHEMAS
             .map(|schema| format!("REVOKE {DATA_RIGHTS} ON `{schema}`.* FROM {account}")),
     );
+    lines.extend(app_commit_grants());
     Some(lines)
+}
+
+/// What routers and agents need for atomic commits. MySQL grants on a table that is not there yet only together with CREATE.
+pub(crate) fn app_commit_grants() -> Vec<String> {
+    let of_table = |table| {
+        let (place, account) = (format!("`{SCHEMA}`.`{table}`"), format!("'{APP_USER}'@'%'"));
+        [
+            format!("GRANT CREATE, SELECT, INSERT, UPDATE ON {place} TO {account}"),
+            format!("REVOKE CREATE ON {place} FROM {account}"),
+        ]
+    };
+    [DECISIONS, GATE].map(of_table).concat()
 }
 
 fn quoted(password: &str) -> Option<String> {

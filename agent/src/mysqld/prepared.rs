@@ -57,12 +57,9 @@ pub fn serve(
     sender
 }
 
-async fn list(socket: &Path, credentials: &Credentials) -> Result<LostAnswer, String> {
-    let conn = AdminConn::connect(socket, credentials.admin.expose()).await;
-    let mut conn = conn.map_err(|error| error.to_string())?;
-    let rows: Result<Vec<(i64, usize, usize, String)>, _> =
-        conn.rows("XA RECOVER CONVERT XID").await;
-    let rows = rows.map_err(|error| error.to_string())?;
+/// What XA RECOVER lists.
+pub async fn recover(conn: &mut AdminConn) -> Result<Vec<PreparedTransaction>, AdminError> {
+    let rows: Vec<(i64, usize, usize, String)> = conn.rows("XA RECOVER CONVERT XID").await?;
     let read = |(format, global, _, data): (i64, usize, usize, String)| {
         let mut data = vt_proto::prepared::bytes(&data);
         let branch = data.split_off(global.min(data.len()));
@@ -72,46 +69,73 @@ async fn list(socket: &Path, credentials: &Credentials) -> Result<LostAnswer, St
             branch,
         }
     };
+    Ok(rows.into_iter().map(read).collect())
+}
+
+async fn list(socket: &Path, credentials: &Credentials) -> Result<LostAnswer, String> {
+    let conn = AdminConn::connect(socket, credentials.admin.expose()).await;
+    let mut conn = conn.map_err(|error| error.to_string())?;
     Ok(LostAnswer {
-        prepared: rows.into_iter().map(read).collect(),
+        prepared: recover(&mut conn)
+            .await
+            .map_err(|error| error.to_string())?,
         ..LostAnswer::default()
     })
 }
 
+/// Why a prepared transaction was not ended.
+#[derive(Debug, thiserror::Error)]
+pub enum EndError {
+    #[error("it is not open for writes: retry once the replica set has a primary")]
+    Closed,
+    #[error("there is no such prepared transaction")]
+    Unknown,
+    #[error(transparent)]
+    Admin(#[from] AdminError),
+}
+
 /// With the routers' account: a closed server takes such a commit all the same, and a demotion keeps applications away where something is
-/// prepared, so that nothing is committed behind it.
+/// prepared, so that nothing is committed behind it. `xid` is SQL.
+pub async fn end(
+    socket: &Path,
+    credentials: &Credentials,
+    xid: &str,
+    commit: bool,
+) -> Result<(), EndError> {
+    let login = (APP_USER, credentials.app.expose());
+    let mut conn = AdminConn::connect_as(socket, login, LOGIN_LIMIT).await?;
+    if conn.rows::<bool>("SELECT @@global.read_only").await? != [false] {
+        return Err(EndError::Closed);
+    }
+    let statement = format!("XA {} {xid}", if commit { "COMMIT" } else { "ROLLBACK" });
+    match conn.execute_within(&statement, END_LIMIT).await {
+        Err(AdminError::Refused { code: 1397, .. }) => Err(EndError::Unknown),
+        done => Ok(done?),
+    }
+}
+
 async fn finish(
     socket: &Path,
     credentials: &Credentials,
     named: &PreparedTransaction,
     commit: bool,
 ) -> Result<LostAnswer, String> {
-    let login = (APP_USER, credentials.app.expose());
-    let conn = AdminConn::connect_as(socket, login, LOGIN_LIMIT).await;
-    let mut conn = conn.map_err(|error| error.to_string())?;
-    let closed: Result<Vec<bool>, _> = conn.rows("SELECT @@global.read_only").await;
-    if closed.map_err(|error| error.to_string())? != [false] {
-        return Err(
-            "it is not open for writes: retry once the replica set has a primary".to_owned(),
-        );
-    }
     let hex = |bytes: &[u8]| {
         let text = bytes.iter().map(|byte| format!("{byte:02x}"));
         format!("X'{}'", text.collect::<String>())
     };
-    let statement = format!(
-        "XA {} {},{},{}",
-        if commit { "COMMIT" } else { "ROLLBACK" },
+    let xid = format!(
+        "{},{},{}",
         hex(&named.global),
         hex(&named.branch),
         named.format
     );
-    match conn.execute_within(&statement, END_LIMIT).await {
+    match end(socket, credentials, &xid, commit).await {
         Ok(()) => Ok(LostAnswer::default()),
-        Err(AdminError::Refused { code: 1397, .. }) => Err(format!(
+        Err(EndError::Unknown) => Err(format!(
             "there is no prepared transaction {named}, or its session is still open"
         )),
-        Err(AdminError::Late { limit_ms, .. }) => Err(format!(
+        Err(EndError::Admin(AdminError::Late { limit_ms, .. })) => Err(format!(
             "the commit or rollback of {named} has waited more than {limit_ms} ms for a semi-sync acknowledgement: check with `vtctl xa list`"
         )),
         Err(error) => Err(error.to_string()),

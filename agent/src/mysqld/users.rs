@@ -13,6 +13,7 @@ use std::{
 };
 
 use vt_proto::{
+    atomic_commit::{DECISIONS, GATE, SCHEMA},
     routing::RoutingSnapshot,
     user::{Place, Rights, User, server_password},
 };
@@ -127,15 +128,32 @@ impl Account {
             }
             schemas.extend(named.into_iter().map(|name| (name, privileges(*rights))));
         }
+        let mut tables = OfTables::new();
+        let mut grant = |table: &str, word: &str| {
+            tables.insert(
+                (SCHEMA.to_owned(), table.to_owned()),
+                [word.to_owned()].into(),
+            );
+        };
+        // Routers use them within the user's transaction, for atomic commits and consistent snapshots.
+        grant(GATE, "SELECT");
         if user.grants.values().any(|it| it.write || it.admin) {
             everywhere.insert(XA.to_owned());
+        }
+        // CREATE TABLE ... SELECT writes too.
+        if user
+            .grants
+            .values()
+            .any(|it| it.write || it.ddl || it.admin)
+        {
+            grant(DECISIONS, "INSERT");
         }
         let mut account = Self {
             name: user.name.to_string(),
             mark: user.mark(),
             everywhere,
             schemas,
-            tables: OfTables::new(),
+            tables,
         };
         account.add_tables(user, used);
         account
@@ -345,7 +363,11 @@ mod tests {
         let fresh = reader.grants(&Held::default());
         assert_eq!(
             fresh,
-            ["GRANT SELECT, SHOW VIEW ON `shop`.* TO 'o\\'hara'@'%'"]
+            [
+                "GRANT SELECT, SHOW VIEW ON `shop`.* TO 'o\\'hara'@'%'",
+                "GRANT CREATE, SELECT ON `vitrail`.`commit_gate` TO 'o\\'hara'@'%'",
+                "REVOKE CREATE ON `vitrail`.`commit_gate` FROM 'o\\'hara'@'%'",
+            ]
         );
         let held = Held {
             everywhere: reader.everywhere.clone(),

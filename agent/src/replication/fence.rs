@@ -8,6 +8,7 @@ use super::status::APP_TRANSACTIONS;
 use crate::mysqld::{
     IS_CLIENT,
     admin_conn::{AdminConn, AdminError},
+    prepared,
 };
 
 /// Who waits for it waits with all writers.
@@ -31,7 +32,7 @@ pub enum CloseError {
     Admin(#[from] AdminError),
     #[error("a write statement or the acknowledgement of a commit is taking longer than 300 ms")]
     Waits,
-    #[error("an XA transaction was prepared while the server was being made read-only")]
+    #[error("an XA transaction began or was prepared while the server was being made read-only")]
     Prepared,
 }
 
@@ -89,8 +90,9 @@ pub async fn close_for_demotion(
         restore_sessions(conn).await?;
     }
     closed?;
-    if !is_cut && has_prepared(conn).await? {
-        // It was prepared meanwhile. Nobody has heard yet that this server is closed, and the next attempt knows.
+    // In this order, because a closed server also takes XA PREPARE.
+    if !is_cut && (has_open_xa(conn).await? || has_prepared(conn).await?) {
+        // It has begun meanwhile. Nobody has heard yet that this server is closed, and the next attempt knows.
         open_for_agent(conn).await?;
         open_for_all(conn).await?;
         return Err(CloseError::Prepared);
@@ -99,8 +101,13 @@ pub async fn close_for_demotion(
 }
 
 async fn has_prepared(conn: &mut AdminConn) -> Result<bool, AdminError> {
-    let prepared: Vec<(i64, usize, usize, String)> = conn.rows("XA RECOVER CONVERT XID").await?;
-    Ok(!prepared.is_empty())
+    Ok(!prepared::recover(conn).await?.is_empty())
+}
+
+async fn has_open_xa(conn: &mut AdminConn) -> Result<bool, AdminError> {
+    let query =
+        format!("SELECT 1 FROM {APP_TRANSACTIONS} AND xa_state IS NOT NULL AND {IS_CLIENT}");
+    Ok(!conn.rows::<u8>(&query).await?.is_empty())
 }
 
 /// Ends the applications' sessions of these transactions. Whether there were any.

@@ -7,7 +7,10 @@ use mysql_async::{Row, from_row_opt, prelude::FromRow};
 use vt_agent_core::{Channel, Foreign, Server};
 use vt_proto::{gtid::GtidSet, report::ThreadState, topology::Endpoint};
 
+use vt_proto::atomic_commit::Xid;
+
 use super::{holders, old_server, receiver::Receiver, schemas::KeptSchemas};
+use crate::mysqld::prepared;
 use crate::mysqld::{
     IS_CLIENT,
     admin_conn::{AdminConn, AdminError},
@@ -66,8 +69,10 @@ type Flags = (
 
 /// Transactions that are open now, of more than a single statement. InnoDB's own table would be a tenth of a second old, for which writers
 /// would wait. Each look counts them, though only a demotion needs it: for the first time mysqld opens these tables, which takes as long.
+/// A session shows a prepared XA transaction as active also after its commit, so only XA RECOVER counts those.
 pub(super) const APP_TRANSACTIONS: &str = "performance_schema.events_transactions_current \
-     JOIN performance_schema.threads USING (thread_id) WHERE state = 'ACTIVE' AND autocommit = 'NO'";
+     JOIN performance_schema.threads USING (thread_id) WHERE state = 'ACTIVE' AND autocommit = 'NO' \
+     AND NOT xa_state <=> 'PREPARED'";
 
 /// A replica that acknowledges says so in a variable of its own session before it asks for the stream.
 const NEWEST_ACKER: &str = "SELECT MAX(processlist_id) FROM performance_schema.threads \
@@ -115,6 +120,16 @@ pub struct Known {
     pub schemas: KeptSchemas,
     /// Connections that are there, and how many mysqld takes.
     pub connections: (u32, u32),
+}
+
+/// The prepared branches of atomic commits on an open server. Their routers end them within milliseconds, and a demotion
+/// that did not wait for that would have to disconnect all sessions.
+async fn committing_branches(conn: &mut AdminConn, is_closed: bool) -> Result<u32, AdminError> {
+    if is_closed {
+        return Ok(0);
+    }
+    let all = prepared::recover(conn).await?;
+    Ok(all.iter().filter_map(Xid::of).count() as u32)
 }
 
 /// Observes the server. `user` is the account with which it replicates.
@@ -182,7 +197,8 @@ pub async fn observe(
         channel,
         executed,
         received,
-        app_transactions: first::<(u32,)>(transactions)?.map_or(0, |(count,)| count),
+        app_transactions: first::<(u32,)>(transactions)?.map_or(0, |(count,)| count)
+            + committing_branches(conn, flags.1).await?,
         holders: holders::look(conn, flags.1).await?,
         schemas,
     })

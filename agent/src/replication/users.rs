@@ -14,7 +14,7 @@ use super::{
 use crate::mysqld::{
     ADMIN_USER, APP_USER, CLONE_USER,
     admin_conn::{AdminConn, AdminError, QUERY_TIMEOUT},
-    app_account, clone_account, stream_account,
+    app_account, app_commit_grants, clone_account, stream_account,
     users::{Account, Held},
 };
 
@@ -202,6 +202,13 @@ async fn internal(
     if asks == [0] {
         // Tablets of the first version.
         statements.push(format!("GRANT XA_RECOVER_ADMIN ON *.* TO '{APP_USER}'@'%'"));
+    }
+    if found
+        .get(APP_USER)
+        .is_some_and(|it| it.held.tables.len() < 2)
+    {
+        // Tablets from before atomic commits.
+        statements.extend(app_commit_grants());
     }
     Ok(statements)
 }

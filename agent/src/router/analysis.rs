@@ -26,6 +26,8 @@ pub struct Analysis {
     /// The plan of the only statement, or of the first.
     pub plan: Plan,
     pub is_read_only: bool,
+    /// It may change rows in the open transaction, whatever stored functions it calls. A locking read does not.
+    pub may_write: bool,
     /// What the user must be allowed.
     pub needs: Needs,
     pub traits: Traits,
@@ -61,6 +63,7 @@ pub fn analyse_classified(
     let mut analysis = Analysis {
         plan,
         is_read_only: first.is_read_only() && plan == Plan::Forward(Access::Read),
+        may_write: may_write(&first),
         needs: rights::needs(&first, sql).with(prepared.needs),
         traits: first.traits,
         untracked: untracked(&first),
@@ -84,6 +87,7 @@ pub fn analyse_classified(
             analysis.is_read_only &=
                 statement.is_read_only() && plan == Plan::Forward(Access::Read);
             analysis.needs = analysis.needs.with(rights::needs(&statement, sql));
+            analysis.may_write |= may_write(&statement);
             analysis.traits |= statement.traits;
             analysis.untracked = analysis.untracked.max(untracked(&statement));
             analysis.sight = analysis.sight.max(sight(&statement, sql));
@@ -248,6 +252,23 @@ pub fn end_of(plan: Plan) -> Option<TransactionEnd> {
         Plan::Transaction(Transaction::Rollback(_)) => Some(TransactionEnd::Rollback),
         _ => None,
     }
+}
+
+fn may_write(statement: &Statement) -> bool {
+    let hidden = Traits::WRITING_INSIDE | Traits::OPEN_VERSION_COMMENT | Traits::UNCLEAR;
+    let writes = matches!(
+        statement.kind,
+        Kind::Insert
+            | Kind::Replace
+            | Kind::Update
+            | Kind::Delete
+            | Kind::LoadData { .. }
+            | Kind::Ddl
+            | Kind::Call
+            | Kind::Execute { .. }
+            | Kind::Other
+    );
+    writes || statement.traits.intersects(hidden)
 }
 
 fn uploads(statement: &Statement) -> bool {

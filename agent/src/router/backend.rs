@@ -35,7 +35,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 use vt_planner::sharding::Refusal;
-use vt_planner::{Kind, Traits};
+use vt_planner::{Kind, Traits, classify};
 use vt_proto::ids::CellName;
 use vt_proto::topology::Endpoint;
 use vt_wire::Capabilities;
@@ -55,7 +55,7 @@ use super::pool::Pool;
 pub use super::pool::place::Target;
 use super::pool::settings::Untracked;
 use super::state::variables::Defaults;
-use super::state::{LockChange, Sight, TransactionEnd};
+use super::state::{LockChange, Sight, State, TransactionEnd};
 use super::topology::Topology;
 use crate::spans::Span;
 
@@ -157,6 +157,8 @@ pub struct Request {
     pub answer: Answer,
     /// Running it twice does no harm.
     pub is_read_only: bool,
+    /// See [`Request::writes`].
+    pub may_write: bool,
     pub traits: Traits,
     pub untracked: Untracked,
     pub sight: Sight,
@@ -196,6 +198,7 @@ impl Request {
             wire,
             answer,
             is_read_only: false,
+            may_write: false,
             traits: Traits::NONE,
             untracked: Untracked::Nothing,
             sight: Sight::All,
@@ -214,6 +217,21 @@ impl Request {
             names: None,
             origins: None,
         }
+    }
+
+    /// Whether it may change rows in the open transaction.
+    #[must_use]
+    pub fn writes(&self) -> bool {
+        self.may_write || self.traits.contains(Traits::STORED_FUNCTION)
+    }
+
+    /// The kind of a statement that may commit implicitly, if it can be read again.
+    #[must_use]
+    pub fn committing_kind(&self, state: &State) -> Option<Kind> {
+        let commits = self.traits.contains(Traits::IMPLICIT_COMMIT);
+        let sql = self.short_sql(state.capabilities).filter(|_| commits)?;
+        let statement = classify(sql, &state.lex);
+        statement.rest.is_none().then_some(statement.kind)
     }
 
     /// The statement, if this is a COM_QUERY.

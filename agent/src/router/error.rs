@@ -47,6 +47,11 @@ const TABLE_DEFINITION_CHANGED: ErrorCode = 1412;
 /// Applications repeat a transaction that gets it.
 const DEADLOCK: ErrorCode = 1213;
 
+/// MySQL's ER_LOCK_WAIT_TIMEOUT.
+pub const LOCK_WAIT_TIMEOUT: ErrorCode = 1205;
+/// MySQL's XAER_INVAL.
+const INVALID_XID: ErrorCode = 1398;
+
 /// An error for the client.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum RouterError {
@@ -293,10 +298,12 @@ pub enum RouterError {
     WrongChoice { name: String, choices: &'static str },
     #[error("vitrail: directive {0}")]
     WrongDirective(String),
+    #[error(transparent)]
+    Commit(#[from] CommitError),
     #[error(
-        "vitrail: transaction_mode 'twopc' is not supported yet; use 'single', which keeps every transaction atomic, or 'multi'"
+        "Deadlock found when trying to get lock; try restarting transaction; vitrail: it spans several connections or replica sets, and this was the youngest transaction in it"
     )]
-    TwoPhases,
+    Deadlock,
     #[error(
         "vitrail: transaction_mode cannot change inside a transaction; send COMMIT or ROLLBACK first"
     )]
@@ -371,6 +378,50 @@ impl WorkflowError {
     }
 }
 
+/// Errors of atomic commits across replica sets.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum CommitError {
+    #[error(
+        "vitrail: the transaction was rolled back on all replica sets, because a step of its atomic commit failed: {0}"
+    )]
+    RolledBack(String),
+    #[error(
+        "vitrail: outcome unknown: the primary of {0} did not confirm the COMMIT; the transaction takes effect on all replica sets or on none; check which before you retry"
+    )]
+    Unknown(String),
+    #[error(
+        "vitrail: the transaction was rolled back, because transaction_mode is 'twopc' and {0} and {1} cannot commit it atomically; all their tablets need MySQL 8.4 or newer and a current vt-agent, and the session must not hold LOCK TABLES; or SET transaction_mode = 'multi'"
+    )]
+    Unsupported(String, String),
+    #[error(
+        "vitrail: this statement may commit a transaction that has written to several replica sets; send COMMIT or ROLLBACK as a statement of its own first"
+    )]
+    NotAlone,
+    #[error(
+        "vitrail: no consistent snapshot was opened, because an atomic commit at {0} did not finish in time; retry, and see: vtctl xa list {0}"
+    )]
+    SnapshotBlocked(String),
+    #[error(
+        "vitrail: the XA format id 5657682 is reserved for Vitrail's atomic commits; use another"
+    )]
+    ReservedFormat,
+    #[error("vitrail: the schema vitrail is internal, and no user can access it")]
+    InternalSchema,
+}
+
+impl CommitError {
+    fn code(&self) -> ErrorCode {
+        match self {
+            Self::RolledBack(_) => TRANSACTION_LOST,
+            Self::Unknown(_) => OUTCOME_UNKNOWN,
+            Self::Unsupported(..) | Self::NotAlone => error_code::NOT_SUPPORTED_YET,
+            Self::SnapshotBlocked(_) => LOCK_WAIT_TIMEOUT,
+            Self::ReservedFormat => INVALID_XID,
+            Self::InternalSchema => error_code::TABLE_ACCESS_DENIED,
+        }
+    }
+}
+
 impl RouterError {
     #[must_use]
     pub fn code(&self) -> ErrorCode {
@@ -412,10 +463,10 @@ impl RouterError {
             Self::NoDatabase => error_code::NO_DATABASE_SELECTED,
             Self::VschemaUnchanged { .. } | Self::Keyspace { .. } => error_code::UNKNOWN_ERROR,
             Self::Workflow(error) => error.code(),
-            Self::VexplainElsewhere
-            | Self::VexplainUnknown
-            | Self::NoKeyspace
-            | Self::TwoPhases
+            Self::Commit(error) => error.code(),
+            Self::Deadlock => DEADLOCK,
+            Self::VexplainElsewhere | Self::VexplainUnknown => error_code::NOT_SUPPORTED_YET,
+            Self::NoKeyspace
             | Self::ModeInTransaction
             | Self::SecondWriter { .. }
             | Self::Unroutable(_)
@@ -451,6 +502,8 @@ impl RouterError {
         match self {
             // Frameworks repeat a transaction that fails with this state.
             Self::TransactionLost { .. }
+            | Self::Deadlock
+            | Self::Commit(CommitError::RolledBack(_))
             | Self::Workflow(WorkflowError::SwitchedInTransaction(_)) => *b"40001",
             Self::Unsupported(reason) => *reason.sql_state(),
             Self::OverShards(refusal) => *refusal.sql_state(),

@@ -20,6 +20,7 @@ use super::backend::Worker;
 use super::definitions::{self, Checks};
 use super::error::RouterError;
 use super::net::socket::{Channel, Socket};
+use super::observe::deadlocks;
 use super::observe::digests::ThreadDigests;
 use super::observe::processlist::Kill;
 use super::observe::spans::Sampler;
@@ -74,6 +75,9 @@ pub fn run(
     let local = LocalSet::new();
     if checks.is_some() {
         local.spawn_local(follow_routing(Arc::clone(&shared)));
+        if let Some(leader) = shared.elsewhere.clone() {
+            local.spawn_local(deadlocks::watch(Arc::clone(&shared.processlist), leader));
+        }
     }
     let result = local.block_on(&runtime, serve(listener, shared, checks));
     // Sessions that are still there are dropped with the set; their clients see the end of the stream.

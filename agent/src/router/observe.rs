@@ -1,6 +1,7 @@
 //! What operators can see of a router: metrics, digests, spans, the statement log, and its sessions.
 
 pub mod activity;
+pub mod deadlocks;
 pub mod digests;
 pub mod metrics;
 pub mod other_routers;

@@ -171,6 +171,13 @@ impl Session {
             }
             self.replans += 1;
         };
+        if self.state.process.take_reported_deadlock() {
+            Box::pin(
+                self.transaction
+                    .roll_back_victim(&self.worker, &mut self.state),
+            )
+            .await;
+        }
         self.end_command();
         result
     }

@@ -17,13 +17,14 @@ use std::sync::Arc;
 use vt_planner::sharding::Column;
 use vt_planner::syntax::Modes;
 use vt_planner::{ClientCharset, LexOptions};
+use vt_proto::atomic_commit::Xid;
 use vt_proto::routing::RoutingSnapshot;
 use vt_proto::topology::Endpoint;
 use vt_wire::{Capabilities, ServerStatus, collation};
 
 use self::variables::Variables;
 use super::error::RouterError;
-use super::observe::processlist::{KeptFor, Process};
+use super::observe::processlist::{KeptFor, Process, Slot};
 use super::pool::connection::Connection;
 use super::pool::inner::Bucket;
 use super::pool::insert_id::LastInsertId;
@@ -101,6 +102,8 @@ pub struct Pins {
     /// These statements have open cursors.
     pub cursors: BTreeSet<u32>,
     pub xa: Xa,
+    /// It has run LOCK TABLES, so it can use no other table.
+    pub has_table_locks: bool,
     /// It has run `SET timestamp`.
     pub has_own_clock: bool,
     /// Those in sharded keyspaces, which `information_schema` does not list for the planner.
@@ -140,6 +143,17 @@ pub enum Xa {
     Open,
     /// It outlives its connection, and any other may end it. Older servers let this one do nothing else before.
     Prepared,
+}
+
+/// How a further participant takes part in a commit that may be atomic.
+#[derive(Debug, Clone)]
+pub struct Joined {
+    /// Set if it is an XA branch.
+    pub xid: Option<Xid>,
+    /// The session or a keyspace has asked for `twopc`, so nothing less will do.
+    pub must_be_atomic: bool,
+    /// XA END was sent.
+    pub is_ended: bool,
 }
 
 /// Who the client proved to be, as of one snapshot.
@@ -202,6 +216,11 @@ pub struct State {
     pub may_replan: bool,
     /// Its session holds another connection and can do without this one. If all sessions waited for a second one, none would get it.
     pub waits_briefly: bool,
+    /// Its open transaction may have changed rows.
+    pub has_written: bool,
+    pub joined: Option<Box<Joined>>,
+    /// Where the process list shows its connection. `None`: it is the session's own state.
+    slot: Option<Slot>,
 }
 
 impl State {
@@ -239,13 +258,36 @@ impl State {
             timer: None,
             may_replan: false,
             waits_briefly: false,
+            has_written: false,
+            joined: None,
+            slot: None,
         }
+    }
+
+    /// For one more connection of a session.
+    #[must_use]
+    pub fn beside(id: u64, process: &Arc<Process>) -> Self {
+        Self {
+            slot: Some(Slot::new(process)),
+            ..Self::new(id, Arc::clone(process))
+        }
+    }
+
+    #[must_use]
+    pub fn slot(&self) -> Option<&Slot> {
+        self.slot.as_ref()
+    }
+
+    /// The name of its transaction, if that is a branch of an atomic commit.
+    #[must_use]
+    pub fn xid(&self) -> Option<&Xid> {
+        self.joined.as_ref()?.xid.as_ref()
     }
 
     /// The session at another replica set: with a connection and a transaction of its own, and everything else as here.
     #[must_use]
     pub fn fork(&self) -> Self {
-        let mut fork = Self::new(self.id, Arc::clone(&self.process));
+        let mut fork = Self::beside(self.id, &self.process);
         fork.user.clone_from(&self.user);
         fork.follow(self);
         fork
@@ -287,6 +329,7 @@ impl State {
         self.insert_id = LastInsertId::new(0);
         self.status = ServerStatus::AUTOCOMMIT;
         self.may_have_ended = false;
+        self.has_written = false;
         self.pins = Pins::default();
         self.answered = 0;
         self.was_at_replica = false;
@@ -432,6 +475,7 @@ impl State {
             .without(ServerStatus::IN_TRANSACTION)
             .without(ServerStatus::IN_TRANSACTION_READONLY);
         self.may_have_ended = false;
+        self.has_written = false;
         self.pins.xa = Xa::None;
         self.pins.cursors.clear();
         self.pins.diagnostics = false;

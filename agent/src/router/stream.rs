@@ -1,10 +1,12 @@
-//! Serves the binary log to clients: checks their rights, and chooses the replica set and server. `feed` selects the
-//! events, `source` fetches them, and `serve` sends them.
+//! Serves the binary log to clients: checks their rights, and chooses the replica set and server. `source` fetches the
+//! events, `fold` turns XA transactions into plain ones, `feed` selects what a client gets, and `serve` sends it.
 //!
 //! Nothing that a client sends reaches the dump connection, so no client can acknowledge a write or end a tablet's
 //! dump.
 
 pub mod feed;
+mod fold;
+mod past;
 pub mod serve;
 mod source;
 mod status;
@@ -128,4 +130,8 @@ pub fn servers(
         primary: primary.clone(),
         source: source.clone(),
     })
+}
+
+fn unreadable(error: vt_wire::Malformed) -> Stop {
+    RouterError::Stream(format!("the binary log cannot be read: {}", error.0)).into()
 }

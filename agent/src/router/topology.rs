@@ -12,6 +12,7 @@ use vt_proto::cluster::{Kinship, kinship};
 use vt_proto::epoch::Epoch;
 use vt_proto::ids::ReplicaSetName;
 use vt_proto::routing::{RoutingSnapshot, ServingState};
+use vt_proto::wire::AtomicCommits;
 
 /// The routers' view of the cluster. Clones share it.
 #[derive(Debug, Clone)]
@@ -96,6 +97,7 @@ impl Topology {
                 set.primary = None;
             }
         }
+        keep_atomic_commits(&mut snapshot, &current);
         let has_rules = snapshot
             .keyspaces
             .iter()
@@ -136,6 +138,17 @@ impl Topology {
     }
 }
 
+/// Coordinators that have all restarted know nothing until the agents have reported. Commits stay atomic meanwhile.
+fn keep_atomic_commits(snapshot: &mut Arc<RoutingSnapshot>, before: &RoutingSnapshot) {
+    for index in 0..snapshot.replica_sets.len() {
+        let set = &snapshot.replica_sets[index];
+        if set.atomic_commits == AtomicCommits::Unknown && before.commits_atomically(&set.name) {
+            let set = &mut Arc::make_mut(snapshot).replica_sets[index];
+            Arc::make_mut(set).atomic_commits = AtomicCommits::Ready;
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -165,6 +178,7 @@ mod tests {
                 replicas: Vec::new(),
                 candidate: None,
                 knows_users: false,
+                atomic_commits: Default::default(),
                 lineage: 0,
             })],
             ..RoutingSnapshot::default()
@@ -177,6 +191,19 @@ mod tests {
         assert!(!topology.publish(snapshot(4, 1)));
         assert!(topology.publish(snapshot(5, 1)));
         assert_eq!(topology.load().version.revision, Revision(5));
+    }
+
+    #[test]
+    fn only_evidence_ends_atomic_commits() {
+        use AtomicCommits::{Ready, Unknown, Unsupported};
+        let topology = Topology::default();
+        let told = [Unknown, Ready, Unknown, Unsupported, Unknown].map(|atomic_commits| {
+            let mut next = snapshot(1, 1);
+            Arc::make_mut(&mut next.replica_sets[0]).atomic_commits = atomic_commits;
+            topology.publish(next);
+            topology.load().commits_atomically(&"rs0".parse().unwrap())
+        });
+        assert_eq!(told, [false, true, true, false, false]);
     }
 
     #[test]

@@ -5,13 +5,16 @@
 //! has a participant here, with its own connection and server transaction. These are private to this module, and
 //! [`Transaction::commit`] is the only way to commit them.
 
+mod branches;
 mod commit;
+mod gates;
 mod named_locks;
 pub mod parallel;
 mod participants;
 mod savepoints;
 mod single_writer;
 mod start;
+mod two_phases;
 
 use std::pin::pin;
 
@@ -21,12 +24,14 @@ use vt_planner::sharding::Leftovers;
 use vt_proto::ids::ReplicaSetName;
 use vt_wire::scanner::Summary;
 
+pub use self::branches::{chosen_mode, mode_in_force};
 pub use self::commit::Committer;
 pub use self::named_locks::concerns_lock;
 use self::participants::Participant;
 use self::start::Start;
 use super::backend::sink::Sink;
 use super::backend::{Failure, Request, Target, Worker, settle, single};
+use super::state::variables::Mode;
 use super::state::{Broken, Sight, State};
 
 #[derive(Default)]
@@ -44,6 +49,8 @@ pub struct Transaction {
     is_implicit: bool,
     /// Where it has written, with `transaction_mode = 'single'`.
     writer: Option<ReplicaSetName>,
+    /// Counts the XA branches of the session, so that each has its own name.
+    branches: u32,
     lookups: Lookups,
     /// Lookup rows that are to be deleted after the commit.
     leftovers: Option<Box<Leftovers>>,
@@ -62,7 +69,8 @@ impl Transaction {
     ) -> Result<Summary, Failure> {
         let is_at_lock_holder = self.place_lock(worker, own, request)?;
         // A lookup row without its owner changes no answer, so lookups do not count as a second writer.
-        let is_single = own.variables.is_single && self.lookups == Lookups::Outside;
+        let is_single = own.variables.transaction_mode == Some(Mode::Single)
+            && self.lookups == Lookups::Outside;
         if is_single {
             self.check_writer(own, request)?;
         }
@@ -184,6 +192,16 @@ impl Transaction {
     pub fn abort(&mut self, worker: &Worker, own: &mut State, reason: Broken) {
         self.release_all(worker, own);
         own.end_transaction(reason);
+    }
+
+    /// Rolls back everywhere, as MySQL does for the victim of a deadlock.
+    pub async fn roll_back_victim(&mut self, worker: &Worker, own: &mut State) {
+        worker.metrics.deadlocks.inc();
+        own.stop_interrupts();
+        self.release_others(worker);
+        if own.lease.is_some() {
+            self.roll_back_first(worker, own).await;
+        }
     }
 
     /// Releases all connections of a session that ends or is reset, and with them its locks.

@@ -15,7 +15,7 @@ use vt_proto::{
     task::TaskReports,
     topology::Endpoint,
     wire::{
-        AgentMessage, LostAnswer, LostRequest, WorkflowReports,
+        AgentMessage, AtomicCommits, LostAnswer, LostRequest, WorkflowReports,
         agent_uplink_client::AgentUplinkClient,
     },
 };
@@ -56,6 +56,8 @@ pub struct TaskLine {
     pub orders: watch::Sender<Option<Arrival>>,
     pub reports: watch::Sender<Option<Box<TaskReports>>>,
     pub workflows: watch::Sender<WorkflowReports>,
+    /// The server has the tables and privileges for atomic commits.
+    pub commits_atomically: watch::Sender<bool>,
     /// A report on a workflow must not wait for its turn.
     pub urgent: Arc<Notify>,
 }
@@ -217,6 +219,12 @@ impl Uplink {
         let report = Report {
             tasks: self.tasks.reports.borrow().clone(),
             workflows: Some(Box::new(self.tasks.workflows.borrow().clone())),
+            atomic_commits: match outgoing.report.atomic_commits {
+                AtomicCommits::Unknown if *self.tasks.commits_atomically.borrow() => {
+                    AtomicCommits::Ready
+                }
+                other => other,
+            },
             ..outgoing.report.clone()
         };
         let message = AgentMessage {

@@ -41,6 +41,7 @@ fn with_stock(mut snapshot: RoutingSnapshot, replica_set: &str) -> RoutingSnapsh
         vschema: None,
         routing_rules: None,
         online_ddl: false,
+        transaction_mode: None,
         workflows: Vec::new(),
     }));
     snapshot

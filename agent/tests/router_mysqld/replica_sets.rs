@@ -41,6 +41,7 @@ async fn tools_work_on_every_replica_set() {
         vschema: None,
         routing_rules: None,
         online_ddl: false,
+        transaction_mode: None,
         workflows: Vec::new(),
     }));
     assert!(router.topology.publish(snapshot));

@@ -333,6 +333,7 @@ pub fn snapshot(
             vschema: None,
             routing_rules: None,
             online_ddl: false,
+            transaction_mode: None,
             workflows: Vec::new(),
         })],
         replica_sets: vec![Arc::new(ReplicaSetRoute {
@@ -348,6 +349,7 @@ pub fn snapshot(
             replicas: replicas.collect(),
             candidate: None,
             knows_users: false,
+            atomic_commits: Default::default(),
             lineage: 0,
         })],
     }
@@ -486,6 +488,7 @@ impl TestRouter {
             vschema: Some(vschema.into()),
             routing_rules: None,
             online_ddl: false,
+            transaction_mode: None,
             workflows: Vec::new(),
         }));
         assert!(self.topology.publish(snapshot));

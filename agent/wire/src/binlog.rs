@@ -6,6 +6,7 @@
 pub mod request;
 pub mod rows;
 pub mod stream;
+pub mod xa;
 
 use thiserror::Error;
 
@@ -42,7 +43,8 @@ impl EventType {
     pub const GTID_TAGGED: Self = Self(42);
 
     /// A table's description, its changed rows in any version, or the statement that changed them.
-    fn is_of_rows(self) -> bool {
+    #[must_use]
+    pub fn is_of_rows(self) -> bool {
         matches!(self, Self::TABLE_MAP | Self::ROWS_QUERY)
             || matches!(self.0, 23..=25 | 30..=32 | 39)
     }

@@ -15,6 +15,7 @@ pub mod retention;
 mod scene;
 mod schedule;
 mod stock;
+pub mod whole_commits;
 mod workers;
 
 pub use alarms::{ALARMS, Stocktaking, alarms};

@@ -234,14 +234,15 @@ impl Health {
             report,
         };
         let old = before.map(|before| service(&before.report));
-        let changes_users =
-            before.is_some_and(|before| before.report.knows_users != tablet.report.knows_users);
+        let abilities = |it: &Report| (it.knows_users, it.atomic_commits);
+        let changes_abilities =
+            before.is_some_and(|it| abilities(&it.report) != abilities(&tablet.report));
         let new = service(&tablet.report);
         let spoke = !self.silent.remove(&alias);
         self.recent.push_back((now.monotonic_ms, alias.clone()));
         self.tablets.insert(alias, tablet);
         match old {
-            Some(old) if spoke && old.in_steps() == new.in_steps() && !changes_users => {
+            Some(old) if spoke && old.in_steps() == new.in_steps() && !changes_abilities => {
                 Heard::AsBefore
             }
             _ => Heard::Changed,

@@ -49,6 +49,7 @@ pub mod restores;
 mod rules;
 mod sharded;
 mod tablets;
+mod transaction_mode;
 mod users;
 mod vschema;
 pub mod workflows;
@@ -63,6 +64,7 @@ pub use records::write_records;
 pub use rules::apply_routing_rules;
 pub use sharded::create_sharded_keyspace;
 pub use tablets::delete_tablet;
+pub use transaction_mode::set_transaction_mode;
 pub use users::{Alteration, alter_user, create_user, drop_user};
 pub use vschema::{alter_vschema, apply_vschema, replace_vschema, vschema_change};
 

@@ -134,6 +134,7 @@ fn fresh_report(index: u32) -> Report {
         mysql_version: None,
         committing: None,
         knows_users: false,
+        atomic_commits: Default::default(),
         not_copied: Vec::new(),
         lacks_rows: false,
         starved: false,

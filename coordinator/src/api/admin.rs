@@ -149,6 +149,22 @@ impl wire::admin_server::Admin for Admin {
         answer(self.write(request.request_id, make).await?)
     }
 
+    async fn set_transaction_mode(
+        &self,
+        request: Request<wire::SetTransactionModeRequest>,
+    ) -> Result<Response<wire::WriteResponse>, Status> {
+        let request = caller::take(request);
+        let name = keyspace_name(&request.keyspace)?;
+        let mode = parse_unless_empty("transaction_mode", &request.transaction_mode);
+        let mode = mode.map_err(|error| Status::invalid_argument(error.to_string()))?;
+        let make = move |core: &Core, id: &str, now| {
+            intent::set_transaction_mode(core.state(), &name, mode, id, now)
+        };
+        let written = self.write(request.request_id, make).await?;
+        definitions::await_routers(&self.routers, written.revision).await;
+        answer(written)
+    }
+
     async fn delete_keyspace(
         &self,
         request: Request<wire::DeleteKeyspaceRequest>,

@@ -159,6 +159,7 @@ macro_rules! subjects {
 
 subjects! {
     CreateKeyspaceRequest: "keyspace" name request_id;
+    SetTransactionModeRequest: "keyspace" keyspace request_id;
     DeleteKeyspaceRequest: "keyspace" name request_id;
     ListReplicaSetsRequest: "replica-set" name;
     EndFollowingRequest: "replica-set" replica_set request_id;

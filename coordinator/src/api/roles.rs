@@ -43,6 +43,7 @@ pub const TABLE: &[(&str, Right)] = &[
     ("vitrail.v1.Admin/GetCluster", Right::Read),
     ("vitrail.v1.Admin/ListKeyspaces", Right::Read),
     ("vitrail.v1.Admin/CreateKeyspace", Right::Write),
+    ("vitrail.v1.Admin/SetTransactionMode", Right::Write),
     ("vitrail.v1.Admin/DeleteKeyspace", Right::Write),
     ("vitrail.v1.Admin/ListReplicaSets", Right::Read),
     ("vitrail.v1.Admin/FollowServer", Right::Write),

@@ -26,6 +26,7 @@ use vt_proto::wire::{
 };
 
 use super::{
+    deadlocks::Search,
     definitions::await_routers,
     error,
     leadership::Leadership,
@@ -57,6 +58,7 @@ pub struct Links {
     node: Handle,
     workflows: Workflows,
     routers: Arc<Routers>,
+    deadlocks: Search,
     leadership: Leadership,
     stop: CancellationToken,
 }
@@ -74,6 +76,7 @@ impl Links {
             node,
             workflows,
             routers,
+            deadlocks: Search::default(),
             leadership,
             stop,
         }
@@ -94,6 +97,7 @@ impl RouterLink for Links {
         let link = Link {
             node: self.node.clone(),
             routers: Arc::clone(&self.routers),
+            deadlocks: self.deadlocks.clone(),
             workflows: self.workflows.clone(),
             status,
             incoming: request.into_inner(),
@@ -120,6 +124,7 @@ struct Link {
     node: Handle,
     workflows: Workflows,
     routers: Arc<Routers>,
+    deadlocks: Search,
     status: watch::Receiver<NodeStatus>,
     incoming: Streaming<RouterMessage>,
     outgoing: Outgoing,
@@ -185,6 +190,16 @@ impl Link {
     /// Asks the others, beside the stream.
     fn spread(&self, own: u64, question: SessionQuestion) {
         let (id, outgoing) = (question.id, self.outgoing.clone());
+        if let Some(What::FindDeadlocks(_)) = question.what {
+            self.deadlocks.start(&self.routers);
+            let answers = SessionAnswers {
+                id,
+                ..SessionAnswers::default()
+            };
+            // The router's wait for it has a timeout.
+            drop(outgoing.try_send(order(router_order::What::Answers(answers))));
+            return;
+        }
         if let Some(what @ (What::AlterVschema(_) | What::ChangeKeyspace(_))) = question.what {
             let (node, routers, user) = (self.node.clone(), self.routers.clone(), question.user);
             tokio::spawn(async move {
@@ -213,9 +228,12 @@ impl Link {
             return;
         }
         // The leader alone may see logs and everybody's statements.
-        let what = question
-            .what
-            .filter(|it| !matches!(it, What::Inspect(_) | What::Check(_)));
+        let what = question.what.filter(|it| {
+            !matches!(
+                it,
+                What::Inspect(_) | What::Check(_) | What::DeadlockVictim(_)
+            )
+        });
         let question = SessionQuestion { what, ..question };
         let room = Arc::clone(&self.asked).try_acquire_owned();
         let asked = room.map(|room| (self.routers.ask_others(own, question), room));
@@ -387,6 +405,7 @@ impl Routers {
     fn send(&self, question: SessionQuestion, is_wanted: impl Fn(u64, &str) -> bool) -> Vec<Asked> {
         let only = match &question.what {
             Some(What::End(end)) => Some(end.link),
+            Some(What::DeadlockVictim(victim)) => Some(victim.link),
             _ => None,
         };
         let inner = self.lock();

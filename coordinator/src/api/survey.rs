@@ -20,7 +20,7 @@ use vt_proto::wire::{
     SessionAnswers, SessionFate, StatementKind, session_question::What,
 };
 
-use super::routers::Routers;
+use super::{lock_graph, routers::Routers};
 use crate::{
     board::{
         Board,
@@ -28,8 +28,6 @@ use crate::{
     },
     node::Handle,
 };
-
-mod locks;
 
 /// However many people look, the routers are asked no more often.
 const FRESH: Duration = Duration::from_secs(1);
@@ -215,7 +213,7 @@ fn merged(answers: SessionAnswers) -> ActivityView {
     view.statements = kinds.into_values().collect();
     view.statements.sort_by_key(|it| Reverse(it.total_us));
     view.statements.truncate(ROWS_MAX);
-    locks::explain(&mut view.sessions, &waits);
+    lock_graph::explain(&mut view.sessions, &waits);
     view.sessions.sort_by_key(|it| Reverse(it.weight()));
     view.sessions.truncate(ROWS_MAX);
     view

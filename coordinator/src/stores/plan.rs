@@ -1,6 +1,6 @@
 //! Resolves an operator's restore target to an exact position in one replica set's history.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
 use anyhow::Context as _;
 use vt_proto::{
@@ -12,7 +12,10 @@ use vt_proto::{
 };
 use vt_store::{Moment, Plan, Shelf, Store, StoreError, Transaction};
 
-use super::Ledger;
+use super::{
+    Ledger,
+    whole_commits::{Adjustment, Draft, adjustments},
+};
 
 /// Below the time limit of a whole plan, so that a search can still say how far it came.
 const SEARCH_LIMIT: Duration = Duration::from_secs(45 * 60);
@@ -25,6 +28,34 @@ pub enum Aim {
     At(Moment),
     /// Before the newest statement with this text.
     Find(String),
+}
+
+/// Plans the restore of these replica sets, each with the schemas that are restored. With `all`, the ledgers of the whole
+/// cluster, it restores each atomic commit everywhere or nowhere.
+pub async fn plan(
+    asked: Vec<(Ledger, Vec<String>)>,
+    (aim, backup): (Aim, Option<String>),
+    all: Option<Vec<Ledger>>,
+) -> anyhow::Result<Vec<wire::RestorePlan>> {
+    let (mut drafts, mut plans, backup) = (BTreeMap::new(), Vec::new(), backup.as_deref());
+    for (ledger, schemas) in &asked {
+        let draft = Box::pin(ledger.draft(&aim, backup, schemas)).await?;
+        drafts.insert(ledger.policy.set.clone(), draft);
+    }
+    let mut adjusted = BTreeMap::new();
+    if let Some(all) = all.filter(|_| drafts.values().all(|it| it.plan.exact)) {
+        let all = all.into_iter().map(|it| (it.policy.set.clone(), it));
+        adjusted = Box::pin(adjustments(drafts.clone(), all.collect(), &aim)).await;
+    }
+    for (ledger, schemas) in &asked {
+        let set = &ledger.policy.set;
+        let (draft, adjustment) = (
+            drafts[set].clone(),
+            adjusted.remove(set).unwrap_or_default(),
+        );
+        plans.push(Box::pin(ledger.finish(draft, adjustment, (&aim, backup), schemas)).await?);
+    }
+    Ok(plans)
 }
 
 impl Ledger {
@@ -48,32 +79,68 @@ impl Ledger {
         Ok((copy.gtid_low != copy.gtid_high).then_some((set, copy.gtid_high)))
     }
 
-    /// `schemas` are those that are restored; none for a whole server.
-    pub async fn plan(
-        self,
-        aim: Aim,
-        backup: Option<String>,
-        schemas: Vec<String>,
-    ) -> anyhow::Result<wire::RestorePlan> {
+    /// After the topology was restored, the store may know a newer lineage than the records.
+    pub(super) async fn newest_shelf(&self) -> Result<(Store, Shelf), StoreError> {
         let (store, mut shelves) = self.open().await?;
-        // After the topology was restored, the store may know a newer lineage than the records.
         let shelf = shelves
             .pop()
             .unwrap_or_else(|| self.shelf(self.policy.lineage));
+        Ok((store, shelf))
+    }
+
+    /// `schemas` are those that are restored; none for a whole server.
+    async fn draft(
+        &self,
+        aim: &Aim,
+        backup: Option<&str>,
+        schemas: &[String],
+    ) -> anyhow::Result<Draft> {
+        let (store, shelf) = self.newest_shelf().await?;
         let moment = match aim {
-            Aim::At(moment) => moment,
+            Aim::At(moment) => moment.clone(),
             Aim::Find(text) => {
-                let found = store.find_statement(&shelf, &text, &schemas, SEARCH_LIMIT);
+                let found = store.find_statement(&shelf, text, schemas, SEARCH_LIMIT);
                 let first = Box::pin(found).await?.with_context(|| {
                     format!("the archive of {} has no statement with '{text}': only DDL can be found, so use --to for changed rows", shelf.set)
                 })?;
                 Moment::Before(first.gtid)
             }
         };
-        let mut plan = match backup {
-            Some(id) => store.plan(&shelf, &moment, Some(&id)).await?,
-            None => self.plan_with_usable(&store, &shelf, &moment).await?,
-        };
+        let plan = self.plan_from(&store, &shelf, &moment, backup).await?;
+        Ok(Draft { store, plan })
+    }
+
+    async fn plan_from(
+        &self,
+        store: &Store,
+        shelf: &Shelf,
+        moment: &Moment,
+        backup: Option<&str>,
+    ) -> Result<Plan, StoreError> {
+        match backup {
+            Some(id) => store.plan(shelf, moment, Some(id)).await,
+            None => self.plan_with_usable(store, shelf, moment).await,
+        }
+    }
+
+    async fn finish(
+        &self,
+        Draft { store, mut plan }: Draft,
+        adjustment: Adjustment,
+        (aim, backup): (&Aim, Option<&str>),
+        schemas: &[String],
+    ) -> anyhow::Result<wire::RestorePlan> {
+        if let Some(target) = adjustment.target {
+            let adjusted = self
+                .plan_from(&store, &plan.shelf, &Moment::Set(target), backup)
+                .await?;
+            plan = Plan {
+                next: plan.next,
+                notes: plan.notes,
+                ..adjusted
+            };
+        }
+        plan.notes.extend(adjustment.notes);
         if !self
             .backups
             .iter()
@@ -84,9 +151,10 @@ impl Ledger {
                 plan.base.id
             ));
         }
-        let (last_write, next_write) = Box::pin(store.writes_around(&plan, &schemas)).await?;
+        let (last_write, next_write) = Box::pin(store.writes_around(&plan, schemas)).await?;
         // An operator who named the transaction to stop before must see that one.
-        let next_write = next_write.filter(|_| !matches!(moment, Moment::Before(_)));
+        let next_write =
+            next_write.filter(|_| !matches!(aim, Aim::At(Moment::Before(_)) | Aim::Find(_)));
         let point = RestorePoint {
             lineage: plan.shelf.lineage,
             backup: plan.base.id,
@@ -94,7 +162,7 @@ impl Ledger {
             with_log: plan.exact,
         };
         Ok(wire::RestorePlan {
-            replica_set: shelf.set,
+            replica_set: plan.shelf.set,
             point: Some(point.into()),
             backup_ms: plan.base.end_ms,
             bytes_data: plan.base.bytes_data,

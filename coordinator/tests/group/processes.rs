@@ -224,6 +224,7 @@ fn report() -> Report {
         mysql_version: None,
         committing: None,
         knows_users: false,
+        atomic_commits: Default::default(),
         not_copied: Vec::new(),
         lacks_rows: false,
         starved: false,

@@ -104,6 +104,8 @@ pub struct Keyspace {
     pub vschema: BTreeMap<String, VschemaTable>,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub online_ddl: bool,
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub transaction_mode: String,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -246,7 +248,12 @@ impl Topology {
         {
             FORMAT_WITH_BACKUPS.clone_into(&mut topology.format);
         }
-        if !topology.workflows.is_empty() || topology.keyspaces.values().any(|it| it.online_ddl) {
+        if !topology.workflows.is_empty()
+            || topology
+                .keyspaces
+                .values()
+                .any(|it| it.online_ddl || !it.transaction_mode.is_empty())
+        {
             FORMAT_WITH_WORKFLOWS.clone_into(&mut topology.format);
         }
         topology
@@ -258,6 +265,7 @@ impl Topology {
             Value::Keyspace(keyspace) => {
                 let entry = self.keyspaces.entry(keyspace.name).or_default();
                 (entry.revision, entry.online_ddl) = (Some(revision), keyspace.online_ddl);
+                entry.transaction_mode = keyspace.transaction_mode;
             }
             Value::Shard(shard) => {
                 let keyspace = self.keyspaces.entry(shard.keyspace).or_default();

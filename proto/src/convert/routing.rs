@@ -199,6 +199,9 @@ impl From<&KeyspaceRoute> for wire::KeyspaceRoute {
             routing_rules: keyspace.routing_rules.clone().unwrap_or_default(),
             workflows: keyspace.workflows.clone(),
             online_ddl: keyspace.online_ddl,
+            transaction_mode: crate::atomic_commit::TransactionMode::setting(
+                keyspace.transaction_mode,
+            ),
         }
     }
 }
@@ -214,6 +217,7 @@ impl TryFrom<wire::KeyspaceRoute> for KeyspaceRoute {
             routing_rules: Some(keyspace.routing_rules).filter(|it| !it.is_empty()),
             workflows: keyspace.workflows,
             online_ddl: keyspace.online_ddl,
+            transaction_mode: parse_unless_empty("transaction_mode", &keyspace.transaction_mode)?,
         })
     }
 }
@@ -262,6 +266,7 @@ impl From<&ReplicaSetRoute> for wire::ReplicaSetRoute {
                 .as_ref()
                 .map_or_else(String::new, ToString::to_string),
             knows_users: set.knows_users,
+            atomic_commits: set.atomic_commits.into(),
             lineage: set.lineage,
         }
     }
@@ -284,6 +289,7 @@ impl TryFrom<wire::ReplicaSetRoute> for ReplicaSetRoute {
             replicas: list("replicas", set.replicas)?,
             candidate: parse_unless_empty("candidate", &set.candidate)?,
             knows_users: set.knows_users,
+            atomic_commits: set.atomic_commits.try_into().unwrap_or_default(),
             lineage: set.lineage,
         })
     }
@@ -367,6 +373,7 @@ mod tests {
                 ],
                 candidate: (state == ServingState::Slowed).then(|| "zone1-2".parse().unwrap()),
                 knows_users: true,
+                atomic_commits: Default::default(),
                 lineage: 3,
             })
         };
@@ -388,6 +395,7 @@ mod tests {
                 routing_rules: Some(r#"{"routing_rules":{}}"#.to_owned()),
                 workflows: vec![wire::WorkflowRoute::default()],
                 online_ddl: true,
+                transaction_mode: None,
             })],
             users: vec![Arc::new(User {
                 name: "app".parse().unwrap(),

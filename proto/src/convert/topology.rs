@@ -59,6 +59,9 @@ impl From<Keyspace> for wire::Keyspace {
         Self {
             name: keyspace.name.to_string(),
             online_ddl: keyspace.online_ddl,
+            transaction_mode: crate::atomic_commit::TransactionMode::setting(
+                keyspace.transaction_mode,
+            ),
         }
     }
 }
@@ -71,6 +74,7 @@ impl TryFrom<wire::Keyspace> for Keyspace {
         Ok(Self {
             name,
             online_ddl: keyspace.online_ddl,
+            transaction_mode: parse_unless_empty("transaction_mode", &keyspace.transaction_mode)?,
         })
     }
 }

@@ -229,6 +229,7 @@ mod tests {
                 replicas: Vec::new(),
                 candidate: None,
                 knows_users: false,
+                atomic_commits: Default::default(),
                 lineage: 0,
             })
         };
@@ -239,6 +240,7 @@ mod tests {
                 vschema: None,
                 routing_rules: None,
                 online_ddl: false,
+                transaction_mode: None,
                 workflows: Vec::new(),
             })
         };

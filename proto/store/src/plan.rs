@@ -1,6 +1,7 @@
 //! Plans a restore: turns a point in time into an exact GTID set, and picks the backup and the archive segments that
 //! reach it. It writes nothing.
 
+mod around;
 mod pattern;
 mod search;
 mod writes;
@@ -105,6 +106,17 @@ impl Store {
         unreachable(
             refusal.unwrap_or("no lineage of the replica set covers that point in time".into()),
         )
+    }
+
+    /// The lineage, from `shelf` back, that a point in time lies in.
+    pub async fn shelf_at(&self, mut shelf: Shelf, moment: &Moment) -> Result<Shelf> {
+        while let Some(origin) = self.origin(&shelf).await?
+            && origin.parent < shelf
+            && matches!(moment, Moment::Time { unix_us } if unix_us / 1000 < origin.time_ms)
+        {
+            shelf = origin.parent;
+        }
+        Ok(shelf)
     }
 
     /// The segments that take a reader of a replica set's newest lineage from `have` through `wanted`.

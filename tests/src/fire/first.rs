@@ -107,6 +107,7 @@ pub(crate) fn report() -> Report {
         mysql_version: None,
         committing: None,
         knows_users: false,
+        atomic_commits: Default::default(),
         not_copied: Vec::new(),
         lacks_rows: false,
         starved: false,

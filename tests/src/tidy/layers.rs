@@ -78,7 +78,7 @@ pub const LAYERS: &[Layers] = &[
         groups: &[
             &["app"],
             &["http"],
-            &["task"],
+            &["task", "recovery"],
             &["supervisor", "router"],
             &["tasks"],
             &["replication"],

@@ -166,7 +166,11 @@ impl Parts<'_, '_> {
     }
 
     async fn send(&mut self, prelude: &[u8], wire: &[u8]) -> io::Result<()> {
-        (self.state.process).use_connection(&self.place.bucket.server, self.connection.number);
+        (self.state.process).use_connection(
+            self.state.slot(),
+            &self.place.bucket.server,
+            self.connection.number,
+        );
         let outstanding = std::mem::take(&mut self.connection.outstanding);
         let channel = &mut self.connection.channel;
         let write = async {

@@ -16,9 +16,8 @@ use crate::router::state::State;
 
 const COM_QUERY: u8 = 3;
 
-/// A COM_QUERY as the session's client would send it.
-pub fn request(sql: &[u8], state: &State) -> Result<Request, RouterError> {
-    let analysis = analyse(sql, &state.lex)?;
+/// A COM_QUERY of which nothing is known.
+pub fn plain_request(sql: &[u8], state: &State) -> Request {
     let mut payload = vec![COM_QUERY];
     if state.capabilities.contains(Capabilities::QUERY_ATTRIBUTES) {
         // No attributes, in one set.
@@ -27,8 +26,15 @@ pub fn request(sql: &[u8], state: &State) -> Result<Request, RouterError> {
     payload.extend_from_slice(sql);
     let mut wire = Vec::with_capacity(payload.len() + HEADER_LENGTH);
     put_packet(&mut wire, 0, &payload);
-    let mut request = Request::new(wire, Answer::Results);
+    Request::new(wire, Answer::Results)
+}
+
+/// A COM_QUERY as the session's client would send it.
+pub fn request(sql: &[u8], state: &State) -> Result<Request, RouterError> {
+    let analysis = analyse(sql, &state.lex)?;
+    let mut request = plain_request(sql, state);
     request.is_read_only = analysis.is_read_only;
+    request.may_write = analysis.may_write;
     request.traits = analysis.traits;
     request.untracked = analysis.untracked;
     request.sight = analysis.sight;
@@ -46,14 +52,18 @@ pub async fn run_here(
     sql: &[u8],
 ) -> Result<Vec<u8>, RouterError> {
     let here = state.lease_target();
-    let result = run_at(worker, state, sql, here).await;
-    result.map_err(|failure| match failure {
+    run_at(worker, state, sql, here).await.map_err(error_of)
+}
+
+/// Of a statement whose answer does not go to the client.
+pub fn error_of(failure: Failure) -> RouterError {
+    match failure {
         Failure::Answer(error) | Failure::AnswerAfterPart(error, _) => error,
         Failure::Client(error) => RouterError::BackendRefused {
             endpoint: "the server".to_owned(),
             reason: error.to_string(),
         },
-    })
+    }
 }
 
 pub async fn run_at(

@@ -26,6 +26,15 @@ pub struct OwnAccount<'a> {
 }
 
 impl OwnAccount<'_> {
+    /// A session without a user logs in with the router's account.
+    #[must_use]
+    pub fn session(self) -> State {
+        let mut state = State::beside(self.process.id.into(), self.process);
+        state.capabilities = Capabilities::PROTOCOL_41;
+        state.set_collation(collation::OF_SERVER);
+        state
+    }
+
     pub async fn rows(self, part: &Part) -> Result<Vec<Row>, Failure> {
         let (_, answer) = self.run(part).await?;
         let result = TextResult::parse(&answer, Capabilities::PROTOCOL_41);
@@ -39,10 +48,7 @@ impl OwnAccount<'_> {
             replica_set: replica_set.ok_or(RouterError::NoKeyspace)?,
             schema: part.schema.as_str().into(),
         };
-        // A session without a user logs in with the router's account.
-        let mut state = State::new(self.process.id.into(), Arc::clone(self.process));
-        state.capabilities = Capabilities::PROTOCOL_41;
-        state.set_collation(collation::OF_SERVER);
+        let mut state = self.session();
         // By default, a server shows AUTO_INCREMENT counters that are up to a day old.
         state.settings =
             Rc::new([(b"information_schema_stats_expiry".to_vec(), b"0".to_vec())].into());

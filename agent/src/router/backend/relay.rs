@@ -331,6 +331,12 @@ impl Relay<'_, '_> {
             {
                 Judgement::Stop(Stop::Switched(error))
             }
+            None if is_interrupted
+                && matches!(self.sink, Sink::Client(_))
+                && self.state.process.report_deadlock() =>
+            {
+                Judgement::Replace(RouterError::Deadlock.payload())
+            }
             None if is_all && self.is_late && is_interrupted => {
                 Judgement::Replace(self.worker.too_long().payload())
             }

@@ -4,7 +4,7 @@
 
 use std::rc::Rc;
 
-use vt_planner::Traits;
+use vt_planner::{Kind, Traits};
 use vt_wire::ServerStatus;
 use vt_wire::scanner::{Answer, Summary};
 
@@ -139,12 +139,24 @@ pub fn settle(
     {
         connection.insert_id = state.insert_id.change(summary.last_insert_id);
     }
+    note_writes(state, request, summary);
     pin(state, request, summary);
     if state.chooses_reports && state.note_autocommit() {
         connection.settings = Rc::clone(&state.settings);
     }
     // Whether the session lost more than a connection, its next statement finds out.
     keep_if_whole(worker, state, connection, place);
+}
+
+/// A statement that fails counts too: a procedure or a multi-statement query keeps what it has done before.
+fn note_writes(state: &mut State, request: &Request, summary: &Summary) {
+    let is_over = match summary.error {
+        None => {
+            !state.is_in_transaction() || request.only_ends && request.ends_transaction.is_some()
+        }
+        Some(_) => !state.is_in_transaction() && state.is_autocommit(),
+    };
+    state.has_written = !is_over && (state.has_written || request.writes());
 }
 
 fn pin(state: &mut State, request: &Request, summary: &Summary) {
@@ -193,6 +205,18 @@ fn pin(state: &mut State, request: &Request, summary: &Summary) {
 }
 
 fn pin_locks(state: &mut State, request: &Request, is_error: bool) {
+    if request
+        .traits
+        .contains(Traits::TABLE_LOCK | Traits::IMPLICIT_COMMIT)
+    {
+        state.pins.has_table_locks = !is_error;
+    } else if state.pins.has_table_locks && !is_error {
+        let unlocks = matches!(
+            request.committing_kind(state),
+            Some(Kind::UnlockTables | Kind::Begin(_))
+        );
+        state.pins.has_table_locks = !unlocks;
+    }
     let is_counted = request.lock.as_ref().is_some_and(|change| {
         // Under this limit a server calls no function, in DO either.
         let limit = state.settings.get(&b"sql_select_limit"[..]);

@@ -13,7 +13,7 @@ use crate::router::pool::connection::CONNECT_TIME_MAX;
 use crate::router::state::Xa;
 
 /// With a limit of its own, because the session's `sql_select_limit` may be 0.
-pub const IS_CLOSED: &[u8] = b"SELECT 1 FROM DUAL WHERE @@global.read_only LIMIT 1";
+pub const IS_CLOSED: &str = "SELECT 1 FROM DUAL WHERE @@global.read_only LIMIT 1";
 
 impl Parts<'_, '_> {
     /// Within its XA transaction a session has asked before.
@@ -25,7 +25,7 @@ impl Parts<'_, '_> {
     /// The answer holds while the connection lives: a primary that has a prepared transaction ends all sessions before it closes.
     pub(super) async fn check_open(&mut self) -> Result<(), Attempt> {
         let mut commands = std::mem::take(&mut self.connection.outstanding);
-        let query = encode_query(IS_CLOSED, self.connection.capabilities);
+        let query = encode_query(IS_CLOSED.as_bytes(), self.connection.capabilities);
         put_packet(&mut commands, 0, &query);
         let answers = tokio::select! {
             biased;

@@ -1,12 +1,17 @@
 //! Consistent snapshots across the replica sets of a keyspace, and the forms of LOCK TABLES that dumps need.
 
+use std::collections::BTreeSet;
+
 use vt_interpreter::Changes;
 use vt_planner::sharding::Refusal;
-use vt_planner::{Kind, Lexer, TokenKind};
+use vt_planner::{Kind, LexOptions, Lexer, TokenKind};
+use vt_proto::atomic_commit::TransactionMode;
 
 use super::{Executor, ServerStatement};
-use crate::router::backend::Failure;
+use crate::router::backend::{Failure, Target};
 use crate::router::catalog::{StatementCatalog, is_open};
+use crate::router::state::{Broken, Role};
+use crate::router::transaction::chosen_mode;
 
 pub(super) fn is_lock_or_snapshot(kind: &Kind) -> bool {
     match kind {
@@ -64,28 +69,95 @@ impl Executor<'_> {
         Ok(Changes::default())
     }
 
-    /// A replica set without a primary joins when it is first used, as in any transaction.
+    /// Whether atomic commits may span these replica sets, so that their snapshots must be opened together.
+    fn needs_gates(&self, targets: &[(usize, Target)]) -> bool {
+        let snapshot = self.worker.topology.load();
+        let schemas = targets.iter().map(|it| &*it.1.schema);
+        targets.len() > 1
+            && chosen_mode(&snapshot, self.state, schemas) != Some(TransactionMode::Multi)
+            && targets.iter().all(|it| snapshot.commits_atomically(&it.1.replica_set))
+            && matches!(self.state.role(), Role::Primary | Role::Split)
+            // MySQL ignores WITH CONSISTENT SNAPSHOT then.
+            && !self.transaction.is_below_repeatable_read(self.state)
+    }
+
+    /// Without gates, a replica set that has no primary joins when it is first used, as in any transaction.
     async fn begin_everywhere(
         &mut self,
         catalog: &StatementCatalog,
         begin: &[u8],
     ) -> Result<(), Failure> {
-        let mut targets = catalog.targets();
-        targets.retain(|it| is_open(&self.worker.topology.load(), &it.1));
-        targets.dedup_by_key(|it| it.0);
-        let mut first = self.here(begin);
+        let mut targets = replica_sets(catalog);
+        let needs_gates = self.needs_gates(&targets);
+        targets.retain(|it| needs_gates || is_open(&self.worker.topology.load(), &it.1));
+        let mut first = match needs_gates {
+            true => self.here(without_snapshot(begin, &self.state.lex)),
+            false => self.here(begin),
+        };
         if !self.state.is_bound() {
             first.target = targets.first().map(|it| it.1.clone());
         }
         self.require(&first).await?;
-        for (_, target) in targets {
-            let (target, sql) = (Some(target), b"DO 0".to_vec());
-            if let Err(failure) = self.require(&ServerStatement { target, sql }).await {
-                // The client hears that it has no transaction, so what has begun ends with this statement.
-                self.transaction.set_implicit(true);
-                return Err(failure);
-            }
+        let targets = Vec::from_iter(targets.into_iter().map(|it| it.1));
+        let done = self.join_all(targets, needs_gates).await;
+        // The client hears that it has no transaction, so what has begun ends with this statement.
+        done.inspect_err(|_| {
+            self.transaction.set_implicit(true);
+        })
+    }
+
+    /// Before the first statement in a sharded keyspace: mysqldump begins its transaction before it selects one.
+    pub async fn reopen_snapshot(&mut self, catalog: &StatementCatalog) -> Result<(), Failure> {
+        let targets = replica_sets(catalog);
+        if !self.needs_gates(&targets) {
+            return Ok(());
+        }
+        let targets = Vec::from_iter(targets.into_iter().map(|it| it.1));
+        let replica_set = targets[0].replica_set.to_string();
+        let first = targets.first().cloned();
+        let mut done = self
+            .transaction
+            .restart_unused(self.worker, self.state, first)
+            .await;
+        if done.is_ok() {
+            done = self.join_all(targets, true).await;
+        }
+        if done.is_err() {
+            self.transaction
+                .abort(self.worker, self.state, Broken::Replaced { replica_set });
+        }
+        done
+    }
+
+    async fn join_all(&mut self, targets: Vec<Target>, needs_gates: bool) -> Result<(), Failure> {
+        for target in &targets {
+            let (target, sql) = (Some(target.clone()), b"DO 0".to_vec());
+            self.require(&ServerStatement { target, sql }).await?;
+        }
+        if needs_gates {
+            self.transaction
+                .open_snapshots(self.worker, self.state, targets)
+                .await?;
         }
         Ok(())
+    }
+}
+
+/// One shard of each.
+fn replica_sets(catalog: &StatementCatalog) -> Vec<(usize, Target)> {
+    let (mut targets, mut seen) = (catalog.targets(), BTreeSet::new());
+    targets.retain(|it| seen.insert(it.0));
+    targets
+}
+
+/// The same START TRANSACTION, whose snapshot opens with its first read.
+fn without_snapshot(begin: &[u8], options: &LexOptions) -> &'static str {
+    let has = |word: &[u8]| {
+        Lexer::new(begin, options).any(|it| it.span.of(begin).eq_ignore_ascii_case(word))
+    };
+    match () {
+        () if has(b"ONLY") => "START TRANSACTION READ ONLY",
+        () if has(b"WRITE") => "START TRANSACTION READ WRITE",
+        () => "START TRANSACTION",
     }
 }

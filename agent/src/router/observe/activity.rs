@@ -11,20 +11,20 @@ use std::{
     time::{Duration, Instant},
 };
 
-use vt_proto::topology::Endpoint;
 use vt_proto::wire::{
     BusySession, Inspect, Inspection, RouterLoad, ServerConnection, StatementKind,
 };
 
 use super::{
     digests::{Figures, Name},
-    processlist::Process,
+    processlist::{Activity, Process, UsedConnection},
 };
 use crate::router::Shared;
 
 const LOAD_PERIOD: Duration = Duration::from_secs(10);
 const STATEMENTS_PERIOD: Duration = Duration::from_secs(60);
 const ROWS_MAX: usize = 200;
+const WAITING_MAX: usize = 2_000;
 
 /// Two earlier looks at counters. What came after the older one is recent, however often somebody asks.
 struct Window<T> {
@@ -81,7 +81,27 @@ impl Watcher {
         }
     }
 
+    /// The sessions that may be part of a deadlock, the longest waiting first.
+    fn waiting(&self, time: Duration) -> Vec<BusySession> {
+        let processes = self.shared.processlist.all();
+        let all = processes.iter().map(|it| (it, it.activity()));
+        let waiting = all.filter(|(_, it)| it.has_run_for(time) && !it.connections.is_empty());
+        let mut sessions = Vec::from_iter(waiting.map(|(process, mut activity)| {
+            activity.text.clear();
+            session(process, activity)
+        }));
+        sessions.sort_by_key(|it| Reverse(it.time_ms));
+        sessions.truncate(WAITING_MAX);
+        sessions
+    }
+
     pub fn inspect(&self, wanted: &Inspect) -> Inspection {
+        if wanted.waiting_ms > 0 {
+            return Inspection {
+                sessions: self.waiting(Duration::from_millis(wanted.waiting_ms)),
+                ..Inspection::default()
+            };
+        }
         let (digests, metrics) = (&self.shared.digests, &self.shared.metrics);
         let mut windows = self.windows.lock().unwrap_or_else(PoisonError::into_inner);
         let (now, total) = (Instant::now(), digests.total());
@@ -110,7 +130,8 @@ impl Watcher {
             inspection.statements = statements(all(), before, *since);
             inspection.statements.truncate(rows_max);
             let processes = self.shared.processlist.all();
-            let mut sessions = Vec::from_iter(processes.iter().map(|it| session(it)));
+            let mut sessions =
+                Vec::from_iter(processes.iter().map(|it| session(it, it.activity())));
             sessions.sort_by_key(|it| Reverse(it.weight()));
             sessions.truncate(rows_max);
             inspection.sessions = sessions;
@@ -148,12 +169,11 @@ fn statements(
     kinds
 }
 
-fn session(process: &Process) -> BusySession {
-    let activity = process.activity();
+fn session(process: &Process, activity: Activity) -> BusySession {
     let ms = |since: Instant| number(since.elapsed().as_millis());
-    let connection = |(server, number): &(Arc<Endpoint>, u32)| ServerConnection {
-        server: format!("{}:{}", server.host, server.port),
-        number: u64::from(*number),
+    let connection = |it: &UsedConnection| ServerConnection {
+        server: format!("{}:{}", it.server.host, it.server.port),
+        number: u64::from(it.number),
     };
     BusySession {
         connections: activity.connections.iter().map(connection).collect(),

@@ -68,6 +68,20 @@ pub struct ReadLabels {
     pub outcome: ReadOutcome,
 }
 
+/// How a commit in two phases ended for its router.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, EncodeLabelValue)]
+#[expect(non_camel_case_types, reason = "the names are label values")]
+pub enum CommitOutcome {
+    committed,
+    rolled_back,
+    unknown,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
+pub struct CommitLabels {
+    pub outcome: CommitOutcome,
+}
+
 /// State of pooled connections.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, EncodeLabelValue)]
 #[expect(non_camel_case_types, reason = "the names are label values")]
@@ -95,6 +109,8 @@ pub struct Metrics {
     pub latency: Histogram,
     pub plans_made: Counter,
     pub plans_reused: Counter,
+    atomic_commits: Family<CommitLabels, Counter>,
+    pub deadlocks: Counter,
     started: Instant,
     /// One counter for each kind, looked up once: the hot path takes no lock.
     by_kind: [Counter; 6],
@@ -122,6 +138,14 @@ impl Default for Metrics {
         ] {
             drop(errors.get_or_create(&ErrorLabels { class }));
         }
+        let atomic_commits = Family::<CommitLabels, Counter>::default();
+        for outcome in [
+            CommitOutcome::committed,
+            CommitOutcome::rolled_back,
+            CommitOutcome::unknown,
+        ] {
+            drop(atomic_commits.get_or_create(&CommitLabels { outcome }));
+        }
         Self {
             client_connections: Gauge::default(),
             client_connections_accepted: Counter::default(),
@@ -134,6 +158,8 @@ impl Default for Metrics {
             latency: Histogram::new(LATENCY_BUCKETS),
             plans_made: Counter::default(),
             plans_reused: Counter::default(),
+            atomic_commits,
+            deadlocks: Counter::default(),
             started: Instant::now(),
             by_kind,
         }
@@ -160,6 +186,7 @@ impl Metrics {
             "Statements in sharded keyspaces that used a cached plan",
             self.plans_reused.clone(),
         );
+        self.register_transactions(registry);
         registry.register("queries", "Statements by kind", self.queries.clone());
         registry.register(
             "errors",
@@ -193,6 +220,25 @@ impl Metrics {
             Unit::Seconds,
             self.latency.clone(),
         );
+    }
+
+    fn register_transactions(&self, registry: &mut Registry) {
+        registry.register(
+            "atomic_commits",
+            "Two-phase commits across replica sets, by outcome",
+            self.atomic_commits.clone(),
+        );
+        registry.register(
+            "deadlocks",
+            "Transactions that were rolled back to end a deadlock that no single server sees",
+            self.deadlocks.clone(),
+        );
+    }
+
+    pub fn count_commit(&self, outcome: CommitOutcome) {
+        self.atomic_commits
+            .get_or_create(&CommitLabels { outcome })
+            .inc();
     }
 
     /// In the words of a server's COM_STATISTICS, as far as they fit a router.

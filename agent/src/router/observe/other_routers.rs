@@ -3,6 +3,7 @@
 //! It does not close sessions: it signals a session, which then closes itself.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use vt_proto::wire::session_question::What;
 use vt_proto::wire::{SessionAnswer, SessionAnswers, SessionFate, SessionQuestion, SessionRow};
@@ -63,6 +64,9 @@ pub fn answer(list: &Processlist, question: &SessionQuestion) -> SessionAnswer {
                 process.kill(what);
             })
         }
+        Some(What::DeadlockVictim(victim)) => told(list.find(victim.session), may_see, |process| {
+            process.choose_as_victim(Duration::from_millis(victim.time_ms));
+        }),
         // These are not about sessions.
         None
         | Some(
@@ -71,6 +75,7 @@ pub fn answer(list: &Processlist, question: &SessionQuestion) -> SessionAnswer {
             | What::Inspect(_)
             | What::Check(_)
             | What::Workflow(_)
+            | What::FindDeadlocks(_)
             | What::TablesChanged(_),
         ) => SessionAnswer::default(),
     }

@@ -4,10 +4,10 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicU8, Ordering};
+use std::sync::atomic::{AtomicU8, AtomicU32, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::Poll;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use atomic_waker::AtomicWaker;
 use vt_proto::topology::Endpoint;
@@ -17,6 +17,11 @@ const TEXT_LENGTH_MAX: usize = 1024;
 
 /// The command of a session that runs none.
 const IDLE: &str = "Sleep";
+
+/// The values of [`Process::deadlock`].
+const NO_VICTIM: u8 = 0;
+const CHOSEN: u8 = 1;
+const REPORTED: u8 = 2;
 
 /// What a session is told to end.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -47,7 +52,45 @@ pub struct Process {
     waker: AtomicWaker,
     /// The time limit that ended the statement: milliseconds, and the name of its setting.
     expired: Mutex<Option<(u64, &'static str)>>,
+    /// Whether its statement is interrupted to end a deadlock, and whether its client has heard so.
+    deadlock: AtomicU8,
+    /// The number of its newest [`Slot`].
+    slots: AtomicU32,
     activity: Mutex<Activity>,
+}
+
+/// The entry for one of a session's further connections. It is removed with this.
+#[derive(Debug)]
+pub struct Slot {
+    process: Arc<Process>,
+    number: u32,
+}
+
+impl Slot {
+    #[must_use]
+    pub fn new(process: &Arc<Process>) -> Self {
+        Self {
+            number: process.slots.fetch_add(1, Ordering::Relaxed),
+            process: Arc::clone(process),
+        }
+    }
+}
+
+impl Drop for Slot {
+    fn drop(&mut self) {
+        let connections = &mut self.process.lock().connections;
+        connections.retain(|it| it.slot != Some(self.number));
+    }
+}
+
+/// A connection to a server that a session holds or uses.
+#[derive(Debug, Clone)]
+pub struct UsedConnection {
+    /// `None`: the session's own.
+    slot: Option<u32>,
+    pub server: Arc<Endpoint>,
+    /// The server's id for it.
+    pub number: u32,
 }
 
 /// Why the next statement of a session needs the connection of its last one.
@@ -100,11 +143,15 @@ pub struct Activity {
     pub kept_for: KeptFor,
     /// Since when the transaction is open that its last command left open.
     pub transaction_since: Option<Instant>,
-    /// The servers' connections that it holds or uses now, each with the server's number for it.
-    pub connections: Vec<(Arc<Endpoint>, u32)>,
+    pub connections: Vec<UsedConnection>,
 }
 
 impl Activity {
+    #[must_use]
+    pub fn has_run_for(&self, time: Duration) -> bool {
+        self.command != IDLE && self.since.elapsed() >= time
+    }
+
     fn hold(&mut self, kept_for: KeptFor, transaction_since: Option<Instant>) {
         self.kept_for = kept_for;
         self.transaction_since = transaction_since;
@@ -132,6 +179,8 @@ impl Processlist {
             order: AtomicU8::new(0),
             waker: AtomicWaker::new(),
             expired: Mutex::default(),
+            deadlock: AtomicU8::new(NO_VICTIM),
+            slots: AtomicU32::new(0),
             activity: Mutex::new(Activity {
                 user: String::new(),
                 database: None,
@@ -160,6 +209,15 @@ impl Processlist {
     #[must_use]
     pub fn all(&self) -> Vec<Arc<Process>> {
         self.lock().values().cloned().collect()
+    }
+
+    /// Whether a session with several connections has run its statement for so long.
+    #[must_use]
+    pub fn has_long_statement_on_several(&self, time: Duration) -> bool {
+        self.lock().values().any(|process| {
+            let activity = process.lock();
+            activity.connections.len() > 1 && activity.has_run_for(time)
+        })
     }
 
     /// Has every session check what it waits for; see [`Process::until`].
@@ -206,6 +264,30 @@ impl Process {
     pub fn kill(&self, kill: Kill) {
         self.order.fetch_max(kill as u8 + 1, Ordering::Release);
         self.waker.wake();
+    }
+
+    /// Interrupts the statement to end a deadlock, unless it began less than `time` ago and so is another.
+    pub fn choose_as_victim(&self, time: Duration) {
+        // Under the lock, so that no other statement begins in between.
+        let activity = self.lock();
+        if activity.has_run_for(time) {
+            self.deadlock.store(CHOSEN, Ordering::Release);
+            self.kill(Kill::Query);
+        }
+    }
+
+    /// Whether the interrupted statement was a deadlock's victim. If so, the caller must tell the client.
+    pub fn report_deadlock(&self) -> bool {
+        let (write, read) = (Ordering::AcqRel, Ordering::Acquire);
+        self.deadlock
+            .compare_exchange(CHOSEN, REPORTED, write, read)
+            .is_ok()
+    }
+
+    /// After a command: whether its client has heard that the transaction is rolled back.
+    pub fn take_reported_deadlock(&self) -> bool {
+        self.deadlock.load(Ordering::Acquire) != NO_VICTIM
+            && self.deadlock.swap(NO_VICTIM, Ordering::AcqRel) == REPORTED
     }
 
     pub fn set_expired(&self, limit: Option<(u64, &'static str)>) {
@@ -261,8 +343,9 @@ impl Process {
 
     /// A command begins. That one before it was to end counts no more.
     pub fn begin(&self, command: &'static str, text: &[u8]) {
-        self.go_on();
         let mut activity = self.lock();
+        self.go_on();
+        self.deadlock.store(NO_VICTIM, Ordering::Release);
         activity.command = command;
         activity.since = Instant::now();
         activity.text.clear();
@@ -286,11 +369,17 @@ impl Process {
     }
 
     /// The command goes to this server, over the connection that has this number there.
-    pub fn use_connection(&self, server: &Arc<Endpoint>, number: u32) {
-        let connections = &mut self.lock().connections;
-        match connections.iter_mut().find(|(known, _)| known == server) {
-            Some((_, known)) => *known = number,
-            None => connections.push((Arc::clone(server), number)),
+    pub fn use_connection(&self, slot: Option<&Slot>, server: &Arc<Endpoint>, number: u32) {
+        let (slot, connections) = (slot.map(|it| it.number), &mut self.lock().connections);
+        let used = || UsedConnection {
+            slot,
+            server: Arc::clone(server),
+            number,
+        };
+        match connections.iter_mut().find(|it| it.slot == slot) {
+            Some(known) if Arc::ptr_eq(&known.server, server) => known.number = number,
+            Some(known) => *known = used(),
+            None => connections.push(used()),
         }
     }
 

@@ -17,7 +17,9 @@ use vt_wire::{Capabilities, ServerStatus};
 use super::{End, Session};
 use crate::router::error::RouterError;
 use crate::router::rights;
+use crate::router::state::variables::Mode;
 use crate::router::state::variables::{Variable, Variables};
+use crate::router::transaction::mode_in_force;
 
 /// Session tracker: the schema changed.
 const TRACK_SCHEMA: u8 = 1;
@@ -156,7 +158,10 @@ impl Session {
         title: &[u8],
         sequence: u8,
     ) -> Result<(), End> {
-        let value = self.state.variables.show(variable, &self.worker.reads);
+        let mut variables = self.state.variables;
+        let in_force = || Mode::Several(mode_in_force(&self.worker.topology.load(), &self.state));
+        variables.transaction_mode.get_or_insert_with(in_force);
+        let value = variables.show(variable, &self.worker.reads);
         let result = TextResult {
             columns: vec![match variable {
                 Variable::TransactionMode => Column::text(title),

@@ -365,6 +365,7 @@ fn execution_of(statement: &Prepared, id: u32, flags: u8) -> Request {
     request.traits = statement.traits;
     request.untracked = statement.untracked;
     request.sight = statement.sight;
+    request.may_write = statement.may_write;
     request.schemas.clone_from(&statement.schemas);
     request.ends_transaction = statement.ends_transaction;
     request.only_ends = statement.ends_transaction.is_some();
@@ -382,6 +383,7 @@ fn analysed(prepare_wire: &[u8], lex: LexOptions, analysis: Analysis) -> Prepare
         traits: analysis.traits,
         untracked: analysis.untracked,
         sight: analysis.sight,
+        may_write: analysis.may_write,
         schemas: analysis.schemas,
         ends_transaction: analysis.ends_transaction,
         ..Prepared::new(prepare_wire, lex)

@@ -2,10 +2,12 @@
 
 mod engine;
 mod several;
+mod xa;
 
 use std::pin::pin;
 
 use vt_planner::{Kind, Plan, Statement, Traits, Unsupported, WAS_MYISAM, classify, with_innodb};
+use vt_proto::atomic_commit::TransactionMode;
 use vt_wire::scanner::Answer;
 
 use super::local::keyspaces;
@@ -14,13 +16,13 @@ use super::sharded;
 use super::{End, Incoming, Session};
 use crate::router::analysis::reports::keep_reports;
 use crate::router::analysis::{Analysis, end_of, is_query};
-use crate::router::backend::{Request, Savepoint};
-use crate::router::error::RouterError;
+use crate::router::backend::{Failure, Request, Savepoint};
+use crate::router::error::{CommitError, RouterError};
 use crate::router::net::socket::give_back;
 use crate::router::observe::digests::DigestId;
 use crate::router::observe::metrics::QueryKind;
 use crate::router::state::variables;
-use crate::router::state::variables::{Variable, Variables};
+use crate::router::state::variables::{Mode, Variable, Variables};
 use crate::router::state::{Database, Role, State};
 
 impl Session {
@@ -61,9 +63,6 @@ impl Session {
         if let Err(error) = self.check_variable(&analysis, sql).await {
             return self.reply_error(&error, sequence).await;
         }
-        if analysis.traits.intersects(Traits::OF_XA) && is_at_replicas(&self.state) {
-            return self.reply_error(&RouterError::XaOnReplica, sequence).await;
-        }
         if analysis.first.traits.contains(Traits::XA_OVER) {
             // Its transaction has a name, and the server tells whether there is one of that name still.
             self.state.broken = None;
@@ -86,6 +85,11 @@ impl Session {
             return Box::pin(self.answer_here(here, analysis.first.span.of(sql), sequence)).await;
         }
         let digest = self.digest(sql);
+        if self.transaction.has_unused_snapshot(&self.state)
+            && let Err(failure) = Box::pin(self.reopen_snapshot(&analysis)).await
+        {
+            return self.answer_failure(failure, sequence).await;
+        }
         let mut length = length;
         if self.has_limits(analysis.traits) || self.may_restate(analysis.traits) {
             match self.adjust(incoming, length, &mut analysis) {
@@ -98,12 +102,31 @@ impl Session {
         pin!(self.send_query(incoming, length, analysis, digest)).await
     }
 
+    async fn reopen_snapshot(&mut self, analysis: &Analysis) -> Result<(), Failure> {
+        match self
+            .catalog_for(analysis)
+            .filter(|_| analysis.ends_transaction.is_none())
+        {
+            Some(catalog) => self.executor().reopen_snapshot(&catalog).await,
+            None => Ok(()),
+        }
+    }
+
     fn admit_query(&mut self, analysis: &Analysis, sql: &[u8]) -> Result<(), RouterError> {
         self.check_rights(analysis.needs, &analysis.schemas, sql)?;
         if analysis.traits.contains(Traits::IMPLICIT_COMMIT) {
             self.check_workflows(&analysis.schemas, sql)?;
         }
-        self.check_shard(&analysis.first.kind)
+        if analysis.traits.intersects(Traits::OF_XA)
+            && xa::has_reserved_format(sql, &self.state.lex)
+        {
+            return Err(CommitError::ReservedFormat.into());
+        }
+        self.check_shard(&analysis.first.kind)?;
+        match analysis.traits.intersects(Traits::OF_XA) && is_at_replicas(&self.state) {
+            true => Err(RouterError::XaOnReplica),
+            false => Ok(()),
+        }
     }
 
     async fn reply_refusal(
@@ -244,15 +267,18 @@ impl Session {
             };
         }
         let target = self.target_before_switch(&analysis).or(target);
+        let lists_xa =
+            analysis.first.kind == Kind::Xa && !analysis.traits.intersects(Traits::OF_XA);
         let wire = std::mem::take(&mut incoming.wire);
         let mut request = self.request_of(wire, analysis, is_alone);
         (request.digest, request.target, request.names) = (Some(digest), target, names);
         request.origins = self.context.origins.take();
         self.trace_query(&mut request, length);
-        if was_myisam && is_alone {
-            return Box::pin(self.run_as_innodb(request, sequence, kind)).await;
+        match is_alone {
+            true if was_myisam => Box::pin(self.run_as_innodb(request, sequence, kind)).await,
+            true if lists_xa => Box::pin(self.recover_xa(request, sequence, kind)).await,
+            _ => pin!(self.carry_out(request, sequence, kind)).await,
         }
-        pin!(self.carry_out(request, sequence, kind)).await
     }
 
     /// Once the planner has written their values into the text, the statement need not run where the user variables are.
@@ -278,6 +304,7 @@ impl Session {
     fn request_of(&self, wire: Vec<u8>, analysis: Analysis, is_alone: bool) -> Request {
         let mut request = Request::new(wire, Answer::Results);
         request.is_read_only = analysis.is_read_only;
+        request.may_write = analysis.may_write;
         request.traits = analysis.traits;
         request.untracked = analysis.untracked;
         request.sight = analysis.sight;
@@ -381,7 +408,12 @@ fn set_variables(analysis: &Analysis, sql: &[u8], state: &State) -> Result<Varia
     if let vt_planner::Kind::Set(assignments) = &analysis.first.kind {
         variables.set(assignments, sql)?;
     }
-    if variables.is_single != state.variables.is_single && state.is_in_transaction() {
+    // These two promise something of the whole transaction.
+    let promise = |it: &Variables| {
+        it.transaction_mode
+            .filter(|it| *it != Mode::Several(TransactionMode::Multi))
+    };
+    if promise(&variables) != promise(&state.variables) && state.is_in_transaction() {
         return Err(RouterError::ModeInTransaction);
     }
     Ok(variables)

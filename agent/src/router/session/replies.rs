@@ -45,8 +45,12 @@ impl Session {
         }
         self.count_error(error);
         let mut wire = Vec::new();
+        let is_interrupted = error.code() == error_code::QUERY_INTERRUPTED;
         let restated = match self.state.process.expired() {
-            Some((limit_ms, setting)) if error.code() == error_code::QUERY_INTERRUPTED => {
+            _ if is_interrupted && self.state.process.report_deadlock() => {
+                Some(RouterError::Deadlock)
+            }
+            Some((limit_ms, setting)) if is_interrupted => {
                 Some(RouterError::StatementTooLong { limit_ms, setting })
             }
             _ => self.renamed(error),

@@ -5,12 +5,13 @@ use std::time::Instant;
 
 use vt_planner::sharding::Refusal;
 use vt_planner::{Kind, classify};
+use vt_proto::atomic_commit::SCHEMA;
 use vt_wire::result_set::{Column, TextResult};
 
 use super::{End, Session};
 use crate::router::analysis::is_query;
 use crate::router::backend::route::find_replica_set;
-use crate::router::error::RouterError;
+use crate::router::error::{CommitError, RouterError};
 use crate::router::rights;
 use crate::router::state::Database;
 use crate::router::users::{Known, Needs};
@@ -36,6 +37,13 @@ impl Session {
         let Some(user) = self.known_user() else {
             return Err(RouterError::UserDropped(self.state.user.clone()));
         };
+        // Accounts have privileges there for atomic commits, which are for the router's statements alone.
+        let is_internal = |it: &String| {
+            it.eq_ignore_ascii_case(SCHEMA) && self.worker.topology.load().keyspace(it).is_none()
+        };
+        if named.iter().any(is_internal) {
+            return Err(CommitError::InternalSchema.into());
+        }
         rights::check(user, needs, self.state.database.as_ref(), named, text).map_err(|error| {
             match error {
                 // A server refuses a query by its table (1142), also where the account has no right at all.

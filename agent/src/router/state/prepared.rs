@@ -32,6 +32,7 @@ pub struct Prepared {
     /// SELECT, INSERT, REPLACE, UPDATE or DELETE.
     pub is_query: bool,
     pub is_read_only: bool,
+    pub may_write: bool,
     pub needs: Needs,
     pub traits: Traits,
     pub untracked: Untracked,
@@ -64,6 +65,7 @@ impl Prepared {
             traits: Traits::NONE,
             untracked: Untracked::Nothing,
             sight: Sight::All,
+            may_write: true,
             schemas: Vec::new(),
             ends_transaction: None,
             digest: None,

@@ -6,6 +6,7 @@
 use std::time::Duration;
 
 use vt_planner::{Assignment, Scope, unquote};
+use vt_proto::atomic_commit::TransactionMode;
 
 use crate::router::error::RouterError;
 
@@ -20,14 +21,22 @@ pub struct Variables {
     pub query_timeout_ms: Option<u64>,
     /// 1: statements that need all shards of a table are refused.
     pub no_scatter: Option<u64>,
-    /// `transaction_mode = 'single'`: a transaction writes to one replica set.
-    pub is_single: bool,
+    /// `None`: as the keyspaces are set.
+    pub transaction_mode: Option<Mode>,
     /// 1: a session that has chosen a shard may insert there.
     pub targeted_writes: Option<u64>,
     /// One of [`WORKLOADS`]. Vitess streams by it; here answers always stream.
     pub workload: Option<&'static str>,
     /// `None`: as the keyspace is set.
     pub ddl_strategy: Option<DdlStrategy>,
+}
+
+/// The values of `transaction_mode`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Mode {
+    /// A transaction writes to one replica set.
+    Single,
+    Several(TransactionMode),
 }
 
 /// How ALTER TABLE runs.
@@ -162,11 +171,12 @@ impl Variables {
                 return Ok(());
             }
             Some(Variable::TransactionMode) => {
-                let choices = "'single' or 'multi'";
-                self.is_single = match &unquote(value).to_ascii_lowercase()[..] {
-                    b"single" => true,
-                    b"multi" | b"unspecified" | b"default" => false,
-                    b"twopc" => return Err(RouterError::TwoPhases),
+                let choices = "'single', 'multi' or 'twopc'";
+                self.transaction_mode = match &unquote(value).to_ascii_lowercase()[..] {
+                    b"single" => Some(Mode::Single),
+                    b"multi" => Some(Mode::Several(TransactionMode::Multi)),
+                    b"twopc" => Some(Mode::Several(TransactionMode::TwoPhases)),
+                    b"unspecified" | b"default" => None,
                     _ => return Err(RouterError::WrongChoice { name, choices }),
                 };
                 return Ok(());
@@ -211,8 +221,13 @@ impl Variables {
             Variable::DdlStrategy => {
                 return self.ddl_strategy.map(DdlStrategy::text).unwrap_or_default();
             }
-            Variable::TransactionMode if self.is_single => return "SINGLE".to_owned(),
-            Variable::TransactionMode => return "MULTI".to_owned(),
+            Variable::TransactionMode => {
+                return match self.transaction_mode {
+                    Some(Mode::Single) => "SINGLE".to_owned(),
+                    Some(Mode::Several(mode)) => mode.name().to_uppercase(),
+                    None => "UNSPECIFIED".to_owned(),
+                };
+            }
         };
         number.to_string()
     }

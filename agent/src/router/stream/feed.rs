@@ -3,6 +3,7 @@
 //! A transaction is buffered until it is complete, so that another source can send it again if this one is lost.
 
 use bytes::Bytes;
+use vt_proto::atomic_commit::{DECISIONS, SCHEMA};
 use vt_proto::gtid::{GtidSet, GtidSource};
 use vt_proto::user::User;
 use vt_proto::workflow::{Mark, SCHEMA_PREFIX};
@@ -10,11 +11,13 @@ use vt_wire::Malformed;
 use vt_wire::binlog::request::DumpRequest;
 use vt_wire::binlog::rows::statement_event;
 use vt_wire::binlog::stream::{Event, StreamReader, without_checksum, without_rows};
+use vt_wire::binlog::xa::{blanked, with_length};
 use vt_wire::binlog::{EventHeader, EventType};
 use vt_wire::packet::put_packet;
 use vt_wire::response::OK_BYTE;
 
-use super::{Stop, lacks_right, may_stream};
+use super::fold::{Gtid, gtid_of};
+use super::{Stop, lacks_right, may_stream, unreadable};
 use crate::router::error::RouterError;
 
 /// A longer transaction is sent as it comes.
@@ -25,9 +28,6 @@ const INTERVALS_MAX: usize = 4_096;
 const INTERNAL_SCHEMA: &str = "vitrail";
 /// They have no rows of any keyspace: the agents' own schema, and what sessions use in place of none.
 const OPEN_SCHEMAS: [&str; 3] = ["", INTERNAL_SCHEMA, "information_schema"];
-
-/// One transaction.
-pub type Gtid = (GtidSource, u64);
 
 #[derive(Debug)]
 pub struct Feed {
@@ -52,15 +52,16 @@ pub struct Feed {
     is_copy: bool,
     /// The open transaction has had an event that is no statement and no table.
     has_rows: bool,
+    /// The rows that come are the decision of an atomic commit.
+    is_at_decision: bool,
+    /// Some of its events are left out, and those behind its GTID have `rest_length` bytes without them.
+    has_dropped: bool,
+    rest_length: u64,
 }
 
 fn source(sid: [u8; 16], tag: &[u8]) -> Result<GtidSource, Malformed> {
     GtidSource::from_bytes(sid, &String::from_utf8_lossy(tag))
         .map_err(|_| Malformed("a GTID whose tag is not valid"))
-}
-
-fn unreadable(error: Malformed) -> Stop {
-    RouterError::Stream(format!("the binary log cannot be read: {}", error.0)).into()
 }
 
 impl Feed {
@@ -95,6 +96,9 @@ impl Feed {
             is_internal: None,
             is_copy: false,
             has_rows: false,
+            is_at_decision: false,
+            has_dropped: false,
+            rest_length: 0,
         })
     }
 
@@ -121,6 +125,10 @@ impl Feed {
         if !may_stream(user, None) {
             check_schemas(&found, &event, user)?;
         }
+        if self.is_of_decision(&found, &event) {
+            self.leave_out(&event);
+            return Ok(None);
+        }
         // Every source begins with a rotation that has a checksum.
         let is_first = std::mem::take(&mut self.is_first);
         match found {
@@ -133,8 +141,10 @@ impl Feed {
                 self.put(&event);
             }
             Event::Begin(begin) => {
-                let source = source(begin.id.sid, &begin.id.tag).map_err(unreadable)?;
-                self.open = Some((source, begin.id.gno));
+                self.open = Some(gtid_of(&begin).map_err(unreadable)?);
+                (self.is_at_decision, self.rest_length) =
+                    (false, begin.length - event.len() as u64);
+                self.has_dropped = false;
                 self.open_bytes = event.len();
                 self.is_internal = None;
                 (self.is_copy, self.has_rows) = (false, false);
@@ -153,6 +163,24 @@ impl Feed {
             }
         }
         Ok(None)
+    }
+
+    /// That row is in the transaction of the application's rows, and readers stop at a table that they may not see.
+    fn is_of_decision(&mut self, found: &Event<'_>, event: &[u8]) -> bool {
+        if let Event::Table { schema, table } = found {
+            self.is_at_decision = (*schema, *table) == (SCHEMA.as_bytes(), DECISIONS.as_bytes());
+        }
+        self.is_at_decision && EventHeader::parse(event).is_ok_and(|it| it.kind.is_of_rows())
+    }
+
+    fn leave_out(&mut self, event: &[u8]) {
+        if self.open_bytes > HELD_BYTES_MAX {
+            // The client has the transaction's length already.
+            self.put(&blanked(event, self.reader.has_checksums()));
+        } else {
+            self.has_dropped = true;
+            self.rest_length -= event.len() as u64;
+        }
     }
 
     /// A workflow's transactions begin with a row of its own schema, and its DDL with a comment. Under LOCK TABLES
@@ -231,6 +259,13 @@ impl Feed {
             self.drop_held_rows();
         }
         if is_whole || self.open_bytes > HELD_BYTES_MAX {
+            if std::mem::take(&mut self.has_dropped)
+                && let Some(gtid) = self.held.first_mut()
+                && let Ok(shorter) =
+                    with_length(gtid, self.rest_length, self.reader.has_checksums())
+            {
+                *gtid = shorter.into();
+            }
             for event in std::mem::take(&mut self.held) {
                 self.put(&event);
             }
@@ -280,12 +315,12 @@ fn check_schemas(found: &Event<'_>, event: &[u8], user: &User) -> Result<(), Rou
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use vt_proto::user::PasswordHashes;
 
     use super::*;
 
-    fn event(kind: u8, body: &[u8]) -> Bytes {
+    pub fn event(kind: u8, body: &[u8]) -> Bytes {
         let length = (19 + body.len() as u32).to_le_bytes();
         [&[0, 0, 0, 0, kind, 0, 0, 0, 0][..], &length, &[0; 6], body]
             .concat()
@@ -298,7 +333,7 @@ mod tests {
         with_gtid(number, vec![table(schema), rows.clone(), rows])
     }
 
-    fn table(schema: &str) -> Bytes {
+    pub fn table(schema: &str) -> Bytes {
         let names = [
             &[0; 8][..],
             &[schema.len() as u8],
@@ -308,7 +343,7 @@ mod tests {
         event(19, &names.concat())
     }
 
-    fn with_gtid(number: u64, mut events: Vec<Bytes>) -> Vec<Bytes> {
+    pub fn with_gtid(number: u64, mut events: Vec<Bytes>) -> Vec<Bytes> {
         let head = [&[0][..], &[1; 16], &number.to_le_bytes(), &[0; 24], &[0xFE]].concat();
         let length = 19 + head.len() + 8 + events.iter().map(Bytes::len).sum::<usize>();
         let body = [&head[..], &(length as u64).to_le_bytes()].concat();
@@ -369,6 +404,29 @@ mod tests {
             sent.iter().for_each(|it| expected.put(it));
             assert_eq!(found.ready, expected.ready, "{schemas:?}");
             assert_eq!(found.have.count(), 1);
+        }
+    }
+
+    #[test]
+    fn the_decision_of_an_atomic_commit_does_not_leave() {
+        let names = [&[0; 8][..], b"\x07vitrail\0\x10commit_decisions"].concat();
+        let (decision, commit) = ([event(19, &names), event(30, &[9; 40])], event(16, &[0; 8]));
+        for (length, kinds) in [
+            (10, &[33, 19, 30, 16][..]),
+            (HELD_BYTES_MAX, &[33, 19, 30, 28, 28, 16]),
+        ] {
+            let rows = [table("shop"), event(30, &vec![7; length])];
+            let whole = with_gtid(
+                1,
+                [&rows[..], &decision, std::slice::from_ref(&commit)].concat(),
+            );
+            let (mut feed, mut reader) = (feed(), StreamReader::default());
+            take(&mut feed, &whole, &user("shop")).unwrap();
+            let sent = Vec::from_iter(
+                crate::router::backend::renamed::packets(&feed.ready).map(|it| &it.1[1..]),
+            );
+            assert!(sent.iter().all(|it| reader.take(it).is_ok()) && !reader.is_inside());
+            assert_eq!(Vec::from_iter(sent.iter().map(|it| it[4])), kinds);
         }
     }
 

@@ -16,8 +16,10 @@ use vt_wire::binlog::{EventHeader, EventType};
 use vt_wire::response::{EOF_BYTE, ErrPacket, OK_BYTE};
 
 use super::feed::Feed;
+use super::fold::{Commit, Folded, Folder, split};
+use super::past::Past;
 use super::source::{ANSWER_TIME_MAX, Witness, ask_set, connect};
-use super::{Servers, Stop};
+use super::{Servers, Stop, unreadable};
 use crate::router::Shared;
 use crate::router::account::renew_account;
 use crate::router::backend::Worker;
@@ -42,6 +44,7 @@ const LOG_UNREADABLE: u16 = 1236;
 
 pub struct Stream {
     pub set: ReplicaSetName,
+    folder: Folder,
     pub feed: Feed,
     heartbeat: Duration,
     ends: bool,
@@ -56,6 +59,7 @@ impl Stream {
     pub fn new(set: ReplicaSetName, feed: Feed, period: Option<Duration>, ends: bool) -> Self {
         Self {
             set,
+            folder: Folder::default(),
             feed,
             heartbeat: period.map_or(HEARTBEAT, |it| it.clamp(HEARTBEAT_MIN, HEARTBEAT)),
             ends,
@@ -104,6 +108,7 @@ impl Streamer<'_> {
                 Err(stop) => return Err(stop),
             };
             self.flush(&mut stream.feed).await?;
+            stream.folder.change_source();
             let may_go_on = stream.feed.change_source() && stream.heard.elapsed() < OUTAGE_MAX;
             match why {
                 Some(_) if may_go_on => self.listen(sleep(RETRY_PAUSE)).await?,
@@ -141,17 +146,100 @@ impl Streamer<'_> {
                 Some(&EOF_BYTE) if stream.ends => return Ok(true),
                 _ => return Err(ended_by(&payload)),
             }
-            let begun = stream.feed.take(payload.slice(1..), &*self.user()?)?;
-            while let Some(gtid) = begun.as_ref().filter(|it| !witness.knows(it)) {
-                self.flush(&mut stream.feed).await?;
-                self.check_stream(stream)?;
-                self.listen(witness.ask(gtid)).await??;
-            }
-            // Every source sends a few events at its start, also one that fails behind them each time.
-            if begun.is_some() || is_heartbeat(&payload) {
+            self.take(stream, payload.slice(1..), Some(&mut witness))
+                .await?;
+            if is_heartbeat(&payload) {
                 stream.heard = Instant::now();
             }
         }
+    }
+
+    /// Takes the next event of a source. Without a `witness` its transaction is known to be acknowledged.
+    async fn take(
+        &mut self,
+        stream: &mut Stream,
+        event: Bytes,
+        mut witness: Option<&mut Witness>,
+    ) -> Result<(), Stop> {
+        stream.folder.take(event).map_err(unreadable)?;
+        while let Some(next) = stream.folder.output.pop_front() {
+            let witness = witness.as_deref_mut();
+            match next {
+                Folded::Event(event) => self.pass(stream, event, witness).await?,
+                Folded::Commit(commit) => {
+                    Box::pin(self.pass_commit(stream, *commit, witness)).await?
+                }
+            }
+        }
+        Ok(())
+    }
+
+    async fn pass(
+        &mut self,
+        stream: &mut Stream,
+        event: Bytes,
+        witness: Option<&mut Witness>,
+    ) -> Result<(), Stop> {
+        let Some(gtid) = stream.feed.take(event, &*self.user()?)? else {
+            return Ok(());
+        };
+        if let Some(witness) = witness {
+            while !witness.knows(&gtid) {
+                self.flush(&mut stream.feed).await?;
+                self.check_stream(stream)?;
+                self.listen(witness.ask(&gtid)).await??;
+            }
+        }
+        // Not for other events: every source sends a few at its start, also one that fails behind them each time.
+        stream.heard = Instant::now();
+        Ok(())
+    }
+
+    /// Sends the rows of an XA transaction that has committed.
+    async fn pass_commit(
+        &mut self,
+        stream: &mut Stream,
+        mut commit: Commit,
+        mut witness: Option<&mut Witness>,
+    ) -> Result<(), Stop> {
+        let past = Past {
+            shared: self.shared,
+            set: stream.set.clone(),
+            server: stream
+                .servers
+                .as_ref()
+                .ok_or_else(no_server)?
+                .source
+                .clone(),
+        };
+        let mut branch = match commit.branch.take() {
+            Some(branch) => branch,
+            None => {
+                self.flush(&mut stream.feed).await?;
+                self.listen(past.find(&commit.xid, &stream.feed.have, &mut stream.folder))
+                    .await??
+            }
+        };
+        let (head, end) = commit.frame(&branch).map_err(unreadable)?;
+        for event in head {
+            self.pass(stream, event, witness.as_deref_mut()).await?;
+        }
+        if let Some(events) = branch.events.take() {
+            for event in split(events) {
+                self.pass(stream, event, None).await?;
+            }
+        } else {
+            let mut events = self.listen(past.read(&branch)).await??;
+            while let Some((event, is_of_branch)) = self.listen(events.next()).await?? {
+                if is_of_branch {
+                    self.pass(stream, event, None).await?;
+                }
+                if stream.feed.ready.len() >= WRITE_BYTES {
+                    self.flush(&mut stream.feed).await?;
+                }
+            }
+        }
+        self.pass(stream, end, None).await
     }
 
     async fn next_payload(
@@ -168,7 +256,7 @@ impl Streamer<'_> {
             }
         }
         self.flush(&mut stream.feed).await?;
-        let limit = SILENCE_MAX[usize::from(stream.feed.is_inside())];
+        let limit = SILENCE_MAX[usize::from(stream.folder.is_inside())];
         let (began, mut changes) = (Instant::now(), self.worker.topology.subscribe());
         loop {
             self.check_stream(stream)?;
@@ -207,7 +295,7 @@ impl Streamer<'_> {
                 return Ok(());
             };
             renew_account(self.worker, self.shared, self.client, self.state)?;
-            stream.feed.take(event, &*self.user()?)?;
+            self.take(stream, event, None).await?;
             if stream.feed.ready.len() >= WRITE_BYTES {
                 self.flush(&mut stream.feed).await?;
             }

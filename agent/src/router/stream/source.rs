@@ -10,7 +10,7 @@ use vt_proto::user::{STREAM_USER, stream_password};
 use vt_wire::error_code::USER_LIMIT_REACHED;
 
 use super::Stop;
-use super::feed::Gtid;
+use super::fold::Gtid;
 use crate::router::error::RouterError;
 use crate::router::net::server_tls::ServerTls;
 use crate::router::pool::connection::Access;

@@ -7,7 +7,7 @@ use vt_planner::sharding::Refusal;
 use vt_wire::scanner::Summary;
 
 use super::Transaction;
-use super::participants::{join, lend};
+use super::participants::{Joining, join, lend};
 use crate::router::backend::route::find_replica_set;
 use crate::router::backend::sink::Sink;
 use crate::router::backend::{Failure, PreparedUse, Request, Worker, internal, settle, single};
@@ -74,9 +74,9 @@ impl Transaction {
         lend(own, &mut holder, request);
         holder.forget_places();
         // Drivers read from each answer whether their transaction is open, so one is open here too.
-        let mut beginning = Vec::new();
+        let mut beginning = Joining::default();
         if own.is_in_transaction() {
-            beginning.push(b"START TRANSACTION".to_vec());
+            beginning.statements.push(b"START TRANSACTION".to_vec());
         }
         let result = match join(worker, &mut holder, request, &beginning).await {
             Ok(()) => single::run(worker, &mut holder, sink, request).await,

@@ -11,7 +11,7 @@ use vt_planner::Traits;
 use vt_wire::error_code;
 
 use super::Transaction;
-use super::participants::{join, lend};
+use super::participants::{Joining, join, lend};
 use crate::router::backend::diagnostics::{Diagnostics, conditions};
 use crate::router::backend::sink::Sink;
 use crate::router::backend::streams::{Feed, Streams};
@@ -26,6 +26,7 @@ use crate::router::state::State;
 struct Lane {
     /// `None`: the session's own connection.
     participant: Option<usize>,
+    joining: Joining,
     requests: Vec<(Request, Feed)>,
 }
 
@@ -33,7 +34,6 @@ struct Lane {
 struct Run<'a> {
     worker: &'a Worker,
     process: &'a Process,
-    joining: Vec<Vec<u8>>,
     failure: RefCell<Option<Failure>>,
     /// The interrupt is the router's own, and no client's KILL.
     has_interrupted: Cell<bool>,
@@ -57,12 +57,12 @@ impl Transaction {
             .iter()
             .any(|it| it.traits.intersects(Traits::LOCKING_READ));
         let mut streams = Streams::default();
-        let lanes = self.lanes(own, requests, &mut streams)?;
+        let mut lanes = self.lanes(own, requests, &mut streams)?;
+        self.add_joinings(worker, own, &mut lanes);
         let process = Arc::clone(&own.process);
         let run = Run {
             worker,
             process: &process,
-            joining: self.joining(own),
             failure: RefCell::default(),
             has_interrupted: Cell::default(),
             diagnostics: RefCell::default(),
@@ -71,7 +71,7 @@ impl Transaction {
         let mut states: Vec<_> = [&mut *own].into_iter().chain(others).map(Some).collect();
         let lanes = lanes.into_iter().filter_map(|lane| {
             let state = states[lane.participant.map_or(0, |it| it + 1)].take()?;
-            Some(Box::pin(run.lane(state, lane.requests)))
+            Some(Box::pin(run.lane(state, lane)))
         });
         let reading = async { read(streams).await.map_err(|it| run.fail(it)) };
         let ((), read) = tokio::join!(finish(lanes.collect(), locks), reading);
@@ -141,21 +141,44 @@ impl Transaction {
                 Some(lane) => lane.requests.push(part),
                 None => lanes.push(Lane {
                     participant,
+                    joining: Joining::default(),
                     requests: vec![part],
                 }),
             }
         }
         Ok(lanes)
     }
+
+    fn add_joinings(&mut self, worker: &Worker, own: &State, lanes: &mut [Lane]) {
+        let target = |lane: &Lane| lane.requests.first().and_then(|it| it.0.target.clone());
+        let first = match own.lease.as_ref().filter(|_| own.is_bound()) {
+            Some(lease) => Some(lease.place.replica_set.clone()),
+            None => {
+                let lane = lanes.iter().find(|it| it.participant.is_none());
+                lane.and_then(target).map(|it| (*it.replica_set).clone())
+            }
+        };
+        let id = self.commit_id();
+        for lane in lanes {
+            if let Some(index) = lane.participant {
+                let target = target(lane);
+                lane.joining =
+                    self.joining(worker, own, (id, first.as_ref()), (index, target.as_ref()));
+            }
+        }
+    }
 }
 
 impl Run<'_> {
-    async fn lane(&self, state: &mut State, requests: Vec<(Request, Feed)>) {
-        for (mut request, mut feed) in requests {
+    async fn lane(&self, state: &mut State, lane: Lane) {
+        for (mut request, mut feed) in lane.requests {
             if self.process.order().is_some() {
                 return self.fail(RouterError::Interrupted.into());
             }
-            if let Err(failure) = self.one(state, &mut request, &mut feed).await {
+            if let Err(failure) = self
+                .one(state, &lane.joining, &mut request, &mut feed)
+                .await
+            {
                 return self.fail(failure);
             }
         }
@@ -164,11 +187,12 @@ impl Run<'_> {
     async fn one(
         &self,
         state: &mut State,
+        joining: &Joining,
         request: &mut Request,
         feed: &mut Feed,
     ) -> Result<(), Failure> {
         self.worker.metrics.count_query(QueryKind::read);
-        join(self.worker, state, request, &self.joining).await?;
+        join(self.worker, state, request, joining).await?;
         let started = Instant::now();
         let summary = single::run(self.worker, state, &mut Sink::Stream(feed), request).await?;
         self.worker
@@ -219,7 +243,7 @@ fn code(failure: &Failure) -> Option<u16> {
 }
 
 /// Runs all of them to their end.
-async fn finish<F: Future<Output = ()>>(mut all: Vec<Pin<Box<F>>>, in_turn: bool) {
+pub(super) async fn finish<F: Future<Output = ()>>(mut all: Vec<Pin<Box<F>>>, in_turn: bool) {
     std::future::poll_fn(|context| {
         let mut waits = false;
         all.retain_mut(|it| {

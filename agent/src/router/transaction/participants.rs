@@ -5,17 +5,19 @@ use std::rc::Rc;
 
 use vt_interpreter::Lookups;
 use vt_planner::Traits;
+use vt_proto::atomic_commit::CommitId;
 use vt_proto::ids::ReplicaSetName;
 use vt_wire::ServerStatus;
 use vt_wire::error_code::{self, ErrorCode};
 use vt_wire::scanner::Summary;
 
 use super::Transaction;
+use super::branches::commit_alone;
 use crate::router::backend::sink::Sink;
 use crate::router::backend::{
     Failure, PreparedUse, Request, Target, Worker, internal, settle, single,
 };
-use crate::router::state::{State, Xa};
+use crate::router::state::{Joined, State, Xa};
 
 /// Lookups take no gap locks: two sessions that look for new values would deadlock when they insert them.
 const BEGIN_LOOKUPS: [&[u8]; 2] = [
@@ -27,6 +29,12 @@ const BEGIN_UNCOMMITTED: [&[u8]; 2] = [
     b"SET TRANSACTION ISOLATION LEVEL READ UNCOMMITTED",
     b"START TRANSACTION",
 ];
+
+#[derive(Default)]
+pub(super) struct Joining {
+    pub statements: Vec<Vec<u8>>,
+    joined: Option<Joined>,
+}
 
 pub(super) struct Participant {
     pub replica_set: Rc<ReplicaSetName>,
@@ -91,8 +99,35 @@ impl Transaction {
         })
     }
 
-    /// The statements by which a participant joins the open transaction.
-    pub(super) fn joining(&self, own: &State) -> Vec<Vec<u8>> {
+    /// How the participant with this index joins the open transaction. `first` is where the first participant is.
+    pub(super) fn joining(
+        &mut self,
+        worker: &Worker,
+        own: &State,
+        (id, first): (CommitId, Option<&ReplicaSetName>),
+        (index, target): (usize, Option<&Target>),
+    ) -> Joining {
+        let participant = &self.others[index];
+        // Without autocommit, any statement begins the transaction.
+        let is_part = !participant.is_side_connection
+            && !participant.state.is_in_transaction()
+            && (own.is_in_transaction() || !own.is_autocommit());
+        let both = first.zip(target).filter(|_| is_part);
+        let joined =
+            both.and_then(|(first, target)| self.role_at(worker, own, (id, first), target));
+        let statements = match joined.as_ref().and_then(|it| it.xid.as_ref()) {
+            Some(xid) => {
+                let characteristics = self.characteristics.iter().cloned();
+                characteristics
+                    .chain(self.start.statements_of_branch(xid))
+                    .collect()
+            }
+            None => self.plain_joining(own),
+        };
+        Joining { statements, joined }
+    }
+
+    fn plain_joining(&self, own: &State) -> Vec<Vec<u8>> {
         match own.is_in_transaction() {
             false => Vec::new(),
             true if !self.uses_side_connection(own) => self.beginning(own),
@@ -123,7 +158,26 @@ impl Transaction {
         sink: &mut Sink<'_>,
         request: &mut Request,
     ) -> Result<Summary, Failure> {
-        let joining = self.joining(own);
+        // MySQL refuses DDL in an XA transaction, where it would commit any other.
+        let commits = request.traits.contains(Traits::IMPLICIT_COMMIT);
+        let state = &mut self.others[index].state;
+        if commits && state.is_in_transaction() && state.xid().is_some() {
+            commit_alone(worker, state).await?;
+        }
+        let first = own
+            .lease
+            .as_ref()
+            .filter(|_| !commits)
+            .map(|it| &it.place.replica_set);
+        let joining = match state.is_in_transaction() {
+            true => Joining::default(),
+            false => self.joining(
+                worker,
+                own,
+                (self.commit_id(), first),
+                (index, request.target.as_ref()),
+            ),
+        };
         let state = &mut self.others[index].state;
         lend(own, state, request);
         let result = match join(worker, state, request, &joining).await {
@@ -195,13 +249,19 @@ pub(super) async fn join(
     worker: &Worker,
     state: &mut State,
     request: &Request,
-    joining: &[Vec<u8>],
+    joining: &Joining,
 ) -> Result<(), Failure> {
     if state.is_in_transaction() {
         return Ok(());
     }
-    for sql in joining {
-        internal::run_at(worker, state, sql, request.target.clone()).await?;
+    (state.has_written, state.joined) = (false, joining.joined.clone().map(Box::new));
+    for sql in &joining.statements {
+        let mut begin = internal::request(sql, state)?;
+        // For the router a branch is a transaction like any other until it is prepared.
+        begin.traits = begin.traits.without(Traits::OF_XA | Traits::MAY_COMMIT);
+        begin.target.clone_from(&request.target);
+        begin.schemas.clear();
+        internal::run(worker, state, &mut begin).await?;
     }
     Ok(())
 }

@@ -6,7 +6,7 @@ use vt_proto::ids::ReplicaSetName;
 use super::Transaction;
 use crate::router::backend::Request;
 use crate::router::error::RouterError;
-use crate::router::state::{Sight, State};
+use crate::router::state::State;
 
 impl Transaction {
     /// Refuses a write at a second replica set.
@@ -39,9 +39,7 @@ impl Transaction {
 
 /// Where a request may write within the open transaction.
 fn written_by(own: &State, request: &Request) -> Option<ReplicaSetName> {
-    let hidden = Traits::PROCEDURE | Traits::STORED_FUNCTION | Traits::TEXT_PREPARE;
-    let writes = request.sight == Sight::WithTemporaryTables || request.traits.intersects(hidden);
-    if !writes || request.traits.intersects(Traits::IMPLICIT_COMMIT) {
+    if !request.writes() || request.traits.intersects(Traits::IMPLICIT_COMMIT) {
         return None;
     }
     let here = own.lease.as_ref().map(|it| &it.place.replica_set);

@@ -5,10 +5,12 @@
 //! that needs one.
 
 use vt_planner::{Kind, Traits, classify};
+use vt_proto::atomic_commit::Xid;
 
 use super::Transaction;
+use super::branches::open_snapshot;
 use crate::router::backend::route::{find_set, needs_keyspace};
-use crate::router::backend::{Failure, Request, Worker, internal, settle};
+use crate::router::backend::{Failure, Request, Target, Worker, internal, settle};
 use crate::router::state::State;
 
 /// A transaction with more is not moved, and other replica sets join it without its savepoints.
@@ -18,6 +20,8 @@ const SAVEPOINTS_MAX: usize = 32;
 pub(super) struct Start {
     /// WITH CONSISTENT SNAPSHOT
     has_snapshot: bool,
+    /// Participants join without one for now, because the router is about to open all together.
+    opens_later: bool,
     /// The name and statement of each, oldest first. Kept only while the transaction is unused or has a snapshot.
     savepoints: Vec<(Vec<u8>, Vec<u8>)>,
     /// The transaction had used no keyspace when the session's own state had answered so many statements.
@@ -30,7 +34,10 @@ impl Start {
     /// The statements that start the transaction at one more server; `begin` is START TRANSACTION with its access mode. A server without
     /// the savepoints would have to leave the transaction at ROLLBACK TO SAVEPOINT, and would lose its snapshot.
     pub(super) fn statements(&self, begin: &[u8]) -> Vec<Vec<u8>> {
-        let snapshot: &[u8] = match (self.has_snapshot, begin.ends_with(b"ONLY")) {
+        let snapshot: &[u8] = match (
+            self.has_snapshot && !self.opens_later,
+            begin.ends_with(b"ONLY"),
+        ) {
             (false, _) => b"",
             (true, false) => b" WITH CONSISTENT SNAPSHOT",
             (true, true) => b", WITH CONSISTENT SNAPSHOT",
@@ -38,6 +45,19 @@ impl Start {
         let mut all = vec![[begin, snapshot].concat()];
         all.extend(self.savepoints.iter().map(|(_, sql)| sql.clone()));
         all
+    }
+
+    /// The same for an XA branch. XA START opens no snapshot, so a read does.
+    pub(super) fn statements_of_branch(&self, xid: &Xid) -> Vec<Vec<u8>> {
+        let mut all = vec![format!("XA START {xid}").into_bytes()];
+        all.extend((self.has_snapshot && !self.opens_later).then(|| open_snapshot().into_bytes()));
+        all.extend(self.savepoints.iter().map(|(_, sql)| sql.clone()));
+        all
+    }
+
+    /// The router has opened the snapshots of a transaction that it began without one.
+    pub(super) fn note_snapshot(&mut self) {
+        (self.has_snapshot, self.opens_later) = (true, false);
     }
 
     /// Follows a statement that has succeeded. False: it may have put something into the transaction that is not repeated elsewhere.
@@ -82,6 +102,33 @@ impl Transaction {
         self.start.unused_at == Some(own.answered)
             && own.is_in_transaction()
             && self.others.is_empty()
+    }
+
+    /// Whether it began WITH CONSISTENT SNAPSHOT before the session had a keyspace, and has used none yet.
+    #[must_use]
+    pub fn has_unused_snapshot(&self, own: &State) -> bool {
+        self.start.has_snapshot && self.is_unused(own)
+    }
+
+    /// Begins such a transaction again without its snapshot, at `target` unless the session is bound to its connection.
+    pub async fn restart_unused(
+        &mut self,
+        worker: &Worker,
+        own: &mut State,
+        target: Option<Target>,
+    ) -> Result<(), Failure> {
+        self.start.opens_later = true;
+        let beginning = self.beginning(own);
+        self.roll_back_first(worker, own).await;
+        let target = if own.is_bound() {
+            own.lease_target()
+        } else {
+            target
+        };
+        for sql in &beginning {
+            internal::run_at(worker, own, sql, target.clone()).await?;
+        }
+        Ok(())
     }
 
     /// Whether queries may read a snapshot that an earlier statement of the client has started.

@@ -36,6 +36,7 @@ fn snapshot(revision: u64) -> RoutingSnapshot {
             replicas: Vec::new(),
             candidate: None,
             knows_users: false,
+            atomic_commits: Default::default(),
             lineage: 0,
         })],
     }

@@ -1,6 +1,6 @@
 //! Splits row events into the stored bytes of their columns, and builds statement events. It interprets no value.
 
-use super::{CHECKSUM_LENGTH, EVENT_HEADER_LENGTH, EventHeader, EventType, checksum};
+use super::{CHECKSUM_LENGTH, EVENT_HEADER_LENGTH, EventHeader, EventType, TYPE_OFFSET, checksum};
 use crate::{Malformed, Reader};
 
 const WRITE_ROWS: u8 = 30;
@@ -181,6 +181,11 @@ impl<'a> Rows<'a> {
     }
 }
 
+#[must_use]
+pub fn is_insert(event: &[u8]) -> bool {
+    EventHeader::parse(event).is_ok_and(|it| it.kind.0 == WRITE_ROWS)
+}
+
 /// Whether the event ends an XA PREPARE. `XA COMMIT ... ONE PHASE` writes an event of the same type.
 #[must_use]
 pub fn is_xa_prepare(event: &[u8]) -> bool {
@@ -196,6 +201,7 @@ pub fn statement_event(like: &[u8], schema: &str, text: &str, has_checksum: bool
     const UTF8: [u8; 7] = [4, 255, 0, 255, 0, 255, 0];
     let mut event = like[..EVENT_HEADER_LENGTH.min(like.len())].to_vec();
     event.resize(EVENT_HEADER_LENGTH - 2, 0);
+    event[TYPE_OFFSET] = EventType::QUERY.0;
     // Flags, thread and duration.
     event.extend([0; 2 + 4 + 4]);
     event.extend([schema.len() as u8, 0, 0, UTF8.len() as u8, 0]);

@@ -265,7 +265,7 @@ pub fn without_rows(events: &[&[u8]], has_checksums: bool) -> Option<Vec<Vec<u8>
 }
 
 /// Where an untagged GTID event has the length of its transaction, without the byte that says the field's width.
-fn length_field(event: &[u8]) -> Result<Range<usize>, Malformed> {
+pub(super) fn length_field(event: &[u8]) -> Result<Range<usize>, Malformed> {
     let reader = &mut Reader::new(event);
     if EventHeader::parse(reader.take(EVENT_HEADER_LENGTH)?)?.kind != EventType::GTID {
         return Err(Malformed("transaction without an untagged GTID"));

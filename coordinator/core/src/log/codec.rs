@@ -46,7 +46,11 @@ pub(crate) fn format_of(command: &Command) -> u32 {
     let needed = command.changes.iter().map(|change| {
         let of_key = change.key.kind().format();
         let of_value = match &change.value {
-            Some(RecordValue::Keyspace(keyspace)) if keyspace.online_ddl => format::WORKFLOWS,
+            Some(RecordValue::Keyspace(keyspace))
+                if keyspace.online_ddl || keyspace.transaction_mode.is_some() =>
+            {
+                format::WORKFLOWS
+            }
             _ if has_wide_name(change) => format::WIDE_NAMES,
             Some(RecordValue::ReplicaSet(set)) => of_replica_set(set),
             Some(RecordValue::User(user)) if user.is_streamer() => format::STREAMS,

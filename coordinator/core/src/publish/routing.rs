@@ -19,6 +19,7 @@ use vt_proto::{
         RoutingVersion, ServingState, ShardRoute,
     },
     topology::{Phase, ReplicaSet, Tablet},
+    wire::AtomicCommits,
 };
 
 use crate::{
@@ -83,6 +84,10 @@ fn keyspace(state: &State, name: &KeyspaceName) -> KeyspaceRoute {
             .keyspaces
             .get(name)
             .is_some_and(|it| it.value.online_ddl),
+        transaction_mode: state
+            .keyspaces
+            .get(name)
+            .and_then(|it| it.value.transaction_mode),
     }
 }
 
@@ -116,6 +121,24 @@ fn replica_set(
         },
         knows_users: knows_users(sources, before, record),
         lineage: lineage(sources.state, record),
+        atomic_commits: atomic_commits(sources, None, record),
+    }
+}
+
+/// Only a tablet that is too old takes `Ready` back: commits must stay atomic while primaries and coordinators fail.
+fn atomic_commits(
+    sources: Sources<'_>,
+    before: Option<&ReplicaSetRoute>,
+    record: &ReplicaSet,
+) -> AtomicCommits {
+    let of = |alias| Some(sources.health.get(alias)?.report.atomic_commits);
+    let mut heard = sources.members.of_set(&record.name).filter_map(of);
+    if heard.any(|it| it == AtomicCommits::Unsupported) {
+        return AtomicCommits::Unsupported;
+    }
+    match record.primary.as_ref().and_then(of) {
+        Some(AtomicCommits::Ready) => AtomicCommits::Ready,
+        _ => before.map_or(AtomicCommits::Unknown, |it| it.atomic_commits),
     }
 }
 
@@ -208,6 +231,7 @@ fn urgency(old: Option<&ReplicaSetRoute>, new: Option<&ReplicaSetRoute>) -> Urge
         && old.candidate == new.candidate
         && old.knows_users == new.knows_users
         && old.lineage == new.lineage
+        && old.atomic_commits == new.atomic_commits
         && old.replicas.len() == new.replicas.len();
     if !same {
         return Urgency::Now;
@@ -380,7 +404,10 @@ impl Publisher {
         let old = last.replica_set(name);
         let trusted = old.filter(|_| self.trusting);
         let record = sources.state.replica_sets.get(name);
-        let new = record.map(|record| replica_set(sources, trusted, &record.value));
+        let new = record.map(|record| ReplicaSetRoute {
+            atomic_commits: atomic_commits(sources, old, &record.value),
+            ..replica_set(sources, trusted, &record.value)
+        });
         let urgency = urgency(old, new.as_ref());
         if urgency >= least && urgency > Urgency::None {
             match new {

@@ -20,7 +20,10 @@ use vt_store::Moment;
 use super::{Backups, Written, of_store, side_vschema, valid};
 use crate::{
     node,
-    stores::{Ledger, apart, plan::Aim},
+    stores::{
+        Ledger, apart,
+        plan::{Aim, plan},
+    },
 };
 
 /// A search may read the whole archive.
@@ -74,21 +77,34 @@ impl Backups {
                 "the keyspace spans several replica sets, but a GTID or a backup belongs to only one: use a time or --find",
             ));
         }
-        let split = self.read(move |desk| {
-            Ok(match &wish.what {
+        let is_shared =
+            shares_commits(&wish, &aim, sets.len() > 1 || request.with_all_replica_sets);
+        let read = self.read(move |desk| {
+            let split = match &wish.what {
                 What::ReplicaSet(set) => split_by_restore(desk.state, set),
                 What::Side(_) | What::Tablet(_) => Vec::new(),
-            })
+            };
+            let scenes = || {
+                desk.state
+                    .backup_policies
+                    .keys()
+                    .filter_map(|it| desk.scene(it).ok())
+            };
+            let is_shared = is_shared && desk.state.replica_sets.len() > 1;
+            Ok((
+                split,
+                is_shared.then(|| scenes().map(|it| Ledger::of(&it)).collect()),
+            ))
         });
-        let (split, mut plans) = (split.await?, Vec::new());
-        for (ledger, schemas, is_behind) in sets {
-            let planning = Box::pin(ledger.plan(aim.clone(), backup.clone(), schemas));
-            let mut plan = apart(PLAN_LIMIT, planning).await.map_err(of_store)?;
+        let (split, all) = read.await?;
+        let (asked, behind): (_, Vec<_>) = sets.into_iter().map(|it| ((it.0, it.1), it.2)).unzip();
+        let planning = Box::pin(plan(asked, (aim, backup), all));
+        let mut plans = apart(PLAN_LIMIT, planning).await.map_err(of_store)?;
+        for (plan, is_behind) in plans.iter_mut().zip(behind) {
             if is_behind {
                 plan.notes.push("the archive is behind, so it lacks the newest writes: see `vtctl archive status`".to_owned());
             }
             plan.notes.extend_from_slice(&split);
-            plans.push(plan);
         }
         Ok(plans)
     }
@@ -152,6 +168,17 @@ impl Backups {
             desk.start_restore(&wish, &planned)
         })
         .await
+    }
+}
+
+/// Whether the restore has to agree with those of other replica sets. A tablet catches up with its primary, a GTID or a
+/// backup is meant exactly, and the latest state of one replica set alone should lose as little as possible.
+fn shares_commits(wish: &Wish, aim: &Aim, is_one_of_several: bool) -> bool {
+    match (&wish.what, aim) {
+        (What::Tablet(_), _) => false,
+        (What::ReplicaSet(_), Aim::At(Moment::Time { .. })) => true,
+        (_, Aim::At(Moment::Latest | Moment::Time { .. }) | Aim::Find(_)) => is_one_of_several,
+        (_, Aim::At(Moment::Backup | Moment::Set(_) | Moment::Before(_))) => false,
     }
 }
 

@@ -69,12 +69,17 @@ Examples:
     /// `vtctl workflow switch`. A sharded keyspace gets other sharding keys, lookups or another number of shards this way.
     Shard(shard::Arguments),
     /// Change a setting of a keyspace
+    #[command(group(clap::ArgGroup::new("setting").required(true)))]
     Set {
         #[command(flatten)]
         keyspace: KeyspaceArgument,
         /// How an ALTER TABLE runs that a client sends to a router
-        #[arg(long, value_parser = ["online", "direct"])]
-        ddl_strategy: String,
+        #[arg(long, group = "setting", value_parser = ["online", "direct"])]
+        ddl_strategy: Option<String>,
+        /// How a transaction commits that has written to several replica sets: twopc is atomic, multi commits one after
+        /// the other, and default is twopc where all of them run MySQL 8.4 or newer
+        #[arg(long, group = "setting", value_parser = ["twopc", "multi", "default"])]
+        transaction_mode: Option<String>,
     },
     /// Remove a keyspace from the topology; its tables are not dropped
     Delete {
@@ -111,7 +116,15 @@ pub async fn run(command: Command, global: &Global) -> anyhow::Result<()> {
         Command::Set {
             keyspace,
             ddl_strategy,
-        } => set(&mut client, global, keyspace.name()?, &ddl_strategy).await,
+            transaction_mode,
+        } => match (ddl_strategy, transaction_mode.unwrap_or_default()) {
+            (Some(strategy), _) => {
+                set_ddl_strategy(&mut client, global, keyspace.name()?, &strategy).await
+            }
+            (None, mode) => {
+                set_transaction_mode(&mut client, global, keyspace.name()?, &mode).await
+            }
+        },
         Command::Import(arguments) => import::run(arguments, &mut client, global).await,
         Command::Delete {
             keyspace,
@@ -142,7 +155,29 @@ pub async fn run(command: Command, global: &Global) -> anyhow::Result<()> {
     }
 }
 
-async fn set(
+async fn set_transaction_mode(
+    client: &mut Client,
+    global: &Global,
+    keyspace: String,
+    mode: &str,
+) -> anyhow::Result<()> {
+    let request = vt_proto::wire::SetTransactionModeRequest {
+        keyspace: keyspace.clone(),
+        transaction_mode: if mode == "default" { "" } else { mode }.to_owned(),
+        request_id: request_id(),
+    };
+    let call = client.call(request, |mut admin, it| async move {
+        admin.set_transaction_mode(it).await
+    });
+    let written = Written {
+        revision: call.await?.revision,
+    };
+    output::print(global.output, &written, |_| {
+        format!("the transaction mode of {keyspace} is now {mode}")
+    })
+}
+
+async fn set_ddl_strategy(
     client: &mut Client,
     global: &Global,
     keyspace: String,

@@ -124,6 +124,8 @@ pub struct How {
     /// Return once the restore has started
     #[arg(long)]
     no_wait: bool,
+    #[arg(skip)]
+    with_all_replica_sets: bool,
 }
 
 impl How {
@@ -254,6 +256,7 @@ async fn plan(
         target: Some(target.clone()),
         moment: how.moment()?,
         backup: how.backup.clone().unwrap_or_default(),
+        with_all_replica_sets: how.with_all_replica_sets,
     };
     let mut client = global.client()?.patient(global.timeout_or(WAIT));
     Ok(client

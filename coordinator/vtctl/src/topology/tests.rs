@@ -188,6 +188,7 @@ fn every_kind_of_record_is_in_the_document() {
         Value::Keyspace(wire::Keyspace {
             name: text("shop"),
             online_ddl: false,
+            transaction_mode: String::new(),
         }),
         Value::Shard(wire::Shard {
             keyspace: text("shop"),

@@ -12,6 +12,8 @@ pub struct Keyspace {
     pub name: String,
     pub revision: u64,
     pub shards: Vec<Shard>,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub transaction_mode: String,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -26,8 +28,10 @@ impl From<wire::KeyspaceView> for Keyspace {
             range: it.range,
             replica_set: it.replica_set,
         };
+        let keyspace = view.keyspace.unwrap_or_default();
         Self {
-            name: view.keyspace.unwrap_or_default().name,
+            name: keyspace.name,
+            transaction_mode: keyspace.transaction_mode,
             revision: view.revision,
             shards: view.shards.into_iter().map(shard).collect(),
         }

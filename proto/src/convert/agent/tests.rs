@@ -55,6 +55,7 @@ fn bare_report() -> Report {
         mysql_version: None,
         committing: None,
         knows_users: false,
+        atomic_commits: wire::AtomicCommits::Ready,
         not_copied: Vec::new(),
         lacks_rows: false,
         starved: false,

@@ -145,6 +145,7 @@ mod tests {
                 vschema: None,
                 routing_rules: None,
                 online_ddl: false,
+                transaction_mode: None,
                 workflows: Vec::new(),
             })
         };

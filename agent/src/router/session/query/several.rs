@@ -15,7 +15,8 @@ impl Session {
             .capabilities
             .contains(Capabilities::MULTI_STATEMENTS)
             && !analysis.uploads
-            && self.catalog_for(analysis).is_some()
+            // An atomic commit needs its COMMIT as a statement of its own.
+            && (self.catalog_for(analysis).is_some() || self.transaction.may_be_atomic())
     }
 
     /// The text is the last `length` bytes of the payload. As on a server, the first error ends it.

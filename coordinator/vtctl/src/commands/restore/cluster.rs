@@ -67,6 +67,7 @@ pub struct Arguments {
 pub async fn run(it: Arguments, global: &Global) -> anyhow::Result<()> {
     let how = How {
         to: it.to,
+        with_all_replica_sets: true,
         ..How::default()
     };
     how.moment()?;

@@ -1,0 +1,205 @@
+//! The decisions of an atomic commit across replica sets: the router's steps, what follows a failure at each of them,
+//! and what agents do about the branches and rows that are left. docs/internals/atomic-commit.md gives the reasons.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use vt_proto::{
+    atomic_commit::{CommitId, Xid},
+    ids::ReplicaSetName,
+};
+
+/// A branch is normally prepared for some milliseconds.
+pub const OVERDUE_MS: u64 = 400;
+
+/// One part of a transaction. The first in a list is the session's own connection, which decides.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Participant {
+    pub replica_set: ReplicaSetName,
+    pub has_written: bool,
+    /// It began with XA START, under a name that leads to the first participant.
+    pub is_branch: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Action {
+    /// Takes the shared lock that a consistent snapshot waits for.
+    LockGate,
+    /// Inserts the decision row, which stays locked and invisible until `Decide`.
+    WriteDecision,
+    /// Ends a branch's statements, and so learns that the participant is still there.
+    End,
+    Prepare,
+    /// The first participant's COMMIT, which commits the whole transaction.
+    Decide,
+    /// Commits a prepared branch, or a participant that has only read.
+    Finish,
+}
+
+/// What participants do at the same time. The next round begins when all have succeeded.
+pub type Round = Vec<(usize, Action)>;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Protocol {
+    /// Each participant commits by itself. That is atomic if at most one has written.
+    InTurn,
+    TwoPhases {
+        rounds: Vec<Round>,
+        /// Where branches are prepared, for the decision row.
+        prepared_at: Vec<ReplicaSetName>,
+    },
+    /// The commit must be atomic, and this participant cannot be prepared.
+    Refused(usize),
+}
+
+pub fn protocol(participants: &[Participant], must_be_atomic: bool) -> Protocol {
+    let all = 0..participants.len();
+    let mut writers = Vec::from_iter(all.clone().filter(|it| participants[*it].has_written));
+    let branches = Vec::from_iter(writers.iter().copied().filter(|it| *it > 0));
+    match branches.iter().find(|it| !participants[**it].is_branch) {
+        _ if writers.len() < 2 => return Protocol::InTurn,
+        Some(plain) if must_be_atomic => return Protocol::Refused(*plain),
+        Some(_) => return Protocol::InTurn,
+        None => {}
+    }
+    // A snapshot that covers two of the writers locks a gate that is not the last. All lock in the order of the names.
+    writers.sort_by_key(|it| &participants[*it].replica_set);
+    writers.dedup_by_key(|it| &participants[*it].replica_set);
+    writers.pop();
+    let mut rounds = Vec::from_iter(writers.iter().map(|it| vec![(*it, Action::LockGate)]));
+    let others = |action| all.clone().skip(1).map(move |it| (it, action));
+    rounds.extend([
+        others(Action::End)
+            .chain([(0, Action::WriteDecision)])
+            .collect(),
+        branches.iter().map(|it| (*it, Action::Prepare)).collect(),
+        vec![(0, Action::Decide)],
+        others(Action::Finish).collect(),
+    ]);
+    let prepared_at = branches
+        .iter()
+        .map(|it| participants[*it].replica_set.clone());
+    Protocol::TwoPhases {
+        rounds,
+        prepared_at: prepared_at.collect(),
+    }
+}
+
+/// What a router knows of a transaction after a step has failed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Outcome {
+    /// It can never commit, so the router may roll back what it has prepared.
+    RolledBack,
+    /// The router must leave the prepared branches to the agents.
+    Unknown,
+    /// The agents commit the branches that the router could not.
+    Committed,
+}
+
+/// `may_have_run`: the router has no proof that the server did not run the statement.
+pub fn after_failure(action: Action, may_have_run: bool) -> Outcome {
+    match action {
+        Action::Finish => Outcome::Committed,
+        Action::Decide if may_have_run => Outcome::Unknown,
+        _ => Outcome::RolledBack,
+    }
+}
+
+/// The branches that an agent has seen prepared on its server, and since when.
+#[derive(Clone, Debug, Default)]
+pub struct Watch {
+    since_ms: BTreeMap<Xid, u64>,
+}
+
+impl Watch {
+    /// Returns the branches that their router seems to have left. Asking too early would only make the agent wait.
+    pub fn overdue(&mut self, prepared: Vec<Xid>, now_ms: u64) -> Vec<Xid> {
+        let before = std::mem::take(&mut self.since_ms);
+        for xid in prepared {
+            let since_ms = before.get(&xid).copied().unwrap_or(now_ms);
+            self.since_ms.insert(xid, since_ms);
+        }
+        let old = self
+            .since_ms
+            .iter()
+            .filter(|it| now_ms.saturating_sub(*it.1) >= OVERDUE_MS);
+        old.map(|it| it.0.clone()).collect()
+    }
+}
+
+/// The decision rows that no branch needs any more. `prepared` has the replica sets that were asked after the rows were
+/// read, and whose primary then proved with an acknowledged write that it was still the primary.
+pub fn obsolete(
+    rows: &[(CommitId, Vec<ReplicaSetName>)],
+    prepared: &BTreeMap<ReplicaSetName, BTreeSet<CommitId>>,
+) -> Vec<CommitId> {
+    let is_done = |id, set| prepared.get(set).is_some_and(|it| !it.contains(id));
+    let done = rows
+        .iter()
+        .filter(|(id, sets)| sets.iter().all(|set| is_done(id, set)));
+    done.map(|it| it.0).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Action::*, *};
+
+    /// `B`: a branch on b that has written; `b`: one that has only read; `B!`: it is no branch.
+    fn participants(text: &str) -> Vec<Participant> {
+        let of = |word: &str| Participant {
+            replica_set: word[..1].to_lowercase().parse().unwrap(),
+            has_written: word.starts_with(char::is_uppercase),
+            is_branch: !word.ends_with('!'),
+        };
+        text.split(' ').map(of).collect()
+    }
+
+    #[test]
+    fn two_phases_are_only_for_two_writers() {
+        for (text, by_default, if_required) in [
+            ("a b c", Protocol::InTurn, Protocol::InTurn),
+            ("A b c!", Protocol::InTurn, Protocol::InTurn),
+            ("a B! c", Protocol::InTurn, Protocol::InTurn),
+            ("A B C!", Protocol::InTurn, Protocol::Refused(2)),
+        ] {
+            let found = [false, true].map(|it| protocol(&participants(text), it));
+            assert_eq!(found, [by_default, if_required], "{text}");
+        }
+    }
+
+    #[test]
+    fn the_decision_is_locked_before_anything_is_prepared() {
+        let expected = Protocol::TwoPhases {
+            rounds: vec![
+                vec![(3, LockGate)],
+                vec![(0, LockGate)],
+                vec![(1, End), (2, End), (3, End), (0, WriteDecision)],
+                vec![(1, Prepare), (3, Prepare)],
+                vec![(0, Decide)],
+                vec![(1, Finish), (2, Finish), (3, Finish)],
+            ],
+            prepared_at: vec!["d".parse().unwrap(), "b".parse().unwrap()],
+        };
+        assert_eq!(protocol(&participants("C D a! B"), true), expected);
+    }
+
+    #[test]
+    fn a_branch_is_overdue_once_it_was_seen_twice() {
+        let xid = |number| Xid {
+            id: CommitId(1),
+            number,
+            decider: "a".parse().unwrap(),
+        };
+        let mut watch = Watch::default();
+        assert_eq!(watch.overdue(vec![xid(1), xid(2)], 0), []);
+        assert_eq!(watch.overdue(vec![xid(2), xid(3)], OVERDUE_MS), [xid(2)]);
+        assert_eq!(watch.overdue(vec![xid(1)], 9 * OVERDUE_MS), []);
+    }
+
+    #[test]
+    fn a_row_stays_while_a_participant_is_silent_or_has_its_branch() {
+        let sets = |text: &str| vt_proto::atomic_commit::participants(text.as_bytes());
+        let rows = [(1, "b"), (2, "b"), (3, "b,c"), (4, "")].map(|it| (CommitId(it.0), sets(it.1)));
+        let prepared = [(sets("b").remove(0), [CommitId(2)].into())].into();
+        assert_eq!(obsolete(&rows, &prepared), [CommitId(1), CommitId(4)]);
+    }
+}

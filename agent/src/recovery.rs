@@ -1,0 +1,105 @@
+//! A primary's part in atomic commits across replica sets: it creates their tables, ends the branches that a router
+//! has left prepared, and deletes the decisions that nobody needs any more.
+//!
+//! It asks the primaries of other replica sets and never a coordinator. `vt_agent_core::atomic_commit` decides.
+
+mod branches;
+mod decisions;
+mod peers;
+mod tables;
+
+use std::{
+    path::PathBuf,
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use tokio::{sync::watch, time::sleep};
+use tokio_util::sync::CancellationToken;
+use vt_proto::wire::AtomicCommits;
+
+use crate::{
+    config::Credentials,
+    mysqld::admin_conn::{AdminConn, AdminError},
+    router::topology::Topology,
+    uplink::report::Outgoing,
+};
+
+const PERIOD: Duration = Duration::from_millis(500);
+/// Until the tables and privileges are there.
+const PERIOD_AT_FIRST: Duration = Duration::from_millis(100);
+const CLEANING_PERIOD: Duration = Duration::from_secs(10);
+
+pub struct Recovery {
+    pub socket: PathBuf,
+    pub credentials: Credentials,
+    pub topology: Topology,
+    pub reports: watch::Receiver<Option<Arc<Outgoing>>>,
+    /// For the reports: this server has the tables and privileges.
+    pub is_ready: watch::Sender<bool>,
+}
+
+impl Recovery {
+    pub async fn run(self, cancel: CancellationToken) {
+        let recovery = Arc::new(self);
+        let work = async { tokio::join!(recovery.watch_branches(), recovery.clean_decisions()) };
+        cancel.run_until_cancelled(work).await;
+    }
+
+    /// Whether this is an open primary whose MySQL is new enough.
+    fn is_on_duty(&self) -> bool {
+        let reports = self.reports.borrow();
+        reports.as_ref().is_some_and(|it| {
+            let report = &it.report;
+            report.serving.is_some()
+                && report.super_read_only == Some(false)
+                && report.atomic_commits != AtomicCommits::Unsupported
+        })
+    }
+
+    async fn connect(&self) -> Result<AdminConn, AdminError> {
+        AdminConn::connect(&self.socket, self.credentials.admin.expose()).await
+    }
+
+    async fn watch_branches(self: &Arc<Self>) {
+        let (mut conn, mut branches) = (None, branches::Branches::default());
+        let started = Instant::now();
+        loop {
+            let is_first = !*self.is_ready.borrow();
+            sleep(if is_first { PERIOD_AT_FIRST } else { PERIOD }).await;
+            if !self.is_on_duty() {
+                conn = None;
+                continue;
+            }
+            let looked = async {
+                // A new connection may lead to other data, such as those of a restore.
+                let (mut open, is_new) = match conn.take() {
+                    Some(open) => (open, false),
+                    None => (self.connect().await?, true),
+                };
+                if (is_new || is_first) && tables::make_ready(&mut open).await? {
+                    self.is_ready.send_replace(true);
+                }
+                branches.look(self, &mut open, started.elapsed()).await?;
+                Ok::<_, AdminError>(open)
+            };
+            match looked.await {
+                Ok(open) => conn = Some(open),
+                Err(error) => {
+                    tracing::debug!(%error, "cannot look for prepared branches of atomic commits")
+                }
+            }
+        }
+    }
+
+    async fn clean_decisions(&self) {
+        loop {
+            sleep(CLEANING_PERIOD).await;
+            if self.is_on_duty()
+                && let Err(error) = decisions::delete_obsolete(self).await
+            {
+                tracing::debug!(%error, "cannot delete the decisions of finished atomic commits");
+            }
+        }
+    }
+}

@@ -1,0 +1,136 @@
+//! Ends the branches that stay prepared on this primary, as their deciders say.
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use tokio_util::task::AbortOnDropHandle;
+use vt_agent_core::atomic_commit::Watch;
+use vt_proto::{
+    atomic_commit::{DECISION_SECONDS_MAX, DECISIONS, SCHEMA, Xid},
+    ids::ReplicaSetName,
+};
+
+use super::{Recovery, peers::Peer};
+use crate::mysqld::{
+    IS_CLIENT,
+    admin_conn::{AdminConn, AdminError},
+    prepared,
+};
+
+/// Between two searches for deciders whose router hangs, and between two warnings.
+const SLOW_PERIOD: Duration = Duration::from_secs(5);
+const BATCH_MAX: usize = 200;
+
+#[derive(Default)]
+pub(super) struct Branches {
+    watch: Watch,
+    /// One task for each deciding replica set, so that one that is down delays no other.
+    asking: BTreeMap<ReplicaSetName, AbortOnDropHandle<()>>,
+    slow_look: Duration,
+}
+
+impl Branches {
+    pub(super) async fn look(
+        &mut self,
+        recovery: &Arc<Recovery>,
+        conn: &mut AdminConn,
+        now: Duration,
+    ) -> Result<(), AdminError> {
+        let ours = prepared::recover(conn)
+            .await?
+            .iter()
+            .filter_map(Xid::of)
+            .collect();
+        let mut overdue: BTreeMap<_, Vec<_>> = BTreeMap::new();
+        for xid in self.watch.overdue(ours, now.as_millis() as u64) {
+            overdue.entry(xid.decider.clone()).or_default().push(xid);
+        }
+        let is_slow_look = now >= self.slow_look;
+        self.asking.retain(|_, task| !task.is_finished());
+        for (decider, xids) in overdue {
+            let recovery = Arc::clone(recovery);
+            self.asking.entry(decider.clone()).or_insert_with(|| {
+                AbortOnDropHandle::new(tokio::spawn(async move {
+                    if let Err(error) = end_all(&recovery, &decider, &xids).await && is_slow_look {
+                        tracing::warn!(%decider, branches = xids.len(), %error,
+                            "branches of atomic commits stay prepared and keep their locks; see: vtctl xa list");
+                    }
+                }))
+            });
+        }
+        if is_slow_look {
+            self.slow_look = now + SLOW_PERIOD;
+            end_hanging_deciders(conn).await?;
+        }
+        Ok(())
+    }
+}
+
+async fn end_all(
+    recovery: &Recovery,
+    decider: &ReplicaSetName,
+    xids: &[Xid],
+) -> anyhow::Result<()> {
+    let mut outcome = Ok(());
+    for batch in xids.chunks(BATCH_MAX) {
+        // A decider that is still open fails its whole batch, so then each is asked for alone.
+        if end(recovery, decider, batch).await.is_ok() {
+            continue;
+        }
+        for one in batch.chunks(1) {
+            let mut peer = Peer::open(recovery, decider).await?;
+            outcome = outcome.and(end_with(recovery, &mut peer, one).await);
+        }
+    }
+    outcome
+}
+
+async fn end(recovery: &Recovery, decider: &ReplicaSetName, xids: &[Xid]) -> anyhow::Result<()> {
+    end_with(recovery, &mut Peer::open(recovery, decider).await?, xids).await
+}
+
+async fn end_with(recovery: &Recovery, peer: &mut Peer, xids: &[Xid]) -> anyhow::Result<()> {
+    let committed = peer
+        .committed(&Vec::from_iter(xids.iter().map(|it| it.id)))
+        .await?;
+    for xid in xids {
+        let commit = committed.contains(&xid.id);
+        let ended = prepared::end(
+            &recovery.socket,
+            &recovery.credentials,
+            &xid.to_string(),
+            commit,
+        )
+        .await;
+        match ended {
+            Ok(()) => {
+                tracing::info!(%xid, commit, "ended a branch of an atomic commit that its router had left")
+            }
+            // Its router was only slow.
+            Err(prepared::EndError::Unknown) => {}
+            Err(error) => return Err(error.into()),
+        }
+    }
+    Ok(())
+}
+
+/// A router that hangs, or whose host is gone, would keep the branches of its commits prepared for hours. Ending the
+/// decider's connection rolls the transaction back.
+async fn end_hanging_deciders(conn: &mut AdminConn) -> Result<(), AdminError> {
+    let query = format!(
+        "SELECT DISTINCT processlist_id FROM performance_schema.metadata_locks JOIN performance_schema.threads ON thread_id = owner_thread_id \
+         WHERE object_schema = '{SCHEMA}' AND object_name = '{DECISIONS}' AND processlist_command = 'Sleep' \
+         AND processlist_time >= {DECISION_SECONDS_MAX} AND {IS_CLIENT}"
+    );
+    for id in conn.rows::<u64>(&query).await? {
+        tracing::warn!(
+            connection = id,
+            "rolling back an atomic commit whose router has been silent for {DECISION_SECONDS_MAX} s"
+        );
+        match conn.execute(&format!("KILL {id}")).await {
+            Err(error) if error.ends_connection() => return Err(error),
+            // It may have ended by itself meanwhile.
+            _ => {}
+        }
+    }
+    Ok(())
+}

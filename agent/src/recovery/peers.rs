@@ -1,0 +1,86 @@
+//! Asks the primary of a replica set about atomic commits, with the routers' account.
+//!
+//! The routing may be old. So an answer counts only together with a write that replicas have acknowledged, which no
+//! replaced primary gets.
+
+use std::{collections::BTreeSet, time::Duration};
+
+use anyhow::Context as _;
+use vt_backup::connection::{Account, Address, Connection, Row};
+use vt_proto::{
+    atomic_commit::{CommitId, DECISIONS, SCHEMA, Xid},
+    ids::ReplicaSetName,
+};
+
+use super::Recovery;
+use crate::{mysqld::APP_USER, router::net::server_tls::ServerTls};
+
+const STATEMENT_LIMIT: Duration = Duration::from_secs(3);
+
+pub(super) struct Peer(Connection);
+
+impl Peer {
+    pub(super) async fn open(recovery: &Recovery, set: &ReplicaSetName) -> anyhow::Result<Self> {
+        let snapshot = recovery.topology.load();
+        let route = snapshot
+            .replica_set(set)
+            .context("there is no such replica set")?;
+        let (_, endpoint) = route.primary.as_ref().context("it has no primary")?;
+        let tls = ServerTls::encrypt()?
+            .config()
+            .context("TLS cannot be configured")?;
+        let account = Account {
+            user: APP_USER.to_owned(),
+            password: recovery.credentials.app.expose().to_owned(),
+        };
+        let address = Address::Tcp(endpoint.clone(), tls);
+        let mut peer = Self(Connection::open(&address, &account).await?);
+        // Without gap locks no new commit waits for this session.
+        peer.run("SET innodb_lock_wait_timeout = 1, transaction_isolation = 'READ-COMMITTED'")
+            .await?;
+        Ok(peer)
+    }
+
+    async fn run(&mut self, sql: &str) -> anyhow::Result<Vec<Row>> {
+        Ok(self.0.query(sql, STATEMENT_LIMIT).await?)
+    }
+
+    /// Which of these transactions are committed. The others never will be: the insert waits for a decider that is still open.
+    pub(super) async fn committed(
+        &mut self,
+        ids: &[CommitId],
+    ) -> anyhow::Result<BTreeSet<CommitId>> {
+        let list = |form: fn(&CommitId) -> String| Vec::from_iter(ids.iter().map(form)).join(", ");
+        let (rows, names) = (
+            list(|id| format!("('{id}', '')")),
+            list(|id| format!("'{id}'")),
+        );
+        self.run("START TRANSACTION").await?;
+        self.run(&format!(
+            "INSERT INTO {SCHEMA}.{DECISIONS} (id, participants) VALUES {rows} ON DUPLICATE KEY UPDATE asked = asked + 1"
+        ))
+        .await?;
+        let query = format!(
+            "SELECT id FROM {SCHEMA}.{DECISIONS} WHERE id IN ({names}) AND participants <> ''"
+        );
+        let found = self.run(&query).await?;
+        self.run("COMMIT").await?;
+        Ok(found
+            .iter()
+            .flatten()
+            .flatten()
+            .filter_map(|it| CommitId::parse(it))
+            .collect())
+    }
+
+    /// The transactions of which it has a prepared branch.
+    pub(super) async fn prepared(&mut self) -> anyhow::Result<BTreeSet<CommitId>> {
+        let rows = self.run("XA RECOVER").await?;
+        // The acknowledgement also covers every XA COMMIT before it.
+        self.committed(&[CommitId::new(0, rand::random())]).await?;
+        Ok(rows
+            .iter()
+            .filter_map(|it| Some(Xid::of_row(it)?.id))
+            .collect())
+    }
+}

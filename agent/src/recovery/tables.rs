@@ -1,0 +1,50 @@
+//! The tables of atomic commits. They are replicated like the data.
+
+use std::time::Duration;
+
+use vt_proto::atomic_commit::{DECISIONS, GATE, SCHEMA};
+
+use crate::mysqld::{
+    APP_USER,
+    admin_conn::{AdminConn, AdminError},
+};
+
+/// Each statement waits for a semi-sync acknowledgement.
+const CREATE_LIMIT: Duration = Duration::from_secs(30);
+
+/// Creates what is missing. Returns whether the supervisor has also given all accounts their privileges on the tables.
+pub(super) async fn make_ready(conn: &mut AdminConn) -> Result<bool, AdminError> {
+    // The gate's row comes last.
+    match conn
+        .rows::<u8>(&format!("SELECT 1 FROM {SCHEMA}.{GATE}"))
+        .await
+    {
+        Ok(rows) if !rows.is_empty() => {}
+        Err(error) if error.ends_connection() => return Err(error),
+        _ => create(conn).await?,
+    }
+    let lacking = format!(
+        "SELECT 1 FROM mysql.user u WHERE host = '%' AND account_locked = 'N' \
+         AND (user = '{APP_USER}' OR user_attributes->>'$.metadata.vitrail' IS NOT NULL) \
+         AND NOT EXISTS (SELECT 1 FROM mysql.tables_priv t WHERE t.user = u.user AND db = '{SCHEMA}' AND table_name = '{GATE}')"
+    );
+    Ok(conn.rows::<u8>(&lacking).await?.is_empty())
+}
+
+async fn create(conn: &mut AdminConn) -> Result<(), AdminError> {
+    for statement in [
+        format!("CREATE DATABASE IF NOT EXISTS {SCHEMA}"),
+        // Restores read the first two columns from the binary log.
+        format!(
+            "CREATE TABLE IF NOT EXISTS {SCHEMA}.{DECISIONS} (id CHAR(32) NOT NULL PRIMARY KEY, participants TEXT NOT NULL, \
+             asked BIGINT UNSIGNED NOT NULL DEFAULT 0) ENGINE = InnoDB CHARACTER SET ascii COLLATE ascii_bin"
+        ),
+        format!(
+            "CREATE TABLE IF NOT EXISTS {SCHEMA}.{GATE} (id TINYINT NOT NULL PRIMARY KEY) ENGINE = InnoDB"
+        ),
+        format!("INSERT IGNORE INTO {SCHEMA}.{GATE} VALUES (1)"),
+    ] {
+        conn.execute_within(&statement, CREATE_LIMIT).await?;
+    }
+    Ok(())
+}

@@ -1,0 +1,84 @@
+//! Ends deadlocks that no single server sees. The leader searches only while a router asks for it, and acts only on a
+//! cycle that it has seen twice, because the agents do not answer at the same moment.
+
+use std::{sync::Arc, time::Duration};
+
+use tokio::{sync::Semaphore, time::sleep};
+use vt_proto::wire::{BusySession, DeadlockVictim, Inspect, session_question::What};
+
+use super::{
+    lock_graph::{Look, victims},
+    routers::Routers,
+};
+
+/// Sessions whose statement is younger are left out. It is below `PAUSE`, so the second look has all that waited at the first.
+const WAITING_MS: u64 = 50;
+/// InnoDB refreshes its list of transactions only after 100 ms without a reader.
+const PAUSE: Duration = Duration::from_millis(150);
+/// An agent that is slower is left out, so that it does not delay the others' deadlocks.
+const ANSWER_TIME_MAX: Duration = Duration::from_millis(500);
+
+/// Clones share the one search that may run.
+#[derive(Clone)]
+pub struct Search(Arc<Semaphore>);
+
+impl Default for Search {
+    fn default() -> Self {
+        Self(Arc::new(Semaphore::new(1)))
+    }
+}
+
+impl Search {
+    /// Does nothing while one runs: the router asks again.
+    pub fn start(&self, routers: &Arc<Routers>) {
+        let Ok(permit) = Arc::clone(&self.0).try_acquire_owned() else {
+            return;
+        };
+        let routers = Arc::clone(routers);
+        tokio::spawn(async move {
+            let first = look(&routers).await;
+            sleep(PAUSE).await;
+            if !victims(&first, &first).is_empty() {
+                for victim in victims(&first, &look(&routers).await) {
+                    end(&routers, victim).await;
+                }
+                sleep(PAUSE).await;
+            }
+            drop(permit);
+        });
+    }
+}
+
+async fn look(routers: &Routers) -> Look {
+    let wanted = What::Inspect(Inspect {
+        waiting_ms: WAITING_MS,
+        ..Inspect::default()
+    });
+    let mut look = Look::default();
+    for told in routers
+        .ask_within(wanted, |_| true, ANSWER_TIME_MAX)
+        .await
+        .answers
+    {
+        let inspection = told.answer.and_then(|it| it.inspection).unwrap_or_default();
+        look.waits.extend(inspection.lock_waits);
+        look.sessions
+            .extend(inspection.sessions.into_iter().map(|it| BusySession {
+                router: told.router.clone(),
+                link: told.link,
+                ..it
+            }));
+    }
+    look
+}
+
+async fn end(routers: &Routers, victim: &BusySession) {
+    tracing::info!(router = %victim.router, session = victim.id, user = %victim.user,
+        "ending a deadlock across replica sets: its youngest transaction gets error 1213");
+    let order = What::DeadlockVictim(DeadlockVictim {
+        session: victim.id,
+        link: victim.link,
+        time_ms: victim.time_ms,
+    });
+    routers.ask_within(order, |_| true, ANSWER_TIME_MAX).await;
+}

@@ -1,0 +1,217 @@
+//! Works out which sessions block which, by mapping the servers' lock waits from connections to router sessions.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use vt_proto::wire::{BusySession, LockWait, ServerConnection};
+
+/// A session by its place in the list, or a connection of none of them.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Party<'a> {
+    Session(usize),
+    Other(&'a str, u64),
+}
+
+/// Whom each party waits for.
+type Holders<'a> = BTreeMap<Party<'a>, BTreeSet<Party<'a>>>;
+
+/// What all agents have told at about one time.
+#[derive(Default)]
+pub struct Look {
+    pub sessions: Vec<BusySession>,
+    pub waits: Vec<LockWait>,
+}
+
+fn holders<'a, 's>(
+    sessions: impl Iterator<Item = &'s BusySession>,
+    waits: impl Iterator<Item = &'a LockWait>,
+) -> Holders<'a> {
+    let mut users = BTreeMap::new();
+    for (index, session) in sessions.enumerate() {
+        let key = |it: &ServerConnection| ((it.server.clone(), it.number), index);
+        users.extend(session.connections.iter().map(key));
+    }
+    let mut holders = Holders::new();
+    for wait in waits {
+        let party = |number| match users.get(&(wait.server.clone(), number)) {
+            Some(index) => Party::Session(*index),
+            None => Party::Other(&wait.server, number),
+        };
+        let known = holders.entry(party(wait.waiter)).or_default();
+        known.insert(party(wait.holder));
+    }
+    holders
+}
+
+/// The sessions of `second` to roll back: the youngest transaction of each cycle whose statements and waits are in both looks.
+pub fn victims<'a>(first: &Look, second: &'a Look) -> Vec<&'a BusySession> {
+    let before = BTreeMap::from_iter(first.sessions.iter().map(|it| ((it.link, it.id), it)));
+    let mut sessions = Vec::from_iter(&second.sessions);
+    // A statement with autocommit is its own transaction.
+    sessions.sort_by_key(|it| it.transaction_ms.unwrap_or(it.time_ms));
+    let key = |it: &LockWait| (it.server.clone(), it.waiter, it.holder);
+    let lasting = BTreeSet::from_iter(first.waits.iter().map(key));
+    let waits = second.waits.iter().filter(|it| lasting.contains(&key(it)));
+    let mut holders = holders(sessions.iter().copied(), waits);
+    // A cycle through a statement that is new waits for the next search: it may be the youngest.
+    for (index, now) in sessions.iter().enumerate() {
+        let before = before.get(&(now.link, now.id));
+        if !before.is_some_and(|it| it.time_ms <= now.time_ms && it.connections == now.connections)
+        {
+            holders.remove(&Party::Session(index));
+        }
+    }
+    let mut victims = Vec::new();
+    for (index, session) in sessions.iter().enumerate() {
+        let party = Party::Session(index);
+        if awaited(party, &holders).contains(&party) {
+            holders.remove(&party);
+            victims.push(*session);
+        }
+    }
+    victims
+}
+
+/// All that `waiter` waits for, directly or not.
+fn awaited<'a>(waiter: Party<'a>, holders: &Holders<'a>) -> BTreeSet<Party<'a>> {
+    let (mut seen, mut open) = (BTreeSet::new(), vec![waiter]);
+    while let Some(party) = open.pop() {
+        let before = holders.get(&party).into_iter().flatten();
+        open.extend(before.filter(|it| seen.insert(**it)));
+    }
+    seen
+}
+
+/// Sets `blocks` and `waits_for`. A session waits for whoever is at the head of its queue, also across replica sets.
+pub fn explain(sessions: &mut [BusySession], waits: &[LockWait]) {
+    let holders = holders(sessions.iter(), waits.iter());
+    for waiter in holders.keys() {
+        let heads = heads(*waiter, &holders);
+        for head in &heads {
+            if let Party::Session(index) = head {
+                sessions[*index].blocks += 1;
+            }
+        }
+        if let (Party::Session(index), Some(head)) = (waiter, heads.first()) {
+            sessions[*index].waits_for = name(*head, sessions);
+        }
+    }
+}
+
+/// Those that keep `waiter` waiting and wait for nobody. In a circle there are none, and the nearest ones are named.
+fn heads<'a>(waiter: Party<'a>, holders: &Holders<'a>) -> BTreeSet<Party<'a>> {
+    let mut seen = awaited(waiter, holders);
+    seen.retain(|it| !holders.contains_key(it));
+    match seen.is_empty() {
+        true => holders[&waiter].clone(),
+        false => seen,
+    }
+}
+
+fn name(party: Party<'_>, sessions: &[BusySession]) -> String {
+    match party {
+        Party::Session(index) => {
+            format!("{} from {}", sessions[index].user, sessions[index].client)
+        }
+        Party::Other(server, number) => format!("connection {number} of {server}"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Sessions by their connections, each older than the one before, and waits as (server, waiter, holder).
+    fn look(used: &[&[(&str, u64)]], waits: &[(&str, u64, u64)]) -> Look {
+        let connection = |(server, number): &(&str, u64)| ServerConnection {
+            server: (*server).to_owned(),
+            number: *number,
+        };
+        let session = |(index, used): (usize, &&[(&str, u64)])| BusySession {
+            user: "app".to_owned(),
+            client: index.to_string(),
+            id: index as u32,
+            transaction_ms: Some(index as u64),
+            connections: used.iter().map(connection).collect(),
+            ..BusySession::default()
+        };
+        let wait = |(server, waiter, holder): &(&str, u64, u64)| LockWait {
+            server: (*server).to_owned(),
+            waiter: *waiter,
+            holder: *holder,
+        };
+        Look {
+            sessions: used.iter().enumerate().map(session).collect(),
+            waits: waits.iter().map(wait).collect(),
+        }
+    }
+
+    /// `blocks` and `waits_for` of each session.
+    fn told(used: &[&[(&str, u64)]], waits: &[(&str, u64, u64)]) -> Vec<(u32, String)> {
+        let mut look = look(used, waits);
+        explain(&mut look.sessions, &look.waits);
+        Vec::from_iter(
+            look.sessions
+                .into_iter()
+                .map(|it| (it.blocks, it.waits_for)),
+        )
+    }
+
+    #[test]
+    fn the_youngest_of_each_lasting_cycle_is_its_victim() {
+        let used: [&[_]; 5] = [
+            &[("a", 0)],
+            &[("a", 1), ("b", 1)],
+            &[("a", 2), ("b", 2)],
+            &[("a", 3), ("b", 3)],
+            &[("a", 4), ("b", 4)],
+        ];
+        // Session 0 only waits for a cycle.
+        let waits = [
+            ("a", 0, 1),
+            ("a", 1, 2),
+            ("b", 2, 1),
+            ("a", 4, 3),
+            ("b", 3, 4),
+        ];
+        let (all, fewer) = (look(&used, &waits), look(&used, &waits[..4]));
+        let ids = |first, second| Vec::from_iter(victims(first, second).iter().map(|it| it.id));
+        assert_eq!(
+            [ids(&all, &all), ids(&fewer, &all), ids(&all, &fewer)],
+            [vec![1, 3], vec![1], vec![1]]
+        );
+        let mut with_other_statement = look(&used, &waits);
+        with_other_statement.sessions[2].time_ms = 900;
+        assert_eq!(ids(&with_other_statement, &all), [3]);
+        let mut without_youngest = look(&used, &waits);
+        without_youngest.sessions.remove(1);
+        assert_eq!(ids(&without_youngest, &all), [3]);
+    }
+
+    #[test]
+    fn the_head_of_a_queue_blocks_all_of_it_across_servers() {
+        let used: [&[_]; 4] = [&[("a", 1)], &[("a", 2), ("b", 1)], &[("b", 2)], &[("b", 3)]];
+        let waits = [("a", 2, 1), ("b", 2, 1), ("b", 9, 2)];
+        let first = || "app from 0".to_owned();
+        assert_eq!(
+            told(&used, &waits),
+            [
+                (3, String::new()),
+                (0, first()),
+                (0, first()),
+                (0, String::new())
+            ]
+        );
+    }
+
+    #[test]
+    fn a_circle_and_a_holder_without_a_session_are_named() {
+        let used: [&[_]; 3] = [&[("a", 1), ("b", 1)], &[("a", 2), ("b", 2)], &[("a", 3)]];
+        let found = told(&used, &[("a", 1, 2), ("b", 2, 1), ("a", 3, 7)]);
+        let expected = [
+            (1, "app from 1"),
+            (1, "app from 0"),
+            (0, "connection 7 of a"),
+        ];
+        assert_eq!(found, expected.map(|(blocks, it)| (blocks, it.to_owned())));
+    }
+}

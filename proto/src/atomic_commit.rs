@@ -1,0 +1,198 @@
+//! The names and records of atomic commits across replica sets, which routers, agents and restores share.
+//!
+//! The first participant of a transaction is its *decider*: an ordinary transaction that also writes a row to
+//! [`DECISIONS`]. Each other participant is an XA *branch*, whose [`Xid`] says where that row is.
+
+use std::{fmt, str::FromStr};
+
+use crate::{ids::ReplicaSetName, prepared, wire};
+
+pub const SCHEMA: &str = "vitrail";
+/// One row for each transaction that some replica set may still have prepared.
+pub const DECISIONS: &str = "commit_decisions";
+/// One row. Commits lock it in shared mode, and a consistent snapshot locks it exclusively.
+pub const GATE: &str = "commit_gate";
+/// The XA format id of Vitrail's own branches: "VTR" in ASCII.
+pub const FORMAT: u64 = 0x56_54_52;
+/// The first MySQL whose prepared transactions Vitrail relies on after a crash.
+pub const MYSQL_VERSION_MIN: u32 = 80_400;
+/// After this time an agent ends a decider that has written its row and has not been told to commit.
+pub const DECISION_SECONDS_MAX: u64 = 30;
+
+/// Names one transaction in the whole cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct CommitId(pub u128);
+
+impl CommitId {
+    /// The time comes first, so that new rows go to the end of their table.
+    #[must_use]
+    pub fn new(unix_ms: u64, random: u128) -> Self {
+        Self((u128::from(unix_ms) << 80) | (random >> 48))
+    }
+
+    #[must_use]
+    pub fn parse(text: &[u8]) -> Option<Self> {
+        let is_id = text.len() == 32 && text.iter().all(u8::is_ascii_hexdigit);
+        let digits = std::str::from_utf8(text).ok().filter(|_| is_id)?;
+        u128::from_str_radix(digits, 16).ok().map(Self)
+    }
+
+    /// The statement by which the decider records that these replica sets must commit their branches.
+    #[must_use]
+    pub fn insert_decision(self, participants: &[ReplicaSetName]) -> String {
+        let names = Vec::from_iter(participants.iter().map(ReplicaSetName::as_str)).join(",");
+        format!("INSERT INTO {SCHEMA}.{DECISIONS} (id, participants) VALUES ('{self}', '{names}')")
+    }
+}
+
+impl fmt::Display for CommitId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:032x}", self.0)
+    }
+}
+
+/// Reads the column `participants`. A row without any says that its transaction is rolled back.
+#[must_use]
+pub fn participants(column: &[u8]) -> Vec<ReplicaSetName> {
+    let text = String::from_utf8_lossy(column);
+    text.split(',').filter_map(|it| it.parse().ok()).collect()
+}
+
+/// The name of one branch. It is displayed as XA statements take it.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Xid {
+    pub id: CommitId,
+    /// A replica set can join again after ROLLBACK TO SAVEPOINT, while the server still knows its earlier branch.
+    pub number: u32,
+    pub decider: ReplicaSetName,
+}
+
+impl Xid {
+    /// `None`: the transaction is an application's.
+    #[must_use]
+    pub fn of(prepared: &wire::PreparedTransaction) -> Option<Self> {
+        let (id, number) = std::str::from_utf8(&prepared.global)
+            .ok()?
+            .split_once('-')?;
+        let xid = Self {
+            id: CommitId::parse(id.as_bytes())?,
+            number: number.parse().ok()?,
+            decider: std::str::from_utf8(&prepared.branch).ok()?.parse().ok()?,
+        };
+        (prepared.format == FORMAT).then_some(xid)
+    }
+
+    /// Reads a row of `XA RECOVER`.
+    #[must_use]
+    pub fn of_row<T: AsRef<[u8]>>(row: &[Option<T>]) -> Option<Self> {
+        let [Some(format), Some(global_length), _, Some(data)] = row else {
+            return None;
+        };
+        let number = |it: &T| std::str::from_utf8(it.as_ref()).ok()?.parse::<u64>().ok();
+        let global_length = usize::try_from(number(global_length)?).ok()?;
+        let (global, branch) = data.as_ref().split_at_checked(global_length)?;
+        Self::of(&wire::PreparedTransaction {
+            format: number(format)?,
+            global: global.to_vec(),
+            branch: branch.to_vec(),
+        })
+    }
+
+    /// Reads the form in the binary log: `X'61',X'62',1`.
+    #[must_use]
+    pub fn of_logged(text: &[u8]) -> Option<Self> {
+        let mut parts = std::str::from_utf8(text).ok()?.split(',');
+        let mut bytes = || {
+            let digits = parts.next()?.strip_prefix("X'")?.strip_suffix('\'')?;
+            Some(prepared::bytes(&format!("0x{digits}")))
+        };
+        let (global, branch) = (bytes()?, bytes()?);
+        Self::of(&wire::PreparedTransaction {
+            format: parts.next()?.parse().ok()?,
+            global,
+            branch,
+        })
+    }
+}
+
+impl fmt::Display for Xid {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(
+            f,
+            "'{}-{}','{}',{FORMAT}",
+            self.id, self.number, self.decider
+        )
+    }
+}
+
+/// How a transaction that writes to several replica sets commits.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum TransactionMode {
+    /// One replica set after the other.
+    Multi,
+    /// Atomically, or not at all.
+    TwoPhases,
+}
+
+impl TransactionMode {
+    #[must_use]
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Multi => "multi",
+            Self::TwoPhases => "twopc",
+        }
+    }
+
+    /// As a keyspace's setting is sent and stored: empty for the default.
+    #[must_use]
+    pub fn setting(mode: Option<Self>) -> String {
+        mode.map_or("", Self::name).to_owned()
+    }
+}
+
+impl FromStr for TransactionMode {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let found = [Self::Multi, Self::TwoPhases]
+            .into_iter()
+            .find(|it| it.name() == text);
+        found.ok_or_else(|| format!("'{text}' is no transaction mode: use multi or twopc"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_branch_is_recognised_in_each_form_that_a_server_shows() {
+        let xid = Xid {
+            id: CommitId::new(1, u128::MAX),
+            number: 7,
+            decider: "rs-1".parse().unwrap(),
+        };
+        let global = "000000000001ffffffffffffffffffff-7";
+        assert_eq!(xid.to_string(), format!("'{global}','rs-1',5657682"));
+        let data = format!("{global}rs-1");
+        let row = |format| [format, "34", "4", data.as_str()].map(Some);
+        assert_eq!(Xid::of_row(&row("5657682")), Some(xid.clone()));
+        assert_eq!(Xid::of_row(&row("1")), None);
+        let hex = String::from_iter(global.bytes().map(|it| format!("{it:02x}")));
+        let logged = format!("X'{hex}',X'72732d31',5657682");
+        assert_eq!(Xid::of_logged(logged.as_bytes()), Some(xid));
+        assert_eq!(Xid::of_logged(b"X'61',X'',5657682"), None);
+    }
+
+    #[test]
+    fn a_decision_lists_its_participants() {
+        let sets = ["a", "b-2"].map(|it| it.parse::<ReplicaSetName>().unwrap());
+        assert!(
+            CommitId(1)
+                .insert_decision(&sets)
+                .ends_with("0001', 'a,b-2')")
+        );
+        assert_eq!(participants(b"a,b-2"), sets);
+        assert_eq!(participants(b""), []);
+    }
+}

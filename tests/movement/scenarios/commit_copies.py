@@ -1,0 +1,166 @@
+"""What streams and restores make of XA transactions and atomic commits."""
+
+import os
+import random
+import subprocess
+import tempfile
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from datetime import UTC, datetime
+
+import pymysql
+
+from ..bank import SETS, Bank, Tellers, require_atomic_commits
+from ..cluster import MAIN, USER, Cluster
+from ..expect import equal, expect, until
+from ..samples import Samples
+from ..session import HOST, Session
+from ..stage import Stage, scenario
+
+
+@contextmanager
+def plain_replica(cluster: Cluster, keyspace: str) -> Iterator[Session]:
+    """A mysqld outside the cluster that follows `main` through a router, from now on."""
+    cluster.vtctl("user", "create", f"cdc_{keyspace}", "--grant=read,stream:*", stdin=cluster.password + "\n")
+    with tempfile.TemporaryDirectory(dir=cluster.folder) as folder, cluster.admin() as admin:
+        mysqld = [f"{os.environ['VT_MYSQL_PREFIX']}/bin/mysqld", "--no-defaults", "--user=root", f"--datadir={folder}/data"]
+        subprocess.run([*mysqld, "--initialize-insecure"], check=True, capture_output=True, timeout=120)
+        options = ["--skip-networking", "--loose-mysqlx=0", "--gtid-mode=ON", "--enforce-gtid-consistency", "--server-id=77", "--secure-file-priv=NULL"]
+        with subprocess.Popen([*mysqld, *options, f"--socket={folder}/socket"], stderr=subprocess.DEVNULL) as server:
+            try:
+
+                def connect() -> Session | None:
+                    with suppress(pymysql.MySQLError):
+                        return Session(unix_socket=f"{folder}/socket", user="root")
+                    return None
+
+                with until("the replica has started", connect) as replica:
+                    replica.run(
+                        f"SET GLOBAL gtid_purged = '{admin.value('SELECT @@GLOBAL.gtid_executed')}'",
+                        f"CHANGE REPLICATION SOURCE TO SOURCE_HOST = '{HOST}', SOURCE_PORT = {min(cluster.routers.values())}, "
+                        f"SOURCE_USER = 'cdc_{keyspace}|{keyspace}', SOURCE_PASSWORD = '{cluster.password}', SOURCE_AUTO_POSITION = 1, "
+                        "GET_SOURCE_PUBLIC_KEY = 1, SOURCE_HEARTBEAT_PERIOD = 0.05, SOURCE_CONNECT_RETRY = 1",
+                        "START REPLICA",
+                    )
+                    yield replica
+            finally:
+                server.kill()
+
+
+def catch_up(cluster: Cluster, replica: Session) -> None:
+    with cluster.admin() as admin:
+        executed = admin.value("SELECT @@GLOBAL.gtid_executed")
+
+    def has_applied() -> bool:
+        errors = replica.column(
+            "SELECT last_error_message FROM performance_schema.replication_applier_status_by_worker WHERE last_error_number "
+            "UNION ALL SELECT last_error_message FROM performance_schema.replication_applier_status_by_coordinator WHERE last_error_number "
+            "UNION ALL SELECT last_error_message FROM performance_schema.replication_connection_status WHERE service_state = 'OFF' OR last_error_number"
+        )
+        equal(errors, [], "the replica's errors")
+        return replica.value(f"SELECT WAIT_FOR_EXECUTED_GTID_SET('{executed}', 0.5)") == 0
+
+    until("the replica has caught up", has_applied)
+
+
+def prepare(stage: Stage, keyspace: str, name: str, *statements: str) -> Session:
+    session = stage.application(keyspace)
+    session.run("SET sql_mode = 'ALLOW_INVALID_DATES', time_zone = '+00:00'", f"XA START '{name}'", *statements, f"XA END '{name}'", f"XA PREPARE '{name}'")
+    return session
+
+
+@scenario(77)
+def a_stream_has_the_rows_of_xa_transactions_at_their_commit(stage: Stage) -> None:
+    cluster, samples = stage.cluster, Samples(stage.cluster.version)
+    replica = stage.enter_context(plain_replica(cluster, stage.keyspace()))
+    keyspace = stage.keyspace()
+    session = stage.application(keyspace)
+    session.run(samples.create("t"), "CREATE TABLE large (id INT PRIMARY KEY, b LONGBLOB)")
+
+    def has_same_rows(*tables: str) -> None:
+        catch_up(cluster, replica)
+        with cluster.admin() as admin:
+            query = f"CHECKSUM TABLE {', '.join(tables or (f'{keyspace}.t', f'{keyspace}.large'))}"
+            equal(replica.rows(query), admin.rows(query), "the checksums")
+        equal(replica.rows("XA RECOVER"), [], "prepared transactions on the replica")
+
+    def large(first: int) -> list[str]:
+        return [f"INSERT INTO large VALUES ({it}, REPEAT('x', 1 << 20))" for it in range(first, first + 18)]
+
+    names = ("kept", "dropped", "resumed", "also resumed")
+    branches = {name: prepare(stage, keyspace, name, samples.insert("t", range(at * 20 + 1, at * 20 + 21))) for at, name in enumerate(names)}
+    branches["large"] = prepare(stage, keyspace, "large", *large(0))
+    has_same_rows()
+    for name, verb in [("dropped", "ROLLBACK"), ("large", "COMMIT"), ("kept", "COMMIT")]:
+        branches[name].run(f"XA {verb} '{name}'")
+    for statements in (["DELETE FROM t WHERE id = 1"], large(100)):
+        session.run("XA START 'one'", *statements, "XA END 'one'", "XA COMMIT 'one' ONE PHASE")
+    session.run(*[f"INSERT INTO large VALUES ({it}, '')" for it in range(1000, 1200)])
+    has_same_rows()
+    # The new stream begins behind these prepares.
+    replica.run("STOP REPLICA", "START REPLICA")
+    for name in names[2:]:
+        branches[name].run(f"XA COMMIT '{name}'")
+    has_same_rows()
+    equal(replica.value(f"SELECT COUNT(*) FROM {keyspace}.t"), 59, "the rows")
+    bank = Bank(stage)
+    with Tellers(bank, 4, pause=0.05) as tellers:
+        for _ in range(3):
+            tellers.go_on(30)
+            replica.run("STOP REPLICA", "START REPLICA")
+        cluster.vtctl("replica-set", "switchover", MAIN)
+        tellers.go_on(30)
+    bank.check_servers()
+    has_same_rows(*[f"`{schema}`.{table}" for schema in bank.schemas(replica) for table in ("accounts", "entries")])
+
+
+def back_up(cluster: Cluster) -> None:
+    store, key = cluster.folder / "store", cluster.folder / "backup.key"
+    if not store.exists():
+        store.mkdir()
+        cluster.vtctl("backup", "key", "new", str(key))
+        cluster.vtctl("store", "add", "main", str(store), f"--key-file={key}", f"--confirm={key.read_text().strip()[-8:]}")
+    for name in SETS:
+        cluster.vtctl("backup", "create", name)
+
+
+def busy_moments(bank: Bank, count: int) -> list[tuple[str, set[int], set[int]]]:
+    """Moments amid transfers, each with those that were confirmed well before it, and those that began well after it."""
+    moments = []
+    with Tellers(bank, 8) as tellers:
+        for _ in range(count):
+            tellers.go_on(50)
+            before = set(tellers.committed)
+            time.sleep(0.3 + random.random() / 10)
+            moment = datetime.now(UTC).strftime("%Y-%m-%d %H:%M:%S.%f")
+            time.sleep(0.3)
+            moments.append((moment, before, max(tellers.committed) + 50))
+    tellers.check()
+    return [(moment, before, {it for it in tellers.committed if it > last}) for moment, before, last in moments]
+
+
+@scenario(78)
+def a_restore_to_any_moment_has_whole_transfers(stage: Stage) -> None:
+    require_atomic_commits(stage.cluster)
+    cluster, bank = stage.cluster, Bank(stage, 2000)
+    back_up(cluster)
+    *of_copies, of_sets = busy_moments(bank, 1 + int(os.environ.get("MOVEMENT_RESTORES", "2")))
+    for number, (moment, before, after) in enumerate(of_copies):
+        copy = f"{bank.keyspace}_{number}"
+        cluster.vtctl("restore", "keyspace", bank.keyspace, f"--as={copy}", f"--to={moment}")
+        cluster.vtctl("user", "grant", USER, "read", copy)
+        until("routers serve the copy", lambda copy=copy: stage.serves(copy, min(cluster.routers)))
+        found = bank.check(copy)
+        expect(before <= found and not after & found, f"the restore to {moment} has the transfers of another time")
+    # One replica set after the other: the second is planned when the first has gone back already.
+    moment, before, after = of_sets
+    for name in SETS:
+        cluster.vtctl("restore", "replica-set", name, f"--to={moment}", "--replace")
+    cluster.heal()
+    bank.check_servers()
+    found = bank.check()
+    expect(before <= found and not after & found, f"the restore to {moment} has the transfers of another time")
+    with Tellers(bank, 2) as tellers:
+        tellers.go_on()
+    bank.check()
