@@ -14,7 +14,6 @@ use std::{
 
 use anyhow::Context;
 use prometheus_client::registry::Registry;
-use rand::seq::SliceRandom;
 use tokio::{
     signal::unix::{SignalKind, signal},
     sync::watch,
@@ -22,9 +21,7 @@ use tokio::{
     time::{sleep, timeout},
 };
 use tokio_util::sync::CancellationToken;
-use tonic::transport::Channel;
 use vt_proto::{
-    cluster::{Kinship, kinship},
     routing::RoutingSnapshot,
     topology::{Endpoint, Tablet},
 };
@@ -35,13 +32,13 @@ use vt_tls::{
     role::Role,
 };
 
+use self::line::Line;
 use crate::{
     config::{self, Config, RouterLimits},
     guard::lock_alone,
     http::{self, Pages},
     metrics::SupervisorMetrics,
     mysqld::{APP_USER, Layout, certificates::renew, error_log, lost::shelf::serve_lost, prepared},
-    recovery::Recovery,
     router::{
         self, Router, RouterHandle, Tracing, net::server_tls::ServerTls, topology::Topology, users,
     },
@@ -53,12 +50,13 @@ use crate::{
         kept::KeptOrder,
         report::{TaskLine, Uplink},
         routing::{Publish, RoutingWatch, load},
-        sessions::{Elsewhere, Leader, asking},
+        sessions::{Elsewhere, asking},
     },
 };
 
 pub mod files;
 mod inspection;
+mod line;
 
 /// The lock's name in the agent's data directory.
 const LOCK_FILE: &str = "agent.lock";
@@ -146,85 +144,6 @@ pub async fn run(config: Config, config_path: PathBuf) -> anyhow::Result<()> {
     wait_for_signal().await?;
     stop(router, cancel, tasks).await;
     Ok(())
-}
-
-/// What this agent's lines to the coordinators have in common.
-#[derive(Clone)]
-struct Line {
-    /// In the order in which this agent tries them.
-    coordinators: Vec<Endpoint>,
-    /// The cluster that it belongs to; empty before the first contact.
-    cluster_id: watch::Sender<String>,
-    /// Whether a leader listens.
-    connected: watch::Sender<bool>,
-    /// The connection of the tablet to the leader.
-    leader: watch::Sender<Option<Channel>>,
-    tasks: TaskLine,
-}
-
-impl Line {
-    fn new(config: &Config) -> Self {
-        let mut coordinators = config.coordinators.clone();
-        coordinators.shuffle(&mut rand::rng());
-        Self {
-            coordinators,
-            cluster_id: watch::Sender::new(String::new()),
-            connected: watch::Sender::new(false),
-            leader: watch::Sender::new(None),
-            tasks: TaskLine::default(),
-        }
-    }
-
-    /// The router may have heard of a newer group than its tablet.
-    fn learn_cluster_id(&self, of_tablet: &str) {
-        if !of_tablet.is_empty() && kinship(&self.cluster_id.borrow(), of_tablet) != Kinship::Newer
-        {
-            self.cluster_id.send_replace(of_tablet.to_owned());
-        }
-    }
-
-    fn workflows(
-        &self,
-        config_path: &Path,
-        handle: &Handle,
-        news: &watch::Sender<Arc<RoutingSnapshot>>,
-    ) -> anyhow::Result<workflows::Workflows> {
-        Ok(workflows::Workflows {
-            config_path: std::path::absolute(config_path)?,
-            line: self.tasks.clone(),
-            reports: handle.reports.clone(),
-            routing: news.subscribe(),
-        })
-    }
-
-    fn recovery(&self, config: &Config, handle: &Handle, topology: &Topology) -> Recovery {
-        Recovery {
-            socket: Layout::new(&config.data_dir, None).socket(),
-            credentials: config.credentials.clone(),
-            topology: topology.clone(),
-            reports: handle.reports.clone(),
-            is_ready: self.tasks.commits_atomically.clone(),
-        }
-    }
-
-    /// Only a tablet's orders name a store.
-    fn archives(&self, config: &Config, path: &Path) -> anyhow::Result<Option<Archives>> {
-        Ok(config.tablet.is_some().then_some(Archives {
-            config_path: std::path::absolute(path)?,
-            orders: self.tasks.orders.subscribe(),
-        }))
-    }
-
-    /// A tablet has a connection to the leader already.
-    fn way_to_leader(&self, config: &Config) -> Leader {
-        match config.tablet {
-            Some(_) => Leader::Shared(self.leader.subscribe()),
-            None => Leader::Sought {
-                coordinators: self.coordinators.clone(),
-                tls: config.tls.clone(),
-            },
-        }
-    }
 }
 
 /// The line of the tablet.

@@ -450,7 +450,9 @@ async fn failed_statements_leave_nothing(bed: &mut Bed) {
 }
 
 async fn guards(bed: &mut Bed) {
-    bed.fails("SET transaction_mode = 'twopc'", 1235).await;
+    // These servers have no agents, so they cannot commit atomically.
+    run(&mut bed.spread, "SET transaction_mode = 'twopc'").await;
+    bed.fails("DELETE FROM product", 1235).await;
     bed.fails("SET transaction_mode = 'both'", 1231).await;
     run(&mut bed.spread, "SET transaction_mode = 'single'").await;
     assert_eq!(

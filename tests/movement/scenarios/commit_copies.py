@@ -125,6 +125,31 @@ def back_up(cluster: Cluster) -> None:
         cluster.vtctl("backup", "create", name)
 
 
+@scenario(79)
+def a_stream_finds_a_prepare_in_the_archive(stage: Stage) -> None:
+    cluster = stage.cluster
+    back_up(cluster)
+    replica, keyspace = stage.enter_context(plain_replica(cluster, stage.keyspace())), stage.keyspace()
+    stage.application(keyspace).run("CREATE TABLE t (i INT PRIMARY KEY)")
+    branch, admin = prepare(stage, keyspace, "old", "INSERT INTO t VALUES (1)"), stage.admin()
+    catch_up(cluster, replica)
+    replica.run("STOP REPLICA")
+    admin.run("FLUSH LOCAL BINARY LOGS")
+    # A plan waits until the archive has everything.
+    cluster.vtctl("restore", "keyspace", keyspace, "--as=none", "--dry-run")
+
+    def has_purged() -> bool:
+        logs = admin.column("SHOW BINARY LOGS")
+        admin.run(f"PURGE BINARY LOGS TO '{logs[-1]}'")
+        return len(logs) == 1
+
+    until("the primary has purged its binary log", has_purged)
+    branch.run("XA COMMIT 'old'")
+    replica.run("START REPLICA")
+    catch_up(cluster, replica)
+    equal(replica.column(f"SELECT i FROM {keyspace}.t"), [1], "the rows")
+
+
 def busy_moments(bank: Bank, count: int) -> list[tuple[str, set[int], set[int]]]:
     """Moments amid transfers, each with those that were confirmed well before it, and those that began well after it."""
     moments = []

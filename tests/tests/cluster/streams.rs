@@ -226,9 +226,36 @@ async fn debezium_takes_its_snapshot_and_follows_through_a_failover() -> anyhow:
         debezium.gets(&writing.so_far()).await?;
         kill_primary(cluster).await?;
         more_writes(&writing).await?;
-        debezium.gets(&writing.finish().await).await
+        let mut ledger = writing.finish().await;
+        write_with_xa(cluster, &mut ledger).await?;
+        debezium.gets(&ledger).await
     })
     .await
+}
+
+/// Writes as the participants of atomic commits do.
+async fn write_with_xa(cluster: &LocalCluster, ledger: &mut Ledger) -> anyhow::Result<()> {
+    let mut admin = Conn::new(cluster.admin(&primary(&cluster.heal().await?).0, KEYSPACE)?).await?;
+    let branch = |end: &str| format!("XA START 'x'; ROW; XA END 'x'; {end}");
+    let decision =
+        "INSERT INTO vitrail.commit_decisions (id, participants) VALUES (REPEAT('1', 32), 'main')";
+    let transactions = [
+        (branch("XA PREPARE 'x'; XA ROLLBACK 'x'"), false),
+        (branch("XA PREPARE 'x'; XA COMMIT 'x'"), true),
+        (format!("BEGIN; ROW; {decision}; COMMIT"), true),
+        (branch("XA COMMIT 'x' ONE PHASE"), true),
+    ];
+    for (id, (statements, commits)) in (1_u64 << 60..).zip(transactions) {
+        let row = format!("INSERT INTO acknowledged_write (id, payload) VALUES ({id}, 'xa')");
+        for statement in statements.replace("ROW", &row).split("; ") {
+            admin.query_drop(statement).await?;
+        }
+        match commits {
+            true => ledger.acknowledged.insert(id),
+            false => ledger.refused_ids.insert(id),
+        };
+    }
+    Ok(())
 }
 
 /// With both replicas stopped, a write is in the primary's binary log and waits there.

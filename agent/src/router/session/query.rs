@@ -63,12 +63,8 @@ impl Session {
         if let Err(error) = self.check_variable(&analysis, sql).await {
             return self.reply_error(&error, sequence).await;
         }
-        if analysis.first.traits.contains(Traits::XA_OVER) {
-            // Its transaction has a name, and the server tells whether there is one of that name still.
-            self.state.broken = None;
-        }
         let is_alone = analysis.first.rest.is_none();
-        match self.state.leave_broken(end_of(analysis.plan), is_alone) {
+        match self.leave_broken(&analysis) {
             Ok(false) => {}
             Ok(true) => return self.reply_ok(sequence).await,
             Err(error) => return self.reply_error(&error, sequence).await,
@@ -100,6 +96,16 @@ impl Session {
             }
         }
         pin!(self.send_query(incoming, length, analysis, digest)).await
+    }
+
+    /// See [`State::leave_broken`].
+    fn leave_broken(&mut self, analysis: &Analysis) -> Result<bool, RouterError> {
+        if analysis.first.traits.contains(Traits::XA_OVER) {
+            // Its transaction has a name, and the server tells whether there is one of that name still.
+            self.state.broken = None;
+        }
+        let is_alone = analysis.first.rest.is_none();
+        self.state.leave_broken(end_of(analysis.plan), is_alone)
     }
 
     async fn reopen_snapshot(&mut self, analysis: &Analysis) -> Result<(), Failure> {
@@ -221,10 +227,8 @@ impl Session {
         if let Some(detour) = self.detour_of(&analysis, sql) {
             return Box::pin(self.query_by_detour(detour, incoming, length)).await;
         }
-        if self.context.diagnostics.is_some()
-            && analysis.traits.intersects(Traits::ASKS_BACK)
-            && is_alone
-        {
+        let asks_back = is_alone && analysis.traits.intersects(Traits::ASKS_BACK);
+        if asks_back && self.context.diagnostics.is_some() {
             return Box::pin(self.show_diagnostics(&analysis.first.kind, sql, sequence)).await;
         }
         let is_ddl = matches!(analysis.first.kind, Kind::Ddl);
@@ -267,8 +271,7 @@ impl Session {
             };
         }
         let target = self.target_before_switch(&analysis).or(target);
-        let lists_xa =
-            analysis.first.kind == Kind::Xa && !analysis.traits.intersects(Traits::OF_XA);
+        let lists_xa = xa::is_recover(&analysis.first);
         let wire = std::mem::take(&mut incoming.wire);
         let mut request = self.request_of(wire, analysis, is_alone);
         (request.digest, request.target, request.names) = (Some(digest), target, names);

@@ -98,10 +98,8 @@ impl Past<'_> {
     ) -> Result<Branch, Stop> {
         let purged = self.purged().await?;
         let logged = have.subtract(&purged);
-        for (part, is_newest) in [(have.subtract(&logged), false), (logged, true)]
-            .iter()
-            .rev()
-        {
+        let archived = have.subtract(&logged);
+        for (part, is_newest) in [(logged, true), (archived, false)] {
             let mut depths = Vec::from(DEPTHS.map(|it| part.newest(it)));
             depths.dedup();
             for wanted in depths.into_iter().filter(|it| !it.is_empty()) {
@@ -113,7 +111,7 @@ impl Past<'_> {
                 let Some(branch) = found.remove(xid) else {
                     continue;
                 };
-                if *is_newest {
+                if is_newest {
                     folder.learn_from(found);
                 }
                 return Ok(branch);

@@ -1,7 +1,7 @@
 //! Keeps applications' XA statements apart from the branches of atomic commits. A transaction manager would roll back a
 //! prepared transaction that it does not know.
 
-use vt_planner::{LexOptions, Lexer};
+use vt_planner::{Kind, LexOptions, Lexer, Statement, Traits};
 use vt_proto::atomic_commit::FORMAT;
 use vt_wire::Reader;
 use vt_wire::packet::put_packet;
@@ -11,6 +11,10 @@ use crate::router::backend::renamed::packets;
 use crate::router::backend::sink::Goal;
 use crate::router::observe::metrics::QueryKind;
 use crate::router::session::{End, Session};
+
+pub(super) fn is_recover(statement: &Statement) -> bool {
+    statement.kind == Kind::Xa && !statement.traits.intersects(Traits::OF_XA)
+}
 
 /// Whether an XA statement has Vitrail's format id, as a decimal or hexadecimal number.
 pub(super) fn has_reserved_format(sql: &[u8], options: &LexOptions) -> bool {

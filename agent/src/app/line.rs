@@ -1,0 +1,110 @@
+//! What the parts of an agent that talk to coordinators share, and the parts that are built from it alone.
+
+use std::{path::Path, sync::Arc};
+
+use rand::seq::SliceRandom;
+use tokio::sync::watch;
+use tonic::transport::Channel;
+use vt_proto::{
+    cluster::{Kinship, kinship},
+    routing::RoutingSnapshot,
+    topology::Endpoint,
+};
+
+use crate::{
+    config::Config,
+    mysqld::Layout,
+    recovery::Recovery,
+    router::topology::Topology,
+    supervisor::Handle,
+    tasks::{replay::Archives, workflows},
+    uplink::{report::TaskLine, sessions::Leader},
+};
+
+/// What this agent's lines to the coordinators have in common.
+#[derive(Clone)]
+pub(super) struct Line {
+    /// In the order in which this agent tries them.
+    pub coordinators: Vec<Endpoint>,
+    /// The cluster that it belongs to; empty before the first contact.
+    pub cluster_id: watch::Sender<String>,
+    /// Whether a leader listens.
+    pub connected: watch::Sender<bool>,
+    /// The connection of the tablet to the leader.
+    pub leader: watch::Sender<Option<Channel>>,
+    pub tasks: TaskLine,
+}
+
+impl Line {
+    pub(super) fn new(config: &Config) -> Self {
+        let mut coordinators = config.coordinators.clone();
+        coordinators.shuffle(&mut rand::rng());
+        Self {
+            coordinators,
+            cluster_id: watch::Sender::new(String::new()),
+            connected: watch::Sender::new(false),
+            leader: watch::Sender::new(None),
+            tasks: TaskLine::default(),
+        }
+    }
+
+    /// The router may have heard of a newer group than its tablet.
+    pub(super) fn learn_cluster_id(&self, of_tablet: &str) {
+        if !of_tablet.is_empty() && kinship(&self.cluster_id.borrow(), of_tablet) != Kinship::Newer
+        {
+            self.cluster_id.send_replace(of_tablet.to_owned());
+        }
+    }
+
+    pub(super) fn workflows(
+        &self,
+        config_path: &Path,
+        handle: &Handle,
+        news: &watch::Sender<Arc<RoutingSnapshot>>,
+    ) -> anyhow::Result<workflows::Workflows> {
+        Ok(workflows::Workflows {
+            config_path: std::path::absolute(config_path)?,
+            line: self.tasks.clone(),
+            reports: handle.reports.clone(),
+            routing: news.subscribe(),
+        })
+    }
+
+    pub(super) fn recovery(
+        &self,
+        config: &Config,
+        handle: &Handle,
+        topology: &Topology,
+    ) -> Recovery {
+        Recovery {
+            socket: Layout::new(&config.data_dir, None).socket(),
+            credentials: config.credentials.clone(),
+            topology: topology.clone(),
+            reports: handle.reports.clone(),
+            is_ready: self.tasks.commits_atomically.clone(),
+        }
+    }
+
+    /// Only a tablet's orders name a store.
+    pub(super) fn archives(
+        &self,
+        config: &Config,
+        path: &Path,
+    ) -> anyhow::Result<Option<Archives>> {
+        Ok(config.tablet.is_some().then_some(Archives {
+            config_path: std::path::absolute(path)?,
+            orders: self.tasks.orders.subscribe(),
+        }))
+    }
+
+    /// A tablet has a connection to the leader already.
+    pub(super) fn way_to_leader(&self, config: &Config) -> Leader {
+        match config.tablet {
+            Some(_) => Leader::Shared(self.leader.subscribe()),
+            None => Leader::Sought {
+                coordinators: self.coordinators.clone(),
+                tls: config.tls.clone(),
+            },
+        }
+    }
+}
