@@ -126,3 +126,20 @@ def a_switchover_lets_atomic_commits_finish(stage: Stage) -> None:
             stage.cluster.heal()
     tellers.check()
     print(f"    {len(tellers.committed)} commits; errors: {dict(tellers.errors)}", flush=True)
+
+
+@scenario(76)
+def a_table_is_altered_under_atomic_commits(stage: Stage) -> None:
+    require_atomic_commits(stage.cluster)
+    bank = Bank(stage, 20_000)
+    with Tellers(bank, 6) as tellers:
+        workflow = stage.alter(bank.keyspace, "accounts", "MODIFY balance DECIMAL(20, 0) NOT NULL DEFAULT 0", SETS)
+        workflow.wait("ready")
+        for command in ("switch", "back", "switch"):
+            tellers.go_on()
+            workflow.do(command)
+        tellers.go_on()
+        workflow.do("diff")
+        workflow.finish("complete")
+    tellers.check()
+    print(f"    {len(tellers.committed)} commits; errors: {dict(tellers.errors)}", flush=True)

@@ -181,7 +181,7 @@ def a_consistent_snapshot_sees_no_half_of_a_commit(stage: Stage) -> None:
         tellers.start(tellers.audit)
         until("there are many snapshots and commits", lambda: min(len(tellers.snapshots), len(tellers.committed)) >= 100)
         dump = [f"{os.environ['VT_MYSQL_PREFIX']}/bin/mysqldump", "--no-defaults", f"--host={HOST}", f"--port={min(stage.cluster.routers.values())}"]
-        dump += [f"--user={USER}", "--single-transaction", "--set-gtid-purged=OFF", "--no-tablespaces", bank.keyspace, "accounts"]
+        dump += [f"--user={USER}", "--single-transaction", "--set-gtid-purged=OFF", "--no-tablespaces", "--column-statistics=0", bank.keyspace, "accounts"]
         for _ in range(15):
             text = subprocess.run(dump, env={"MYSQL_PWD": stage.cluster.password}, capture_output=True, text=True, check=False, timeout=60)
             balances = [int(it) for it in re.findall(r"\(\d+,(-?\d+)\)", text.stdout)]

@@ -161,11 +161,18 @@ def switch_and_back_six_times(stage: Stage) -> None:
 def a_sharded_table_on_two_replica_sets_is_altered(stage: Stage) -> None:
     """One replica set cannot switch for a while, and later loses its primary. Both end with the same definition."""
     cluster, shop = stage.cluster, Shop(stage, is_spread=True)
+
+    def changed_shards(replica_set: str) -> int:
+        with cluster.admin(cluster.primary(replica_set)) as admin:
+            schemas = admin.column("SELECT table_schema FROM information_schema.columns WHERE column_name = 'fresh'")
+        return len(set(schemas) & set(shard_schemas(shop.name)))
+
     with shop.load(stays_in_shard=True) as load:
         workflow = shop.ready("alter")
         with table_in_use(cluster, shard_schemas(shop.name)[-1], "item", SECOND):
             workflow.do("switch", "--no-wait")
             until("an attempt has failed", lambda: workflow.show()["switch_failure"])
+            until("the other replica set has switched", lambda: changed_shards(MAIN) == 2)
             load.goes_on()
             with fails():
                 workflow.do("cancel")
@@ -182,7 +189,4 @@ def a_sharded_table_on_two_replica_sets_is_altered(stage: Stage) -> None:
         workflow.do("diff")
         workflow.finish("complete")
     shop.check("alter", is_switched=True)
-    for replica_set in (MAIN, SECOND):
-        with cluster.admin(cluster.primary(replica_set)) as admin:
-            schemas = admin.column("SELECT table_schema FROM information_schema.columns WHERE column_name = 'fresh'")
-            equal(len(set(schemas) & set(shard_schemas(shop.name))), 2, f"changed shards on {replica_set}")
+    equal([changed_shards(it) for it in (MAIN, SECOND)], [2, 2], "the changed shards of each replica set")
