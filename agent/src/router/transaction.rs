@@ -3,7 +3,7 @@
 //!
 //! The first participant is the session's own connection: methods get its [`State`] as `own`. Each further replica set
 //! has a participant here, with its own connection and server transaction. These are private to this module, and
-//! [`Transaction::commit`] is the only way to commit them.
+//! only [`Transaction::commit`] commits them together.
 
 mod branches;
 mod commit;

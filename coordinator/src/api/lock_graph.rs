@@ -1,4 +1,5 @@
-//! Works out which sessions block which, by mapping the servers' lock waits from connections to router sessions.
+//! Works out which sessions block which, by mapping the servers' lock waits from connections to router sessions, and
+//! which of them are the victims of deadlocks.
 
 use std::collections::{BTreeMap, BTreeSet};
 
