@@ -110,7 +110,7 @@ pub async fn run(config: Config, config_path: PathBuf) -> anyhow::Result<()> {
         line.learn_cluster_id(known);
         let uplink = uplink(&config, handle, arrivals, line.clone());
         tasks.spawn(uplink.run(cancel.clone()));
-        let workflows = line.workflows(&config_path, handle, &news)?;
+        let workflows = line.workflows((&config, &config_path), handle, &news)?;
         tasks.spawn(workflows.run(cancel.clone()));
         tasks.spawn(
             line.recovery(&config, handle, &topology)

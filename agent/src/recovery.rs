@@ -57,6 +57,15 @@ impl Recovery {
         })
     }
 
+    /// A replica set without shards may be a clone for a move. Its branches are another's, and end as they do there.
+    fn has_shards(&self) -> bool {
+        let (snapshot, reports) = (self.topology.load(), self.reports.borrow());
+        let mut shards = snapshot.keyspaces.iter().flat_map(|it| &it.shards);
+        reports
+            .as_ref()
+            .is_some_and(|own| shards.any(|it| it.replica_set == own.report.tablet.replica_set))
+    }
+
     async fn connect(&self) -> Result<AdminConn, AdminError> {
         AdminConn::connect(&self.socket, self.credentials.admin.expose()).await
     }
@@ -80,7 +89,9 @@ impl Recovery {
                 if (is_new || is_first) && tables::make_ready(&mut open).await? {
                     self.is_ready.send_replace(true);
                 }
-                branches.look(self, &mut open, started.elapsed()).await?;
+                if self.has_shards() {
+                    branches.look(self, &mut open, started.elapsed()).await?;
+                }
                 Ok::<_, AdminError>(open)
             };
             match looked.await {

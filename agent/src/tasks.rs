@@ -35,6 +35,7 @@ mod child;
 pub mod frames;
 mod purge;
 pub mod replay;
+mod usage;
 pub mod workflows;
 
 const PERIOD: Duration = Duration::from_millis(200);

@@ -209,6 +209,24 @@ impl Default for BackupRules {
 }
 
 impl BackupPolicy {
+    /// For a replica set that has never been backed up.
+    pub fn new(set: ReplicaSetName, store: StoreName, rules: BackupRules, now_ms: u64) -> Self {
+        Self {
+            set,
+            store,
+            rules,
+            since_ms: now_ms,
+            lineage: 0,
+            origin: None,
+            archiver: None,
+            archived: GtidSet::new(),
+            archived_ms: 0,
+            gap: GtidSet::new(),
+            collecting_until_ms: 0,
+            forks_at: Epoch::ZERO,
+        }
+    }
+
     /// Whether a set in this epoch may lack acknowledged writes of the lineage, so that nothing of it belongs there.
     pub fn is_left_by(&self, epoch: Epoch) -> bool {
         self.forks_at != Epoch::ZERO && epoch >= self.forks_at

@@ -83,8 +83,7 @@ pub struct Desired {
     pub generation: Generation,
     /// To be promised, on disk, before acting.
     pub epoch: Epoch,
-    /// The accounts with which the other tablets of the replica set replicate, at most
-    /// [`TABLETS_OF_A_SET_MAX`](crate::topology::TABLETS_OF_A_SET_MAX): they must exist wherever one may have to connect to.
+    /// The accounts with which the other tablets of the replica set replicate, and those that clone it for a move: they must exist wherever one may have to connect to.
     pub replicas: Vec<String>,
     pub goal: Goal,
     /// The old server that the replica set follows. A tablet does so while it stands by.
@@ -93,6 +92,9 @@ pub struct Desired {
     pub tasks: Option<Box<Tasks>>,
     /// None unless the tablet is a stable primary that has workflows to run.
     pub workflows: Option<Box<WorkflowOrders>>,
+    /// Not empty while shards move here by a clone. The source is then another replica set's primary, and a tablet that
+    /// lacks these transactions must replace its data by a clone of it.
+    pub clone_base: GtidSet,
 }
 
 impl Desired {

@@ -25,6 +25,7 @@ pub mod ids;
 pub mod inspection;
 pub mod keyrange;
 pub mod log_tail;
+pub mod moves;
 pub mod prepared;
 pub mod report;
 pub mod routing;

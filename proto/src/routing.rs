@@ -13,6 +13,7 @@ use crate::{
     epoch::{Epoch, Revision},
     ids::{KeyspaceName, ReplicaSetName, TabletAlias},
     keyrange::KeyRange,
+    moves::Handover,
     topology::{Endpoint, TabletKind},
     user::User,
     wire::WorkflowRoute,
@@ -45,6 +46,8 @@ pub struct KeyspaceRoute {
     /// The routing rules for names of this keyspace, as a vschema of Vitess that has nothing else.
     pub routing_rules: Option<String>,
     pub workflows: Vec<WorkflowRoute>,
+    /// The newest switches of moves, oldest first.
+    pub handovers: Vec<Handover>,
     /// As in its record.
     pub online_ddl: bool,
     /// As in its record.
@@ -55,6 +58,27 @@ impl KeyspaceRoute {
     /// Whether new statements must wait, because the keyspace is switching between layouts.
     pub fn is_held(&self) -> bool {
         self.workflows.iter().any(|it| it.holds)
+    }
+
+    /// Whether a move is switching, of some shards or of all.
+    pub fn is_handing_over(&self) -> bool {
+        self.moving().is_some_and(|it| it.holds || it.holds_moving)
+    }
+
+    /// The unfinished move of some of its shards.
+    pub fn moving(&self) -> Option<&WorkflowRoute> {
+        self.workflows
+            .iter()
+            .find(|it| !it.moving_schemas.is_empty())
+    }
+
+    /// The handovers that `before` did not know of.
+    pub fn handovers_since(&self, before: &RoutingSnapshot) -> &[Handover] {
+        let known = match before.keyspace(self.name.as_str()) {
+            Some(before) => before.handovers.last().map_or(0, |it| it.number),
+            None => u64::MAX,
+        };
+        &self.handovers[self.handovers.partition_point(|it| it.number <= known)..]
     }
 
     pub fn is_in_doubt(&self) -> bool {

@@ -7,6 +7,7 @@ use crate::{
     convert::{ConvertError, parse},
     ids::KeyspaceName,
     keyrange::KeyRange,
+    moves::Move,
     text::duration_text,
     wire::{self, workflow::Kind as WireKind},
 };
@@ -23,6 +24,7 @@ pub type VschemaParts = Vec<(String, String)>;
 pub enum Kind {
     AlterTable { table: String, statement: String },
     ShardKeyspace(Sharding),
+    MoveShards(Move),
 }
 
 /// A keyspace's shards and vschema before and after a switch. `workflows.proto` describes the fields.
@@ -98,7 +100,14 @@ impl Workflow {
     pub fn table(&self) -> Option<&str> {
         match &self.kind {
             Kind::AlterTable { table, .. } => Some(table),
-            Kind::ShardKeyspace(_) => None,
+            Kind::ShardKeyspace(_) | Kind::MoveShards(_) => None,
+        }
+    }
+
+    pub fn as_move(&self) -> Option<&Move> {
+        match &self.kind {
+            Kind::MoveShards(it) => Some(it),
+            Kind::AlterTable { .. } | Kind::ShardKeyspace(_) => None,
         }
     }
 
@@ -109,7 +118,7 @@ impl Workflow {
     /// The shards and vschema of a keyspace that is being sharded, after or before its switch.
     pub fn layout(&self, switched: bool) -> Option<(Vec<KeyRange>, &VschemaParts)> {
         match &self.kind {
-            Kind::AlterTable { .. } => None,
+            Kind::AlterTable { .. } | Kind::MoveShards(_) => None,
             Kind::ShardKeyspace(it) if switched => Some((it.ranges(), &it.vschema)),
             Kind::ShardKeyspace(it) if it.shards_before.is_empty() => {
                 Some((vec![KeyRange::full()], &it.vschema_before))
@@ -187,6 +196,7 @@ impl From<Workflow> for wire::Workflow {
                 vschema: parts_to_wire(it.vschema),
                 vschema_before: parts_to_wire(it.vschema_before),
             }),
+            Kind::MoveShards(it) => WireKind::MoveShards(it.into()),
         };
         Self {
             id: it.id,
@@ -216,6 +226,7 @@ impl TryFrom<wire::Workflow> for Workflow {
         let kind = match it.kind.ok_or_else(|| ConvertError::missing("kind"))? {
             WireKind::AlterTable(change) => change.into(),
             WireKind::ShardKeyspace(sharding) => sharding.try_into()?,
+            WireKind::MoveShards(it) => Kind::MoveShards(it.try_into()?),
         };
         Ok(Self {
             id: it.id,

@@ -25,7 +25,7 @@ FAILED = "FAILED"
 
 
 @contextmanager
-def running_cluster(wants_own_mount: bool) -> Iterator[Cluster]:
+def running_cluster(wants_own_mount: bool, shape: tuple[int, int] = (2, 3)) -> Iterator[Cluster]:
     with ExitStack() as stack:
         folder = stack.enter_context(tempfile.TemporaryDirectory(prefix="vt-movement-"))
         mount = ["mount", "-t", "tmpfs", "-o", "mode=700", "tmpfs", folder]
@@ -34,7 +34,7 @@ def running_cluster(wants_own_mount: bool) -> Iterator[Cluster]:
             stack.callback(subprocess.run, ["umount", "--lazy", folder], check=False)
         cluster = Cluster(Path(folder), is_mounted)
         stack.callback(cluster.remove)
-        cluster.start()
+        cluster.start(*shape)
         yield cluster
 
 
@@ -60,8 +60,8 @@ def play(scenario: Scenario, cluster: Cluster) -> str:
     return result
 
 
-def keep_logs(cluster: Cluster) -> None:
-    folder = Path(os.environ["MOVEMENT_LOGS"])
+def keep_logs(cluster: Cluster, name: str) -> None:
+    folder = Path(os.environ["MOVEMENT_LOGS"]) / name
     shutil.copytree(cluster.local / "log", folder, dirs_exist_ok=True)
     for log in cluster.local.glob("data/*/mysqld.log"):
         shutil.copy(log, folder / f"mysqld-{log.parent.name}.log")
@@ -91,11 +91,14 @@ def main() -> int:
             commit_times.measure(stage)
         return 0
     began = time.monotonic()
-    with running_cluster(arguments.own_mount) as cluster:
-        print(f"MySQL {'.'.join(map(str, cluster.version))}", flush=True)
-        results = [play(it, cluster) for it in chosen]
-        if FAILED in results:
-            keep_logs(cluster)
+    groups, results = [[it for it in chosen if not it.own_cluster], *([it] for it in chosen if it.own_cluster)], []
+    for group in filter(None, groups):
+        with running_cluster(arguments.own_mount, group[0].own_cluster or (2, 3)) as cluster:
+            if not results:
+                print(f"MySQL {'.'.join(map(str, cluster.version))}", flush=True)
+            results += [play(it, cluster) for it in group]
+            if FAILED in results[-len(group) :]:
+                keep_logs(cluster, str(group[0].numbers[0]))
     counts = ", ".join(f"{results.count(it)} {it.lower()}" for it in ("passed", FAILED, "not played"))
     print(f"movement: {counts} in {time.monotonic() - began:.0f} s")
     return int(FAILED in results)

@@ -15,7 +15,8 @@ from typing import Any
 from .expect import PATIENCE_SECONDS, CommandError, Failure, equal, until
 from .session import HOST, Session
 
-MAIN, SECOND = "main", "second"
+SET_NAMES = ("main", "second", "third", "fourth")
+MAIN, SECOND = SET_NAMES[:2]
 USER = "shopper"
 # vtctl says itself what it waits for. This is for when it does not.
 VTCTL_SECONDS_MAX = 600
@@ -47,6 +48,7 @@ class Cluster:
         # By the alias of their tablet.
         self.routers: dict[str, int] = {}
         self.version: tuple[int, ...] = ()
+        self.sets: tuple[str, ...] = ()
 
     def run_vtctl(self, *arguments: str, stdin: str = "", variables: dict[str, str] | None = None) -> subprocess.CompletedProcess[str]:
         command = [str(Path(os.environ["VT_BIN_DIR"]) / "vtctl"), "--dir", str(self.local), "-o", "json", *arguments]
@@ -64,13 +66,16 @@ class Cluster:
         """What `vtctl status` says. Its exit code depends on the findings."""
         return self.run_vtctl("status").stdout
 
-    def start(self) -> None:
-        self.vtctl("local", "up", f"--base-port={free_base_port()}", "--replica-sets=2")
+    def start(self, replica_sets: int, tablets: int) -> None:
+        self.grow(replica_sets, f"--base-port={free_base_port()}", f"--tablets={tablets}")
         self.vtctl("user", "create", USER, stdin=self.password + "\n")
-        tablets = self.vtctl("tablet", "list")
-        self.routers = {it["alias"]: port_of(it["router"]) for it in tablets}
         with self.admin() as admin:
             self.version = tuple(int(it) for it in admin.value("SELECT VERSION()").split("-")[0].split("."))
+
+    def grow(self, replica_sets: int, *options: str) -> None:
+        self.vtctl("local", "up", f"--replica-sets={replica_sets}", *options)
+        self.sets = SET_NAMES[:replica_sets]
+        self.routers = {it["alias"]: port_of(it["router"]) for it in self.vtctl("tablet", "list")}
 
     def remove(self) -> None:
         if self.local.exists():
@@ -79,12 +84,12 @@ class Cluster:
     def heal(self, variables: dict[str, str] | None = None) -> None:
         """Starts what was killed, with these environment variables, and waits until every replica acknowledges again."""
         self.vtctl("local", "up", variables=variables)
-        until("both replica sets are whole", lambda: self.is_whole(MAIN) and self.is_whole(SECOND), pause=0.1)
+        until("all replica sets are whole", lambda: all(map(self.is_whole, self.sets)), pause=0.1)
 
     def is_intact(self) -> bool:
         with suppress(CommandError):
             self.vtctl("local", "status")
-            return self.is_whole(MAIN) and self.is_whole(SECOND)
+            return all(map(self.is_whole, self.sets))
         return False
 
     def is_whole(self, name: str) -> bool:

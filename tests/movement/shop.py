@@ -72,6 +72,11 @@ class Shop:
         with self.cluster.application(self.name) as session:
             return session.run(*statements)
 
+    def sharded(self) -> "Shop":
+        """In four shards on `main`, with lookups."""
+        self.ready("shard").switch_and_complete()
+        return self
+
     def start(self, kind: str) -> Workflow:
         if kind == "shard":
             workflow = self.stage.shard(self.name, vschema())
@@ -120,6 +125,20 @@ class Shop:
                 else:
                     same_rows(server.rows(f"SELECT {COLUMNS} FROM {self.name}.item"), self.books.items.values(), f"item on {alias}")
                     same_rows(server.rows(f"SELECT id, owner, serial FROM {self.name}.ledger"), ledger, f"ledger on {alias}")
+
+    def check_places(self) -> None:
+        """Checks the rows through a router, and on every tablet of the replica set that serves each shard."""
+        with self.cluster.application(self.name) as session:
+            same_rows(session.rows(f"SELECT {COLUMNS} FROM item"), self.books.items.values(), f"{self.name}.item")
+            ledger = session.rows("SELECT id, owner, serial FROM ledger")
+        self.check_ledger(ledger)
+        shards = self.cluster.vtctl("shard", "list", self.name)
+        for number, shard in enumerate(shards):
+            schema = self.name if len(shards) == 1 else f"`{self.name}${shard['range'].replace('-', '_')}`"
+            for alias, server in self.cluster.servers(shard["replica_set"]):
+                for table, columns, rows in (("item", COLUMNS, self.books.items.values()), ("ledger", "id, owner, serial", ledger)):
+                    wanted = [it for it in rows if keyspace_id(it[1])[0] * len(shards) // 256 == number]
+                    same_rows(server.rows(f"SELECT {columns} FROM {schema}.{table}"), wanted, f"{schema}.{table} on {alias}")
 
     def check_ledger(self, rows: list[tuple]) -> None:
         certain = [(serial, key) for key, _, serial in rows if serial not in self.books.doubtful]

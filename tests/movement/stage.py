@@ -12,7 +12,7 @@ import pymysql
 from .cluster import MAIN, USER, Cluster
 from .expect import CommandError, until
 from .session import Session
-from .workflow import SHARDS, Workflow
+from .workflow import SHARDS, Move, Workflow
 
 SERIALS = itertools.count(1)
 
@@ -56,6 +56,11 @@ class Stage(ExitStack):
         self.cluster.vtctl("keyspace", "shard", keyspace, *options, stdin=json.dumps(vschema))
         return Workflow(self.cluster, keyspace)
 
+    def move(self, shards: str, to: str, *options: str) -> Move:
+        """Starts a move that waits for `switch`."""
+        started = self.cluster.vtctl("shard", "move", *shards.split(), f"--to={to}", "--postpone", "--no-wait", *options)
+        return Move(self.cluster, str(started["id"]))
+
     def end_workflows(self) -> None:
         """A failed scenario must not leave its workflows to the next one."""
 
@@ -88,6 +93,8 @@ Play = Callable[[Stage], None]
 class Scenario:
     numbers: tuple[int, ...]
     play: Play
+    # The number of replica sets and of tablets in each, if it needs a new cluster of its own.
+    own_cluster: tuple[int, int] | None
 
     @property
     def title(self) -> str:
@@ -97,9 +104,9 @@ class Scenario:
 SCENARIOS: list[Scenario] = []
 
 
-def scenario(*numbers: int) -> Callable[[Play], Play]:
+def scenario(*numbers: int, own_cluster: tuple[int, int] | None = None) -> Callable[[Play], Play]:
     def register(play: Play) -> Play:
-        SCENARIOS.append(Scenario(numbers, play))
+        SCENARIOS.append(Scenario(numbers, play, own_cluster))
         return play
 
     return register

@@ -77,5 +77,24 @@ class Workflow:
         self.finish("cancel")
 
 
+class Move(Workflow):
+    def __init__(self, cluster: Cluster, name: str) -> None:
+        super().__init__(cluster, name)
+        moved = self.show()["move"]
+        self.method: str = moved["method"]
+        self.sides: tuple[str, str] = (moved["from"], moved["to"])
+        self.schemas = [self.keyspace if it == "-" else f"{self.keyspace}${it.replace('-', '_')}" for it in moved["ranges"]]
+
+    def finish(self, command: str) -> None:
+        """Checks that only the replica set that serves the shards has them, writable, and that nothing else is left."""
+        is_completed = command == "complete"
+        equal(self.do(command)["state"], "completed" if is_completed else "cancelled", self.name)
+        for replica_set in self.sides:
+            wanted = [(it, "") for it in sorted(self.schemas) if replica_set == self.sides[is_completed]]
+            for alias, server in self.cluster.servers(replica_set):
+                schemas = server.rows("SELECT schema_name, options FROM information_schema.schemata_extensions")
+                equal(sorted(it for it in schemas if it[0] in (*self.schemas, self.control)), wanted, f"schemas on {alias} after {command}")
+
+
 def shard_schemas(keyspace: str) -> list[str]:
     return [f"{keyspace}${it}" for it in SHARDS]

@@ -60,6 +60,7 @@ class Habits:
     # Every transaction changes one row and leaves it in its shard.
     stays_in_shard: bool = False
     pause_seconds: float = 0.05
+    writers: int = WRITERS
 
 
 class Writer(threading.Thread):
@@ -68,7 +69,7 @@ class Writer(threading.Thread):
         self.load, self.habits, self.items = load, load.habits, load.books.items
         self.number = number
         self.dice = random.Random(number)
-        self.ids = load.ids[number::WRITERS]
+        self.ids = load.ids[number :: self.habits.writers]
         self.session: Session | None = None
         # The change whose COMMIT was not answered.
         self.in_doubt: Change | None = None
@@ -182,13 +183,14 @@ class Load:
     def __init__(self, cluster: Cluster, keyspace: str, books: Books, habits: Habits, ids: list[int]) -> None:
         self.cluster, self.keyspace, self.books, self.habits, self.ids = cluster, keyspace, books, habits, ids
         self.is_over = threading.Event()
-        self.writers = [Writer(self, it) for it in range(WRITERS)]
+        self.writers = [Writer(self, it) for it in range(habits.writers)]
         for writer in self.writers:
             writer.start()
 
     def connect(self, number: int) -> Session:
         """The routers beside the three tablets of `main`, and one of the other replica set."""
-        return self.cluster.application(self.keyspace, sorted(self.cluster.routers)[number])
+        routers = sorted(self.cluster.routers)
+        return self.cluster.application(self.keyspace, routers[number % len(routers)])
 
     def check(self) -> None:
         for writer in self.writers:

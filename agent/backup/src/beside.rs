@@ -13,7 +13,7 @@ use crate::{
     error::{BackupError, Result},
     folder::in_folder,
     restore::{Restored, lap, revive},
-    rows::{self, STEP_TIME_MAX},
+    rows::{RowCopy, STEP_TIME_MAX},
     scratch::Mysqld,
     server::{Server, identifier},
     tables::{NEUTRAL_SESSION, Table},
@@ -166,16 +166,18 @@ async fn copy_all(
     } in moves
     {
         let columns = from.all_columns(scratch).await?;
-        let definition = definition::read(scratch, from, &columns).await?;
+        let definition = definition::read(scratch, from, &columns, false).await?;
         let create = [
             format!("CREATE TABLE {unfinished}").into_bytes(),
             definition,
         ]
         .concat();
         within(STEP_TIME_MAX, live.begin_query(&create)).await?;
-        let stored: Vec<_> = columns.iter().filter(|it| !it.is_generated).collect();
-        rows::copy((scratch, from), (live, unfinished), &stored, progress).await?;
         let columns = from.columns(scratch).await?;
+        let mut copy = RowCopy::begin((scratch, from), (live, unfinished), columns.clone()).await?;
+        while !copy.is_done {
+            copy.step(scratch, live, progress).await?;
+        }
         let (expected, found) = tokio::try_join!(
             from.digest(scratch, &columns),
             unfinished.digest(live, &columns)

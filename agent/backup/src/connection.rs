@@ -31,11 +31,13 @@ const PAYLOAD_LENGTH_LIMIT: usize = (1 << 30) + (1 << 20);
 const READ_LENGTH: usize = 256 << 10;
 const UTF8MB4_GENERAL: u8 = 45;
 
+pub type ClientTls = Arc<ClientConfig>;
+
 /// Where a server is reached. What leaves the host is encrypted.
 #[derive(Clone, Debug)]
 pub enum Address {
     Socket(PathBuf),
-    Tcp(Endpoint, Arc<ClientConfig>),
+    Tcp(Endpoint, ClientTls),
 }
 
 impl fmt::Display for Address {

@@ -12,19 +12,24 @@ use crate::{
 /// A SET has no more members.
 const SET_MEMBERS_MAX: u64 = 64;
 
-/// What follows the name in `CREATE TABLE`, without foreign keys. The session has `character_set_results = binary`: any other would spoil
+/// What follows the name in `CREATE TABLE`. The session has `character_set_results = binary`: any other would spoil
 /// characters of four bytes in the expressions of generated columns, defaults and checks.
-pub(crate) async fn read(
+pub async fn read(
     server: &mut Connection,
     table: &Table,
     columns: &[Column],
+    keeps_foreign_keys: bool,
 ) -> Result<Vec<u8>> {
     let unreadable = || table.finding("its definition cannot be read".into());
     let rows = server
         .query(&format!("SHOW CREATE TABLE {table}"), QUERY_TIME_MAX)
         .await?;
     let created = rows.first().and_then(|row| row.get(1)?.as_deref());
-    let definition = created.and_then(|it| without_foreign_keys(it, &table.name));
+    let name = format!("CREATE TABLE {}", identifier(&table.name));
+    let definition = created.and_then(|it| match it.strip_prefix(name.as_bytes())? {
+        all if keeps_foreign_keys => Some(all.to_vec()),
+        all => without_foreign_keys(all),
+    });
     let mut definition = definition.ok_or_else(unreadable)?;
     // A server shows `?` for the characters of a member that utf8mb3 does not have.
     let named = columns
@@ -69,12 +74,9 @@ async fn members(server: &mut Connection, table: &Table, column: &Column) -> Res
 }
 
 /// The server puts each foreign key on a line of its own.
-fn without_foreign_keys(created: &[u8], name: &str) -> Option<Vec<u8>> {
-    let rest = created
-        .strip_prefix(b"CREATE TABLE ")?
-        .strip_prefix(identifier(name).as_bytes())?;
+fn without_foreign_keys(definition: &[u8]) -> Option<Vec<u8>> {
     let mut lines: Vec<&[u8]> = Vec::new();
-    for line in rest.split(|it| *it == b'\n') {
+    for line in definition.split(|it| *it == b'\n') {
         let parts = line.split(|it| *it == b'`');
         let mut outside_names = parts.step_by(2).filter(|part| !part.is_empty());
         if (outside_names.next(), outside_names.next())

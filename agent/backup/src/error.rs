@@ -11,7 +11,7 @@ use vt_wire::Malformed;
 
 use crate::connection::ConnectionError;
 
-pub(crate) type Result<T> = std::result::Result<T, BackupError>;
+pub type Result<T> = std::result::Result<T, BackupError>;
 
 #[derive(Debug, thiserror::Error)]
 pub enum BackupError {

@@ -5,7 +5,7 @@
 mod archive;
 mod beside;
 pub mod connection;
-mod definition;
+pub mod definition;
 mod dump;
 mod error;
 mod feeder;
@@ -17,7 +17,7 @@ mod restore;
 mod rows;
 mod scratch;
 mod server;
-mod tables;
+pub mod tables;
 mod take;
 mod unpack;
 
@@ -27,6 +27,7 @@ pub use error::BackupError;
 pub use proof::{Prove, prove};
 pub use replay::replay;
 pub use restore::{Restore, Restored, restore};
+pub use rows::RowCopy;
 pub use scratch::Mysqld;
 pub use server::Server;
 pub use take::{Pace, Take, take};

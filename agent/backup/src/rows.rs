@@ -31,55 +31,90 @@ struct Writer<'a> {
     progress: &'a Progress,
 }
 
-pub(crate) async fn copy(
-    (scratch, from): (&mut Connection, &Table),
-    (live, to): (&mut Connection, &Table),
-    columns: &[&Column],
-    progress: &Progress,
-) -> Result<()> {
-    let names: Vec<_> = columns.iter().map(|it| identifier(&it.name)).collect();
-    let forms: Vec<_> = columns.iter().map(|it| Form::as_stored(&it.kind)).collect();
-    let list = forms.iter().zip(&names).map(|(form, it)| form.select(it));
-    // The last value is for a table with generated columns alone.
-    let list: Vec<_> = list.chain(["0".into()]).collect();
-    let limit = live
-        .texts("SELECT @@max_allowed_packet", QUERY_TIME_MAX)
-        .await?;
-    let insert = format!("INSERT INTO {to} ({}) VALUES ", names.join(", "));
-    let mut writer = Writer {
-        server: live,
-        source: from,
-        packet_length_max: limit
-            .first()
-            .and_then(|[it]| it.parse().ok())
-            .unwrap_or(INSERT_LENGTH),
-        head_length: insert.len(),
-        insert,
-        progress,
-    };
-    let select = format!("SELECT {} FROM {from}", list.join(", "));
-    let count = within(STEP_TIME_MAX, scratch.begin_query(select.as_bytes())).await?;
-    while let Some(row) = within(STEP_TIME_MAX, scratch.next_row(count)).await? {
-        let fields = forms.iter().zip(&row).zip(columns);
-        let values = fields.map(|((form, field), column)| {
-            let value = form.read(field.as_deref());
-            value.map_err(|reason| not_carried(from, &column.name, &reason))
-        });
-        let values: Vec<_> = values.collect::<Result<_>>()?;
-        writer.add(&values, columns).await?;
+/// The copy of one table. Until it is done, the source's connection is in the middle of a result.
+pub struct RowCopy {
+    from: Table,
+    columns: Vec<Column>,
+    forms: Vec<Form>,
+    /// The INSERT without rows.
+    head: String,
+    packet_length_max: usize,
+    pub is_done: bool,
+}
+
+impl RowCopy {
+    /// `columns` are those that are not generated.
+    pub async fn begin(
+        (source, from): (&mut Connection, &Table),
+        (target, to): (&mut Connection, &Table),
+        columns: Vec<Column>,
+    ) -> Result<Self> {
+        let names: Vec<_> = columns.iter().map(|it| identifier(&it.name)).collect();
+        let forms: Vec<_> = columns.iter().map(|it| Form::as_stored(&it.kind)).collect();
+        let list = forms.iter().zip(&names).map(|(form, it)| form.select(it));
+        // The last value is for a table with generated columns alone.
+        let list: Vec<_> = list.chain(["0".into()]).collect();
+        let limit = target
+            .texts("SELECT @@max_allowed_packet", QUERY_TIME_MAX)
+            .await?;
+        let select = format!("SELECT {} FROM {from}", list.join(", "));
+        within(STEP_TIME_MAX, source.begin_query(select.as_bytes())).await?;
+        Ok(Self {
+            from: from.clone(),
+            columns,
+            forms,
+            head: format!("INSERT INTO {to} ({}) VALUES ", names.join(", ")),
+            packet_length_max: limit
+                .first()
+                .and_then(|[it]| it.parse().ok())
+                .unwrap_or(INSERT_LENGTH),
+            is_done: false,
+        })
     }
-    writer.flush().await
+
+    /// Copies as many rows as one INSERT takes, and returns their number.
+    pub async fn step(
+        &mut self,
+        source: &mut Connection,
+        target: &mut Connection,
+        progress: &Progress,
+    ) -> Result<u64> {
+        let mut writer = Writer {
+            server: target,
+            source: &self.from,
+            packet_length_max: self.packet_length_max,
+            head_length: self.head.len(),
+            insert: self.head.clone(),
+            progress,
+        };
+        let mut count = 0;
+        while let Some(row) = within(STEP_TIME_MAX, source.next_row(self.forms.len() + 1)).await? {
+            let fields = self.forms.iter().zip(&row).zip(&self.columns);
+            let values = fields.map(|((form, field), column)| {
+                let value = form.read(field.as_deref());
+                value.map_err(|reason| not_carried(&self.from, &column.name, &reason))
+            });
+            let values: Vec<_> = values.collect::<Result<_>>()?;
+            writer.add(&values, &self.columns).await?;
+            count += 1;
+            if writer.insert.len() == writer.head_length {
+                return Ok(count);
+            }
+        }
+        self.is_done = true;
+        writer.flush().await.map(|()| count)
+    }
 }
 
 fn not_carried(table: &Table, column: &str, reason: &dyn std::fmt::Display) -> BackupError {
     BackupError::Copy(format!(
         "column {column} of {table} cannot be copied unchanged: it has {reason}. \
-         `vtctl restore replica-set` restores every value, because it copies files"
+         A clone and `vtctl restore replica-set` keep every value, because they copy files"
     ))
 }
 
 impl Writer<'_> {
-    async fn add(&mut self, values: &[Value<'_>], columns: &[&Column]) -> Result<()> {
+    async fn add(&mut self, values: &[Value<'_>], columns: &[Column]) -> Result<()> {
         // In hexadecimal a value is twice as long, and a row may stand behind others.
         let length_max = INSERT_LENGTH.min(self.packet_length_max / 4);
         let payloads = values.iter().filter_map(Value::payload);

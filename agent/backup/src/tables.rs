@@ -10,17 +10,17 @@ use crate::{
 };
 
 /// In such a session a value has the same text on every server, and goes in as it came out.
-pub(crate) const NEUTRAL_SESSION: &str = "SET SESSION time_zone = '+00:00', sql_mode = 'NO_AUTO_VALUE_ON_ZERO,ALLOW_INVALID_DATES', \
+pub const NEUTRAL_SESSION: &str = "SET SESSION time_zone = '+00:00', sql_mode = 'NO_AUTO_VALUE_ON_ZERO,ALLOW_INVALID_DATES', \
     autocommit = 1, max_execution_time = 0, sql_select_limit = 18446744073709551615, transaction_isolation = 'REPEATABLE-READ'";
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Table {
+pub struct Table {
     pub schema: String,
     pub name: String,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Column {
+pub struct Column {
     pub name: String,
     /// `DATA_TYPE` of the information schema.
     pub kind: String,
@@ -30,7 +30,7 @@ pub(crate) struct Column {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Digest {
+pub struct Digest {
     pub rows: u64,
     sum: String,
 }

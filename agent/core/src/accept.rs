@@ -165,6 +165,7 @@ mod tests {
             ("older epoch", "a.3", "zone1-100", 10, 4, false),
         ] {
             let desired = Desired {
+                clone_base: Default::default(),
                 alias: to.parse().unwrap(),
                 replica_set: "main".parse().unwrap(),
                 generation: Generation(generation),

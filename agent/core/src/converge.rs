@@ -28,6 +28,7 @@ pub(crate) mod follow;
 mod primary;
 mod replica;
 mod revoke;
+mod seed;
 mod standby;
 
 #[cfg(test)]
@@ -79,6 +80,8 @@ pub(crate) struct View<'a> {
     pub(crate) generation: Generation,
     /// The accounts of the other tablets of the replica set that may connect.
     pub(crate) replicas: Vec<String>,
+    /// It replicates for a move, and serves nobody yet.
+    pub(crate) is_seeding: bool,
     pub(crate) now_ms: u64,
 }
 
@@ -121,6 +124,7 @@ pub fn converge(
             epoch: persisted.promised,
             generation: persisted.generation,
             replicas: Vec::new(),
+            is_seeding: false,
             now_ms,
         });
     };
@@ -135,6 +139,7 @@ pub fn converge(
         epoch: desired.epoch,
         generation: desired.generation,
         replicas: admitted(desired),
+        is_seeding: !desired.clone_base.is_empty(),
         now_ms,
     };
     let promise = promise(observed, persisted, desired);
@@ -150,7 +155,9 @@ pub fn converge(
     }
     let step = match follow::order(desired) {
         Some(order) => follow::step(&view, order),
-        None => follow::leave(&view, &desired.goal).unwrap_or_else(|| pursue(&view, &desired.goal)),
+        None => follow::leave(&view, &desired.goal)
+            .or_else(|| seed::step(&view, desired))
+            .unwrap_or_else(|| pursue(&view, &desired.goal)),
     };
     // Somebody waits for what is under way; writing it down may wait until there is nothing to do.
     if step.action.is_some() || view.goal_age_ms() < QUIET_MS {
@@ -346,7 +353,8 @@ fn settle_accounts(view: &View<'_>) -> Option<Step> {
 fn settle_users(view: &View<'_>) -> Option<Step> {
     let action = Action::SettleUsers;
     let waits = view.memory.pause(&action, view.now_ms).is_some();
-    (view.observed.users.due && !waits).then(|| view.attempt(action))
+    // Each attempt stalls an applier that has a clone's backlog to work off.
+    (view.observed.users.due && !waits && !view.is_seeding).then(|| view.attempt(action))
 }
 
 /// What makes the accounts those of the tablets that there are.

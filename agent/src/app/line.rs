@@ -58,12 +58,13 @@ impl Line {
 
     pub(super) fn workflows(
         &self,
-        config_path: &Path,
+        (config, config_path): (&Config, &Path),
         handle: &Handle,
         news: &watch::Sender<Arc<RoutingSnapshot>>,
     ) -> anyhow::Result<workflows::Workflows> {
         Ok(workflows::Workflows {
             config_path: std::path::absolute(config_path)?,
+            server: workflows::own_server(config),
             line: self.tasks.clone(),
             reports: handle.reports.clone(),
             routing: news.subscribe(),

@@ -12,6 +12,7 @@ pub mod hold;
 pub mod internal;
 mod keyspaces;
 pub mod layout;
+mod moving;
 mod not_run;
 pub mod own_account;
 mod preparation;

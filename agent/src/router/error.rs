@@ -345,15 +345,15 @@ pub enum RouterError {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum WorkflowError {
     #[error(
-        "vitrail: keyspace {0} switched between its unsharded and sharded tables before the statement was sent; run it again"
+        "vitrail: keyspace {0} switched to other shards or servers before the statement was sent; run it again"
     )]
     SwitchedInStatement(String),
     #[error(
-        "vitrail: keyspace {0} switched between its unsharded and sharded tables, so the transaction was rolled back; try restarting transaction"
+        "vitrail: keyspace {0} switched to other shards or servers, so the transaction was rolled back; try restarting transaction"
     )]
     SwitchedInTransaction(String),
     #[error(
-        "vitrail: keyspace {keyspace} is switching between its unsharded and sharded tables, and has not finished within {waited_ms} ms; the statement was not sent"
+        "vitrail: keyspace {keyspace} is switching to other shards or servers, and has not finished within {waited_ms} ms; the statement was not sent"
     )]
     SwitchTooLong { keyspace: String, waited_ms: u64 },
     #[error(

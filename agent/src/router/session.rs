@@ -9,6 +9,7 @@ mod information_schema;
 mod literal;
 mod local;
 mod memory;
+mod moves;
 mod named_statements;
 mod prepared;
 mod query;
@@ -84,6 +85,8 @@ pub struct Session {
     transaction_since: Option<Instant>,
     /// How often the running command was planned again.
     replans: u8,
+    /// The open transaction had used shards that are being moved before this command.
+    used_moving_shards: bool,
     /// Set when the command is to be planned again, and the client has heard nothing: the packets of its request, if it had one.
     unsent: Option<Vec<u8>>,
     /// The keyspaces that have switched between layouts during the open transaction.
@@ -119,6 +122,7 @@ impl Session {
             recounts: false,
             transaction_since: None,
             replans: 0,
+            used_moving_shards: false,
             unsent: None,
             switched: Vec::new(),
             before_switch: None,
@@ -479,8 +483,10 @@ impl Session {
     /// Makes `name` the session's database, if it is one.
     pub(super) fn select_database(&mut self, name: &[u8]) -> Result<(), RouterError> {
         let unknown = || RouterError::UnknownDatabase(String::from_utf8_lossy(name).into_owned());
-        let database = parse_database(name).ok_or_else(unknown)?;
+        let whole = name.strip_suffix(b"@keyspace");
+        let database = parse_database(whole.unwrap_or(name)).ok_or_else(unknown)?;
         self.check_entry(&database)?;
+        self.state.reads_keyspace_log |= whole.is_some();
         if let Database::Keyspace { name, .. } = &database
             && self.worker.topology.load().keyspace(name).is_none()
         {

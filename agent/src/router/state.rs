@@ -10,6 +10,7 @@ mod timer;
 pub mod variables;
 mod written;
 
+use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -214,6 +215,10 @@ pub struct State {
     pub timer: Option<Box<Timer>>,
     /// The running statement is planned again if its keyspace's routing changes while it is held.
     pub may_replan: bool,
+    /// Its transaction or statement has used shards that are being moved, so a switch waits for it. All participants share it.
+    pub uses_moving_shards: Rc<Cell<bool>>,
+    /// Its binary log is that of its keyspace, from all replica sets.
+    pub reads_keyspace_log: bool,
     /// Its session holds another connection and can do without this one. If all sessions waited for a second one, none would get it.
     pub waits_briefly: bool,
     /// Its open transaction may have changed rows.
@@ -257,6 +262,8 @@ impl State {
             successor: None,
             timer: None,
             may_replan: false,
+            uses_moving_shards: Rc::default(),
+            reads_keyspace_log: false,
             waits_briefly: false,
             has_written: false,
             joined: None,
@@ -304,6 +311,7 @@ impl State {
         self.insert_id = Rc::clone(&main.insert_id);
         self.lex = main.lex;
         self.may_replan = main.may_replan;
+        self.uses_moving_shards = Rc::clone(&main.uses_moving_shards);
         self.written = Rc::clone(&main.written);
         self.aimed.clear();
         if !self.is_in_transaction() {

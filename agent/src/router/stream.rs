@@ -1,11 +1,15 @@
-//! Serves the binary log to clients: checks their rights, and chooses the replica set and server. `source` fetches the
-//! events, `fold` turns XA transactions into plain ones, `feed` selects what a client gets, and `serve` sends it.
+//! Serves the binary log to clients: checks their rights, and chooses the replica set and server. `log` reads the
+//! events of one replica set, `fold` turns XA transactions into plain ones, `feed` selects what a client gets, and `serve`
+//! sends it. `keyspace` merges the logs of several replica sets into one.
 //!
 //! Nothing that a client sends reaches the dump connection, so no client can acknowledge a write or end a tablet's
 //! dump.
 
 pub mod feed;
 mod fold;
+pub mod keyspace;
+mod log;
+mod moved;
 mod past;
 pub mod serve;
 mod source;
@@ -90,7 +94,7 @@ pub fn replica_set(
     };
     if !is_clear {
         return Err(RouterError::Stream(format!(
-            "each replica set has its own binary log; choose one by logging in as '{0}|KEYSPACE', or as '{0}|KEYSPACE:SHARD' if the keyspace spans several replica sets",
+            "each replica set has its own binary log; choose one by logging in as '{0}|KEYSPACE', or as '{0}|KEYSPACE:SHARD' if the keyspace spans several replica sets; '{0}|KEYSPACE@keyspace' reads all of its shards",
             user.name
         )));
     }

@@ -25,7 +25,7 @@ struct Shared {
     current: ArcSwap<RoutingSnapshot>,
     /// Whether a keyspace has routing rules: every statement asks.
     has_rules: AtomicBool,
-    /// Likewise, whether one is held for the switch of a workflow.
+    /// Likewise, whether one is held for the switch of a workflow, or has shards that move.
     has_holds: AtomicBool,
     /// Counts the snapshots that were taken over; those who wait for a change wait on it.
     taken: watch::Sender<u64>,
@@ -103,7 +103,10 @@ impl Topology {
             .iter()
             .any(|it| it.routing_rules.is_some());
         self.shared.has_rules.store(has_rules, Ordering::Release);
-        let has_holds = snapshot.keyspaces.iter().any(|it| it.is_held());
+        let has_holds = snapshot
+            .keyspaces
+            .iter()
+            .any(|it| it.is_held() || it.moving().is_some());
         self.shared.has_holds.store(has_holds, Ordering::Release);
         self.shared.current.store(snapshot);
         self.shared.taken.send_modify(|count| *count += 1);

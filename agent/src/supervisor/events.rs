@@ -42,7 +42,7 @@ struct Maker {
 pub(super) enum Duty {
     /// It is no open primary.
     None,
-    /// It imports the dump of a server that goes on running its events itself.
+    /// It has a dump or a clone of a server that goes on running its events itself.
     Notes(Incarnation),
     Runs(Incarnation),
 }

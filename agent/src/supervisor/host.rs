@@ -11,7 +11,7 @@ use tokio::{sync::watch, time::timeout};
 use tokio_util::sync::CancellationToken;
 use vt_agent_core::{Observed, Persisted, Process};
 use vt_proto::{
-    desired::Desired,
+    desired::{Desired, Goal},
     epoch::{Epoch, Incarnation},
     follow::Follow,
     report::Report,
@@ -372,7 +372,11 @@ impl Host {
         // What it was told last holds for a mysqld that is silent, or is open while no coordinator answers.
         match (report.serving, desired) {
             (None, _) if observed.server.is_some() => self.events.order(Duty::None),
-            (Some(_), Some(it)) if it.follow.is_some() => {
+            // A replica set without shards may be a clone that still has another's events.
+            (Some(_), Some(it))
+                if it.follow.is_some()
+                    || matches!(&it.goal, Goal::Primary { schemas, .. } if schemas.is_empty()) =>
+            {
                 self.events.order(Duty::Notes(observed.incarnation))
             }
             (Some(_), Some(_)) => self.events.order(Duty::Runs(observed.incarnation)),

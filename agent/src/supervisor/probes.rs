@@ -169,6 +169,7 @@ mod tests {
         Arrival {
             cluster_id: "c".to_owned(),
             desired: Desired {
+                clone_base: Default::default(),
                 alias: "zone1-100".parse().unwrap(),
                 replica_set: "main".parse().unwrap(),
                 generation: Generation(epoch),

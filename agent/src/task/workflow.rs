@@ -1,11 +1,19 @@
 //! `vt-agent workflow`: the child process that runs one workflow. It gets a normal priority, because writers wait for it
 //! during a switch.
 
+use anyhow::Context as _;
 use tokio::{net::UnixStream, sync::watch};
-use vt_proto::wire::{WorkflowInput, WorkflowReport};
+use vt_backup::connection::Account;
+use vt_proto::{
+    user::{STREAM_USER, stream_password},
+    wire::{WorkflowInput, WorkflowReport},
+};
+use vt_workflow::moves::{self, Peer};
 
 use crate::{
     config::Config,
+    mysqld::APP_USER,
+    router::net::server_tls::ServerTls,
     tasks::{frames, workflows::own_server},
 };
 
@@ -27,11 +35,42 @@ pub(super) async fn serve(config: Config, mut socket: UnixStream) -> anyhow::Res
             }
         }
     };
-    let server = own_server(&config);
+    let (server, peer) = (own_server(&config), peer(&config)?);
+    let is_move = received.borrow().order.as_ref().is_some_and(moves::is_move);
+    let working = async {
+        match is_move {
+            true => Box::pin(moves::run(&server, &peer, received, &reports)).await,
+            false => {
+                Box::pin(vt_workflow::run(
+                    &server,
+                    &config.data_dir,
+                    received,
+                    &reports,
+                ))
+                .await
+            }
+        }
+    };
     tokio::select! {
         () = receiving => {}
         () = sending => {}
-        () = Box::pin(vt_workflow::run(&server, &config.data_dir, received, &reports)) => {}
+        () = working => {}
     }
     Ok(())
+}
+
+/// With the accounts that routers use, because the agent's own works only on its host.
+fn peer(config: &Config) -> anyhow::Result<Peer> {
+    let secret = config.credentials.app.expose();
+    let account = |user: &str, password| Account {
+        user: user.to_owned(),
+        password,
+    };
+    Ok(Peer {
+        tls: ServerTls::encrypt()?
+            .config()
+            .context("TLS cannot be configured")?,
+        reader: account(APP_USER, secret.to_owned()),
+        streamer: account(STREAM_USER, stream_password(secret)),
+    })
 }

@@ -21,14 +21,14 @@ use vt_backup::{
 use vt_proto::{
     desired::Desired,
     routing::RoutingSnapshot,
-    topology::TabletKind,
+    topology::{Endpoint, TabletKind},
     wire::{
         LostAnswer, WorkflowInput, WorkflowOrder, WorkflowReport, WorkflowReports,
-        lost_request::What,
+        lost_request::What, workflow::Kind,
     },
 };
 
-use super::{child, frames};
+use super::{child, frames, usage};
 use crate::{
     config::Config,
     mysqld::{ADMIN_USER, Layout, lost::shelf::Question},
@@ -53,6 +53,7 @@ pub fn own_server(config: &Config) -> Server {
 
 pub struct Workflows {
     pub config_path: PathBuf,
+    pub server: Server,
     pub line: TaskLine,
     pub reports: watch::Receiver<Option<Arc<Outgoing>>>,
     pub routing: watch::Receiver<Arc<RoutingSnapshot>>,
@@ -66,7 +67,10 @@ struct Running {
 
 impl Workflows {
     pub async fn run(mut self, cancel: CancellationToken) {
-        cancel.run_until_cancelled(self.follow_orders()).await;
+        let measuring = usage::measure(self.server.clone(), self.line.clone());
+        cancel
+            .run_until_cancelled(async { tokio::join!(self.follow_orders(), measuring) })
+            .await;
     }
 
     async fn follow_orders(&mut self) {
@@ -98,6 +102,7 @@ impl Workflows {
             .borrow()
             .as_ref()
             .is_some_and(|it| it.report.serving == Some(desired.epoch));
+        let routing = self.routing.borrow().clone();
         let orders = desired
             .workflows
             .iter()
@@ -110,7 +115,6 @@ impl Workflows {
         self.line
             .workflows
             .send_modify(|all| all.reports.retain(|it| orders.contains_key(&it.id)));
-        let routing = self.routing.borrow().clone();
         let replicas = routing
             .replica_set(&desired.replica_set)
             .into_iter()
@@ -120,7 +124,10 @@ impl Workflows {
             .filter_map(|it| it.lag_ms);
         let replica_lag_ms = lags.max().unwrap_or(0);
         for (id, order) in orders {
+            let peer = peer_of(order, &routing);
             let input = WorkflowInput {
+                peer_host: peer.map(|it| it.host.clone()).unwrap_or_default(),
+                peer_port: peer.map_or(0, |it| it.port.into()),
                 order: Some(order.clone()),
                 replica_lag_ms,
             };
@@ -142,6 +149,23 @@ impl Workflows {
                 .send_if_modified(|it| std::mem::replace(it, input) != *it);
         }
     }
+}
+
+/// For a move: the primary of the other replica set.
+fn peer_of<'a>(order: &WorkflowOrder, routing: &'a RoutingSnapshot) -> Option<&'a Endpoint> {
+    let Some(Kind::MoveShards(moved)) = &order.workflow.as_ref()?.kind else {
+        return None;
+    };
+    let other = [&moved.from, &moved.to]
+        .into_iter()
+        .find(|it| **it != order.replica_set)?;
+    Some(
+        &routing
+            .replica_set(&other.parse().ok()?)?
+            .primary
+            .as_ref()?
+            .1,
+    )
 }
 
 async fn keep_child(
@@ -201,6 +225,7 @@ fn replace(all: &mut WorkflowReports, new: WorkflowReport) -> bool {
             it.switched,
             it.switch_failure.len(),
             it.error.len(),
+            [&it.closed_at, &it.applied].map(String::clone),
         )
     };
     let old = all.reports.extract_if(.., |it| it.id == new.id).last();
@@ -220,10 +245,12 @@ pub fn serve_checks(others: mpsc::Sender<Question>, server: Server) -> mpsc::Sen
                 continue;
             };
             let order = check.order.clone().unwrap_or_default();
-            let checking = tokio::time::timeout(
-                CHECK_TIME_MAX,
-                Box::pin(vt_workflow::check(&server, &order)),
-            );
+            let checking = tokio::time::timeout(CHECK_TIME_MAX, async {
+                match vt_workflow::moves::is_move(&order) {
+                    true => Box::pin(vt_workflow::moves::check(&server, &order)).await,
+                    false => Box::pin(vt_workflow::check(&server, &order)).await,
+                }
+            });
             let checked = match checking.await {
                 Ok(checked) => checked.map_err(|error| error.to_string()),
                 Err(_) => Err("checking the tables took too long: try again".to_owned()),

@@ -42,6 +42,7 @@ fn with_stock(mut snapshot: RoutingSnapshot, replica_set: &str) -> RoutingSnapsh
         routing_rules: None,
         online_ddl: false,
         transaction_mode: None,
+        handovers: Vec::new(),
         workflows: Vec::new(),
     }));
     snapshot

@@ -42,6 +42,7 @@ async fn tools_work_on_every_replica_set() {
         routing_rules: None,
         online_ddl: false,
         transaction_mode: None,
+        handovers: Vec::new(),
         workflows: Vec::new(),
     }));
     assert!(router.topology.publish(snapshot));

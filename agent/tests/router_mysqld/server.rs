@@ -334,6 +334,7 @@ pub fn snapshot(
             routing_rules: None,
             online_ddl: false,
             transaction_mode: None,
+            handovers: Vec::new(),
             workflows: Vec::new(),
         })],
         replica_sets: vec![Arc::new(ReplicaSetRoute {
@@ -489,6 +490,7 @@ impl TestRouter {
             routing_rules: None,
             online_ddl: false,
             transaction_mode: None,
+            handovers: Vec::new(),
             workflows: Vec::new(),
         }));
         assert!(self.topology.publish(snapshot));

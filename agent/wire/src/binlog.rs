@@ -3,6 +3,7 @@
 //! It parses event headers, the format description and GTID events, but never rows or statements. It does no I/O:
 //! [`BinlogWalker`] tells the caller which bytes it needs next.
 
+pub mod edit;
 pub mod request;
 pub mod rows;
 pub mod stream;
@@ -32,6 +33,7 @@ impl EventType {
     pub const STOP: Self = Self(3);
     pub const ROTATE: Self = Self(4);
     pub const FORMAT_DESCRIPTION: Self = Self(15);
+    pub const XID: Self = Self(16);
     pub const TABLE_MAP: Self = Self(19);
     pub const HEARTBEAT: Self = Self(27);
     pub const ROWS_QUERY: Self = Self(29);
@@ -45,11 +47,17 @@ impl EventType {
     /// A table's description, its changed rows in any version, or the statement that changed them.
     #[must_use]
     pub fn is_of_rows(self) -> bool {
-        matches!(self, Self::TABLE_MAP | Self::ROWS_QUERY)
-            || matches!(self.0, 23..=25 | 30..=32 | 39)
+        matches!(self, Self::TABLE_MAP | Self::ROWS_QUERY) || self.has_rows()
     }
 
-    fn is_gtid(self) -> bool {
+    /// Inserted, updated or deleted rows, in any version.
+    #[must_use]
+    pub fn has_rows(self) -> bool {
+        matches!(self.0, 23..=25 | 30..=32 | 39)
+    }
+
+    #[must_use]
+    pub fn is_gtid(self) -> bool {
         matches!(self, Self::GTID | Self::GTID_TAGGED)
     }
 }

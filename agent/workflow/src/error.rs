@@ -1,6 +1,6 @@
 //! Sorts errors into those that pass by themselves and those that stop a workflow until an operator acts.
 
-use vt_backup::connection::ConnectionError;
+use vt_backup::{BackupError, connection::ConnectionError};
 use vt_wire::Malformed;
 
 pub type Result<T> = std::result::Result<T, Error>;
@@ -58,6 +58,15 @@ impl From<ConnectionError> for Error {
             )),
             ConnectionError::Refused { code, message } => Self::Server { code, message },
             other => Self::Temporary(format!("mysqld: {other}")),
+        }
+    }
+}
+
+impl From<BackupError> for Error {
+    fn from(error: BackupError) -> Self {
+        match error {
+            BackupError::Server(error) => error.into(),
+            other => Self::Stop(other.to_string()),
         }
     }
 }

@@ -8,6 +8,7 @@ pub mod flow;
 pub mod key;
 pub mod layout;
 pub mod places;
+pub mod replay;
 pub mod resume;
 pub mod shard;
 pub mod table;

@@ -34,6 +34,7 @@ use crate::{
     log::{
         apply, audit,
         command::{Change, Command, RecordKey},
+        moves,
         requests::Outcome,
         set_members::SetMembers,
         state::State,
@@ -148,6 +149,13 @@ impl Core {
     /// What changed lately.
     pub fn window(&self) -> &Window {
         &self.window
+    }
+
+    /// The revision of the newest routing that routers were sent.
+    pub fn routed_revision(&self) -> Revision {
+        self.publisher
+            .last()
+            .map_or(Revision::ZERO, |it| it.version.revision)
     }
 
     /// Whether this member leads.
@@ -334,10 +342,14 @@ impl Core {
     /// The replica sets whose desired states may depend on what a command changes.
     fn sets_of(&self, command: &Command) -> BTreeSet<ReplicaSetName> {
         let changes = command.changes.iter();
-        changes
-            .filter_map(|change| self.state.set_concerned(&change.key))
-            .cloned()
-            .collect()
+        let sets = changes.filter_map(|change| self.state.set_concerned(&change.key));
+        let mut sets = BTreeSet::from_iter(sets.cloned());
+        for clone in moves::cloning(&self.state) {
+            if sets.contains(&clone.from) {
+                sets.insert(clone.to.clone());
+            }
+        }
+        sets
     }
 
     /// Asserts what must hold of a replica set. Cheap: it looks at one record and its tablets.

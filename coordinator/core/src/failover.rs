@@ -247,6 +247,14 @@ pub fn generation(state: &State, members: &SetMembers, set: &ReplicaSetName) -> 
         .filter_map(|alias| state.tablets.get(alias))
         .map(|tablet| tablet.revision);
     let shards = members.shards_of(state, set).map(|shard| shard.revision);
-    let newest = record.into_iter().chain(tablets).chain(shards).max();
+    // Tablets that are being cloned follow the other replica set's primary. The end of that writes their own record.
+    let cloned = crate::log::moves::cloning_into(state, set);
+    let source = cloned.and_then(|it| Some(state.replica_sets.get(&it.from)?.revision));
+    let newest = record
+        .into_iter()
+        .chain(tablets)
+        .chain(shards)
+        .chain(source)
+        .max();
     Generation(newest.unwrap_or_default().0)
 }

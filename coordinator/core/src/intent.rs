@@ -224,6 +224,7 @@ fn a_home<'a>(
 ) -> Result<&'a Versioned<ReplicaSet>, Refusal> {
     let set = the_set(state, name)?;
     let name = &set.value.name;
+    crate::log::moves::check_unreserved(state, name).map_err(Refusal::invalid)?;
     match state.follows.contains_key(name) {
         true => refuse(format!(
             "replica set {name} follows an old server and accepts no other keyspace until `vtctl replica-set open {name}`"

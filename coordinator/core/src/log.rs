@@ -8,6 +8,7 @@ pub mod audit;
 pub mod codec;
 pub mod command;
 pub mod format;
+pub mod moves;
 pub mod pending_schema;
 pub mod records;
 pub mod refusal;

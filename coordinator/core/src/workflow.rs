@@ -1,8 +1,9 @@
 //! Decides the steps of workflows: when to switch, to stop and to clean up.
 //!
-//! The commit point of a switch is not here. It is the RENAME TABLE on the primary, and the record follows what the
+//! Moves of shards have their own steps, in `moves`. For the other workflows the commit point of a switch is not here. It is the RENAME TABLE on the primary, and the record follows what the
 //! primary reports. So no decision of a leader, however late, can route writes to tables that are not in use.
 
+mod moves;
 mod records;
 mod view;
 
@@ -16,10 +17,12 @@ use vt_proto::{
     workflow::{Phase, Switch, Workflow},
 };
 
+pub use self::moves::awaited_backup;
 pub use self::records::{
-    changes, event, is_in_doubt, layout_at, order, orders, routes, sets, shardings, unfinished,
+    changes, event, is_in_doubt, layout_at, newest_handovers, order, orders, routes, sets,
+    shardings, unfinished,
 };
-pub use self::view::{find, view};
+pub use self::view::{find, shard_usage, view};
 use crate::{
     event::Now,
     health::Health,
@@ -49,7 +52,10 @@ type Decision = (Workflow, EventKind, String);
 
 /// The next commit for a workflow, if one is due.
 pub fn decide(situation: Situation<'_>) -> Option<(Vec<Change>, AuditEvent)> {
-    let (mut next, kind, message) = situation.decision()?;
+    let (mut next, kind, message) = match situation.workflow.as_move() {
+        Some(moved) => situation.move_decision(moved)?,
+        None => situation.decision()?,
+    };
     next.order += 1;
     next.changed_ms = situation.now.unix_ms;
     let event = event(&next, situation.now, kind, &message);
@@ -118,19 +124,8 @@ impl<'a> Situation<'a> {
             return Some(self.follow_switch(&reports[0].switch_gtid));
         }
         if workflow.phase == Phase::Cleaning {
-            let word = if workflow.switched {
-                "completed"
-            } else {
-                "cancelled"
-            };
             let is_clean = reports.iter().all(|it| it.step() == Step::Cleaned);
-            return is_clean.then(|| {
-                (
-                    self.in_phase(Phase::Finished),
-                    EventKind::WorkflowFinished,
-                    format!("is {word}"),
-                )
-            });
+            return is_clean.then(|| self.finished());
         }
         let is_whole = reports
             .iter()
@@ -161,13 +156,7 @@ impl<'a> Situation<'a> {
             .map(|it| it.error.clone())
             .find(|it| !it.is_empty());
         if let Some(error) = error.or_else(|| self.disk_problem()) {
-            let stopped = Workflow {
-                error: Some(error),
-                ..self.in_phase(Phase::Running)
-            };
-            // The reason may quote a row, so it stays out of the audit log.
-            let message = format!("has stopped: see `vtctl workflow show {}`", workflow.name());
-            return Some((stopped, EventKind::WorkflowStopped, message));
+            return Some(self.stopped(error));
         }
         match workflow.phase {
             Phase::Switching => self.end_attempt(&reports).or_else(|| self.abandon_switch()),
@@ -180,6 +169,28 @@ impl<'a> Situation<'a> {
             phase,
             ..self.workflow.clone()
         }
+    }
+
+    fn finished(&self) -> Decision {
+        let message = match self.workflow.switched {
+            true => "is completed",
+            false => "is cancelled",
+        };
+        (
+            self.in_phase(Phase::Finished),
+            EventKind::WorkflowFinished,
+            message.to_owned(),
+        )
+    }
+
+    fn stopped(&self, error: String) -> Decision {
+        let stopped = Workflow {
+            error: Some(error),
+            ..self.in_phase(Phase::Running)
+        };
+        // The reason may quote a row, so it stays out of the audit log.
+        let message = format!("has stopped: see `vtctl workflow show {}`", stopped.name());
+        (stopped, EventKind::WorkflowStopped, message)
     }
 
     fn follow_switch(&self, gtid: &str) -> Decision {
@@ -200,6 +211,7 @@ impl<'a> Situation<'a> {
             forward,
             gtid: gtid.to_owned(),
             time_ms: self.now.unix_ms,
+            ..Switch::default()
         });
         let message = if forward {
             "has switched to the new tables"

@@ -197,6 +197,7 @@ subjects! {
     PlanRestoreRequest: "backup" backup;
     CancelRestoreRequest: "restore" id request_id;
     ListWorkflowsRequest: "workflow" name;
+    ListShardsRequest: "keyspace" keyspace;
     PlanSchemaChangeRequest: "keyspace" keyspace;
     StartWorkflowRequest: "keyspace" keyspace request_id;
     ChangeWorkflowRequest: "workflow" name request_id;

@@ -87,6 +87,7 @@ pub const TABLE: &[(&str, Right)] = &[
     ("vitrail.v1.Backups/StartRestore", Right::Write),
     ("vitrail.v1.Backups/CancelRestore", Right::Write),
     ("vitrail.v1.Workflows/ListWorkflows", Right::Read),
+    ("vitrail.v1.Workflows/ListShards", Right::Read),
     // It runs the statements on empty tables.
     ("vitrail.v1.Workflows/PlanSchemaChange", Right::Write),
     ("vitrail.v1.Workflows/StartWorkflow", Right::Write),

@@ -66,6 +66,27 @@ fn keyspace_name(text: &str) -> Result<KeyspaceName, Status> {
     parse("keyspace", text).map_err(|error| error::of_conversion(&error))
 }
 
+fn kind_of(asked: Option<start_workflow_request::Kind>) -> Result<Kind, Status> {
+    use start_workflow_request::Kind as Asked;
+    let kind = match asked {
+        Some(Asked::AlterTable(it)) => Ok(Kind::from(it)),
+        Some(Asked::ShardKeyspace(it)) => it.try_into(),
+        Some(Asked::MoveShards(it)) => {
+            // The draft finds out where the shards are.
+            let from = it.to.clone();
+            wire::MoveShards { from, ..it }
+                .try_into()
+                .map(Kind::MoveShards)
+        }
+        None => {
+            return Err(Status::invalid_argument(
+                "the request names no kind of workflow",
+            ));
+        }
+    };
+    kind.map_err(|error| error::of_conversion(&error))
+}
+
 fn questions(core: &Core, workflow: &Workflow) -> Result<Vec<Question>, Refusal> {
     let state = core.state();
     let question = |set: ReplicaSetName| {
@@ -174,6 +195,31 @@ impl Workflows {
         Ok(all)
     }
 
+    /// What both primaries of a move say about it.
+    async fn check_move(&self, questions: Vec<Question>, new: Workflow) -> Result<Checked, Status> {
+        let mut both = <[Checked; 2]>::default();
+        for Question {
+            set,
+            primary,
+            order,
+        } in questions
+        {
+            let what = What::CheckWorkflow(wire::WorkflowCheck { order });
+            let answer = ask(&self.streams, &primary, String::new(), what).await?;
+            let is_target = new.as_move().is_some_and(|it| it.to == set);
+            both[usize::from(is_target)] = answer.workflow_check.unwrap_or_default();
+        }
+        self.read(move |core, _| {
+            Ok(intents::moves::judge(
+                core.state(),
+                core.health(),
+                &new,
+                both,
+            ))
+        })
+        .await
+    }
+
     /// A router of an older version would send its prepared statements to the first shard after a switch.
     async fn check_routers(&self) -> Result<(), Status> {
         let answers = definitions::await_routers(&self.routers, 0).await;
@@ -257,17 +303,7 @@ impl Workflows {
         request: wire::StartWorkflowRequest,
     ) -> Result<wire::StartWorkflowResponse, Status> {
         let keyspace = keyspace_name(&request.keyspace)?;
-        let kind = match request.kind {
-            Some(start_workflow_request::Kind::AlterTable(it)) => Kind::from(it),
-            Some(start_workflow_request::Kind::ShardKeyspace(it)) => it
-                .try_into()
-                .map_err(|error| error::of_conversion(&error))?,
-            None => {
-                return Err(Status::invalid_argument(
-                    "the request names no kind of workflow",
-                ));
-            }
-        };
+        let mut kind = kind_of(request.kind)?;
         if let Some(id) = self.started(&request.request_id, &keyspace).await? {
             return Ok(wire::StartWorkflowResponse { id, check: None });
         }
@@ -275,17 +311,26 @@ impl Workflows {
         let asked = self.read(move |core, status| {
             let workflow = draft(core.state(), &name, wanted, status.now)?;
             check_start(core.state(), core.health(), &workflow)?;
-            questions(core, &workflow)
+            Ok((questions(core, &workflow)?, workflow))
         });
-        let asked = asked.await?;
-        match &kind {
-            Kind::ShardKeyspace(_) => self.check_routers().await?,
+        let (asked, drafted) = asked.await?;
+        let checked = match &mut kind {
+            Kind::ShardKeyspace(_) => {
+                self.check_routers().await?;
+                self.check(asked, true).await?
+            }
             Kind::AlterTable { statement, .. } => {
                 let change = Change::Schema(vec![statement.clone()]);
                 definitions::check(&self.node, &self.routers, &keyspace, change).await?;
+                self.check(asked, true).await?
             }
-        }
-        let checked = self.check(asked, true).await?;
+            Kind::MoveShards(moved) => {
+                self.check_routers().await?;
+                let checked = self.check_move(asked, drafted).await?;
+                moved.method = checked.move_method();
+                checked
+            }
+        };
         let mut id = 0;
         if checked.problems.is_empty() && !request.dry_run {
             let (name, switch_wanted) = (keyspace.clone(), request.switch_wanted);
@@ -324,6 +369,28 @@ impl Workflows {
         })
     }
 
+    /// The copy that a move has left behind is about to lose its protection, so no router may still take it for the shards.
+    async fn check_routing(&self, name: String) -> Result<(), Status> {
+        let revision = self.read(move |core, _| {
+            let workflow = intents::known(core.state(), &name)?;
+            let has_moved = workflow.as_move().is_some() && !workflow.switches.is_empty();
+            Ok(has_moved.then(|| core.routed_revision()))
+        });
+        let Some(revision) = revision.await? else {
+            return Ok(());
+        };
+        match definitions::await_routers(&self.routers, revision.0)
+            .await
+            .silent
+            .first()
+        {
+            Some(router) => Err(Status::failed_precondition(format!(
+                "router {router} has not confirmed that the shards have moved: try again, or stop it"
+            ))),
+            None => Ok(()),
+        }
+    }
+
     /// A blocked switch is attempted again and again, and a request during an attempt would be refused.
     async fn await_attempt(&self, name: &str) -> Result<(), Status> {
         let began = Instant::now();
@@ -354,6 +421,16 @@ impl Workflows {
             {
                 self.check_routers().await?;
             }
+        }
+        if [
+            Action::Switch,
+            Action::Back,
+            Action::Complete,
+            Action::Cancel,
+        ]
+        .contains(&asked.action)
+        {
+            self.check_routing(asked.name.clone()).await?;
         }
         self.await_attempt(&asked.name).await?;
         let make = move |core: &Core, id: &str, now| {
@@ -399,6 +476,33 @@ impl workflows_server::Workflows for Workflows {
     ) -> Answer<wire::ChangeWorkflowResponse> {
         let revision = self.change(caller::take(request)).await?;
         Ok(Response::new(wire::ChangeWorkflowResponse { revision }))
+    }
+
+    async fn list_shards(
+        &self,
+        request: Request<wire::ListShardsRequest>,
+    ) -> Answer<wire::ListShardsResponse> {
+        let name = Some(caller::take(request).keyspace).filter(|it| !it.is_empty());
+        let keyspace = name.as_deref().map(keyspace_name).transpose()?;
+        let list = self.read(move |core, _| {
+            let state = core.state();
+            if let Some(keyspace) = &keyspace {
+                intent::known_keyspace(state, keyspace)?;
+            }
+            let all = state.shards.values().map(|it| &it.value);
+            let chosen = all.filter(|it| keyspace.as_ref().is_none_or(|name| it.keyspace == *name));
+            let shards = chosen.map(|it| wire::ShardView {
+                keyspace: it.keyspace.to_string(),
+                range: it.range.to_string(),
+                replica_set: it.replica_set.to_string(),
+                usage: workflow::shard_usage(state, core.health(), it).cloned(),
+            });
+            Ok(wire::ListShardsResponse {
+                shards: shards.collect(),
+                replica_sets: state.replica_sets.keys().map(ToString::to_string).collect(),
+            })
+        });
+        list.await.map(Response::new)
     }
 
     async fn set_online_ddl(

@@ -24,6 +24,7 @@ pub mod replica_set;
 pub mod restore;
 pub mod schema;
 pub mod session;
+pub mod shard;
 pub mod sql;
 pub mod status;
 pub mod store;
@@ -67,6 +68,9 @@ pub enum Command {
     /// Create, import, list and delete keyspaces (logical databases)
     #[command(subcommand)]
     Keyspace(keyspace::Command),
+    /// List shards with their size and load, and move them to other replica sets
+    #[command(subcommand)]
+    Shard(shard::Command),
     /// Manage replica sets: a primary and its replicas
     #[command(subcommand)]
     ReplicaSet(replica_set::Command),
@@ -119,7 +123,7 @@ pub enum Command {
     /// Apply DDL to a keyspace
     #[command(subcommand)]
     Schema(schema::Command),
-    /// Follow and steer online schema changes and the sharding of running keyspaces
+    /// Follow and steer online schema changes, the sharding of running keyspaces, and moves of shards
     #[command(subcommand)]
     Workflow(workflow::Command),
     /// Define how tables are sharded
@@ -154,6 +158,7 @@ pub async fn run(command: Command, global: &Global) -> anyhow::Result<()> {
         Command::Cluster(command) => cluster::run(&command, global).await,
         Command::Coordinator(command) => coordinator::run(command, global).await,
         Command::Keyspace(command) => keyspace::run(command, global).await,
+        Command::Shard(command) => shard::run(command, global).await,
         Command::ReplicaSet(command) => replica_set::run(command, global).await,
         Command::Tablet(command) => tablet::run(command, global).await,
         Command::User(command) => user::run(command, global).await,

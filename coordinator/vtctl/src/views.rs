@@ -10,6 +10,7 @@ pub mod lost;
 pub mod query;
 pub mod replica_set;
 pub mod session;
+pub mod shard;
 pub mod status;
 pub mod tablet;
 pub mod tail;

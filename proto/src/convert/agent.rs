@@ -398,6 +398,7 @@ impl From<Desired> for wire::Desired {
             goal: Some(desired.goal.into()),
             follow: desired.follow.map(|it| Box::new((*it).into())),
             tasks: desired.tasks.map(|it| Box::new((*it).into())),
+            clone_base: desired.clone_base.to_string(),
             workflows: desired.workflows,
         }
     }
@@ -416,6 +417,7 @@ impl TryFrom<wire::Desired> for Desired {
             goal: required("goal", desired.goal)?,
             follow: optional("follow", desired.follow.map(|it| *it))?.map(Box::new),
             tasks: understood(desired.tasks),
+            clone_base: parse("clone_base", &desired.clone_base)?,
             workflows: desired.workflows,
         })
     }

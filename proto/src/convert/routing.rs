@@ -198,6 +198,7 @@ impl From<&KeyspaceRoute> for wire::KeyspaceRoute {
             vschema: keyspace.vschema.clone().unwrap_or_default(),
             routing_rules: keyspace.routing_rules.clone().unwrap_or_default(),
             workflows: keyspace.workflows.clone(),
+            handovers: keyspace.handovers.iter().cloned().map(Into::into).collect(),
             online_ddl: keyspace.online_ddl,
             transaction_mode: crate::atomic_commit::TransactionMode::setting(
                 keyspace.transaction_mode,
@@ -216,6 +217,7 @@ impl TryFrom<wire::KeyspaceRoute> for KeyspaceRoute {
             vschema: Some(keyspace.vschema).filter(|it| !it.is_empty()),
             routing_rules: Some(keyspace.routing_rules).filter(|it| !it.is_empty()),
             workflows: keyspace.workflows,
+            handovers: list("handovers", keyspace.handovers)?,
             online_ddl: keyspace.online_ddl,
             transaction_mode: parse_unless_empty("transaction_mode", &keyspace.transaction_mode)?,
         })
@@ -396,6 +398,7 @@ mod tests {
                 workflows: vec![wire::WorkflowRoute::default()],
                 online_ddl: true,
                 transaction_mode: None,
+                handovers: Vec::new(),
             })],
             users: vec![Arc::new(User {
                 name: "app".parse().unwrap(),

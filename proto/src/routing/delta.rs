@@ -241,6 +241,7 @@ mod tests {
                 routing_rules: None,
                 online_ddl: false,
                 transaction_mode: None,
+                handovers: Vec::new(),
                 workflows: Vec::new(),
             })
         };

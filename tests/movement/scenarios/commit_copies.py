@@ -2,66 +2,16 @@
 
 import os
 import random
-import subprocess
-import tempfile
 import time
-from collections.abc import Iterator
-from contextlib import contextmanager, suppress
 from datetime import UTC, datetime
 
-import pymysql
-
 from ..bank import SETS, Bank, Tellers, require_atomic_commits
-from ..cluster import MAIN, USER, Cluster
+from ..cluster import MAIN, USER
+from ..copies import back_up, catch_up, plain_replica
 from ..expect import equal, expect, until
 from ..samples import Samples
-from ..session import HOST, Session
+from ..session import Session
 from ..stage import Stage, scenario
-
-
-@contextmanager
-def plain_replica(cluster: Cluster, keyspace: str) -> Iterator[Session]:
-    """A mysqld outside the cluster that follows `main` through a router, from now on."""
-    cluster.vtctl("user", "create", f"cdc_{keyspace}", "--grant=read,stream:*", stdin=cluster.password + "\n")
-    with tempfile.TemporaryDirectory(dir=cluster.folder) as folder, cluster.admin() as admin:
-        mysqld = [f"{os.environ['VT_MYSQL_PREFIX']}/bin/mysqld", "--no-defaults", "--user=root", f"--datadir={folder}/data"]
-        subprocess.run([*mysqld, "--initialize-insecure"], check=True, capture_output=True, timeout=120)
-        options = ["--skip-networking", "--loose-mysqlx=0", "--gtid-mode=ON", "--enforce-gtid-consistency", "--server-id=77", "--secure-file-priv=NULL"]
-        with subprocess.Popen([*mysqld, *options, f"--socket={folder}/socket"], stderr=subprocess.DEVNULL) as server:
-            try:
-
-                def connect() -> Session | None:
-                    with suppress(pymysql.MySQLError):
-                        return Session(unix_socket=f"{folder}/socket", user="root")
-                    return None
-
-                with until("the replica has started", connect) as replica:
-                    replica.run(
-                        f"SET GLOBAL gtid_purged = '{admin.value('SELECT @@GLOBAL.gtid_executed')}'",
-                        f"CHANGE REPLICATION SOURCE TO SOURCE_HOST = '{HOST}', SOURCE_PORT = {min(cluster.routers.values())}, "
-                        f"SOURCE_USER = 'cdc_{keyspace}|{keyspace}', SOURCE_PASSWORD = '{cluster.password}', SOURCE_AUTO_POSITION = 1, "
-                        "GET_SOURCE_PUBLIC_KEY = 1, SOURCE_HEARTBEAT_PERIOD = 0.05, SOURCE_CONNECT_RETRY = 1",
-                        "START REPLICA",
-                    )
-                    yield replica
-            finally:
-                server.kill()
-
-
-def catch_up(cluster: Cluster, replica: Session) -> None:
-    with cluster.admin() as admin:
-        executed = admin.value("SELECT @@GLOBAL.gtid_executed")
-
-    def has_applied() -> bool:
-        errors = replica.column(
-            "SELECT last_error_message FROM performance_schema.replication_applier_status_by_worker WHERE last_error_number "
-            "UNION ALL SELECT last_error_message FROM performance_schema.replication_applier_status_by_coordinator WHERE last_error_number "
-            "UNION ALL SELECT last_error_message FROM performance_schema.replication_connection_status WHERE service_state = 'OFF' OR last_error_number"
-        )
-        equal(errors, [], "the replica's errors")
-        return replica.value(f"SELECT WAIT_FOR_EXECUTED_GTID_SET('{executed}', 0.5)") == 0
-
-    until("the replica has caught up", has_applied)
 
 
 def prepare(stage: Stage, keyspace: str, name: str, *statements: str) -> Session:
@@ -115,20 +65,10 @@ def a_stream_has_the_rows_of_xa_transactions_at_their_commit(stage: Stage) -> No
     has_same_rows(*[f"`{schema}`.{table}" for schema in bank.schemas(replica) for table in ("accounts", "entries")])
 
 
-def back_up(cluster: Cluster) -> None:
-    store, key = cluster.folder / "store", cluster.folder / "backup.key"
-    if not store.exists():
-        store.mkdir()
-        cluster.vtctl("backup", "key", "new", str(key))
-        cluster.vtctl("store", "add", "main", str(store), f"--key-file={key}", f"--confirm={key.read_text().strip()[-8:]}")
-    for name in SETS:
-        cluster.vtctl("backup", "create", name)
-
-
 @scenario(79)
 def a_stream_finds_a_prepare_in_the_archive(stage: Stage) -> None:
     cluster = stage.cluster
-    back_up(cluster)
+    back_up(cluster, *SETS)
     replica, keyspace = stage.enter_context(plain_replica(cluster, stage.keyspace())), stage.keyspace()
     stage.application(keyspace).run("CREATE TABLE t (i INT PRIMARY KEY)")
     branch, admin = prepare(stage, keyspace, "old", "INSERT INTO t VALUES (1)"), stage.admin()
@@ -169,7 +109,7 @@ def busy_moments(bank: Bank, count: int) -> list[tuple[str, set[int], set[int]]]
 def a_restore_to_any_moment_has_whole_transfers(stage: Stage) -> None:
     require_atomic_commits(stage.cluster)
     cluster, bank = stage.cluster, Bank(stage, 2000)
-    back_up(cluster)
+    back_up(cluster, *SETS)
     *of_copies, of_sets = busy_moments(bank, 1 + int(os.environ.get("MOVEMENT_RESTORES", "2")))
     for number, (moment, before, after) in enumerate(of_copies):
         copy = f"{bank.keyspace}_{number}"

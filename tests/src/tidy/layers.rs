@@ -65,7 +65,14 @@ pub const LAYERS: &[Layers] = &[
     Layers {
         source: "coordinator/core/src/log",
         groups: &[
-            &["apply", "codec", "set_members", "pending_schema", "vschema"],
+            &[
+                "apply",
+                "codec",
+                "set_members",
+                "pending_schema",
+                "vschema",
+                "moves",
+            ],
             &["state"],
             &["requests", "command"],
             &["refusal"],

@@ -170,7 +170,10 @@ impl Coordinator {
 
     pub fn hear(&mut self, set: usize, epoch: u64, reports: Vec<WorkflowReport>, now_ms: u64) {
         let mut report = self.primary(set, epoch);
-        report.workflows = Some(Box::new(WorkflowReports { reports }));
+        report.workflows = Some(Box::new(WorkflowReports {
+            shards: Vec::new(),
+            reports,
+        }));
         self.health.report(at(now_ms), report);
     }
 

@@ -42,6 +42,7 @@ pub fn alone(
         epoch: kept.epoch,
         generation: kept.generation,
         replicas: Vec::new(),
+        is_seeding: false,
         now_ms,
     };
     if view.goal_age_ms() < PATIENCE_MS {
@@ -54,7 +55,7 @@ pub fn alone(
             acker,
             history,
             ..
-        } => stay_replica(
+        } if kept.clone_base.is_empty() => stay_replica(
             &view,
             &replica::Order {
                 source,
@@ -64,11 +65,14 @@ pub fn alone(
                 candidacy: Candidacy::None,
             },
         ),
-        Goal::Standby | Goal::Demote { .. } | Goal::Revoke | Goal::Fence | Goal::Reveal { .. } => {
-            Step::blocked(
-                "the last desired state was a transitional one; mysqld is left unchanged until a coordinator sends the next",
-            )
-        }
+        Goal::Replica { .. }
+        | Goal::Standby
+        | Goal::Demote { .. }
+        | Goal::Revoke
+        | Goal::Fence
+        | Goal::Reveal { .. } => Step::blocked(
+            "the last desired state was a transitional one; mysqld is left unchanged until a coordinator sends the next",
+        ),
     }
 }
 

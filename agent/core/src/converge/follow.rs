@@ -90,7 +90,7 @@ fn copy(view: &View<'_>, follow: &Follow) -> Step {
 const JOIN_LATER: &str = "stop its agent, remove it with `vtctl tablet delete`, and start it again once the replica set is open";
 
 /// Closed, and without what a primaryship left behind.
-fn close(view: &View<'_>, server: &Server) -> Option<Step> {
+pub(super) fn close(view: &View<'_>, server: &Server) -> Option<Step> {
     let closing = Action::CloseServer;
     // Nobody acknowledges any more, and no waiting commit may get an OK.
     if server.wait_sessions > 0 || view.memory.failures_of(&closing) > 0 {

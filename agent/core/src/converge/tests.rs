@@ -159,6 +159,7 @@ impl Host {
             },
             memory: Memory::default(),
             desired: Desired {
+                clone_base: Default::default(),
                 alias: "zone1-100".parse().unwrap(),
                 replica_set: "main".parse().unwrap(),
                 generation: Generation(20),

@@ -33,6 +33,7 @@ fn wanted_with(users: &[(&str, &[(&str, &str)])], vschema: Option<&str>) -> Vec<
             routing_rules: None,
             online_ddl: false,
             transaction_mode: None,
+            handovers: Vec::new(),
             workflows: Vec::new(),
         })
     };

@@ -30,6 +30,9 @@ pub async fn acquire(
     request: &Request,
     retries: &mut Retries,
 ) -> Result<Lease, RouterError> {
+    if worker.topology.has_holds() {
+        Box::pin(super::moving::wait_for_shards(worker, state, request)).await?;
+    }
     let lease = pin!(find(worker, state, request, retries)).await?;
     // Another connection, or one that was used to bring it here, would tell of something else.
     if request.traits.intersects(Traits::COUNTS)

@@ -1,7 +1,7 @@
 //! Recognises statements that met a keyspace's switch between its old and its new shards.
 //!
 //! The switch renames the tables that were in use, so a statement that was planned for them fails with error 1146, or
-//! with 1049 once their schema has been dropped, and has not run.
+//! with 1049 once their schema has been dropped, and has not run. The switch of a move makes the old copy read-only, which gives error 3989.
 
 use vt_proto::routing::{KeyspaceRoute, RoutingSnapshot};
 use vt_wire::error_code::{BAD_DATABASE, ErrorCode};
@@ -11,6 +11,7 @@ use crate::router::error::{RouterError, WorkflowError};
 use crate::router::state::State;
 
 pub const NO_SUCH_TABLE: ErrorCode = 1146;
+const SCHEMA_READ_ONLY: ErrorCode = 3989;
 
 /// Whether the keyspace had other shards in `before`. A switch changes the schemas of all of them.
 #[must_use]
@@ -32,15 +33,14 @@ pub fn replan_for(
     code: ErrorCode,
     message: &[u8],
 ) -> Option<RouterError> {
-    let account = state
-        .account
-        .as_ref()
-        .filter(|_| [NO_SUCH_TABLE, BAD_DATABASE].contains(&code) && state.may_replan)?;
+    let account = state.account.as_ref().filter(|_| {
+        [NO_SUCH_TABLE, BAD_DATABASE, SCHEMA_READ_ONLY].contains(&code) && state.may_replan
+    })?;
     let now = worker.topology.load();
-    let mut moving = now
-        .keyspaces
-        .iter()
-        .filter(|it| it.has_two_layouts() || has_switched(&account.snapshot, it));
+    let mut moving = now.keyspaces.iter().filter(|it| match code {
+        SCHEMA_READ_ONLY => it.moving().is_some(),
+        _ => it.has_two_layouts() || has_switched(&account.snapshot, it),
+    });
     let keyspace =
         moving.find(|it| it.name.as_str() == state.database_name() || mentions(message, it))?;
     Some(RouterError::RoutingChanged(keyspace.name.to_string()))

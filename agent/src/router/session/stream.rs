@@ -73,7 +73,7 @@ impl Session {
     }
 
     async fn new_stream(&mut self, incoming: &Incoming) -> Result<Stream, RouterError> {
-        let (set, request) = (
+        let (meant, request) = (
             self.streamer().log_meant()?,
             DumpRequest::parse(&incoming.payload()[1..])?,
         );
@@ -93,13 +93,18 @@ impl Session {
         )?;
         self.reset();
         self.state.process.hold(self.state.kept_for(), None);
-        Ok(Stream::new(set, feed, period, request.ends))
+        Ok(Stream {
+            meant,
+            feed,
+            period,
+            ends: request.ends,
+        })
     }
 
     /// The session ends with its stream, as at a server.
     async fn serve_stream(&mut self, mut stream: Stream) -> Result<(), End> {
-        let (user, replica_set) = (&self.state.user, &stream.set);
-        tracing::info!(%user, %replica_set, from = %stream.feed.have, "a client started reading the binary log");
+        let (user, log) = (&self.state.user, &stream.meant);
+        tracing::info!(%user, ?log, from = %stream.feed.have, "a client started reading the binary log");
         let (process, mut phase) = (
             Arc::clone(&self.state.process),
             self.shared.phase.subscribe(),
@@ -121,14 +126,14 @@ impl Session {
                 End::Refused(error)
             }
             Err(Stop::Lost(why)) => {
-                tracing::warn!(replica_set = %stream.set, why, "a binary log stream has no source; its client must reconnect");
+                tracing::warn!(log = ?stream.meant, why, "a binary log stream has no source; its client must reconnect");
                 return Err(io::Error::other(why).into());
             }
             Err(Stop::Gone) => return Err(End::Quit),
         };
         stream.feed.put_payload(&last);
         // The session is over whether the client takes its last packets or not.
-        let _ = self.streamer().flush(&mut stream.feed).await;
+        let _ = self.streamer().flush(&mut stream.feed.ready).await;
         Err(end)
     }
 }

@@ -61,8 +61,13 @@ impl Session {
     ) -> Result<bool, End> {
         if !self.state.is_in_transaction() {
             self.switched.clear();
+            self.state.uses_moving_shards.set(false);
         }
-        let mut outcome = self.wait_for_switch(command).await;
+        self.end_if_in_the_way(command);
+        let mut outcome = self.check_transaction(command, &self.worker.topology.load());
+        if outcome.is_ok() {
+            outcome = self.wait_for_switch(command).await;
+        }
         let snapshot =
             |session: &Self| session.state.account.as_ref().map(|it| it.snapshot.clone());
         let before = snapshot(self);
@@ -74,6 +79,7 @@ impl Session {
             for keyspace in now.keyspaces.iter().filter(|it| has_switched(&before, it)) {
                 self.follow_switch(keyspace, &now);
             }
+            self.follow_moves(&before, &now);
             outcome = outcome.and_then(|()| self.check_transaction(command, &now));
         }
         let Err(error) = outcome else {
@@ -107,7 +113,7 @@ impl Session {
     }
 
     /// Whether the command may use tables of the keyspace.
-    fn concerns(&self, command: &Command<'_>, keyspace: &KeyspaceRoute) -> bool {
+    pub(super) fn concerns(&self, command: &Command<'_>, keyspace: &KeyspaceRoute) -> bool {
         match command {
             Command::Query(sql) | Command::StmtPrepare(sql) | Command::FieldList(sql) => {
                 let is_named =
@@ -133,7 +139,11 @@ impl Session {
             .map(|it| &it.snapshot)
             .filter(is_current);
         self.replans > 0
-            && snapshot.is_some_and(|it| it.keyspaces.iter().any(|it| it.has_two_layouts()))
+            && snapshot.is_some_and(|it| {
+                it.keyspaces.iter().any(|it| {
+                    it.has_two_layouts() || it.moving().is_some() && !it.is_handing_over()
+                })
+            })
     }
 
     /// An open transaction goes on, because the switch waits for it, unless it has found the tables gone already.

@@ -21,7 +21,7 @@ use super::{Stop, lacks_right, may_stream, unreadable};
 use crate::router::error::RouterError;
 
 /// A longer transaction is sent as it comes.
-const HELD_BYTES_MAX: usize = 1 << 20;
+pub(super) const HELD_BYTES_MAX: usize = 1 << 20;
 /// Of a client's set. A set that grew by failovers alone has far fewer.
 const INTERVALS_MAX: usize = 4_096;
 /// The agents' own tables, such as their heartbeat. Readers look up each table of a stream, and stop at one that they may not see.
@@ -38,8 +38,8 @@ pub struct Feed {
     /// Of the next packet.
     pub sequence: u8,
     /// What the client expects of the next event: as it said itself, then as the last format description says.
-    checksums: bool,
-    wants_heartbeats: bool,
+    pub(super) checksums: bool,
+    pub(super) wants_heartbeats: bool,
     reader: StreamReader,
     is_first: bool,
     open: Option<Gtid>,
@@ -114,20 +114,17 @@ impl Feed {
         self.open.is_some()
     }
 
-    /// Takes the next event. Where it begins a transaction, that one must be known as acknowledged before the next call.
-    pub fn take(&mut self, event: Bytes, user: &User) -> Result<Option<Gtid>, Stop> {
+    pub fn take(&mut self, event: Bytes, user: &User) -> Result<(), Stop> {
         let found = self.reader.take(&event).map_err(unreadable)?;
         if self.is_of_workflow(&found) {
-            return self
-                .take_of_workflow(&found, event.clone(), user)
-                .map(|()| None);
+            return self.take_of_workflow(&found, event.clone(), user);
         }
         if !may_stream(user, None) {
             check_schemas(&found, &event, user)?;
         }
         if self.is_of_decision(&found, &event) {
             self.leave_out(&event);
-            return Ok(None);
+            return Ok(());
         }
         // Every source begins with a rotation that has a checksum.
         let is_first = std::mem::take(&mut self.is_first);
@@ -149,7 +146,6 @@ impl Feed {
                 self.is_internal = None;
                 (self.is_copy, self.has_rows) = (false, false);
                 self.held.push(event);
-                return Ok(self.open.clone());
             }
             Event::Table { schema, .. } => {
                 let is_internal = schema == INTERNAL_SCHEMA.as_bytes();
@@ -162,7 +158,7 @@ impl Feed {
                 self.hold(event);
             }
         }
-        Ok(None)
+        Ok(())
     }
 
     /// That row is in the transaction of the application's rows, and readers stop at a table that they may not see.
@@ -221,7 +217,7 @@ impl Feed {
                 return Err(lacks_right(user, "'*'").into());
             }
             Some(Mark::Alter { schema, statement }) => vec![like(&schema, &statement)],
-            Some(Mark::Switch) => return Err(self.switched().into()),
+            Some(Mark::Switch) => return Err(switched(self.open.as_ref()).into()),
         };
         self.held.extend(events.into_iter().map(Bytes::from));
         self.drop_held_rows();
@@ -230,18 +226,6 @@ impl Feed {
         }
         self.end_transaction();
         Ok(())
-    }
-
-    /// A client that filters by schema, or keeps the definitions of tables, would go wrong without noticing.
-    fn switched(&self) -> RouterError {
-        let mut gtid = GtidSet::new();
-        if let Some((source, number)) = self.open.clone() {
-            gtid.add(source, number, number);
-        }
-        RouterError::Stream(format!(
-            "a workflow switched tables to other schemas or definitions in transaction {gtid}, which changed no row. You have every \
-             change before it. See `vtctl workflow list --all`, adapt this client, add that GTID to its position, and connect again"
-        ))
     }
 
     fn end_transaction(&mut self) {
@@ -283,13 +267,25 @@ impl Feed {
         }
     }
 
-    fn put(&mut self, event: &[u8]) {
+    pub(super) fn put(&mut self, event: &[u8]) {
         self.put_payload(&[&[OK_BYTE], event].concat());
     }
 
     pub fn put_payload(&mut self, payload: &[u8]) {
         self.sequence = put_packet(&mut self.ready, self.sequence, payload);
     }
+}
+
+/// A client that filters by schema, or keeps the definitions of tables, would go wrong without noticing.
+pub(super) fn switched(transaction: Option<&Gtid>) -> RouterError {
+    let mut gtid = GtidSet::new();
+    if let Some((source, number)) = transaction.cloned() {
+        gtid.add(source, number, number);
+    }
+    RouterError::Stream(format!(
+        "a workflow switched tables to other schemas or definitions in transaction {gtid}, which changed no row. You have every \
+             change before it. See `vtctl workflow list --all`, adapt this client, add that GTID to its position, and connect again"
+    ))
 }
 
 /// The log also has keyspaces that were deleted, or made after the stream began. A table is named before its rows come.
@@ -368,7 +364,7 @@ pub(super) mod tests {
 
     fn take(feed: &mut Feed, events: &[Bytes], user: &User) -> Result<(), Stop> {
         let mut events = events.iter().cloned();
-        events.try_for_each(|it| feed.take(it, user).map(drop))
+        events.try_for_each(|it| feed.take(it, user))
     }
 
     #[test]

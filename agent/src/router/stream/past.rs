@@ -54,11 +54,6 @@ fn not_found(why: &str) -> Stop {
 }
 
 impl Past<'_> {
-    async fn purged(&self) -> Result<GtidSet, Stop> {
-        let mut server = connect(&self.shared.access, &self.server).await?;
-        ask_set(&mut server, "SELECT @@GLOBAL.gtid_purged").await
-    }
-
     /// Either all of `wanted` are purged, or none.
     async fn open(&self, wanted: GtidSet) -> Result<Events, Stop> {
         let mut server = connect(&self.shared.access, &self.server).await?;
@@ -96,7 +91,12 @@ impl Past<'_> {
         have: &GtidSet,
         folder: &mut Folder,
     ) -> Result<Branch, Stop> {
-        let purged = self.purged().await?;
+        let mut server = connect(&self.shared.access, &self.server).await?;
+        let purged = ask_set(&mut server, "SELECT @@GLOBAL.gtid_purged").await?;
+        let executed = ask_set(&mut server, "SELECT @@GLOBAL.gtid_executed").await?;
+        drop(server);
+        // The position of a keyspace also has the transactions of other replica sets.
+        let have = have.subtract(&have.subtract(&executed));
         let logged = have.subtract(&purged);
         let archived = have.subtract(&logged);
         for (part, is_newest) in [(logged, true), (archived, false)] {

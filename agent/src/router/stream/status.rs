@@ -1,14 +1,20 @@
 //! SHOW BINARY LOG STATUS and SHOW BINARY LOGS for a client that is about to read the binary log.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 use tokio::time::{Instant, sleep};
+use vt_backup::connection::Row;
+use vt_proto::gtid::GtidSet;
 use vt_proto::ids::ReplicaSetName;
 use vt_proto::topology::Endpoint;
 use vt_wire::result_set::{Column, TextResult};
 use vt_wire::scanner::Answer;
 
 use super::Stop;
-use super::serve::{RETRY_PAUSE, Streamer, no_server};
+use super::keyspace::file_name;
+use super::log::no_server;
+use super::serve::{Meant, RETRY_PAUSE, Streamer};
 use super::source::{ANSWER_TIME_MAX, connect};
 use crate::router::backend::Request;
 use crate::router::backend::route::{Resolution, resolve};
@@ -19,30 +25,14 @@ impl Streamer<'_> {
     /// `None` for any other statement, and for a user who may not stream.
     pub async fn show_log(&mut self, sql: &[u8]) -> Option<Result<TextResult, RouterError>> {
         let columns = log_question(sql)?;
-        let set = self.log_meant().ok()?;
-        let began = Instant::now();
-        let rows = loop {
-            let reader = self.reading_server(&set);
-            match self.ask_log(&set, reader.as_ref(), columns == STATUS).await {
-                Ok(rows) => break rows,
-                Err(_) if began.elapsed() < ANSWER_TIME_MAX => sleep(RETRY_PAUSE).await,
-                Err(why) => {
-                    let error = RouterError::BackendRefused {
-                        endpoint: format!("replica set {set}"),
-                        reason: match why {
-                            Stop::Lost(why) => why,
-                            Stop::Refused(error) => error.to_string(),
-                            Stop::Gone => "the session is ending".to_owned(),
-                        },
-                    };
-                    return Some(Err(error));
-                }
-            }
+        let rows = match self.log_meant().ok()? {
+            Meant::ReplicaSet(set) => self.log_of(set, columns == STATUS).await,
+            Meant::Keyspace(name) => self.log_of_keyspace(&name, columns == STATUS).await,
         };
-        let executed = rows.first().and_then(|row| row.get(EXECUTED)?.as_ref());
-        if let Some(position) = executed.and_then(|it| Written::parse(it)) {
-            self.await_position(set, position);
-        }
+        let rows = match rows {
+            Ok(rows) => rows,
+            Err(error) => return Some(Err(error)),
+        };
         let column = |(at, name): (usize, &&str)| match at {
             1 => Column::number(name.as_bytes()),
             _ => Column::text(name.as_bytes()),
@@ -53,6 +43,74 @@ impl Streamer<'_> {
             columns: columns.iter().enumerate().map(column).collect(),
             rows: rows.into_iter().map(values).collect(),
         }))
+    }
+
+    async fn log_of(
+        &mut self,
+        set: ReplicaSetName,
+        is_status: bool,
+    ) -> Result<Vec<Row>, RouterError> {
+        let began = Instant::now();
+        let rows = loop {
+            let reader = self.reading_server(&set);
+            match self.ask_log(&set, reader.as_ref(), is_status).await {
+                Ok(rows) => break rows,
+                Err(_) if began.elapsed() < ANSWER_TIME_MAX => sleep(RETRY_PAUSE).await,
+                Err(why) => {
+                    return Err(RouterError::BackendRefused {
+                        endpoint: format!("replica set {set}"),
+                        reason: match why {
+                            Stop::Lost(why) => why,
+                            Stop::Refused(error) => error.to_string(),
+                            Stop::Gone => "the session is ending".to_owned(),
+                        },
+                    });
+                }
+            }
+        };
+        if let Some(position) = executed(&rows).and_then(Written::parse) {
+            self.await_position(set, position);
+        }
+        Ok(rows)
+    }
+
+    /// One file that begins now. Its position has everything of the replica sets that have the keyspace, or had it.
+    async fn log_of_keyspace(
+        &mut self,
+        name: &str,
+        is_status: bool,
+    ) -> Result<Vec<Row>, RouterError> {
+        let row = |texts: &[&str]| {
+            vec![Vec::from_iter(
+                texts.iter().map(|it| Some(Bytes::from((*it).to_owned()))),
+            )]
+        };
+        let file = file_name(name, 1);
+        if !is_status {
+            return Ok(row(&[&file, "4", "No"]));
+        }
+        let snapshot = self.worker.topology.load();
+        let keyspace = snapshot
+            .keyspace(name)
+            .ok_or_else(|| RouterError::UnknownDatabase(name.to_owned()))?;
+        let present = BTreeSet::from_iter(keyspace.shards.iter().map(|it| &it.replica_set));
+        let former = BTreeSet::from_iter(keyspace.handovers.iter().map(|it| &it.from));
+        let past = keyspace.handovers.iter();
+        let mut all = past.fold(GtidSet::new(), |all, it| {
+            all.union(&it.closed_at).union(&it.opened_at)
+        });
+        for set in present
+            .union(&former)
+            .filter(|it| snapshot.replica_set(it).is_some())
+        {
+            let rows = match self.log_of((*set).clone(), true).await {
+                Err(_) if !present.contains(set) => continue,
+                rows => rows?,
+            };
+            let text = String::from_utf8_lossy(executed(&rows).unwrap_or_default()).into_owned();
+            all = all.union(&text.parse().unwrap_or_default());
+        }
+        Ok(row(&[&file, "4", "", "", &all.to_string()]))
     }
 
     /// The server that answers the session's reads, and from now on if none has yet. A position from another one may be ahead of these
@@ -84,7 +142,7 @@ impl Streamer<'_> {
         set: &ReplicaSetName,
         reader: Option<&Endpoint>,
         is_status: bool,
-    ) -> Result<Vec<Vec<Option<Bytes>>>, Stop> {
+    ) -> Result<Vec<Row>, Stop> {
         let (snapshot, role) = (self.worker.topology.load(), self.state.role());
         let servers = super::servers(&snapshot, (set, role), reader, self.state.id);
         let servers = servers.ok_or_else(no_server)?;
@@ -98,8 +156,11 @@ impl Streamer<'_> {
     }
 }
 
-/// The column of [`STATUS`] with the GTID set.
-const EXECUTED: usize = 4;
+/// The GTID set in an answer with the columns [`STATUS`].
+fn executed(rows: &[Row]) -> Option<&[u8]> {
+    rows.first()?.get(4)?.as_deref()
+}
+
 const STATUS: &[&str] = &[
     "File",
     "Position",

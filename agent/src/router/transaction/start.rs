@@ -6,6 +6,7 @@
 
 use vt_planner::{Kind, Traits, classify};
 use vt_proto::atomic_commit::Xid;
+use vt_proto::ids::ReplicaSetName;
 
 use super::Transaction;
 use super::branches::open_snapshot;
@@ -137,6 +138,19 @@ impl Transaction {
         let is_new = self.start.begun_at == Some(own.answered) && !self.start.has_snapshot;
         own.is_in_transaction()
             && !(self.is_implicit || is_new || self.is_below_repeatable_read(own))
+    }
+
+    /// Whether the open transaction could not see the rows that have arrived at this replica set since it began.
+    #[must_use]
+    pub fn may_miss_rows_at(&self, own: &State, set: &ReplicaSetName) -> bool {
+        let is_own_there = own
+            .lease
+            .as_ref()
+            .is_some_and(|it| it.place.replica_set == *set);
+        let mut others = self.others.iter().filter(|it| it.state.is_in_transaction());
+        self.start.has_snapshot
+            || is_own_there && self.may_have_snapshot(own)
+            || others.any(|it| *it.replica_set == *set)
     }
 
     /// After each request. `was_unused`: before it there was no transaction, or an unused one.

@@ -161,6 +161,7 @@ fn orders(server_uuid: &str) -> (Persisted, Desired) {
         persisted.apply(&record);
     }
     let desired = Desired {
+        clone_base: Default::default(),
         alias: "z-1".parse().unwrap(),
         replica_set: "main".parse().unwrap(),
         generation,

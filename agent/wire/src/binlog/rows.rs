@@ -1,6 +1,6 @@
 //! Splits row events into the stored bytes of their columns, and builds statement events. It interprets no value.
 
-use super::{CHECKSUM_LENGTH, EVENT_HEADER_LENGTH, EventHeader, EventType, TYPE_OFFSET, checksum};
+use super::{CHECKSUM_LENGTH, EVENT_HEADER_LENGTH, EventHeader, EventType};
 use crate::{Malformed, Reader};
 
 const WRITE_ROWS: u8 = 30;
@@ -196,22 +196,26 @@ pub fn is_xa_prepare(event: &[u8]) -> bool {
 /// A QUERY event for UTF-8 text, with the time, server and position of the event `like`.
 #[must_use]
 pub fn statement_event(like: &[u8], schema: &str, text: &str, has_checksum: bool) -> Vec<u8> {
-    const LENGTH_OFFSET: usize = 9;
     /// The status variable for character sets: utf8mb4_0900_ai_ci for client, connection and server.
     const UTF8: [u8; 7] = [4, 255, 0, 255, 0, 255, 0];
-    let mut event = like[..EVENT_HEADER_LENGTH.min(like.len())].to_vec();
-    event.resize(EVENT_HEADER_LENGTH - 2, 0);
-    event[TYPE_OFFSET] = EventType::QUERY.0;
-    // Flags, thread and duration.
-    event.extend([0; 2 + 4 + 4]);
-    event.extend([schema.len() as u8, 0, 0, UTF8.len() as u8, 0]);
-    event.extend([&UTF8[..], schema.as_bytes(), &[0], text.as_bytes()].concat());
-    let length = event.len() + usize::from(has_checksum) * CHECKSUM_LENGTH;
-    event[LENGTH_OFFSET..LENGTH_OFFSET + 4].copy_from_slice(&(length as u32).to_le_bytes());
-    if has_checksum {
-        event.extend(checksum(&event).to_le_bytes());
-    }
-    event
+    // Thread and duration, then the lengths and the error.
+    let head = [
+        0,
+        0,
+        0,
+        0,
+        0,
+        0,
+        0,
+        0,
+        schema.len() as u8,
+        0,
+        0,
+        UTF8.len() as u8,
+        0,
+    ];
+    let body = [&head[..], &UTF8, schema.as_bytes(), &[0], text.as_bytes()].concat();
+    super::edit::event(like, (EventType::QUERY.0, 0), &body, has_checksum)
 }
 
 #[cfg(test)]

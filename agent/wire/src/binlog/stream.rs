@@ -99,7 +99,11 @@ impl StreamReader {
                 return Err(Malformed("transaction shorter than its declared length"));
             }
             (EventType::QUERY, true) => statement(self.body(event)?)?,
-            (EventType::TABLE_MAP, true) => table(self.body(event)?)?,
+            (EventType::TABLE_MAP, true) => {
+                self.body(event)?;
+                let (schema, table) = table_of(event)?;
+                Event::Table { schema, table }
+            }
             (_, true) => self.body(event).map(|_| Event::Inside)?,
         };
         self.remaining = self
@@ -183,14 +187,13 @@ fn short_text<'a>(reader: &mut Reader<'a>) -> Result<&'a [u8], Malformed> {
     reader.take(length.into())
 }
 
-fn table(mut reader: Reader<'_>) -> Result<Event<'_>, Malformed> {
-    reader.take(8)?;
+/// The schema and the table that a table map names.
+pub fn table_of(map: &[u8]) -> Result<(&[u8], &[u8]), Malformed> {
+    let mut reader = Reader::new(map);
+    reader.take(EVENT_HEADER_LENGTH + 8)?;
     let schema = reader.lenenc_bytes()?;
     reader.u8()?;
-    Ok(Event::Table {
-        schema,
-        table: reader.lenenc_bytes()?,
-    })
+    Ok((schema, reader.lenenc_bytes()?))
 }
 
 fn statement(mut reader: Reader<'_>) -> Result<Event<'_>, Malformed> {

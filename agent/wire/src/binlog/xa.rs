@@ -1,14 +1,12 @@
 //! Recognises the events of XA transactions, and builds the events that let one pass as a plain transaction.
 
+use super::edit::{FLAG_ARTIFICIAL, LENGTH_OFFSET, content, event, finished};
 use super::stream::length_field;
-use super::{CHECKSUM_LENGTH, EVENT_HEADER_LENGTH, EventHeader, EventType, TYPE_OFFSET, checksum};
+use super::{EVENT_HEADER_LENGTH, EventHeader, EventType};
 use crate::Malformed;
 use crate::reader::put_lenenc;
 
-const LENGTH_OFFSET: usize = 9;
-const XID: u8 = 16;
 const IGNORABLE: u8 = 28;
-const FLAG_ARTIFICIAL: u8 = 0x20;
 const FLAG_IGNORABLE: u8 = 0x80;
 
 /// An XA statement as a server logs it, with the transaction's name: `X'61',X'',1`.
@@ -35,34 +33,10 @@ impl<'a> XaStatement<'a> {
     }
 }
 
-/// Sets the length in the header, and appends the checksum.
-fn finished(mut event: Vec<u8>, has_checksum: bool) -> Vec<u8> {
-    let length = event.len() + usize::from(has_checksum) * CHECKSUM_LENGTH;
-    event[LENGTH_OFFSET..LENGTH_OFFSET + 4].copy_from_slice(&(length as u32).to_le_bytes());
-    if has_checksum {
-        event.extend(checksum(&event).to_le_bytes());
-    }
-    event
-}
-
-/// With the time, server and position of the event `like`.
-fn event(like: &[u8], (kind, flags): (u8, u8), body: &[u8], has_checksum: bool) -> Vec<u8> {
-    let mut event = like[..EVENT_HEADER_LENGTH.min(like.len())].to_vec();
-    event.resize(EVENT_HEADER_LENGTH - 2, 0);
-    event[TYPE_OFFSET] = kind;
-    finished([&event[..], &[flags, 0], body].concat(), has_checksum)
-}
-
-fn content(event: &[u8], has_checksum: bool) -> &[u8] {
-    &event[..event
-        .len()
-        .saturating_sub(usize::from(has_checksum) * CHECKSUM_LENGTH)]
-}
-
 /// The event that commits a transaction of InnoDB.
 #[must_use]
 pub fn commit_event(like: &[u8], has_checksum: bool) -> Vec<u8> {
-    event(like, (XID, 0), &[0; 8], has_checksum)
+    event(like, (EventType::XID.0, 0), &[0; 8], has_checksum)
 }
 
 /// An event of the same length that readers skip.

@@ -41,7 +41,7 @@ impl Job {
                 TableChange::parse(statement, &LexOptions::default())
                     .ok_or_else(|| Error::Stop("the statement alters no table".to_owned()))?,
             ),
-            Kind::ShardKeyspace(_) => None,
+            Kind::ShardKeyspace(_) | Kind::MoveShards(_) => None,
         };
         if order.schemas.is_empty() {
             return Err(Error::Stop(

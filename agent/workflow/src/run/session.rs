@@ -43,12 +43,16 @@ pub fn number(text: &str) -> u64 {
 
 impl Session {
     pub async fn open(server: &Server) -> Result<Self> {
+        Self::with_settings(server, SETTINGS).await
+    }
+
+    pub async fn with_settings(server: &Server, settings: &str) -> Result<Self> {
         let connection = Connection::open(&server.address, &server.account).await;
         let mut session = Self {
             connection: connection.map_err(|error| Error::Temporary(format!("mysqld: {error}")))?,
             rules: (false, false),
         };
-        session.run(SETTINGS).await?;
+        session.run(settings).await?;
         Ok(session)
     }
 

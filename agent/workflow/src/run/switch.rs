@@ -257,7 +257,7 @@ impl Copier {
     }
 }
 
-async fn kill(helper: &mut Session, blockers: &[[String; 3]]) {
+pub async fn kill(helper: &mut Session, blockers: &[[String; 3]]) {
     for [connection, user, _] in blockers {
         tracing::warn!(
             connection,
@@ -269,7 +269,7 @@ async fn kill(helper: &mut Session, blockers: &[[String; 3]]) {
     }
 }
 
-fn blocked_by(blockers: &[[String; 3]]) -> String {
+pub fn blocked_by(blockers: &[[String; 3]]) -> String {
     if blockers.is_empty() {
         return "the tables could not be locked in time; a backup or a prepared XA transaction may hold them".to_owned();
     }

@@ -50,7 +50,9 @@ pub(super) fn look(sight: Sight<'_>, set: &ReplicaSet, about: &mut About<'_>) {
     let explained = || {
         format!("Bring back or fix the tablets named here. `vtctl why {name}` shows what happened")
     };
-    if sight.core.state().follows.contains_key(name) && set.phase == Phase::Forming {
+    let state = sight.core.state();
+    let is_filled = crate::log::moves::cloning_into(state, name).is_some();
+    if (is_filled || state.follows.contains_key(name)) && set.phase == Phase::Forming {
         // It has no primary until it opens; its tablets have findings of their own.
     } else if !sight.has_primary(set) {
         let why = blocked

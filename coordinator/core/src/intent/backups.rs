@@ -3,7 +3,6 @@
 use vt_proto::{
     audit::EventKind,
     backups::{Backup, BackupPolicy, BackupRules, BackupState, DAY_MS, MINUTE_MS, Store},
-    gtid::GtidSet,
     ids::{KeyspaceName, ReplicaSetName, StoreName, TabletAlias},
 };
 
@@ -14,6 +13,7 @@ use crate::{
     health::Health,
     log::{
         command::{RecordKey, RecordValue},
+        moves,
         refusal::Refusal,
         set_members::SetMembers,
         state::State,
@@ -185,19 +185,13 @@ impl<'a> Desk<'a> {
         if let Some(policy) = current.filter(|it| store.is_none_or(|store| *store == it.store)) {
             return Ok(policy.clone());
         }
+        moves::check_unreserved(self.state, set).map_err(Refusal::invalid)?;
+        let rules = current.map(|it| it.rules.clone()).unwrap_or_default();
+        let store = self.store(store)?.name.clone();
         Ok(BackupPolicy {
-            set: set.clone(),
-            store: self.store(store)?.name.clone(),
-            rules: current.map(|it| it.rules.clone()).unwrap_or_default(),
-            since_ms: self.now.unix_ms,
             lineage: old.map_or(0, |it| it.lineage),
-            origin: None,
-            archiver: None,
-            archived: GtidSet::new(),
-            archived_ms: 0,
-            gap: GtidSet::new(),
-            collecting_until_ms: 0,
             forks_at: old.map(|it| it.forks_at).unwrap_or_default(),
+            ..BackupPolicy::new(set.clone(), store, rules, self.now.unix_ms)
         })
     }
 

@@ -22,6 +22,7 @@ use crate::{
     failover::membership::forming_set,
     log::{
         command::{Change, Command, RecordKey, RecordValue},
+        moves,
         records::Record as _,
         refusal::Refusal,
         state::Versioned,
@@ -93,6 +94,14 @@ impl<'a> Desk<'a> {
             return refuse(format!(
                 "replica set {name} holds keyspace {}: only a set without keyspaces can follow a server",
                 shard.value.keyspace
+            ));
+        }
+        if let Some((workflow, _)) =
+            moves::unfinished(state).find(|(_, it)| it.to == *name || it.from == *name)
+        {
+            return refuse(format!(
+                "workflow {} moves shards to or from {name}: complete or cancel it first",
+                workflow.name()
             ));
         }
         if state.backup_policies.contains_key(name) {

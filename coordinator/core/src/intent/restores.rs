@@ -3,25 +3,27 @@
 
 mod split;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use vt_proto::{
     audit::EventKind,
     backups::{Restore, RestoreKind, RestorePoint, RestoreState, SideCopy},
     epoch::Epoch,
+    gtid::GtidSet,
     ids::KeyspaceName,
     ids::{ReplicaSetName, TabletAlias},
     keyrange::KeyRange,
+    moves::Handover,
     topology::{Keyspace, Shard, TabletKind, VschemaTable},
     workflow::{Phase as WorkflowPhase, VschemaParts, Workflow},
 };
 
 pub use self::split::split_by_restore;
-use super::{backups::Desk, list, missing, refuse};
+use super::{backups::Desk, known_keyspace, list, missing, refuse};
 use crate::{
     backup::{self, Commit, Scene, calendar},
     failover::restored,
-    log::{command::RecordValue, refusal::Refusal, state::State},
+    log::{command::RecordValue, moves, refusal::Refusal, state::State},
     workflow,
 };
 
@@ -61,17 +63,75 @@ impl Planned {
         keyspace: &KeyspaceName,
     ) -> Option<(&'a Workflow, Vec<KeyRange>, &'a VschemaParts)> {
         // Only a keyspace on one replica set has had another layout.
-        let point = self
-            .points
-            .get(&state.shards_in(keyspace).next()?.value.replica_set)?;
-        workflow::layout_at(state, keyspace, &point.gtid)
+        let shards = self.shards(state, keyspace).ok()?;
+        let point = self.points.get(&shards.first()?.replica_set)?;
+        // A workflow's GTID is unknown to a replica set that got the shards by a copy of their rows.
+        let mut executed = point.gtid.clone();
+        for handover in moves::handovers(state, keyspace) {
+            let arrived = self.points.get(&handover.to);
+            if arrived.is_some_and(|it| it.gtid.contains(&handover.opened_at))
+                || executed.contains(&handover.opened_at)
+            {
+                executed = executed.union(&handover.closed_at);
+            }
+        }
+        workflow::layout_at(state, keyspace, &executed)
+    }
+
+    /// The keyspace's shards, on the replica sets that had them at the restored points.
+    fn shards(&self, state: &State, keyspace: &KeyspaceName) -> Result<Vec<Shard>, Refusal> {
+        let has = |set: &ReplicaSetName, wanted: &GtidSet| {
+            self.points.get(set).map(|it| it.gtid.contains(wanted))
+        };
+        let all = moves::handovers(state, keyspace);
+        // Without a point at either end, a handover is past if a later one is.
+        let is_past = |it: &&Handover| has(&it.to, &it.opened_at).unwrap_or(false);
+        let past = all.iter().rfind(is_past).map_or(0, |it| it.number);
+        let shards = moves::shards_before(state, keyspace, |it| it.number > past);
+        // The old copy is dropped some time after a switch.
+        let is_stale = |it: &Handover| {
+            it.number > past
+                && !self.points.contains_key(&it.to)
+                && has(&it.from, &it.closed_at) == Some(true)
+        };
+        match shards {
+            Some(shards) if all.is_empty() => Ok(shards),
+            Some(shards)
+                if shards
+                    .iter()
+                    .all(|it| self.points.contains_key(&it.replica_set))
+                    && !all.iter().any(is_stale) =>
+            {
+                Ok(shards)
+            }
+            _ => refuse(format!(
+                "the shards of {keyspace} were on other replica sets at that point: name a time, and not the very second of a move's switch"
+            )),
+        }
     }
 
     /// Routing follows restored tables to another layout only while their workflow runs.
     fn check_layouts(&self, state: &State, set: &ReplicaSetName) -> Result<(), Refusal> {
-        let mut past = state
-            .shards_of(set)
-            .filter_map(|it| self.layout(state, &it.value.keyspace));
+        let Some(point) = self.points.get(set) else {
+            return Ok(());
+        };
+        let keyspaces = BTreeSet::from_iter(state.shards_of(set).map(|it| &it.value.keyspace));
+        for keyspace in &keyspaces {
+            let arrivals = moves::handovers(state, keyspace);
+            if arrivals
+                .iter()
+                .any(|it| it.to == *set && !point.gtid.contains(&it.opened_at))
+            {
+                return refuse(format!(
+                    "shards of {keyspace} moved to {set} after that point: choose a later one, or use `vtctl restore keyspace {keyspace} --as NAME`"
+                ));
+            }
+        }
+        let mut past = keyspaces.iter().filter_map(|keyspace| {
+            let arrivals = moves::handovers(state, keyspace).into_iter();
+            let executed = arrivals.fold(point.gtid.clone(), |all, it| all.union(&it.closed_at));
+            workflow::layout_at(state, keyspace, &executed)
+        });
         match past.find(|(workflow, ..)| workflow.phase != WorkflowPhase::Running) {
             Some((Workflow { keyspace, .. }, ..)) => refuse(format!(
                 "keyspace {keyspace} had other shards at that point: choose a later one, or use `vtctl restore keyspace {keyspace} --as NAME`"
@@ -82,17 +142,44 @@ impl Planned {
 }
 
 impl<'a> Desk<'a> {
+    /// The shards of a keyspace that is to be restored, on the replica sets that had them at this time. Without one: now.
+    pub fn shards_at(&self, wish: &Wish, time_ms: Option<u64>) -> Result<Vec<Shard>, Refusal> {
+        let What::Side(SideCopy { keyspace, .. }) = &wish.what else {
+            return Ok(Vec::new());
+        };
+        known_keyspace(self.state, keyspace)?;
+        let is_later = |it: &Handover| time_ms.is_some_and(|time_ms| it.time_ms > time_ms);
+        moves::shards_before(self.state, keyspace, is_later).ok_or_else(|| {
+            Refusal::invalid(format!(
+                "keyspace {keyspace} was on several replica sets at that time, and has been resharded since: choose a later time"
+            ))
+        })
+    }
+
     /// The replica sets that a restore concerns, each with the tablets that get new data; or why it cannot begin.
+    /// `shards` are those of [`Self::shards_at`].
     pub fn check_restore(
         &self,
         wish: &Wish,
+        shards: &[Shard],
     ) -> Result<Vec<(Scene<'a>, Vec<TabletAlias>)>, Refusal> {
         let sets = match &wish.what {
             What::Side(side) => {
                 self.check_side(side)?;
-                self.sets(None, Some(&side.keyspace))?
+                Vec::from_iter(BTreeSet::from_iter(
+                    shards.iter().map(|it| it.replica_set.clone()),
+                ))
             }
-            What::ReplicaSet(set) => vec![set.clone()],
+            What::ReplicaSet(set) => {
+                let mut all = moves::unfinished(self.state);
+                if let Some((workflow, _)) = all.find(|(_, it)| it.from == *set || it.to == *set) {
+                    return refuse(format!(
+                        "workflow {} moves shards to or from {set}: complete or cancel it first, or use `vtctl restore keyspace`",
+                        workflow.name()
+                    ));
+                }
+                vec![set.clone()]
+            }
             What::Tablet(alias) => match self.state.tablets.get(alias) {
                 Some(tablet) => vec![tablet.value.replica_set.clone()],
                 None => return missing(format!("there is no tablet {alias}")),
@@ -149,10 +236,13 @@ impl<'a> Desk<'a> {
             What::Tablet(alias) => (RestoreKind::Tablet, None, format!("tablet {alias}")),
             What::ReplicaSet(set) => (RestoreKind::ReplicaSet, None, format!("replica set {set}")),
         };
+        let shards = side.map_or(Ok(Vec::new()), |it| {
+            planned.shards(self.state, &it.keyspace)
+        })?;
         let mut commit = side
-            .map(|side| self.side_keyspace(side, planned))
+            .map(|side| self.side_keyspace(side, planned, shards.clone()))
             .unwrap_or_default();
-        for (scene, workers) in self.check_restore(wish)? {
+        for (scene, workers) in self.check_restore(wish, &shards)? {
             let set = &scene.set.name;
             let Some(point) = planned.points.get(set) else {
                 return refuse(format!(
@@ -190,17 +280,12 @@ impl<'a> Desk<'a> {
         Ok(commit)
     }
 
-    /// A keyspace whose shards lie beside those of the live one.
-    fn side_keyspace(&self, side: &SideCopy, planned: &Planned) -> Commit {
+    /// A keyspace whose shards lie where those of the live one were.
+    fn side_keyspace(&self, side: &SideCopy, planned: &Planned, mut shards: Vec<Shard>) -> Commit {
         let (mut commit, name) = (Commit::default(), &side.into);
         commit.put(
             self.state,
             RecordValue::Keyspace(Keyspace::new(name.clone())),
-        );
-        let mut shards = Vec::from_iter(
-            self.state
-                .shards_in(&side.keyspace)
-                .map(|it| it.value.clone()),
         );
         if let Some(((_, ranges, _), home)) = planned
             .layout(self.state, &side.keyspace)

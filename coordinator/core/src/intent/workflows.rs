@@ -1,6 +1,7 @@
 //! Requests that start and steer workflows, and the refusals that keep other requests out of their way.
 
 mod layout;
+pub mod moves;
 
 use vt_planner::{
     LexOptions,
@@ -62,6 +63,7 @@ pub fn draft(
             *table = change.table;
         }
         Kind::ShardKeyspace(sharding) => layout::complete(state, keyspace, sharding),
+        Kind::MoveShards(moved) => moves::resolve(state, keyspace, moved)?,
     }
     let id = state.workflows.keys().next_back().map_or(1, |id| id + 1);
     let workflow = Workflow::new(id, keyspace.clone(), kind, now.unix_ms);
@@ -126,11 +128,12 @@ fn busy(name: &str) -> Refusal {
 pub fn start(
     state: &State,
     health: &Health,
-    new: Workflow,
+    mut new: Workflow,
     request_id: &str,
     now: Now,
 ) -> Result<Command, Refusal> {
     check_start(state, health, &new)?;
+    let closed = moves::begin(state, health, &mut new, now)?;
     let event = workflow::event(&new, now, EventKind::WorkflowStarted, "was started");
     let is_superseded = |it: &&Workflow| it.table() == new.table() && it.phase == Phase::Running;
     let superseded = workflow::unfinished(state, &new.keyspace)
@@ -148,6 +151,11 @@ pub fn start(
         });
     let mut changes = Vec::from_iter(superseded);
     changes.extend(workflow::changes(state, new));
+    if let Some(closed) = closed.map(RecordValue::ReplicaSet) {
+        let key = closed.key();
+        changes.retain(|it| it.key != key);
+        changes.push(Change::put(state.revision_of(&key), closed));
+    }
     whole(command(request_id, changes, event))
 }
 
@@ -196,6 +204,7 @@ fn changed(
         .iter()
         .flatten()
         .any(|it| it.switched == Some(!next.switched));
+    moves::check_action(situation.state, &next, request.action)?;
     let what = match request.action {
         Action::Switch | Action::Back | Action::Diff if let Some(error) = &next.error => {
             return Err(format!("has stopped: {error}"));
@@ -231,7 +240,9 @@ fn changed(
         Action::Complete | Action::Cancel => {
             // One primary refuses to drop what it uses. Of several, the others would have dropped theirs by then.
             let is_known = reports.is_some_and(|all| all.iter().all(|it| it.switched.is_some()));
-            if workflow::sets(situation.state, &next).len() > 1 && (is_split || !is_known) {
+            let is_spread =
+                next.as_move().is_none() && workflow::sets(situation.state, &next).len() > 1;
+            if is_spread && (is_split || !is_known) {
                 return Err("may have switched on some replica sets only: see that all primaries report, and try again".to_owned());
             }
             (next.phase, next.switch_wanted) = (Phase::Cleaning, false);
@@ -298,7 +309,7 @@ pub(super) fn check_ddl(
     Ok(())
 }
 
-/// Refuses a change of a keyspace that is being sharded, or with `any` of one that has any workflow.
+/// Refuses a change of a keyspace that is being sharded or moved, or with `any` of one that has any workflow.
 pub(super) fn check_idle(state: &State, keyspace: &KeyspaceName, any: bool) -> Result<(), Refusal> {
     match workflow::unfinished(state, keyspace).find(|it| any || it.table().is_none()) {
         Some(workflow) => Err(busy(&workflow.name())),

@@ -6,12 +6,14 @@
 use vt_proto::{
     desired::{Candidacy, Desired, Goal, SchemaTask},
     ids::TabletAlias,
+    moves::CloneStage,
     topology::{Phase, ReplicaSet, SchemaChange, Shard, TABLETS_OF_A_SET_MAX, replication_user},
 };
 
 use crate::{
     backup, failover,
     log::{
+        moves,
         pending_schema::{shards_on, told},
         set_members::SetMembers,
         state::{State, Versioned},
@@ -30,6 +32,9 @@ pub fn desired(state: &State, members: &SetMembers, alias: &TabletAlias) -> Opti
     if failover::restored::is_unknown(&set.value) {
         return None;
     }
+    let clone = moves::cloning_into(state, &tablet.replica_set);
+    let clone = clone.filter(|it| it.clone_stage == CloneStage::Replicating);
+    let cloners = moves::cloning(state).filter(|it| it.from == tablet.replica_set);
     Some(Desired {
         alias: alias.clone(),
         replica_set: tablet.replica_set.clone(),
@@ -39,9 +44,15 @@ pub fn desired(state: &State, members: &SetMembers, alias: &TabletAlias) -> Opti
             .of_set(&tablet.replica_set)
             .filter(|other| *other != alias)
             .take(TABLETS_OF_A_SET_MAX)
+            .chain(cloners.flat_map(|it| members.of_set(&it.to)))
             .filter_map(|other| account(state, other))
             .collect(),
-        goal: goal(state, members, set, alias),
+        goal: match clone.and_then(|it| state.replica_sets.get(&it.from)) {
+            // It is no acker and no candidate there.
+            Some(source) => replica(state, &source.value, alias),
+            None => goal(state, members, set, alias),
+        },
+        clone_base: clone.map(|it| it.clone_gtids.clone()).unwrap_or_default(),
         follow: state
             .follows
             .get(&tablet.replica_set)

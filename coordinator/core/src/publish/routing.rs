@@ -80,6 +80,7 @@ fn keyspace(state: &State, name: &KeyspaceName) -> KeyspaceRoute {
         vschema: vschema::document(state, name).map(|it| sequences::qualified(state, it)),
         routing_rules: vschema::rules_of(state, name).map(str::to_owned),
         workflows: workflow::routes(state, name),
+        handovers: workflow::newest_handovers(state, name),
         online_ddl: state
             .keyspaces
             .get(name)

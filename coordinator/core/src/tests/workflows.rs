@@ -109,6 +109,7 @@ impl Stage {
         };
         change(&mut report);
         self.report(3 * set).workflows = Some(Box::new(WorkflowReports {
+            shards: Vec::new(),
             reports: vec![report],
         }));
         self.reports(3 * set);

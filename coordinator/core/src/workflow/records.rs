@@ -5,9 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use vt_proto::{
     audit::EventKind,
+    backups::BackupPolicy,
     gtid::GtidSet,
     ids::{KeyspaceName, ReplicaSetName, TabletAlias},
     keyrange::KeyRange,
+    moves::{Handover, Move},
     topology::{AuditEvent, Phase as SetPhase, ReplicaSet, Shard, VschemaTable},
     wire::{WorkflowOrder, WorkflowOrders, WorkflowRoute},
     workflow::{Phase, VschemaParts, Workflow},
@@ -17,6 +19,7 @@ use crate::{
     event::Now,
     log::{
         command::{Change, RecordKey, RecordValue},
+        moves,
         state::State,
         vschema,
     },
@@ -24,6 +27,9 @@ use crate::{
 
 /// Finished schema changes that are kept for people to read. The records of sharded keyspaces stay: restores need them.
 const FINISHED_KEPT_MAX: usize = 200;
+
+/// A reader of a keyspace's binary log can be so many switches behind.
+const HANDOVERS_ROUTED_MAX: usize = 128;
 
 /// The failure of a switch whose outcome is unknown. It stays in the record until the primary has reported again.
 pub(super) const SILENT_PRIMARY: &str = "the primary did not report in time";
@@ -41,6 +47,9 @@ pub fn unfinished<'a>(
 }
 
 pub fn sets(state: &State, workflow: &Workflow) -> BTreeSet<ReplicaSetName> {
+    if let Some(moved) = workflow.as_move() {
+        return [moved.from.clone(), moved.to.clone()].into();
+    }
     let shards = state.shards_in(&workflow.keyspace);
     shards.map(|it| it.value.replica_set.clone()).collect()
 }
@@ -97,6 +106,9 @@ pub fn changes(state: &State, workflow: Workflow) -> Vec<Change> {
                 .map(RecordValue::Shard),
         );
     }
+    if let Some(moved) = workflow.as_move() {
+        values.extend(of_move(state, &workflow, moved));
+    }
     let finished = state.workflows.values().map(|it| &it.value);
     let mut finished = finished.filter(|it| it.is_finished() && it.table().is_some());
     if workflow.is_finished()
@@ -114,6 +126,43 @@ pub fn changes(state: &State, workflow: Workflow) -> Vec<Change> {
     records.into_iter().map(change).collect()
 }
 
+/// The records that change together with a move's own.
+fn of_move(state: &State, workflow: &Workflow, moved: &Move) -> Vec<RecordValue> {
+    let (home, other) = moved.sides(workflow.switched);
+    let shard = |range: &KeyRange| {
+        RecordValue::Shard(Shard {
+            keyspace: workflow.keyspace.clone(),
+            range: range.clone(),
+            replica_set: home.clone(),
+        })
+    };
+    let shards = state.shards_in(&workflow.keyspace).map(|it| &it.value);
+    let arriving = shards.filter(|it| it.replica_set != *home && moved.ranges.contains(&it.range));
+    let mut values = Vec::from_iter(arriving.map(|it| shard(&it.range)));
+    let policy = |set| state.backup_policies.get(set).map(|it| &it.value);
+    if let (Some(policy), None, false) = (policy(other), policy(home), values.is_empty())
+        && state.stores.contains_key(&policy.store)
+    {
+        let (set, store) = (home.clone(), policy.store.clone());
+        let new = BackupPolicy::new(set, store, policy.rules.clone(), workflow.changed_ms);
+        values.push(RecordValue::BackupPolicy(new));
+    }
+    // New revisions make the desired states of both newer, also of one that has no shard.
+    let sets = [home, other].map(|it| state.replica_sets.get(it));
+    values.extend(
+        sets.into_iter()
+            .flatten()
+            .map(|it| RecordValue::ReplicaSet(it.value.clone())),
+    );
+    values
+}
+
+/// Those that routers are told of.
+pub fn newest_handovers(state: &State, keyspace: &KeyspaceName) -> Vec<Handover> {
+    let mut all = moves::handovers(state, keyspace);
+    all.split_off(all.len().saturating_sub(HANDOVERS_ROUTED_MAX))
+}
+
 /// A workflow as the primary of a replica set gets it.
 pub fn order(state: &State, workflow: &Workflow, set: &ReplicaSetName) -> WorkflowOrder {
     let document = |switched| {
@@ -123,6 +172,7 @@ pub fn order(state: &State, workflow: &Workflow, set: &ReplicaSetName) -> Workfl
     let keyspace = &workflow.keyspace;
     let schemas = match workflow.layout(false) {
         Some((ranges, _)) => ranges.iter().map(|it| it.schema_name(keyspace)).collect(),
+        None if let Some(moved) = workflow.as_move() => moved.schemas(keyspace),
         None => state
             .shards_in(keyspace)
             .filter(|it| it.value.replica_set == *set)
@@ -132,6 +182,7 @@ pub fn order(state: &State, workflow: &Workflow, set: &ReplicaSetName) -> Workfl
     WorkflowOrder {
         workflow: Some(workflow.clone().into()),
         schemas,
+        replica_set: set.to_string(),
         vschema: document(true).unwrap_or_default(),
         vschema_before: document(false).unwrap_or_default(),
     }
@@ -156,11 +207,21 @@ pub fn routes(state: &State, keyspace: &KeyspaceName) -> Vec<WorkflowRoute> {
         let other = workflow
             .layout(!workflow.switched)
             .map(|(ranges, _)| ranges);
+        let moving_schemas = workflow
+            .as_move()
+            .map_or(Vec::new(), |it| it.schemas(keyspace));
+        let (moves, switches) = (
+            !moving_schemas.is_empty(),
+            workflow.phase == Phase::Switching,
+        );
+        let moves_all = moving_schemas.len() == state.shards_in(keyspace).count();
         WorkflowRoute {
             name: workflow.name(),
             table: workflow.table().unwrap_or_default().to_owned(),
-            holds: other.is_some() && workflow.phase == Phase::Switching,
-            in_doubt: other.is_some() && is_in_doubt(workflow),
+            holds: switches && (other.is_some() || moves_all),
+            holds_moving: switches && moves && !moves_all,
+            moving_schemas,
+            in_doubt: (other.is_some() || moves) && is_in_doubt(workflow),
             other_schemas: other
                 .iter()
                 .flatten()
@@ -200,6 +261,6 @@ pub fn shardings<'a>(
 ) -> impl Iterator<Item = &'a Workflow> {
     let all = state.workflows.values().map(|it| &it.value);
     all.filter(move |it| {
-        it.keyspace == *keyspace && it.table().is_none() && !it.switches.is_empty()
+        it.keyspace == *keyspace && it.layout(false).is_some() && !it.switches.is_empty()
     })
 }

@@ -1,12 +1,14 @@
 //! A workflow as operators see it: one word for its state, its progress over all replica sets, and what it waits for.
 
 use vt_proto::{
-    wire::{WorkflowReport, WorkflowStep as Step, WorkflowView},
+    moves::CloneStage,
+    topology::Shard,
+    wire::{ShardUsage, WorkflowReport, WorkflowStep as Step, WorkflowView},
     workflow::{Phase, Workflow},
 };
 
-use super::Situation;
-use crate::log::state::State;
+use super::{Situation, awaited_backup};
+use crate::{health::Health, log::state::State};
 
 /// The newest workflow of this name, or else the one with this id.
 pub fn find<'a>(state: &'a State, name: &str) -> Option<&'a Workflow> {
@@ -55,6 +57,20 @@ pub fn view(situation: Situation<'_>) -> WorkflowView {
     } else if reports.is_empty() && !workflow.is_finished() {
         progress.waits_for = "a primary has not reported yet".to_owned();
     }
+    let clone = workflow
+        .as_move()
+        .filter(|it| it.clone_stage != CloneStage::None);
+    // The copy that a move has left behind is brought up to date only on request.
+    let is_at_rest =
+        workflow.as_move().is_some() && !workflow.switches.is_empty() && !workflow.switch_wanted;
+    if let Some(moved) = clone {
+        let obstacle = situation.clone_obstacle(moved);
+        progress.waits_for = obstacle
+            .filter(|_| moved.clone_stage == CloneStage::Replicating)
+            .unwrap_or_default();
+    } else if is_at_rest && workflow.phase == Phase::Running {
+        progress.waits_for = awaited_backup(situation.state, workflow).unwrap_or_default();
+    }
     let state = match (workflow.phase, workflow.switched) {
         (Phase::Finished, true) => "completed",
         (Phase::Finished, false) => "cancelled",
@@ -62,7 +78,9 @@ pub fn view(situation: Situation<'_>) -> WorkflowView {
         (Phase::Cleaning, false) => "cancelling",
         (Phase::Switching, _) => "switching",
         _ if workflow.error.is_some() => "stopped",
+        _ if clone.is_some() => "cloning",
         _ if progress.step() == Step::Comparing => "comparing",
+        (_, false) if is_at_rest => "switched back",
         (_, true) => "switched",
         _ if progress.step() == Step::Copying => "copying",
         _ if progress.step() == Step::Preparing => "preparing",
@@ -75,4 +93,19 @@ pub fn view(situation: Situation<'_>) -> WorkflowView {
         state: state.to_owned(),
         progress: Some(progress),
     }
+}
+
+/// A shard's size and load, as its primary has last reported them.
+pub fn shard_usage<'a>(state: &State, health: &'a Health, shard: &Shard) -> Option<&'a ShardUsage> {
+    let primary = state
+        .replica_sets
+        .get(&shard.replica_set)?
+        .value
+        .primary
+        .as_ref()?;
+    let (reports, schema) = (
+        health.get(primary)?.report.workflows.as_ref()?,
+        shard.schema_name(),
+    );
+    reports.shards.iter().find(|it| it.schema == schema)
 }

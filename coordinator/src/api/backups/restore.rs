@@ -13,6 +13,7 @@ use vt_proto::{
     convert::{ConvertError, parse, required},
     gtid::GtidSet,
     ids::ReplicaSetName,
+    topology::Shard,
     wire::{self, plan_restore_request, restore_target},
 };
 use vt_store::Moment;
@@ -45,13 +46,24 @@ impl Backups {
         let (wish, aim) = (valid(wish(request.target))?, valid(aim(request.moment))?);
         let backup = Some(request.backup).filter(|it| !it.is_empty());
         let (now_ms, deadline) = (node::now().unix_ms, Instant::now() + ARCHIVE_PATIENCE);
+        let time_ms = match aim {
+            Aim::At(Moment::Time { unix_us }) => Some(unix_us / 1_000),
+            _ => None,
+        };
         // An operator who has just dropped a table is faster than the archive.
         let sets = loop {
             let wish = wish.clone();
             let sets = self.read(move |desk| {
-                let sets = desk.check_restore(&wish)?.into_iter();
+                let shards = desk.shards_at(&wish, time_ms)?;
+                let sets = desk.check_restore(&wish, &shards)?.into_iter();
                 Ok(sets
-                    .map(|(it, _)| (Ledger::of(&it), schemas(&it, &wish), is_behind(&it, now_ms)))
+                    .map(|(it, _)| {
+                        (
+                            Ledger::of(&it),
+                            schemas(&it, &shards),
+                            is_behind(&it, now_ms),
+                        )
+                    })
                     .collect::<Vec<_>>())
             });
             let sets = sets.await?;
@@ -196,16 +208,9 @@ fn is_just_ahead(scene: &Scene<'_>, wanted: &GtidSet) -> bool {
     lacking.is_some_and(|count| (1..=PROBES_MAX).contains(&count))
 }
 
-fn schemas(scene: &Scene<'_>, wish: &Wish) -> Vec<String> {
-    match &wish.what {
-        What::Side(side) => scene
-            .state
-            .shards_in(&side.keyspace)
-            .filter(|it| it.value.replica_set == scene.set.name)
-            .map(|it| it.value.schema_name())
-            .collect(),
-        What::Tablet(_) | What::ReplicaSet(_) => Vec::new(),
-    }
+fn schemas(scene: &Scene<'_>, shards: &[Shard]) -> Vec<String> {
+    let here = shards.iter().filter(|it| it.replica_set == scene.set.name);
+    here.map(Shard::schema_name).collect()
 }
 
 fn wish(target: Option<wire::RestoreTarget>) -> Result<Wish, ConvertError> {

@@ -3,9 +3,10 @@
 use std::collections::BTreeSet;
 
 use maud::html;
-use vt_coordinator_core::{findings::Finding, log::vschema};
+use vt_coordinator_core::{findings::Finding, log::vschema, workflow::shard_usage};
 use vt_proto::{
     ids::{KeyspaceName, ReplicaSetName},
+    text::{bytes_text, or_dash},
     topology::SchemaChangeStatus,
 };
 
@@ -72,7 +73,7 @@ pub fn one(view: &View<'_>, name: &KeyspaceName) -> Option<Page> {
             (_, count) => format!("{name} is on {count} replica sets"),
         },
         summary: format!(
-            "The same in a terminal: `vtctl keyspace list`, `vtctl vschema show {name}`."
+            "The same in a terminal: `vtctl shard list {name}`, `vtctl vschema show {name}`."
         ),
         body: html! {
             (notes(view, |it| is_of(it, &homes)))
@@ -87,8 +88,12 @@ pub fn one(view: &View<'_>, name: &KeyspaceName) -> Option<Page> {
                 }
                 td.mono.long { (sentence(&change.statements.join("; "))) }
             }))
-            (table("Shards", "Range|Replica set|Schema", shards, |shard| html! {
+            (table("Shards", "Range|Replica set|Schema|Size|Rows read/s|Rows written/s", shards, |shard| html! {
+                @let usage = shard_usage(state, view.sight.core.health(), shard);
                 td { (shard.range) } td { (link("replica-set", &shard.replica_set)) } td.mono { (shard.schema_name()) }
+                td { (or_dash(usage.map(|it| bytes_text(it.bytes)))) }
+                td { (or_dash(usage.map(|it| it.rows_read_per_s))) }
+                td { (or_dash(usage.map(|it| it.rows_written_per_s))) }
             }))
             (table("Vschema", "Table|Specification", vschema::parts(state, name), |(table, spec)| html! {
                 td { (table) } td.mono.long { (sentence(spec)) }

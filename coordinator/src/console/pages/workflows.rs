@@ -47,6 +47,7 @@ pub fn page(view: &View<'_>) -> Page {
             td { @match &workflow.kind {
                 Kind::AlterTable { statement: text, .. } => (statement(text)),
                 Kind::ShardKeyspace(sharding) => { "Divide into " (sharding.shards) " shards" },
+                Kind::MoveShards(moved) => (moved.text()),
             } }
             td { (time(workflow.created_ms)) }
             td { (shown.state) }
@@ -58,7 +59,7 @@ pub fn page(view: &View<'_>) -> Page {
     let columns = "Name|Keyspace|Change|Started (UTC)|State|Progress|Lag|Waits for";
     Page {
         title,
-        summary: "`vtctl schema apply` and `vtctl keyspace shard` start workflows. Steer them with `vtctl workflow`.".to_owned(),
+        summary: "`vtctl schema apply`, `vtctl keyspace shard` and `vtctl shard move` start workflows. Steer them with `vtctl workflow`.".to_owned(),
         tools: filter(view),
         body: table("Workflows", columns, all().filter(|it| view.shows(|| it.name())), cells),
     }

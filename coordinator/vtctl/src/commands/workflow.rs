@@ -1,4 +1,4 @@
-//! `vtctl workflow`: shows and steers the workflows that `schema apply` and `keyspace shard` start.
+//! `vtctl workflow`: shows and steers the workflows that `schema apply`, `keyspace shard` and `shard move` start.
 
 use std::time::{Duration, Instant};
 
@@ -262,7 +262,11 @@ async fn switch(
         return Ok(fetch(client, &name).await?);
     }
     let has_switched = |it: &Workflow| it.record.switched == forward;
-    let limit = Some(global.timeout_or(STEP_TIMEOUT));
+    // A move first applies everything that was written since its last switch.
+    let limit = match fetch(client, &name).await?.record.moved {
+        Some(_) if !forward => global.timeout,
+        _ => Some(global.timeout_or(STEP_TIMEOUT)),
+    };
     let Err(failure) = wait(client, &name, limit, has_switched).await else {
         return Ok(settled(client, &name).await?);
     };
@@ -300,6 +304,14 @@ async fn finish(
     let is_repeated = ["cleaning", "finished"].contains(&before.record.phase.as_str())
         && before.record.switched == (action == Action::Complete);
     if !is_repeated {
+        if before.record.moved.is_some() && before.state == "switched" && action == Action::Complete
+        {
+            // The new replica set may be taking its first backup.
+            wait(client, &id, global.timeout, |it| {
+                it.waits_for.is_none() || it.record.switch_wanted
+            })
+            .await?;
+        }
         change(client, request(&id, action)).await?;
     }
     let after = wait(client, &id, Some(global.timeout_or(STEP_TIMEOUT)), |it| {

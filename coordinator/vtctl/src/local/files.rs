@@ -43,10 +43,7 @@ pub fn write_all(cluster: &Cluster) -> anyhow::Result<()> {
     )?;
     for member in cluster.members() {
         make_dir(&cluster.member_data_dir(&member))?;
-        let config = match &member.kind {
-            MemberKind::Coordinator { .. } => coordinator_config(cluster, &member),
-            MemberKind::Agent { .. } => agent_config(cluster, &member),
-        };
+        let config = config_of(cluster, &member);
         let text = toml::to_string(&config).context("cannot write a configuration file")?;
         write(&cluster.config_file(&member), 0o644, &text)?;
     }
@@ -57,13 +54,20 @@ pub fn write_all(cluster: &Cluster) -> anyhow::Result<()> {
     )
 }
 
-/// Gives new coordinators their files, and tells the agents' files where the coordinators are. What people changed by hand stays.
+fn config_of(cluster: &Cluster, member: &Member) -> Table {
+    match &member.kind {
+        MemberKind::Coordinator { .. } => coordinator_config(cluster, member),
+        MemberKind::Agent { .. } => agent_config(cluster, member),
+    }
+}
+
+/// Gives new members their files, and tells the agents' files where the coordinators are. What people changed by hand stays.
 pub fn write_seats(cluster: &Cluster) -> anyhow::Result<()> {
     for member in cluster.members() {
         let path = cluster.config_file(&member);
         let config = match member.kind {
             MemberKind::Coordinator { .. } if path.exists() => continue,
-            MemberKind::Coordinator { .. } => {
+            _ if !path.exists() => {
                 if cluster
                     .tls(&member)
                     .is_some_and(|it| !it.certificate.exists())
@@ -71,9 +75,9 @@ pub fn write_seats(cluster: &Cluster) -> anyhow::Result<()> {
                     issue_to(&Pki::open(&cluster.pki_dir())?, &member)?;
                 }
                 make_dir(&cluster.member_data_dir(&member))?;
-                coordinator_config(cluster, &member)
+                config_of(cluster, &member)
             }
-            MemberKind::Agent { .. } => {
+            _ => {
                 let read = || format!("cannot read {}", path.display());
                 let mut config: Table = fs::read_to_string(&path)
                     .with_context(read)?

@@ -36,6 +36,8 @@ pub struct Record {
     pub keyspace: String,
     pub statement: Option<String>,
     pub shards: Option<u32>,
+    #[serde(default, rename = "move")]
+    pub moved: Option<Moved>,
     pub phase: String,
     pub switched: bool,
     pub switch_wanted: bool,
@@ -45,6 +47,14 @@ pub struct Record {
     pub created_ms: u64,
 }
 
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Moved {
+    pub ranges: Vec<String>,
+    pub from: String,
+    pub to: String,
+    pub method: String,
+}
+
 fn unless_empty(text: String) -> Option<String> {
     Some(text).filter(|it| !it.is_empty())
 }
@@ -52,7 +62,18 @@ fn unless_empty(text: String) -> Option<String> {
 impl From<wire::Workflow> for Record {
     fn from(it: wire::Workflow) -> Self {
         let (phase, pace) = (format!("{:?}", it.phase()), format!("{:?}", it.pace()));
+        let mut moved = None;
         let (statement, shards) = match it.kind {
+            Some(Kind::MoveShards(it)) => {
+                let method = format!("{:?}", it.method()).to_lowercase();
+                moved = Some(Moved {
+                    ranges: it.ranges,
+                    from: it.from,
+                    to: it.to,
+                    method,
+                });
+                (None, None)
+            }
             Some(Kind::AlterTable(change)) => (Some(change.statement), None),
             Some(Kind::ShardKeyspace(sharding)) => (None, Some(sharding.shards)),
             None => (None, None),
@@ -62,6 +83,7 @@ impl From<wire::Workflow> for Record {
             keyspace: it.keyspace,
             statement,
             shards,
+            moved,
             phase: phase.to_lowercase(),
             switched: it.switched,
             switch_wanted: it.switch_wanted,
@@ -132,9 +154,12 @@ impl Workflow {
             ("stopped", true) => {
                 format!("`vtctl workflow resume {name}`, or `vtctl workflow complete {name}`")
             }
-            ("ready", _) if !self.record.switch_wanted => {
+            ("ready" | "switched back", _) if !self.record.switch_wanted => {
                 format!("`vtctl workflow switch {name}`, or `vtctl workflow cancel {name}`")
             }
+            ("switched", _) if let Some(Moved { from, .. }) = &self.record.moved => format!(
+                "`vtctl workflow complete {name}` drops the copy on {from}; until then `vtctl workflow back {name}` returns to it"
+            ),
             ("switched", _) => format!(
                 "`vtctl workflow complete {name}` drops the old tables; until then `vtctl workflow back {name}` returns to them"
             ),
@@ -156,6 +181,18 @@ impl Workflow {
                 record
                     .shards
                     .map(|it| format!("divide the keyspace into {it} shards")),
+            ),
+            (
+                "change",
+                record.moved.as_ref().map(|it| {
+                    format!(
+                        "move {} from {} to {}, by a {}",
+                        it.ranges.join(", "),
+                        it.from,
+                        it.to,
+                        it.method
+                    )
+                }),
             ),
             ("started", Some(when::text(record.created_ms))),
             ("state", Some(self.state.clone())),

@@ -16,6 +16,7 @@ use crate::failover::{
     candidate::{position, writer_to_be},
     table::Trigger,
 };
+use crate::log::moves::cloning_into;
 
 /// How long to wait for more tablets after the newest one, while only the least number is there.
 pub const SETTLE_MS: u64 = 2_000;
@@ -28,7 +29,8 @@ pub const ENOUGH_TABLETS: usize = 3;
 pub fn forming(situation: &Situation<'_>) -> Verdict {
     let record = situation.record();
     let acks = record.durability.acks();
-    if situation.state.follows.contains_key(&record.name) {
+    let state = situation.state;
+    if state.follows.contains_key(&record.name) || cloning_into(state, &record.name).is_some() {
         return Verdict::Wait;
     }
     // What it has may still grow.

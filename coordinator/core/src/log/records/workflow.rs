@@ -1,4 +1,4 @@
-//! The record of a workflow. Its keyspace must exist as long as it does.
+//! The record of a workflow. Its keyspace must exist as long as it does, and so must the replica sets of an unfinished move.
 
 use vt_proto::{convert::ConvertError, wire, workflow::Workflow};
 
@@ -27,7 +27,11 @@ impl Record for Workflow {
     }
 
     fn needs(&self, _created: bool, _format: u32) -> Vec<RecordKey> {
-        vec![RecordKey::Keyspace(self.keyspace.clone())]
+        let moved = self.as_move().filter(|_| !self.is_finished());
+        let sets = moved.into_iter().flat_map(|it| [&it.from, &it.to]);
+        let mut keys = vec![RecordKey::Keyspace(self.keyspace.clone())];
+        keys.extend(sets.cloned().map(RecordKey::ReplicaSet));
+        keys
     }
 
     fn holds(&self, format: u32) -> Vec<RecordKey> {

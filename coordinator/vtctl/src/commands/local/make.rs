@@ -29,7 +29,7 @@ pub struct Arguments {
     /// The name of the first replica set [default: main]
     #[arg(long)]
     pub replica_set: Option<String>,
-    /// How many replica sets: further ones are called second, third and fourth [default: 1]
+    /// How many replica sets: further ones are called second, third and fourth; a higher number adds some to a cluster [default: 1]
     #[arg(long)]
     pub replica_sets: Option<u16>,
     /// The cell (failure zone) of the tablets [default: zone1]
@@ -105,7 +105,11 @@ pub fn refuse_difference(
         ),
         (
             "replica-sets",
-            text(&arguments.replica_sets),
+            text(
+                &arguments
+                    .replica_sets
+                    .filter(|it| *it < settings.replica_sets),
+            ),
             settings.replica_sets.to_string(),
         ),
         ("cell", arguments.cell.clone(), settings.cell.clone()),
@@ -168,6 +172,16 @@ pub fn make(dir: &Path, arguments: Arguments, count: Option<u16>) -> anyhow::Res
     files::make_dir(dir)?;
     files::write_all(&cluster)?;
     Ok(cluster)
+}
+
+/// Writes the files of further replica sets, if more are asked for than the cluster has.
+pub fn grow(cluster: &mut Cluster, replica_sets: Option<u16>) -> anyhow::Result<()> {
+    let Some(count) = replica_sets.filter(|it| *it > cluster.settings.replica_sets) else {
+        return Ok(());
+    };
+    cluster.settings.replica_sets = count;
+    cluster.check()?;
+    files::write_seats(cluster)
 }
 
 /// The ports of what is about to start; those of what runs already are rightly taken.

@@ -75,7 +75,7 @@ impl Programs {
 pub async fn run(arguments: Arguments, global: &Global) -> anyhow::Result<()> {
     let dir = global.local_dir()?;
     let programs = Programs::find()?;
-    let no_wait = arguments.no_wait;
+    let (no_wait, replica_sets) = (arguments.no_wait, arguments.replica_sets);
     let count = make::coordinator_count(global)?;
     let mut cluster = match Cluster::load(&dir)? {
         Some(cluster) => {
@@ -89,6 +89,7 @@ pub async fn run(arguments: Arguments, global: &Global) -> anyhow::Result<()> {
         }
     };
     let _lock = lock::take(&cluster)?;
+    make::grow(&mut cluster, replica_sets)?;
     let mut progress = Progress::start(&format!("starting the cluster in {}", dir.display()));
     make::refuse_taken_ports(&cluster).await?;
     start(&cluster, &programs)?;

@@ -1,0 +1,55 @@
+//! A tablet of an empty replica set that shards move to: it replaces its data by a clone of the old replica set's
+//! primary. Afterwards it is an ordinary replica of that primary, until the coordinator detaches it.
+
+use vt_proto::{
+    desired::{Desired, Goal},
+    report::ThreadState,
+};
+
+use super::{Step, View, follow::close, running};
+use crate::{action::Action, persisted::Record};
+
+const REASON: &str = "shards move to this replica set";
+
+/// None once the tablet has the old replica set's data.
+pub(super) fn step(view: &View<'_>, desired: &Desired) -> Option<Step> {
+    let Goal::Replica { source, .. } = &desired.goal else {
+        return None;
+    };
+    if !view.is_seeding {
+        return None;
+    }
+    // No tail is cut, because nothing that it wrote is kept.
+    if view.persisted.primaryship.is_some() && view.observed.is_down() {
+        return Some(Step::record(Record::PrimaryshipOver));
+    }
+    let server = match running(view) {
+        Ok(server) => server,
+        Err(step) => return Some(step),
+    };
+    if server.executed.contains(&desired.clone_base) {
+        return None;
+    }
+    if let Some(step) = close(view, server) {
+        return Some(step);
+    }
+    if server
+        .channel
+        .as_ref()
+        .is_some_and(|it| it.io != ThreadState::Off)
+    {
+        return Some(view.attempt(Action::StopIoThread));
+    }
+    if view.persisted.clone_reason.is_none() || !view.persisted.replaced {
+        let reason = REASON.to_owned();
+        return Some(Step::record(Record::CloneBegins { reason }));
+    }
+    Some(match view.memory.clone_pause(view.now_ms) {
+        Some(error) => Step::blocked(format!("{REASON}; the last clone failed: {error}")),
+        None => view.attempt(Action::Clone {
+            donor: source.clone(),
+            may_lose: server.executed.union(&server.received),
+            followed: None,
+        }),
+    })
+}

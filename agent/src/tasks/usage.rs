@@ -1,0 +1,36 @@
+//! Adds the size and load of each shard to a primary's reports.
+
+use std::time::Duration;
+
+use tokio::time::{sleep, timeout};
+use vt_backup::Server;
+use vt_proto::desired::Goal;
+use vt_workflow::moves::Meter;
+
+use crate::uplink::report::TaskLine;
+
+const PERIOD: Duration = Duration::from_secs(5);
+/// Every report carries them.
+const SHARDS_MAX: usize = 1_024;
+
+pub(super) async fn measure(server: Server, line: TaskLine) {
+    let mut meter = Meter::default();
+    loop {
+        sleep(PERIOD).await;
+        let schemas = match line.orders.borrow().as_ref().map(|it| &it.desired.goal) {
+            Some(Goal::Primary { schemas, .. }) => {
+                Vec::from_iter(schemas.iter().take(SHARDS_MAX).cloned())
+            }
+            _ => Vec::new(),
+        };
+        let mut shards = Vec::new();
+        if schemas.is_empty() {
+            meter = Meter::default();
+        } else if let Ok(Ok(measured)) =
+            timeout(PERIOD, Box::pin(meter.measure(&server, &schemas))).await
+        {
+            shards = measured;
+        }
+        line.workflows.send_modify(|all| all.shards = shards);
+    }
+}

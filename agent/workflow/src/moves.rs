@@ -1,0 +1,82 @@
+//! Moves shards between two replica sets. The primary of each runs [`run`]. The one that serves the shards is the *giver*,
+//! and the other is the *taker*; a switch exchanges the roles.
+
+mod check;
+mod control;
+mod copy;
+mod follower;
+mod giver;
+mod job;
+mod mover;
+mod schemas;
+mod taker;
+mod usage;
+
+use std::time::Duration;
+
+use tokio::{sync::watch, time::sleep};
+use vt_backup::Server;
+use vt_proto::wire::{WorkflowInput, WorkflowOrder, WorkflowReport, workflow::Kind};
+
+use self::mover::Mover;
+pub use self::{check::check, job::Peer, usage::Meter};
+use crate::error::Result;
+
+const RETRY_PAUSE: Duration = Duration::from_millis(300);
+/// As much of an error as goes into a record.
+const MESSAGE_LENGTH_MAX: usize = 1_000;
+
+pub fn is_move(order: &WorkflowOrder) -> bool {
+    let kind = order.workflow.as_ref().and_then(|it| it.kind.as_ref());
+    matches!(kind, Some(Kind::MoveShards(_)))
+}
+
+/// Runs until `inputs` is closed. It keeps nothing that a restart would need.
+pub async fn run(
+    server: &Server,
+    peer: &Peer,
+    inputs: watch::Receiver<WorkflowInput>,
+    reports: &watch::Sender<WorkflowReport>,
+) {
+    let mut mover = Mover::new(server, peer, inputs, reports);
+    while mover.inputs.has_changed().is_ok() {
+        let Err(error) = Box::pin(work(&mut mover)).await else {
+            continue;
+        };
+        let (workflow, message) = (mover.report.id, error.to_string());
+        let message = String::from_iter(message.chars().take(MESSAGE_LENGTH_MAX));
+        if error.is_temporary() {
+            if mover.report.waits_for != message {
+                tracing::info!(workflow, error = message, "the workflow waits");
+            }
+            mover.report.waits_for = message;
+            mover.publish();
+            sleep(RETRY_PAUSE).await;
+        } else {
+            // The message may quote a row, so it goes only to the coordinator.
+            tracing::warn!(
+                workflow,
+                "the workflow has stopped: see `vtctl workflow show`"
+            );
+            mover.report.error = message;
+            mover.wait_for_order().await;
+        }
+    }
+}
+
+/// Returns when the role changes.
+async fn work(mover: &mut Mover<'_>) -> Result<()> {
+    let job = mover.job()?;
+    if job.is_giver {
+        return giver::give(mover, job).await;
+    }
+    // The connections to a primary that was replaced may hang for long.
+    let (mut inputs, known) = (mover.inputs.clone(), mover.peer_address());
+    let is_replaced = |it: &WorkflowInput| {
+        known.is_some() && Peer::address(it).is_some_and(|it| Some(it) != known)
+    };
+    tokio::select! {
+        ended = Box::pin(taker::take(mover, job)) => ended,
+        _ = async { inputs.wait_for(is_replaced).await.is_ok() } => Ok(()),
+    }
+}

@@ -1,0 +1,68 @@
+//! What one of the two primaries says about a move before it begins. It changes nothing.
+
+use vt_backup::Server;
+use vt_proto::wire::{WorkflowCheckResult as Checked, WorkflowOrder};
+
+use super::{control::SETTINGS, job::Job, schemas::list};
+use crate::error::Result;
+use crate::run::session::Session;
+
+pub async fn check(server: &Server, order: &WorkflowOrder) -> Result<Checked> {
+    let (job, mut session) = (
+        Job::of(order)?,
+        Session::with_settings(server, SETTINGS).await?,
+    );
+    let all = session.user_schemas().await?;
+    let mut checked = Checked {
+        is_server_empty: all.is_empty(),
+        server_bytes: session.sizes(&all).await?.1,
+        ..Checked::default()
+    };
+    let set = &order.replica_set;
+    let sql = "SELECT @@GLOBAL.binlog_format <> 'ROW' OR @@GLOBAL.binlog_transaction_compression";
+    if session.number(sql).await? != 0 {
+        checked.problems.push(format!(
+            "turn binlog_transaction_compression off on the tablets of {set}"
+        ));
+    }
+    if job.is_giver {
+        (checked.rows, checked.bytes) = session.sizes(&job.schemas).await?;
+        check_objects(&mut session, &job, &mut checked).await?;
+        return Ok(checked);
+    }
+    let taken = job.schemas.iter().filter(|it| all.contains(it));
+    checked.problems.extend(taken.map(|it| {
+        format!("{set} has a schema {it} already, perhaps of a deleted keyspace or from a restore: drop it on that primary")
+    }));
+    Ok(checked)
+}
+
+async fn check_objects(session: &mut Session, job: &Job, checked: &mut Checked) -> Result<()> {
+    let schemas = list(&job.schemas);
+    let again = "drop it, and create it again after `vtctl workflow complete`";
+    let sql = format!(
+        "SELECT DISTINCT 'view', table_name FROM information_schema.views WHERE table_schema IN ({schemas}) \
+         UNION ALL SELECT DISTINCT 'trigger', trigger_name FROM information_schema.triggers WHERE trigger_schema IN ({schemas}) \
+         UNION ALL SELECT DISTINCT LOWER(routine_type), routine_name FROM information_schema.routines WHERE routine_schema IN ({schemas})"
+    );
+    for [kind, name] in session.texts(&sql).await? {
+        let problem = format!(
+            "only a clone can move {kind} {name}: move to an empty replica set, or {again}"
+        );
+        checked.copy_problems.push(problem);
+    }
+    let sql = format!(
+        "SELECT DISTINCT CONCAT('event ', event_name, ' would run on both replica sets: {again}') \
+         FROM information_schema.events WHERE event_schema IN ({schemas}) \
+         UNION ALL SELECT DISTINCT CONCAT('table ', table_name, ' uses ', engine, ': change it with ALTER TABLE ... ENGINE = InnoDB') \
+         FROM information_schema.tables WHERE table_schema IN ({schemas}) AND engine <> 'InnoDB' \
+         UNION ALL SELECT DISTINCT CONCAT('foreign key ', constraint_name, ' of table ', table_name, ' connects two schemas: drop it') \
+         FROM information_schema.referential_constraints \
+         WHERE constraint_schema <> unique_constraint_schema AND (constraint_schema IN ({schemas}) OR unique_constraint_schema IN ({schemas})) \
+         UNION ALL SELECT DISTINCT CONCAT('view ', view_schema, '.', view_name, ' reads schema ', table_schema, ', which will be on another server: drop it') \
+         FROM information_schema.view_table_usage WHERE (view_schema IN ({schemas})) <> (table_schema IN ({schemas})) \
+         AND view_schema <> 'sys' AND table_schema <> 'information_schema' AND INSTR(view_schema, '$') = 0"
+    );
+    checked.problems.extend(session.column(&sql).await?);
+    Ok(())
+}

@@ -1,0 +1,120 @@
+//! A move's own table on this server. It is replicated with the shards, so a new primary goes on from what it has.
+
+use std::collections::BTreeMap;
+
+use vt_backup::Server;
+use vt_proto::gtid::GtidSet;
+
+use super::job::Job;
+use crate::error::{Error, Result};
+use crate::plan::table::{literal, quoted};
+use crate::run::session::{Session, number};
+
+/// Every value goes in as it came out, and every statement commits by itself.
+pub const SETTINGS: &str = "SET SESSION time_zone = '+00:00', sql_mode = 'NO_AUTO_VALUE_ON_ZERO,ALLOW_INVALID_DATES,NO_ENGINE_SUBSTITUTION', \
+    autocommit = 1, completion_type = 0, transaction_isolation = 'REPEATABLE-READ', character_set_results = binary, lock_wait_timeout = 1, \
+    max_execution_time = 0, sql_select_limit = 18446744073709551615, sql_big_selects = 1, sql_safe_updates = 0, sql_quote_show_create = 1, \
+    information_schema_stats_expiry = 0, net_write_timeout = 86400, wait_timeout = 31536000";
+const NO_SUCH_TABLE: [u16; 2] = [1146, 1049];
+/// The last order to switch that this server has acted on.
+const ORDER: &str = "order";
+
+pub struct Control {
+    pub session: Session,
+    table: String,
+    values: BTreeMap<String, String>,
+}
+
+impl Control {
+    pub async fn open(server: &Server, job: &Job) -> Result<Self> {
+        let (id, schema) = (job.workflow.id, job.control_schema());
+        let mut session = Session::with_settings(server, SETTINGS).await?;
+        session
+            .run("SET SESSION foreign_key_checks = 0, sql_require_primary_key = 0")
+            .await?;
+        session.executed().await?;
+        session.claim(&schema).await?;
+        let table = format!("{}.move", quoted(&schema));
+        let rows = match session
+            .texts::<2>(&format!("SELECT name, value FROM {table}"))
+            .await
+        {
+            Err(error) if error.code().is_some_and(|it| NO_SUCH_TABLE.contains(&it)) => None,
+            rows => Some(rows?),
+        };
+        if rows.is_none() && !job.is_cleaning() {
+            let columns = "name VARBINARY(200) PRIMARY KEY, value MEDIUMBLOB NOT NULL";
+            session
+                .ddl(
+                    id,
+                    &format!("CREATE DATABASE IF NOT EXISTS {}", quoted(&schema)),
+                )
+                .await?;
+            session
+                .ddl(
+                    id,
+                    &format!("CREATE TABLE {table} ({columns}) ENGINE = InnoDB"),
+                )
+                .await?;
+        }
+        let values = rows
+            .into_iter()
+            .flatten()
+            .map(|[name, value]| (name, value));
+        let control = Self {
+            session,
+            table,
+            values: values.collect(),
+        };
+        // With an older order, a server could hide or reopen shards that have switched since.
+        match control.get(ORDER).map_or(0, number) > job.workflow.order {
+            true => Err(Error::Temporary(
+                "this server has acted on a newer order than the coordinators have; were they restored from an old backup?".to_owned(),
+            )),
+            false => Ok(control),
+        }
+    }
+
+    pub fn get(&self, name: &str) -> Option<&str> {
+        self.values.get(name).map(String::as_str)
+    }
+
+    pub fn gtids(&self, name: &str) -> Option<GtidSet> {
+        self.get(name)?.parse().ok()
+    }
+
+    /// Within the open transaction, if there is one.
+    pub async fn set(&mut self, name: &str, value: &impl ToString) -> Result<()> {
+        let value = value.to_string();
+        let sql = format!(
+            "REPLACE INTO {} VALUES ({}, {})",
+            self.table,
+            literal(name),
+            literal(&value)
+        );
+        self.session.run(&sql).await?;
+        self.values.insert(name.to_owned(), value);
+        Ok(())
+    }
+
+    /// Begins a transaction with a row of this table, by which readers of the binary log know that it only copies.
+    pub async fn begin(&mut self) -> Result<()> {
+        self.session.run("START TRANSACTION").await?;
+        let count = self.get("transactions").map_or(0, number);
+        self.set("transactions", &(count + 1)).await
+    }
+
+    /// Must come before any report that lets the coordinator switch.
+    pub async fn note_switch(&mut self, job: &Job) -> Result<()> {
+        match self.get(ORDER).map(number) == Some(job.workflow.order) {
+            true => Ok(()),
+            false => self.set(ORDER, &job.workflow.order).await,
+        }
+    }
+
+    pub async fn remove(mut self, job: &Job) -> Result<()> {
+        self.session
+            .drop_schema(job.workflow.id, &job.control_schema())
+            .await
+    }
+}

@@ -1,0 +1,210 @@
+//! Copies the rows of the shards from the giver, each shard from one snapshot whose position is known exactly.
+
+use std::time::{Duration, Instant};
+
+use tokio::time::sleep;
+use vt_backup::{RowCopy, connection::within, definition, tables::Table};
+use vt_proto::{
+    gtid::GtidSet,
+    wire::WorkflowStep as Step,
+    workflow::{Mark, Pace},
+};
+use vt_store::Progress;
+
+use super::{
+    control::{Control, SETTINGS},
+    job::Job,
+    mover::Mover,
+};
+use crate::error::{Error, LOCK_WAIT_TIMEOUT, Result};
+use crate::plan::table::{joined, literal, quoted};
+use crate::run::session::Session;
+
+const REPLICA_LAG_MS_MAX: u64 = 1_000;
+const THROTTLE_PAUSE: Duration = Duration::from_millis(100);
+const CREATE_TIME_MAX: Duration = Duration::from_secs(3_600);
+
+/// Under this name the control table has the position of a shard's finished copy.
+pub fn copied(schema: &str) -> String {
+    format!("copied {schema}")
+}
+
+/// A session at the giver.
+pub async fn open_source(mover: &Mover<'_>) -> Result<Session> {
+    let address = mover.peer_address();
+    let address = address
+        .ok_or_else(|| Error::Temporary("the other replica set has no primary".to_owned()))?;
+    Session::with_settings(&mover.peer.server(&address, &mover.peer.reader), SETTINGS).await
+}
+
+/// Opens a snapshot in `reader`, and returns the transactions on these tables that it shows.
+///
+/// MySQL tells no snapshot's position, so the tables are locked for a moment.
+pub async fn open_snapshot(
+    reader: &mut Session,
+    locker: &mut Session,
+    tables: &[Table],
+) -> Result<GtidSet> {
+    let lock = |mode| {
+        format!(
+            "LOCK TABLES {} {mode}",
+            joined(tables, &format!(" {mode}, "))
+        )
+    };
+    if !tables.is_empty() {
+        match locker.run(&lock("READ")).await {
+            // New writers overtake a waiting read lock, but not a write lock.
+            Err(error) if error.code() == Some(LOCK_WAIT_TIMEOUT) => {
+                locker.run(&lock("WRITE")).await?
+            }
+            locked => locked?,
+        };
+    }
+    reader
+        .run("START TRANSACTION WITH CONSISTENT SNAPSHOT")
+        .await?;
+    let position = locker.executed().await?;
+    locker.run("UNLOCK TABLES").await?;
+    Ok(position)
+}
+
+struct Copier<'a, 'm> {
+    mover: &'a mut Mover<'m>,
+    job: &'a mut Job,
+    control: &'a mut Control,
+    reader: Session,
+    locker: Session,
+    /// When this session began, and the rows that were copied before.
+    began: (Instant, u64),
+}
+
+/// False: an order has ended the copy.
+pub async fn copy_shards(
+    mover: &mut Mover<'_>,
+    job: &mut Job,
+    control: &mut Control,
+) -> Result<bool> {
+    let (done, left): (Vec<_>, Vec<_>) = job
+        .schemas
+        .iter()
+        .cloned()
+        .partition(|it| control.get(&copied(it)).is_some());
+    if left.is_empty() {
+        return Ok(true);
+    }
+    let (mut reader, locker) = (open_source(mover).await?, open_source(mover).await?);
+    let sql = format!(
+        "SELECT COALESCE(SUM(table_rows), 0), COALESCE(SUM(data_length + index_length), 0) FROM information_schema.tables \
+         WHERE table_schema IN ({})",
+        super::schemas::list(&job.schemas)
+    );
+    let sizes = reader.texts::<2>(&sql).await?.pop().unwrap_or_default();
+    [mover.report.rows_total, mover.report.bytes_total] = sizes.map(|it| it.parse().unwrap_or(0));
+    mover.report.rows_done = mover.report.rows_total * done.len() as u64 / job.schemas.len() as u64;
+    let began = (Instant::now(), mover.report.rows_done);
+    let mut copier = Copier {
+        mover,
+        job,
+        control,
+        reader,
+        locker,
+        began,
+    };
+    for schema in left {
+        if !copier.copy_shard(&schema).await? {
+            return Ok(false);
+        }
+    }
+    Ok(true)
+}
+
+impl Copier<'_, '_> {
+    async fn copy_shard(&mut self, schema: &str) -> Result<bool> {
+        self.mover.begin(Step::Copying);
+        let tables = self.reader.all_tables(schema).await?;
+        self.create(schema, &tables).await?;
+        let position = open_snapshot(&mut self.reader, &mut self.locker, &tables).await?;
+        for table in &tables {
+            let columns = table.columns(&mut self.reader.connection).await?;
+            let (source, target) = (
+                &mut self.reader.connection,
+                &mut self.control.session.connection,
+            );
+            let mut copy = RowCopy::begin((source, table), (target, table), columns).await?;
+            while !copy.is_done {
+                if !self.wait_for_turn().await? {
+                    return Ok(false);
+                }
+                self.control.begin().await?;
+                let (source, target) = (
+                    &mut self.reader.connection,
+                    &mut self.control.session.connection,
+                );
+                self.mover.report.rows_done +=
+                    copy.step(source, target, &Progress::default()).await?;
+                self.control.session.run("COMMIT").await?;
+            }
+        }
+        self.reader.run("COMMIT").await?;
+        self.control.set(&copied(schema), &position).await?;
+        Ok(true)
+    }
+
+    /// Empty tables, in place of what an interrupted copy has left.
+    async fn create(&mut self, schema: &str, tables: &[Table]) -> Result<()> {
+        let (id, own) = (self.job.workflow.id, &mut self.control.session);
+        let sql = format!(
+            "SELECT default_collation_name FROM information_schema.schemata WHERE schema_name = {}",
+            literal(schema)
+        );
+        let collation = self.reader.column(&sql).await?.pop();
+        let collation = collation
+            .ok_or_else(|| Error::Temporary(format!("schema {schema} does not exist yet")))?;
+        own.drop_schema(id, schema).await?;
+        own.ddl(
+            id,
+            &format!("CREATE DATABASE {} COLLATE {collation}", quoted(schema)),
+        )
+        .await?;
+        for table in tables {
+            let columns = table.all_columns(&mut self.reader.connection).await?;
+            let definition =
+                definition::read(&mut self.reader.connection, table, &columns, true).await?;
+            let head = format!("{}CREATE TABLE {table}", Mark::Internal.comment(id));
+            within(
+                CREATE_TIME_MAX,
+                own.connection
+                    .begin_query(&[head.as_bytes(), &definition].concat()),
+            )
+            .await?;
+        }
+        Ok(())
+    }
+
+    async fn wait_for_turn(&mut self) -> Result<bool> {
+        while self.mover.renew(self.job)? {
+            let is_behind = self.mover.inputs.borrow().replica_lag_ms >= REPLICA_LAG_MS_MAX;
+            let report = &mut self.mover.report;
+            let why = match self.job.workflow.pace {
+                Pace::Paused => "its pace is `paused`",
+                _ if is_behind => "a replica of the new replica set is behind",
+                _ => "",
+            };
+            let (left, done) = (
+                report.rows_total.saturating_sub(report.rows_done),
+                report.rows_done - self.began.1,
+            );
+            report.remaining_ms = (self.began.0.elapsed().as_millis() as u64)
+                .saturating_mul(left)
+                .checked_div(done);
+            report.set_step(Step::Copying);
+            why.clone_into(&mut report.waits_for);
+            self.mover.publish();
+            if why.is_empty() {
+                return Ok(true);
+            }
+            sleep(THROTTLE_PAUSE).await;
+        }
+        Ok(false)
+    }
+}

@@ -1,0 +1,251 @@
+//! The primary that does not serve the shards: it gets a copy of them, keeps it current, and in the end drops it.
+
+use std::time::{Duration, Instant};
+
+use tokio::time::timeout;
+use vt_backup::tables::Table;
+use vt_proto::{gtid::GtidSet, wire::WorkflowStep as Step};
+
+use super::{
+    control::{Control, SETTINGS},
+    copy::{copy_shards, open_snapshot, open_source},
+    follower::{Follower, position_name},
+    job::Job,
+    mover::Mover,
+};
+use crate::error::{Error, Result};
+use crate::plan::{replay::parked_name, table::joined};
+use crate::run::session::{Session, number};
+
+/// Between two rounds of changes. Longer pauses mean fewer commits, and more to apply in a switch.
+const FOLLOW_PAUSE: Duration = Duration::from_millis(50);
+const SWITCH_PAUSE: Duration = Duration::from_millis(3);
+/// The last request to compare that found the rows equal.
+const COMPARED: &str = "compared";
+/// A clone has dropped the schemas that do not move.
+const TRIMMED: &str = "trimmed";
+
+struct Taker<'a, 'm> {
+    mover: &'a mut Mover<'m>,
+    job: Job,
+    control: Control,
+    follower: Follower,
+    /// Only for a copy that has served before. It has other names for its tables, except during a switch.
+    tables: Vec<Vec<Table>>,
+}
+
+pub async fn take(mover: &mut Mover<'_>, mut job: Job) -> Result<()> {
+    let mut control = Control::open(mover.server, &job).await?;
+    if job.is_cleaning() {
+        mover.begin(Step::Cleaning);
+        clean(control, &job).await?;
+        mover.begin(Step::Cleaned);
+        mover.wait_for_order().await;
+        return Ok(());
+    }
+    let has_begun = control.get(&position_name(&job)).is_some();
+    // The copy that a switch has left behind costs nothing until somebody wants to go back.
+    let is_at_rest = job.round() > 0 && !has_begun && !job.workflow.switch_wanted;
+    if is_at_rest || job.workflow.error.is_some() {
+        mover.begin(Step::Preparing);
+        mover.wait_for_order().await;
+        return Ok(());
+    }
+    match job.inherited() {
+        Some(gtids)
+            if job.is_fresh_clone() && !control.session.executed().await?.contains(&gtids) =>
+        {
+            return Err(Error::Stop(
+                "the new replica set has lost a part of its clone: cancel the workflow".to_owned(),
+            ));
+        }
+        None if !Box::pin(copy_shards(mover, &mut job, &mut control)).await? => return Ok(()),
+        _ => {}
+    }
+    let mut follower = Follower::start(mover, &job, &control).await?;
+    let mut tables = Vec::new();
+    if job.round() > 0 {
+        control
+            .set(&position_name(&job), &follower.replay.position())
+            .await?;
+        for schema in &job.schemas {
+            tables.push(follower.source.all_tables(schema).await?);
+        }
+    } else if job.is_fresh_clone() && control.get(TRIMMED).is_none() {
+        follower.inheritance = Some(Session::with_settings(mover.server, SETTINGS).await?);
+    }
+    Taker {
+        mover,
+        job,
+        control,
+        follower,
+        tables,
+    }
+    .follow()
+    .await
+}
+
+async fn clean(mut control: Control, job: &Job) -> Result<()> {
+    if job.is_fresh_clone() {
+        for xid in control.session.prepared().await? {
+            control.session.run(&format!("XA ROLLBACK {xid}")).await?;
+        }
+        trim(&mut control.session, job).await?;
+    }
+    for schema in &job.schemas {
+        control.session.drop_copy(job.workflow.id, schema).await?;
+    }
+    control.remove(job).await
+}
+
+/// Drops what a clone has beyond the shards that move.
+async fn trim(session: &mut Session, job: &Job) -> Result<()> {
+    for schema in session.user_schemas().await? {
+        if !job.schemas.contains(&schema) && schema != job.control_schema() {
+            session.drop_copy(job.workflow.id, &schema).await?;
+        }
+    }
+    Ok(())
+}
+
+impl Taker<'_, '_> {
+    async fn follow(mut self) -> Result<()> {
+        let mut named_for = None;
+        loop {
+            let is_switching = self.job.is_switching();
+            if is_switching {
+                self.control.note_switch(&self.job).await?;
+            }
+            if named_for.replace(is_switching) != Some(is_switching) {
+                self.name_tables(!is_switching).await?;
+            }
+            let (asked, wanted) = (Instant::now(), self.follower.source.executed().await?);
+            if !self.catch_up(&wanted, asked).await? {
+                return Ok(());
+            }
+            if self.job.is_switching() != is_switching {
+                continue;
+            }
+            let is_ready = self.end_inheritance().await?;
+            self.mover.report.diff = self.control.get(COMPARED).map_or(0, number) as u32
+                * u32::from(self.job.round() == 0);
+            if is_ready && self.mover.report.diff < self.job.workflow.diff {
+                if !Box::pin(self.compare()).await? {
+                    return Ok(());
+                }
+                continue;
+            }
+            if is_switching {
+                self.control.note_switch(&self.job).await?;
+                self.mover.report.applied = self.follower.replay.position().to_string();
+                self.mover.report.opened_at = self.control.session.executed().await?.to_string();
+            }
+            self.mover.report.lag_ms = asked.elapsed().as_millis() as u64;
+            if is_ready {
+                self.mover.begin(Step::Following);
+            }
+            let pause = if is_switching {
+                SWITCH_PAUSE
+            } else {
+                FOLLOW_PAUSE
+            };
+            let _ = timeout(pause, self.mover.wait_for_order()).await;
+            if !self.mover.renew(&mut self.job)? {
+                return Ok(());
+            }
+        }
+    }
+
+    /// False: an order has ended the work.
+    async fn catch_up(&mut self, wanted: &GtidSet, asked: Instant) -> Result<bool> {
+        while !self.follower.apply(&mut self.control, wanted).await? {
+            if !self.mover.renew(&mut self.job)? {
+                return Ok(false);
+            }
+            let left = wanted.subtract(&self.follower.replay.seen).count();
+            self.mover.report.lag_ms = asked.elapsed().as_millis() as u64;
+            self.mover.report.set_step(Step::Following);
+            self.mover.report.waits_for =
+                format!("{left} transactions of the other replica set are being applied");
+            self.mover.publish();
+        }
+        Ok(true)
+    }
+
+    /// A router that has missed the last switch would write to these tables, which are no longer read-only.
+    async fn name_tables(&mut self, are_parked: bool) -> Result<()> {
+        let (id, session) = (self.job.workflow.id, &mut self.control.session);
+        for (schema, tables) in self.job.schemas.iter().zip(&self.tables) {
+            let present = session.all_tables(schema).await?;
+            let rename = |table: &Table| {
+                let parked = Table {
+                    name: parked_name(table.name.as_bytes()),
+                    ..table.clone()
+                };
+                let (from, to) = if are_parked {
+                    (table, &parked)
+                } else {
+                    (&parked, table)
+                };
+                present.contains(from).then(|| format!("{from} TO {to}"))
+            };
+            let renames = joined(tables.iter().filter_map(rename), ", ");
+            session.unprotect(id, schema).await?;
+            if !renames.is_empty() {
+                session.ddl(id, &format!("RENAME TABLE {renames}")).await?;
+            }
+        }
+        self.follower.are_parked = are_parked && !self.tables.is_empty();
+        Ok(())
+    }
+
+    /// False while transactions are prepared here that the giver has not ended yet. They may lock any schema.
+    async fn end_inheritance(&mut self) -> Result<bool> {
+        let Some(session) = &mut self.follower.inheritance else {
+            return Ok(true);
+        };
+        if !session.prepared().await?.is_empty() {
+            self.mover.report.set_step(Step::Preparing);
+            "an XA transaction that was prepared during the clone has not ended; see `vtctl xa list`".clone_into(&mut self.mover.report.waits_for);
+            return Ok(false);
+        }
+        self.mover.begin(Step::Preparing);
+        trim(&mut self.control.session, &self.job).await?;
+        self.control.set(TRIMMED, &1).await?;
+        self.follower.inheritance = None;
+        Ok(true)
+    }
+
+    /// Compares each shard at one position of the giver. The copy stands still meanwhile. False: an order has ended the work.
+    async fn compare(&mut self) -> Result<bool> {
+        let (request, mut reader) = (self.job.workflow.diff, open_source(self.mover).await?);
+        self.mover.report.rows_done = 0;
+        for schema in self.job.schemas.clone() {
+            let tables = reader.all_tables(&schema).await?;
+            let position = open_snapshot(&mut reader, &mut self.follower.source, &tables).await?;
+            if !self.catch_up(&position, Instant::now()).await? {
+                return Ok(false);
+            }
+            for table in &tables {
+                if !self.mover.renew(&mut self.job)? {
+                    return Ok(false);
+                }
+                self.mover.begin(Step::Comparing);
+                let columns = table.columns(&mut reader.connection).await?;
+                let own = &mut self.control.session.connection;
+                let (original, copy) = tokio::try_join!(
+                    table.digest(&mut reader.connection, &columns),
+                    table.digest(own, &columns)
+                )?;
+                if original != copy {
+                    return Err(Error::Stop(format!(
+                        "table {table} has {original}, but its copy has {copy}: cancel the workflow"
+                    )));
+                }
+                self.mover.report.rows_done += copy.rows;
+            }
+            reader.run("COMMIT").await?;
+        }
+        self.control.set(COMPARED, &request).await.map(|()| true)
+    }
+}

@@ -1,0 +1,263 @@
+//! Turns another server's binary log into the row events that keep some schemas current.
+//!
+//! MySQL applies them itself, as on a replica: no value is decoded, no trigger fires, and a row that is missing or is
+//! there already is an error.
+
+use std::collections::BTreeMap;
+
+use vt_proto::{
+    gtid::{GtidSet, GtidSource},
+    workflow::Mark,
+};
+use vt_wire::binlog::{
+    EventHeader, EventType,
+    edit::{ChosenTables, with_table},
+    rows::is_xa_prepare,
+    stream::{Event, StreamReader, table_of},
+    xa::XaStatement,
+};
+
+use crate::error::{Error, Result};
+
+/// A longer transaction is applied while it is read.
+const HELD_BYTES_MAX: usize = 4 << 20;
+/// Of all XA transactions that are prepared at one time.
+const PREPARED_BYTES_MAX: usize = 512 << 20;
+
+/// Statements that change no row and no definition. An agent may send the last one when shards have just arrived.
+const HARMLESS: [&str; 6] = [
+    "BEGIN",
+    "COMMIT",
+    "ANALYZE ",
+    "OPTIMIZE ",
+    "FLUSH ",
+    "CREATE DATABASE IF NOT EXISTS ",
+];
+
+/// A table map and one event of rows.
+type Change = [Vec<u8>; 2];
+
+/// What the reader of the log has to do besides applying changes.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Duty {
+    None,
+    /// Tell the server this format description.
+    Describe,
+    /// Make sure that the source has committed this transaction.
+    Confirm(GtidSet),
+    /// Run this XA COMMIT or XA ROLLBACK, if a clone has brought that transaction along.
+    EndXa(String),
+}
+
+#[derive(Debug, Default)]
+struct Transaction {
+    gtid: GtidSet,
+    xid: Option<Vec<u8>>,
+    tables: ChosenTables,
+    changes: Vec<Change>,
+    bytes: usize,
+    /// The number of changes before each.
+    savepoints: BTreeMap<Vec<u8>, usize>,
+    is_applied_in_part: bool,
+}
+
+#[derive(Debug)]
+pub struct Replay {
+    /// Each schema, with the transactions that its copy had from the start.
+    schemas: BTreeMap<Vec<u8>, GtidSet>,
+    reader: StreamReader,
+    /// Every whole transaction that was read.
+    pub seen: GtidSet,
+    open: Transaction,
+    /// Only those that have changed these schemas.
+    prepared: BTreeMap<Vec<u8>, Transaction>,
+    ready: Vec<Change>,
+    pub ready_bytes: usize,
+}
+
+/// What a table is called while routers must not find it.
+pub fn parked_name(table: &[u8]) -> String {
+    format!("_vitrail_parked_{:08x}", crc32fast::hash(table))
+}
+
+impl Replay {
+    pub fn new(position: GtidSet, schemas: impl IntoIterator<Item = (String, GtidSet)>) -> Self {
+        Self {
+            schemas: schemas
+                .into_iter()
+                .map(|(name, has)| (name.into_bytes(), has))
+                .collect(),
+            reader: StreamReader::default(),
+            seen: position,
+            open: Transaction::default(),
+            prepared: BTreeMap::new(),
+            ready: Vec::new(),
+            ready_bytes: 0,
+        }
+    }
+
+    pub fn is_inside(&self) -> bool {
+        self.reader.is_inside()
+    }
+
+    /// From where to read again once all changes are applied. It leaves out what is prepared, so that it comes again.
+    pub fn position(&self) -> GtidSet {
+        let prepared = self.prepared.values();
+        prepared.fold(self.seen.clone(), |all, it| all.subtract(&it.gtid))
+    }
+
+    /// The events of all changes that can be applied now.
+    pub fn take_ready(&mut self, are_parked: bool) -> Result<Vec<Vec<u8>>> {
+        self.ready_bytes = 0;
+        let has_checksum = self.reader.has_checksums();
+        let events = |[map, rows]: Change| {
+            if !are_parked {
+                return Ok([map, rows].concat());
+            }
+            let (schema, table) = table_of(&map)?;
+            let map = with_table(&map, (schema, parked_name(table).as_bytes()), has_checksum)?;
+            Ok([map, rows].concat())
+        };
+        self.ready.drain(..).map(events).collect()
+    }
+
+    /// All ready changes must have been taken before a format description.
+    pub fn take(&mut self, event: &[u8]) -> Result<Duty> {
+        let duty = match self.reader.take(event)? {
+            Event::Format => return Ok(Duty::Describe),
+            Event::Heartbeat | Event::Between => return Ok(Duty::None),
+            Event::Begin(begin) => {
+                let source =
+                    GtidSource::from_bytes(begin.id.sid, &String::from_utf8_lossy(&begin.id.tag));
+                let source = source.map_err(|error| Error::Stop(error.to_string()))?;
+                self.open = Transaction::default();
+                self.open.gtid.add(source, begin.id.gno, begin.id.gno);
+                Duty::Confirm(self.open.gtid.clone())
+            }
+            Event::Table { schema, .. } => {
+                if self.lacks_open(schema) {
+                    self.open.tables.choose(event.to_vec())?;
+                }
+                Duty::None
+            }
+            Event::Statement { schemas, text } => self.take_statement(&schemas, text)?,
+            Event::Inside => self.take_rows(event).map(|()| Duty::None)?,
+        };
+        if !self.is_inside() {
+            self.end_transaction(is_xa_prepare(event));
+        }
+        Ok(duty)
+    }
+
+    /// Whether the schema is copied, and its copy lacks the open transaction.
+    fn lacks_open(&self, schema: &[u8]) -> bool {
+        self.schemas
+            .get(schema)
+            .is_some_and(|has| !has.contains(&self.open.gtid))
+    }
+
+    fn take_rows(&mut self, event: &[u8]) -> Result<()> {
+        if EventHeader::parse(event)?.kind == EventType::TRANSACTION_PAYLOAD {
+            return Err(Error::Stop(
+                "the binary log has a compressed transaction: turn binlog_transaction_compression off, cancel the workflow, and start it again".to_owned(),
+            ));
+        }
+        let Some(change) = self
+            .open
+            .tables
+            .statement(event, self.reader.has_checksums())?
+        else {
+            return Ok(());
+        };
+        self.open.bytes += change[0].len() + change[1].len();
+        self.open.changes.push(change);
+        if self.open.xid.is_none() && self.open.bytes > HELD_BYTES_MAX {
+            self.ready_bytes += std::mem::take(&mut self.open.bytes);
+            self.ready.append(&mut self.open.changes);
+            self.open.is_applied_in_part = true;
+        }
+        let prepared = self.prepared.values().map(|it| it.bytes);
+        match self.open.xid.is_some()
+            && prepared.sum::<usize>() + self.open.bytes > PREPARED_BYTES_MAX
+        {
+            true => Err(Error::Stop(format!(
+                "prepared XA transactions have changed more than {} MiB: cancel the workflow, and start it again",
+                PREPARED_BYTES_MAX >> 20
+            ))),
+            false => Ok(()),
+        }
+    }
+
+    fn take_statement(&mut self, schemas: &[&[u8]], text: &[u8]) -> Result<Duty> {
+        match XaStatement::parse(text) {
+            Some(XaStatement::Start(xid)) => self.open.xid = Some(xid.to_vec()),
+            Some(XaStatement::End) => {}
+            Some(end @ (XaStatement::Commit(xid) | XaStatement::Rollback(xid))) => {
+                match (self.prepared.remove(xid), end) {
+                    (Some(branch), XaStatement::Commit(_)) => self.release(branch),
+                    (Some(_), _) => {}
+                    (None, _) => {
+                        return Ok(Duty::EndXa(String::from_utf8_lossy(text).into_owned()));
+                    }
+                }
+            }
+            None => self.take_other(schemas, text)?,
+        }
+        Ok(Duty::None)
+    }
+
+    fn take_other(&mut self, schemas: &[&[u8]], text: &[u8]) -> Result<()> {
+        let begins = |word: &&str| {
+            text.get(..word.len())
+                .is_some_and(|it| it.eq_ignore_ascii_case(word.as_bytes()))
+        };
+        if let Some(name) = text.strip_prefix(b"SAVEPOINT ") {
+            self.open
+                .savepoints
+                .insert(name.to_ascii_lowercase(), self.open.changes.len());
+        } else if let Some(rest) = text.strip_prefix(b"ROLLBACK") {
+            // MySQL logs it only if the transaction has also changed something that cannot be rolled back.
+            let name = rest
+                .strip_prefix(b" TO ")
+                .unwrap_or_default()
+                .to_ascii_lowercase();
+            if self.open.is_applied_in_part {
+                return Err(self.unusable("a large transaction that was rolled back in part"));
+            }
+            self.open
+                .changes
+                .truncate(self.open.savepoints.get(&name).copied().unwrap_or(0));
+        } else if !HARMLESS.iter().any(begins)
+            && Mark::of(text).is_none()
+            && schemas.iter().any(|it| self.lacks_open(it))
+        {
+            return Err(self.unusable("DDL, or a write in statement format,"));
+        }
+        Ok(())
+    }
+
+    fn unusable(&self, what: &str) -> Error {
+        Error::Stop(format!(
+            "the binary log has {what} for the shards in transaction {}, so their copy cannot be kept current: cancel or complete the workflow",
+            self.open.gtid
+        ))
+    }
+
+    fn release(&mut self, mut transaction: Transaction) {
+        self.ready_bytes += transaction.bytes;
+        self.ready.append(&mut transaction.changes);
+    }
+
+    fn end_transaction(&mut self, is_prepared: bool) {
+        let mut ended = std::mem::take(&mut self.open);
+        self.seen = self.seen.union(&ended.gtid);
+        match ended
+            .xid
+            .take()
+            .filter(|_| is_prepared && !ended.changes.is_empty())
+        {
+            Some(xid) => drop(self.prepared.insert(xid, ended)),
+            None => self.release(ended),
+        }
+    }
+}

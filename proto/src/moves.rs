@@ -1,0 +1,132 @@
+//! What the record of a workflow says about a move of shards to another replica set. `workflows.proto` describes the fields.
+
+pub use crate::wire::{CloneStage, MoveMethod as Method};
+use crate::{
+    convert::{ConvertError, parse},
+    gtid::GtidSet,
+    ids::{KeyspaceName, ReplicaSetName},
+    keyrange::KeyRange,
+    wire,
+};
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Move {
+    pub ranges: Vec<KeyRange>,
+    pub from: ReplicaSetName,
+    pub to: ReplicaSetName,
+    pub method: Method,
+    pub clone_stage: CloneStage,
+    pub clone_gtids: GtidSet,
+}
+
+impl Move {
+    /// The replica set that serves the shards, and the other one.
+    pub fn sides(&self, switched: bool) -> (&ReplicaSetName, &ReplicaSetName) {
+        match switched {
+            true => (&self.to, &self.from),
+            false => (&self.from, &self.to),
+        }
+    }
+
+    pub fn schemas(&self, keyspace: &KeyspaceName) -> Vec<String> {
+        Vec::from_iter(self.ranges.iter().map(|it| it.schema_name(keyspace)))
+    }
+
+    /// For people.
+    pub fn text(&self) -> String {
+        let shards = match &self.ranges[..] {
+            [only] if only.is_full() => "the keyspace".to_owned(),
+            [only] => format!("shard {only}"),
+            all => format!("{} shards", all.len()),
+        };
+        let method = match self.method {
+            Method::Clone => "a clone",
+            Method::Copy | Method::Automatic => "a copy of the rows",
+        };
+        format!(
+            "move {shards} from {} to {}, by {method}",
+            self.from, self.to
+        )
+    }
+}
+
+impl From<Move> for wire::MoveShards {
+    fn from(it: Move) -> Self {
+        Self {
+            ranges: it.ranges.iter().map(KeyRange::to_string).collect(),
+            from: it.from.to_string(),
+            to: it.to.to_string(),
+            method: it.method.into(),
+            clone_stage: it.clone_stage.into(),
+            clone_gtids: it.clone_gtids.to_string(),
+        }
+    }
+}
+
+impl TryFrom<wire::MoveShards> for Move {
+    type Error = ConvertError;
+
+    fn try_from(it: wire::MoveShards) -> Result<Self, ConvertError> {
+        let ranges = it.ranges.iter().map(|it| parse("ranges", it));
+        let stage = CloneStage::try_from(it.clone_stage);
+        Ok(Self {
+            ranges: ranges.collect::<Result<_, _>>()?,
+            to: parse("to", &it.to)?,
+            from: parse("from", &it.from)?,
+            method: Method::try_from(it.method).map_err(|it| ConvertError::new("method", it))?,
+            clone_stage: stage.map_err(|it| ConvertError::new("clone_stage", it))?,
+            clone_gtids: parse("clone_gtids", &it.clone_gtids)?,
+        })
+    }
+}
+
+/// One switch of a move, in either direction.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Handover {
+    pub number: u64,
+    pub from: ReplicaSetName,
+    pub to: ReplicaSetName,
+    pub schemas: Vec<String>,
+    pub closed_at: GtidSet,
+    pub opened_at: GtidSet,
+    pub are_first: bool,
+    pub are_last: bool,
+    pub is_clone: bool,
+    pub time_ms: u64,
+}
+
+impl From<Handover> for wire::ShardHandover {
+    fn from(it: Handover) -> Self {
+        Self {
+            number: it.number,
+            from: it.from.to_string(),
+            to: it.to.to_string(),
+            schemas: it.schemas,
+            closed_at: it.closed_at.to_string(),
+            opened_at: it.opened_at.to_string(),
+            are_first: it.are_first,
+            are_last: it.are_last,
+            is_clone: it.is_clone,
+            time_ms: it.time_ms,
+        }
+    }
+}
+
+impl TryFrom<wire::ShardHandover> for Handover {
+    type Error = ConvertError;
+
+    fn try_from(it: wire::ShardHandover) -> Result<Self, ConvertError> {
+        Ok(Self {
+            number: it.number,
+            from: parse("from", &it.from)?,
+            to: parse("to", &it.to)?,
+            schemas: it.schemas,
+            closed_at: parse("closed_at", &it.closed_at)?,
+            opened_at: parse("opened_at", &it.opened_at)?,
+            are_first: it.are_first,
+            are_last: it.are_last,
+            is_clone: it.is_clone,
+            time_ms: it.time_ms,
+        })
+    }
+}

@@ -1,0 +1,83 @@
+"""Copies outside the replica sets: a plain MySQL replica that reads through a router, and backups."""
+
+import os
+import re
+import subprocess
+import tempfile
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+
+import pymysql
+
+from .cluster import MAIN, Cluster
+from .expect import equal, until
+from .session import HOST, Session
+
+
+def position(cluster: Cluster, keyspace: str) -> str:
+    """Of the keyspace's log; without a keyspace, of `main`."""
+    if not keyspace:
+        with cluster.admin() as admin:
+            return admin.value("SELECT @@GLOBAL.gtid_executed")
+    with Session(host=HOST, port=min(cluster.routers.values()), user=f"cdc_{keyspace}|{keyspace}@keyspace", password=cluster.password) as session:
+        return session.rows("SHOW BINARY LOG STATUS")[0][4]
+
+
+@contextmanager
+def plain_replica(cluster: Cluster, keyspace: str, is_of_keyspace: bool = False) -> Iterator[Session]:
+    """A mysqld outside the cluster that follows `main`, or the log of the keyspace, through a router from now on."""
+    cluster.vtctl("user", "create", f"cdc_{keyspace}", "--grant=read,stream:*", stdin=cluster.password + "\n")
+    with tempfile.TemporaryDirectory(dir=cluster.folder) as folder:
+        mysqld = [f"{os.environ['VT_MYSQL_PREFIX']}/bin/mysqld", "--no-defaults", "--user=root", f"--datadir={folder}/data"]
+        subprocess.run([*mysqld, "--initialize-insecure"], check=True, capture_output=True, timeout=120)
+        options = ["--skip-networking", "--loose-mysqlx=0", "--gtid-mode=ON", "--enforce-gtid-consistency", "--server-id=77", "--secure-file-priv=NULL"]
+        with subprocess.Popen([*mysqld, *options, f"--socket={folder}/socket"], stderr=subprocess.DEVNULL) as server:
+            try:
+
+                def connect() -> Session | None:
+                    with suppress(pymysql.MySQLError):
+                        return Session(unix_socket=f"{folder}/socket", user="root")
+                    return None
+
+                with until("the replica has started", connect) as replica:
+                    replica.run(
+                        f"SET GLOBAL gtid_purged = '{position(cluster, keyspace if is_of_keyspace else '')}'",
+                        f"CHANGE REPLICATION SOURCE TO SOURCE_HOST = '{HOST}', SOURCE_PORT = {min(cluster.routers.values())}, "
+                        f"SOURCE_USER = 'cdc_{keyspace}|{keyspace}{'@keyspace' * is_of_keyspace}', SOURCE_PASSWORD = '{cluster.password}', "
+                        "SOURCE_AUTO_POSITION = 1, GET_SOURCE_PUBLIC_KEY = 1, SOURCE_HEARTBEAT_PERIOD = 0.05, SOURCE_CONNECT_RETRY = 1",
+                        "START REPLICA",
+                    )
+                    yield replica
+            finally:
+                server.kill()
+
+
+def catch_up(cluster: Cluster, replica: Session, replica_sets: tuple[str, ...] = (MAIN,)) -> None:
+    """Waits for the newest transaction of each primary."""
+    newest = []
+    for name in replica_sets:
+        with cluster.admin(cluster.primary(name)) as admin:
+            uuid, executed = admin.rows("SELECT @@server_uuid, @@GLOBAL.gtid_executed")[0]
+        newest.append(uuid + ":" + re.findall(rf"{uuid}[\d:-]*?(\d+)(?:,|$)", executed)[0])
+    executed = ",".join(newest)
+
+    def has_applied() -> bool:
+        errors = replica.column(
+            "SELECT last_error_message FROM performance_schema.replication_applier_status_by_worker WHERE last_error_number "
+            "UNION ALL SELECT last_error_message FROM performance_schema.replication_applier_status_by_coordinator WHERE last_error_number "
+            "UNION ALL SELECT last_error_message FROM performance_schema.replication_connection_status WHERE service_state = 'OFF' OR last_error_number"
+        )
+        equal(errors, [], "the replica's errors")
+        return replica.value(f"SELECT WAIT_FOR_EXECUTED_GTID_SET('{executed}', 0.5)") == 0
+
+    until("the replica has caught up", has_applied)
+
+
+def back_up(cluster: Cluster, *replica_sets: str) -> None:
+    store, key = cluster.folder / "store", cluster.folder / "backup.key"
+    if not store.exists():
+        store.mkdir()
+        cluster.vtctl("backup", "key", "new", str(key))
+        cluster.vtctl("store", "add", "main", str(store), f"--key-file={key}", f"--confirm={key.read_text().strip()[-8:]}")
+    for name in replica_sets:
+        cluster.vtctl("backup", "create", name)
