@@ -88,7 +88,8 @@ bench-sharding: build ## a sharded keyspace beside the same work unsharded, also
 	tests/bench/queries
 	tests/movement/run --time-commits
 
-bench-movement: build ## MIB=1024: an online ALTER TABLE beside INSERT ... SELECT and pt-online-schema-change
+bench-movement: build ## MIB=1024: an online ALTER TABLE beside INSERT ... SELECT and pt-online-schema-change, and moves of shards
+	tests/movement/run --time-moves $(or $(MIB),1024)
 	tests/bench/movement $(or $(MIB),1024)
 bench-backup: ## MIB=2048 ROUNDS=5: backups, restores and the archive beside MySQL's own tools
 	$(scripts)/bench-backup $(or $(MIB),2048) $(or $(ROUNDS),5)
@@ -96,7 +97,7 @@ bench-backup: ## MIB=2048 ROUNDS=5: backups, restores and the archive beside MyS
 restore-test: ## a table, a tablet, a replica set and a wiped cluster come back from a store
 	$(scripts)/restore-test
 
-movement-test: build ## SCENARIOS="": online ALTER TABLE, the sharding of a running keyspace and atomic commits, under writers and faults
+movement-test: build ## SCENARIOS="": online ALTER TABLE, sharding, moves and atomic commits, under writers and faults
 	tests/movement/run $(SCENARIOS)
 streams-test: ## mysqlbinlog, a plain mysqld and Debezium read the binary log through failovers and a purge
 	$(scripts)/streams-test

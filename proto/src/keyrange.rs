@@ -29,6 +29,12 @@ impl KeyRange {
         (&self.from, &self.to)
     }
 
+    /// The same bounds for `-80` and `-8000`.
+    #[must_use]
+    pub fn short_bounds(&self) -> (&[u8], &[u8]) {
+        (without_zeros(&self.from), without_zeros(&self.to))
+    }
+
     /// The range of an unsharded keyspace: everything.
     pub fn full() -> Self {
         Self::default()
@@ -73,6 +79,58 @@ impl KeyRange {
             .collect()
     }
 
+    /// This range in so many parts of about the same size, with the shortest bounds that allow it.
+    pub fn divided(&self, count: u16) -> Option<Vec<Self>> {
+        let (count, longest) = (
+            u128::from(count),
+            without_zeros(&self.from)
+                .len()
+                .max(without_zeros(&self.to).len())
+                .max(1),
+        );
+        let number = |bound: &[u8], width: usize| {
+            let bytes = bound
+                .iter()
+                .copied()
+                .chain(std::iter::repeat(0))
+                .take(width);
+            bytes.fold(0_u128, |all, it| all << 8 | u128::from(it))
+        };
+        let span = |width: usize| {
+            let end = if self.to.is_empty() {
+                1 << (8 * width)
+            } else {
+                number(&self.to, width)
+            };
+            end - number(&self.from, width)
+        };
+        let width = match span(longest).checked_rem(count)? {
+            0 => longest,
+            _ => BOUNDARY_LENGTH_MAX.min(longest + 1),
+        };
+        let bound = |at: u128| match at {
+            0 => self.from.clone(),
+            _ if at == count => self.to.clone(),
+            _ => (number(&self.from, width) + span(width) * at / count).to_be_bytes()[16 - width..]
+                .to_vec(),
+        };
+        (span(width) >= count).then(|| {
+            Vec::from_iter((0..count).map(|at| Self {
+                from: bound(at),
+                to: bound(at + 1),
+            }))
+        })
+    }
+
+    /// From the beginning of this range to the end of a later one.
+    #[must_use]
+    pub fn up_to(&self, last: &Self) -> Self {
+        Self {
+            from: self.from.clone(),
+            to: last.to.clone(),
+        }
+    }
+
     /// The same ids under another name: `-8000` for `-80` and one zero.
     #[must_use]
     pub fn padded(mut self, zeros: u8) -> Self {
@@ -108,10 +166,11 @@ pub fn check_cover<'a>(ranges: impl IntoIterator<Item = &'a KeyRange>) -> Result
     }
     let mut before = first;
     for next in rest {
-        if before.to.is_empty() || next.from < before.to {
+        let (end, start) = (without_zeros(&before.to), without_zeros(&next.from));
+        if before.to.is_empty() || start < end {
             return Err(format!("{before} and {next} overlap"));
         }
-        if next.from > before.to {
+        if start > end {
             let (from, to) = (hex(&before.to), hex(&next.from));
             return Err(format!(
                 "no shard covers the keyspace ids from {from} to {to}"
@@ -236,6 +295,22 @@ mod tests {
             let found = check_cover(&ranges).err().unwrap_or_default();
             assert_eq!(found.is_empty(), wrong.is_empty(), "{texts}: {found}");
             assert!(found.contains(wrong), "{texts}: {found}");
+        }
+    }
+
+    #[test]
+    fn a_range_is_divided_with_short_bounds() {
+        for (range, count, parts) in [
+            ("-", 2, "-80 80-"),
+            ("80-", 4, "80-a0 a0-c0 c0-e0 e0-"),
+            ("40-41", 2, "40-4080 4080-41"),
+            ("-80", 3, "-2aaa 2aaa-5555 5555-80"),
+            ("0000000000000001-0000000000000002", 2, ""),
+            ("-", 0, ""),
+        ] {
+            let found = range.parse::<KeyRange>().unwrap().divided(count);
+            let found = Vec::from_iter(found.iter().flatten().map(KeyRange::to_string));
+            assert_eq!(found.join(" "), parts);
         }
     }
 }

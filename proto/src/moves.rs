@@ -2,7 +2,7 @@
 
 pub use crate::wire::{CloneStage, MoveMethod as Method};
 use crate::{
-    convert::{ConvertError, parse},
+    convert::{ConvertError, parse, parse_unless_empty},
     gtid::GtidSet,
     ids::{KeyspaceName, ReplicaSetName},
     keyrange::KeyRange,
@@ -17,6 +17,9 @@ pub struct Move {
     pub method: Method,
     pub clone_stage: CloneStage,
     pub clone_gtids: GtidSet,
+    /// Set if `tables` move to that keyspace, and no shard moves.
+    pub to_keyspace: Option<KeyspaceName>,
+    pub tables: Vec<String>,
 }
 
 impl Move {
@@ -28,12 +31,20 @@ impl Move {
         }
     }
 
+    pub fn is_of_shards(&self) -> bool {
+        self.to_keyspace.is_none()
+    }
+
+    /// On the replica set `from`.
     pub fn schemas(&self, keyspace: &KeyspaceName) -> Vec<String> {
         Vec::from_iter(self.ranges.iter().map(|it| it.schema_name(keyspace)))
     }
 
     /// For people.
     pub fn text(&self) -> String {
+        if let Some(keyspace) = &self.to_keyspace {
+            return format!("move {} to keyspace {keyspace}", self.tables.join(", "));
+        }
         let shards = match &self.ranges[..] {
             [only] if only.is_full() => "the keyspace".to_owned(),
             [only] => format!("shard {only}"),
@@ -59,6 +70,8 @@ impl From<Move> for wire::MoveShards {
             method: it.method.into(),
             clone_stage: it.clone_stage.into(),
             clone_gtids: it.clone_gtids.to_string(),
+            to_keyspace: it.to_keyspace.map(|it| it.to_string()).unwrap_or_default(),
+            tables: it.tables,
         }
     }
 }
@@ -76,6 +89,8 @@ impl TryFrom<wire::MoveShards> for Move {
             method: Method::try_from(it.method).map_err(|it| ConvertError::new("method", it))?,
             clone_stage: stage.map_err(|it| ConvertError::new("clone_stage", it))?,
             clone_gtids: parse("clone_gtids", &it.clone_gtids)?,
+            to_keyspace: parse_unless_empty("to_keyspace", &it.to_keyspace)?,
+            tables: it.tables,
         })
     }
 }

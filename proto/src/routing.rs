@@ -85,9 +85,11 @@ impl KeyspaceRoute {
         self.workflows.iter().any(|it| it.in_doubt)
     }
 
-    /// Whether a workflow can switch it between unsharded and sharded tables.
+    /// Whether a workflow can switch it to other shards, or give some of its tables to another keyspace.
     pub fn has_two_layouts(&self) -> bool {
-        self.workflows.iter().any(|it| !it.other_schemas.is_empty())
+        self.workflows
+            .iter()
+            .any(|it| !it.other_schemas.is_empty() || it.table_switches.is_some())
     }
 }
 

@@ -4,8 +4,8 @@
 
 pub use crate::wire::{WorkflowPace as Pace, WorkflowPhase as Phase, WorkflowSwitch as Switch};
 use crate::{
-    convert::{ConvertError, parse},
-    ids::KeyspaceName,
+    convert::{ConvertError, parse, parse_unless_empty},
+    ids::{KeyspaceName, ReplicaSetName},
     keyrange::KeyRange,
     moves::Move,
     text::duration_text,
@@ -35,10 +35,16 @@ pub struct Sharding {
     pub vschema: VschemaParts,
     pub shards_before: Vec<KeyRange>,
     pub vschema_before: VschemaParts,
+    pub is_split: bool,
+    pub split_ranges: Vec<KeyRange>,
+    pub replica_set: Option<ReplicaSetName>,
 }
 
 impl Sharding {
     pub fn ranges(&self) -> Vec<KeyRange> {
+        if self.is_split {
+            return self.split_ranges.clone();
+        }
         let ranges = KeyRange::split(self.shards).into_iter();
         ranges.map(|it| it.padded(self.padding)).collect()
     }
@@ -63,6 +69,7 @@ pub struct Workflow {
     pub switches: Vec<Switch>,
     pub diff: u32,
     pub pace: Pace,
+    pub label: String,
 }
 
 impl Workflow {
@@ -85,12 +92,14 @@ impl Workflow {
             // The first comparison follows the copy without a request.
             diff: 1,
             pace: Pace::Normal,
+            label: String::new(),
         }
     }
 
     /// What operators call it.
     pub fn name(&self) -> String {
         match self.table() {
+            _ if !self.label.is_empty() => self.label.clone(),
             Some(table) => format!("{}.{table}", self.keyspace),
             None => self.keyspace.to_string(),
         }
@@ -111,11 +120,32 @@ impl Workflow {
         }
     }
 
+    pub fn as_sharding(&self) -> Option<&Sharding> {
+        match &self.kind {
+            Kind::ShardKeyspace(it) => Some(it),
+            Kind::AlterTable { .. } | Kind::MoveShards(_) => None,
+        }
+    }
+
+    /// Whether it splits or merges some shards, and leaves the others alone.
+    pub fn is_split(&self) -> bool {
+        self.as_sharding().is_some_and(|it| it.is_split)
+    }
+
+    /// Whether it has or gets tables of this keyspace.
+    pub fn involves(&self, keyspace: &KeyspaceName) -> bool {
+        self.keyspace == *keyspace
+            || self
+                .as_move()
+                .is_some_and(|it| it.to_keyspace.as_ref() == Some(keyspace))
+    }
+
     pub fn is_finished(&self) -> bool {
         self.phase == Phase::Finished
     }
 
-    /// The shards and vschema of a keyspace that is being sharded, after or before its switch.
+    /// The shards and vschema of a keyspace that is being sharded, after or before its switch. For a split, only the shards that it
+    /// replaces or creates.
     pub fn layout(&self, switched: bool) -> Option<(Vec<KeyRange>, &VschemaParts)> {
         match &self.kind {
             Kind::AlterTable { .. } | Kind::MoveShards(_) => None,
@@ -177,6 +207,13 @@ impl TryFrom<wire::ShardKeyspace> for Kind {
             padding: u8::try_from(it.padding)
                 .map_err(|_| ConvertError::new("padding", "it is out of range"))?,
             shards_before: before.collect::<Result<_, _>>()?,
+            is_split: it.is_split,
+            split_ranges: it
+                .ranges
+                .iter()
+                .map(|it| parse("ranges", it))
+                .collect::<Result<_, _>>()?,
+            replica_set: parse_unless_empty("replica_set", &it.replica_set)?,
             vschema: parts_from_wire(it.vschema),
             vschema_before: parts_from_wire(it.vschema_before),
         }))
@@ -193,6 +230,9 @@ impl From<Workflow> for wire::Workflow {
                 shards: it.shards.into(),
                 padding: it.padding.into(),
                 shards_before: it.shards_before.iter().map(KeyRange::to_string).collect(),
+                is_split: it.is_split,
+                ranges: it.split_ranges.iter().map(KeyRange::to_string).collect(),
+                replica_set: it.replica_set.map(|it| it.to_string()).unwrap_or_default(),
                 vschema: parts_to_wire(it.vschema),
                 vschema_before: parts_to_wire(it.vschema_before),
             }),
@@ -215,6 +255,7 @@ impl From<Workflow> for wire::Workflow {
             switches: it.switches,
             diff: it.diff,
             pace: it.pace.into(),
+            label: it.label,
         }
     }
 }
@@ -244,6 +285,7 @@ impl TryFrom<wire::Workflow> for Workflow {
             changed_ms: it.changed_ms,
             switches: it.switches,
             diff: it.diff,
+            label: it.label,
             pace: Pace::try_from(it.pace).map_err(|error| ConvertError::new("pace", error))?,
         })
     }
@@ -256,6 +298,8 @@ pub enum Mark {
     Internal,
     /// The switch of a keyspace's layout, or of a schema change that no single statement describes.
     Switch,
+    /// The switch to shards that were split or merged, and have the same tables.
+    Split,
     /// A switch that has the effect of this statement in this schema.
     Alter { schema: String, statement: String },
 }
@@ -270,6 +314,7 @@ impl Mark {
         match self {
             Self::Internal => format!("{DDL_MARK}{id} internal */ "),
             Self::Switch => format!("{DDL_MARK}{id} switch */ "),
+            Self::Split => format!("{DDL_MARK}{id} split */ "),
             Self::Alter { schema, statement } => {
                 format!(
                     "{DDL_MARK}{id} alter {} {} */ ",
@@ -291,6 +336,7 @@ impl Mark {
         let mark = match word()? {
             "internal" => Self::Internal,
             "switch" => Self::Switch,
+            "split" => Self::Split,
             "alter" => Self::Alter {
                 schema: text(word()?)?,
                 statement: text(word()?)?,
@@ -311,7 +357,7 @@ mod tests {
             schema: "shop".to_owned(),
             statement: "ALTER TABLE t COMMENT '*/ é'".to_owned(),
         };
-        for mark in [Mark::Internal, Mark::Switch, alter] {
+        for mark in [Mark::Internal, Mark::Switch, Mark::Split, alter] {
             let sql = format!("{}RENAME TABLE a TO b", mark.comment(7));
             assert_eq!(sql.matches("*/").count(), 1);
             assert_eq!(Mark::of(sql.as_bytes()), Some((7, mark)));
@@ -326,6 +372,9 @@ mod tests {
             padding: 1,
             vschema: vec![("t".to_owned(), "{}".to_owned())],
             shards_before: KeyRange::split(2),
+            is_split: true,
+            split_ranges: KeyRange::split(4),
+            replica_set: Some("main".parse().unwrap()),
             vschema_before: Vec::new(),
         });
         let workflow = Workflow {

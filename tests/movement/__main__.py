@@ -16,7 +16,7 @@ from pathlib import Path
 
 import pymysql
 
-from . import commit_times, scenarios
+from . import commit_times, move_times, scenarios
 from .cluster import Cluster
 from .expect import Failure, NotPlayed
 from .stage import SCENARIOS, Scenario, Stage
@@ -73,6 +73,7 @@ def main() -> int:
     parser.add_argument("numbers", nargs="*", type=int, metavar="SCENARIO_NUMBER")
     parser.add_argument("--list", action="store_true", help="name the scenarios, and play none")
     parser.add_argument("--time-commits", action="store_true", help="measure atomic commits, and play no scenario")
+    parser.add_argument("--time-moves", type=int, metavar="MIB", help="measure moves of so much data, and play no scenario")
     parser.add_argument("--own-mount", action="store_true", help=argparse.SUPPRESS)
     arguments = parser.parse_args()
     scenarios.load()
@@ -85,10 +86,13 @@ def main() -> int:
         return 0
     for ending in (signal.SIGTERM, signal.SIGHUP):
         signal.signal(ending, signal.default_int_handler)
-    if arguments.time_commits:
+    if arguments.time_commits or arguments.time_moves:
         # On a real disk, because a commit mostly waits for fsync.
         with running_cluster(wants_own_mount=False) as cluster, Stage(cluster) as stage:
-            commit_times.measure(stage)
+            if arguments.time_commits:
+                commit_times.measure(stage)
+            else:
+                move_times.measure(stage, arguments.time_moves)
         return 0
     began = time.monotonic()
     groups, results = [[it for it in chosen if not it.own_cluster], *([it] for it in chosen if it.own_cluster)], []

@@ -133,12 +133,21 @@ class Shop:
             ledger = session.rows("SELECT id, owner, serial FROM ledger")
         self.check_ledger(ledger)
         shards = self.cluster.vtctl("shard", "list", self.name)
-        for number, shard in enumerate(shards):
+        for shard in shards:
+            start, end = (bytes.fromhex(it) for it in shard["range"].split("-"))
             schema = self.name if len(shards) == 1 else f"`{self.name}${shard['range'].replace('-', '_')}`"
             for alias, server in self.cluster.servers(shard["replica_set"]):
                 for table, columns, rows in (("item", COLUMNS, self.books.items.values()), ("ledger", "id, owner, serial", ledger)):
-                    wanted = [it for it in rows if keyspace_id(it[1])[0] * len(shards) // 256 == number]
+                    wanted = [it for it in rows if start <= keyspace_id(it[1]) and (not end or keyspace_id(it[1]) < end)]
                     same_rows(server.rows(f"SELECT {columns} FROM {schema}.{table}"), wanted, f"{schema}.{table} on {alias}")
+
+    def fill(self, count: int) -> None:
+        """Adds rows that no writer touches."""
+        for first in range(1, count, 5000):
+            keys = [100 * it + 100_000 for it in range(first, min(first + 5000, count))]
+            rows = {key: Item(key, key % OWNERS, -key, 0) for key in keys}
+            self.run(f"INSERT INTO item VALUES {', '.join(str(tuple(it)) for it in rows.values())}")
+            self.books.items.update(rows)
 
     def check_ledger(self, rows: list[tuple]) -> None:
         certain = [(serial, key) for key, _, serial in rows if serial not in self.books.doubtful]

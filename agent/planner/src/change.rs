@@ -4,6 +4,7 @@
 //! All statements are checked before the first one runs. A statement that writes rows, bypasses the binary log or names
 //! another schema would cause damage that appears only after a failover, or in another keyspace.
 
+use crate::catalogue::defined_table;
 use crate::classify::classify;
 use crate::options::LexOptions;
 use crate::statement::{Kind, Statement};
@@ -47,17 +48,25 @@ pub enum ChangeReason {
     Unsupported(Unsupported),
 }
 
-/// Checks all texts of a change of `schema`.
+/// Checks all texts of a change of `schema`. As in Vitess, the definition of a sequence table may be followed by the INSERT of its row.
 pub fn check_change<'a>(
     texts: impl IntoIterator<Item = &'a str>,
     schema: &str,
 ) -> Result<(), ChangeError> {
     let mut options = LexOptions::default();
-    let mut first = None;
+    let (mut first, mut sequence) = (None, None);
     for (index, text) in texts.into_iter().enumerate() {
         let sql = text.as_bytes();
         let statement = classify(sql, &options);
-        if let Some(reason) = reason(&statement, sql, schema) {
+        let fills_sequence = sequence.take().is_some_and(|it: Vec<u8>| {
+            statement.rest.is_none()
+                && statement.schemas.is_empty()
+                && summarize(sql, &options) == [b"INSERT ", &it[..]].concat()
+        });
+        if statement.kind == Kind::Ddl && text.contains("vitess_sequence") {
+            sequence = defined_table(sql, &options);
+        }
+        if let Some(reason) = reason(&statement, sql, schema).filter(|_| !fills_sequence) {
             let error = || ChangeError {
                 number: index + 1,
                 summary: String::from_utf8_lossy(&summarize(sql, &options)).into_owned(),
@@ -180,6 +189,21 @@ mod tests {
         ];
         assert_eq!(refused(&texts), None);
         assert_eq!(refused(&[]), None);
+    }
+
+    #[test]
+    fn only_a_new_sequence_table_may_get_its_row() {
+        let create = "create table s (id int, next_id bigint) comment 'vitess_sequence'";
+        let insert = "insert into s(id, next_id) values(0, 1000)";
+        assert_eq!(refused(&[create, insert]), None);
+        assert_eq!(
+            refused(&[create, insert, insert]),
+            Some((3, ChangeReason::Rows))
+        );
+        assert_eq!(
+            refused(&[create, "insert into t values (1)"]),
+            Some((2, ChangeReason::Rows))
+        );
     }
 
     #[test]

@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use tokio::{sync::watch, time::sleep};
 use vt_backup::Server;
-use vt_proto::wire::{WorkflowInput, WorkflowOrder, WorkflowReport, workflow::Kind};
+use vt_proto::wire::{WorkflowInput, WorkflowOrder, WorkflowReport, WorkflowStep, workflow::Kind};
 
 use self::mover::Mover;
 pub use self::{check::check, job::Peer, usage::Meter};
@@ -45,7 +45,8 @@ pub async fn run(
         };
         let (workflow, message) = (mover.report.id, error.to_string());
         let message = String::from_iter(message.chars().take(MESSAGE_LENGTH_MAX));
-        if error.is_temporary() {
+        // No order follows `complete` or `cancel`, so nothing could resume them.
+        if error.is_temporary() || mover.report.step() == WorkflowStep::Cleaning {
             if mover.report.waits_for != message {
                 tracing::info!(workflow, error = message, "the workflow waits");
             }

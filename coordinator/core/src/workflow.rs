@@ -3,8 +3,10 @@
 //! Moves of shards have their own steps, in `moves`. For the other workflows the commit point of a switch is not here. It is the RENAME TABLE on the primary, and the record follows what the
 //! primary reports. So no decision of a leader, however late, can route writes to tables that are not in use.
 
+pub mod history;
 mod moves;
 mod records;
+mod tables;
 mod view;
 
 use vt_proto::{
@@ -19,9 +21,10 @@ use vt_proto::{
 
 pub use self::moves::awaited_backup;
 pub use self::records::{
-    changes, event, is_in_doubt, layout_at, newest_handovers, order, orders, routes, sets,
-    shardings, unfinished,
+    changes, event, is_in_doubt, newest_handovers, order, orders, routes, sets, shardings,
+    unfinished,
 };
+pub use self::tables::routing_rules;
 pub use self::view::{find, shard_usage, view};
 use crate::{
     event::Now,

@@ -170,7 +170,7 @@ impl Link {
                     let report = match heard {
                         Ok(Ok(Heard::Report(report))) => *report,
                         Ok(Ok(Heard::Answer(answer))) => {
-                            asked.answered(answer);
+                            asked.answered(*answer);
                             continue;
                         }
                         Ok(Err(end)) => return end,
@@ -267,7 +267,7 @@ impl Link {
 /// What an agent says.
 enum Heard {
     Report(Box<Report>),
-    Answer(LostAnswer),
+    Answer(Box<LostAnswer>),
 }
 
 fn not_a_report() -> Status {
@@ -287,7 +287,7 @@ async fn next(
             let report = Report::try_from(report).map_err(|error| error::of_conversion(&error))?;
             Ok(Heard::Report(Box::new(report)))
         }
-        (None, Some(answer)) => Ok(Heard::Answer(answer)),
+        (None, Some(answer)) => Ok(Heard::Answer(Box::new(answer))),
         (None, None) => Err(Status::invalid_argument(
             "the agent's message has neither a report nor an answer",
         )),

@@ -73,10 +73,15 @@ fn kind_of(asked: Option<start_workflow_request::Kind>) -> Result<Kind, Status> 
         Some(Asked::ShardKeyspace(it)) => it.try_into(),
         Some(Asked::MoveShards(it)) => {
             // The draft finds out where the shards are.
-            let from = it.to.clone();
-            wire::MoveShards { from, ..it }
-                .try_into()
-                .map(Kind::MoveShards)
+            let to = Some(it.to.clone()).filter(|_| it.to_keyspace.is_empty());
+            let to = to.unwrap_or_else(|| "unknown".to_owned());
+            wire::MoveShards {
+                from: to.clone(),
+                to,
+                ..it
+            }
+            .try_into()
+            .map(Kind::MoveShards)
         }
         None => {
             return Err(Status::invalid_argument(
@@ -298,6 +303,27 @@ impl Workflows {
         .await
     }
 
+    /// Asks routers and primaries. A move gets the method that they allow.
+    async fn check_kind(
+        &self,
+        kind: &mut Kind,
+        drafted: Workflow,
+        asked: Vec<Question>,
+    ) -> Result<Checked, Status> {
+        if let Kind::AlterTable { statement, .. } = kind {
+            let change = Change::Schema(vec![statement.clone()]);
+            definitions::check(&self.node, &self.routers, &drafted.keyspace, change).await?;
+        } else {
+            self.check_routers().await?;
+        }
+        let Kind::MoveShards(moved) = kind else {
+            return self.check(asked, true).await;
+        };
+        let checked = self.check_move(asked, drafted).await?;
+        moved.method = checked.move_method();
+        Ok(checked)
+    }
+
     async fn start(
         &self,
         request: wire::StartWorkflowRequest,
@@ -307,36 +333,25 @@ impl Workflows {
         if let Some(id) = self.started(&request.request_id, &keyspace).await? {
             return Ok(wire::StartWorkflowResponse { id, check: None });
         }
-        let (name, wanted) = (keyspace.clone(), kind.clone());
+        let (name, wanted, label) = (keyspace.clone(), kind.clone(), request.label.clone());
         let asked = self.read(move |core, status| {
-            let workflow = draft(core.state(), &name, wanted, status.now)?;
+            let workflow = Workflow {
+                label,
+                ..draft(core.state(), &name, wanted, status.now)?
+            };
             check_start(core.state(), core.health(), &workflow)?;
             Ok((questions(core, &workflow)?, workflow))
         });
         let (asked, drafted) = asked.await?;
-        let checked = match &mut kind {
-            Kind::ShardKeyspace(_) => {
-                self.check_routers().await?;
-                self.check(asked, true).await?
-            }
-            Kind::AlterTable { statement, .. } => {
-                let change = Change::Schema(vec![statement.clone()]);
-                definitions::check(&self.node, &self.routers, &keyspace, change).await?;
-                self.check(asked, true).await?
-            }
-            Kind::MoveShards(moved) => {
-                self.check_routers().await?;
-                let checked = self.check_move(asked, drafted).await?;
-                moved.method = checked.move_method();
-                checked
-            }
-        };
+        let checked = self.check_kind(&mut kind, drafted, asked).await?;
         let mut id = 0;
         if checked.problems.is_empty() && !request.dry_run {
-            let (name, switch_wanted) = (keyspace.clone(), request.switch_wanted);
+            let (name, switch_wanted, label) =
+                (keyspace.clone(), request.switch_wanted, request.label);
             let make = move |core: &Core, request_id: &str, now| {
                 let workflow = Workflow {
                     switch_wanted,
+                    label: label.clone(),
                     ..draft(core.state(), &name, kind.clone(), now)?
                 };
                 intents::start(core.state(), core.health(), workflow, request_id, now)

@@ -29,6 +29,7 @@ pub mod sql;
 pub mod status;
 pub mod store;
 pub mod support_bundle;
+pub mod tables;
 pub mod tablet;
 pub mod top;
 pub mod topology;
@@ -68,9 +69,12 @@ pub enum Command {
     /// Create, import, list and delete keyspaces (logical databases)
     #[command(subcommand)]
     Keyspace(keyspace::Command),
-    /// List shards with their size and load, and move them to other replica sets
+    /// List shards with their size and load, and move, split or merge them
     #[command(subcommand)]
     Shard(shard::Command),
+    /// Move tables to another keyspace
+    #[command(subcommand)]
+    Tables(tables::Command),
     /// Manage replica sets: a primary and its replicas
     #[command(subcommand)]
     ReplicaSet(replica_set::Command),
@@ -159,6 +163,7 @@ pub async fn run(command: Command, global: &Global) -> anyhow::Result<()> {
         Command::Coordinator(command) => coordinator::run(command, global).await,
         Command::Keyspace(command) => keyspace::run(command, global).await,
         Command::Shard(command) => shard::run(command, global).await,
+        Command::Tables(command) => tables::run(command, global).await,
         Command::ReplicaSet(command) => replica_set::run(command, global).await,
         Command::Tablet(command) => tablet::run(command, global).await,
         Command::User(command) => user::run(command, global).await,

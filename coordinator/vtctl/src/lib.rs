@@ -32,6 +32,7 @@ mod synonyms;
 mod tail;
 mod topology;
 mod views;
+mod vitess;
 mod when;
 pub mod writer;
 
@@ -50,17 +51,27 @@ pub fn main() -> ExitCode {
     {
         return report(&local::process::detach(&words[2..]));
     }
-    if let Some(ours) = words.get(1).and_then(|word| synonyms::here(word.to_str()?)) {
+    let vitess = vitess::parse(&words);
+    let hint = vitess::command_word(&words).and_then(|word| synonyms::here(word.to_str()?));
+    if let Some(ours) = hint.filter(|_| vitess.is_none()) {
         output::note(&format!("in Vitrail, use: vtctl {ours}"));
         return ExitCode::from(failure::Kind::Usage.exit_code());
     }
-    // Mistakes on the command line end here, with clap's own message and exit code 2.
-    let cli = cli::Cli::parse_from(words);
+    let work = async {
+        match vitess {
+            Some(invocation) => Box::pin(invocation.run()).await,
+            None => {
+                // Mistakes on the command line end here, with clap's own message and exit code 2.
+                let cli = cli::Cli::parse_from(words);
+                Box::pin(commands::run(cli.command, &cli.global)).await
+            }
+        }
+    };
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build();
     let result = match runtime {
-        Ok(runtime) => runtime.block_on(commands::run(cli.command, &cli.global)),
+        Ok(runtime) => runtime.block_on(work),
         Err(error) => Err(anyhow::Error::new(error).context("cannot start the async runtime")),
     };
     match result {

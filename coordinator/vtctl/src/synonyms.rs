@@ -1,6 +1,8 @@
 //! Maps command names of Vitess, Orchestrator, MySQL Shell and Patroni to the equivalent vtctl command.
 
-const SYNONYMS: [(&str, &str); 18] = [
+const SYNONYMS: [(&str, &str); 20] = [
+    ("OnlineDDL", "workflow list"),
+    ("LookupVindex", "keyspace shard NAME --vschema FILE"),
     ("GetTablets GetTablet ListAllTablets", "tablet list"),
     (
         "GetKeyspaces GetKeyspace GetShard FindAllShardsInKeyspace",

@@ -12,7 +12,7 @@ from ..expect import CommandError, equal, expect, fails, same_rows, until
 from ..shop import Shop
 from ..stage import Stage, scenario
 from ..workflow import Move
-from ..writers import COLUMNS, OWNERS
+from ..writers import COLUMNS
 
 OBJECTS = (
     "CREATE TABLE trail (id BIGINT AUTO_INCREMENT PRIMARY KEY, serial BIGINT)",
@@ -138,19 +138,10 @@ def victims() -> "itertools.cycle[tuple[str, int]]":
     return itertools.cycle([("mysqld", 0), ("agent", 1), ("mysqld", 1), ("coordinator", 0), ("agent", 0)])
 
 
-def fill(shop: Shop, count: int) -> None:
-    """Rows that no writer touches."""
-    for first in range(1, count, 5000):
-        keys = [100 * it + 100_000 for it in range(first, min(first + 5000, count))]
-        rows = {key: shop.books.items[100]._replace(id=key, owner=key % OWNERS, token=-key) for key in keys}
-        shop.run(f"INSERT INTO item VALUES {', '.join(str(tuple(it)) for it in rows.values())}")
-        shop.books.items.update(rows)
-
-
 @scenario(87, own_cluster=(1, 2))
 def a_keyspace_grows_from_one_replica_set_to_four_under_faults(stage: Stage) -> None:
     cluster, shop, turns = stage.cluster, Shop(stage), victims()
-    fill(shop, int(os.environ.get("MOVEMENT_ROWS", "5000")))
+    shop.fill(int(os.environ.get("MOVEMENT_ROWS", "5000")))
     shop.sharded()
     with shop.load(expects_faults=True, writers=8, pause_seconds=0.2) as load:
         for count, shards in [(2, "80-"), (3, "c0-"), (4, "40-80")]:

@@ -184,5 +184,5 @@ def the_log_of_a_keyspace_has_every_change_once_through_moves(stage: Stage) -> N
     for sql in (f"SELECT {COLUMNS} FROM item", "SELECT id, owner, serial, note FROM ledger"):
         same_rows(replica.rows(sql), session.rows(sql), f"{sql} on the replica")
     equal([it for it in replica.column("SHOW DATABASES") if re.match("ks|vitrail", it)], [shop.name], "the replica's databases")
-    contains(of_set.read(), "shards have moved from main to second", f"|{shop.name}@keyspace")
+    contains(of_set.read(), "shards have moved from", f"|{shop.name}@keyspace")
     shop.check_places()

@@ -33,11 +33,12 @@ pub async fn runs_only_on_its_own_cluster(cluster: &LocalCluster) -> anyhow::Res
         summary["lost"] == 0 && summary["restored_rows"] == 5,
         "{printed}"
     );
-    let sharding = &summary["sharding"];
-    ensure!(
-        sharding["errors"] == 0 && sharding["acknowledged"].as_u64() >= Some(1_000),
-        "{printed}"
-    );
+    for workflow in [&summary["sharding"], &summary["move"]] {
+        ensure!(
+            workflow["errors"] == 0 && workflow["acknowledged"].as_u64() >= Some(1_000),
+            "{printed}"
+        );
+    }
     for number in 0..2 {
         let acknowledged = summary["failovers"][number]["acknowledged"].as_u64();
         ensure!(acknowledged >= Some(2_000), "{printed}");

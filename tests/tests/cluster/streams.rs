@@ -219,7 +219,7 @@ async fn debezium_takes_its_snapshot_and_follows_through_a_failover() -> anyhow:
         let login = user(cluster, "cdc", &format!("read,stream:{KEYSPACE}")).await?;
         // Without a lock, a snapshot under writes repeats some rows in the stream.
         let before = writers(cluster).await?.finish().await;
-        let mut debezium = Reader::debezium(cluster, &login)?;
+        let mut debezium = Reader::debezium(cluster, &login, KEYSPACE)?;
         debezium.gets(&before).await?;
         let writing = writers(cluster).await?;
         writing.slow_down();
@@ -229,6 +229,61 @@ async fn debezium_takes_its_snapshot_and_follows_through_a_failover() -> anyhow:
         let mut ledger = writing.finish().await;
         write_with_xa(cluster, &mut ledger).await?;
         debezium.gets(&ledger).await
+    })
+    .await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Debezium: tests/scripts/streams-test"]
+async fn debezium_reads_a_sharded_keyspace_through_moves() -> anyhow::Result<()> {
+    on_a_cluster(async |cluster| {
+        let login = user(cluster, "cdc", &format!("read,stream:{KEYSPACE}")).await?;
+        let before = writers(cluster).await?.finish().await;
+        let workflow =
+            async |verb: &str| ask(cluster, &format!("workflow {verb} {KEYSPACE}"), &[]).await;
+        let file = cluster.dir().join("vschema.json");
+        let by_id = serde_json::json!({"column_vindexes": [{"column": "id", "name": "hash"}]});
+        let vschema = serde_json::json!({
+            "sharded": true,
+            "vindexes": {"hash": {"type": "hash"}},
+            "tables": {"acknowledged_write": by_id},
+        });
+        std::fs::write(&file, vschema.to_string())?;
+        let shard = format!(
+            "keyspace shard {KEYSPACE} --shards 4 --switch --vschema {}",
+            file.display()
+        );
+        ask(cluster, &shard, &[]).await?;
+        workflow("complete").await?;
+        cluster
+            .vtctl_within(&["local", "up", "--replica-sets", "2"], 4 * PATIENCE)
+            .await?;
+
+        let mut debezium = Reader::debezium(cluster, &login, &format!("{KEYSPACE}@keyspace"))?;
+        debezium.gets(&before).await?;
+        let writing = writers(cluster).await?;
+        writing.slow_down();
+        // By a clone, and then the rest by a copy.
+        for (shards, verbs) in [
+            ("80-", &["back", "switch", "complete"][..]),
+            ("-80", &["complete"]),
+        ] {
+            let moving = [
+                "shard",
+                "move",
+                &format!("{KEYSPACE}/{shards}"),
+                "--to",
+                "second",
+            ];
+            cluster.vtctl_within(&moving, 4 * PATIENCE).await?;
+            for verb in verbs {
+                more_writes(&writing).await?;
+                workflow(verb).await?;
+            }
+            debezium.gets(&writing.so_far()).await?;
+        }
+        more_writes(&writing).await?;
+        debezium.gets(&writing.finish().await).await
     })
     .await
 }

@@ -96,6 +96,11 @@ pub trait Catalog {
         false
     }
 
+    /// Whether a shard of the keyspace has ever changed its replica set.
+    fn has_moved(&self, _keyspace: &str) -> bool {
+        false
+    }
+
     /// The rows that a sorted page must be about to read for nothing, before it asks the shards for bounds.
     fn rows_worth_a_probe(&self) -> u64 {
         ROWS_WORTH_A_PROBE

@@ -239,8 +239,16 @@ pub fn is_apart(statement: &Statement<'_>, used: &RoutedTable<'_>, lookup: &Look
     lookup.is_consistent && spans_sets(statement, used, lookup)
 }
 
+/// Shards that have moved count as spread even when they are together again: the lookup may have orphans from the time between.
 fn spans_sets(statement: &Statement<'_>, used: &RoutedTable<'_>, lookup: &Lookup) -> bool {
     let home = lookup.keyspace().unwrap_or(used.keyspace.name);
+    if lookup.is_consistent
+        && [home, used.keyspace.name]
+            .iter()
+            .any(|it| statement.catalog.has_moved(it))
+    {
+        return true;
+    }
     let Some(home) = statement.catalog.keyspace(Some(home.as_bytes())) else {
         return true;
     };

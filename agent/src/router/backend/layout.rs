@@ -13,15 +13,14 @@ use crate::router::state::State;
 pub const NO_SUCH_TABLE: ErrorCode = 1146;
 const SCHEMA_READ_ONLY: ErrorCode = 3989;
 
-/// Whether the keyspace had other shards in `before`. A switch changes the schemas of all of them.
+/// Whether the keyspace had other shards in `before`, or a table that moves between keyspaces has switched since.
 #[must_use]
 pub fn has_switched(before: &RoutingSnapshot, now: &KeyspaceRoute) -> bool {
-    let before = before.keyspace(now.name.as_str());
-    before.is_some_and(|it| first_schema(it) != first_schema(now))
-}
-
-fn first_schema(keyspace: &KeyspaceRoute) -> Option<&str> {
-    keyspace.shards.first().map(|it| it.schema.as_str())
+    let switches = |it: &KeyspaceRoute| it.workflows.iter().find_map(|it| it.table_switches);
+    before.keyspace(now.name.as_str()).is_some_and(|before| {
+        let [old, new] = [before, now].map(|it| it.shards.iter().map(|it| &it.schema));
+        !std::ptr::eq(before, now) && !old.eq(new) || switches(now) > switches(before).or(Some(0))
+    })
 }
 
 /// The error that makes the session plan its command again, if a switch may explain this one. The router may not have

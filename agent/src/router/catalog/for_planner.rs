@@ -89,6 +89,11 @@ impl Catalog for StatementCatalog {
         self.has_older_snapshot
     }
 
+    fn has_moved(&self, keyspace: &str) -> bool {
+        self.find(keyspace)
+            .is_some_and(|it| !it.route.handovers.is_empty())
+    }
+
     fn may_claim_rows(&self) -> bool {
         self.may_claim_rows
     }

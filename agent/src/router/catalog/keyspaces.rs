@@ -85,11 +85,19 @@ impl StatementCatalog {
         })
     }
 
-    /// A shard for what all of them know, such as the columns of a table. One replica set without a primary must not hold up the others.
+    /// A shard for what all of them know, such as the columns of a table. One replica set without a primary must not hold up the others,
+    /// and neither must a shard that moves.
     #[must_use]
     pub fn any_shard(&self, keyspace: &str, snapshot: &RoutingSnapshot) -> Option<&Shard> {
         let known = self.find(keyspace)?;
-        let open = known.targets.iter().position(|it| is_open(snapshot, it));
-        known.shards.get(open.unwrap_or(0))
+        let moving = snapshot.keyspace(keyspace).and_then(|it| it.moving());
+        let moves = |target: &Target| {
+            moving.is_some_and(|it| it.moving_schemas.iter().any(|it| **it == *target.schema))
+        };
+        let all = known.targets.iter().enumerate();
+        let home = &known.targets.first()?.replica_set;
+        let best =
+            all.min_by_key(|(_, it)| (!is_open(snapshot, it), moves(it), it.replica_set != *home));
+        known.shards.get(best?.0)
     }
 }

@@ -14,8 +14,15 @@ pub fn without_inherited(
     have: &GtidSet,
 ) -> GtidSet {
     let all = snapshot.keyspaces.iter().flat_map(|it| &it.handovers);
-    let clones = all.filter(|it| it.is_clone && it.to == *set).take(1);
-    let servers = clones.flat_map(|it| it.closed_at.sources());
+    let inherited = |it: &Handover| match it.is_clone {
+        true => it.closed_at.clone(),
+        // A clone that was cancelled has left its transactions too.
+        false => it.closed_at.subtract(&it.opened_at),
+    };
+    let inherited = all
+        .filter(|it| it.to == *set)
+        .fold(GtidSet::new(), |all, it| all.union(&inherited(it)));
+    let servers = inherited.sources();
     servers.fold(have.clone(), |own, it| {
         own.subtract(&have.of_server(it.uuid()))
     })
@@ -45,5 +52,54 @@ pub fn check_moves(
             login()
         ))),
         None => Ok(()),
+    }
+}
+
+#[cfg(test)]
+pub(super) mod tests {
+    use super::*;
+
+    pub fn gtids(text: &str) -> GtidSet {
+        let uuid = |number: u8| format!("{number:08x}-0000-0000-0000-000000000000");
+        text.replace('A', &uuid(1))
+            .replace('B', &uuid(2))
+            .parse()
+            .unwrap()
+    }
+
+    /// The first shards go from `a` to `b`.
+    pub fn handover() -> Handover {
+        Handover {
+            number: 1,
+            from: "a".parse().unwrap(),
+            to: "b".parse().unwrap(),
+            schemas: Vec::new(),
+            closed_at: gtids("A:1-10"),
+            opened_at: gtids("B:1-5"),
+            are_first: true,
+            are_last: false,
+            is_clone: false,
+            time_ms: 0,
+        }
+    }
+
+    #[test]
+    fn a_stream_of_one_replica_set_ends_where_it_crosses_a_move() {
+        for (set, start, have, ends) in [
+            ("a", "A:1", "A:1-9", false),
+            ("a", "A:1", "A:1-10", true),
+            ("a", "A:1-10", "A:1-20", false),
+            ("b", "A:1-3", "A:1-3", true),
+            ("b", "B:1-5", "B:1-9", false),
+            ("c", "A:1", "A:1-10", false),
+        ] {
+            let checked = check_moves(
+                &[handover()],
+                &set.parse().unwrap(),
+                (&gtids(start), &gtids(have)),
+                String::new,
+            );
+            assert_eq!(checked.is_err(), ends, "{set} from {start} to {have}");
+        }
     }
 }

@@ -17,7 +17,8 @@ use super::{
     mover::Mover,
 };
 use crate::error::{Error, LOCK_WAIT_TIMEOUT, Result};
-use crate::plan::table::{joined, literal, quoted};
+use crate::plan::replay::parked_name;
+use crate::plan::table::{joined, list, literal, quoted};
 use crate::run::session::Session;
 
 const REPLICA_LAG_MS_MAX: u64 = 1_000;
@@ -27,6 +28,17 @@ const CREATE_TIME_MAX: Duration = Duration::from_secs(3_600);
 /// Under this name the control table has the position of a shard's finished copy.
 pub fn copied(schema: &str) -> String {
     format!("copied {schema}")
+}
+
+pub fn copy_of(table: &Table, schema: &str, is_parked: bool) -> Table {
+    let name = match is_parked {
+        true => parked_name(table.name.as_bytes()),
+        false => table.name.clone(),
+    };
+    Table {
+        schema: schema.to_owned(),
+        name,
+    }
 }
 
 /// A session at the giver.
@@ -85,18 +97,18 @@ pub async fn copy_shards(
     control: &mut Control,
 ) -> Result<bool> {
     let (done, left): (Vec<_>, Vec<_>) = job
-        .schemas
-        .iter()
-        .cloned()
-        .partition(|it| control.get(&copied(it)).is_some());
+        .pairs()
+        .into_iter()
+        .partition(|it| control.get(&copied(&it.0)).is_some());
     if left.is_empty() {
         return Ok(true);
     }
     let (mut reader, locker) = (open_source(mover).await?, open_source(mover).await?);
     let sql = format!(
         "SELECT COALESCE(SUM(table_rows), 0), COALESCE(SUM(data_length + index_length), 0) FROM information_schema.tables \
-         WHERE table_schema IN ({})",
-        super::schemas::list(&job.schemas)
+         WHERE table_schema IN ({}) AND {}",
+        list(&job.peer_schemas),
+        job.has_table("table_name")
     );
     let sizes = reader.texts::<2>(&sql).await?.pop().unwrap_or_default();
     [mover.report.rows_total, mover.report.bytes_total] = sizes.map(|it| it.parse().unwrap_or(0));
@@ -110,8 +122,8 @@ pub async fn copy_shards(
         locker,
         began,
     };
-    for schema in left {
-        if !copier.copy_shard(&schema).await? {
+    for (schema, source) in left {
+        if !copier.copy_shard(&schema, &source).await? {
             return Ok(false);
         }
     }
@@ -119,10 +131,14 @@ pub async fn copy_shards(
 }
 
 impl Copier<'_, '_> {
-    async fn copy_shard(&mut self, schema: &str) -> Result<bool> {
+    async fn copy_shard(&mut self, schema: &str, source: &str) -> Result<bool> {
         self.mover.begin(Step::Copying);
-        let tables = self.reader.all_tables(schema).await?;
+        let tables = self.reader.moving_tables(self.job, source).await?;
         self.create(schema, &tables).await?;
+        if self.job.parks() {
+            // Foreign keys follow a rename.
+            self.control.session.park_open_tables(self.job).await?;
+        }
         let position = open_snapshot(&mut self.reader, &mut self.locker, &tables).await?;
         for table in &tables {
             let columns = table.columns(&mut self.reader.connection).await?;
@@ -130,7 +146,12 @@ impl Copier<'_, '_> {
                 &mut self.reader.connection,
                 &mut self.control.session.connection,
             );
-            let mut copy = RowCopy::begin((source, table), (target, table), columns).await?;
+            let mut copy = RowCopy::begin(
+                (source, table),
+                (target, &copy_of(table, schema, self.job.parks())),
+                columns,
+            )
+            .await?;
             while !copy.is_done {
                 if !self.wait_for_turn().await? {
                     return Ok(false);
@@ -153,24 +174,32 @@ impl Copier<'_, '_> {
     /// Empty tables, in place of what an interrupted copy has left.
     async fn create(&mut self, schema: &str, tables: &[Table]) -> Result<()> {
         let (id, own) = (self.job.workflow.id, &mut self.control.session);
-        let sql = format!(
-            "SELECT default_collation_name FROM information_schema.schemata WHERE schema_name = {}",
-            literal(schema)
-        );
-        let collation = self.reader.column(&sql).await?.pop();
-        let collation = collation
-            .ok_or_else(|| Error::Temporary(format!("schema {schema} does not exist yet")))?;
-        own.drop_schema(id, schema).await?;
-        own.ddl(
-            id,
-            &format!("CREATE DATABASE {} COLLATE {collation}", quoted(schema)),
-        )
-        .await?;
+        if let Some(names) = self.job.tables() {
+            own.drop_tables(schema, names).await?;
+        } else {
+            let sql = format!(
+                "SELECT default_collation_name FROM information_schema.schemata WHERE schema_name = {}",
+                literal(schema)
+            );
+            let collation = self.reader.column(&sql).await?.pop();
+            let collation = collation
+                .ok_or_else(|| Error::Temporary(format!("schema {schema} does not exist yet")))?;
+            own.drop_schema(id, schema).await?;
+            own.ddl(
+                id,
+                &format!("CREATE DATABASE {} COLLATE {collation}", quoted(schema)),
+            )
+            .await?;
+        }
         for table in tables {
             let columns = table.all_columns(&mut self.reader.connection).await?;
             let definition =
                 definition::read(&mut self.reader.connection, table, &columns, true).await?;
-            let head = format!("{}CREATE TABLE {table}", Mark::Internal.comment(id));
+            let head = format!(
+                "{}CREATE TABLE {}",
+                Mark::Internal.comment(id),
+                copy_of(table, schema, false)
+            );
             within(
                 CREATE_TIME_MAX,
                 own.connection

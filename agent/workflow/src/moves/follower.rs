@@ -15,7 +15,7 @@ use super::{
     mover::Mover,
 };
 use crate::error::{Error, Result};
-use crate::plan::replay::{Duty, Replay};
+use crate::plan::replay::{Copied, Duty, Replay};
 use crate::run::session::Session;
 
 const HEARTBEAT: Duration = Duration::from_secs(1);
@@ -55,14 +55,15 @@ impl Follower {
     pub async fn start(mover: &Mover<'_>, job: &Job, control: &Control) -> Result<Self> {
         let start = job.inherited();
         let own = |schema: &String| control.gtids(&copied(schema)).filter(|_| start.is_none());
-        let copies = Vec::from_iter(
-            job.schemas
-                .iter()
-                .map(|it| (it.clone(), own(it).unwrap_or_default())),
-        );
+        let copy = |(schema, source): (String, String)| Copied {
+            has: own(&schema).unwrap_or_default(),
+            source,
+            schema,
+        };
+        let copies = Vec::from_iter(job.pairs().into_iter().map(copy));
         let oldest = copies
             .iter()
-            .map(|it| it.1.clone())
+            .map(|it| it.has.clone())
             .min_by_key(GtidSet::count);
         let position = control
             .gtids(&position_name(job))
@@ -90,7 +91,7 @@ impl Follower {
         Ok(Self {
             source,
             log,
-            replay: Replay::new(position, copies),
+            replay: Replay::new(position, copies, job.tables().map(<[String]>::to_vec)),
             committed,
             position_name: position_name(job),
             is_in_transaction: false,

@@ -1,4 +1,5 @@
-//! The primary that serves the shards. They are read-only during a switch, and writable under every other order.
+//! The primary that serves the shards. They are read-only during a switch, and writable under every other order. Single
+//! tables cannot be made read-only, so they get other names instead.
 //!
 //! It never makes them writable by itself, because it cannot know whether the coordinator has switched.
 
@@ -12,9 +13,9 @@ use super::{
     control::{Control, SETTINGS},
     job::Job,
     mover::Mover,
-    schemas::list,
 };
 use crate::error::{LOCK_WAIT_TIMEOUT, Result};
+use crate::plan::table::list;
 use crate::run::{
     session::{IS_APPLICATION, Session},
     switch::{blocked_by, kill},
@@ -31,6 +32,7 @@ const DRAIN_POLL: Duration = Duration::from_millis(3);
 
 pub async fn give(mover: &mut Mover<'_>, mut job: Job) -> Result<()> {
     let mut control = Control::open(mover.server, &job).await?;
+    control.session.create_counters(&job).await?;
     let mut sessions = Vec::new();
     for number in 0..job.schemas.len().min(SESSIONS_MAX) {
         let mut session = Session::with_settings(mover.server, SETTINGS).await?;
@@ -49,11 +51,17 @@ pub async fn give(mover: &mut Mover<'_>, mut job: Job) -> Result<()> {
                 None => mover.report.closed_at = control.session.executed().await?.to_string(),
             }
             mover.report.locked_ms = began.elapsed().as_millis() as u64;
+        } else if let Some(tables) = job.tables() {
+            control
+                .session
+                .name_tables(job.workflow.id, (&job.schemas[0], tables), false)
+                .await?;
         } else {
             let closed = control.session.read_only_among(&job.schemas).await?;
             set_all(&mut sessions, job.workflow.id, &closed, false).await?;
         }
         if job.is_cleaning() {
+            mover.begin(Step::Cleaning);
             control.remove(&job).await?;
             mover.begin(Step::Cleaned);
             mover.wait_for_order().await;
@@ -97,9 +105,10 @@ async fn close(
     let query = format!(
         "SELECT DISTINCT processlist_id, processlist_user, processlist_time FROM performance_schema.metadata_locks \
          JOIN performance_schema.threads ON thread_id = owner_thread_id \
-         WHERE object_type = 'TABLE' AND lock_status = 'GRANTED' AND object_schema IN ({}) AND processlist_user {IS_APPLICATION} \
-         ORDER BY 3 DESC",
-        list(&job.schemas)
+         WHERE object_type = 'TABLE' AND lock_status = 'GRANTED' AND object_schema IN ({}) AND {} \
+         AND processlist_user {IS_APPLICATION} ORDER BY 3 DESC",
+        list(&job.schemas),
+        job.has_table("object_name")
     );
     let (began, force) = (Instant::now(), job.workflow.force);
     sleep(HOLD_TIME).await;
@@ -115,7 +124,15 @@ async fn close(
         }
         sleep(DRAIN_POLL).await;
     }
-    match set_all(sessions, job.workflow.id, &job.schemas, true).await {
+    let closed = match job.tables() {
+        Some(tables) => {
+            helper
+                .name_tables(job.workflow.id, (&job.schemas[0], tables), true)
+                .await
+        }
+        None => set_all(sessions, job.workflow.id, &job.schemas, true).await,
+    };
+    match closed {
         Err(error) if error.code() == Some(LOCK_WAIT_TIMEOUT) => {
             Ok(Some(blocked_by(&helper.texts(&query).await?)))
         }

@@ -13,6 +13,7 @@ use vt_proto::{
 };
 
 use crate::error::{Error, Result};
+use crate::plan::table::list;
 
 /// How the taker reaches the giver's server.
 pub struct Peer {
@@ -43,7 +44,10 @@ impl Peer {
 pub struct Job {
     pub workflow: Workflow,
     pub moved: Move,
+    /// On this server.
     pub schemas: Vec<String>,
+    /// The same on the other server. They differ if tables move between keyspaces.
+    pub peer_schemas: Vec<String>,
     pub is_giver: bool,
 }
 
@@ -53,12 +57,50 @@ impl Job {
             .map_err(|error| Error::Stop(format!("{error}: upgrade this agent")))?;
         let moved = workflow.as_move().cloned();
         let moved = moved.ok_or_else(|| Error::Stop("the workflow moves no shards".to_owned()))?;
+        let new = moved.to_keyspace.as_ref().map(|it| vec![it.to_string()]);
+        let mut both = [
+            order.schemas.clone(),
+            new.unwrap_or_else(|| order.schemas.clone()),
+        ];
+        if moved.to.as_str() == order.replica_set {
+            both.reverse();
+        }
+        let [schemas, peer_schemas] = both;
         Ok(Self {
             is_giver: moved.sides(workflow.switched).0.as_str() == order.replica_set,
-            schemas: order.schemas.clone(),
+            schemas,
+            peer_schemas,
             workflow,
             moved,
         })
+    }
+
+    /// Each schema here with its counterpart.
+    pub fn pairs(&self) -> Vec<(String, String)> {
+        self.schemas
+            .iter()
+            .cloned()
+            .zip(self.peer_schemas.iter().cloned())
+            .collect()
+    }
+
+    /// Whether something could write to the taker's tables by their names: a router that has missed a switch, or a stored
+    /// program of the keyspace to which tables move.
+    pub fn parks(&self) -> bool {
+        self.round() > 0 || self.tables().is_some()
+    }
+
+    /// None: all of its schemas.
+    pub fn tables(&self) -> Option<&[String]> {
+        (!self.moved.is_of_shards()).then_some(&self.moved.tables)
+    }
+
+    /// A condition that this column names a table that moves.
+    pub fn has_table(&self, column: &str) -> String {
+        match self.tables() {
+            None | Some([]) => "TRUE".to_owned(),
+            Some(tables) => format!("CAST({column} AS BINARY) IN ({})", list(tables)),
+        }
     }
 
     pub fn control_schema(&self) -> String {

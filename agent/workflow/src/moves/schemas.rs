@@ -2,18 +2,19 @@
 
 use vt_backup::tables::Table;
 
+use super::job::Job;
 use crate::error::{Error, Result};
-use crate::plan::table::{joined, literal, quoted};
+use crate::plan::{
+    replay::{PARKED_PREFIX, parked_name},
+    shard::COUNTER_COLUMNS,
+    table::{joined, list, literal, quoted},
+};
 use crate::run::session::Session;
 
 /// MySQL's ER_SCHEMA_READ_ONLY.
 const SCHEMA_READ_ONLY: u16 = 3989;
 /// A router that has missed the switch shows itself within so long, if its applications write.
 const QUIET_SECONDS: u32 = 3;
-
-pub fn list(schemas: &[String]) -> String {
-    joined(schemas.iter().map(|it| literal(it)), ", ")
-}
 
 impl Session {
     /// Also the router's own table of counters.
@@ -27,6 +28,98 @@ impl Session {
             name,
         };
         Ok(self.column(&sql).await?.into_iter().map(table).collect())
+    }
+
+    /// Those of this schema that move.
+    pub(super) async fn moving_tables(&mut self, job: &Job, schema: &str) -> Result<Vec<Table>> {
+        let mut tables = self.all_tables(schema).await?;
+        tables.retain(|it| job.tables().is_none_or(|names| names.contains(&it.name)));
+        Ok(tables)
+    }
+
+    /// Gives tables the names that no router knows, or their own names again, in one statement.
+    pub(super) async fn name_tables(
+        &mut self,
+        id: u64,
+        (schema, names): (&str, &[String]),
+        are_parked: bool,
+    ) -> Result<()> {
+        let present = self.all_tables(schema).await?;
+        let rename = |name: &String| {
+            let mut both = [name.clone(), parked_name(name.as_bytes())].map(|name| Table {
+                schema: schema.to_owned(),
+                name,
+            });
+            if !are_parked {
+                both.reverse();
+            }
+            present
+                .contains(&both[0])
+                .then(|| format!("{} TO {}", both[0], both[1]))
+        };
+        let renames = joined(names.iter().filter_map(rename), ", ");
+        self.unprotect(id, schema).await?;
+        match renames.is_empty() {
+            true => Ok(()),
+            false => self.ddl(id, &format!("RENAME TABLE {renames}")).await,
+        }
+    }
+
+    /// Parks a copy that is writable under its real names, as after a switch that has failed.
+    pub(super) async fn park_open_tables(&mut self, job: &Job) -> Result<()> {
+        let closed = self.read_only_among(&job.schemas).await?;
+        for schema in job.schemas.iter().filter(|it| !closed.contains(it)) {
+            let tables = self
+                .moving_tables(job, schema)
+                .await?
+                .into_iter()
+                .map(|it| it.name);
+            let open = Vec::from_iter(tables.filter(|it| !it.starts_with(PARKED_PREFIX)));
+            self.name_tables(job.workflow.id, (schema, &open), true)
+                .await?;
+        }
+        Ok(())
+    }
+
+    /// Routers create their table of counters in the last shard when they first need it. That DDL is not replayed, so both
+    /// sides get the table before the first switch.
+    pub(super) async fn create_counters(&mut self, job: &Job) -> Result<()> {
+        let is_last = job
+            .moved
+            .ranges
+            .last()
+            .is_some_and(|it| !it.is_full() && it.bounds().1.is_empty());
+        match job
+            .schemas
+            .last()
+            .filter(|_| is_last && job.round() == 0 && !job.is_cleaning())
+        {
+            Some(schema) => {
+                self.create_counter_table(job.workflow.id, schema, COUNTER_COLUMNS)
+                    .await
+            }
+            None => Ok(()),
+        }
+    }
+
+    /// Under either of their names.
+    pub(super) async fn drop_tables(&mut self, schema: &str, names: &[String]) -> Result<()> {
+        let is_meant = |table: &Table| {
+            names
+                .iter()
+                .any(|it| *it == table.name || parked_name(it.as_bytes()) == table.name)
+        };
+        let found = joined(
+            self.all_tables(schema).await?.into_iter().filter(is_meant),
+            ", ",
+        );
+        match found.is_empty() {
+            true => Ok(()),
+            false => self
+                .run(&format!("DROP TABLE IF EXISTS {found}"))
+                .await
+                .map(drop),
+        }
     }
 
     /// All but those of MySQL and of the agents.

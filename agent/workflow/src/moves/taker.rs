@@ -3,18 +3,16 @@
 use std::time::{Duration, Instant};
 
 use tokio::time::timeout;
-use vt_backup::tables::Table;
 use vt_proto::{gtid::GtidSet, wire::WorkflowStep as Step};
 
 use super::{
     control::{Control, SETTINGS},
-    copy::{copy_shards, open_snapshot, open_source},
+    copy::{copy_of, copy_shards, open_snapshot, open_source},
     follower::{Follower, position_name},
     job::Job,
     mover::Mover,
 };
 use crate::error::{Error, Result};
-use crate::plan::{replay::parked_name, table::joined};
 use crate::run::session::{Session, number};
 
 /// Between two rounds of changes. Longer pauses mean fewer commits, and more to apply in a switch.
@@ -30,8 +28,8 @@ struct Taker<'a, 'm> {
     job: Job,
     control: Control,
     follower: Follower,
-    /// Only for a copy that has served before. It has other names for its tables, except during a switch.
-    tables: Vec<Vec<Table>>,
+    /// Those that have other names, except during a switch.
+    tables: Vec<Vec<String>>,
 }
 
 pub async fn take(mover: &mut Mover<'_>, mut job: Job) -> Result<()> {
@@ -42,6 +40,9 @@ pub async fn take(mover: &mut Mover<'_>, mut job: Job) -> Result<()> {
         mover.begin(Step::Cleaned);
         mover.wait_for_order().await;
         return Ok(());
+    }
+    if job.parks() && !job.is_switching() {
+        control.session.park_open_tables(&job).await?;
     }
     let has_begun = control.get(&position_name(&job)).is_some();
     // The copy that a switch has left behind costs nothing until somebody wants to go back.
@@ -63,13 +64,15 @@ pub async fn take(mover: &mut Mover<'_>, mut job: Job) -> Result<()> {
         _ => {}
     }
     let mut follower = Follower::start(mover, &job, &control).await?;
-    let mut tables = Vec::new();
+    control.session.create_counters(&job).await?;
+    let mut tables = Vec::from_iter(job.tables().map(<[String]>::to_vec));
     if job.round() > 0 {
         control
             .set(&position_name(&job), &follower.replay.position())
             .await?;
-        for schema in &job.schemas {
-            tables.push(follower.source.all_tables(schema).await?);
+        for schema in job.peer_schemas.iter().filter(|_| job.tables().is_none()) {
+            let found = follower.source.all_tables(schema).await?;
+            tables.push(found.into_iter().map(|it| it.name).collect());
         }
     } else if job.is_fresh_clone() && control.get(TRIMMED).is_none() {
         follower.inheritance = Some(Session::with_settings(mover.server, SETTINGS).await?);
@@ -93,7 +96,10 @@ async fn clean(mut control: Control, job: &Job) -> Result<()> {
         trim(&mut control.session, job).await?;
     }
     for schema in &job.schemas {
-        control.session.drop_copy(job.workflow.id, schema).await?;
+        match job.tables() {
+            Some(names) => control.session.drop_tables(schema, names).await?,
+            None => control.session.drop_copy(job.workflow.id, schema).await?,
+        }
     }
     control.remove(job).await
 }
@@ -176,24 +182,9 @@ impl Taker<'_, '_> {
     async fn name_tables(&mut self, are_parked: bool) -> Result<()> {
         let (id, session) = (self.job.workflow.id, &mut self.control.session);
         for (schema, tables) in self.job.schemas.iter().zip(&self.tables) {
-            let present = session.all_tables(schema).await?;
-            let rename = |table: &Table| {
-                let parked = Table {
-                    name: parked_name(table.name.as_bytes()),
-                    ..table.clone()
-                };
-                let (from, to) = if are_parked {
-                    (table, &parked)
-                } else {
-                    (&parked, table)
-                };
-                present.contains(from).then(|| format!("{from} TO {to}"))
-            };
-            let renames = joined(tables.iter().filter_map(rename), ", ");
-            session.unprotect(id, schema).await?;
-            if !renames.is_empty() {
-                session.ddl(id, &format!("RENAME TABLE {renames}")).await?;
-            }
+            session
+                .name_tables(id, (schema, tables), are_parked)
+                .await?;
         }
         self.follower.are_parked = are_parked && !self.tables.is_empty();
         Ok(())
@@ -220,8 +211,8 @@ impl Taker<'_, '_> {
     async fn compare(&mut self) -> Result<bool> {
         let (request, mut reader) = (self.job.workflow.diff, open_source(self.mover).await?);
         self.mover.report.rows_done = 0;
-        for schema in self.job.schemas.clone() {
-            let tables = reader.all_tables(&schema).await?;
+        for (schema, source) in self.job.pairs() {
+            let tables = reader.moving_tables(&self.job, &source).await?;
             let position = open_snapshot(&mut reader, &mut self.follower.source, &tables).await?;
             if !self.catch_up(&position, Instant::now()).await? {
                 return Ok(false);
@@ -232,10 +223,13 @@ impl Taker<'_, '_> {
                 }
                 self.mover.begin(Step::Comparing);
                 let columns = table.columns(&mut reader.connection).await?;
-                let own = &mut self.control.session.connection;
+                let (own, copy) = (
+                    &mut self.control.session.connection,
+                    copy_of(table, &schema, self.follower.are_parked),
+                );
                 let (original, copy) = tokio::try_join!(
                     table.digest(&mut reader.connection, &columns),
-                    table.digest(own, &columns)
+                    copy.digest(own, &columns)
                 )?;
                 if original != copy {
                     return Err(Error::Stop(format!(

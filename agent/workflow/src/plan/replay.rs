@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 
+use vt_planner::{Kind, LexOptions, catalogue::changed_tables, classify};
 use vt_proto::{
     gtid::{GtidSet, GtidSource},
     workflow::Mark,
@@ -17,6 +18,7 @@ use vt_wire::binlog::{
     xa::XaStatement,
 };
 
+use super::shard::{COUNTER_COLUMNS, COUNTER_TABLE};
 use crate::error::{Error, Result};
 
 /// A longer transaction is applied while it is read.
@@ -33,6 +35,8 @@ const HARMLESS: [&str; 6] = [
     "FLUSH ",
     "CREATE DATABASE IF NOT EXISTS ",
 ];
+
+pub const PARKED_PREFIX: &str = "_vitrail_parked_";
 
 /// A table map and one event of rows.
 type Change = [Vec<u8>; 2];
@@ -61,10 +65,21 @@ struct Transaction {
     is_applied_in_part: bool,
 }
 
+/// A schema that is kept current.
+#[derive(Debug)]
+pub struct Copied {
+    pub source: String,
+    pub schema: String,
+    /// The transactions that it had from the start.
+    pub has: GtidSet,
+}
+
 #[derive(Debug)]
 pub struct Replay {
-    /// Each schema, with the transactions that its copy had from the start.
-    schemas: BTreeMap<Vec<u8>, GtidSet>,
+    /// By their names at the source.
+    schemas: BTreeMap<Vec<u8>, Copied>,
+    /// None: all.
+    tables: Option<Vec<String>>,
     reader: StreamReader,
     /// Every whole transaction that was read.
     pub seen: GtidSet,
@@ -77,16 +92,17 @@ pub struct Replay {
 
 /// What a table is called while routers must not find it.
 pub fn parked_name(table: &[u8]) -> String {
-    format!("_vitrail_parked_{:08x}", crc32fast::hash(table))
+    format!("{PARKED_PREFIX}{:08x}", crc32fast::hash(table))
 }
 
 impl Replay {
-    pub fn new(position: GtidSet, schemas: impl IntoIterator<Item = (String, GtidSet)>) -> Self {
+    pub fn new(position: GtidSet, schemas: Vec<Copied>, tables: Option<Vec<String>>) -> Self {
         Self {
             schemas: schemas
                 .into_iter()
-                .map(|(name, has)| (name.into_bytes(), has))
+                .map(|it| (it.source.clone().into_bytes(), it))
                 .collect(),
+            tables,
             reader: StreamReader::default(),
             seen: position,
             open: Transaction::default(),
@@ -134,9 +150,14 @@ impl Replay {
                 self.open.gtid.add(source, begin.id.gno, begin.id.gno);
                 Duty::Confirm(self.open.gtid.clone())
             }
-            Event::Table { schema, .. } => {
-                if self.lacks_open(schema) {
-                    self.open.tables.choose(event.to_vec())?;
+            Event::Table { schema, table } => {
+                if let Some(copy) = self.lacking(schema).filter(|_| self.has_table(table)) {
+                    let map = with_table(
+                        event,
+                        (copy.schema.as_bytes(), table),
+                        self.reader.has_checksums(),
+                    )?;
+                    self.open.tables.choose(map)?;
                 }
                 Duty::None
             }
@@ -149,11 +170,30 @@ impl Replay {
         Ok(duty)
     }
 
-    /// Whether the schema is copied, and its copy lacks the open transaction.
-    fn lacks_open(&self, schema: &[u8]) -> bool {
+    /// The schema's copy, if it lacks the open transaction.
+    fn lacking(&self, schema: &[u8]) -> Option<&Copied> {
         self.schemas
             .get(schema)
-            .is_some_and(|has| !has.contains(&self.open.gtid))
+            .filter(|it| !it.has.contains(&self.open.gtid))
+    }
+
+    fn has_table(&self, table: &[u8]) -> bool {
+        let mut chosen = self.tables.iter().flatten();
+        self.tables.is_none() || chosen.any(|it| it.as_bytes() == table)
+    }
+
+    /// Whether a statement in a copied schema may change what is copied.
+    fn may_change(&self, text: &[u8]) -> bool {
+        let ansi = LexOptions::default().with_sql_mode(b"ANSI_QUOTES");
+        let changed = [LexOptions::default(), ansi]
+            .map(|it| changed_tables(text, &it))
+            .concat();
+        let is_ddl = classify(text, &LexOptions::default()).kind == Kind::Ddl;
+        let counters = format!(".`{COUNTER_TABLE}` {COUNTER_COLUMNS}");
+        if text.starts_with(b"CREATE TABLE IF NOT EXISTS ") && text.ends_with(counters.as_bytes()) {
+            return false;
+        }
+        self.tables.is_none() || !is_ddl || changed.iter().any(|it| self.has_table(it.1.as_bytes()))
     }
 
     fn take_rows(&mut self, event: &[u8]) -> Result<()> {
@@ -229,7 +269,8 @@ impl Replay {
                 .truncate(self.open.savepoints.get(&name).copied().unwrap_or(0));
         } else if !HARMLESS.iter().any(begins)
             && Mark::of(text).is_none()
-            && schemas.iter().any(|it| self.lacks_open(it))
+            && schemas.iter().any(|it| self.lacking(it).is_some())
+            && self.may_change(text)
         {
             return Err(self.unusable("DDL, or a write in statement format,"));
         }
@@ -238,7 +279,7 @@ impl Replay {
 
     fn unusable(&self, what: &str) -> Error {
         Error::Stop(format!(
-            "the binary log has {what} for the shards in transaction {}, so their copy cannot be kept current: cancel or complete the workflow",
+            "the binary log has {what} for the moving tables in transaction {}, so their copy cannot be kept current: cancel or complete the workflow",
             self.open.gtid
         ))
     }
@@ -258,6 +299,134 @@ impl Replay {
         {
             Some(xid) => drop(self.prepared.insert(xid, ended)),
             None => self.release(ended),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use vt_wire::binlog::rows::statement_event;
+
+    use super::*;
+
+    fn gtids(numbers: &str) -> GtidSet {
+        format!("01010101-0101-0101-0101-010101010101:{numbers}")
+            .parse()
+            .unwrap()
+    }
+
+    fn event(kind: u8, body: &[u8]) -> Vec<u8> {
+        let mut event = [&[0; 19][..], body].concat();
+        (event[4], event[9]) = (kind, event.len() as u8);
+        event
+    }
+
+    /// Takes a transaction. `SCHEMA.TABLE=N` is a row with the value N, and any other step is a statement in `old`.
+    fn play(replay: &mut Replay, number: u64, steps: &[&str]) -> Result<()> {
+        let events =
+            steps.iter().flat_map(
+                |step| match step.split(['.', '=']).collect::<Vec<_>>()[..] {
+                    [schema, table, value] => {
+                        let name = |it: &str| [&[it.len() as u8], it.as_bytes(), &[0]].concat();
+                        let id = [table.as_bytes()[0], schema.as_bytes()[0], 0, 0, 0, 0, 0, 0];
+                        let map = event(19, &[&id[..], &name(schema), &name(table)].concat());
+                        vec![map, event(30, &[&id, value.as_bytes()].concat())]
+                    }
+                    ["PREPARE"] => vec![event(38, &[0])],
+                    _ => vec![statement_event(&event(2, &[]), "old", step, false)],
+                },
+            );
+        let events = Vec::from_iter(events);
+        let head = [&[0][..], &[1; 16], &number.to_le_bytes(), &[0; 24], &[0xFE]].concat();
+        let length = (19 + head.len() + 8 + events.concat().len()) as u64;
+        replay.take(&event(33, &[head, length.to_le_bytes().into()].concat()))?;
+        events.iter().try_for_each(|it| replay.take(it).map(drop))
+    }
+
+    fn applied(replay: &mut Replay) -> Vec<String> {
+        let text = |change: Vec<u8>| {
+            let (schema, table) = table_of(&change).unwrap();
+            String::from_utf8([schema, b".", table, b"=", &change[change.len() - 1..]].concat())
+                .unwrap()
+        };
+        replay
+            .take_ready(false)
+            .unwrap()
+            .into_iter()
+            .map(text)
+            .collect()
+    }
+
+    /// Table `t` goes from `old` to `new`, and its copy has transactions 1 and 2.
+    fn replay() -> Replay {
+        let copy = Copied {
+            source: "old".to_owned(),
+            schema: "new".to_owned(),
+            has: gtids("1-2"),
+        };
+        Replay::new(gtids("1"), vec![copy], Some(vec!["t".to_owned()]))
+    }
+
+    #[test]
+    fn only_rows_that_the_copy_lacks_are_applied() {
+        let mut replay = replay();
+        play(&mut replay, 2, &["old.t=1"]).unwrap();
+        play(
+            &mut replay,
+            3,
+            &[
+                "old.t=2",
+                "old.u=3",
+                "shop.t=4",
+                "SAVEPOINT `s`",
+                "old.t=5",
+                "ROLLBACK TO `s`",
+            ],
+        )
+        .unwrap();
+        assert_eq!(applied(&mut replay), ["new.t=2"]);
+        assert_eq!(replay.position(), gtids("1-3"));
+    }
+
+    #[test]
+    fn prepared_rows_wait_for_their_commit_and_are_read_again_after_a_restart() {
+        let mut replay = replay();
+        play(
+            &mut replay,
+            3,
+            &["XA START a", "old.t=1", "XA END a", "PREPARE"],
+        )
+        .unwrap();
+        play(
+            &mut replay,
+            4,
+            &["XA START b", "old.t=2", "XA END b", "PREPARE"],
+        )
+        .unwrap();
+        play(&mut replay, 5, &["XA ROLLBACK a"]).unwrap();
+        assert_eq!(
+            (applied(&mut replay), replay.position()),
+            (vec![], gtids("1:3:5"))
+        );
+        play(&mut replay, 6, &["XA COMMIT b"]).unwrap();
+        assert_eq!(applied(&mut replay), ["new.t=2"]);
+        assert_eq!(replay.position(), gtids("1:3-6"));
+    }
+
+    #[test]
+    fn a_statement_that_may_change_a_moving_table_stops_the_move() {
+        for (statement, stops) in [
+            ("ALTER TABLE t ADD x INT", true),
+            ("TRUNCATE TABLE `t`", true),
+            ("DELETE FROM u", true),
+            ("ALTER TABLE u ADD x INT", false),
+            ("ANALYZE TABLE t", false),
+        ] {
+            assert_eq!(
+                play(&mut replay(), 3, &[statement]).is_err(),
+                stops,
+                "{statement}"
+            );
         }
     }
 }

@@ -10,6 +10,7 @@ use super::table::Table;
 
 /// The routers' counters for AUTO_INCREMENT, in the last shard. Each layout has its own, so it is never copied or moved.
 pub const COUNTER_TABLE: &str = "_vitrail_sequences";
+pub const COUNTER_COLUMNS: &str = "(name VARBINARY(256) PRIMARY KEY, next_id BIGINT UNSIGNED NOT NULL, leased_until DATETIME(6)) ENGINE = InnoDB";
 
 #[derive(Debug)]
 pub struct Layouts {
@@ -107,6 +108,7 @@ mod tests {
             ranges: KeyRange::split(schemas.len() as u16),
             schemas: schemas.chars().map(String::from).collect(),
             is_new,
+            is_split: false,
         })
     }
 

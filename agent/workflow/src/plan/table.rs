@@ -13,6 +13,11 @@ pub fn literal(text: &str) -> String {
     vt_planner::value::string("utf8mb4", text.as_bytes())
 }
 
+/// For `IN (...)`.
+pub fn list(names: &[String]) -> String {
+    joined(names.iter().map(|it| literal(it)), ", ")
+}
+
 pub fn joined(parts: impl IntoIterator<Item = impl ToString>, separator: &str) -> String {
     Vec::from_iter(parts.into_iter().map(|it| it.to_string())).join(separator)
 }

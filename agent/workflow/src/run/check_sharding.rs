@@ -12,16 +12,12 @@ use crate::error::Result;
 use crate::plan::{
     flow::Flow,
     places::Side,
-    table::{joined, literal, quoted},
+    table::{joined, list, quoted},
 };
 
 /// For looking for NULL in one column. What is not found now stops the copy later.
 const SCAN_MS_MAX: u32 = 200;
 const SCAN_TIMED_OUT: u16 = 3024;
-
-fn list(schemas: &[String]) -> String {
-    joined(schemas.iter().map(|it| literal(it)), ", ")
-}
 
 pub async fn sharding(session: &mut Session, job: &Job, checked: &mut Checked) -> Result<()> {
     let inventory = Inventory::read(session, job, Side::OldBesideShards).await?;
@@ -36,7 +32,12 @@ pub async fn sharding(session: &mut Session, job: &Job, checked: &mut Checked) -
             problems
                 .extend(check_foreign_keys(&constraint, &name.table, &layouts.new.vschema).err());
         }
-        checked.warnings.extend(layouts.warnings(&table));
+        checked.warnings.extend(
+            layouts
+                .warnings(&table)
+                .into_iter()
+                .filter(|_| !job.workflow.is_split()),
+        );
         let [flow, back] = match layouts.flows(&table) {
             Ok(flows) => flows,
             Err(problem) => {

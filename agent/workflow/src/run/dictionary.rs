@@ -28,6 +28,22 @@ impl Session {
         Ok(tables)
     }
 
+    pub async fn create_counter_table(
+        &mut self,
+        id: u64,
+        schema: &str,
+        columns: &str,
+    ) -> Result<()> {
+        let table = Name::new(schema, COUNTER_TABLE);
+        match self.exists(&table).await? {
+            true => Ok(()),
+            false => {
+                self.ddl(id, &format!("CREATE TABLE IF NOT EXISTS {table} {columns}"))
+                    .await
+            }
+        }
+    }
+
     pub async fn exists(&mut self, name: &Name) -> Result<bool> {
         let sql = format!(
             "SELECT COUNT(*) FROM information_schema.tables WHERE {} AND table_type = 'BASE TABLE'",

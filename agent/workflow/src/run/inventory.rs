@@ -43,6 +43,7 @@ impl Inventory {
                     false => job.places.old_schemas(side),
                 },
                 is_new,
+                is_split: job.workflow.is_split(),
             })
         };
         let all = Vec::from_iter(first.keys().cloned());

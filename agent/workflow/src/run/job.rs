@@ -75,6 +75,7 @@ impl Job {
                 schema: schema.clone(),
                 statement: change.statement(""),
             },
+            _ if self.workflow.is_split() => Mark::Split,
             _ => Mark::Switch,
         }
     }
@@ -90,7 +91,10 @@ impl Job {
                 let [forward, back] = inventory.layouts.flows(&table).map_err(Error::Stop)?;
                 new_tables.push(table.name);
                 new_tables.extend(forward.lookups.iter().map(|it| it.tables[0].table.clone()));
-                flows.push(if side == Side::New { back } else { forward });
+                // A table that is pinned to a shard outside a split has no rows here.
+                if !forward.targets.is_empty() {
+                    flows.push(if side == Side::New { back } else { forward });
+                }
             }
             return Ok(Plan {
                 flows,

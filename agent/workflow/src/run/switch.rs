@@ -21,7 +21,7 @@ use super::state::{PROGRESS, STATE};
 use crate::error::{Error, INTERRUPTED, LOCK_WAIT_TIMEOUT, Result};
 use crate::plan::{
     places::Side,
-    shard::COUNTER_TABLE,
+    shard::{COUNTER_COLUMNS, COUNTER_TABLE},
     table::{Name, joined, literal},
 };
 
@@ -71,7 +71,8 @@ impl Copier {
             sleep(GRACE_POLL).await;
         }
         let counters = self.counter_table().await?;
-        let sql = self.lock_statement(counters.as_ref());
+        let swapped = self.counters_to_swap().await?;
+        let sql = self.lock_statement(counters.iter().chain(swapped.iter().flatten()));
         let locked_at = Instant::now();
         if let Some(failure) = self.lock(&mut helper, &sql, force).await? {
             return Ok(Outcome::Failed(failure));
@@ -82,9 +83,13 @@ impl Copier {
             self.state.position = self.changes.position();
             self.state.write(&mut self.session, &self.places).await?;
             self.carry_counters(counters.as_ref()).await?;
-            let rename =
+            let mut rename =
                 self.places
                     .switch(self.side, &self.plan.old_tables, &self.plan.new_tables);
+            if let Some([one, other]) = &swapped {
+                let between = self.places.own_table(COUNTER_TABLE);
+                rename += &format!(", {one} TO {between}, {other} TO {one}, {between} TO {other}");
+            }
             self.session
                 .run(&format!("{}{rename}", mark.comment(self.places.id)))
                 .await?;
@@ -148,7 +153,7 @@ impl Copier {
         all.collect()
     }
 
-    fn lock_statement(&self, counters: Option<&Name>) -> String {
+    fn lock_statement<'a>(&self, counters: impl Iterator<Item = &'a Name>) -> String {
         let own = [STATE, PROGRESS].map(|it| self.places.own_table(it));
         let flows = self
             .plan
@@ -223,11 +228,45 @@ impl Copier {
             Side::New => &self.places.old_homes,
             Side::Old | Side::OldBesideShards => &self.places.new_homes,
         };
-        let Some(last) = homes.last().filter(|_| self.places.is_sharding()) else {
+        let Some(last) = homes
+            .last()
+            .filter(|_| self.places.is_sharding() && !self.places.is_split)
+        else {
             return Ok(None);
         };
         let table = Name::new(last, COUNTER_TABLE);
         Ok(self.session.exists(&table).await?.then_some(table))
+    }
+
+    /// If a split replaces the last shard: the routers' counters, and the table that takes their place at the switch. The
+    /// other shards stay writable, so a router that has missed the switch must get an error there, and no id.
+    async fn counters_to_swap(&mut self) -> Result<Option<[Name; 2]>> {
+        let lasts = self
+            .places
+            .old_homes
+            .last()
+            .zip(self.places.new_homes.last());
+        let is_last =
+            |old: &str| self.places.is_split && (old.ends_with('_') || !old.contains('$'));
+        let Some((old, new)) = lasts.filter(|it| is_last(it.0)) else {
+            return Ok(None);
+        };
+        let (serving, other) = if self.side == Side::New {
+            (new, old)
+        } else {
+            (old, new)
+        };
+        for (schema, columns) in [
+            (serving, COUNTER_COLUMNS),
+            (other, "(moved INT PRIMARY KEY)"),
+        ] {
+            self.session
+                .create_counter_table(self.places.id, schema, columns)
+                .await?;
+        }
+        Ok(Some(
+            [serving, other].map(|it| Name::new(it, COUNTER_TABLE)),
+        ))
     }
 
     /// Raises AUTO_INCREMENT in the copies, so that the ids of deleted rows are not given again. Commits.

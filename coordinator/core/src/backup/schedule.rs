@@ -28,7 +28,8 @@ pub(super) fn decide(scene: &Scene<'_>) -> Option<Commit> {
     let is_due = next_ms(rules, newest.map_or(0, |it| it.asked_ms))
         .is_some_and(|due| newest.is_none() || due <= scene.now.unix_ms);
     // The archive of moved shards is of no use without a copy, whether or not there is a schedule.
-    let mut arrived = moves::unfinished(scene.state).filter(|it| it.0.switched);
+    let mut arrived =
+        moves::unfinished(scene.state).filter(|it| it.0.switched && it.1.is_of_shards());
     let is_due =
         is_due || newest.is_none() && rules.archive && arrived.any(|it| it.1.to == scene.set.name);
     let has_just_failed = scene.backups().last().is_some_and(|it| {

@@ -12,10 +12,8 @@ use vt_proto::{
     gtid::GtidSet,
     ids::KeyspaceName,
     ids::{ReplicaSetName, TabletAlias},
-    keyrange::KeyRange,
-    moves::Handover,
     topology::{Keyspace, Shard, TabletKind, VschemaTable},
-    workflow::{Phase as WorkflowPhase, VschemaParts, Workflow},
+    workflow::Phase as WorkflowPhase,
 };
 
 pub use self::split::split_by_restore;
@@ -24,7 +22,7 @@ use crate::{
     backup::{self, Commit, Scene, calendar},
     failover::restored,
     log::{command::RecordValue, moves, refusal::Refusal, state::State},
-    workflow,
+    workflow::history::{self, Layout, Switched},
 };
 
 /// What is to be restored.
@@ -56,88 +54,70 @@ pub struct Planned {
 }
 
 impl Planned {
-    /// The keyspace's layout at the restored point, if a workflow has changed it since.
+    /// The keyspace's layout at the restored points.
     pub fn layout<'a>(
         &self,
         state: &'a State,
         keyspace: &KeyspaceName,
-    ) -> Option<(&'a Workflow, Vec<KeyRange>, &'a VschemaParts)> {
-        // Only a keyspace on one replica set has had another layout.
-        let shards = self.shards(state, keyspace).ok()?;
-        let point = self.points.get(&shards.first()?.replica_set)?;
-        // A workflow's GTID is unknown to a replica set that got the shards by a copy of their rows.
-        let mut executed = point.gtid.clone();
-        for handover in moves::handovers(state, keyspace) {
-            let arrived = self.points.get(&handover.to);
-            if arrived.is_some_and(|it| it.gtid.contains(&handover.opened_at))
-                || executed.contains(&handover.opened_at)
-            {
-                executed = executed.union(&handover.closed_at);
-            }
-        }
-        workflow::layout_at(state, keyspace, &executed)
-    }
-
-    /// The keyspace's shards, on the replica sets that had them at the restored points.
-    fn shards(&self, state: &State, keyspace: &KeyspaceName) -> Result<Vec<Shard>, Refusal> {
-        let has = |set: &ReplicaSetName, wanted: &GtidSet| {
-            self.points.get(set).map(|it| it.gtid.contains(wanted))
+    ) -> Result<Layout<'a>, Refusal> {
+        let point = |set: &ReplicaSetName| self.points.get(set).map(|it| &it.gtid);
+        let all = history::switches(state, keyspace);
+        let later = history::later(all, |it| point(it.set).is_some_and(|gtids| it.is_in(gtids)));
+        // The copy that a move leaves behind is dropped some time later, and only the new replica set knows when.
+        let is_unclear = |it: &Switched<'_>| {
+            let moved = it.workflow.as_move().filter(|it| it.is_of_shards());
+            let old = moved.and_then(|moved| point(moved.sides(it.switch.forward).1));
+            point(it.set).is_none()
+                && old
+                    .zip(it.switch.gtid.parse().ok())
+                    .is_some_and(|(old, closed)| old.contains(&closed))
         };
-        let all = moves::handovers(state, keyspace);
-        // Without a point at either end, a handover is past if a later one is.
-        let is_past = |it: &&Handover| has(&it.to, &it.opened_at).unwrap_or(false);
-        let past = all.iter().rfind(is_past).map_or(0, |it| it.number);
-        let shards = moves::shards_before(state, keyspace, |it| it.number > past);
-        // The old copy is dropped some time after a switch.
-        let is_stale = |it: &Handover| {
-            it.number > past
-                && !self.points.contains_key(&it.to)
-                && has(&it.from, &it.closed_at) == Some(true)
-        };
-        match shards {
-            Some(shards) if all.is_empty() => Ok(shards),
-            Some(shards)
-                if shards
-                    .iter()
-                    .all(|it| self.points.contains_key(&it.replica_set))
-                    && !all.iter().any(is_stale) =>
-            {
-                Ok(shards)
-            }
-            _ => refuse(format!(
+        let layout = history::layout_before(state, keyspace, &later);
+        let is_planned = layout
+            .shards
+            .iter()
+            .all(|it| point(&it.replica_set).is_some());
+        match later.is_empty() || is_planned && !later.iter().any(is_unclear) {
+            true => Ok(layout),
+            false => refuse(format!(
                 "the shards of {keyspace} were on other replica sets at that point: name a time, and not the very second of a move's switch"
             )),
         }
     }
 
     /// Routing follows restored tables to another layout only while their workflow runs.
-    fn check_layouts(&self, state: &State, set: &ReplicaSetName) -> Result<(), Refusal> {
-        let Some(point) = self.points.get(set) else {
-            return Ok(());
-        };
-        let keyspaces = BTreeSet::from_iter(state.shards_of(set).map(|it| &it.value.keyspace));
-        for keyspace in &keyspaces {
-            let arrivals = moves::handovers(state, keyspace);
-            if arrivals
+    fn check_layouts(
+        state: &State,
+        set: &ReplicaSetName,
+        executed: &GtidSet,
+    ) -> Result<(), Refusal> {
+        for keyspace in BTreeSet::from_iter(state.shards_of(set).map(|it| &it.value.keyspace)) {
+            let mut own = history::switches(state, keyspace);
+            own.retain(|it| it.set == set);
+            let later = history::later(own, |it| it.is_in(executed));
+            let today = state.shards_in(keyspace).map(|it| &it.value);
+            let differs = !history::layout_before(state, keyspace, &later)
+                .shards
                 .iter()
-                .any(|it| it.to == *set && !point.gtid.contains(&it.opened_at))
-            {
-                return refuse(format!(
-                    "shards of {keyspace} moved to {set} after that point: choose a later one, or use `vtctl restore keyspace {keyspace} --as NAME`"
-                ));
-            }
+                .eq(today);
+            let what = match () {
+                () if later.iter().any(|it| it.workflow.as_move().is_some()) => {
+                    "was not on this replica set"
+                }
+                () if differs
+                    && later
+                        .iter()
+                        .any(|it| it.workflow.phase != WorkflowPhase::Running) =>
+                {
+                    "had other shards"
+                }
+                () => continue,
+            };
+            return refuse(format!(
+                "keyspace {keyspace}, or a part of it, {what} at that point: choose a later one, or use `vtctl restore keyspace {keyspace} --as NAME`"
+            ));
         }
-        let mut past = keyspaces.iter().filter_map(|keyspace| {
-            let arrivals = moves::handovers(state, keyspace).into_iter();
-            let executed = arrivals.fold(point.gtid.clone(), |all, it| all.union(&it.closed_at));
-            workflow::layout_at(state, keyspace, &executed)
-        });
-        match past.find(|(workflow, ..)| workflow.phase != WorkflowPhase::Running) {
-            Some((Workflow { keyspace, .. }, ..)) => refuse(format!(
-                "keyspace {keyspace} had other shards at that point: choose a later one, or use `vtctl restore keyspace {keyspace} --as NAME`"
-            )),
-            None => Ok(()),
-        }
+        Ok(())
     }
 }
 
@@ -148,12 +128,11 @@ impl<'a> Desk<'a> {
             return Ok(Vec::new());
         };
         known_keyspace(self.state, keyspace)?;
-        let is_later = |it: &Handover| time_ms.is_some_and(|time_ms| it.time_ms > time_ms);
-        moves::shards_before(self.state, keyspace, is_later).ok_or_else(|| {
-            Refusal::invalid(format!(
-                "keyspace {keyspace} was on several replica sets at that time, and has been resharded since: choose a later time"
-            ))
-        })
+        let all = history::switches(self.state, keyspace);
+        let later = history::later(all, |it| {
+            time_ms.is_none_or(|time_ms| it.switch.time_ms <= time_ms)
+        });
+        Ok(history::layout_before(self.state, keyspace, &later).shards)
     }
 
     /// The replica sets that a restore concerns, each with the tablets that get new data; or why it cannot begin.
@@ -237,7 +216,7 @@ impl<'a> Desk<'a> {
             What::ReplicaSet(set) => (RestoreKind::ReplicaSet, None, format!("replica set {set}")),
         };
         let shards = side.map_or(Ok(Vec::new()), |it| {
-            planned.shards(self.state, &it.keyspace)
+            planned.layout(self.state, &it.keyspace).map(|it| it.shards)
         })?;
         let mut commit = side
             .map(|side| self.side_keyspace(side, planned, shards.clone()))
@@ -250,7 +229,7 @@ impl<'a> Desk<'a> {
                 ));
             };
             if kind == RestoreKind::ReplicaSet {
-                planned.check_layouts(self.state, set)?;
+                Planned::check_layouts(self.state, set, &point.gtid)?;
             }
             let what = format!(
                 "restores {what} from backup {} to {}",
@@ -281,21 +260,12 @@ impl<'a> Desk<'a> {
     }
 
     /// A keyspace whose shards lie where those of the live one were.
-    fn side_keyspace(&self, side: &SideCopy, planned: &Planned, mut shards: Vec<Shard>) -> Commit {
+    fn side_keyspace(&self, side: &SideCopy, planned: &Planned, shards: Vec<Shard>) -> Commit {
         let (mut commit, name) = (Commit::default(), &side.into);
         commit.put(
             self.state,
             RecordValue::Keyspace(Keyspace::new(name.clone())),
         );
-        if let Some(((_, ranges, _), home)) = planned
-            .layout(self.state, &side.keyspace)
-            .zip(shards.first().cloned())
-        {
-            shards = Vec::from_iter(ranges.into_iter().map(|range| Shard {
-                range,
-                ..home.clone()
-            }));
-        }
         for shard in shards {
             let keyspace = name.clone();
             commit.put(self.state, RecordValue::Shard(Shard { keyspace, ..shard }));

@@ -2,6 +2,10 @@
 
 mod layout;
 pub mod moves;
+mod split;
+mod tables;
+
+use std::collections::BTreeSet;
 
 use vt_planner::{
     LexOptions,
@@ -10,7 +14,8 @@ use vt_planner::{
 use vt_proto::{
     audit::EventKind,
     ids::KeyspaceName,
-    topology::SchemaChangeStatus,
+    keyrange::KeyRange,
+    topology::{SchemaChangeStatus, Shard},
     wire::WorkflowAction as Action,
     workflow::{Kind, Pace, Phase, Workflow},
 };
@@ -30,6 +35,7 @@ use crate::{
 
 /// Each takes a process, two connections and a reader of the binary log on its primaries.
 const RUNNING_MAX: usize = 16;
+const LABEL_LENGTH_MAX: usize = 64;
 
 /// An operator's request about a workflow.
 #[derive(Clone, Debug)]
@@ -62,7 +68,13 @@ pub fn draft(
                 .map_err(|error| Refusal::invalid(error.to_string()))?;
             *table = change.table;
         }
-        Kind::ShardKeyspace(sharding) => layout::complete(state, keyspace, sharding),
+        Kind::ShardKeyspace(sharding) if sharding.is_split => {
+            split::resolve(state, keyspace, sharding)?
+        }
+        Kind::ShardKeyspace(sharding) => layout::resolve(state, keyspace, sharding)?,
+        Kind::MoveShards(moved) if !moved.is_of_shards() => {
+            tables::resolve(state, keyspace, moved)?
+        }
         Kind::MoveShards(moved) => moves::resolve(state, keyspace, moved)?,
     }
     let id = state.workflows.keys().next_back().map_or(1, |id| id + 1);
@@ -79,9 +91,14 @@ pub fn check_start(state: &State, health: &Health, new: &Workflow) -> Result<(),
         (Some(one), Some(other)) => one == other && !(it.switched && it.phase != Phase::Switching),
         _ => true,
     };
-    if let Some(other) = workflow::unfinished(state, keyspace).find(is_in_the_way) {
+    let keyspaces = Vec::from_iter(state.keyspaces.keys().filter(|it| new.involves(it)));
+    let mut others = keyspaces
+        .iter()
+        .flat_map(|it| workflow::unfinished(state, it));
+    if let Some(other) = others.find(is_in_the_way) {
         return Err(busy(&other.name()));
     }
+    check_label(state, &new.label)?;
     if state
         .workflows
         .values()
@@ -94,7 +111,7 @@ pub fn check_start(state: &State, health: &Health, new: &Workflow) -> Result<(),
         ));
     }
     let mut changes = state.schema_changes.values().map(|it| &it.value);
-    if changes.any(|it| it.keyspace == *keyspace && it.status == SchemaChangeStatus::Pending) {
+    if changes.any(|it| new.involves(&it.keyspace) && it.status == SchemaChangeStatus::Pending) {
         return refuse(format!(
             "a schema change of {keyspace} is running: wait for it"
         ));
@@ -117,6 +134,46 @@ pub fn check_start(state: &State, health: &Health, new: &Workflow) -> Result<(),
         )),
         None => Ok(()),
     }
+}
+
+fn check_label(state: &State, label: &str) -> Result<(), Refusal> {
+    let is_plain = label
+        .bytes()
+        .all(|it| it.is_ascii_alphanumeric() || b"_-".contains(&it));
+    if !is_plain || label.len() > LABEL_LENGTH_MAX || label.parse::<u64>().is_ok() {
+        return refuse(format!(
+            "the name of a workflow must have at most {LABEL_LENGTH_MAX} letters, digits, _ and -, and must not be a number"
+        ));
+    }
+    match workflow::find(state, label) {
+        Some(other) if !other.is_finished() => Err(busy(label)),
+        _ if state.keyspaces.keys().any(|it| it.as_str() == label) => refuse(format!(
+            "{label} is the name of a keyspace: give the workflow another"
+        )),
+        _ => Ok(()),
+    }
+}
+
+/// The keyspace's shards within these ranges, in their order.
+fn shards_within<'a>(
+    state: &'a State,
+    keyspace: &'a KeyspaceName,
+    ranges: &[KeyRange],
+) -> Result<Vec<&'a Shard>, Refusal> {
+    let all = Vec::from_iter(state.shards_in(keyspace).map(|it| &it.value));
+    let mut chosen = BTreeSet::new();
+    for range in ranges {
+        let (from, to) = range.short_bounds();
+        let first = all.iter().position(|it| it.range.short_bounds().0 == from);
+        let last = all.iter().position(|it| it.range.short_bounds().1 == to);
+        let Some((first, last)) = first.zip(last) else {
+            return refuse(format!(
+                "the range {range} does not begin and end with a shard of {keyspace}: see `vtctl shard list {keyspace}`"
+            ));
+        };
+        chosen.extend(first..=last);
+    }
+    Ok(chosen.into_iter().map(|it| all[it]).collect())
 }
 
 fn busy(name: &str) -> Refusal {

@@ -1,9 +1,8 @@
-//! What the records say about moves of shards: which are under way, and where a keyspace's shards were in the past.
+//! What the records say about moves of shards: which are under way, and which have switched.
 
 use vt_proto::{
     ids::{KeyspaceName, ReplicaSetName},
     moves::{CloneStage, Handover, Method, Move},
-    topology::Shard,
     workflow::Workflow,
 };
 
@@ -45,7 +44,7 @@ pub fn handovers(state: &State, keyspace: &KeyspaceName) -> Vec<Handover> {
     let mut found = Vec::new();
     let all = state.workflows.values().map(|it| &it.value);
     for workflow in all.filter(|it| it.keyspace == *keyspace) {
-        let Some(moved) = workflow.as_move() else {
+        let Some(moved) = workflow.as_move().filter(|it| it.is_of_shards()) else {
             continue;
         };
         for switch in &workflow.switches {
@@ -66,30 +65,4 @@ pub fn handovers(state: &State, keyspace: &KeyspaceName) -> Vec<Handover> {
         }
     }
     found
-}
-
-/// The keyspace's shards on the replica sets where they were before the newest handovers, those that `is_later` accepts.
-///
-/// None: some shards have moved, and have been replaced by other shards since.
-pub fn shards_before(
-    state: &State,
-    keyspace: &KeyspaceName,
-    is_later: impl Fn(&Handover) -> bool,
-) -> Option<Vec<Shard>> {
-    let mut shards = Vec::from_iter(state.shards_in(keyspace).map(|it| it.value.clone()));
-    let all = handovers(state, keyspace);
-    for handover in all.iter().rev().take_while(|it| is_later(it)) {
-        let is_whole = handover.are_first && handover.are_last;
-        let mut count = 0;
-        for shard in &mut shards {
-            if is_whole || handover.schemas.contains(&shard.schema_name()) {
-                shard.replica_set = handover.from.clone();
-                count += 1;
-            }
-        }
-        if !is_whole && count != handover.schemas.len() {
-            return None;
-        }
-    }
-    Some(shards)
 }

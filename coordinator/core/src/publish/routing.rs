@@ -78,7 +78,7 @@ fn keyspace(state: &State, name: &KeyspaceName) -> KeyspaceRoute {
             })
             .collect(),
         vschema: vschema::document(state, name).map(|it| sequences::qualified(state, it)),
-        routing_rules: vschema::rules_of(state, name).map(str::to_owned),
+        routing_rules: workflow::routing_rules(state, name),
         workflows: workflow::routes(state, name),
         handovers: workflow::newest_handovers(state, name),
         online_ddl: state

@@ -1,5 +1,7 @@
 //! The record of a workflow follows its primary, and routing follows the record.
 
+mod moves;
+
 use vt_proto::{
     backups::DAY_MS,
     ids::KeyspaceName,
@@ -11,11 +13,22 @@ use super::{Stage, alias, gtids};
 use crate::{
     intent::{self, workflows},
     log::{format, refusal::Refusal, vschema::BESIDES},
-    workflow::layout_at,
+    workflow::history,
 };
 
 fn shop() -> KeyspaceName {
     "shop".parse().unwrap()
+}
+
+/// The keyspace's ranges after these transactions, unless they are today's.
+fn ranges_at(stage: &Stage, set: &str) -> Option<Vec<String>> {
+    let state = stage.core.state();
+    let later = history::later(history::switches(state, &shop()), |it| {
+        it.is_in(&gtids(set))
+    });
+    let [then, today] =
+        [&later[..], &[]].map(|it| history::layout_before(state, &shop(), it).shards);
+    (then != today).then(|| then.iter().map(|it| it.range.to_string()).collect())
 }
 
 fn sharding() -> Kind {
@@ -182,8 +195,7 @@ fn routing_changes_only_when_the_primary_has_switched() {
     assert_eq!(stage.routed(), (4, true));
     stage.engine(0, false, |_| ());
     assert_eq!(stage.routed(), (1, false));
-    let shards_at =
-        |set: &str| layout_at(stage.core.state(), &shop(), &gtids(set)).map(|it| it.1.len());
+    let shards_at = |set: &str| ranges_at(&stage, set).map(|it| it.len());
     assert_eq!(
         ["A:1-9", "A:1-10", "A:1-19", "A:1-20"].map(shards_at),
         [None, Some(4), Some(4), None]
@@ -209,10 +221,8 @@ fn a_sharded_keyspace_is_sharded_again_and_each_past_layout_is_known() {
     assert_eq!(order.schemas[1], "shop$40_80");
     assert!(order.vschema.contains("hash") && order.vschema_before.contains("sharded"));
     let first_shards = |stage: &Stage| {
-        ["A:1-9", "A:1-19", "A:1-29", "A:1-30"].map(|set| {
-            let layout = layout_at(stage.core.state(), &shop(), &gtids(set));
-            layout.map_or("today".to_owned(), |it| it.1[0].to_string())
-        })
+        ["A:1-9", "A:1-19", "A:1-29", "A:1-30"]
+            .map(|set| ranges_at(stage, set).map_or("today".to_owned(), |it| it[0].clone()))
     };
     for (action, forward, gtid, past) in [
         (Action::Switch, true, "A:20", ["-", "-40", "today", "today"]),

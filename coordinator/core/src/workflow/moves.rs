@@ -25,7 +25,9 @@ const DETACH_MS_MAX: u64 = 5_000;
 
 /// Why the old copy of moved shards must stay: the old replica set has a verified backup, and the new one has none yet.
 pub fn awaited_backup(state: &State, workflow: &Workflow) -> Option<String> {
-    let moved = workflow.as_move().filter(|_| workflow.switched)?;
+    let moved = workflow
+        .as_move()
+        .filter(|it| workflow.switched && it.is_of_shards())?;
     let rules = &state.backup_policies.get(&moved.to)?.value.rules;
     let has_backup = |set: &ReplicaSetName| {
         let mut all = state.backups.values().map(|it| &it.value);
@@ -126,7 +128,7 @@ impl<'a> Situation<'a> {
         // Comparisons that were asked for were about the other direction.
         next.diff = 0;
         let message = format!(
-            "has moved its shards from {from} to {to}, after {} ms",
+            "has moved its data from {from} to {to}, after {} ms",
             self.age_ms()
         );
         (next, kind, message)

@@ -1,20 +1,20 @@
-//! What follows from the records of workflows alone: the changes that store one, the orders for primaries, what routers
-//! are told, and a keyspace's layout at a point in its past.
+//! What follows from the records of workflows alone: the changes that store one, the orders for primaries, and what
+//! routers are told.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use vt_proto::{
     audit::EventKind,
     backups::BackupPolicy,
-    gtid::GtidSet,
     ids::{KeyspaceName, ReplicaSetName, TabletAlias},
     keyrange::KeyRange,
     moves::{Handover, Move},
     topology::{AuditEvent, Phase as SetPhase, ReplicaSet, Shard, VschemaTable},
     wire::{WorkflowOrder, WorkflowOrders, WorkflowRoute},
-    workflow::{Phase, VschemaParts, Workflow},
+    workflow::{Phase, Workflow},
 };
 
+use super::tables;
 use crate::{
     event::Now,
     log::{
@@ -43,12 +43,15 @@ pub fn unfinished<'a>(
     keyspace: &'a KeyspaceName,
 ) -> impl Iterator<Item = &'a Workflow> {
     let all = state.workflows.values().map(|it| &it.value);
-    all.filter(move |it| it.keyspace == *keyspace && !it.is_finished())
+    all.filter(move |it| it.involves(keyspace) && !it.is_finished())
 }
 
 pub fn sets(state: &State, workflow: &Workflow) -> BTreeSet<ReplicaSetName> {
     if let Some(moved) = workflow.as_move() {
         return [moved.from.clone(), moved.to.clone()].into();
+    }
+    if let Some(set) = workflow.as_sharding().and_then(|it| it.replica_set.clone()) {
+        return [set].into();
     }
     let shards = state.shards_in(&workflow.keyspace);
     shards.map(|it| it.value.replica_set.clone()).collect()
@@ -66,28 +69,33 @@ pub fn event(workflow: &Workflow, now: Now, kind: EventKind, what: &str) -> Audi
 
 /// Stores a workflow. If a keyspace has switched, its shards and vschema change in the same commit.
 pub fn changes(state: &State, workflow: Workflow) -> Vec<Change> {
-    let keyspace = &workflow.keyspace;
+    let keyspace = &workflow.keyspace.clone();
     let mut records: BTreeMap<RecordKey, Option<RecordValue>> = BTreeMap::new();
     let mut values = Vec::new();
     let was_switched = state
         .workflows
         .get(&workflow.id)
         .is_some_and(|it| it.value.switched);
-    let mut shards = state
-        .shards_in(keyspace)
-        .map(|it| it.value.clone())
-        .peekable();
-    let layout = workflow
-        .layout(workflow.switched)
+    let shards = state.shards_in(keyspace).map(|it| it.value.clone());
+    let layouts = workflow
+        .layout(was_switched)
+        .zip(workflow.layout(workflow.switched));
+    let home = sets(state, &workflow)
+        .pop_first()
         .filter(|_| was_switched != workflow.switched);
-    if let Some(((ranges, parts), home)) = layout.zip(shards.peek().cloned()) {
-        records.extend(shards.map(|it| (RecordKey::Shard(keyspace.clone(), it.range), None)));
+    if let Some((((before, _), (ranges, parts)), home)) = layouts.zip(home) {
+        records.extend(
+            before
+                .into_iter()
+                .map(|it| (RecordKey::Shard(keyspace.clone(), it), None)),
+        );
         let tables = vschema::parts(state, keyspace).map(|(table, _)| table.to_owned());
         records.extend(tables.map(|it| (RecordKey::VschemaTable(keyspace.clone(), it), None)));
         values.extend(ranges.into_iter().map(|range| {
             RecordValue::Shard(Shard {
+                keyspace: keyspace.clone(),
                 range,
-                ..home.clone()
+                replica_set: home.clone(),
             })
         }));
         values.extend(parts.iter().cloned().map(|(table, spec_json)| {
@@ -138,7 +146,11 @@ fn of_move(state: &State, workflow: &Workflow, moved: &Move) -> Vec<RecordValue>
     };
     let shards = state.shards_in(&workflow.keyspace).map(|it| &it.value);
     let arriving = shards.filter(|it| it.replica_set != *home && moved.ranges.contains(&it.range));
-    let mut values = Vec::from_iter(arriving.map(|it| shard(&it.range)));
+    let mut values = Vec::from_iter(
+        arriving
+            .filter(|_| moved.is_of_shards())
+            .map(|it| shard(&it.range)),
+    );
     let policy = |set| state.backup_policies.get(set).map(|it| &it.value);
     if let (Some(policy), None, false) = (policy(other), policy(home), values.is_empty())
         && state.stores.contains_key(&policy.store)
@@ -147,6 +159,9 @@ fn of_move(state: &State, workflow: &Workflow, moved: &Move) -> Vec<RecordValue>
         let new = BackupPolicy::new(set, store, policy.rules.clone(), workflow.changed_ms);
         values.push(RecordValue::BackupPolicy(new));
     }
+    // Its routing changes too.
+    let others = moved.to_keyspace.iter().flat_map(|it| state.shards_in(it));
+    values.extend(others.map(|it| RecordValue::Shard(it.value.clone())));
     // New revisions make the desired states of both newer, also of one that has no shard.
     let sets = [home, other].map(|it| state.replica_sets.get(it));
     values.extend(
@@ -207,9 +222,8 @@ pub fn routes(state: &State, keyspace: &KeyspaceName) -> Vec<WorkflowRoute> {
         let other = workflow
             .layout(!workflow.switched)
             .map(|(ranges, _)| ranges);
-        let moving_schemas = workflow
-            .as_move()
-            .map_or(Vec::new(), |it| it.schemas(keyspace));
+        let moved = workflow.as_move().filter(|it| it.is_of_shards());
+        let moving_schemas = moved.map_or(Vec::new(), |it| it.schemas(keyspace));
         let (moves, switches) = (
             !moving_schemas.is_empty(),
             workflow.phase == Phase::Switching,
@@ -221,6 +235,7 @@ pub fn routes(state: &State, keyspace: &KeyspaceName) -> Vec<WorkflowRoute> {
             holds: switches && (other.is_some() || moves_all),
             holds_moving: switches && moves && !moves_all,
             moving_schemas,
+            table_switches: None,
             in_doubt: (other.is_some() || moves) && is_in_doubt(workflow),
             other_schemas: other
                 .iter()
@@ -229,29 +244,12 @@ pub fn routes(state: &State, keyspace: &KeyspaceName) -> Vec<WorkflowRoute> {
                 .collect(),
         }
     };
+    let routes =
+        |workflow: &Workflow| tables::routes(workflow).unwrap_or_else(|| vec![route(workflow)]);
     unfinished(state, keyspace)
         .filter(guards)
-        .map(route)
+        .flat_map(routes)
         .collect()
-}
-
-/// The shards and vschema that a keyspace had after these transactions, if they differ from today's, with the first
-/// workflow that has changed them since.
-pub fn layout_at<'a>(
-    state: &'a State,
-    keyspace: &KeyspaceName,
-    executed: &GtidSet,
-) -> Option<(&'a Workflow, Vec<KeyRange>, &'a VschemaParts)> {
-    let is_past = |gtid: &str| {
-        gtid.parse()
-            .is_ok_and(|it: GtidSet| !it.is_empty() && executed.contains(&it))
-    };
-    shardings(state, keyspace).find_map(|workflow| {
-        let last = workflow.switches.iter().rfind(|it| is_past(&it.gtid));
-        let was_switched = last.is_some_and(|it| it.forward);
-        let (ranges, parts) = workflow.layout(was_switched)?;
-        (was_switched != workflow.switched).then_some((workflow, ranges, parts))
-    })
 }
 
 /// The workflows that have ever changed a keyspace's layout, the oldest first. Each began after the one before had finished.

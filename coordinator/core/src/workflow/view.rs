@@ -21,7 +21,8 @@ pub fn find<'a>(state: &'a State, name: &str) -> Option<&'a Workflow> {
                 .value,
         )
     };
-    all.rfind(|it| it.name() == name).or_else(by_id)
+    all.rfind(|it| it.name() == name || it.table().is_none() && it.keyspace.as_str() == name)
+        .or_else(by_id)
 }
 
 fn sum(reports: &[&WorkflowReport]) -> WorkflowReport {

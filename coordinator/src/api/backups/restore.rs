@@ -55,16 +55,9 @@ impl Backups {
             let wish = wish.clone();
             let sets = self.read(move |desk| {
                 let shards = desk.shards_at(&wish, time_ms)?;
-                let sets = desk.check_restore(&wish, &shards)?.into_iter();
-                Ok(sets
-                    .map(|(it, _)| {
-                        (
-                            Ledger::of(&it),
-                            schemas(&it, &shards),
-                            is_behind(&it, now_ms),
-                        )
-                    })
-                    .collect::<Vec<_>>())
+                let sets = desk.check_restore(&wish, &shards)?;
+                let facts = |it| (Ledger::of(it), schemas(it, &shards), is_behind(it, now_ms));
+                Ok(Vec::from_iter(sets.iter().map(|it| facts(&it.0))))
             });
             let sets = sets.await?;
             if sets.iter().all(|(.., is_behind)| !is_behind) || Instant::now() >= deadline {
@@ -153,8 +146,8 @@ impl Backups {
             What::Side(side) => {
                 let points = planned.clone();
                 let parts = self.read(move |desk| {
-                    Ok(match points.layout(desk.state, &side.keyspace) {
-                        Some((.., past)) => side_vschema::of(
+                    Ok(match points.layout(desk.state, &side.keyspace)?.vschema {
+                        Some(past) => side_vschema::of(
                             past.iter().map(|it| (it.0.as_str(), it.1.as_str())),
                             &side.tables,
                         ),

@@ -51,7 +51,7 @@ Examples:
         /// Split the keyspace into shards; its vschema decides the shard of each row
         #[arg(long)]
         sharded: bool,
-        /// The number of shards. Neither their number nor their replica sets can be changed later
+        /// The number of shards
         #[arg(long, value_name = "N", default_value_t = 16, requires = "sharded")]
         shards: u32,
         /// Return once the keyspace is recorded, without waiting until it is served
@@ -278,7 +278,7 @@ fn homes(keyspace: &Keyspace) -> Vec<String> {
     homes.into_iter().cloned().collect()
 }
 
-async fn fetch(client: &mut Client) -> Result<Vec<Keyspace>, Failure> {
+pub async fn fetch(client: &mut Client) -> Result<Vec<Keyspace>, Failure> {
     let request = ListKeyspacesRequest { stale: false };
     let answer = client
         .call(request, |mut admin, request| async move {

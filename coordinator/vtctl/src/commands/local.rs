@@ -29,7 +29,7 @@ pub enum Command {
     /// Needs MySQL 8.0.26 or newer, and vt-coordinator and vt-agent next to this program or in VT_BIN_DIR.
     #[command(after_help = PORTS_HELP)]
     Up(make::Arguments),
-    /// Start a demo cluster, kill its primary under load, shard a keyspace, and restore a dropped table
+    /// Start a demo cluster, kill its primary under load, shard a keyspace, restore a dropped table, and move shards
     Demo(demo::Arguments),
     /// Show the processes and the replica sets; exit code 1 if a process is not running
     Status,

@@ -263,6 +263,7 @@ impl Run<'_> {
             ..
         } = self.arguments;
         let request = StartWorkflowRequest {
+            label: String::new(),
             keyspace: keyspace.clone(),
             kind: Some(start_workflow_request::Kind::AlterTable(AlterTable {
                 table: String::new(),

@@ -1,27 +1,20 @@
-//! `vtctl shard`: lists shards, and starts the workflow that moves them.
+//! `vtctl shard`: lists shards, and starts the workflows that move, split and merge them.
 
 mod advice;
 
 use clap::{Args, Subcommand, ValueEnum};
 use serde::Serialize;
-use vt_proto::{
-    text::bytes_text,
-    wire::{
-        ListShardsRequest, MoveMethod, MoveShards, StartWorkflowRequest, start_workflow_request,
-    },
+use vt_proto::wire::{
+    ListShardsRequest, MoveMethod, MoveShards, ShardKeyspace, start_workflow_request::Kind as Asked,
 };
 
 use self::advice::{Advice, advise};
 use crate::{
-    client::request_id,
-    commands::workflow,
+    commands::workflow::Start,
     failure::{Failure, Kind},
     global::Global,
     output,
-    views::{
-        shard::{Shard, table},
-        workflow::Workflow,
-    },
+    views::shard::{Shard, table},
 };
 
 #[derive(Debug, Subcommand)]
@@ -36,6 +29,34 @@ pub enum Command {
     },
     /// Move shards, or an unsharded keyspace, to another replica set while they are in use
     Move(Move),
+    /// Divide shards on their replica set while they are in use
+    Split {
+        /// KEYSPACE/RANGE for the shards in that range, or KEYSPACE for all of its shards
+        #[arg(required = true, value_name = "SHARDS")]
+        shards: Vec<String>,
+        /// Into so many equal parts each
+        #[arg(long, value_name = "N", default_value_t = 2, value_parser = clap::value_parser!(u32).range(2..=256))]
+        parts: u32,
+        /// Into these ranges instead, such as -40,40-80
+        #[arg(
+            long,
+            value_name = "RANGES",
+            value_delimiter = ',',
+            allow_hyphen_values = true,
+            conflicts_with = "parts"
+        )]
+        into: Vec<String>,
+        #[command(flatten)]
+        start: Start,
+    },
+    /// Join neighbouring shards of one replica set while they are in use
+    Merge {
+        /// KEYSPACE/RANGE for the shards in that range
+        #[arg(required = true, value_name = "SHARDS")]
+        shards: Vec<String>,
+        #[command(flatten)]
+        start: Start,
+    },
 }
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
@@ -61,15 +82,8 @@ pub struct Move {
     /// [default: clone if that is possible, otherwise copy]
     #[arg(long)]
     method: Option<Method>,
-    /// Only check the move, and say how it would run
-    #[arg(long)]
-    dry_run: bool,
-    /// Do not switch until `vtctl workflow switch`
-    #[arg(long)]
-    postpone: bool,
-    /// Return once the workflow has started
-    #[arg(long)]
-    no_wait: bool,
+    #[command(flatten)]
+    start: Start,
 }
 
 #[derive(Serialize)]
@@ -78,20 +92,17 @@ struct Listed {
     advice: Option<Advice>,
 }
 
-#[derive(Serialize)]
-struct Checked {
-    method: &'static str,
-    rows: u64,
-    bytes: u64,
-    /// What each new tablet receives.
-    transferred_bytes: u64,
-    warnings: Vec<String>,
-}
-
 pub async fn run(command: Command, global: &Global) -> anyhow::Result<()> {
     match command {
         Command::List { keyspace, advise } => list(keyspace, advise, global).await,
-        Command::Move(arguments) => start(arguments, global).await,
+        Command::Move(arguments) => start_move(arguments, global).await,
+        Command::Split {
+            shards,
+            parts,
+            into,
+            start,
+        } => split(&shards, (parts, into), &start, global).await,
+        Command::Merge { shards, start } => split(&shards, (1, Vec::new()), &start, global).await,
     }
 }
 
@@ -142,11 +153,11 @@ fn ranges(words: &[String]) -> Result<(String, Vec<String>), Failure> {
     Ok((keyspaces[0].to_owned(), ranges.collect()))
 }
 
-async fn start(arguments: Move, global: &Global) -> anyhow::Result<()> {
+async fn start_move(arguments: Move, global: &Global) -> anyhow::Result<()> {
     let (keyspace, ranges) = ranges(&arguments.shards)?;
     let mut moved = MoveShards {
         ranges,
-        to: arguments.to.clone(),
+        to: arguments.to,
         ..MoveShards::default()
     };
     moved.set_method(match arguments.method {
@@ -154,46 +165,27 @@ async fn start(arguments: Move, global: &Global) -> anyhow::Result<()> {
         Some(Method::Clone) => MoveMethod::Clone,
         Some(Method::Copy) => MoveMethod::Copy,
     });
-    let request = StartWorkflowRequest {
-        keyspace,
-        kind: Some(start_workflow_request::Kind::MoveShards(moved)),
-        switch_wanted: !arguments.postpone,
-        dry_run: arguments.dry_run,
-        request_id: request_id(),
+    arguments
+        .start
+        .run(keyspace, Asked::MoveShards(moved), global)
+        .await
+}
+
+async fn split(
+    words: &[String],
+    (shards, into): (u32, Vec<String>),
+    start: &Start,
+    global: &Global,
+) -> anyhow::Result<()> {
+    let (keyspace, shards_before) = ranges(words)?;
+    let split = ShardKeyspace {
+        is_split: true,
+        shards_before,
+        shards,
+        ranges: into,
+        ..ShardKeyspace::default()
     };
-    let answer = workflow::start(global, request).await?;
-    if arguments.dry_run {
-        let check = answer.check.unwrap_or_default();
-        let (method, transferred_bytes) = match check.move_method() {
-            MoveMethod::Clone => ("clone", check.server_bytes),
-            _ => ("copy", check.bytes),
-        };
-        let checked = Checked {
-            method,
-            rows: check.rows,
-            bytes: check.bytes,
-            transferred_bytes,
-            warnings: check.warnings,
-        };
-        return output::print(global.output, &checked, |it| {
-            format!(
-                "no problem was found; about {} rows and {} would move to {}, by a {method} of {}",
-                it.rows,
-                bytes_text(it.bytes),
-                arguments.to,
-                bytes_text(transferred_bytes)
-            )
-        });
-    }
-    let is_done = |it: &Workflow| {
-        arguments.no_wait || it.record.switched || arguments.postpone && it.state == "ready"
-    };
-    let workflow = workflow::wait(
-        &mut global.client()?,
-        &answer.id.to_string(),
-        global.timeout,
-        is_done,
-    )
-    .await?;
-    workflow::print(global, &workflow)
+    start
+        .run(keyspace, Asked::ShardKeyspace(split), global)
+        .await
 }

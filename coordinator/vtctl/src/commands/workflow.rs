@@ -1,4 +1,6 @@
-//! `vtctl workflow`: shows and steers the workflows that `schema apply`, `keyspace shard` and `shard move` start.
+//! `vtctl workflow`: shows and steers the workflows that `schema apply`, `keyspace shard`, `shard` and `tables move` start.
+
+mod start;
 
 use std::time::{Duration, Instant};
 
@@ -8,6 +10,7 @@ use vt_proto::wire::{
     WorkflowAction as Action, WorkflowPace,
 };
 
+pub use self::start::Start;
 use crate::{
     client::{Client, request_id},
     failure::{Failure, Kind},
@@ -158,7 +161,7 @@ async fn change(client: &mut Client, request: ChangeWorkflowRequest) -> Result<(
     call.await.map(drop)
 }
 
-async fn list(client: &mut Client, name: &str) -> Result<Vec<Workflow>, Failure> {
+pub async fn list(client: &mut Client, name: &str) -> Result<Vec<Workflow>, Failure> {
     let request = ListWorkflowsRequest {
         name: name.to_owned(),
     };

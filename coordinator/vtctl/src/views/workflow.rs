@@ -36,6 +36,9 @@ pub struct Record {
     pub keyspace: String,
     pub statement: Option<String>,
     pub shards: Option<u32>,
+    /// For a split or merge: the old shards and the new ones.
+    #[serde(default)]
+    pub split: Option<[Vec<String>; 2]>,
     #[serde(default, rename = "move")]
     pub moved: Option<Moved>,
     pub phase: String,
@@ -53,6 +56,8 @@ pub struct Moved {
     pub from: String,
     pub to: String,
     pub method: String,
+    pub to_keyspace: Option<String>,
+    pub tables: Vec<String>,
 }
 
 fn unless_empty(text: String) -> Option<String> {
@@ -62,7 +67,7 @@ fn unless_empty(text: String) -> Option<String> {
 impl From<wire::Workflow> for Record {
     fn from(it: wire::Workflow) -> Self {
         let (phase, pace) = (format!("{:?}", it.phase()), format!("{:?}", it.pace()));
-        let mut moved = None;
+        let (mut moved, mut split) = (None, None);
         let (statement, shards) = match it.kind {
             Some(Kind::MoveShards(it)) => {
                 let method = format!("{:?}", it.method()).to_lowercase();
@@ -71,10 +76,16 @@ impl From<wire::Workflow> for Record {
                     from: it.from,
                     to: it.to,
                     method,
+                    to_keyspace: unless_empty(it.to_keyspace),
+                    tables: it.tables,
                 });
                 (None, None)
             }
             Some(Kind::AlterTable(change)) => (Some(change.statement), None),
+            Some(Kind::ShardKeyspace(it)) if it.is_split => {
+                split = Some([it.shards_before, it.ranges]);
+                (None, None)
+            }
             Some(Kind::ShardKeyspace(sharding)) => (None, Some(sharding.shards)),
             None => (None, None),
         };
@@ -84,6 +95,7 @@ impl From<wire::Workflow> for Record {
             statement,
             shards,
             moved,
+            split,
             phase: phase.to_lowercase(),
             switched: it.switched,
             switch_wanted: it.switch_wanted,
@@ -92,6 +104,35 @@ impl From<wire::Workflow> for Record {
             pace: pace.to_lowercase(),
             created_ms: it.created_ms,
         }
+    }
+}
+
+impl Record {
+    fn change(&self) -> Option<String> {
+        let of_move = |it: &Moved| match &it.to_keyspace {
+            Some(keyspace) => format!("move {} to keyspace {keyspace}", it.tables.join(", ")),
+            None => format!(
+                "move {} from {} to {}, by a {}",
+                it.ranges.join(", "),
+                it.from,
+                it.to,
+                it.method
+            ),
+        };
+        let of_split = |[old, new]: &[Vec<String>; 2]| {
+            format!("replace {} by {}", old.join(", "), new.join(", "))
+        };
+        let of_sharding = self
+            .shards
+            .map(|it| format!("divide the keyspace into {it} shards"));
+        let others = [
+            self.moved.as_ref().map(of_move),
+            self.split.as_ref().map(of_split),
+            of_sharding,
+        ];
+        self.statement
+            .clone()
+            .or(others.into_iter().flatten().next())
     }
 }
 
@@ -175,25 +216,7 @@ impl Workflow {
                 "workflow",
                 Some(format!("{} (id {})", self.name, record.id)),
             ),
-            ("change", record.statement.clone()),
-            (
-                "change",
-                record
-                    .shards
-                    .map(|it| format!("divide the keyspace into {it} shards")),
-            ),
-            (
-                "change",
-                record.moved.as_ref().map(|it| {
-                    format!(
-                        "move {} from {} to {}, by a {}",
-                        it.ranges.join(", "),
-                        it.from,
-                        it.to,
-                        it.method
-                    )
-                }),
-            ),
+            ("change", record.change()),
             ("started", Some(when::text(record.created_ms))),
             ("state", Some(self.state.clone())),
             ("progress", unless_empty(self.progress.clone())),

@@ -91,13 +91,13 @@ impl Reader {
             .spawn()?)
     }
 
-    pub fn debezium(cluster: &LocalCluster, login: &Login) -> anyhow::Result<Self> {
+    pub fn debezium(cluster: &LocalCluster, login: &Login, database: &str) -> anyhow::Result<Self> {
         let jars = env::var("VT_DEBEZIUM_JARS").context("run tests/scripts/streams-test")?;
         let mut command = Command::new("java");
         command
             .args(["-XX:TieredStopAtLevel=1", "-cp", &format!("{jars}/*")])
             .arg(vt_tests::tidy::root().join("tests/clients/Debezium.java"))
-            .args([login.port.to_string(), format!("{}|{KEYSPACE}", login.user)])
+            .args([login.port.to_string(), format!("{}|{database}", login.user)])
             .env("MYSQL_PWD", &login.password)
             .stdin(Stdio::null())
             .kill_on_drop(true);

@@ -17,7 +17,6 @@ use crate::router::error::RouterError;
 use crate::router::execute::Executor;
 
 pub const COUNTER_TABLE: &[u8] = b"_vitrail_sequences";
-const COLUMNS: &str = "(name VARBINARY(256) PRIMARY KEY, next_id BIGINT UNSIGNED NOT NULL, leased_until DATETIME(6)) ENGINE = InnoDB";
 /// What [`CounterRow::raise`] gets in place of the next id, which is at least 2 then.
 const IS_LEASED: u64 = 1;
 
@@ -122,7 +121,10 @@ impl CounterRow<'_> {
             match if_table_exists(self.run("UPDATE", &rest).await)? {
                 Some(done) if done.last_insert_id != 0 => return Ok(done.last_insert_id),
                 Some(_) => {}
-                None => drop(self.run("CREATE TABLE IF NOT EXISTS", COLUMNS).await?),
+                None => drop(
+                    self.run("CREATE TABLE IF NOT EXISTS", vt_workflow::COUNTER_COLUMNS)
+                        .await?,
+                ),
             }
             let next = self.next_in_shards(true).await?;
             let row = format!(

@@ -256,6 +256,7 @@ impl Session {
         switch_wanted: bool,
     ) -> Result<u64, RouterError> {
         let request = StartWorkflowRequest {
+            label: String::new(),
             keyspace,
             kind: Some(start_workflow_request::Kind::AlterTable(AlterTable {
                 table: String::new(),

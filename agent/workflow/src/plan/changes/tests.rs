@@ -57,6 +57,7 @@ impl Log {
         (flow.sources, flow.targets) = (vec![Name::new("s", "t")], vec![Name::new("copy", "t")]);
         let places = Places {
             id: 7,
+            is_split: false,
             old_homes: vec!["s".to_owned()],
             new_homes: vec!["s".to_owned()],
         };

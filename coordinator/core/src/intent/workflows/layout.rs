@@ -20,10 +20,22 @@ use crate::{
 
 const DEFAULT_SHARDS: u16 = 16;
 /// Every shard gets every table, and a switch back renames them all while writes wait.
-const SHARDS_MAX: u16 = 256;
+pub(super) const SHARDS_MAX: u16 = 256;
 
 /// Adds to a request what follows from the keyspace's records.
-pub fn complete(state: &State, keyspace: &KeyspaceName, sharding: &mut Sharding) {
+pub fn resolve(
+    state: &State,
+    keyspace: &KeyspaceName,
+    sharding: &mut Sharding,
+) -> Result<(), Refusal> {
+    let mut homes = state.shards_in(keyspace).map(|it| &it.value.replica_set);
+    sharding.replica_set = homes.next().cloned();
+    if homes.any(|it| Some(it) != sharding.replica_set.as_ref()) {
+        return refuse(format!(
+            "the shards of {keyspace} are on several replica sets: bring them to one with `vtctl shard move`, or use `vtctl shard split`"
+        ));
+    }
+    sharding.split_ranges.clear();
     let parts = vschema::parts(state, keyspace);
     sharding.vschema_before = parts
         .map(|(table, spec)| (table.to_owned(), spec.to_owned()))
@@ -44,6 +56,7 @@ pub fn complete(state: &State, keyspace: &KeyspaceName, sharding: &mut Sharding)
         .map(|(ranges, _)| ranges);
     let past = Vec::from_iter(past.chain([sharding.shards_before.clone()]));
     sharding.padding = padding(keyspace, sharding.shards, &past);
+    Ok(())
 }
 
 /// The shortest spelling of the new shards that the keyspace has never had, or else the one that it had longest ago. A
@@ -67,7 +80,7 @@ fn padding(keyspace: &KeyspaceName, shards: u16, past: &[Vec<KeyRange>]) -> u8 {
         .map_or(0, |(padding, _)| padding)
 }
 
-fn names_fit(keyspace: &KeyspaceName, ranges: &[KeyRange]) -> bool {
+pub(super) fn names_fit(keyspace: &KeyspaceName, ranges: &[KeyRange]) -> bool {
     let mut names = ranges.iter().map(|it| it.schema_name(keyspace));
     names.all(|it| it.len() <= SCHEMA_LENGTH_MAX)
 }
@@ -76,10 +89,8 @@ pub fn check(state: &State, workflow: &Workflow) -> Result<(), Refusal> {
     let (keyspace, Some((ranges, parts))) = (&workflow.keyspace, workflow.layout(true)) else {
         return Ok(());
     };
-    if workflow::sets(state, workflow).len() > 1 {
-        return refuse(format!(
-            "the shards of {keyspace} are on several replica sets, and a workflow can copy rows only within one"
-        ));
+    if workflow.is_split() {
+        return check_size(state, workflow);
     }
     if let Some((before, _)) = workflow.layout(false).filter(|it| it.1 == parts) {
         if vschema::document(state, keyspace).is_none() {
@@ -133,7 +144,11 @@ pub fn check(state: &State, workflow: &Workflow) -> Result<(), Refusal> {
     if !errors.is_empty() {
         return Err(invalid(errors));
     }
-    // The switch has to fit into one commit.
+    check_size(state, workflow)
+}
+
+/// The switch has to fit into one commit.
+fn check_size(state: &State, workflow: &Workflow) -> Result<(), Refusal> {
     let switched = Workflow {
         switched: true,
         ..workflow.clone()

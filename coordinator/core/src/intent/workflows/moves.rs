@@ -9,7 +9,7 @@ use vt_proto::{
     moves::{CloneStage, Method, Move},
     report::Report,
     text::{bytes_text, version_text},
-    topology::{FinishedEpoch, Phase as SetPhase, ReplicaSet, Shard},
+    topology::{FinishedEpoch, Phase as SetPhase, ReplicaSet},
     wire::{WorkflowAction as Action, WorkflowCheckResult as Checked},
     workflow::{Kind, Workflow},
 };
@@ -29,27 +29,9 @@ pub(super) fn resolve(
     keyspace: &KeyspaceName,
     moved: &mut Move,
 ) -> Result<(), Refusal> {
-    let all = Vec::from_iter(state.shards_in(keyspace).map(|it| &it.value));
-    let mut chosen = BTreeSet::new();
-    for range in &moved.ranges {
-        let (from, to) = range.bounds();
-        let first = all.iter().position(|it| it.range.bounds().0 == from);
-        let last = all.iter().position(|it| it.range.bounds().1 == to);
-        match first.zip(last) {
-            Some((first, last)) => chosen.extend(first..=last),
-            None => {
-                return refuse(format!(
-                    "the range {range} does not begin and end with a shard of {keyspace}: see `vtctl shard list {keyspace}`"
-                ));
-            }
-        }
-    }
     let to = &a_home(state, Some(&moved.to))?.value.name;
-    let shards: Vec<&Shard> = chosen
-        .into_iter()
-        .map(|it| all[it])
-        .filter(|it| it.replica_set != *to)
-        .collect();
+    let mut shards = super::shards_within(state, keyspace, &moved.ranges)?;
+    shards.retain(|it| it.replica_set != *to);
     let homes = BTreeSet::from_iter(shards.iter().map(|it| &it.replica_set));
     moved.from = match (homes.first(), homes.len()) {
         (Some(home), 1) => a_home(state, Some(home))?.value.name.clone(),
@@ -62,8 +44,12 @@ pub(super) fn resolve(
         }
     };
     moved.ranges = shards.iter().map(|it| it.range.clone()).collect();
-    (moved.clone_stage, moved.clone_gtids) = Default::default();
-    for set in [&moved.from, to] {
+    (moved.clone_stage, moved.clone_gtids, moved.tables) = Default::default();
+    check_restores(state, moved)
+}
+
+pub(super) fn check_restores(state: &State, moved: &Move) -> Result<(), Refusal> {
+    for set in [&moved.from, &moved.to] {
         if let Some(restore) = restores_of(state, set).find(|it| it.is_under_way()) {
             return refuse(format!(
                 "restore {} of {set} is under way: wait for it",
@@ -119,6 +105,9 @@ pub fn judge(
     };
     let to = &moved.to;
     checked.problems.extend(target.problems);
+    checked
+        .problems
+        .extend(super::tables::lacking_rights(state, &new.keyspace, moved));
     let obstacle = against_clone(state, health, moved)
         .or_else(|| {
             (!target.is_server_empty)
@@ -166,6 +155,13 @@ pub fn judge(
 /// What applications lose when their tables are no longer on one server.
 fn warnings(state: &State, health: &Health, keyspace: &KeyspaceName, moved: &Move) -> Vec<String> {
     let mut found = Vec::new();
+    if !moved.is_of_shards() {
+        let is_backed_up = |set| state.backup_policies.contains_key(set);
+        found.extend((is_backed_up(&moved.from) && !is_backed_up(&moved.to)).then(|| {
+            format!("{} has no backups, so the tables will have none: see `vtctl backup schedule --help`", moved.to)
+        }));
+        return found;
+    }
     let count = state.shards_in(keyspace).count();
     let others = state.shards_of(&moved.from).map(|it| &it.value.keyspace);
     let others = BTreeSet::from_iter(others.filter(|it| *it != keyspace));
@@ -198,6 +194,9 @@ pub(super) fn begin(
     let Kind::MoveShards(moved) = &mut new.kind else {
         return Ok(None);
     };
+    if !moved.is_of_shards() && moved.tables.is_empty() {
+        return refuse("name the tables that are to move".to_owned());
+    }
     if moved.method != Method::Clone {
         moved.method = Method::Copy;
         return Ok(None);

@@ -30,6 +30,11 @@ impl Record for Workflow {
         let moved = self.as_move().filter(|_| !self.is_finished());
         let sets = moved.into_iter().flat_map(|it| [&it.from, &it.to]);
         let mut keys = vec![RecordKey::Keyspace(self.keyspace.clone())];
+        keys.extend(
+            moved
+                .and_then(|it| it.to_keyspace.clone())
+                .map(RecordKey::Keyspace),
+        );
         keys.extend(sets.cloned().map(RecordKey::ReplicaSet));
         keys
     }

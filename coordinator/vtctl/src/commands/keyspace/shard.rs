@@ -55,6 +55,7 @@ pub async fn run(arguments: Arguments, client: &mut Client, global: &Global) -> 
         .into_iter()
         .map(|(table, spec_json)| VschemaPart { table, spec_json });
     let request = StartWorkflowRequest {
+        label: String::new(),
         keyspace: arguments.keyspace.name()?,
         kind: Some(Kind::ShardKeyspace(ShardKeyspace {
             shards: arguments.shards.unwrap_or(0),

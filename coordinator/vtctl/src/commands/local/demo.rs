@@ -1,4 +1,5 @@
-//! `vtctl local demo`: starts a cluster, kills its primary under load, shards a keyspace and restores a dropped table.
+//! `vtctl local demo`: starts a cluster, kills its primary under load, shards a keyspace, restores a dropped table
+//! and moves shards to a second replica set.
 
 mod cluster;
 mod examples;
@@ -47,6 +48,8 @@ struct Summary {
     failovers: [Failover; 2],
     sharding: Sharding,
     restored_rows: u64,
+    #[serde(rename = "move")]
+    moved: Sharding,
     lost: usize,
 }
 
@@ -64,7 +67,7 @@ impl Summary {
             ("remove", format!("{vtctl} local down --purge")),
         ]);
         let acknowledged: usize = self.failovers.iter().map(|it| it.acknowledged).sum();
-        let acknowledged = acknowledged + self.sharding.acknowledged;
+        let acknowledged = acknowledged + self.sharding.acknowledged + self.moved.acknowledged;
         format!(
             "\nThe cluster keeps running:\n{commands}\n\n2 failovers, {acknowledged} writes acknowledged, {} writes lost",
             self.lost
@@ -107,23 +110,16 @@ pub async fn run(arguments: Arguments, global: &Global) -> anyhow::Result<()> {
     let sharded = step(title, demo.kill_primary("shop")).await?;
     result(&sharded.text());
 
-    step("7. Take an encrypted backup", back_up(&demo)).await?;
-    result("the backup is complete, and has passed a test restore");
-    let began = Instant::now();
-    let restored_rows = step(
-        "8. Add an order, DROP TABLE corder, and restore the table",
-        drop_and_restore(&demo),
-    )
-    .await?;
-    result(&format!(
-        "all {restored_rows} orders are back after {} s, also the one added after the backup",
-        began.elapsed().as_secs()
-    ));
+    let restored_rows = back_up_and_restore(&demo).await?;
+    let title = "9. Add a replica set, and move 8 shards there (vtctl shard move) while twelve clients write";
+    let moved = step(title, demo.grow("shop")).await?;
+    result(&moved.text());
 
     let summary = Summary {
         client_file: demo.cluster.client_file(),
         dir,
-        lost: unsharded.lost + sharding.lost + sharded.lost,
+        lost: unsharded.lost + sharding.lost + sharded.lost + moved.lost,
+        moved,
         sharding,
         failovers: [unsharded, sharded],
         restored_rows,
@@ -135,6 +131,19 @@ pub async fn run(arguments: Arguments, global: &Global) -> anyhow::Result<()> {
         summary.lost
     );
     Ok(())
+}
+
+async fn back_up_and_restore(demo: &DemoCluster) -> anyhow::Result<u64> {
+    step("7. Take an encrypted backup", back_up(demo)).await?;
+    result("the backup is complete, and has passed a test restore");
+    let began = Instant::now();
+    let title = "8. Add an order, DROP TABLE corder, and restore the table";
+    let restored_rows = step(title, drop_and_restore(demo)).await?;
+    result(&format!(
+        "all {restored_rows} orders are back after {} s, also the one added after the backup",
+        began.elapsed().as_secs()
+    ));
+    Ok(restored_rows)
 }
 
 async fn fill_and_shard(demo: &DemoCluster) -> anyhow::Result<Sharding> {

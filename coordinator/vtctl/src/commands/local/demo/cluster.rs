@@ -59,7 +59,7 @@ impl Failover {
     }
 }
 
-/// What the sharding of a running keyspace cost the clients.
+/// What a workflow cost the clients.
 #[derive(Debug, Default, Serialize)]
 pub struct Sharding {
     longest_pause_ms: u128,
@@ -71,7 +71,7 @@ pub struct Sharding {
 impl Sharding {
     pub fn text(&self) -> String {
         if self.acknowledged == 0 {
-            return "an earlier run has sharded it already".to_owned();
+            return "an earlier run has done that already".to_owned();
         }
         format!(
             "writes paused for {} ms, and clients saw {} errors; {} of {} were lost",
@@ -161,14 +161,6 @@ impl DemoCluster {
         }
         let file = self.path(&format!("examples/{keyspace}-vschema.json"))?;
         files::write(file.as_ref(), 0o644, vschema)?;
-        let writers = Writers::start(&self.routers, keyspace, WRITERS_PER_ROUTER).await?;
-        ensure!(
-            writers.go_on(WRITES, UP_TIMEOUT).await,
-            "the cluster accepts no writes"
-        );
-        // At full speed they take all CPU time of a small machine, and the copy yields to them.
-        writers.slow_down();
-        writers.forget_gaps();
         let shard = [
             "keyspace",
             "shard",
@@ -177,7 +169,36 @@ impl DemoCluster {
             &file,
             "--switch",
         ];
-        self.vtctl(&shard).await?;
+        self.under_writers(keyspace, &shard).await
+    }
+
+    /// Moves the upper half of the shards to a second replica set, unless an earlier run has.
+    pub async fn grow(&self, keyspace: &str) -> anyhow::Result<Sharding> {
+        let listed = self.keyspace(keyspace).await?.unwrap_or_default();
+        if listed["shards"]
+            .as_array()
+            .and_then(|it| it.last())
+            .is_some_and(|it| it["replica_set"] == "second")
+        {
+            return Ok(Sharding::default());
+        }
+        self.vtctl(&["local", "up", "--replica-sets", "2"]).await?;
+        let shards = format!("{keyspace}/80-");
+        self.under_writers(keyspace, &["shard", "move", &shards, "--to", "second"])
+            .await
+    }
+
+    /// Runs a command that starts and switches a workflow, and completes that.
+    async fn under_writers(&self, keyspace: &str, command: &[&str]) -> anyhow::Result<Sharding> {
+        let writers = Writers::start(&self.routers, keyspace, WRITERS_PER_ROUTER).await?;
+        ensure!(
+            writers.go_on(WRITES, UP_TIMEOUT).await,
+            "the cluster accepts no writes"
+        );
+        // At full speed they take all CPU time of a small machine, and the copy yields to them.
+        writers.slow_down();
+        writers.forget_gaps();
+        self.vtctl(command).await?;
         self.vtctl(&["workflow", "complete", keyspace]).await?;
         ensure!(
             writers.go_on(WRITES / 10, UP_TIMEOUT).await,

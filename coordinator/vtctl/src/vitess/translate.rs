@@ -1,0 +1,203 @@
+//! Turns a command of Vitess into the words of a vtctl command. Pure.
+
+use clap::Subcommand;
+
+use super::arguments::{Command, Diff, MoveTables, Named, Reshard, Step, Traffic, Workflow};
+use crate::{
+    failure::{Failure, Kind},
+    output,
+};
+
+/// None: `show` has to ask the coordinators.
+type Words = Result<Option<Vec<String>>, Failure>;
+
+fn of(words: &[&str], more: impl IntoIterator<Item = String>) -> Words {
+    Ok(Some(
+        words
+            .iter()
+            .map(|it| (*it).to_owned())
+            .chain(more)
+            .collect(),
+    ))
+}
+
+impl<A: Subcommand> Named<A> {
+    pub fn name(&self) -> Result<&str, Failure> {
+        self.workflow
+            .as_deref()
+            .ok_or_else(|| Failure::new(Kind::Usage, "--workflow is required"))
+    }
+
+    fn target(&self) -> Result<&str, Failure> {
+        self.keyspace
+            .as_deref()
+            .ok_or_else(|| Failure::new(Kind::Usage, "--target-keyspace is required"))
+    }
+
+    /// As in Vitess, it returns at once, and switches only when it is told to.
+    fn start(&self, words: &[&str], more: impl IntoIterator<Item = String>) -> Words {
+        let options = ["--postpone", "--no-wait", "--name", self.name()?, "--"];
+        of(&[words, &options].concat(), more)
+    }
+
+    fn step(&self, step: &Step) -> Words {
+        let (verb, traffic) = match step {
+            Step::Switch(traffic) => ("switch", Some(traffic)),
+            Step::Reverse(traffic) => ("back", Some(traffic)),
+            Step::Complete => ("complete", None),
+            Step::Cancel => ("cancel", None),
+            Step::Show => return Ok(None),
+        };
+        match traffic {
+            Some(Traffic { dry_run: true, .. }) => of(&["workflow", "show", self.name()?], []),
+            Some(it)
+                if !it
+                    .tablet_types
+                    .iter()
+                    .any(|it| it.eq_ignore_ascii_case("primary")) =>
+            {
+                output::note(
+                    "nothing was switched yet: Vitrail switches the reads on replicas together with the primary's traffic",
+                );
+                of(&["workflow", "show", self.name()?], [])
+            }
+            _ => of(&["workflow", verb, self.name()?], []),
+        }
+    }
+}
+
+fn move_tables(named: &Named<MoveTables>) -> Words {
+    match &named.action {
+        MoveTables::Create {
+            source_keyspace,
+            tables,
+            all_tables,
+            exclude_tables,
+            ..
+        } => {
+            let words = [
+                "tables",
+                "move",
+                "--from",
+                source_keyspace,
+                "--to",
+                named.target()?,
+                "--all",
+            ];
+            match all_tables {
+                true => named.start(&words, exclude_tables.clone()),
+                false => named.start(
+                    &words[..6],
+                    tables
+                        .iter()
+                        .filter(|it| !exclude_tables.contains(it))
+                        .cloned(),
+                ),
+            }
+        }
+        MoveTables::Step(step) => named.step(step),
+    }
+}
+
+pub fn words(command: &Command) -> Words {
+    match command {
+        Command::ApplySchema {
+            keyspace,
+            file,
+            sql,
+        } => {
+            let input = sql
+                .as_ref()
+                .map(|it| format!("--sql={it}"))
+                .or(file.clone());
+            of(&["schema", "apply", "--keyspace", keyspace], input)
+        }
+        Command::ApplyVSchema { keyspace, file } => of(
+            &[
+                "vschema",
+                "apply",
+                "--replace",
+                "--keyspace",
+                keyspace,
+                file,
+            ],
+            [],
+        ),
+        Command::MoveTables(named) => move_tables(named),
+        Command::Reshard(named) => match &named.action {
+            Reshard::Create {
+                source_shards,
+                target_shards,
+                ..
+            } => {
+                let (keyspace, into) = (
+                    named.target()?,
+                    if target_shards == "0" {
+                        "-"
+                    } else {
+                        target_shards
+                    },
+                );
+                let shards = source_shards.iter().map(|it| format!("{keyspace}/{it}"));
+                named.start(&["shard", "split", &format!("--into={into}")], shards)
+            }
+            Reshard::Step(step) => named.step(step),
+        },
+        Command::VDiff(named) if matches!(named.action, Diff::Create { .. }) => {
+            of(&["workflow", "diff", named.name()?], [])
+        }
+        Command::Workflow(named) => match named.action {
+            Workflow::Start => of(&["workflow", "pace", named.name()?, "normal"], []),
+            Workflow::Stop => of(&["workflow", "pace", named.name()?, "paused"], []),
+            Workflow::Delete => of(&["workflow", "cancel", named.name()?], []),
+            Workflow::List | Workflow::Show => Ok(None),
+        },
+        _ => Ok(None),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser as _;
+
+    use super::*;
+    use crate::{cli::Cli, vitess::arguments::VitessCli};
+
+    #[test]
+    fn commands_of_vitess_become_commands_of_vtctl() {
+        for (theirs, ours) in [
+            (
+                "MoveTables --workflow w --target-keyspace b create --source-keyspace a --tables x,y --all-cells --atomic-copy",
+                "tables move --from a --to b --postpone --no-wait --name w -- x y",
+            ),
+            (
+                "movetables Create -w w -k b --source-keyspace a --all-tables --exclude-tables z",
+                "tables move --from a --to b --all --postpone --no-wait --name w -- z",
+            ),
+            (
+                "Reshard --workflow w --target-keyspace b create --source-shards 0 --target-shards -80,80-",
+                "shard split --into=-80,80- --postpone --no-wait --name w -- b/0",
+            ),
+            ("Reshard --workflow w SwitchTraffic", "workflow switch w"),
+            (
+                "Reshard --workflow w switchtraffic --tablet-types rdonly,replica",
+                "workflow show w",
+            ),
+            (
+                "MoveTables --workflow w reversetraffic --tablet-types PRIMARY",
+                "workflow back w",
+            ),
+            (
+                "Workflow --keyspace=b stop --workflow=w",
+                "workflow pace w paused",
+            ),
+        ] {
+            let parsed =
+                VitessCli::try_parse_from(format!("vtctldclient {theirs}").split(' ')).unwrap();
+            assert_eq!(words(&parsed.command).unwrap().unwrap().join(" "), ours);
+            Cli::try_parse_from(format!("vtctl {ours}").split(' ')).unwrap();
+        }
+        let keeps = "vtctldclient MoveTables --workflow w complete --keep-data";
+        assert!(VitessCli::try_parse_from(keeps.split(' ')).is_err());
+    }
+}
