@@ -6,26 +6,31 @@ use tokio::time::{Instant, sleep_until};
 use vt_proto::routing::{KeyspaceRoute, RoutingSnapshot};
 
 use super::{Request, Worker};
+use crate::router::catalog::is_sharded;
 use crate::router::error::{RouterError, WorkflowError};
 use crate::router::state::State;
 
-/// The keyspace whose moving shards a planned request may use. Its text can name further shards than its target.
+/// The keyspace whose moving shards a planned request may use. In a sharded keyspace its text names them, and its target is
+/// only a default schema, which all shards of a replica set share.
 fn moving_keyspace<'a>(
     snapshot: &'a RoutingSnapshot,
     request: &Request,
 ) -> Option<&'a KeyspaceRoute> {
     let target = request.target.as_ref()?;
-    let uses = |schema: &String| {
-        **schema == *target.schema
-            || request
-                .wire
-                .windows(schema.len())
-                .any(|it| it == schema.as_bytes())
+    let names = |name: &str| {
+        request
+            .wire
+            .windows(name.len())
+            .any(|it| it == name.as_bytes())
     };
     let mut all = snapshot.keyspaces.iter().map(|it| &**it);
-    all.find(|it| {
-        it.moving()
-            .is_some_and(|it| it.moving_schemas.iter().any(uses))
+    all.find(|keyspace| {
+        keyspace.moving().is_some_and(|it| {
+            let is_target = |schema: &str| !is_sharded(keyspace) && *schema == *target.schema;
+            it.moving_schemas
+                .iter()
+                .any(|it| names(it) || is_target(it))
+        })
     })
 }
 

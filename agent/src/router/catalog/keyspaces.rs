@@ -91,13 +91,12 @@ impl StatementCatalog {
     pub fn any_shard(&self, keyspace: &str, snapshot: &RoutingSnapshot) -> Option<&Shard> {
         let known = self.find(keyspace)?;
         let moving = snapshot.keyspace(keyspace).and_then(|it| it.moving());
-        let moves = |target: &Target| {
-            moving.is_some_and(|it| it.moving_schemas.iter().any(|it| **it == *target.schema))
-        };
-        let all = known.targets.iter().enumerate();
-        let home = &known.targets.first()?.replica_set;
-        let best =
-            all.min_by_key(|(_, it)| (!is_open(snapshot, it), moves(it), it.replica_set != *home));
-        known.shards.get(best?.0)
+        let moves =
+            |shard: &Shard| moving.is_some_and(|it| it.moving_schemas.contains(&shard.schema));
+        let all = known.shards.iter().zip(&*known.targets);
+        Some(
+            all.min_by_key(|(shard, it)| (!is_open(snapshot, it), moves(shard)))?
+                .0,
+        )
     }
 }
