@@ -1,5 +1,6 @@
 //! What the record of a workflow says about a move of shards to another replica set. `workflows.proto` describes the fields.
 
+pub use crate::routing::Handover;
 pub use crate::wire::{CloneStage, MoveMethod as Method};
 use crate::{
     convert::{ConvertError, parse, parse_unless_empty},
@@ -91,57 +92,6 @@ impl TryFrom<wire::MoveShards> for Move {
             clone_gtids: parse("clone_gtids", &it.clone_gtids)?,
             to_keyspace: parse_unless_empty("to_keyspace", &it.to_keyspace)?,
             tables: it.tables,
-        })
-    }
-}
-
-/// One switch of a move, in either direction.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Handover {
-    pub number: u64,
-    pub from: ReplicaSetName,
-    pub to: ReplicaSetName,
-    pub schemas: Vec<String>,
-    pub closed_at: GtidSet,
-    pub opened_at: GtidSet,
-    pub are_first: bool,
-    pub are_last: bool,
-    pub is_clone: bool,
-    pub time_ms: u64,
-}
-
-impl From<Handover> for wire::ShardHandover {
-    fn from(it: Handover) -> Self {
-        Self {
-            number: it.number,
-            from: it.from.to_string(),
-            to: it.to.to_string(),
-            schemas: it.schemas,
-            closed_at: it.closed_at.to_string(),
-            opened_at: it.opened_at.to_string(),
-            are_first: it.are_first,
-            are_last: it.are_last,
-            is_clone: it.is_clone,
-            time_ms: it.time_ms,
-        }
-    }
-}
-
-impl TryFrom<wire::ShardHandover> for Handover {
-    type Error = ConvertError;
-
-    fn try_from(it: wire::ShardHandover) -> Result<Self, ConvertError> {
-        Ok(Self {
-            number: it.number,
-            from: parse("from", &it.from)?,
-            to: parse("to", &it.to)?,
-            schemas: it.schemas,
-            closed_at: parse("closed_at", &it.closed_at)?,
-            opened_at: parse("opened_at", &it.opened_at)?,
-            are_first: it.are_first,
-            are_last: it.are_last,
-            is_clone: it.is_clone,
-            time_ms: it.time_ms,
         })
     }
 }

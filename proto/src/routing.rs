@@ -6,14 +6,15 @@
 use std::sync::Arc;
 
 mod delta;
+mod handover;
 
 pub use delta::{DeltaError, RoutingDelta, RoutingUpdate};
+pub use handover::Handover;
 
 use crate::{
     epoch::{Epoch, Revision},
     ids::{KeyspaceName, ReplicaSetName, TabletAlias},
     keyrange::KeyRange,
-    moves::Handover,
     topology::{Endpoint, TabletKind},
     user::User,
     wire::WorkflowRoute,

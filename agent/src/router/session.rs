@@ -425,7 +425,8 @@ impl Session {
 
     /// Only a query or a write of rows fails as a whole, and so can be started again.
     fn allow_replan(&mut self, is_atomic: bool) {
-        self.state.may_replan = is_atomic && self.replans < REPLANS_MAX;
+        self.state.may_replan =
+            is_atomic && (self.replans < REPLANS_MAX || self.awaits_reopening());
     }
 
     fn executor(&mut self) -> Executor<'_> {

@@ -8,8 +8,8 @@ use super::{ConvertError, list, parse, parse_unless_empty, required};
 use crate::{
     epoch::{Epoch, Revision},
     routing::{
-        DeltaError, KeyspaceRoute, ReplicaRoute, ReplicaSetRoute, RoutingDelta, RoutingSnapshot,
-        RoutingUpdate, RoutingVersion, ServingState, ShardRoute,
+        DeltaError, Handover, KeyspaceRoute, ReplicaRoute, ReplicaSetRoute, RoutingDelta,
+        RoutingSnapshot, RoutingUpdate, RoutingVersion, ServingState, ShardRoute,
     },
     topology::Endpoint,
     user::User,
@@ -342,6 +342,42 @@ impl TryFrom<wire::ReplicaRoute> for ReplicaRoute {
             mysql: required("mysql", replica.mysql)?,
             healthy: replica.healthy,
             lag_ms: replica.lag_ms,
+        })
+    }
+}
+
+impl From<Handover> for wire::ShardHandover {
+    fn from(it: Handover) -> Self {
+        Self {
+            number: it.number,
+            from: it.from.to_string(),
+            to: it.to.to_string(),
+            schemas: it.schemas,
+            closed_at: it.closed_at.to_string(),
+            opened_at: it.opened_at.to_string(),
+            are_first: it.are_first,
+            are_last: it.are_last,
+            is_clone: it.is_clone,
+            time_ms: it.time_ms,
+        }
+    }
+}
+
+impl TryFrom<wire::ShardHandover> for Handover {
+    type Error = ConvertError;
+
+    fn try_from(it: wire::ShardHandover) -> Result<Self, ConvertError> {
+        Ok(Self {
+            number: it.number,
+            from: parse("from", &it.from)?,
+            to: parse("to", &it.to)?,
+            schemas: it.schemas,
+            closed_at: parse("closed_at", &it.closed_at)?,
+            opened_at: parse("opened_at", &it.opened_at)?,
+            are_first: it.are_first,
+            are_last: it.are_last,
+            is_clone: it.is_clone,
+            time_ms: it.time_ms,
         })
     }
 }

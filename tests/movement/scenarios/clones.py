@@ -140,9 +140,8 @@ def victims() -> "itertools.cycle[tuple[str, int]]":
 
 @scenario(87, own_cluster=(1, 2))
 def a_keyspace_grows_from_one_replica_set_to_four_under_faults(stage: Stage) -> None:
-    cluster, shop, turns = stage.cluster, Shop(stage), victims()
+    cluster, shop, turns = stage.cluster, Shop(stage).sharded(), victims()
     shop.fill(int(os.environ.get("MOVEMENT_ROWS", "5000")))
-    shop.sharded()
     with shop.load(expects_faults=True, writers=8, pause_seconds=0.2) as load:
         for count, shards in [(2, "80-"), (3, "c0-"), (4, "40-80")]:
             cluster.grow(count)

@@ -2,6 +2,7 @@
 
 import re
 import threading
+from concurrent.futures import ThreadPoolExecutor
 
 from ..cluster import MAIN, SECOND, frozen
 from ..copies import catch_up, plain_replica
@@ -137,6 +138,23 @@ def only_the_moving_shards_wait_and_open_transactions_go_on(stage: Stage) -> Non
 
 
 @scenario(83)
+def a_write_waits_while_closed_shards_are_made_writable_again(stage: Stage) -> None:
+    shop, admin = Shop(stage), stage.admin()
+    move = stage.move(shop.name, SECOND, COPY)
+    move.wait("ready")
+    refusals, seen = "SELECT thread_id, event_id FROM performance_schema.events_statements_history WHERE mysql_errno = 3989", set()
+    earlier = set(admin.rows(refusals))
+    admin.run("SET sql_log_bin = 0", f"ALTER SCHEMA {shop.name} READ ONLY = 1")
+    with ThreadPoolExecutor() as pool:
+        write = pool.submit(shop.run, shop.change(100, n=1))
+        until("the router has tried six times", lambda: seen.update(admin.rows(refusals)) or write.done() or len(seen - earlier) >= 6)
+        admin.run(f"ALTER SCHEMA {shop.name} READ ONLY = 0")
+        equal(write.result(), 1, "changed rows")
+    move.finish("cancel")
+    shop.check_places()
+
+
+@scenario(83)
 def a_router_that_misses_the_switch_cannot_write_to_the_old_copy(stage: Stage) -> None:
     cluster, shop = stage.cluster, Shop(stage)
     move = stage.move(shop.name, SECOND, COPY)
@@ -144,13 +162,19 @@ def a_router_that_misses_the_switch_cannot_write_to_the_old_copy(stage: Stage) -
     old, router = stage.admin(), cluster.replicas(SECOND)[0]
     late = stage.application(shop.name, router)
     move.do("switch")
-    with fails("3989"):
-        old.run(f"DELETE FROM {shop.name}.item")
     with frozen([cluster.pid(f"agent-{router}")]), fails(router, "has not confirmed"):
         move.do("complete")
     blocker = stage.application(shop.name)
     blocker.run("BEGIN", shop.change(100, n=3))
+
+    def writes_to_old_copy() -> bool:
+        with fails("3989"):
+            old.run(f"DELETE FROM {shop.name}.item")
+        return True
+
+    writes_to_old_copy()
     move.do("back", "--no-wait")
+    until("the old copy stays closed", lambda: writes_to_old_copy() and "has just tried to write" in (move.show()["waits_for"] or ""))
     move.wait_for_words("switch_failure", "in use by connection")
     until("the old copy has other names", lambda: old.value(f"SHOW TABLES FROM {shop.name}").startswith("_vitrail_parked"))
     blocker.run("COMMIT")

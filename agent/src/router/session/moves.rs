@@ -9,7 +9,19 @@ use crate::router::backend::settle;
 use crate::router::catalog::is_sharded;
 use crate::router::state::Written;
 
+/// With the pause before each, about as long as a statement waits for a primary.
+const REPLANS_IN_MOVE_MAX: u8 = 50;
+
 impl Session {
+    /// Whether a statement should keep trying. Routers hear that a switch was given up before the shards are writable again.
+    pub(super) fn awaits_reopening(&self) -> bool {
+        let snapshot = self.worker.topology.load();
+        self.replans < REPLANS_IN_MOVE_MAX
+            && snapshot.keyspaces.iter().any(|it| it.moving().is_some())
+            // There a missing table causes attempts too, and its error must not be that late.
+            && !snapshot.keyspaces.iter().any(|it| it.has_two_layouts())
+    }
+
     /// A statement that has found a shard closed waits for the switch. But the switch would wait for its transaction, if
     /// that has used other moving shards, so the transaction is rolled back.
     pub(super) fn end_if_in_the_way(&mut self, command: &Command<'_>) {

@@ -169,8 +169,8 @@ impl Session {
             return Ok(());
         }
         let sql = format!(
-            "SELECT COUNT(*) FROM performance_schema.events_errors_summary_global_by_error \
-             WHERE error_number = {SCHEMA_READ_ONLY} AND last_seen > NOW() - INTERVAL {QUIET_SECONDS} SECOND"
+            "SELECT COUNT(*) FROM performance_schema.events_statements_history WHERE mysql_errno = {SCHEMA_READ_ONLY} \
+             AND timer_end + {QUIET_SECONDS}e12 > (SELECT MAX(timer_start) FROM performance_schema.events_statements_current)"
         );
         match self.number(&sql).await? {
             0 => self.set_read_only(id, schema, false).await,

@@ -83,7 +83,8 @@ fn a_switch_that_was_given_up_cannot_succeed_later() {
     let mut stage = Stage::handing_over();
     stage.closes("A:1-10");
     let order = stage.workflow().order;
-    stage.pass(4_000, &[]);
+    stage.now.unix_ms += 3_500;
+    stage.pass(3_500, &[]);
     assert_eq!(stage.workflow().phase, Phase::Running);
     stage.engine(1, false, |it| {
         (it.order, it.applied, it.opened_at) =
