@@ -59,9 +59,11 @@ pub fn check_change<'a>(
         let sql = text.as_bytes();
         let statement = classify(sql, &options);
         let fills_sequence = sequence.take().is_some_and(|it: Vec<u8>| {
+            let mut summary = summarize(sql, &options);
+            summary.retain(|it| *it != b'`');
             statement.rest.is_none()
                 && statement.schemas.is_empty()
-                && summarize(sql, &options) == [b"INSERT ", &it[..]].concat()
+                && summary.eq_ignore_ascii_case(&[b"INSERT ", &it[..]].concat())
         });
         if statement.kind == Kind::Ddl && text.contains("vitess_sequence") {
             sequence = defined_table(sql, &options);

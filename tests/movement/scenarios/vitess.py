@@ -66,7 +66,7 @@ def prepare_sharding(client: Client) -> None:
         client.apply(
             "commerce",
             f"CREATE TABLE IF NOT EXISTS {sequence} (id INT PRIMARY KEY, next_id BIGINT, cache BIGINT) COMMENT 'vitess_sequence';"
-            f"INSERT INTO {sequence} (id, next_id, cache) VALUES (0, 1000, 100);",
+            f"insert into {sequence}(id, next_id, cache) values(0, 1000, 100);",
         )
     client.apply("commerce", {"tables": {"product": {}, **{it: {"type": "sequence"} for _, it in SEQUENCES.values()}}})
     tables = {

@@ -170,7 +170,10 @@ const ASKED_LENGTH_MAX: usize = 64;
 
 /// Whether a text asks for the user's name and for nothing else.
 pub(super) fn asked(sql: &[u8]) -> Option<Asked> {
-    if sql.len() > ASKED_LENGTH_MAX {
+    // Every short statement comes here, and its last byte rules most of them out.
+    if sql.len() > ASKED_LENGTH_MAX
+        || !matches!(sql.trim_ascii_end().last(), Some(b')' | b'r' | b'R'))
+    {
         return None;
     }
     let mut words = sql
