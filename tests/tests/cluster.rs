@@ -44,6 +44,8 @@ mod lost_acker;
 mod lost_rows;
 #[path = "cluster/missing_data.rs"]
 mod missing_data;
+#[path = "cluster/moves.rs"]
+mod moves;
 #[path = "cluster/on_call.rs"]
 mod on_call;
 #[path = "cluster/one_database.rs"]

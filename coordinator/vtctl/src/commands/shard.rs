@@ -13,7 +13,7 @@ use crate::{
     commands::workflow::Start,
     failure::{Failure, Kind},
     global::Global,
-    output,
+    keyspace_argument, output,
     views::shard::{Shard, table},
 };
 
@@ -23,6 +23,9 @@ pub enum Command {
     List {
         /// Only those of this keyspace
         keyspace: Option<String>,
+        /// The keyspace, instead of the positional argument
+        #[arg(long = "keyspace", value_name = "KEYSPACE")]
+        flag: Option<String>,
         /// Also name the smallest move that evens the load of the replica sets
         #[arg(long)]
         advise: bool,
@@ -94,7 +97,15 @@ struct Listed {
 
 pub async fn run(command: Command, global: &Global) -> anyhow::Result<()> {
     match command {
-        Command::List { keyspace, advise } => list(keyspace, advise, global).await,
+        Command::List {
+            keyspace,
+            flag,
+            advise,
+        } => {
+            let chosen = (keyspace.is_some() || flag.is_some())
+                .then(|| keyspace_argument::one(keyspace, flag));
+            list(chosen.transpose()?, advise, global).await
+        }
         Command::Move(arguments) => start_move(arguments, global).await,
         Command::Split {
             shards,
