@@ -300,6 +300,8 @@ pub enum Mark {
     Switch,
     /// The switch to shards that were split or merged, and have the same tables.
     Split,
+    /// It makes the copy writable that a move has left of this schema, in order to drop it or to move the shard back.
+    OldCopy { schema: String },
     /// A switch that has the effect of this statement in this schema.
     Alter { schema: String, statement: String },
 }
@@ -315,6 +317,7 @@ impl Mark {
             Self::Internal => format!("{DDL_MARK}{id} internal */ "),
             Self::Switch => format!("{DDL_MARK}{id} switch */ "),
             Self::Split => format!("{DDL_MARK}{id} split */ "),
+            Self::OldCopy { schema } => format!("{DDL_MARK}{id} old-copy {} */ ", hex(schema)),
             Self::Alter { schema, statement } => {
                 format!(
                     "{DDL_MARK}{id} alter {} {} */ ",
@@ -337,6 +340,9 @@ impl Mark {
             "internal" => Self::Internal,
             "switch" => Self::Switch,
             "split" => Self::Split,
+            "old-copy" => Self::OldCopy {
+                schema: text(word()?)?,
+            },
             "alter" => Self::Alter {
                 schema: text(word()?)?,
                 statement: text(word()?)?,
@@ -357,7 +363,10 @@ mod tests {
             schema: "shop".to_owned(),
             statement: "ALTER TABLE t COMMENT '*/ é'".to_owned(),
         };
-        for mark in [Mark::Internal, Mark::Switch, Mark::Split, alter] {
+        let old_copy = Mark::OldCopy {
+            schema: "shop$_80".to_owned(),
+        };
+        for mark in [Mark::Internal, Mark::Switch, Mark::Split, old_copy, alter] {
             let sql = format!("{}RENAME TABLE a TO b", mark.comment(7));
             assert_eq!(sql.matches("*/").count(), 1);
             assert_eq!(Mark::of(sql.as_bytes()), Some((7, mark)));

@@ -1,11 +1,14 @@
-"""Copies outside the replica sets: a plain MySQL replica that reads through a router, and backups."""
+"""Copies outside the replica sets: a plain MySQL replica that reads through a router, a router's old routing, and backups."""
 
 import os
 import re
+import shutil
+import socket
 import subprocess
 import tempfile
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
+from pathlib import Path
 
 import pymysql
 
@@ -50,6 +53,35 @@ def plain_replica(cluster: Cluster, keyspace: str, is_of_keyspace: bool = False)
                     yield replica
             finally:
                 server.kill()
+
+
+@contextmanager
+def cut_off_router(cluster: Cluster, user: str) -> Iterator[int]:
+    """Yields the port of a router that knows the present routing, with this user, and never reaches a coordinator."""
+    saved = cluster.local / "data" / min(cluster.routers) / "routing-snapshot"
+    until("the routing is saved", lambda: user.encode() in saved.read_bytes())
+    with tempfile.TemporaryDirectory(dir=cluster.folder) as folder, socket.socket() as nobody:
+        nobody.bind((HOST, 0))
+        with socket.create_server((HOST, 0)) as router, socket.create_server((HOST, 0)) as http:
+            port, http_port = router.getsockname()[1], http.getsockname()[1]
+        shutil.copy(saved, folder)
+        config = Path(folder) / "agent.toml"
+        config.write_text(
+            f'coordinators = ["{HOST}:{nobody.getsockname()[1]}"]\ndata_dir = "{folder}"\nhttp_listen = "{HOST}:{http_port}"\n'
+            f'plaintext = true\ncredentials_file = "{cluster.local}/config/credentials.toml"\n'
+            f'[router]\nlisten = "{HOST}:{port}"\nusers_file = "{cluster.local}/config/users.toml"\n'
+        )
+        with subprocess.Popen([Path(os.environ["VT_BIN_DIR"]) / "vt-agent", "run", "--config", config], stdout=subprocess.DEVNULL) as agent:
+            try:
+
+                def listens() -> bool:
+                    with socket.socket() as client:
+                        return client.connect_ex((HOST, port)) == 0
+
+                until("the router has started", listens)
+                yield port
+            finally:
+                agent.kill()
 
 
 def catch_up(cluster: Cluster, replica: Session, replica_sets: tuple[str, ...] = (MAIN,)) -> None:

@@ -5,7 +5,7 @@ import threading
 from concurrent.futures import ThreadPoolExecutor
 
 from ..cluster import MAIN, SECOND, frozen
-from ..copies import catch_up, plain_replica
+from ..copies import catch_up, cut_off_router, plain_replica
 from ..expect import contains, equal, expect, fails, same_rows, until
 from ..samples import Samples
 from ..shop import TABLES, Shop, keyspace_id, shard_of
@@ -210,3 +210,21 @@ def the_log_of_a_keyspace_has_every_change_once_through_moves(stage: Stage) -> N
     equal([it for it in replica.column("SHOW DATABASES") if re.match("ks|vitrail", it)], [shop.name], "the replica's databases")
     contains(of_set.read(), "shards have moved from", f"|{shop.name}@keyspace")
     shop.check_places()
+
+
+@scenario(91)
+def a_router_that_misses_a_move_does_not_skip_its_changes(stage: Stage) -> None:
+    cluster, shop = stage.cluster, Shop(stage)
+    consumers = [Consumer(stage, shop.name + log, "*") for log in ("", "@keyspace")]
+    with cut_off_router(cluster, consumers[-1].user.split("|")[0]) as port:
+        move = stage.move(shop.name, SECOND, COPY)
+        move.wait("ready")
+        for command, value in (("switch", 71001), ("back", 71002)):
+            move.do(command)
+            shop.run(shop.change(100, n=value))
+        for consumer in consumers:
+            contains(consumer.read(port), f"{shop.name} has moved away from {MAIN}")
+            equal(re.findall(r"@4=(7100\d)", consumer.text), [], "the changes that the cut-off router has sent")
+    equal(consumers[-1].read(), "", "the error of another router")
+    equal(re.findall(r"@4=(7100\d)", consumers[-1].text), ["71001", "71001", "71002"], "the row's values, before and after each change")
+    move.finish("cancel")

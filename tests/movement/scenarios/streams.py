@@ -26,11 +26,11 @@ class Consumer:
             self.position: list[str] = [admin.value("SELECT @@GLOBAL.gtid_executed").replace("\n", "")]
         self.text = ""
 
-    def read(self) -> str:
-        """Reads to the end of the log, or to an error, which it returns."""
+    def read(self, port: int | None = None) -> str:
+        """Reads to the end of the log, or to an error, which it returns. `port` is that of another router than the first."""
         command = [
             str(Path(os.environ["VT_MYSQL_PREFIX"]) / "bin" / "mysqlbinlog"), "--no-defaults", f"--host={HOST}",
-            f"--port={self.cluster.routers[min(self.cluster.routers)]}", f"--user={self.user}",
+            f"--port={port or self.cluster.routers[min(self.cluster.routers)]}", f"--user={self.user}",
             "--read-from-remote-master=BINLOG-DUMP-GTIDS" if self.cluster.version < (8, 4) else "--read-from-remote-source=BINLOG-DUMP-GTIDS",
             "--to-last-log", "--verbose", "--base64-output=DECODE-ROWS", f"--exclude-gtids={self.gtid_set()}", "any",
         ]

@@ -64,6 +64,17 @@ fn source(sid: [u8; 16], tag: &[u8]) -> Result<GtidSource, Malformed> {
         .map_err(|_| Malformed("a GTID whose tag is not valid"))
 }
 
+/// The schema of which this event says that it is the old copy of a shard that has moved.
+pub(super) fn old_copy_in(found: &Event<'_>) -> Option<String> {
+    let Event::Statement { text, .. } = found else {
+        return None;
+    };
+    match Mark::of(text)? {
+        (_, Mark::OldCopy { schema }) => Some(schema),
+        _ => None,
+    }
+}
+
 impl Feed {
     pub fn new(
         request: &DumpRequest,
@@ -114,9 +125,18 @@ impl Feed {
         self.open.is_some()
     }
 
-    pub fn take(&mut self, event: Bytes, user: &User) -> Result<(), Stop> {
+    /// `check_old_copy` may refuse a transaction that says that a schema has moved away.
+    pub fn take(
+        &mut self,
+        event: Bytes,
+        user: &User,
+        check_old_copy: impl Fn(&str, &Gtid) -> Result<(), RouterError>,
+    ) -> Result<(), Stop> {
         let found = self.reader.take(&event).map_err(unreadable)?;
         if self.is_of_workflow(&found) {
+            if let Some((schema, gtid)) = old_copy_in(&found).zip(self.open.as_ref()) {
+                check_old_copy(&schema, gtid)?;
+            }
             return self.take_of_workflow(&found, event.clone(), user);
         }
         if !may_stream(user, None) {
@@ -212,7 +232,9 @@ impl Feed {
         };
         let events = match mark {
             None => vec![event.to_vec()],
-            Some(Mark::Internal) => vec![like("", "BEGIN"), like("", "COMMIT")],
+            Some(Mark::Internal | Mark::OldCopy { .. }) => {
+                vec![like("", "BEGIN"), like("", "COMMIT")]
+            }
             Some(Mark::Alter { schema, .. }) if !may_stream(user, schema.split('$').next()) => {
                 return Err(lacks_right(user, "'*'").into());
             }
@@ -364,7 +386,7 @@ pub(super) mod tests {
 
     fn take(feed: &mut Feed, events: &[Bytes], user: &User) -> Result<(), Stop> {
         let mut events = events.iter().cloned();
-        events.try_for_each(|it| feed.take(it, user))
+        events.try_for_each(|it| feed.take(it, user, |_, _| Ok(())))
     }
 
     #[test]

@@ -19,7 +19,7 @@ use vt_wire::binlog::stream::{Event, StreamReader};
 use self::course::Course;
 use self::rewrite::Rewriter;
 pub use self::rewrite::file_name;
-use super::feed::Feed;
+use super::feed::{Feed, old_copy_in};
 use super::fold::{Gtid, gtid_of};
 use super::log::{Log, Next, Reader};
 use super::serve::{RETRY_PAUSE, Streamer};
@@ -225,6 +225,9 @@ impl Streamer<'_> {
             };
             let found = part.reader.take(&event).map_err(unreadable)?;
             if is_new {
+                if let Some(schema) = old_copy_in(&found) {
+                    self.check_old_copy(&part.log.set, &schema, &head.gtid)?;
+                }
                 rewriter.take(&found, &event, feed)?;
             }
         }

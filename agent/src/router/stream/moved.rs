@@ -3,8 +3,9 @@
 use vt_proto::gtid::GtidSet;
 use vt_proto::ids::ReplicaSetName;
 use vt_proto::moves::Handover;
-use vt_proto::routing::RoutingSnapshot;
+use vt_proto::routing::{KeyspaceRoute, RoutingSnapshot};
 
+use super::fold::Gtid;
 use crate::router::error::RouterError;
 
 /// A position without the servers from which this replica set was cloned. They have gone on writing, and it has lost nothing.
@@ -55,8 +56,31 @@ pub fn check_moves(
     }
 }
 
+/// Ends a stream whose router has missed a move. Transaction `gtid` of `set` says that `schema` is only an old copy there.
+///
+/// Behind it the shard may return, and the client would get later changes before those that the other replica set has made.
+pub fn check_old_copy(
+    keyspace: &KeyspaceRoute,
+    set: &ReplicaSetName,
+    schema: &str,
+    (source, number): &Gtid,
+) -> Result<(), RouterError> {
+    let mut shards = keyspace.shards.iter();
+    let is_served = shards.any(|it| it.schema == schema && it.replica_set == *set);
+    let mut arrivals = keyspace.handovers.iter().filter(|it| it.to == *set);
+    match is_served && !arrivals.any(|it| it.opened_at.has(source, *number)) {
+        true => Err(RouterError::Stream(format!(
+            "{schema} has moved away from {set}, and this router has not learned where to: it may be cut off from the coordinators. \
+             Connect to another router, with the same position"
+        ))),
+        false => Ok(()),
+    }
+}
+
 #[cfg(test)]
 pub(super) mod tests {
+    use vt_proto::routing::ShardRoute;
+
     use super::*;
 
     pub fn gtids(text: &str) -> GtidSet {
@@ -100,6 +124,51 @@ pub(super) mod tests {
                 String::new,
             );
             assert_eq!(checked.is_err(), ends, "{set} from {start} to {have}");
+        }
+    }
+
+    #[test]
+    fn a_router_that_has_missed_a_move_ends_the_stream_at_the_old_copy() {
+        let back = |opened_at| Handover {
+            from: "b".parse().unwrap(),
+            to: "a".parse().unwrap(),
+            opened_at: gtids(opened_at),
+            ..handover()
+        };
+        let at = (gtids("A:1").sources().next().unwrap().clone(), 12);
+        for (case, served_by, handovers, ends) in [
+            ("missed", "a", vec![], true),
+            ("knows the switch", "b", vec![handover()], false),
+            (
+                "knows the way back",
+                "a",
+                vec![handover(), back("A:1-15")],
+                false,
+            ),
+            (
+                "missed a second move",
+                "a",
+                vec![handover(), back("A:1-11")],
+                true,
+            ),
+        ] {
+            let keyspace = KeyspaceRoute {
+                name: "shop".parse().unwrap(),
+                shards: vec![ShardRoute {
+                    range: "-".parse().unwrap(),
+                    schema: "shop".to_owned(),
+                    replica_set: served_by.parse().unwrap(),
+                }],
+                vschema: None,
+                routing_rules: None,
+                workflows: Vec::new(),
+                handovers,
+                online_ddl: false,
+                transaction_mode: None,
+            };
+            let check = |schema| check_old_copy(&keyspace, &"a".parse().unwrap(), schema, &at);
+            assert_eq!(check("shop").is_err(), ends, "{case}");
+            assert!(check("other").is_ok(), "{case}");
         }
     }
 }

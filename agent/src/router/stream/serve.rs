@@ -10,8 +10,9 @@ use tokio::time::sleep;
 use vt_proto::ids::ReplicaSetName;
 
 use super::feed::Feed;
+use super::fold::Gtid;
 use super::log::{Log, Next, Reader};
-use super::moved::check_moves;
+use super::moved::{check_moves, check_old_copy};
 use super::{Stop, lacks_right, may_stream};
 use crate::router::Shared;
 use crate::router::account::renew_account;
@@ -113,7 +114,9 @@ impl Streamer<'_> {
             let lost = match self.pull(&mut feed.ready, log.next(&feed.have)).await? {
                 Ok(Next::Event(event)) => {
                     self.check_user()?;
-                    feed.take(event, &*self.user()?)?;
+                    feed.take(event, &*self.user()?, |schema, gtid| {
+                        self.check_old_copy(&log.set, schema, gtid)
+                    })?;
                     continue;
                 }
                 Ok(Next::End) => return Ok(()),
@@ -129,6 +132,17 @@ impl Streamer<'_> {
                 None => {}
             }
         }
+    }
+
+    pub(super) fn check_old_copy(
+        &self,
+        set: &ReplicaSetName,
+        schema: &str,
+        gtid: &Gtid,
+    ) -> Result<(), RouterError> {
+        let snapshot = self.worker.topology.load();
+        let keyspace = snapshot.keyspace(self.state.database_name());
+        keyspace.map_or(Ok(()), |it| check_old_copy(it, set, schema, gtid))
     }
 
     /// Whether the user still may.

@@ -1,6 +1,7 @@
 //! Questions about whole schemas, and the statements that protect and drop them.
 
 use vt_backup::tables::Table;
+use vt_proto::workflow::Mark;
 
 use super::job::Job;
 use crate::error::{Error, Result};
@@ -173,7 +174,16 @@ impl Session {
              AND timer_end + {QUIET_SECONDS}e12 > (SELECT MAX(timer_start) FROM performance_schema.events_statements_current)"
         );
         match self.number(&sql).await? {
-            0 => self.set_read_only(id, schema, false).await,
+            0 => {
+                // Change streams learn from it that the shard has left, also on a router that has missed the switch.
+                let mark = Mark::OldCopy {
+                    schema: schema.to_owned(),
+                };
+                let (comment, schema) = (mark.comment(id), quoted(schema));
+                self.run(&format!("{comment}ALTER SCHEMA {schema} READ ONLY = 0"))
+                    .await
+                    .map(drop)
+            }
             _ => Err(Error::Temporary(format!(
                 "a client has just tried to write to the old copy of {schema}; if that goes on, stop the router that is cut off from the coordinators"
             ))),
