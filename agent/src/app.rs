@@ -32,31 +32,33 @@ use vt_tls::{
     role::Role,
 };
 
-use self::line::Line;
+use self::{health::Health, inspection::Problems, line::Line};
 use crate::{
     config::{self, Config, RouterLimits},
     guard::lock_alone,
     http::{self, Pages},
     metrics::SupervisorMetrics,
-    mysqld::{APP_USER, Layout, certificates::renew, error_log, lost::shelf::serve_lost, prepared},
+    mysqld::{APP_USER, Layout, certificates::renew, error_log, figures::Figures},
     router::{
         self, Router, RouterHandle, Tracing, net::server_tls::ServerTls, topology::Topology, users,
     },
     spans,
     state_file::StateFile,
     supervisor::{Handle, Supervisor, host::Host, users::KnownUsers},
-    tasks::{Runner, replay::Archives, workflows},
+    tasks::{Runner, replay::Archives},
     uplink::{
         kept::KeptOrder,
-        report::{TaskLine, Uplink},
+        report::TaskLine,
         routing::{Publish, RoutingWatch, load},
         sessions::{Elsewhere, asking},
     },
 };
 
 pub mod files;
+mod health;
 mod inspection;
 mod line;
+mod names;
 
 /// The lock's name in the agent's data directory.
 const LOCK_FILE: &str = "agent.lock";
@@ -79,6 +81,7 @@ pub async fn run(config: Config, config_path: PathBuf) -> anyhow::Result<()> {
     let cancel = CancellationToken::new();
     let mut tasks = JoinSet::new();
     let mut registry = Registry::default();
+    vt_process::register(&mut registry);
     // The files are looked at as long as this lives.
     let (incoming, live) = open_door(&config, &mut registry).await?;
     let line = Line::new(&config);
@@ -106,19 +109,19 @@ pub async fn run(config: Config, config_path: PathBuf) -> anyhow::Result<()> {
     let (live, others) = (live.as_ref(), (elsewhere, archives));
     let router = start_router(&config, live, &topology, others, tracing, &mut registry)
         .context("cannot start the router")?;
+    let own = (&config, config_path.as_path());
     if let Some((handle, arrivals, known)) = &supervised {
         line.learn_cluster_id(known);
-        let uplink = uplink(&config, handle, arrivals, line.clone());
-        tasks.spawn(uplink.run(cancel.clone()));
-        let workflows = line.workflows((&config, &config_path), handle, &news)?;
-        tasks.spawn(workflows.run(cancel.clone()));
-        tasks.spawn(
-            line.recovery(&config, handle, &topology)
-                .run(cancel.clone()),
-        );
+        let (tablet, routing) = ((handle, arrivals), (&topology, &news));
+        line.start_tablet(own, tablet, routing, (&cancel, &mut tasks))?;
     }
-    let (registry, own) = (Arc::new(registry), (&config, config_path.as_path()));
-    let inspector = inspection::Inspector::new(own, router.as_ref(), live, registry.clone())?;
+    let handle = supervised.as_ref().map(|(handle, ..)| handle);
+    let health = Health::new(handle, router.as_ref(), &line, &mut registry);
+    let problems = start_checks(&config, &topology, (health, handle), &cancel, &mut tasks);
+    let mysqld = mysqld_figures(&config, &mut registry);
+    let registry = Arc::new(registry);
+    let inspector =
+        inspection::Inspector::new(own, router.as_ref(), live, registry.clone(), problems)?;
     let link = inspector.into_link(name(&config), &line, questions, router.as_ref());
     tasks.spawn(link.run(line.way_to_leader(&config), cancel.clone()));
     // Also without a router: the tablet needs the users' accounts for the routers of other hosts.
@@ -129,9 +132,8 @@ pub async fn run(config: Config, config_path: PathBuf) -> anyhow::Result<()> {
     let shown = config.router.is_some().then(|| topology.clone());
     let pages = Pages {
         registry,
-        reports: supervised
-            .as_ref()
-            .map(|(handle, ..)| handle.reports.clone()),
+        mysqld,
+        reports: handle.map(|it| it.reports.clone()),
         coordinator: line.connected.subscribe(),
         routing: Box::new(move || shown.as_ref().map(Topology::load)),
         started: is_started,
@@ -146,32 +148,40 @@ pub async fn run(config: Config, config_path: PathBuf) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The line of the tablet.
-fn uplink(
+/// The watchdog, and the checks of this host that take too long to run when the leader asks.
+fn start_checks(
     config: &Config,
-    handle: &Handle,
-    arrivals: &watch::Sender<Option<crate::uplink::desired::Arrival>>,
-    line: Line,
-) -> Uplink {
-    let layout = Layout::new(&config.data_dir, None);
-    Uplink {
-        coordinators: line.coordinators,
-        tls: config.tls.clone(),
-        reports: handle.reports.clone(),
-        arrivals: arrivals.clone(),
-        cluster_id: line.cluster_id,
-        connected: line.connected,
-        leader: line.leader,
-        tasks: line.tasks,
-        questions: workflows::serve_checks(
-            prepared::serve(
-                serve_lost(layout.lost_dir()),
-                layout.socket(),
-                config.credentials.clone(),
-            ),
-            workflows::own_server(config),
-        ),
+    topology: &Topology,
+    (health, supervisor): (Health, Option<&Handle>),
+    cancel: &CancellationToken,
+    tasks: &mut JoinSet<()>,
+) -> Problems {
+    let (found, unresolved_names) = watch::channel(Vec::new());
+    let (names, cancel) = (
+        names::check(config.clone(), topology.clone(), found),
+        cancel.clone(),
+    );
+    tasks.spawn(async move {
+        tokio::select! {
+            () = names => {}
+            () = health.watch() => {}
+            () = cancel.cancelled() => {}
+        }
+    });
+    Problems {
+        unresolved_names,
+        accounts: supervisor.map(|it| it.account_problem.clone()),
     }
+}
+
+fn mysqld_figures(config: &Config, registry: &mut Registry) -> Option<Figures> {
+    let (_, mysqld) = config.tablet.as_ref()?;
+    let layout = Layout::new(&config.data_dir, Some(&mysqld.data_dir));
+    Some(Figures::new(
+        layout,
+        config.credentials.admin.clone(),
+        registry,
+    ))
 }
 
 /// Whose accounts the supervisor keeps.

@@ -18,7 +18,7 @@ use vt_proto::{
 };
 use vt_tls::listen::{Incoming, Limits};
 
-use crate::{metrics, uplink::report::Outgoing};
+use crate::{metrics, mysqld::figures::Figures, uplink::report::Outgoing};
 
 /// Prometheus, a load balancer and some people; handshakes as in other listeners.
 pub const LIMITS: Limits = Limits {
@@ -32,6 +32,8 @@ pub const LIMITS: Limits = Limits {
 /// What the pages are made of.
 pub struct Pages {
     pub registry: Arc<Registry>,
+    /// None for a router alone.
+    pub mysqld: Option<Figures>,
     /// None for a router alone.
     pub reports: Option<watch::Receiver<Option<Arc<Outgoing>>>>,
     /// Whether a leading coordinator listens.
@@ -65,6 +67,9 @@ pub async fn serve(listener: Incoming, pages: Pages, cancel: CancellationToken) 
 }
 
 async fn metrics_page(State(pages): State<Arc<Pages>>) -> impl IntoResponse {
+    if let Some(mysqld) = &pages.mysqld {
+        mysqld.refresh().await;
+    }
     (
         [(header::CONTENT_TYPE, metrics::CONTENT_TYPE)],
         metrics::text(&pages.registry),

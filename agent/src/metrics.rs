@@ -44,6 +44,23 @@ impl EncodeMetric for KnownGauge {
     }
 }
 
+/// A gauge of milliseconds, shown in Prometheus' base unit.
+#[derive(Debug)]
+struct InSeconds(KnownGauge);
+
+impl EncodeMetric for InSeconds {
+    fn encode(&self, mut encoder: MetricEncoder<'_>) -> fmt::Result {
+        match self.0.0.load().as_deref() {
+            Some(ms) => encoder.encode_gauge(&(*ms as f64 / 1_000.0)),
+            None => Ok(()),
+        }
+    }
+
+    fn metric_type(&self) -> MetricType {
+        MetricType::Gauge
+    }
+}
+
 fn number(value: u64) -> i64 {
     i64::try_from(value).unwrap_or(i64::MAX)
 }
@@ -66,8 +83,8 @@ pub struct SupervisorMetrics {
     disk_free_bytes: KnownGauge,
     disk_bad: Gauge,
     disk_write_age_ms: KnownGauge,
-    row_write_age_ms: Gauge,
-    row_write_failing_ms: Gauge,
+    row_write_age_ms: KnownGauge,
+    row_write_failing_ms: KnownGauge,
     row_write_waits_for_acks: Gauge,
     replica_heartbeat_age_ms: KnownGauge,
     semi_sync_wait_sessions: Gauge,
@@ -143,18 +160,6 @@ impl SupervisorMetrics {
                 "Time since anything was received from the replication source",
                 &self.replica_heartbeat_age_ms,
             ),
-        ] {
-            registry.register(name, help, gauge.clone());
-        }
-    }
-
-    fn register_probes(&self, registry: &mut Registry) {
-        for (name, help, gauge) in [
-            (
-                "disk_bad",
-                "1 if mysqld's disk is stalled, 2 if full, 3 if writes to it fail",
-                &self.disk_bad,
-            ),
             (
                 "row_write_age_ms",
                 "Time since the last heartbeat write committed, on an open primary",
@@ -164,6 +169,21 @@ impl SupervisorMetrics {
                 "row_write_failing_ms",
                 "Time without a committed heartbeat write on an open primary, once it counts as failing",
                 &self.row_write_failing_ms,
+            ),
+        ] {
+            registry.register(name, help, gauge.clone());
+            if let Some(name) = name.strip_suffix("_ms") {
+                registry.register(format!("{name}_seconds"), help, InSeconds(gauge.clone()));
+            }
+        }
+    }
+
+    fn register_probes(&self, registry: &mut Registry) {
+        for (name, help, gauge) in [
+            (
+                "disk_bad",
+                "1 if mysqld's disk is stalled, 2 if full, 3 if writes to it fail",
+                &self.disk_bad,
             ),
             (
                 "row_write_waits_for_acks",
@@ -224,7 +244,7 @@ impl SupervisorMetrics {
     }
 
     fn observe_probes(&self, report: &Report) {
-        let age = |age_ms: Option<u64>| i64::try_from(age_ms.unwrap_or(0)).unwrap_or(i64::MAX);
+        let age = |age_ms: Option<u64>| age_ms.or(Some(0));
         let disk = report.disk_probe.as_ref();
         self.disk_bad.set(match disk.map(|probe| probe.state) {
             None | Some(DiskState::Good) => 0,

@@ -56,6 +56,7 @@ use self::net::tls::Tls;
 use self::observe::digests::Digests;
 use self::observe::metrics::Metrics;
 use self::observe::processlist::Processlist;
+use self::observe::pulse::Pulses;
 use self::observe::recorder::Recorders;
 use self::observe::statement_log::Wanted;
 use self::pool::connection::Access;
@@ -206,6 +207,7 @@ pub(crate) struct Shared {
     elsewhere: Option<Elsewhere>,
     archives: Option<Archives>,
     digests: Digests,
+    pulses: Pulses,
     recorders: Arc<Recorders>,
     next_session: AtomicU64,
     session_ended: Notify,
@@ -264,6 +266,7 @@ impl Router {
             elsewhere: config.elsewhere,
             archives: config.archives,
             digests: Digests::default(),
+            pulses: Pulses::default(),
             recorders: Arc::default(),
             next_session: AtomicU64::new(first_session()),
             session_ended: Notify::new(),
@@ -338,6 +341,11 @@ impl RouterHandle {
     #[must_use]
     pub fn watcher(&self) -> observe::activity::Watcher {
         observe::activity::Watcher::new(Arc::clone(&self.shared))
+    }
+
+    #[must_use]
+    pub fn pulses(&self) -> Pulses {
+        self.shared.pulses.clone()
     }
 
     /// Puts other users in force, for connections that come from now on.

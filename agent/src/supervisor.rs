@@ -76,6 +76,8 @@ const WORK_ENDS_MAX: usize = 4;
 pub struct Handle {
     pub reports: watch::Receiver<Option<Arc<Outgoing>>>,
     pub installs: mpsc::Sender<Install>,
+    /// Why mysqld's accounts cannot be made. Empty: they can.
+    pub account_problem: watch::Receiver<String>,
 }
 
 /// A piece of work and how it ended.
@@ -122,7 +124,7 @@ impl Supervisor {
     ) -> (Self, Handle) {
         let (reports, receiver) = watch::channel(None);
         let (installer, installs) = mpsc::channel(1);
-        let now = Instant::now();
+        let (now, account_problem) = (Instant::now(), host.users.problem.subscribe());
         let supervisor = Self {
             tablet,
             host,
@@ -150,6 +152,7 @@ impl Supervisor {
             Handle {
                 reports: receiver,
                 installs: installer,
+                account_problem,
             },
         )
     }

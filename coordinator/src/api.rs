@@ -38,10 +38,12 @@ pub mod routers;
 pub mod routing;
 pub mod survey;
 mod table_audit;
+pub mod table_sizes;
 
 mod admission;
 mod coordinators;
 mod leadership;
+mod leftovers;
 mod lock_graph;
 mod lost;
 mod outgoing;

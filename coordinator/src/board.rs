@@ -17,8 +17,10 @@ use vt_tls::live::Live;
 use crate::{metrics::Metrics, node::Handle, stores::Stores};
 
 pub mod history;
+pub mod targets;
 
 use history::History;
+use targets::Targets;
 
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -60,6 +62,7 @@ pub struct Board {
     hosts: Mutex<Hosts>,
     table_problems: Mutex<TableProblems>,
     history: Mutex<History>,
+    targets: Mutex<Targets>,
 }
 
 impl Board {
@@ -71,6 +74,7 @@ impl Board {
             hosts: Mutex::default(),
             table_problems: Mutex::default(),
             history: Mutex::default(),
+            targets: Mutex::default(),
         }
     }
 
@@ -92,9 +96,8 @@ impl Board {
         self.history.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// At most a second old.
-    pub fn last(&self) -> Arc<Found> {
-        self.kept().clone()
+    pub fn targets(&self) -> MutexGuard<'_, Targets> {
+        self.targets.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Looks now. A member that does not lead hears no agent, and finds nothing.

@@ -18,16 +18,24 @@ use vt_proto::wire::{
 use vt_tls::role::Role;
 
 use crate::{
-    api::{error, guard::on_behalf, oncall::OnCall},
+    api::{
+        error,
+        guard::on_behalf,
+        oncall::OnCall,
+        table_sizes::{self, Sizes},
+    },
     dial::Dialer,
 };
 
 mod act;
 mod ask;
 mod browser;
+mod discovery;
 mod graph;
+mod impact;
 mod pages;
 mod parts;
+mod tables;
 #[cfg(test)]
 mod tests;
 mod view;
@@ -109,11 +117,12 @@ impl Console {
 
     /// What runs at the routers, for the pages that show it.
     async fn activity(&self, visitor: &Visitor, request: &PageRequest) -> ActivityView {
-        let mut view = ActivityView::default();
-        if matches!(
-            &request.path[..],
-            "/queries" | "/sessions" | "/do/end-session"
-        ) {
+        let (mut view, path) = (ActivityView::default(), request.path.as_str());
+        if path == "/" {
+            view = self.api.survey.load().await;
+        } else if matches!(path, "/queries" | "/sessions" | "/do/end-session")
+            || path.starts_with("/keyspace/")
+        {
             let asked = Request::new(GetActivityRequest {
                 since_start: field(request, "since") == "start",
             });
@@ -129,7 +138,20 @@ impl Console {
         view
     }
 
+    /// For the page of a keyspace.
+    async fn sizes(&self, visitor: &Visitor, request: &PageRequest) -> Sizes {
+        match request.path.strip_prefix("/keyspace/").map(str::parse) {
+            Some(Ok(name)) if *visitor != Visitor::Unknown => {
+                table_sizes::of_keyspace(&self.api.node, &self.api.survey.routers, name).await
+            }
+            _ => Sizes::default(),
+        }
+    }
+
     async fn answer_here(&self, request: PageRequest) -> Result<PageResponse, Status> {
+        if request.path == discovery::AGENTS {
+            return self.list_agents().await;
+        }
         let (visitor, mut refusal) = (self.visitor(&request.ticket), None);
         if request.is_post {
             match act::carry_out(&self.api, &visitor, &request).await {
@@ -143,7 +165,10 @@ impl Console {
                 Err(status) => refusal = Some(status.message().to_owned()),
             }
         }
-        let activity = self.activity(&visitor, &request).await;
+        let (activity, sizes) = tokio::join!(
+            self.activity(&visitor, &request),
+            self.sizes(&visitor, &request)
+        );
         let turn = timeout(PAGE_TIMEOUT, self.turn.lock()).await;
         let _turn = turn.map_err(|_| Status::unavailable("The console is busy. Try again"))?;
         sleep(PAUSE).await;
@@ -154,7 +179,9 @@ impl Console {
         let page = self.api.node.read(false, move |core, status| {
             pages::render(&View {
                 sight: Sight { core, status },
-                found: &board.last(),
+                // Of this moment, so that the findings and the tables have the same figures.
+                found: &board.look(Sight { core, status }),
+                sizes: &sizes,
                 history: &board.history(),
                 activity: &activity,
                 stock: &|set| board.stores.stock(set),

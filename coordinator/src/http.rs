@@ -1,7 +1,7 @@
 //! The metrics and health endpoints, answered from this member's own state. All other paths on this port belong to the
 //! console.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use anyhow::Context;
 use axum::{
@@ -11,7 +11,12 @@ use axum::{
     response::IntoResponse,
     routing::get,
 };
+use tokio::{
+    sync::Mutex,
+    time::{Instant, timeout},
+};
 use tokio_util::sync::CancellationToken;
+use vt_coordinator_core::findings::Sight;
 use vt_tls::listen::{Incoming, Peer};
 
 use crate::{
@@ -20,12 +25,18 @@ use crate::{
     node::Handle,
 };
 
+/// Anybody may scrape, and the topology is read in the loop that decides failovers.
+const OBSERVED_AGO_MAX: Duration = Duration::from_secs(2);
+const OBSERVE_TIME_MAX: Duration = Duration::from_millis(500);
+
 /// What the pages are made of.
 #[derive(Clone)]
 pub struct Page {
     console: Arc<Console>,
     handle: Handle,
     metrics: Arc<Metrics>,
+    /// When the metrics of the topology were last renewed.
+    observed: Arc<Mutex<Option<Instant>>>,
 }
 
 impl Page {
@@ -34,6 +45,7 @@ impl Page {
             console,
             handle,
             metrics,
+            observed: Arc::default(),
         }
     }
 }
@@ -56,6 +68,17 @@ pub async fn serve(listener: Incoming, page: Page, stop: CancellationToken) -> a
 }
 
 async fn metrics_text(State(page): State<Page>) -> impl IntoResponse {
+    // Held until the text is made, because the series are replaced in place.
+    let mut observed = page.observed.lock().await;
+    if observed.is_none_or(|it| it.elapsed() >= OBSERVED_AGO_MAX) {
+        let metrics = page.metrics.clone();
+        let observe = page.handle.read(false, move |core, status| {
+            metrics.topology.observe(Sight { core, status });
+        });
+        // The other metrics matter most when the loop does not answer.
+        drop(timeout(OBSERVE_TIME_MAX, observe).await);
+        *observed = Some(Instant::now());
+    }
     let content_type = [(header::CONTENT_TYPE, metrics::CONTENT_TYPE)];
     (content_type, page.metrics.text())
 }

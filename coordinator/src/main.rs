@@ -30,6 +30,7 @@ const EXIT_BAD_CONFIG: u8 = 2;
 const FORMATS_FILE: &str = "formats";
 /// The name of the format of log entries and snapshots in that file.
 const TOPOLOGY: &str = "topology";
+const NOTIFY_INTERVAL: Duration = Duration::from_millis(250);
 const FORMAT_POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Stores the topology of a Vitrail cluster in a raft group, and runs its failovers.
@@ -182,19 +183,31 @@ fn record_format(data_dir: &Path, format: u32) -> io::Result<()> {
     File::open(data_dir)?.sync_all()
 }
 
-/// Says that it is ready, then, if systemd asked for it, that its loop still answers. A member that waits for its group, or reads what it has
+/// Says that it is ready, then what it is doing and, if systemd asked for it, that its loop still answers. A member that waits for its group, or reads what it has
 /// stored, has no loop yet.
 async fn tell_systemd(handle: Handle) {
     drop(sd_notify::notify(&[NotifyState::Ready]));
-    let Some(limit) = sd_notify::watchdog_enabled() else {
+    if env::var_os("NOTIFY_SOCKET").is_none() {
         return;
-    };
+    }
+    let (has_watchdog, mut shown) = (sd_notify::watchdog_enabled().is_some(), String::new());
     loop {
-        let has_begun = handle.status().borrow().id != 0;
-        if !has_begun || handle.read(false, |_, _| ()).await.is_ok() {
+        let status = handle.status().borrow().clone();
+        if has_watchdog && (status.id == 0 || handle.read(false, |_, _| ()).await.is_ok()) {
             drop(sd_notify::notify(&[NotifyState::Watchdog]));
         }
-        sleep((limit / 3).max(Duration::from_millis(100))).await;
+        let (id, term) = (status.id, status.term);
+        let line = match status.leader_id {
+            _ if id == 0 => "waiting for the other members; the log says why".to_owned(),
+            None => format!("member {id}: no leader; is a majority of the members running?"),
+            Some(_) if status.is_leader => format!("member {id}: leader, term {term}"),
+            Some(leader) => format!("member {id}: follows member {leader}, term {term}"),
+        };
+        if line != shown {
+            drop(sd_notify::notify(&[NotifyState::Status(&line)]));
+            shown = line;
+        }
+        sleep(NOTIFY_INTERVAL).await;
     }
 }
 

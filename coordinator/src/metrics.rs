@@ -16,9 +16,11 @@ use vt_tls::metrics::TlsMetrics;
 
 mod backups;
 mod failover;
+mod topology;
 
 pub use backups::BackupMetrics;
 pub use failover::FailoverMetrics;
+pub use topology::TopologyMetrics;
 
 /// What Prometheus must be told about the text.
 pub const CONTENT_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
@@ -46,6 +48,7 @@ pub struct Metrics {
     pub stalls: Counter,
     pub failover: FailoverMetrics,
     pub backups: BackupMetrics,
+    pub topology: TopologyMetrics,
     /// By id and severity; only the leader has them.
     pub findings: Family<[(&'static str, &'static str); 2], Gauge>,
     pub tls: TlsMetrics,
@@ -110,8 +113,10 @@ fn registered<M: Metric + Clone + Default>(registry: &mut Registry, name: &str, 
 
 impl Default for Metrics {
     fn default() -> Self {
-        let mut registry = Registry::with_prefix("vt_coordinator");
-        let mut counter = |name, help| registered(&mut registry, name, help);
+        let mut root = Registry::default();
+        vt_process::register(&mut root);
+        let registry = root.sub_registry_with_prefix("vt_coordinator");
+        let mut counter = |name, help| registered(registry, name, help);
         let proposals = counter("proposals", "Commands proposed to raft by this member");
         let commands_refused = counter(
             "commands_refused",
@@ -127,7 +132,7 @@ impl Default for Metrics {
             "stalls",
             "Ticks of the main loop that were more than 0.3 s late",
         );
-        let mut gauge = |name, help| registered(&mut registry, name, help);
+        let mut gauge = |name, help| registered(registry, name, help);
         let leader = gauge("leader", "1 if this member is the leader");
         let term = gauge("raft_term", "The raft term");
         let applied_index = gauge("applied_index", "The log index applied last");
@@ -136,18 +141,19 @@ impl Default for Metrics {
         let tablets = gauge("tablets", "Tablets in the topology");
         let log_entries = gauge("log_entries", "Entries in the log");
         let help = "How late the latest tick of the main loop was";
-        let tick_late_seconds = registered(&mut registry, "tick_late_seconds", help);
+        let tick_late_seconds = registered(registry, "tick_late_seconds", help);
         let disk = DiskMetrics::default();
-        disk.register(&mut registry);
+        disk.register(registry);
         let failover = FailoverMetrics::default();
-        failover.register(&mut registry);
-        let backups = BackupMetrics::new(&mut registry);
+        failover.register(registry);
+        let backups = BackupMetrics::new(registry);
         let help = "Findings that `vtctl status` shows, by id and severity";
-        let findings = registered(&mut registry, "findings", help);
+        let findings = registered(registry, "findings", help);
         let tls = TlsMetrics::default();
-        tls.register(&mut registry);
+        tls.register(registry);
         Self {
-            registry,
+            topology: TopologyMetrics::new(registry),
+            registry: root,
             leader,
             term,
             applied_index,

@@ -188,6 +188,8 @@ words! {
         MemoryShort = "memory-short",
         ProgramReplaced = "program-replaced",
         HostSetting = "host-setting",
+        Dns = "dns",
+        AccountRefused = "account-refused",
         RestoreGap = "restore-gap",
         BackupOld = "backup-old",
         BackupTrouble = "backup-trouble",

@@ -5,6 +5,11 @@ use crate::{
     wire::{BusySession, StatementKind},
 };
 
+/// The keyspace of a session's current database, which may also name a shard or a kind of tablet.
+pub fn keyspace_of(database: &str) -> &str {
+    database.split(['@', ':', '/']).next().unwrap_or_default()
+}
+
 impl BusySession {
     fn is_idle(&self) -> bool {
         self.command == "Sleep"

@@ -151,6 +151,19 @@ impl KeyRange {
     }
 }
 
+/// Whether [`KeyRange::schema_name`] gives this name for some shard of the keyspace.
+pub fn is_schema_of(keyspace: &str, schema: &str) -> bool {
+    let is_bound = |it: &str| {
+        it.len().is_multiple_of(2) && it.bytes().all(|it| matches!(it, b'0'..=b'9' | b'a'..=b'f'))
+    };
+    let is_range = |it: &str| {
+        let bounds = it.strip_prefix('$').and_then(|it| it.split_once('_'));
+        it != "$_" && bounds.is_some_and(|(from, to)| is_bound(from) && is_bound(to))
+    };
+    let rest = schema.strip_prefix(keyspace);
+    rest.is_some_and(|it| it.is_empty() || is_range(it))
+}
+
 /// Whether the ranges, in any order, own every keyspace id exactly once; else what is wrong.
 pub fn check_cover<'a>(ranges: impl IntoIterator<Item = &'a KeyRange>) -> Result<(), String> {
     let mut ranges: Vec<&KeyRange> = ranges.into_iter().collect();
@@ -311,6 +324,24 @@ mod tests {
             let found = range.parse::<KeyRange>().unwrap().divided(count);
             let found = Vec::from_iter(found.iter().flatten().map(KeyRange::to_string));
             assert_eq!(found.join(" "), parts);
+        }
+    }
+
+    #[test]
+    fn only_the_schemas_of_shards_belong_to_a_keyspace() {
+        for schema in ["shop", "shop$_80", "shop$40_8000", "shop$c0_"] {
+            assert!(is_schema_of("shop", schema), "{schema}");
+        }
+        for schema in [
+            "shop2",
+            "Shop",
+            "shop$",
+            "shop$_",
+            "shop$old_copy",
+            "shop2$_80",
+            "sho",
+        ] {
+            assert!(!is_schema_of("shop", schema), "{schema}");
         }
     }
 }

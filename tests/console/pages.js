@@ -30,7 +30,7 @@ async function everyPageIsClean(page) {
   page.on("console", (message) => /Content.Security.Policy/.test(message.text()) && complaints.push(message.text()));
   page.on("pageerror", (error) => complaints.push(error.message));
   const paths = ["", "replica-set/main", "tablet/zone1-100", "keyspaces", `keyspace/${vtctl("keyspace", "list")[0].name}`, "queries", "sessions"];
-  for (const path of [...paths, "backups", "events", "event/5", "users", "coordinators", "findings", "do/switchover?of=main"]) {
+  for (const path of [...paths, "backups", "workflows", "events", "event/5", "users", "coordinators", "findings", "do/switchover?of=main"]) {
     assert.equal((await page.goto(`/${path}`)).status(), 200, path);
     await page.evaluate(axe.source);
     for (const [look, [colorScheme, width, rules]] of Object.entries(LOOKS)) {

@@ -44,6 +44,8 @@ mod lost_acker;
 mod lost_rows;
 #[path = "cluster/missing_data.rs"]
 mod missing_data;
+#[path = "cluster/monitoring.rs"]
+mod monitoring;
 #[path = "cluster/moves.rs"]
 mod moves;
 #[path = "cluster/on_call.rs"]

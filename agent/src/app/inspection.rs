@@ -10,21 +10,22 @@ use std::{
 };
 
 use prometheus_client::registry::Registry;
-use tokio::{runtime::Handle, time::timeout};
+use tokio::{runtime::Handle, sync::watch, time::timeout};
+use vt_process::number_after;
 use vt_proto::{
     log_tail::BYTES_MAX,
     wire::{
         HostFacts, Inspect, Inspection, LockWait, LogFile, ProcessFacts, SessionAnswer,
-        SessionQuestion,
+        SessionQuestion, TableSizes,
     },
 };
 use vt_tls::live::Live;
 
-use super::Line;
+use super::{Line, names};
 use crate::{
     config::{Config, Secret},
     guard, logging, metrics,
-    mysqld::{Layout, lock_waits},
+    mysqld::{Layout, lock_waits, table_sizes},
     router::{RouterHandle, observe::activity::Watcher, users},
     uplink::sessions::{Questions, SessionLink},
 };
@@ -36,9 +37,18 @@ const UNITS: [&str; 3] = [
 ];
 
 /// The leader waits a second for the whole answer.
-const LOCK_WAITS_LIMIT: Duration = Duration::from_millis(500);
+const QUERY_LIMIT: Duration = Duration::from_millis(500);
+
+/// What other parts of the agent have found wrong.
+pub(super) struct Problems {
+    pub unresolved_names: watch::Receiver<Vec<String>>,
+    /// None without a tablet.
+    pub accounts: Option<watch::Receiver<String>>,
+}
 
 pub(super) struct Inspector {
+    config: Config,
+    problems: Problems,
     router: Option<Watcher>,
     file_users: Vec<String>,
     certificate: Option<Live>,
@@ -57,6 +67,7 @@ impl Inspector {
         router: Option<&RouterHandle>,
         certificate: Option<&Live>,
         registry: Arc<Registry>,
+        problems: Problems,
     ) -> anyhow::Result<Self> {
         let layout = Layout::new(&config.data_dir, None);
         let own = config.router.as_ref().map(|it| users::load(&it.users_file));
@@ -72,6 +83,8 @@ impl Inspector {
             (address, layout.socket(), config.credentials.admin.clone())
         });
         Ok(Self {
+            config: config.clone(),
+            problems,
             mysqld,
             router: router.map(RouterHandle::watcher),
             file_users: own.into_iter().map(|user| user.name).collect(),
@@ -107,8 +120,25 @@ impl Inspector {
             logs: if wanted.logs { self.logs() } else { Vec::new() },
             file_users: self.file_users.clone(),
             lock_waits: self.lock_waits(wanted).unwrap_or_default(),
+            table_sizes: self.table_sizes(wanted),
             ..work.unwrap_or_default()
         }
+    }
+
+    fn table_sizes(&self, wanted: &Inspect) -> Option<TableSizes> {
+        let alias = self.config.tablet.as_ref()?.0.alias.to_string();
+        let own = wanted.table_sizes.iter().filter(|it| it.tablet == alias);
+        let schemas = Vec::from_iter(own.map(|it| it.schema.as_str()));
+        let (_, socket, password) = self.mysqld.as_ref().filter(|_| !schemas.is_empty())?;
+        let asking = async {
+            timeout(
+                QUERY_LIMIT,
+                table_sizes::find(socket, password.expose(), &schemas),
+            )
+            .await
+        };
+        let tables = Handle::current().block_on(asking).ok()?.ok()?;
+        Some(TableSizes { tables })
     }
 
     /// Sessions are still worth showing if mysqld does not answer in time.
@@ -117,13 +147,8 @@ impl Inspector {
             .mysqld
             .as_ref()
             .filter(|_| wanted.rows_max > 0 || wanted.waiting_ms > 0)?;
-        let asking = async {
-            timeout(
-                LOCK_WAITS_LIMIT,
-                lock_waits::find(socket, password.expose()),
-            )
-            .await
-        };
+        let asking =
+            async { timeout(QUERY_LIMIT, lock_waits::find(socket, password.expose())).await };
         let pairs = Handle::current().block_on(asking).ok()?.ok()?;
         let wait = |(waiter, holder)| LockWait {
             server: server.clone(),
@@ -147,7 +172,13 @@ impl Inspector {
             places.into_iter().all(is_file)
         };
         let remaining_ms = |it: &Live| it.current().remaining_s().max(0).unsigned_abs() * 1_000;
+        let cell = self.config.router.as_ref().and_then(|it| it.cell.as_ref());
+        let accounts = self.problems.accounts.as_ref();
         let mut facts = HostFacts {
+            http_url: names::http_url(&self.config).unwrap_or_default(),
+            cell: cell.map(ToString::to_string).unwrap_or_default(),
+            unresolved_names: self.problems.unresolved_names.borrow().clone(),
+            account_problem: accounts.map(|it| it.borrow().clone()).unwrap_or_default(),
             version: env!("CARGO_PKG_VERSION").to_owned(),
             certificate_ms: self.certificate.as_ref().map(remaining_ms),
             processes: vec![own],
@@ -193,12 +224,6 @@ fn text(path: impl AsRef<Path>) -> String {
     fs::read_to_string(path).unwrap_or_default()
 }
 
-/// The first word after `name` on the line that begins with it.
-fn number_after(text: &str, name: &str) -> Option<u64> {
-    let rest = text.lines().find_map(|line| line.strip_prefix(name))?;
-    rest.split_whitespace().next()?.parse().ok()
-}
-
 fn process(name: &str, pid: u32) -> ProcessFacts {
     let folder = Path::new("/proc").join(pid.to_string());
     let program = fs::read_link(folder.join("exe")).unwrap_or_default();
@@ -230,10 +255,6 @@ mod tests {
     fn this_process_has_open_files_below_its_limit() {
         let facts = process("test", std::process::id());
         assert!(facts.open_files >= Some(3) && facts.open_files < facts.open_files_max);
-        assert_eq!(
-            number_after("Max open files unlimited", "Max open files"),
-            None
-        );
     }
 
     #[test]

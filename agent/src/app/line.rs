@@ -3,7 +3,8 @@
 use std::{path::Path, sync::Arc};
 
 use rand::seq::SliceRandom;
-use tokio::sync::watch;
+use tokio::{sync::watch, task::JoinSet};
+use tokio_util::sync::CancellationToken;
 use tonic::transport::Channel;
 use vt_proto::{
     cluster::{Kinship, kinship},
@@ -13,12 +14,16 @@ use vt_proto::{
 
 use crate::{
     config::Config,
-    mysqld::Layout,
+    mysqld::{Layout, lost::shelf::serve_lost, prepared, purge::Purger},
     recovery::Recovery,
     router::topology::Topology,
     supervisor::Handle,
     tasks::{replay::Archives, workflows},
-    uplink::{report::TaskLine, sessions::Leader},
+    uplink::{
+        desired::Arrival,
+        report::{TaskLine, Uplink},
+        sessions::Leader,
+    },
 };
 
 /// What this agent's lines to the coordinators have in common.
@@ -56,7 +61,49 @@ impl Line {
         }
     }
 
-    pub(super) fn workflows(
+    /// Starts the parts of a tablet that run beside its supervisor.
+    pub(super) fn start_tablet(
+        &self,
+        (config, config_path): (&Config, &Path),
+        (handle, arrivals): (&Handle, &watch::Sender<Option<Arrival>>),
+        (topology, news): (&Topology, &watch::Sender<Arc<RoutingSnapshot>>),
+        (cancel, tasks): (&CancellationToken, &mut JoinSet<()>),
+    ) -> anyhow::Result<()> {
+        tasks.spawn(self.uplink(config, handle, arrivals).run(cancel.clone()));
+        let workflows = self.workflows((config, config_path), handle, news)?;
+        tasks.spawn(workflows.run(cancel.clone()));
+        tasks.spawn(self.recovery(config, handle, topology).run(cancel.clone()));
+        Ok(())
+    }
+
+    fn uplink(
+        &self,
+        config: &Config,
+        handle: &Handle,
+        arrivals: &watch::Sender<Option<Arrival>>,
+    ) -> Uplink {
+        let (line, layout) = (self.clone(), Layout::new(&config.data_dir, None));
+        let purger = Purger {
+            socket: layout.socket(),
+            credentials: config.credentials.clone(),
+            orders: self.tasks.orders.subscribe(),
+        };
+        let questions = purger.serve(serve_lost(layout.lost_dir()));
+        let questions = prepared::serve(questions, layout.socket(), config.credentials.clone());
+        Uplink {
+            coordinators: line.coordinators,
+            tls: config.tls.clone(),
+            reports: handle.reports.clone(),
+            arrivals: arrivals.clone(),
+            cluster_id: line.cluster_id,
+            connected: line.connected,
+            leader: line.leader,
+            tasks: line.tasks,
+            questions: workflows::serve_checks(questions, workflows::own_server(config)),
+        }
+    }
+
+    fn workflows(
         &self,
         (config, config_path): (&Config, &Path),
         handle: &Handle,
@@ -71,12 +118,7 @@ impl Line {
         })
     }
 
-    pub(super) fn recovery(
-        &self,
-        config: &Config,
-        handle: &Handle,
-        topology: &Topology,
-    ) -> Recovery {
+    fn recovery(&self, config: &Config, handle: &Handle, topology: &Topology) -> Recovery {
         Recovery {
             socket: Layout::new(&config.data_dir, None).socket(),
             credentials: config.credentials.clone(),

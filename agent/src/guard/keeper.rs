@@ -88,7 +88,12 @@ impl Keeper {
 
     /// Works until told to end.
     pub fn run(&mut self, inbox: &Receiver<Event>) {
+        let mut shown = "";
         while !(self.ending && self.process.is_none()) {
+            if std::mem::replace(&mut shown, self.status_line()) != shown {
+                // Fails only where there is no service manager to tell.
+                let _ = sd_notify::notify(&[sd_notify::NotifyState::Status(shown)]);
+            }
             match self.next(inbox) {
                 Ok(event) => self.handle(event),
                 Err(RecvTimeoutError::Timeout) if self.handover.is_some() => {
@@ -100,6 +105,16 @@ impl Keeper {
                 }
                 Err(RecvTimeoutError::Disconnected) => return,
             }
+        }
+    }
+
+    /// For `systemctl status`, which is where an operator looks while `systemctl stop` waits.
+    fn status_line(&self) -> &'static str {
+        match (&self.process, &self.handover, self.kill_at) {
+            (None, ..) => "mysqld is not running; the agent starts it",
+            (_, Some(_), _) => "waiting up to 10 s for another tablet to become primary",
+            (_, _, Some(_)) => "waiting for mysqld to shut down",
+            _ => "mysqld is running",
         }
     }
 

@@ -25,6 +25,8 @@ pub const LOG_LENGTH_MAX: u64 = 16 << 20;
 /// each time it connects to a source, although it believes any certificate: tens of milliseconds of a processor while a new primary waits
 /// for its first acknowledgement.
 const CA_FILE_VARIABLE: &str = "SSL_CERT_FILE";
+/// When memory runs out, the kernel is to kill mysqld before the guard, the agent and the coordinator, which report that.
+const OOM_SCORE_MIN: i32 = -500;
 /// Processes looked at when one is searched by its directory: more than any host runs.
 const PROCESSES_MAX: usize = 1 << 20;
 
@@ -57,6 +59,7 @@ impl Process {
             .stdout(log.try_clone()?)
             .stderr(log)
             .spawn()?;
+        raise_oom_score(child.id());
         // Our child keeps its number until it is reaped, so this opens no other process.
         let descriptor = Arc::new(open(child.id())?);
         let process = Self {
@@ -104,6 +107,19 @@ impl Process {
     ) {
         let descriptor = Arc::clone(&self.descriptor);
         thread::spawn(move || on_exit(wait(child, &descriptor, incarnation)));
+    }
+}
+
+/// Raising needs no privilege. mysqld runs just as well if a container forbids it.
+fn raise_oom_score(pid: u32) {
+    let path = format!("/proc/{pid}/oom_score_adj");
+    let inherited = fs::read_to_string(&path).unwrap_or_default();
+    if inherited
+        .trim()
+        .parse()
+        .is_ok_and(|it: i32| it < OOM_SCORE_MIN)
+    {
+        let _ = fs::write(path, OOM_SCORE_MIN.to_string());
     }
 }
 

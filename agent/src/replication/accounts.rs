@@ -50,6 +50,12 @@ pub enum AccountsError {
         "an earlier account statement has not finished: see what blocks it in mysqld's process list"
     )]
     Busy,
+    #[error("mysqld refuses to change the account of {}: {error}", users.join(", "))]
+    Refused {
+        users: Vec<String>,
+        /// That of the first.
+        error: AdminError,
+    },
     #[error(transparent)]
     Close(#[from] fence::CloseError),
     #[error("{0} connections or pending logins that may belong to a locked account are still open")]

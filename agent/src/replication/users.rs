@@ -245,7 +245,7 @@ impl Changing<'_> {
         internal: &[String],
         due: &[&Account],
         strangers: &[&String],
-    ) -> Result<Left, AdminError> {
+    ) -> Result<Left, AccountsError> {
         let until = Instant::now() + TURN;
         conn.execute("SET SESSION sql_log_bin = 0").await?;
         if !may_grant(conn).await? {
@@ -256,11 +256,12 @@ impl Changing<'_> {
                 .await?;
         }
         // One account that mysqld refuses must not keep the other users out, nor dropped ones in.
-        let mut refusal = None;
+        let (mut refusal, mut users) = (None, Vec::new());
         let mut go_on = |name: &str, done: Result<(), AdminError>| match done {
             Err(error) if !error.ends_connection() => {
                 tracing::warn!(user = name, %error, "mysqld refuses to change an account");
                 refusal.get_or_insert(error);
+                users.push(name.to_owned());
                 Ok(())
             }
             done => done,
@@ -277,7 +278,9 @@ impl Changing<'_> {
             }
             go_on(name, drop_user(conn, name).await)?;
         }
-        refusal.map_or(Ok(Left::Nothing), Err)
+        refusal.map_or(Ok(Left::Nothing), |error| {
+            Err(AccountsError::Refused { users, error })
+        })
     }
 
     async fn make(&self, conn: &mut AdminConn, account: &Account) -> Result<(), AdminError> {

@@ -73,6 +73,7 @@ pub fn run(
         .enable_all()
         .build()?;
     let local = LocalSet::new();
+    local.spawn_local(shared.pulses.clone().beat());
     if checks.is_some() {
         local.spawn_local(follow_routing(Arc::clone(&shared)));
         if let Some(leader) = shared.elsewhere.clone() {

@@ -6,6 +6,7 @@ pub mod digests;
 pub mod metrics;
 pub mod other_routers;
 pub mod processlist;
+pub mod pulse;
 pub mod recorder;
 pub mod spans;
 pub mod statement_log;

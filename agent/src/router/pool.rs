@@ -217,8 +217,11 @@ impl Pool {
             Some(until) => until,
             None => *deadline.insert(self.may_wait_until(limit)?),
         };
-        let mut waiter = limit.wait(has_waited);
+        let (mut waiter, began) = (limit.wait(has_waited), Instant::now());
         let turn = timeout_at(until, waiter.turn()).await;
+        self.metrics
+            .pool_wait_seconds
+            .inc_by(began.elapsed().as_secs_f64());
         turn.map_err(|_| CheckoutError::Exhausted {
             size: limit.maximum(),
         })

@@ -18,11 +18,11 @@ use crate::{
     config::Credentials,
     mysqld::{
         APP_USER,
-        admin_conn::AdminConn,
+        admin_conn::{AdminConn, AdminError},
         users::{Account, accounts},
     },
     replication::{
-        accounts::introduce,
+        accounts::{AccountsError, introduce},
         users::{Left, Secrets, settle},
     },
 };
@@ -31,6 +31,8 @@ use crate::{
 const PERIOD: Duration = Duration::from_secs(10);
 /// A look takes long where an account statement waits for something.
 const LOOK_LIMIT: Duration = Duration::from_secs(5);
+/// A refusal counts as a problem once it has lasted so long: a lock of a backup also causes one.
+const REFUSED_FOR: Duration = Duration::from_secs(10);
 /// mysqld hashes each password once in its life; more users than this do so when they come.
 const INTRODUCED_MAX: usize = 100;
 const TABLES: &str = "CHECKSUM TABLE mysql.user, mysql.db, mysql.tables_priv, mysql.global_grants";
@@ -56,6 +58,9 @@ pub(super) struct Users {
     passwords: BTreeMap<String, String>,
     asking: JoinSet<Option<Checksums>>,
     asked: Instant,
+    refused_since: Option<Instant>,
+    /// For `vtctl doctor`. Empty: there is none.
+    pub(super) problem: watch::Sender<String>,
 }
 
 impl Users {
@@ -68,6 +73,8 @@ impl Users {
             passwords: BTreeMap::new(),
             asking: JoinSet::new(),
             asked: Instant::now(),
+            refused_since: None,
+            problem: watch::Sender::default(),
             own,
         }
     }
@@ -143,7 +150,34 @@ impl Users {
         };
         let wanted = self.wanted.as_deref().unwrap_or_default();
         let settled = settle(own, spare, wanted, &secrets, &mut self.passwords);
-        settled.await.map_err(|error| error.to_string())
+        let settled = settled.await;
+        self.note(&settled);
+        settled.map_err(|error| error.to_string())
+    }
+
+    fn note(&mut self, settled: &Result<Left, AccountsError>) {
+        match settled {
+            Ok(Left::Nothing) => {
+                self.refused_since = None;
+                self.problem.send_replace(String::new());
+            }
+            // Without the statement, because the console's first page is public.
+            Err(AccountsError::Refused {
+                users,
+                error: AdminError::Refused { code, message, .. },
+            }) if self
+                .refused_since
+                .get_or_insert_with(Instant::now)
+                .elapsed()
+                >= REFUSED_FOR =>
+            {
+                let users = users.join(", ");
+                self.problem.send_replace(format!(
+                    "mysqld refuses to change the account of {users} (error {code}: {message})"
+                ));
+            }
+            _ => {}
+        }
     }
 
     /// When a primary moves all routers log in at once, and writers wait for that.

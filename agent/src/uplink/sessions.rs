@@ -278,7 +278,7 @@ impl<A: Fn(&SessionQuestion) -> SessionAnswer + Send> SessionLink<A> {
             });
             return Ok(());
         }
-        let Some(What::Inspect(wanted)) = question.what else {
+        let Some(What::Inspect(wanted)) = &question.what else {
             let answer = self.answer.as_ref().map(|answer| answer(question));
             let answer = SessionAnswer {
                 id,
@@ -289,7 +289,7 @@ impl<A: Fn(&SessionQuestion) -> SessionAnswer + Send> SessionLink<A> {
         };
         // Each one under way holds a clone. Without an answer the leader calls this agent silent.
         if Arc::strong_count(&self.inspect) <= INSPECTIONS_MAX {
-            let (inspect, outbox) = (self.inspect.clone(), outbox.clone());
+            let (inspect, outbox, wanted) = (self.inspect.clone(), outbox.clone(), wanted.clone());
             let cluster_id = self.cluster_id.borrow().clone();
             tokio::task::spawn_blocking(move || {
                 let answer = SessionAnswer {

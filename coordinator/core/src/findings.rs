@@ -32,7 +32,7 @@ pub use tables::{TableProblems, table_findings};
 /// An agent or a coordinator restarts within this time, and a new leader has heard everybody.
 const SILENT_MS: u64 = 3_000;
 const CERTIFICATE_SOON_MS: u64 = 14 * DAY_MS;
-const RENEW: &str = "Run `vtctl pki rotate --expire-within 30`, then the playbook";
+const RENEW: &str = "Run the playbook rotate-certificates.yml, or `vtctl pki rotate --expire-within 30` and copy the files";
 
 /// One thing that is wrong. They sort worst first.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -44,6 +44,7 @@ mod holds;
 pub mod join;
 mod lost;
 mod prepared;
+mod purge;
 mod records;
 pub mod restores;
 mod rules;
@@ -55,11 +56,12 @@ mod vschema;
 pub mod workflows;
 
 pub use attempt::{Attempt, Plan, plan};
-pub use drains::set_drained;
+pub use drains::{check_exclusive_drain, set_drained};
 pub use formats::within_format;
 pub use holds::set_hold;
 pub use lost::forget_lost;
 pub use prepared::{end_prepared, holder};
+pub use purge::{purge_keyspace, purger};
 pub use records::write_records;
 pub use rules::apply_routing_rules;
 pub use sharded::create_sharded_keyspace;
@@ -179,16 +181,7 @@ fn check_new_name(state: &State, name: &KeyspaceName) -> Result<(), Refusal> {
             reason: format!("keyspace {name} exists already"),
         });
     }
-    if [
-        "mysql",
-        "sys",
-        "information_schema",
-        "performance_schema",
-        "vitrail",
-    ]
-    .into_iter()
-    .any(same)
-    {
+    if is_system_schema(name) {
         return refuse(format!(
             "{name} is a system schema on every server: choose another name"
         ));
@@ -231,6 +224,18 @@ fn a_home<'a>(
         )),
         false => Ok(set),
     }
+}
+
+fn is_system_schema(name: &KeyspaceName) -> bool {
+    [
+        "mysql",
+        "sys",
+        "information_schema",
+        "performance_schema",
+        "vitrail",
+    ]
+    .into_iter()
+    .any(|it| it.eq_ignore_ascii_case(name.as_str()))
 }
 
 /// A keyspace goes from the records, with its shards, vschema and schema changes. Its rows stay in MySQL.

@@ -37,6 +37,8 @@ pub struct Admin {
     node: Handle,
     streams: Arc<Streams>,
     routers: Arc<Routers>,
+    /// Drains of two tablets change different records, so they would not conflict in the log.
+    exclusive_drain: tokio::sync::Mutex<()>,
 }
 
 impl Admin {
@@ -46,6 +48,7 @@ impl Admin {
             node,
             streams,
             routers,
+            exclusive_drain: Default::default(),
         }
     }
 
@@ -141,12 +144,15 @@ impl wire::admin_server::Admin for Admin {
         let sets = request.replica_sets.iter().map(|set| replica_set_name(set));
         let sets: Vec<_> = sets.collect::<Result<_, _>>()?;
         let sets: Vec<_> = sets.into_iter().flatten().collect();
-        let shards = request.shards;
+        let (shards, created) = (request.shards, name.clone());
         let make = move |core: &Core, id: &str, now| match shards {
             0 => intent::create_keyspace(core.state(), &name, set.as_ref(), id, now),
             _ => intent::create_sharded_keyspace(core.state(), &name, shards, &sets, id, now),
         };
-        answer(self.write(request.request_id, make).await?)
+        let mut response = answer(self.write(request.request_id, make).await?)?;
+        let warning = super::leftovers::warning(&self.node, &self.routers, created).await;
+        response.get_mut().warnings.extend(warning);
+        Ok(response)
     }
 
     async fn set_transaction_mode(
@@ -178,6 +184,14 @@ impl wire::admin_server::Admin for Admin {
             intent::delete_keyspace(state, &name, id, now)
         };
         answer(self.write(request.request_id, make).await?)
+    }
+
+    async fn purge_keyspace(
+        &self,
+        request: Request<wire::PurgeKeyspaceRequest>,
+    ) -> Result<Response<wire::PurgeKeyspaceResponse>, Status> {
+        let purged = super::leftovers::purge(&self.node, &self.streams, caller::take(request));
+        purged.await.map(Response::new)
     }
 
     async fn list_replica_sets(
@@ -264,8 +278,15 @@ impl wire::admin_server::Admin for Admin {
         let parsed = request.tablets.iter().map(|text| parse("tablets", text));
         let aliases: Result<Vec<TabletAlias>, _> = parsed.collect();
         let aliases = aliases.map_err(|error| error::of_conversion(&error))?;
-        let drained = request.drained;
+        let (drained, exclusive) = (request.drained, request.exclusive);
+        let _turn = match exclusive {
+            true => Some(self.exclusive_drain.lock().await),
+            false => None,
+        };
         let make = move |core: &Core, id: &str, now| {
+            if drained && exclusive {
+                intent::check_exclusive_drain(core.state(), &aliases)?;
+            }
             intent::set_drained(core.state(), &aliases, drained, id, now)
         };
         answer(self.write(request.request_id, make).await?)

@@ -161,6 +161,7 @@ subjects! {
     CreateKeyspaceRequest: "keyspace" name request_id;
     SetTransactionModeRequest: "keyspace" keyspace request_id;
     DeleteKeyspaceRequest: "keyspace" name request_id;
+    PurgeKeyspaceRequest: "keyspace" name request_id;
     ListReplicaSetsRequest: "replica-set" name;
     EndFollowingRequest: "replica-set" replica_set request_id;
     ListTabletsRequest: "tablet" alias;

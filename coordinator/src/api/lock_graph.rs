@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use vt_proto::wire::{BusySession, LockWait, ServerConnection};
+use vt_proto::wire::{BusySession, LockWait, ServerConnection, SessionId};
 
 /// A session by its place in the list, or a connection of none of them.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -82,7 +82,7 @@ fn awaited<'a>(waiter: Party<'a>, holders: &Holders<'a>) -> BTreeSet<Party<'a>> 
     seen
 }
 
-/// Sets `blocks` and `waits_for`. A session waits for whoever is at the head of its queue, also across replica sets.
+/// Sets `blocks`, `waits_for` and `blocked_by`. A session waits for whoever is at the head of its queue, also across replica sets.
 pub fn explain(sessions: &mut [BusySession], waits: &[LockWait]) {
     let holders = holders(sessions.iter(), waits.iter());
     for waiter in holders.keys() {
@@ -94,6 +94,16 @@ pub fn explain(sessions: &mut [BusySession], waits: &[LockWait]) {
         }
         if let (Party::Session(index), Some(head)) = (waiter, heads.first()) {
             sessions[*index].waits_for = name(*head, sessions);
+            // Those in a row's queue wait for each other too, but the one who holds the lock matters.
+            let direct = &holders[waiter];
+            let before = direct
+                .iter()
+                .find(|it| heads.contains(it))
+                .or(direct.first());
+            if let Some(Party::Session(before)) = before {
+                let BusySession { link, id, .. } = sessions[*before];
+                sessions[*index].blocked_by = Some(SessionId { link, id });
+            }
         }
     }
 }

@@ -183,10 +183,10 @@ impl wire::on_call_server::OnCall for OnCall {
         &self,
         request: Request<wire::MayStopRequest>,
     ) -> Result<Response<wire::MayStopResponse>, Status> {
-        let host = request.into_inner().host;
+        let (part, host) = (request.get_ref().part(), request.into_inner().host);
         let unknown = Status::not_found(format!("no tablet and no coordinator is on host {host}"));
         let look = move |core: &Core, status: &NodeStatus| {
-            findings::objections_to_stop(Sight { core, status }, &host)
+            findings::objections_to_stop(Sight { core, status }, &host, part)
         };
         let objections = self
             .node
@@ -211,7 +211,10 @@ impl wire::on_call_server::OnCall for OnCall {
             ..Arc::unwrap_or_clone(activity)
         };
         if !caller::current().is_some_and(|it| it.is_operator()) {
-            view.sessions.iter_mut().for_each(|it| it.text.clear());
+            for session in &mut view.sessions {
+                session.text.clear();
+                session.last_text.clear();
+            }
         }
         Ok(Response::new(view))
     }

@@ -45,6 +45,7 @@ pub const TABLE: &[(&str, Right)] = &[
     ("vitrail.v1.Admin/CreateKeyspace", Right::Write),
     ("vitrail.v1.Admin/SetTransactionMode", Right::Write),
     ("vitrail.v1.Admin/DeleteKeyspace", Right::Write),
+    ("vitrail.v1.Admin/PurgeKeyspace", Right::Write),
     ("vitrail.v1.Admin/ListReplicaSets", Right::Read),
     ("vitrail.v1.Admin/FollowServer", Right::Write),
     ("vitrail.v1.Admin/EndFollowing", Right::Write),

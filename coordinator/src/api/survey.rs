@@ -15,9 +15,10 @@ use tokio::{
 };
 use tonic::Status;
 use vt_coordinator_core::findings::{Host, Sight};
+use vt_proto::inspection::keyspace_of;
 use vt_proto::wire::{
-    ActivityView, BusySession, EndSession, Inspect, KillSessionRequest, LogFile, RouterLoad,
-    SessionAnswers, SessionFate, StatementKind, session_question::What,
+    ActivityView, BusySession, EndSession, Inspect, KeyspaceLoad, KillSessionRequest, LogFile,
+    RouterLoad, SessionAnswers, SessionFate, StatementKind, session_question::What,
 };
 
 use super::{lock_graph, routers::Routers};
@@ -41,6 +42,8 @@ type Kept = Mutex<Option<(Instant, Arc<ActivityView>)>>;
 #[derive(Default)]
 pub struct Survey {
     pub routers: Arc<Routers>,
+    hosts_asked: Mutex<Option<Instant>>,
+    load: Kept,
     recent: Kept,
     since_start: Kept,
 }
@@ -68,6 +71,15 @@ impl Survey {
         }
     }
 
+    /// For requests that anybody may send.
+    pub async fn ask_hosts_unless_fresh(&self, board: &Board, fresh: Duration) {
+        let mut asked = self.hosts_asked.lock().await;
+        if asked.is_none_or(|it| it.elapsed() >= fresh) {
+            self.ask_hosts(board).await;
+            *asked = Some(Instant::now());
+        }
+    }
+
     /// Tells the board about the hosts. Returns the load of all routers.
     pub async fn ask_hosts(&self, board: &Board) -> Option<RouterLoad> {
         let wanted = Inspect {
@@ -87,6 +99,9 @@ impl Survey {
                 facts: inspection.and_then(|it| it.host.take()),
                 between_unix_ms,
             };
+            board
+                .targets()
+                .note(&told.router, host.facts.as_ref(), asked_ms);
             hosts.insert(told.router.clone(), host);
         }
         drop(hosts);
@@ -100,16 +115,37 @@ impl Survey {
         } else {
             &self.recent
         };
-        let mut kept = kept.lock().await;
-        if let Some((_, view)) = kept.as_ref().filter(|(at, _)| at.elapsed() < FRESH) {
-            return view.clone();
-        }
         let rows_max = (ROWS_ASKED_MAX / self.routers.count().max(1)).max(1);
         let wanted = Inspect {
             rows_max: rows_max as u32,
             since_start,
             ..Inspect::default()
         };
+        self.ask_unless_fresh(kept, wanted).await
+    }
+
+    /// The load of the routers and of each keyspace, for everybody to see. Servers are asked for their lock waits only
+    /// while a statement is slow.
+    pub async fn load(&self) -> ActivityView {
+        let mut view = self.ask_unless_fresh(&self.load, Inspect::default()).await;
+        if view.silent.is_empty() && view.keyspaces.iter().any(|it| it.slow > 0) {
+            view = self.activity(false).await;
+        }
+        ActivityView {
+            load: view.load,
+            keyspaces: view.keyspaces.clone(),
+            routers: view.routers,
+            routers_with_keyspaces: view.routers_with_keyspaces,
+            silent: view.silent.clone(),
+            ..ActivityView::default()
+        }
+    }
+
+    async fn ask_unless_fresh(&self, kept: &Kept, wanted: Inspect) -> Arc<ActivityView> {
+        let mut kept = kept.lock().await;
+        if let Some((_, view)) = kept.as_ref().filter(|(at, _)| at.elapsed() < FRESH) {
+            return view.clone();
+        }
         let view = Arc::new(merged(
             self.routers.ask(What::Inspect(wanted), |_| true).await,
         ));
@@ -165,7 +201,7 @@ fn merged(answers: SessionAnswers) -> ActivityView {
         ..ActivityView::default()
     };
     let mut kinds: BTreeMap<_, StatementKind> = BTreeMap::new();
-    let mut waits = Vec::new();
+    let (mut waits, mut keyspaces) = (Vec::new(), Vec::new());
     for told in answers.answers {
         let Some(inspection) = told.answer.and_then(|it| it.inspection) else {
             view.silent.push(told.router);
@@ -179,6 +215,7 @@ fn merged(answers: SessionAnswers) -> ActivityView {
             sum.clients += load.clients;
             sum.held += load.held;
             view.routers += 1;
+            view.routers_with_keyspaces += u32::from(inspection.reports_keyspaces);
         }
         for kind in inspection.statements {
             let key = (kind.text.clone(), kind.database.clone(), kind.user.clone());
@@ -190,6 +227,7 @@ fn merged(answers: SessionAnswers) -> ActivityView {
                 sum.p99_us = sum.p99_us.max(kind.p99_us);
                 sum.per_s += kind.per_s;
                 sum.further_shards += kind.further_shards;
+                sum.multi_shard_count += kind.multi_shard_count;
                 sum.rows_shipped += kind.rows_shipped;
                 if sum.advice.is_empty() {
                     sum.advice.clone_from(&kind.advice);
@@ -204,6 +242,7 @@ fn merged(answers: SessionAnswers) -> ActivityView {
                 ..it
             }));
         waits.extend(inspection.lock_waits);
+        keyspaces.extend(inspection.keyspaces);
         for user in inspection.file_users {
             view.file_users
                 .entry(user)
@@ -214,9 +253,31 @@ fn merged(answers: SessionAnswers) -> ActivityView {
     view.statements.sort_by_key(|it| Reverse(it.total_us));
     view.statements.truncate(ROWS_MAX);
     lock_graph::explain(&mut view.sessions, &waits);
+    view.keyspaces = by_keyspace(keyspaces, &view.sessions);
     view.sessions.sort_by_key(|it| Reverse(it.weight()));
     view.sessions.truncate(ROWS_MAX);
     view
+}
+
+fn by_keyspace(loads: Vec<KeyspaceLoad>, sessions: &[BusySession]) -> Vec<KeyspaceLoad> {
+    let mut sums = BTreeMap::<String, KeyspaceLoad>::new();
+    for load in loads {
+        let sum = sums.entry(load.keyspace.clone()).or_default();
+        sum.keyspace = load.keyspace;
+        sum.statements_per_s += load.statements_per_s;
+        sum.failures_per_s += load.failures_per_s;
+        sum.held += load.held;
+        sum.slow += load.slow;
+    }
+    for session in sessions
+        .iter()
+        .filter(|it| !it.waits_for.is_empty() && it.time_ms >= 1_000)
+    {
+        if let Some(sum) = sums.get_mut(keyspace_of(&session.database)) {
+            sum.lock_waits = sum.slow.min(sum.lock_waits + 1);
+        }
+    }
+    sums.into_values().collect()
 }
 
 #[cfg(test)]

@@ -108,6 +108,7 @@ async fn call(api: &OnCall, action: &str, form: &PageRequest) -> Result<(), Stat
         }
         "drain" | "undrain" => {
             let request = wire::SetDrainedRequest {
+                exclusive: false,
                 tablets: vec![of],
                 drained: action == "drain",
                 request_id,

@@ -3,7 +3,7 @@
 
 use maud::{Markup, html};
 use vt_coordinator_core::findings::objections_to_stop;
-use vt_proto::{text::duration_text, topology::ReplicaSet};
+use vt_proto::{text::duration_text, topology::ReplicaSet, wire::HostPart};
 
 use super::{
     act::REASON_BYTES_MAX,
@@ -100,7 +100,7 @@ fn of_set(view: &View<'_>, action: &str, set: &ReplicaSet) -> Option<Question> {
 }
 
 fn of_tablet(view: &View<'_>, action: &str, alias: &str) -> Option<Question> {
-    let objections = objections_to_stop(view.sight, alias)?;
+    let objections = objections_to_stop(view.sight, alias, HostPart::All)?;
     let (verb, form) = match action {
         "drain" => (
             "Drain",
@@ -150,6 +150,7 @@ fn of_session(view: &View<'_>, key: &str) -> Option<Question> {
     let form = html! {
         p { (session.user) " from " (session.client) ", " (session.doing()) "." }
         @if !session.text.is_empty() { p.mono { (session.text) } }
+        @if !session.last_text.is_empty() { p { "Its last statement: " code { (session.last_text) } } }
         @if let Some(ms) = session.transaction_ms { p { "Its transaction has been open for " (duration_text(ms)) ". Ending the session rolls it back." } }
         label { "End " select name="what" {
             option value="session" { "the session" }

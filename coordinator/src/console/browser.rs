@@ -34,6 +34,11 @@ impl Console {
                 "/console.js",
                 file("text/javascript", include_str!("console.js")),
             )
+            .route(super::discovery::AGENTS, get(super::discovery::agents))
+            .route(
+                super::discovery::COORDINATORS,
+                get(super::discovery::coordinators),
+            )
             .route("/favicon.ico", get(StatusCode::NO_CONTENT))
             .fallback(serve)
             .layer(DefaultBodyLimit::max(FORM_BYTES_MAX))

@@ -6,7 +6,7 @@ use chrono::DateTime;
 use maud::{Markup, html};
 use vt_coordinator_core::findings::Finding;
 pub use vt_proto::text::or_dash;
-use vt_proto::{audit::Severity, text::duration_text, topology::AuditEvent};
+use vt_proto::{audit::Severity, topology::AuditEvent};
 
 use super::view::View;
 
@@ -114,7 +114,7 @@ pub fn notes(view: &View<'_>, wanted: impl Fn(&Finding) -> bool) -> Markup {
                 li class={ "is-" (colour(finding)) } {
                     div {
                         strong class=(colour(finding)) { (finding.id) }
-                        p.q { (finding.severity) ", " (duration_text(view.found.age_ms(finding))) }
+                        p.q { (finding.severity) }
                     }
                     div { p { (sentence(&finding.sentence)) "." } p { (sentence(&finding.next_step)) "." } }
                     span.nw {

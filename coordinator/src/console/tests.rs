@@ -119,6 +119,7 @@ fn render_with(
             found,
             history,
             activity,
+            sizes: &Sizes::default(),
             stock,
             visitor: visitor.clone(),
             request,

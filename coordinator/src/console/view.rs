@@ -9,7 +9,10 @@ use vt_proto::{
 };
 use vt_tls::role::{Identity, Role};
 
-use crate::board::{Found, history::History};
+use crate::{
+    api::table_sizes::Sizes,
+    board::{Found, history::History},
+};
 
 #[derive(Clone, PartialEq, Eq)]
 pub enum Visitor {
@@ -26,6 +29,8 @@ pub struct View<'a> {
     pub history: &'a History,
     /// Empty on pages that do not show it.
     pub activity: &'a ActivityView,
+    /// Empty except on the page of a keyspace.
+    pub sizes: &'a Sizes,
     pub stock: &'a dyn Fn(&ReplicaSetName) -> Stocktaking,
     pub visitor: Visitor,
     pub request: &'a PageRequest,

@@ -87,7 +87,12 @@ const FAULTS: &[Fault] = faults! {
 };
 
 /// Findings that take hours, shards, workflows, or another release of MySQL or of the agent, and the tests that cause them.
-const ELSEWHERE: [(FindingId, &str); 6] = [
+const ELSEWHERE: [(FindingId, &str); 8] = [
+    (FindingId::Dns, "tests/movement/scenarios/operations.py"),
+    (
+        FindingId::AccountRefused,
+        "tests/movement/scenarios/operations.py",
+    ),
     (
         FindingId::WorkflowStopped,
         "tests/tests/cluster/workflows/alter.rs",

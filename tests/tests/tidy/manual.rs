@@ -8,10 +8,16 @@ use vt_proto::audit::FindingId;
 use vt_tests::tidy::root;
 
 /// Where the metrics with each prefix are registered.
-const METRICS: [(&str, &[&str]); 3] = [
+const METRICS: [(&str, &[&str]); 5] = [
+    ("", &["proto/process/src/lib.rs"]),
+    ("vt_mysqld_", &["agent/src/mysqld/figures.rs"]),
     (
         "vt_router_",
-        &["agent/src/router/observe/metrics.rs", "agent/src/spans.rs"],
+        &[
+            "agent/src/router/observe/metrics.rs",
+            "agent/src/spans.rs",
+            "agent/src/app/health.rs",
+        ],
     ),
     (
         "vt_agent_",
@@ -23,6 +29,7 @@ const METRICS: [(&str, &[&str]); 3] = [
             "coordinator/src/metrics.rs",
             "coordinator/src/metrics/failover.rs",
             "coordinator/src/metrics/backups.rs",
+            "coordinator/src/metrics/topology.rs",
             "proto/tls/src/metrics.rs",
         ],
     ),
@@ -127,6 +134,9 @@ fn metrics() -> anyhow::Result<Vec<(String, String)>> {
                     ""
                 };
                 if help.contains(' ') {
+                    if let Some(name) = parts[at].strip_suffix("_ms") {
+                        all.push((format!("{prefix}{name}_seconds"), help.to_owned()));
+                    }
                     all.push((format!("{prefix}{}{unit}", parts[at]), help.to_owned()));
                 }
             }

@@ -57,9 +57,13 @@ fn answer(directory: &Path, request: &LostRequest) -> Result<LostAnswer, String>
             remove(path, &kept.gtids, &forget.gtids)?;
             Ok(LostAnswer::default())
         }
-        Some(What::ListPrepared(_) | What::EndPrepared(_) | What::CheckWorkflow(_)) | None => {
-            Err("this agent does not support the request: upgrade it".to_owned())
-        }
+        Some(
+            What::ListPrepared(_)
+            | What::EndPrepared(_)
+            | What::CheckWorkflow(_)
+            | What::DropSchemas(_),
+        )
+        | None => Err("this agent does not support the request: upgrade it".to_owned()),
     }
 }
 

@@ -11,8 +11,9 @@ use std::{
     time::{Duration, Instant},
 };
 
+use vt_proto::inspection::keyspace_of;
 use vt_proto::wire::{
-    BusySession, Inspect, Inspection, RouterLoad, ServerConnection, StatementKind,
+    BusySession, Inspect, Inspection, KeyspaceLoad, RouterLoad, ServerConnection, StatementKind,
 };
 
 use super::{
@@ -23,6 +24,8 @@ use crate::router::Shared;
 
 const LOAD_PERIOD: Duration = Duration::from_secs(10);
 const STATEMENTS_PERIOD: Duration = Duration::from_secs(60);
+/// A statement that has run for so long counts as held, or as slow.
+const LONG: Duration = Duration::from_secs(1);
 const ROWS_MAX: usize = 200;
 const WAITING_MAX: usize = 2_000;
 
@@ -47,7 +50,11 @@ impl<T: Default> Window<T> {
     }
 }
 
+/// Statements and failures since the router started, by keyspace.
+type Counts = [BTreeMap<String, u64>; 2];
+
 struct Windows {
+    keyspaces: Window<Counts>,
     load: Window<Figures>,
     statements: Window<BTreeMap<Name, Figures>>,
 }
@@ -71,6 +78,7 @@ impl Watcher {
     pub(in crate::router) fn new(shared: Arc<Shared>) -> Self {
         let started = Instant::now();
         let windows = Mutex::new(Windows {
+            keyspaces: Window::new(started),
             load: Window::new(started),
             statements: Window::new(started),
         });
@@ -108,9 +116,16 @@ impl Watcher {
         windows.load.move_on(now, LOAD_PERIOD, || total.clone());
         let all = || digests.of_user(None).into_iter().collect();
         windows.statements.move_on(now, STATEMENTS_PERIOD, all);
+        let counts = [digests.counts(), metrics.failures().clone()];
+        windows
+            .keyspaces
+            .move_on(now, LOAD_PERIOD, || counts.clone());
         let (since, before) = &windows.load.older;
         let recent = total.since(before);
+        let long = self.shared.processlist.long_statements(LONG);
         let mut inspection = Inspection {
+            reports_keyspaces: true,
+            keyspaces: keyspaces(counts, &windows.keyspaces.older, long),
             load: Some(RouterLoad {
                 statements_per_s: per_s(recent.count, *since),
                 errors_per_s: per_s(recent.errors, *since),
@@ -140,6 +155,31 @@ impl Watcher {
     }
 }
 
+/// Those in which something has happened lately.
+fn keyspaces(
+    now: Counts,
+    (since, before): &(Instant, Counts),
+    long: Vec<(String, bool)>,
+) -> Vec<KeyspaceLoad> {
+    let mut all = BTreeMap::<String, KeyspaceLoad>::new();
+    let [statements, failures] = [0, 1].map(|which| {
+        let rate = move |(name, count): (&String, &u64)| {
+            let recent = count.saturating_sub(before[which].get(name).copied().unwrap_or(0));
+            (recent > 0).then(|| (name.clone(), per_s(recent, *since)))
+        };
+        now[which].iter().filter_map(rate)
+    });
+    statements.for_each(|(name, rate)| all.entry(name).or_default().statements_per_s = rate);
+    failures.for_each(|(name, rate)| all.entry(name).or_default().failures_per_s = rate);
+    for (database, is_held) in long {
+        let load = all.entry(keyspace_of(&database).to_owned()).or_default();
+        load.held += u64::from(is_held);
+        load.slow += u64::from(!is_held);
+    }
+    let named = |(keyspace, load)| KeyspaceLoad { keyspace, ..load };
+    all.into_iter().map(named).collect()
+}
+
 /// The most costly first.
 fn statements(
     now: BTreeMap<Name, Figures>,
@@ -160,6 +200,7 @@ fn statements(
             p99_us: number(figures.percentile(99).as_micros()),
             per_s: per_s(figures.count, since),
             further_shards: figures.further_shards,
+            multi_shard_count: figures.multi_shard_count,
             rows_shipped: figures.rows_shipped,
             advice: figures.advice,
         })
@@ -175,7 +216,15 @@ fn session(process: &Process, activity: Activity) -> BusySession {
         server: format!("{}:{}", it.server.host, it.server.port),
         number: u64::from(it.number),
     };
+    let is_idle_in_transaction = activity.text.is_empty() && activity.transaction_since.is_some();
+    let last_text = activity.last_text.as_slice();
     BusySession {
+        last_text: String::from_utf8_lossy(if is_idle_in_transaction {
+            last_text
+        } else {
+            &[]
+        })
+        .into_owned(),
         connections: activity.connections.iter().map(connection).collect(),
         id: process.id,
         user: activity.user,

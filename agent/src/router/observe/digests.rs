@@ -72,6 +72,8 @@ pub struct Figures {
     pub longest: Duration,
     /// The shards that each statement asked beyond its first, so that a statement for one shard has nothing to count.
     pub further_shards: u64,
+    /// The statements that asked more than one shard.
+    pub multi_shard_count: u64,
     pub rows_shipped: u64,
     /// The latest that was given; empty: none.
     pub advice: String,
@@ -90,6 +92,7 @@ impl Default for Figures {
             total: Duration::ZERO,
             longest: Duration::ZERO,
             further_shards: 0,
+            multi_shard_count: 0,
             rows_shipped: 0,
             advice: String::new(),
             advised: None,
@@ -138,6 +141,22 @@ impl Digests {
             }
         }
         sum
+    }
+
+    /// The number of statements, by the current database of their sessions.
+    #[must_use]
+    pub fn counts(&self) -> BTreeMap<String, u64> {
+        let threads = self.threads.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut counts = BTreeMap::new();
+        for thread in threads.iter() {
+            for Digest { name, figures } in thread.lock().digests.values() {
+                match counts.get_mut(&name.database) {
+                    Some(count) => *count += figures.count,
+                    None => drop(counts.insert(name.database.clone(), figures.count)),
+                }
+            }
+        }
+        counts
     }
 
     /// What ran over all threads, for one user or for all, the most costly first.
@@ -240,6 +259,7 @@ impl Figures {
 
     fn record_cost(&mut self, cost: Cost<'_>) {
         self.further_shards += cost.shards.saturating_sub(1);
+        self.multi_shard_count += u64::from(cost.shards > 1);
         self.rows_shipped += cost.rows_shipped;
         if let Some(advice) = cost.advice {
             let end = advice.floor_char_boundary(ADVICE_LENGTH_MAX);
@@ -256,6 +276,7 @@ impl Figures {
         self.total += other.total;
         self.longest = self.longest.max(other.longest);
         self.further_shards += other.further_shards;
+        self.multi_shard_count += other.multi_shard_count;
         self.rows_shipped += other.rows_shipped;
         if other.advised > self.advised {
             self.advice.clone_from(&other.advice);
@@ -275,6 +296,9 @@ impl Figures {
         self.affected_rows = self.affected_rows.saturating_sub(before.affected_rows);
         self.total = self.total.saturating_sub(before.total);
         self.further_shards = self.further_shards.saturating_sub(before.further_shards);
+        self.multi_shard_count = self
+            .multi_shard_count
+            .saturating_sub(before.multi_shard_count);
         self.rows_shipped = self.rows_shipped.saturating_sub(before.rows_shipped);
         if self.advised <= before.advised {
             self.advice.clear();

@@ -2,7 +2,9 @@
 //!
 //! It reads the clock only for its uptime, and never uses a client-chosen value as a label.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::AtomicU64;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
 use prometheus_client::encoding::{EncodeLabelSet, EncodeLabelValue};
@@ -16,6 +18,9 @@ use prometheus_client::registry::{Registry, Unit};
 const LATENCY_BUCKETS: [f64; 14] = [
     0.0001, 0.00025, 0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.5, 1.0, 5.0, 30.0,
 ];
+
+/// Keyspaces whose failures are counted apart.
+const KEYSPACES_MAX: usize = 1_000;
 
 /// Kinds of statements that are told apart.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, EncodeLabelValue)]
@@ -104,6 +109,7 @@ pub struct Metrics {
     pub errors: Family<ErrorLabels, Counter>,
     pub reads_of_own_writes: Family<ReadLabels, Counter>,
     pub pool: Family<PoolLabels, Gauge>,
+    pub pool_wait_seconds: Counter<f64, AtomicU64>,
     pub held: Gauge,
     pub held_seconds: Counter<f64, AtomicU64>,
     pub latency: Histogram,
@@ -111,6 +117,8 @@ pub struct Metrics {
     pub plans_reused: Counter,
     atomic_commits: Family<CommitLabels, Counter>,
     pub deadlocks: Counter,
+    /// The errors that the cluster has caused, by the current database of the session. For the console, not for Prometheus.
+    failures: Arc<Mutex<BTreeMap<String, u64>>>,
     started: Instant,
     /// One counter for each kind, looked up once: the hot path takes no lock.
     by_kind: [Counter; 6],
@@ -153,6 +161,7 @@ impl Default for Metrics {
             errors,
             reads_of_own_writes: Family::default(),
             pool: Family::default(),
+            pool_wait_seconds: Counter::default(),
             held: Gauge::default(),
             held_seconds: Counter::default(),
             latency: Histogram::new(LATENCY_BUCKETS),
@@ -160,6 +169,7 @@ impl Default for Metrics {
             plans_reused: Counter::default(),
             atomic_commits,
             deadlocks: Counter::default(),
+            failures: Arc::default(),
             started: Instant::now(),
             by_kind,
         }
@@ -202,6 +212,12 @@ impl Metrics {
             "pool_connections",
             "Connections to servers by state",
             self.pool.clone(),
+        );
+        registry.register_with_unit(
+            "pool_wait",
+            "Time that statements waited for a free connection to a server",
+            Unit::Seconds,
+            self.pool_wait_seconds.clone(),
         );
         registry.register(
             "held_statements",
@@ -260,6 +276,17 @@ impl Metrics {
 
     pub fn count_error(&self, class: ErrorClass) {
         self.errors.get_or_create(&ErrorLabels { class }).inc();
+    }
+
+    pub fn count_failure(&self, keyspace: &str) {
+        let mut failures = self.failures();
+        let is_apart = failures.len() < KEYSPACES_MAX || failures.contains_key(keyspace);
+        let name = if is_apart { keyspace } else { "" };
+        *failures.entry(name.to_owned()).or_default() += 1;
+    }
+
+    pub fn failures(&self) -> MutexGuard<'_, BTreeMap<String, u64>> {
+        self.failures.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub fn count_read(&self, outcome: ReadOutcome) {

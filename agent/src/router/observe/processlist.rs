@@ -139,6 +139,8 @@ pub struct Activity {
     pub state: &'static str,
     /// The text that runs, cut off at a bound.
     pub text: Vec<u8>,
+    /// The text of the last command that left a transaction open. It may hold the locks that others wait for.
+    pub last_text: Vec<u8>,
     /// After its last command.
     pub kept_for: KeptFor,
     /// Since when the transaction is open that its last command left open.
@@ -188,6 +190,7 @@ impl Processlist {
                 since: Instant::now(),
                 state: "",
                 text: Vec::new(),
+                last_text: Vec::new(),
                 kept_for: KeptFor::default(),
                 transaction_since: None,
                 connections: Vec::new(),
@@ -218,6 +221,20 @@ impl Processlist {
             let activity = process.lock();
             activity.connections.len() > 1 && activity.has_run_for(time)
         })
+    }
+
+    /// The current database of each statement that has run for so long, and whether the router holds it.
+    #[must_use]
+    pub fn long_statements(&self, time: Duration) -> Vec<(String, bool)> {
+        let long = |process: &Arc<Process>| {
+            let activity = process.lock();
+            let is_statement = matches!(activity.command, "Query" | "Execute" | "Prepare");
+            (is_statement && activity.has_run_for(time)).then(|| {
+                let database = activity.database.clone().unwrap_or_default();
+                (database, activity.state.starts_with("Waiting"))
+            })
+        };
+        self.all().iter().filter_map(long).collect()
     }
 
     /// Has every session check what it waits for; see [`Process::until`].
@@ -359,6 +376,10 @@ impl Process {
         let mut activity = self.lock();
         activity.command = IDLE;
         activity.since = Instant::now();
+        if transaction_since.is_some() && !activity.text.is_empty() {
+            let activity = &mut *activity;
+            std::mem::swap(&mut activity.text, &mut activity.last_text);
+        }
         activity.text.clear();
         activity.hold(kept_for, transaction_since);
     }

@@ -132,7 +132,12 @@ impl Session {
     }
 
     pub(super) fn count_error(&self, error: &RouterError) {
-        self.worker.metrics.count_error(class_of(error));
+        let (class, metrics) = (class_of(error), &self.worker.metrics);
+        metrics.count_error(class);
+        // A planned restart of this router tells idle clients to connect again, which is no failed statement.
+        if class != ErrorClass::client && error.code() != error_code::SERVER_SHUTDOWN {
+            metrics.count_failure(self.state.database_name());
+        }
     }
 }
 

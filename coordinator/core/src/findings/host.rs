@@ -76,6 +76,23 @@ pub(super) fn look(tablet: &Tablet, host: &Host, about: &mut About<'_>) {
             ),
         );
     }
+    if let Some(first) = facts.unresolved_names.first() {
+        about.warn(
+            Id::Dns,
+            format!(
+                "the host of {alias} cannot resolve {}",
+                facts.unresolved_names.join(", ")
+            ),
+            format!("On {name}: fix DNS or /etc/hosts, and test it with `getent hosts {first}`"),
+        );
+    }
+    if !facts.account_problem.is_empty() {
+        about.warn(
+            Id::AccountRefused,
+            format!("users may lack their rights on {alias}: {}", facts.account_problem),
+            format!("Remove the cause on that mysqld, or in the my.cnf of {name}; the agent keeps trying"),
+        );
+    }
     for facts in &facts.processes {
         process(tablet, facts, about);
     }

@@ -31,7 +31,7 @@ impl<'a> Sight<'a> {
     }
 
     /// A mysqld serves without its agent too: then its replicas tell.
-    fn has_primary(self, set: &'a ReplicaSet) -> bool {
+    pub fn has_primary(self, set: &'a ReplicaSet) -> bool {
         let (Phase::Stable, Some(primary)) = (&set.phase, &set.primary) else {
             return matches!(set.phase, Phase::Switching { .. });
         };

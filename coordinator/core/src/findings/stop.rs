@@ -2,13 +2,18 @@
 
 use std::collections::BTreeSet;
 
-use vt_proto::topology::Phase;
+use vt_proto::{
+    ids::TabletAlias,
+    report::MysqldState,
+    topology::{Phase, ReplicaSet},
+    wire::HostPart,
+};
 
 use super::Sight;
 use crate::consensus::member::Part;
 
 /// Why not; empty if it may. None for a host that has no tablet and no coordinator.
-pub fn objections_to_stop(sight: Sight<'_>, host: &str) -> Option<Vec<String>> {
+pub fn objections_to_stop(sight: Sight<'_>, host: &str, part: HostPart) -> Option<Vec<String>> {
     let (aliases, sets): (BTreeSet<_>, BTreeSet<_>) = sight
         .tablets_on(host)
         .map(|it| (&it.alias, &it.replica_set))
@@ -27,30 +32,100 @@ pub fn objections_to_stop(sight: Sight<'_>, host: &str) -> Option<Vec<String>> {
     let mut objections = Vec::new();
     for name in sets {
         let set = &sight.core.state().replica_sets.get(name)?.value;
-        let others = sight
-            .acknowledging(set)
-            .filter(|it| !aliases.contains(it))
-            .count();
-        let needed = set.durability.acks() as usize;
-        if set.phase != Phase::Stable {
-            objections.push(format!(
-                "{name} is changing its primary: wait until that has finished"
-            ));
-        } else if let Some(primary) = set.primary.as_ref().filter(|it| aliases.contains(it)) {
-            objections.push(format!(
-                "{primary} is the primary of {name}: run `vtctl host drain {host} --wait` first"
-            ));
-        } else if others < needed && set.ackers.iter().any(|it| aliases.contains(it)) {
-            objections.push(format!("writes to {name} would wait: each write needs {needed} acknowledgements, and only {others} other replicas can acknowledge. Bring a replica back first"));
-        }
+        objections.extend(match part {
+            HostPart::Agent => objection_for_agent(sight, set, &aliases),
+            HostPart::Unspecified => objection_for_mysqld(sight, set, &aliases, host),
+            HostPart::All | HostPart::Mysqld => objection_for_mysqld(sight, set, &aliases, host)
+                .or_else(|| objection_for_drains(sight, set, &aliases)),
+        });
     }
+    let is_whole_host = matches!(part, HostPart::All | HostPart::Unspecified);
     let voters = members
         .iter()
-        .filter(|it| it.part == Part::Voter && sight.hears(it));
+        .filter(|it| is_whole_host && it.part == Part::Voter && sight.hears(it));
     if voters.count() > sight.spare_coordinators() {
         objections.push(
             "the coordinators would lose their majority: start or add another one first".to_owned(),
         );
     }
     Some(objections)
+}
+
+fn changing(set: &ReplicaSet) -> String {
+    format!(
+        "{} is changing its primary: wait until that has finished",
+        set.name
+    )
+}
+
+fn objection_for_mysqld(
+    sight: Sight<'_>,
+    set: &ReplicaSet,
+    own: &BTreeSet<&TabletAlias>,
+    host: &str,
+) -> Option<String> {
+    let (name, needed) = (&set.name, set.durability.acks() as usize);
+    if set.phase != Phase::Stable {
+        return Some(changing(set));
+    }
+    if let Some(primary) = set.primary.as_ref().filter(|it| own.contains(it)) {
+        return Some(format!(
+            "{primary} is the primary of {name}: run `vtctl host drain {host} --wait` first"
+        ));
+    }
+    let count = sight
+        .acknowledging(set)
+        .filter(|it| !own.contains(it))
+        .count();
+    (count < needed && set.ackers.iter().any(|it| own.contains(it))).then(|| {
+        format!("writes to {name} would wait: each write needs {needed} acknowledgements, and only {count} other replicas can acknowledge. Bring a replica back first")
+    })
+}
+
+/// A drained tablet may be stopped at any moment, and a drained primary takes one of the replicas as its successor.
+fn objection_for_drains(
+    sight: Sight<'_>,
+    set: &ReplicaSet,
+    own: &BTreeSet<&TabletAlias>,
+) -> Option<String> {
+    let others = || sight.acknowledging(set).filter(|it| !own.contains(it));
+    let is_drained = |it: &&TabletAlias| sight.core.state().drains.contains_key(*it);
+    let drained = Vec::from_iter(others().chain(&set.primary).filter(is_drained));
+    let is_short = others().count() < set.durability.acks() as usize + drained.len();
+    let first = drained
+        .first()
+        .filter(|_| is_short && set.ackers.iter().any(|it| own.contains(it)))?;
+    Some(format!(
+        "{first} is drained too, and {} cannot do without both: finish the work there, and run `vtctl host undrain {first}`",
+        set.name
+    ))
+}
+
+/// mysqld keeps serving, but a failover needs the agent's answer. So the replica set must not be short of a tablet already.
+fn objection_for_agent(
+    sight: Sight<'_>,
+    set: &ReplicaSet,
+    own: &BTreeSet<&TabletAlias>,
+) -> Option<String> {
+    let is_up = |alias| {
+        sight
+            .report(alias)
+            .is_some_and(|it| it.mysqld == MysqldState::Running)
+    };
+    let tablets = sight.tablets(&set.name).map(|it| &it.alias);
+    let (own, others): (Vec<_>, Vec<_>) = tablets.partition(|it| own.contains(it));
+    // A replica set that is forming serves nobody, and a restart may be what a broken tablet needs.
+    if set.phase == Phase::Forming || !own.into_iter().any(is_up) {
+        return None;
+    }
+    if set.phase != Phase::Stable {
+        return Some(changing(set));
+    }
+    let has_spare = sight.acknowledging(set).count() > set.durability.acks() as usize;
+    let is_needed = |it: &TabletAlias| !has_spare || set.primary.as_ref() == Some(it);
+    let down = others.into_iter().find(|it| !is_up(it) && is_needed(it))?;
+    Some(format!(
+        "{down} is down, so {} could not fail over without this agent: bring that tablet back, or delete it",
+        set.name
+    ))
 }

@@ -13,6 +13,22 @@ use crate::{
     },
 };
 
+/// Refuses while any tablet of their replica sets is drained, so that two playbooks take turns.
+pub fn check_exclusive_drain(state: &State, aliases: &[TabletAlias]) -> Result<(), Refusal> {
+    let set_of = |alias| Some(&state.tablets.get(alias)?.value.replica_set);
+    let sets = Vec::from_iter(aliases.iter().filter_map(set_of));
+    match state
+        .drains
+        .keys()
+        .find(|it| set_of(it).is_some_and(|it| sets.contains(&it)))
+    {
+        Some(other) => refuse(format!(
+            "{other} is drained already: finish the work there, and run `vtctl host undrain {other}`"
+        )),
+        None => Ok(()),
+    }
+}
+
 /// The tablets of one host are drained, or no longer. What is so already stays as it is.
 pub fn set_drained(
     state: &State,

@@ -4,7 +4,7 @@ use vt_proto::{
     audit::FindingId,
     report::{DiskProbe, DiskState, LockHolder, LockQueue, WriteCause, WriteFailure, WriteProbe},
     user::{PasswordHashes, User},
-    wire::{HostFacts, ProcessFacts},
+    wire::{HostFacts, HostPart, ProcessFacts},
 };
 
 use super::*;
@@ -216,7 +216,7 @@ fn one_agent_without_accounts_makes_all_users_share_one() {
 #[test]
 fn each_fault_of_a_host_has_its_finding() {
     type Fault = fn(&mut HostFacts);
-    let cases: [(Fault, &str); 14] = [
+    let cases: [(Fault, &str); 16] = [
         (|_| {}, ""),
         // The answer may have been on its way for all the time that the leader waited.
         (|it| it.unix_ms = 22_000, ""),
@@ -241,6 +241,8 @@ fn each_fault_of_a_host_has_its_finding() {
             "",
         ),
         (|it| it.version = "0.0.1".to_owned(), "version-mixed"),
+        (|it| it.unresolved_names.push("db2".to_owned()), "dns"),
+        (|it| it.account_problem.push('!'), "account-refused"),
     ];
     let stage = Stage::stable(1);
     let of = |facts| {
@@ -304,13 +306,55 @@ fn a_host_may_stop_while_others_carry_its_work() {
             core: &stage.core,
             status: &group(stage, last_ms),
         };
-        assert_eq!(objections_to_stop(sight, "elsewhere"), None);
+        assert_eq!(objections_to_stop(sight, "elsewhere", HostPart::All), None);
         let hosts = ["h", "zone1-100", "zone1-101", "zone1-102", "c1", "c3"].into_iter();
-        Vec::from_iter(hosts.filter(|host| objections_to_stop(sight, host) == Some(Vec::new())))
+        Vec::from_iter(
+            hosts.filter(|host| objections_to_stop(sight, host, HostPart::All) == Some(Vec::new())),
+        )
     };
     assert_eq!(may(&stage, 0), ["zone1-101", "zone1-102", "c1", "c3"]);
     stage.pass(4_000, &[2]);
     assert_eq!(may(&stage, 9_000), ["zone1-102", "c3"]);
+}
+
+/// The tablets of which this part may stop.
+fn may_stop(stage: &Stage, part: HostPart) -> Vec<u32> {
+    let sight = Sight {
+        core: &stage.core,
+        status: &group(stage, 0),
+    };
+    let may =
+        |it: &u32| objections_to_stop(sight, &alias(*it).to_string(), part) == Some(Vec::new());
+    (0..3).filter(may).collect()
+}
+
+#[test]
+fn an_agent_may_restart_unless_another_tablet_is_down() {
+    let mut stage = Stage::stable(1);
+    assert_eq!(may_stop(&stage, HostPart::Agent), [0, 1, 2]);
+    stage.pass(4_000, &[2]);
+    assert_eq!(may_stop(&stage, HostPart::Agent), [2]);
+}
+
+#[test]
+fn a_drained_tablet_takes_the_only_turn_of_three() {
+    let mut stage = Stage::stable_in(format::DRAINS);
+    let drain = |stage: &Stage, index| {
+        intent::check_exclusive_drain(stage.core.state(), &[alias(index)])?;
+        intent::set_drained(
+            stage.core.state(),
+            &[alias(index)],
+            true,
+            "drain",
+            stage.now,
+        )
+    };
+    assert_eq!(may_stop(&stage, HostPart::Mysqld), [1, 2]);
+    let command = drain(&stage, 1).unwrap();
+    stage.submit(command).unwrap();
+    assert_eq!(may_stop(&stage, HostPart::Mysqld), [1]);
+    assert_eq!(may_stop(&stage, HostPart::Unspecified), [1, 2]);
+    assert_eq!([1, 2].map(|it| drain(&stage, it).is_ok()), [false, false]);
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! The overview page: current findings with their next steps, load, and all replica sets.
+//! The first page: whether applications are affected, the current findings with their next steps, load, and all replica sets.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,9 +11,11 @@ use vt_proto::{
     wire::Count,
 };
 
+use super::sessions::left_out;
 use crate::api::oncall::overview;
 use crate::console::{
     graph::{MICROSECONDS, NUMBER, graphs},
+    impact::{Effect, Impact, impacts, verdict},
     parts::{condition, events, facts, filter, link, notes, or_dash, sentence, table},
     view::{Page, View},
 };
@@ -46,17 +48,18 @@ pub fn page(view: &View<'_>) -> Page {
     };
     let columns =
         "Name|State|Serves|Primary|Tablets up|Transactions/s|Lag|Disk left|Verified backup";
+    let impacts = impacts(view);
+    let (title, summary) = answer(view, &impacts);
     Page {
-        title: headline(findings.first()).unwrap_or_else(|| "All is well".to_owned()),
-        summary: match view.state().replica_sets.is_empty() {
-            true => "No agent has reported yet. Start `vt-agent` on the hosts of a replica set."
-                .to_owned(),
-            false => format!("{} replica sets are healthy.", of(counts.replica_sets)),
-        },
+        title,
+        summary,
         tools: filter(view),
         body: html! {
             (notes(view, |_| true))
+            (left_out(view))
+            @if !impacts.is_empty() { (applications(view, &impacts)) }
             (facts(&[
+                ("Healthy replica sets", of(counts.replica_sets)),
                 ("Tablets reporting", of(counts.tablets)),
                 ("Coordinators", of(counts.coordinators)),
                 ("Keyspaces", view.state().keyspaces.len().to_string()),
@@ -70,14 +73,89 @@ pub fn page(view: &View<'_>) -> Page {
     }
 }
 
+/// The title, and the line below it.
+fn answer(view: &View<'_>, impacts: &[Impact<'_>]) -> (String, String) {
+    let (problem, activity) = (headline(view.found.findings.first()), view.activity);
+    let mut tablets = view.state().tablets.values().map(|it| &it.value);
+    let hears_all = activity.silent.is_empty()
+        && activity.routers_with_keyspaces == activity.routers.max(1)
+        && tablets.all(|it| it.router.is_none() || view.sight.report(&it.alias).is_some());
+    let unaffected = match hears_all {
+        true => "No statement fails or waits.",
+        false => {
+            "Some routers are down, or too old to report. At the others, no statement fails or waits."
+        }
+    };
+    let (title, summary) = match (verdict(impacts), problem) {
+        _ if view.state().replica_sets.is_empty() => (
+            "No agent has reported yet".to_owned(),
+            "Start `vt-agent` on the hosts of a replica set.",
+        ),
+        (Some(verdict), _) => (verdict, "The table of keyspaces below names the cause."),
+        (None, Some(problem)) => (problem, unaffected),
+        (None, None) => ("All is well".to_owned(), unaffected),
+    };
+    (title, summary.to_owned())
+}
+
+fn applications(view: &View<'_>, impacts: &[Impact<'_>]) -> Markup {
+    let columns = "Keyspace|Statements|Per second|Failures/s|Held by routers|Wait for a lock|Others over 1 s|Cause";
+    let shown = impacts
+        .iter()
+        .filter(|it| view.shows(|| it.load.keyspace.clone()));
+    table("Applications", columns, shown, |impact| {
+        let load = &impact.load;
+        html! {
+            th scope="row" { @if load.keyspace.is_empty() { "(no database)" } @else { (link("keyspace", &load.keyspace)) } }
+            td { @match impact.effect() {
+                Effect::Fail => span.bad { "fail" },
+                Effect::Wait => span.bad { "wait" },
+                Effect::None => span.q { "run" },
+            } }
+            td { (NUMBER.text(Some(load.statements_per_s))) }
+            td { (NUMBER.text(Some((load.failures_per_s * 10.0).ceil() / 10.0))) }
+            td { (load.held) }
+            td { (load.lock_waits) }
+            td { (load.slow - load.lock_waits) }
+            td { @match impact.cause {
+                Some(cause) => a href={ "/" (cause.subject) } { (cause.id) " in " (cause.subject.name()) },
+                None if load.lock_waits > 0 => a href="/sessions" { "a session that holds a lock" },
+                None if load.held > 0 => a href="/events" { "a change of primary, or the switch of a workflow" },
+                None if load.failures_per_s > 0.0 => a href="/events" { "a fault in the last 30 s, or a router's limit" },
+                None => "-",
+            } }
+        }
+    })
+}
+
 /// Of all routers together.
 pub fn load_graphs(view: &View<'_>) -> Markup {
-    let history = view.history;
+    let (history, load) = (view.history, view.activity.load);
     graphs(&[
-        ("Statements/s", &history.statements_per_s, NUMBER),
-        ("p99 of the slowest router", &history.p99_us, MICROSECONDS),
-        ("Errors/s", &history.errors_per_s, NUMBER),
-        ("Clients", &history.clients, NUMBER),
+        (
+            "Statements/s",
+            &history.statements_per_s,
+            load.map(|it| it.statements_per_s),
+            NUMBER,
+        ),
+        (
+            "p99 of the slowest router",
+            &history.p99_us,
+            load.map(|it| it.p99_us as f64),
+            MICROSECONDS,
+        ),
+        (
+            "Errors/s, including SQL errors",
+            &history.errors_per_s,
+            load.map(|it| it.errors_per_s),
+            NUMBER,
+        ),
+        (
+            "Clients",
+            &history.clients,
+            load.map(|it| it.clients as f64),
+            NUMBER,
+        ),
     ])
 }
 
@@ -122,7 +200,7 @@ fn row(view: &View<'_>, set: &ReplicaSet, worst: Option<&Finding>) -> Markup {
         td { (sentence(&serves(view, set))) }
         td.nw { @if let Some(primary) = &set.primary { (link("tablet", primary)) } @else { "-" } }
         td { (reports.len()) " of " (sight.tablets(&set.name).count()) }
-        td { (or_dash(rate.map(NUMBER))) }
+        td { (NUMBER.text(rate)) }
         td.nw { (or_dash(sight.lag_ms(&set.name).map(duration_text))) }
         td.nw { (or_dash(free.map(bytes_text))) }
         td.nw { (or_dash(backup.map(|it| view.ago(it.time_ms())))) }

@@ -1,4 +1,4 @@
-//! The keyspace pages: where each shard is stored, and the progress of schema changes.
+//! The keyspace pages: their tables, where each shard is stored, and the progress of schema changes.
 
 use std::collections::BTreeSet;
 
@@ -12,6 +12,7 @@ use vt_proto::{
 
 use crate::console::{
     parts::{condition, filter, link, notes, sentence, table},
+    tables,
     view::{Page, View},
 };
 
@@ -77,6 +78,7 @@ pub fn one(view: &View<'_>, name: &KeyspaceName) -> Option<Page> {
         ),
         body: html! {
             (notes(view, |it| is_of(it, &homes)))
+            (tables::of_keyspace(view, name))
             (table("Schema changes", "Number|State|Statements", changes.take(10), |change| html! {
                 td { (change.id) }
                 td {
@@ -95,10 +97,7 @@ pub fn one(view: &View<'_>, name: &KeyspaceName) -> Option<Page> {
                 td { (or_dash(usage.map(|it| it.rows_read_per_s))) }
                 td { (or_dash(usage.map(|it| it.rows_written_per_s))) }
             }))
-            (table("Vschema", "Table|Specification", vschema::parts(state, name), |(table, spec)| html! {
-                td { (table) } td.mono.long { (sentence(spec)) }
-            }))
         },
-        ..Page::default()
+        tools: filter(view),
     })
 }

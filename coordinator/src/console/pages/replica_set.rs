@@ -53,7 +53,10 @@ pub fn page(view: &View<'_>, name: &ReplicaSetName) -> Option<Page> {
             ]))
             (table("Tablets", tablet::COLUMNS, view.sight.tablets(name), |it| tablet::row(view, set, it)))
             @if let Some(it) = view.history.sets.get(name) {
-                (graphs(&[("Transactions/s", &it.transactions_per_s, NUMBER), ("Lag of the slowest replica", &it.lag_ms, MILLISECONDS)]))
+                (graphs(&[
+                    ("Transactions/s", &it.transactions_per_s, it.transactions_per_s.last(), NUMBER),
+                    ("Lag of the slowest replica", &it.lag_ms, view.sight.lag_ms(name).map(|it| it as f64), MILLISECONDS),
+                ]))
             }
             .two {
                 section { (last_change(view, set, &subject)) }

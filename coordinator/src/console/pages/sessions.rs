@@ -1,4 +1,6 @@
-//! The sessions page: open transactions, and the sessions that block others.
+//! The sessions page: lock waits as a tree, and the open transactions.
+
+use std::collections::{BTreeMap, BTreeSet};
 
 use maud::{Markup, html};
 use vt_proto::{text::duration_text, wire::BusySession};
@@ -7,6 +9,10 @@ use crate::console::{
     parts::{button, filter, or_dash, sentence, statement, table},
     view::{Page, View},
 };
+
+/// A longer chain is not indented further.
+const DEPTH_MAX: usize = 3;
+const COLUMNS: &str = "User|Client|Router|Transaction|Keeps a connection for|Activity|Change";
 
 /// How a form names a session.
 pub fn key(session: &BusySession) -> String {
@@ -18,19 +24,80 @@ pub fn left_out(view: &View<'_>) -> Markup {
     html! { @if !silent.is_empty() { p.warn { "Not shown, because these routers did not answer: " (sentence(&silent.join(", "))) } } }
 }
 
+fn is_in_tree(session: &BusySession) -> bool {
+    session.blocks > 0 || !session.waits_for.is_empty()
+}
+
+/// The sessions that block or wait, each with its depth, and followed by those that wait for it.
+fn wait_tree(sessions: &[BusySession]) -> Vec<(usize, &BusySession)> {
+    let mut waiters = BTreeMap::<_, Vec<_>>::new();
+    for session in sessions {
+        let before = session.blocked_by.map(|it| (it.link, it.id));
+        waiters.entry(before).or_default().push(session);
+    }
+    let (roots, others): (Vec<_>, Vec<_>) = sessions
+        .iter()
+        .filter(|it| is_in_tree(it))
+        .partition(|it| it.blocked_by.is_none());
+    let (mut tree, mut seen) = (Vec::new(), BTreeSet::new());
+    // The others are left over if they wait in a circle, or for a session that is not listed.
+    let mut open = Vec::from_iter(roots.into_iter().chain(others).rev().map(|it| (0, it)));
+    while let Some((depth, session)) = open.pop() {
+        if seen.insert((session.link, session.id)) {
+            tree.push((depth, session));
+            let behind = waiters.get(&Some((session.link, session.id)));
+            open.extend(
+                behind
+                    .into_iter()
+                    .flatten()
+                    .rev()
+                    .map(|it| (depth + 1, *it)),
+            );
+        }
+    }
+    tree
+}
+
+fn row(view: &View<'_>, (depth, it): (usize, &BusySession)) -> Markup {
+    html! {
+        th class={ "nw d" (depth.min(DEPTH_MAX)) } scope="row" {
+            @if depth > 0 { span.q aria-hidden="true" { "↳ " } }
+            (it.user) @if !it.database.is_empty() { span.q { " in " (it.database) } }
+        }
+        td.nw { (it.client) }
+        td.nw { (it.router) }
+        td.nw { (or_dash(it.transaction_ms.map(duration_text))) }
+        td { (or_dash(Some(&it.kept_for))) }
+        td.long {
+            (it.doing())
+            @if !it.text.is_empty() { div { (statement(&it.text)) } }
+            @if !it.last_text.is_empty() { div { span.q { "last: " } (statement(&it.last_text)) } }
+        }
+        td { (button(view, "end-session", key(it), "End")) }
+    }
+}
+
 pub fn page(view: &View<'_>) -> Page {
     let (activity, load) = (view.activity, view.activity.load.unwrap_or_default());
-    let words = |it: &BusySession| {
-        format!(
-            "{} {} {} {} {}",
-            it.user, it.client, it.router, it.database, it.text
-        )
+    let is_shown = |it: &BusySession| {
+        view.shows(|| {
+            [
+                &it.user,
+                &it.client,
+                &it.router,
+                &it.database,
+                &it.text,
+                &it.last_text,
+            ]
+            .map(String::as_str)
+            .join(" ")
+        })
     };
-    let sessions = activity
+    let tree = wait_tree(&activity.sessions);
+    let others = activity
         .sessions
         .iter()
-        .filter(|it| view.shows(|| words(it)));
-    let columns = "User|Client|Router|Transaction|Keeps a connection for|Activity|Change";
+        .filter(|it| !is_in_tree(it) && is_shown(it));
     let blocker = activity.sessions.first().filter(|it| it.blocks > 0);
     let oldest = activity
         .sessions
@@ -56,15 +123,44 @@ pub fn page(view: &View<'_>) -> Page {
         tools: filter(view),
         body: html! {
             (left_out(view))
-            (table("Sessions: those that block others, then the oldest transactions", columns, sessions, |it| html! {
-                th.nw scope="row" { (it.user) @if !it.database.is_empty() { span.q { " in " (it.database) } } }
-                td.nw { (it.client) }
-                td.nw { (it.router) }
-                td.nw { (or_dash(it.transaction_ms.map(duration_text))) }
-                td { (or_dash(Some(&it.kept_for))) }
-                td.long { (it.doing()) " " (statement(&it.text)) }
-                td { (button(view, "end-session", key(it), "End")) }
-            }))
+            @if !tree.is_empty() {
+                (table("Lock waits: below each session are those that wait for it", COLUMNS, tree.into_iter().filter(|it| is_shown(it.1)), |it| row(view, it)))
+            }
+            (table("Other sessions, the oldest transaction first", COLUMNS, others, |it| row(view, (0, it))))
         },
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use vt_proto::wire::SessionId;
+
+    use super::*;
+
+    #[test]
+    fn waiters_stand_below_their_blocker_and_a_circle_ends() {
+        let session = |(id, before): (u32, Option<u32>)| BusySession {
+            id,
+            blocks: u32::from(id == 1),
+            waits_for: before.iter().map(u32::to_string).collect(),
+            blocked_by: before.map(|id| SessionId { link: 0, id }),
+            ..BusySession::default()
+        };
+        let all = [
+            (3, Some(2)),
+            (1, None),
+            (2, Some(1)),
+            (4, Some(1)),
+            (5, None),
+            (6, Some(7)),
+            (7, Some(6)),
+        ]
+        .map(session);
+        let tree = Vec::from_iter(
+            wait_tree(&all)
+                .into_iter()
+                .map(|(depth, it)| (depth, it.id)),
+        );
+        assert_eq!(tree, [(0, 1), (1, 2), (2, 3), (1, 4), (0, 6), (1, 7)]);
     }
 }

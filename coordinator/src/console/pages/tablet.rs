@@ -78,7 +78,10 @@ pub fn page(view: &View<'_>, alias: &TabletAlias) -> Option<Page> {
             ]))
             (table("Now", COLUMNS, [tablet], |it| row(view, set, it)))
             @if let Some(it) = view.history.tablets.get(alias) {
-                (graphs(&[("Lag", &it.lag_ms, MILLISECONDS), ("Disk left", &it.disk_free_bytes, BYTES)]))
+                (graphs(&[
+                    ("Lag", &it.lag_ms, report.and_then(|it| Some(it.replication.as_ref()?.lag_ms? as f64)), MILLISECONDS),
+                    ("Disk left", &it.disk_free_bytes, report.and_then(|it| Some(it.disk_free_bytes? as f64)), BYTES),
+                ]))
             }
             h2 { "Executed transactions" }
             p.mono { (sentence(&or_dash(report.and_then(|it| Some(&it.gtid.as_ref()?.executed))))) }

@@ -2,10 +2,11 @@
 
 use std::time::{Duration, Instant};
 
-use clap::Subcommand;
+use clap::{Subcommand, ValueEnum};
 use serde::Serialize;
-use vt_proto::wire::{MayStopRequest, SetDrainedRequest};
+use vt_proto::wire::{HostPart, MayStopRequest, SetDrainedRequest};
 
+use super::coordinator::group;
 use crate::{
     client::{Client, request_id},
     failure::{Failure, Kind},
@@ -13,12 +14,29 @@ use crate::{
     global::Global,
     output,
     progress::Progress,
-    views::tablet::Tablet,
+    views::{
+        coordinator::{Group, Member},
+        tablet::Tablet,
+    },
 };
 
 /// A switchover takes seconds; somebody may have to catch up before.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(120);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// As for the finding `coordinator-missing`.
+const SILENT_MS: u64 = 3_000;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum Part {
+    /// Everything on the host
+    Host,
+    /// Only mysqld
+    Mysqld,
+    /// Only the agent, for a restart; mysqld keeps running
+    Agent,
+    /// Only the coordinator, for a restart
+    Coordinator,
+}
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
@@ -35,11 +53,17 @@ pub enum Command {
         /// Wait until primaries on other hosts have taken over
         #[arg(long)]
         wait: bool,
+        /// Refuse, with exit code 4, while this or another host of the same replica set is drained
+        #[arg(long)]
+        exclusive: bool,
     },
     /// Check whether a host can be stopped now without a failover and without stopping writes; exit code 4 if not
     ///
-    /// The check reserves nothing, so check and stop one host at a time.
+    /// The check reserves nothing. `vtctl host drain` does: with --what, the check does not count on other drained hosts.
     MayStop {
+        /// What is to be stopped [default: the host, counting on other hosts even if they are drained]
+        #[arg(long, value_enum)]
+        what: Option<Part>,
         /// The host, as it appears in its tablets' addresses, or the alias of one tablet
         #[arg(value_name = "HOST|TABLET")]
         host: String,
@@ -63,10 +87,14 @@ struct Drained {
 
 pub async fn run(command: Command, global: &Global) -> anyhow::Result<()> {
     let mut client = global.client()?;
-    let (host, drained, wait) = match command {
-        Command::Drain { host, wait } => (host, true, wait),
-        Command::MayStop { host } => return may_stop(&mut client, global, host).await,
-        Command::Undrain { host } => (host, false, false),
+    let (host, drained, wait, exclusive) = match command {
+        Command::Drain {
+            host,
+            wait,
+            exclusive,
+        } => (host, true, wait, exclusive),
+        Command::MayStop { host, what } => return may_stop(&mut client, global, host, what).await,
+        Command::Undrain { host } => (host, false, false, false),
     };
     let tablets = on_host(fetch_tablets(&mut client, String::new()).await?, &host);
     if tablets.is_empty() {
@@ -79,6 +107,7 @@ pub async fn run(command: Command, global: &Global) -> anyhow::Result<()> {
     let request = SetDrainedRequest {
         tablets: tablets.clone(),
         drained,
+        exclusive,
         request_id: request_id(),
     };
     let written = client
@@ -103,12 +132,60 @@ pub async fn run(command: Command, global: &Global) -> anyhow::Result<()> {
     output::print(global.output, &answer, text)
 }
 
-async fn may_stop(client: &mut Client, global: &Global, host: String) -> anyhow::Result<()> {
-    let request = MayStopRequest { host: host.clone() };
-    let objections = client
-        .call_on_call(request, |mut api, it| async move { api.may_stop(it).await })
-        .await?
-        .objections;
+/// Decided here from the list of members, because an upgrade asks this of coordinators that know no parts of hosts yet.
+fn objection_for_coordinator(group: &Group, host: &str) -> Result<Option<String>, Failure> {
+    let is_own = |it: &Member| it.address.rsplit_once(':').is_some_and(|it| it.0 == host);
+    if !group.members.iter().any(is_own) {
+        return Err(
+            Failure::new(Kind::NotFound, format!("no coordinator is on host {host}"))
+                .next("`vtctl coordinator list` shows their addresses"),
+        );
+    }
+    // A member that is being replaced still votes.
+    let votes = |it: &&Member| matches!(it.part.as_str(), "voter" | "leaving");
+    let voters = Vec::from_iter(group.members.iter().filter(votes));
+    let is_up = |it: &Member| it.leader || it.last_heard_ms.is_some_and(|ms| ms <= SILENT_MS);
+    let left = voters.iter().filter(|it| is_up(it) && !is_own(it)).count();
+    let stops_one = voters.iter().any(|it| is_up(it) && is_own(it));
+    // A group of one or two has no member to spare, so there is no better moment to wait for.
+    let down = voters.iter().find(|it| !is_up(it));
+    let down = down.filter(|_| stops_one && left <= voters.len() / 2);
+    Ok(down.map(|it| {
+        format!(
+            "the coordinators would lose their majority: start or replace coordinator {} first",
+            it.id
+        )
+    }))
+}
+
+async fn may_stop(
+    client: &mut Client,
+    global: &Global,
+    host: String,
+    what: Option<Part>,
+) -> anyhow::Result<()> {
+    let part = match what {
+        None => Some(HostPart::Unspecified),
+        Some(Part::Host) => Some(HostPart::All),
+        Some(Part::Mysqld) => Some(HostPart::Mysqld),
+        Some(Part::Agent) => Some(HostPart::Agent),
+        Some(Part::Coordinator) => None,
+    };
+    let objections = match part {
+        Some(part) => {
+            let request = MayStopRequest {
+                host: host.clone(),
+                part: part.into(),
+            };
+            let call =
+                client.call_on_call(request, |mut api, it| async move { api.may_stop(it).await });
+            call.await?.objections
+        }
+        None => Vec::from_iter(objection_for_coordinator(
+            &group(client, false).await?,
+            &host,
+        )?),
+    };
     let may = objections.is_empty();
     let answer = serde_json::json!({ "host": host, "may_stop": may, "objections": objections });
     output::print(global.output, &answer, |_| match may {
@@ -212,5 +289,30 @@ mod tests {
         assert_eq!(on_host(tablets(), "db1"), ["zone1-100", "zone1-101"]);
         assert_eq!(on_host(tablets(), "zone1-102"), ["zone1-102"]);
         assert!(on_host(tablets(), "db").is_empty());
+    }
+
+    #[test]
+    fn a_coordinator_may_restart_unless_that_costs_the_majority() {
+        let may = |silences_ms: &[u64]| {
+            let member = |(index, ms): (usize, &u64)| Member {
+                address: format!("c{index}:1"),
+                part: "voter".to_owned(),
+                last_heard_ms: Some(*ms),
+                ..Member::default()
+            };
+            let members = silences_ms.iter().enumerate().map(member).collect();
+            let group = Group {
+                members,
+                ..Group::default()
+            };
+            assert!(objection_for_coordinator(&group, "elsewhere").is_err());
+            let may = |it: &usize| objection_for_coordinator(&group, &format!("c{it}")) == Ok(None);
+            Vec::from_iter((0..silences_ms.len()).filter(may))
+        };
+        assert_eq!(
+            [may(&[0]), may(&[0, 0, 0]), may(&[0, 0, 9_000])],
+            [vec![0], vec![0, 1, 2], vec![2]]
+        );
+        assert_eq!(may(&[0, 0, 0, 0, 9_000]).len(), 5);
     }
 }

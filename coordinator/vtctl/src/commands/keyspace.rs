@@ -6,7 +6,7 @@ use std::{
 };
 
 use clap::Subcommand;
-use vt_proto::wire::{CreateKeyspaceRequest, DeleteKeyspaceRequest, ListKeyspacesRequest};
+use vt_proto::wire::{CreateKeyspaceRequest, ListKeyspacesRequest};
 
 use super::Written;
 use crate::{
@@ -23,6 +23,7 @@ use crate::{
     },
 };
 
+mod delete;
 pub(super) mod import;
 mod shard;
 
@@ -81,17 +82,8 @@ Examples:
         #[arg(long, group = "setting", value_parser = ["twopc", "multi", "default"])]
         transaction_mode: Option<String>,
     },
-    /// Remove a keyspace from the topology; its tables are not dropped
-    Delete {
-        #[command(flatten)]
-        keyspace: KeyspaceArgument,
-        /// Delete it even if its vschema has tables
-        #[arg(long)]
-        force: bool,
-        /// Delete it only if its record is at this revision
-        #[arg(long, default_value_t = 0, hide_default_value = true)]
-        revision: u64,
-    },
+    /// Remove a keyspace from the topology; its tables are dropped only with --purge
+    Delete(delete::Arguments),
 }
 
 pub async fn run(command: Command, global: &Global) -> anyhow::Result<()> {
@@ -126,32 +118,7 @@ pub async fn run(command: Command, global: &Global) -> anyhow::Result<()> {
             }
         },
         Command::Import(arguments) => import::run(arguments, &mut client, global).await,
-        Command::Delete {
-            keyspace,
-            force,
-            revision,
-        } => {
-            let name = keyspace.name()?;
-            let request = DeleteKeyspaceRequest {
-                name: name.clone(),
-                force,
-                expected_revision: revision,
-                request_id: request_id(),
-            };
-            let answer = client
-                .call(request, |mut admin, request| async move {
-                    admin.delete_keyspace(request).await
-                })
-                .await?;
-            let written = Written {
-                revision: answer.revision,
-            };
-            output::print(global.output, &written, |_| {
-                format!(
-                    "keyspace {name} was removed from the topology; its tables were not dropped"
-                )
-            })
-        }
+        Command::Delete(arguments) => delete::run(arguments, &mut client, global).await,
     }
 }
 
@@ -239,6 +206,9 @@ async fn create(
             admin.create_keyspace(request).await
         })
         .await?;
+    for warning in &answer.warnings {
+        output::note(&format!("warning: {warning}"));
+    }
     let made = fetch(client).await?.into_iter().find(|it| it.name == name);
     let made = made.ok_or_else(|| {
         let message = format!("keyspace {name} was deleted right after it was created");

@@ -1,0 +1,107 @@
+//! Drops the schemas of a deleted keyspace, for `vtctl keyspace delete --purge`.
+
+use std::{path::PathBuf, time::Duration};
+
+use tokio::{
+    sync::{mpsc, watch},
+    time::Instant,
+};
+use vt_proto::{
+    desired::Goal,
+    ids::KeyspaceName,
+    keyrange::is_schema_of,
+    wire::{DroppedSchemas, LostAnswer, lost_request::What},
+};
+
+use super::{
+    APP_USER,
+    admin_conn::{AdminConn, AdminError, CONNECT_TIMEOUT},
+    lost::shelf::Question,
+};
+use crate::{config::Credentials, uplink::desired::Arrival};
+
+const QUESTIONS_MAX: usize = 2;
+/// No further DROP begins after the first time, and one may take the second. The coordinator waits 8 s for the answer.
+const TURN: Duration = Duration::from_secs(2);
+const DROP_LIMIT: Duration = Duration::from_secs(4);
+/// MySQL's ER_LOCK_WAIT_TIMEOUT.
+const LOCK_WAIT_TIMEOUT: u16 = 1205;
+
+pub struct Purger {
+    pub socket: PathBuf,
+    pub credentials: Credentials,
+    pub orders: watch::Receiver<Option<Arrival>>,
+}
+
+impl Purger {
+    /// Answers these requests, and hands all others on.
+    pub fn serve(self, others: mpsc::Sender<Question>) -> mpsc::Sender<Question> {
+        let (sender, mut questions) = mpsc::channel::<Question>(QUESTIONS_MAX);
+        tokio::spawn(async move {
+            while let Some((request, waiter)) = questions.recv().await {
+                let Some(What::DropSchemas(wanted)) = &request.what else {
+                    // A full queue drops the waiter, which is an answer too.
+                    let _ = others.try_send((request, waiter));
+                    continue;
+                };
+                let outcome = self.drop_schemas(&wanted.keyspace).await;
+                // Who asked may have gone.
+                let _ = waiter.send(LostAnswer {
+                    id: request.id,
+                    error: outcome.as_ref().err().map(ToString::to_string),
+                    dropped_schemas: outcome.ok(),
+                    ..LostAnswer::default()
+                });
+            }
+        });
+        sender
+    }
+
+    /// The deletion may not have arrived here yet, or somebody may have created the keyspace again.
+    fn obstacle(&self, keyspace: &str) -> Option<&'static str> {
+        match self.orders.borrow().as_ref().map(|it| &it.desired.goal) {
+            Some(Goal::Primary { schemas, .. }) => schemas
+                .iter()
+                .any(|it| is_schema_of(keyspace, it))
+                .then_some("the primary still serves the keyspace"),
+            _ => Some("the replica set is changing its primary"),
+        }
+    }
+
+    async fn drop_schemas(&self, keyspace: &str) -> anyhow::Result<DroppedSchemas> {
+        // Its letters need no escaping.
+        keyspace.parse::<KeyspaceName>()?;
+        // The routers' account, because it cannot write to a primary that is being closed, or to a system schema.
+        let login = (APP_USER, self.credentials.app.expose());
+        let mut conn = AdminConn::connect_as(&self.socket, login, CONNECT_TIMEOUT).await?;
+        conn.execute("SET SESSION lock_wait_timeout = 1").await?;
+        let mut left: Vec<String> = conn.rows("SHOW DATABASES").await?;
+        left.retain(|it| is_schema_of(keyspace, it));
+        let (mut dropped, mut waits_for, until) = (Vec::new(), "", Instant::now() + TURN);
+        while let Some(schema) = left.first().filter(|_| Instant::now() < until) {
+            if let Some(obstacle) = self.obstacle(keyspace) {
+                waits_for = obstacle;
+                break;
+            }
+            let statement = format!("DROP DATABASE IF EXISTS `{schema}`");
+            waits_for = match conn.execute_within(&statement, DROP_LIMIT).await {
+                Ok(()) => {
+                    tracing::info!(schema, "dropped the schema of a deleted keyspace");
+                    dropped.push(left.remove(0));
+                    continue;
+                }
+                Err(AdminError::Late { .. }) => "DROP DATABASE is still running",
+                Err(error) if error.code() == Some(LOCK_WAIT_TIMEOUT) => {
+                    "another connection has a lock in it; see `vtctl top` and `vtctl xa list`"
+                }
+                Err(error) => return Err(error.into()),
+            };
+            break;
+        }
+        Ok(DroppedSchemas {
+            dropped,
+            left,
+            waits_for: waits_for.to_owned(),
+        })
+    }
+}

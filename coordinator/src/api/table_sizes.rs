@@ -1,0 +1,57 @@
+//! Asks the primaries of a keyspace for the sizes of its tables.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use vt_coordinator_core::Core;
+use vt_proto::{
+    ids::KeyspaceName,
+    wire::{Inspect, TableSize, TabletSchema, session_question::What},
+};
+
+use super::routers::Routers;
+use crate::node::Handle;
+
+#[derive(Default)]
+pub struct Sizes {
+    /// The sums over the shards whose primaries have answered.
+    pub tables: BTreeMap<String, TableSize>,
+    pub is_complete: bool,
+}
+
+/// It takes at most a second.
+pub async fn of_keyspace(node: &Handle, routers: &Routers, name: KeyspaceName) -> Sizes {
+    let look = move |core: &Core, _: &_| {
+        let state = core.state();
+        let places = state.shards_in(&name).map(|shard| {
+            let set = state.replica_sets.get(&shard.value.replica_set);
+            let primary = set.and_then(|it| it.value.primary.as_ref());
+            TabletSchema {
+                tablet: primary.map(ToString::to_string).unwrap_or_default(),
+                schema: shard.value.schema_name(),
+            }
+        });
+        Vec::from_iter(places)
+    };
+    let table_sizes = node.read(false, look).await.unwrap_or_default();
+    let mut missing = BTreeSet::from_iter(table_sizes.iter().map(|it| it.tablet.clone()));
+    let wanted = What::Inspect(Inspect {
+        table_sizes,
+        ..Inspect::default()
+    });
+    let answers = routers.ask(wanted, |it| missing.contains(it)).await;
+    let mut tables = BTreeMap::<String, TableSize>::new();
+    for told in answers.answers {
+        let found = told.answer.and_then(|it| it.inspection?.table_sizes);
+        let found = found.filter(|_| missing.remove(&told.router));
+        for size in found.into_iter().flat_map(|it| it.tables) {
+            let sum = tables.entry(size.table).or_default();
+            (sum.rows, sum.bytes) = (sum.rows + size.rows, sum.bytes + size.bytes);
+        }
+    }
+    // The routers' own.
+    tables.retain(|name, _| !name.starts_with("_vitrail_"));
+    Sizes {
+        tables,
+        is_complete: missing.is_empty(),
+    }
+}
