@@ -127,7 +127,7 @@ fire: build-tools ## SECONDS=180 TIMES=1: three real coordinators killed, paused
 fuzz: ## SECONDS=60 TARGETS="": fuzz the packet and SQL parsers, that long for each; the corpus is kept
 	$(scripts)/fuzz $(or $(SECONDS),60) $(TARGETS)
 
-hosts-test: build ## the packages and the playbook on fresh hosts with systemd, on this machine; needs root
+hosts-test: build ## the packages and the playbooks on fresh hosts with systemd, on this machine; needs root and micromamba
 	$(scripts)/hosts-test
 
 hosts-replace-test: build ## the manual from the first playbook to a replaced host, on such hosts; needs root

@@ -6,7 +6,7 @@
 revision_without_packages=b216ce8e
 all_packages=(vitrail-agent vitrail-coordinator vitrail-ctl)
 # A write load ends after this long, whatever happens to the test.
-load_max_s=900
+load_max_s=3600
 
 # upload HOST DIRECTORY: its packages replace those in the host's ~/debs.
 upload() {
@@ -207,12 +207,12 @@ check_downgrade() {
   repack vitrail-coordinator "$dir/older" '~1' "s/^readable=.*/readable='topology 3'/"
   repack vitrail-agent "$dir/older" '~1' "s/^readable=.*/readable='agent-state 0'/"
   upload "$host" "$dir/older"
-  expect "$host: the coordinator records format 3" "topology 3" on_host "$host" cat /var/lib/vitrail/coordinator/formats
+  expect "$host: the coordinator records format 3" "topology 3" on_host "$host" cat /var/lib/vitrail-coordinator/formats
   same "$host: a downgrade within that format works" 0 "$(apt_on "$host" install ./debs/vitrail-coordinator.deb)"
   same "$host: so does the way back" 0 "$(apt_on "$host" install /var/cache/vitrail/vitrail-coordinator.deb)"
   vtctl hold main --for 1m --reason "raise the format" >/dev/null
   vtctl hold main --end >/dev/null
-  expect "$host: the coordinator records format 4" "topology 4" on_host "$host" cat /var/lib/vitrail/coordinator/formats
+  expect "$host: the coordinator records format 4" "topology 4" on_host "$host" cat /var/lib/vitrail-coordinator/formats
   expect_refused "$host" vitrail-coordinator "has topology format 4, but this version reads only up to format 3"
   expect_refused "$host" vitrail-agent "has agent-state format 1, but this version reads only up to format 0"
 }
@@ -234,14 +234,14 @@ check_removal() {
   vtctl host drain "$(address_of "$host")" --wait
   on_host "$host" systemctl stop vt-mysqld
   same "$host: apt remove works after these commands" 0 "$(apt_on "$host" remove "${all_packages[@]}")"
-  same "$host: no program of Vitrail runs" "" "$(on_host "$host" pgrep -l -u vitrail)"
+  same "$host: no program of Vitrail runs" "" "$(on_host "$host" pgrep -l -u vitrail,vitrail-coordinator)"
   expect_writes "after the removal"
 
   before=$(data_of "$host")
   on_host "$host" 'echo key >/etc/vitrail/backup.key'
   same "$host: apt purge works" 0 "$(apt_on "$host" purge vitrail-agent vitrail-coordinator)"
   same "$host: /var/lib/vitrail has the same checksum" "$before" "$(data_of "$host")"
-  same "$host: apt says that the data are kept" 2 "$(apt_said 'kept the data in /var/lib/vitrail')"
+  same "$host: apt says that the data are kept" 3 "$(apt_said 'kept the data in /var/lib/vitrail')"
   same "$host: only the backup key is left in /etc/vitrail" backup.key "$(on_host "$host" ls -A /etc/vitrail)"
   stop_load
 

@@ -43,7 +43,7 @@
     owner: root
     group: vitrail
     mode: "0640"
-  when: is_tablet
+  when: vitrail_is_tablet
 
 - name: Install the agent's certificate
   ansible.builtin.include_role:
@@ -62,32 +62,47 @@
     mode: "0640"
     validate: "{{ vitrail_bin_dir }}/vt-agent check-config --config %s"
 
-- name: Create the units' drop-in directories
-  when: is_tablet and not vitrail_mysqld_data_dir.startswith('/var/lib/vitrail/')
-  ansible.builtin.file:
-    path: "/etc/systemd/system/{{ item }}.service.d"
-    state: directory
-    mode: "0755"
-  loop: [vt-mysqld, vt-agent]
+- name: Prepare the units for a data directory elsewhere
+  when: vitrail_is_tablet and not vitrail_mysqld_data_dir.startswith('/var/lib/vitrail/')
+  block:
+    - name: Create the units' drop-in directories
+      ansible.builtin.file:
+        path: "/etc/systemd/system/{{ item }}.service.d"
+        state: directory
+        mode: "0755"
+      loop: [vt-mysqld, vt-agent]
 
-- name: Let the units write mysqld's data directory
-  when: is_tablet and not vitrail_mysqld_data_dir.startswith('/var/lib/vitrail/')
-  ansible.builtin.copy:
-    content: |
-      [Service]
-      ReadWritePaths={{ vitrail_mysqld_data_dir | dirname }}
-    dest: "/etc/systemd/system/{{ item }}.service.d/data-dir.conf"
-    mode: "0644"
-  loop: [vt-mysqld, vt-agent]
-  register: agent_drop_ins
+    - name: Find the mount unit of the data directory
+      ansible.builtin.shell:
+        cmd: |
+          set -e
+          directory={{ vitrail_mysqld_data_dir | quote }}
+          [ -d "$directory" ] || directory=$(dirname "$directory")
+          systemd-escape --path --suffix=mount "$(stat --format=%m "$directory")"
+      register: agent_mount
+      changed_when: false
+      check_mode: false
+
+    - name: Let the units write mysqld's data directory, and wait for its volume
+      ansible.builtin.copy:
+        # Not RequiresMountsFor=, which would stop mysqld together with the mount unit.
+        content: |
+          [Unit]
+          After={{ agent_mount.stdout }}
+          [Service]
+          ReadWritePaths={{ vitrail_mysqld_data_dir | dirname }}
+        dest: "/etc/systemd/system/{{ item }}.service.d/data-dir.conf"
+        mode: "0644"
+      loop: [vt-mysqld, vt-agent]
 
 - name: Start the guard of mysqld
-  when: is_tablet
+  when: vitrail_is_tablet
   ansible.builtin.systemd:
     name: vt-mysqld
     enabled: true
     state: started
-    daemon_reload: "{{ agent_drop_ins is changed }}"
+    # systemd may not have read a drop-in that an interrupted run wrote.
+    daemon_reload: true
 
 - name: Start the agent
   ansible.builtin.systemd:
@@ -95,17 +110,5 @@
     enabled: true
     state: started
 
-- name: Note the agent's HTTP address
-  ansible.builtin.set_fact:
-    vitrail_agent_http: "{{ vitrail_address }}:{{ vitrail_agent_http_port }}"
-
 - name: Check whether the agent needs a restart
-  ansible.builtin.include_role:
-    name: common
-    tasks_from: restart_due
-  vars:
-    unit: vt-agent
-    fact: vitrail_restart_agent
-    files: >-
-      {{ ['/etc/vitrail/agent.toml', '/etc/vitrail/credentials.toml', '/etc/vitrail/users.toml']
-         + (['/etc/vitrail/my.cnf'] if is_tablet else []) }}
+  ansible.builtin.import_tasks: restart_due.yml

@@ -17,6 +17,7 @@
     creates: "{{ vitrail_backup_key }}"
 
 - name: Copy the backup key
+  when: not ansible_check_mode or vitrail_backup_key is exists
   no_log: true
   ansible.builtin.copy:
     src: "{{ vitrail_backup_key }}"
@@ -27,6 +28,14 @@
     # The host may have the last copy of the store's key. A new key gets a new name.
     force: false
 
+# Apart from the copy, which leaves a key alone that is there already.
+- name: Let the coordinator read the backup key
+  when: vitrail_is_coordinator and not ansible_check_mode
+  ansible.builtin.file:
+    path: "/etc/vitrail/{{ vitrail_backup_key | basename }}"
+    group: "{{ vitrail_coordinator_user }}"
+    mode: "{{ '0600' if vitrail_coordinator_user == 'vitrail' else '0640' }}"
+
 - name: Write the store's credentials
   when: vitrail_backup_store.startswith('s3://')
   no_log: true
@@ -36,12 +45,12 @@
       aws_secret_access_key = {{ vitrail_backup_secret_access_key }}
     dest: /etc/vitrail/store.credentials
     owner: vitrail
-    group: vitrail
-    mode: "0600"
+    group: "{{ vitrail_coordinator_user if vitrail_is_coordinator else 'vitrail' }}"
+    mode: "{{ '0640' if vitrail_is_coordinator and vitrail_coordinator_user != 'vitrail' else '0600' }}"
 
 - name: Warn if the hosts may not be able to read each other's backups
   vars:
-    numbers: "{{ ansible_play_hosts | map('extract', hostvars, 'vitrail_uid_here') | map('int') | unique | list }}"
+    numbers: "{{ ansible_play_hosts | map('extract', hostvars) | map(attribute='vitrail_uid_here', default=vitrail_uid) | map('int') | unique | list }}"
   when: not vitrail_backup_store.startswith('s3://') and numbers | length > 1
   ansible.builtin.debug:
     msg: >-
@@ -52,7 +61,7 @@
 - name: Let the units write the store's folder
   when: not vitrail_backup_store.startswith('s3://')
   vars:
-    units: "{{ (['vt-coordinator'] if is_coordinator else []) + (['vt-agent'] if is_tablet else []) }}"
+    units: "{{ (['vt-coordinator'] if vitrail_is_coordinator else []) + (['vt-agent'] if vitrail_is_tablet else []) }}"
     folder: "{{ vitrail_backup_store | regex_replace('^file://', '') }}"
   block:
     - name: Create the units' drop-in directories

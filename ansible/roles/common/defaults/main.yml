@@ -6,6 +6,8 @@ vitrail_binaries: "{{ playbook_dir }}/../target/release"
 vitrail_address: "{{ ansible_host | default(inventory_hostname) }}"
 # The number of the user and group vitrail, where the playbook creates them. NFS needs the same on every host.
 vitrail_uid: 15306
+# A new coordinator runs as vitrail-coordinator, unless this is false or the backup store is a directory.
+vitrail_coordinator_has_own_account: true
 
 # Kept on the controller, 0600, made at the first run.
 vitrail_secrets: "{{ inventory_dir }}/secrets"
@@ -60,3 +62,17 @@ vitrail_restoring: false
 vitrail_mysql_prefix: /opt/vitrail/mysql
 vitrail_mysql_archive: ""
 vitrail_mysql_package: ""
+
+# How long a playbook waits until a host may stop, and until a tablet has copied its data or caught up.
+vitrail_gate_seconds: 300
+vitrail_catch_up_seconds: 21600
+# backup-topology.yml and upgrade.yml write there, on the controller, and keep so many files.
+vitrail_topology_backups: "{{ inventory_dir }}/topology-backups"
+vitrail_topology_backups_kept: 14
+# rotate-certificates.yml renews those that expire within so many days.
+vitrail_renew_within_days: 30
+
+# On the hosts of the group [monitoring], which have a Prometheus or a Grafana (docs/monitoring.md).
+vitrail_monitoring_directory: /etc/prometheus/vitrail
+# Added to every target, for example {team: databases}.
+vitrail_alert_labels: {}

@@ -1,11 +1,6 @@
 # Sets the running cluster's backup store and schedule, from the controller. Both commands are idempotent.
 - name: Set up backups
   vars:
-    vtctl:
-      - "{{ vitrail_controller_vtctl }}"
-      - "--coordinators={{ vitrail_coordinator_http.split(':')[0] }}:{{ vitrail_coordinator_port }}"
-      - "--tls-dir={{ vitrail_pki }}/issued/operator-admin"
-      - --output=json
     tablets: "{{ groups['agents'] | map('extract', hostvars) | selectattr('vitrail_alias', 'defined') | list }}"
     sets: "{{ tablets | map(attribute='vitrail_replica_set', default='main') | unique | list }}"
   delegate_to: localhost
@@ -13,7 +8,7 @@
   block:
     - name: Wait until the coordinators know every replica set
       ansible.builtin.command:
-        argv: "{{ vtctl + ['topology', 'export'] }}"
+        argv: "{{ vitrail_vtctl + ['topology', 'export'] }}"
       register: topology
       until: topology.rc == 0 and sets | difference((topology.stdout | from_yaml).replica_sets | list) | length == 0
       retries: 60
@@ -25,7 +20,7 @@
         key_file: "/etc/vitrail/{{ vitrail_backup_key | basename }}"
       ansible.builtin.command:
         argv: >-
-          {{ vtctl + ['store', 'add', vitrail_backup_store_name, vitrail_backup_store, '--key-file', key_file]
+          {{ vitrail_vtctl + ['store', 'add', vitrail_backup_store_name, vitrail_backup_store, '--key-file', key_file]
              + (['--credentials-file', '/etc/vitrail/store.credentials'] if vitrail_backup_store.startswith('s3://') else []) }}
       environment:
         VT_KEY_CONFIRM: "{{ lookup('ansible.builtin.file', vitrail_backup_key)[-8:] }}"
@@ -38,6 +33,6 @@
         after: "{{ (schedule.stdout | from_json) | map('combine', {'archiver': none}) | list }}"
         before: "{{ (topology.stdout | from_yaml).backup_policies | default([]) | map('combine', {'archiver': none}) | list }}"
       ansible.builtin.command:
-        argv: "{{ vtctl + ['backup', 'schedule', '--store', vitrail_backup_store_name] + vitrail_backup_schedule.split() }}"
+        argv: "{{ vitrail_vtctl + ['backup', 'schedule', '--store', vitrail_backup_store_name] + vitrail_backup_schedule.split() }}"
       register: schedule
       changed_when: schedule.rc == 0 and after != before

@@ -1,16 +1,16 @@
-# The certificate of one program on this host: made on the controller by `vtctl pki`, copied when it is new. Programs read
-# their files again when they change, so nothing restarts. Takes certificate_role, certificate_name.
+# The certificate of one program on this host: made on the controller by `vtctl pki`, and copied when it is new.
+# Takes certificate_role, certificate_name.
 - name: List the certificates
   delegate_to: localhost
   become: false
   throttle: 1
   ansible.builtin.command:
-    argv: ["{{ vitrail_controller_vtctl }}", pki, --pki-dir, "{{ vitrail_pki }}", show, -o, json]
+    argv: "{{ vitrail_pki_command + ['show'] }}"
   register: certificates
   changed_when: false
   check_mode: false
 
-- name: "Remove the certificate of the {{ certificate_role }} if it names another address"
+- name: "Remove a certificate with another address for the {{ certificate_role }}"
   vars:
     own: >-
       {{ certificates.stdout | from_json | selectattr('role', 'equalto', certificate_role)
@@ -28,39 +28,8 @@
   # The PKI directory allows one command at a time.
   throttle: 1
   ansible.builtin.command:
-    argv:
-      - "{{ vitrail_controller_vtctl }}"
-      - pki
-      - --pki-dir
-      - "{{ vitrail_pki }}"
-      - issue
-      - "{{ certificate_role }}"
-      - "{{ certificate_name }}"
-      - --host
-      - "{{ vitrail_address }}"
-      - --days
-      - "{{ vitrail_certificate_days }}"
+    argv: "{{ vitrail_pki_command + ['issue', certificate_role, certificate_name, '--host', vitrail_address, '--days', vitrail_certificate_days] }}"
     creates: "{{ vitrail_pki }}/issued/{{ certificate_role }}-{{ certificate_name }}/certificate.pem"
 
-- name: "Create the folder for the certificate of the {{ certificate_role }}"
-  ansible.builtin.file:
-    path: "/etc/vitrail/tls/{{ certificate_role }}"
-    state: directory
-    owner: root
-    group: vitrail
-    mode: "0750"
-
-- name: "Copy the certificate of the {{ certificate_role }}"
-  diff: false
-  ansible.builtin.copy:
-    src: "{{ vitrail_pki }}/issued/{{ certificate_role }}-{{ certificate_name }}/{{ item.file }}"
-    dest: "/etc/vitrail/tls/{{ certificate_role }}/{{ item.file }}"
-    owner: vitrail
-    group: vitrail
-    mode: "{{ item.mode }}"
-  loop:
-    - { file: ca.pem, mode: "0644" }
-    - { file: key.pem, mode: "0600" }
-    - { file: certificate.pem, mode: "0644" }
-  loop_control:
-    label: "{{ item.file }}"
+- name: Copy the certificate
+  ansible.builtin.import_tasks: copy_certificate.yml

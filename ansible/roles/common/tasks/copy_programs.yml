@@ -15,10 +15,9 @@
          | replace('ExecStart=/usr/bin/', 'ExecStart=/usr/local/bin/') }}
     dest: "/etc/systemd/system/{{ item }}.service"
     mode: "0644"
-  loop: "{{ (['vt-coordinator'] if is_coordinator else []) + (['vt-mysqld'] if is_tablet else []) + (['vt-agent'] if is_agent else []) }}"
-  register: units_copied
+  loop: >-
+    {{ (['vt-coordinator'] if vitrail_is_coordinator else []) + (['vt-mysqld'] if vitrail_is_tablet else []) + (['vt-agent'] if vitrail_is_agent else []) }}
 
 - name: Make systemd read the units
-  when: units_copied is changed
   ansible.builtin.systemd:
     daemon_reload: true

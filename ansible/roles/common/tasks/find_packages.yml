@@ -38,12 +38,9 @@
     fail_msg: >-
       vitrail_packages needs hosts with apt, and this one has {{ ansible_facts['pkg_mgr'] }}. Set vitrail_binaries instead.
 
-- name: Note where the packages and programs are
+- name: Note where the packages are
   vars:
     found: "{{ packages_found.stdout_lines }}"
   ansible.builtin.set_fact:
     vitrail_package_dir: "{{ found[0] }}"
-    vitrail_package_files: "{{ ([found[1]] if is_agent else []) + ([found[2]] if is_coordinator else []) + [found[3]] }}"
-    vitrail_controller_vtctl: "{{ inventory_dir }}/.vitrail/vtctl"
-    vitrail_bin_dir: /usr/bin
-    vitrail_unit_dir: /usr/lib/systemd/system
+    vitrail_package_files: "{{ ([found[1]] if vitrail_is_agent else []) + ([found[2]] if vitrail_is_coordinator else []) + [found[3]] }}"

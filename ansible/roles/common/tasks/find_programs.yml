@@ -33,9 +33,3 @@
     fail_msg: >-
       This host has Vitrail's Debian packages, and programs in /usr/local/bin would hide them. Set vitrail_packages to the
       directory with the results of `make packages`.
-
-- name: Note where the programs are
-  ansible.builtin.set_fact:
-    vitrail_controller_vtctl: "{{ vitrail_binaries }}/vtctl"
-    vitrail_bin_dir: /usr/local/bin
-    vitrail_unit_dir: /etc/systemd/system

@@ -13,7 +13,8 @@
     mode: "0644"
   loop: "{{ vitrail_package_files }}"
 
-# Checksums are compared too: two builds of one commit have the same version, but may differ.
+# Checksums are compared too: two builds of one commit have the same version, but may differ. apt may be busy, or broken
+# off, from a run that was killed.
 - name: Install the packages
   ansible.builtin.shell:
     cmd: |
@@ -25,6 +26,7 @@
           dpkg-query --control-show "$package" md5sums 2>/dev/null) || true
         [ "$present" = "$wanted" ] || set -- "$@" "$file"
       done
+      [ $# = 0 ] || [ -z "$(ls /var/lib/dpkg/updates)" ] || dpkg --configure --pending || true
       [ $# = 0 ] || apt-get install --yes --reinstall --allow-downgrades --no-remove --no-install-recommends \
         -o DPkg::Lock::Timeout=300 -o Dpkg::Options::=--force-confold "$@"
   environment:
@@ -61,7 +63,7 @@
 - name: Check that systemd uses the units of the packages
   ansible.builtin.shell:
     cmd: |
-      for unit in {{ ((['vt-coordinator'] if is_coordinator else []) + (['vt-agent', 'vt-mysqld'] if is_agent else [])) | join(' ') }}; do
+      for unit in {{ 'vt-coordinator' if vitrail_is_coordinator else '' }} {{ 'vt-agent vt-mysqld' if vitrail_is_agent else '' }}; do
         path=$(systemctl show --property=FragmentPath --value $unit)
         if ! [ "$path" -ef /usr/lib/systemd/system/$unit.service ]; then
           echo "systemd reads $unit from '$path', not from the package. Remove that file and run 'systemctl daemon-reload'." >&2

@@ -1,8 +1,8 @@
 # Waits up to a minute until a program answers that it is ready: a coordinator knows a leader, an agent's mysqld answers.
 # Takes program, which is coordinator or agent.
-- name: "Wait until the {{ program }} is ready"
+- name: "Wait for the readiness of the {{ program }}"
   ansible.builtin.uri:
-    url: "https://{{ lookup('vars', 'vitrail_' ~ program ~ '_http') }}/readyz"
+    url: "https://{{ vitrail_address }}:{{ vitrail_agent_http_port if program == 'agent' else vitrail_coordinator_http_port }}/readyz"
     ca_path: "/etc/vitrail/tls/{{ program }}/ca.pem"
   register: ready
   until: ready is succeeded

@@ -1,4 +1,21 @@
 # One member of the raft group. Starts it; a restart of a running one is left to site.yml, one host at a time.
+- name: Keep the coordinator apart from mysqld
+  when: vitrail_coordinator_dir == '/var/lib/vitrail-coordinator'
+  block:
+    - name: Create the unit's drop-in directory
+      ansible.builtin.file:
+        path: /etc/systemd/system/vt-coordinator.service.d
+        state: directory
+        mode: "0755"
+
+    - name: Name the account and the directory in the unit
+      ansible.builtin.copy:
+        content: >-
+          {{ lookup('ansible.builtin.file', playbook_dir ~ '/../systemd/account.conf', rstrip=false)
+             | regex_replace('(User|Group)=.*', '\1=' ~ vitrail_coordinator_user) }}
+        dest: /etc/systemd/system/vt-coordinator.service.d/account.conf
+        mode: "0644"
+
 - name: Install the coordinator's certificate
   ansible.builtin.include_role:
     name: common
@@ -12,7 +29,7 @@
     src: coordinator.toml.j2
     dest: /etc/vitrail/coordinator.toml
     owner: root
-    group: vitrail
+    group: "{{ vitrail_coordinator_user }}"
     mode: "0640"
     validate: "{{ vitrail_bin_dir }}/vt-coordinator --check-config --config %s"
 
@@ -23,16 +40,7 @@
     name: vt-coordinator
     enabled: true
     state: started
-
-- name: Note the coordinator's HTTP address
-  ansible.builtin.set_fact:
-    vitrail_coordinator_http: "{{ vitrail_address }}:{{ vitrail_coordinator_http_port }}"
+    daemon_reload: true
 
 - name: Check whether the coordinator needs a restart
-  ansible.builtin.include_role:
-    name: common
-    tasks_from: restart_due
-  vars:
-    unit: vt-coordinator
-    fact: vitrail_restart_coordinator
-    files: [/etc/vitrail/coordinator.toml]
+  ansible.builtin.import_tasks: restart_due.yml

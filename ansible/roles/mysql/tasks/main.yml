@@ -35,9 +35,10 @@
     path: "{{ vitrail_mysql_prefix }}"
     state: directory
     mode: "0755"
+  register: mysql_prefix_made
 
 - name: Unpack the server
-  when: vitrail_mysql_home != '/usr'
+  when: vitrail_mysql_home != '/usr' and not (ansible_check_mode and mysql_prefix_made is changed)
   ansible.builtin.unarchive:
     src: "{{ vitrail_mysql_archive }}"
     dest: "{{ vitrail_mysql_prefix }}"
@@ -45,14 +46,30 @@
     group: root
     # Written below, once the server has been seen to run: an interrupted unpacking is done again.
     creates: "{{ vitrail_mysql_prefix }}/.unpacked"
+  register: mysql_unpacked
 
 - name: Check that the server runs here
-  ansible.builtin.command: "{{ vitrail_mysql_home }}/sbin/mysqld --no-defaults --version"
+  when: not (ansible_check_mode and (mysql_prefix_made is changed or mysql_unpacked is changed))
+  ansible.builtin.shell:
+    cmd: |
+      program={{ vitrail_mysql_home | quote }}/sbin/mysqld
+      [ -e "$program" ] || program={{ vitrail_mysql_home | quote }}/bin/mysqld
+      "$program" --no-defaults --version
+  register: mysql_found
   changed_when: false
+  check_mode: false
 
 - name: Mark the archive as unpacked
-  when: vitrail_mysql_home != '/usr'
+  when: vitrail_mysql_home != '/usr' and mysql_found is not skipped
   ansible.builtin.copy:
     content: ""
     dest: "{{ vitrail_mysql_prefix }}/.unpacked"
     mode: "0644"
+
+# Between the steps of an upgrade, the inventory names a MySQL that the primaries must not start yet.
+- name: Keep the MySQL that the tablet has
+  vars:
+    present: "{{ vitrail_paths.stdout_lines | select('match', 'prefix = ') | list }}"
+  when: vitrail_keep_mysql | default(false) and present | length > 0
+  ansible.builtin.set_fact:
+    vitrail_mysql_home: "{{ present[0].split('\"')[1] }}"

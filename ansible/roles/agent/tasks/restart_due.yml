@@ -1,0 +1,11 @@
+# Sets vitrail_restart_agent.
+- name: Compare the agent with its files
+  ansible.builtin.import_role:
+    name: common
+    tasks_from: restart_due
+  vars:
+    unit: vt-agent
+    fact: vitrail_restart_agent
+    files: >-
+      {{ ['/etc/vitrail/agent.toml', '/etc/vitrail/credentials.toml', '/etc/vitrail/users.toml']
+         + (['/etc/vitrail/my.cnf'] if vitrail_is_tablet else []) }}

@@ -1,0 +1,2 @@
+# Does nothing. A play imports it to see the defaults and variables of this role.
+[]
