@@ -133,7 +133,7 @@ fn metrics() -> anyhow::Result<Vec<(String, String)>> {
                 } else {
                     ""
                 };
-                if help.contains(' ') {
+                if help.contains(' ') && format!("{prefix}{}", parts[at]).contains('_') {
                     if let Some(name) = parts[at].strip_suffix("_ms") {
                         all.push((format!("{prefix}{name}_seconds"), help.to_owned()));
                     }
