@@ -95,7 +95,7 @@ impl Health {
                 .as_ref()
                 .is_none_or(|it| it.has_changed().unwrap_or(false));
             let newest = reports.and_then(|it| it.borrow_and_update().clone());
-            if has_reported && self.pulses.as_ref().is_none_or(Pulses::are_recent) {
+            if self.pulses.as_ref().is_none_or(Pulses::are_recent) && has_reported {
                 let _ = sd_notify::notify(&[NotifyState::Watchdog]);
             }
             let line = status_line(newest.as_ref().map(|it| &it.report), is_connected);

@@ -5,13 +5,18 @@ use std::{
     time::{Duration, Instant},
 };
 
-const PERIOD: Duration = Duration::from_secs(1);
+use tokio::sync::watch;
+
 /// With the watchdog's 20 s, a thread that is stuck for 25 s restarts the agent.
 const RECENT: Duration = Duration::from_secs(5);
 
-/// When each thread was last seen running.
+/// The threads answer a question. A timer of their own would cost them instructions at every statement.
 #[derive(Clone, Debug, Default)]
-pub struct Pulses(Arc<Mutex<Vec<Instant>>>);
+pub struct Pulses {
+    question: watch::Sender<()>,
+    /// When each thread last answered.
+    answered: Arc<Mutex<Vec<Instant>>>,
+}
 
 impl Pulses {
     /// Runs on one thread for as long as that does.
@@ -21,18 +26,20 @@ impl Pulses {
             all.push(Instant::now());
             all.len() - 1
         };
-        loop {
-            tokio::time::sleep(PERIOD).await;
+        let mut question = self.question.subscribe();
+        while question.changed().await.is_ok() {
             self.lock()[own] = Instant::now();
         }
     }
 
+    /// Whether all threads have answered lately. It asks them again, so call it every second.
     #[must_use]
     pub fn are_recent(&self) -> bool {
+        self.question.send_replace(());
         self.lock().iter().all(|it| it.elapsed() < RECENT)
     }
 
     fn lock(&self) -> MutexGuard<'_, Vec<Instant>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.answered.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
