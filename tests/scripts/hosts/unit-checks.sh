@@ -15,8 +15,10 @@ changed_in_book() { changes "$dir/book.log" | tr ' ' '\n' | awk '{ sum += $1 } E
 
 # succeeds NAME [ARGUMENT...]: the later checks depend on it, so a failure ends the test.
 succeeds() {
-  [ "$(book "$@")" = 0 ] || { tail -n 30 "$dir/book.log"; die "$1.yml has failed"; }
-  same "$* succeeds" 0 0
+  local status
+  status=$(book "$@")
+  same "$* succeeds" 0 "$status"
+  [ "$status" = 0 ] || { tail -n 30 "$dir/book.log"; die "$1.yml has failed"; }
 }
 
 changes_nothing() {
