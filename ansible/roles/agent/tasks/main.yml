@@ -1,14 +1,5 @@
 # The agent, and on a tablet the guard of its mysqld. Starts them; a restart of a running agent is left to
 # site.yml, one host at a time. The guard is never restarted here: that would restart mysqld.
-- name: Write the cluster's credentials
-  no_log: true
-  ansible.builtin.template:
-    src: credentials.toml.j2
-    dest: /etc/vitrail/credentials.toml
-    owner: vitrail
-    group: vitrail
-    mode: "0600"
-
 - name: Hash the router users' passwords
   no_log: true
   ansible.builtin.command:
@@ -19,31 +10,45 @@
   changed_when: false
   check_mode: false
 
-- name: Write the routers' users
+- name: Write the secrets
   no_log: true
-  ansible.builtin.copy:
-    content: |
-      # Written by Ansible; changes made here are lost.
-      {% for entry in agent_users_hashed.results %}
-      {{ entry.stdout }}
+  ansible.builtin.import_role:
+    name: common
+    tasks_from: files
+  vars:
+    what: the cluster's credentials and the routers' users
+    files:
+      /etc/vitrail/credentials.toml:
+        content: "{{ lookup('ansible.builtin.template', playbook_dir ~ '/roles/agent/templates/credentials.toml.j2') }}"
+        owner: vitrail
+        group: vitrail
+        mode: "0600"
+      /etc/vitrail/users.toml:
+        content: |
+          # Written by Ansible; changes made here are lost.
+          {% for entry in agent_users_hashed.results %}
+          {{ entry.stdout }}
 
-      {% endfor %}
-    dest: /etc/vitrail/users.toml
-    owner: vitrail
-    group: vitrail
-    mode: "0600"
+          {% endfor %}
+        owner: vitrail
+        group: vitrail
+        mode: "0600"
 
 - name: Write the extra settings of mysqld
-  ansible.builtin.copy:
-    content: |
-      # Written by Ansible; changes made here are lost. Read by mysqld after the agent's own settings.
-      [mysqld]
-      {{ vitrail_my_cnf }}
-    dest: /etc/vitrail/my.cnf
-    owner: root
-    group: vitrail
-    mode: "0640"
   when: vitrail_is_tablet
+  ansible.builtin.import_role:
+    name: common
+    tasks_from: files
+  vars:
+    what: the extra settings of mysqld
+    files:
+      /etc/vitrail/my.cnf:
+        content: |
+          # Written by Ansible; changes made here are lost. Read by mysqld after the agent's own settings.
+          [mysqld]
+          {{ vitrail_my_cnf }}
+        group: vitrail
+        mode: "0640"
 
 - name: Install the agent's certificate
   ansible.builtin.include_role:
@@ -54,49 +59,24 @@
     certificate_name: "{{ vitrail_alias | default(inventory_hostname) }}"
 
 - name: Write agent.toml
-  ansible.builtin.template:
-    src: agent.toml.j2
-    dest: /etc/vitrail/agent.toml
-    owner: root
-    group: vitrail
-    mode: "0640"
-    validate: "{{ vitrail_bin_dir }}/vt-agent check-config --config %s"
+  ansible.builtin.import_role:
+    name: common
+    tasks_from: files
+  vars:
+    what: agent.toml
+    files:
+      /etc/vitrail/agent.toml:
+        content: "{{ lookup('ansible.builtin.template', playbook_dir ~ '/roles/agent/templates/agent.toml.j2') }}"
+        group: vitrail
+        mode: "0640"
+        validate: "{{ vitrail_bin_dir }}/vt-agent check-config --config %s"
 
 - name: Prepare the units for a data directory elsewhere
   when: vitrail_is_tablet and not vitrail_mysqld_data_dir.startswith('/var/lib/vitrail/')
-  block:
-    - name: Create the units' drop-in directories
-      ansible.builtin.file:
-        path: "/etc/systemd/system/{{ item }}.service.d"
-        state: directory
-        mode: "0755"
-      loop: [vt-mysqld, vt-agent]
-
-    - name: Find the mount unit of the data directory
-      ansible.builtin.shell:
-        cmd: |
-          set -e
-          directory={{ vitrail_mysqld_data_dir | quote }}
-          [ -d "$directory" ] || directory=$(dirname "$directory")
-          systemd-escape --path --suffix=mount "$(stat --format=%m "$directory")"
-      register: agent_mount
-      changed_when: false
-      check_mode: false
-
-    - name: Let the units write mysqld's data directory, and wait for its volume
-      ansible.builtin.copy:
-        # Not RequiresMountsFor=, which would stop mysqld together with the mount unit.
-        content: |
-          [Unit]
-          After={{ agent_mount.stdout }}
-          [Service]
-          ReadWritePaths={{ vitrail_mysqld_data_dir | dirname }}
-        dest: "/etc/systemd/system/{{ item }}.service.d/data-dir.conf"
-        mode: "0644"
-      loop: [vt-mysqld, vt-agent]
+  ansible.builtin.include_tasks: data_directory.yml
 
 - name: Start the guard of mysqld
-  when: vitrail_is_tablet
+  when: vitrail_is_tablet and 'service vt-mysqld enabled active' not in vitrail_survey.stdout_lines
   ansible.builtin.systemd:
     name: vt-mysqld
     enabled: true
@@ -105,10 +85,18 @@
     daemon_reload: true
 
 - name: Start the agent
+  when: "'service vt-agent enabled active' not in vitrail_survey.stdout_lines"
   ansible.builtin.systemd:
     name: vt-agent
     enabled: true
     state: started
+    daemon_reload: true
 
 - name: Check whether the agent needs a restart
   ansible.builtin.import_tasks: restart_due.yml
+
+# Its turn may be far off, and it must have its new drop-ins if something else restarts it before.
+- name: Make systemd read the units
+  when: vitrail_restart_agent
+  ansible.builtin.systemd:
+    daemon_reload: true

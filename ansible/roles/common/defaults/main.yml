@@ -39,7 +39,7 @@ vitrail_log_filter: info
 
 vitrail_replica_set: main
 vitrail_kind: replica
-# Outside /var/lib/vitrail, the directory must exist already, for example on its own mount.
+# For a volume of its own, mount that first and name a directory in it, as in /data/mysql (docs/hardware.md).
 vitrail_mysqld_data_dir: /var/lib/vitrail/mysql
 vitrail_buffer_pool_size: 128M
 # Lines for mysqld's own configuration, for example "max_connections = 500".

@@ -15,7 +15,7 @@
       pwd
       for name in 'agent_.*deb' 'coordinator_.*deb' 'ctl_.*deb' '.*tar.gz'; do
         [ "$(grep -c "  vitrail-$name$" SHA256SUMS)" = 1 ] || fail "its SHA256SUMS does not list exactly one vitrail-$name"
-        grep -o "vitrail-$name$" SHA256SUMS
+        grep "  vitrail-$name$" SHA256SUMS
       done
       if ! [ -x "$CACHE/vtctl" ] || ! cmp -s SHA256SUMS "$CACHE/SHA256SUMS"; then
         archive=$(grep -o 'vitrail-.*tar.gz$' SHA256SUMS)
@@ -38,9 +38,15 @@
     fail_msg: >-
       vitrail_packages needs hosts with apt, and this one has {{ ansible_facts['pkg_mgr'] }}. Set vitrail_binaries instead.
 
-- name: Note where the packages are
+# Under names without the version, so that old versions do not pile up on the hosts.
+- name: Note this host's packages
   vars:
-    found: "{{ packages_found.stdout_lines }}"
+    directory: "{{ packages_found.stdout_lines[0] }}"
+    found: "{{ packages_found.stdout_lines[1:] | map('split') | list }}"
+    all_packages:
+      /var/cache/vitrail/vitrail-agent.deb: { src: "{{ directory }}/{{ found[0][1] }}", sha256: "{{ found[0][0] }}", mode: "0644" }
+      /var/cache/vitrail/vitrail-coordinator.deb: { src: "{{ directory }}/{{ found[1][1] }}", sha256: "{{ found[1][0] }}", mode: "0644" }
+      /var/cache/vitrail/vitrail-ctl.deb: { src: "{{ directory }}/{{ found[2][1] }}", sha256: "{{ found[2][0] }}", mode: "0644" }
+    wanted: "{{ (['agent'] if vitrail_is_agent else []) + (['coordinator'] if vitrail_is_coordinator else []) + ['ctl'] }}"
   ansible.builtin.set_fact:
-    vitrail_package_dir: "{{ found[0] }}"
-    vitrail_package_files: "{{ ([found[1]] if vitrail_is_agent else []) + ([found[2]] if vitrail_is_coordinator else []) + [found[3]] }}"
+    vitrail_package_files: "{{ all_packages | dict2items | selectattr('key', 'search', wanted | join('|')) | items2dict }}"

@@ -1,17 +1,16 @@
 # Installs this host's packages, and takes over a host whose programs were copied. Neither step restarts a service.
-- name: Create the directory for the packages
-  ansible.builtin.file:
-    path: /var/cache/vitrail
-    state: directory
-    mode: "0755"
+- name: Create the folder for the packages
+  ansible.builtin.import_tasks: folders.yml
+  vars:
+    what: the folder for the packages
+    folders:
+      /var/cache/vitrail: { mode: "0755" }
 
-# Under a name without the version, so that old versions do not pile up.
 - name: Copy the packages
-  ansible.builtin.copy:
-    src: "{{ vitrail_package_dir }}/{{ item }}"
-    dest: "/var/cache/vitrail/{{ item.split('_')[0] }}.deb"
-    mode: "0644"
-  loop: "{{ vitrail_package_files }}"
+  ansible.builtin.import_tasks: files.yml
+  vars:
+    what: the packages
+    files: "{{ vitrail_package_files }}"
 
 # Checksums are compared too: two builds of one commit have the same version, but may differ. apt may be busy, or broken
 # off, from a run that was killed.
@@ -19,8 +18,8 @@
   ansible.builtin.shell:
     cmd: |
       set -e
-      for package in {{ vitrail_package_files | map('regex_replace', '_.*', '') | join(' ') }}; do
-        file=/var/cache/vitrail/$package.deb
+      for file in {{ vitrail_package_files | join(' ') }}; do
+        package=$(basename "$file" .deb)
         wanted=$(echo "installed $(dpkg-deb --field "$file" Version)"; dpkg-deb --info "$file" md5sums)
         present=$(dpkg-query --show --showformat='${db:Status-Status} ${Version}\n' "$package" 2>/dev/null &&
           dpkg-query --control-show "$package" md5sums 2>/dev/null) || true
@@ -37,7 +36,7 @@
 
 # Copied units and programs would hide those of the packages. Each step leaves a host that can reboot, and the programs go last,
 # so that the next run finishes an interrupted one. Running processes keep their deleted program files.
-- name: Remove units and programs that were installed without packages
+- name: Remove units and programs that hide those of the packages
   ansible.builtin.shell:
     cmd: |
       set -e
@@ -57,12 +56,6 @@
           rm -v /usr/local/bin/$program
         fi
       done
-  register: copies_removed
-  changed_when: copies_removed.stdout != ''
-
-- name: Check that systemd uses the units of the packages
-  ansible.builtin.shell:
-    cmd: |
       for unit in {{ 'vt-coordinator' if vitrail_is_coordinator else '' }} {{ 'vt-agent vt-mysqld' if vitrail_is_agent else '' }}; do
         path=$(systemctl show --property=FragmentPath --value $unit)
         if ! [ "$path" -ef /usr/lib/systemd/system/$unit.service ]; then
@@ -70,4 +63,5 @@
           exit 1
         fi
       done
-  changed_when: false
+  register: copies_removed
+  changed_when: copies_removed.stdout != ''

@@ -1,5 +1,6 @@
 # Sets up what all hosts need: certificate authority, account, directories, programs and units.
 - name: Create the certificate authority
+  when: (vitrail_pki ~ '/ca/current.pem') is not exists
   run_once: true
   delegate_to: localhost
   become: false
@@ -8,6 +9,7 @@
     creates: "{{ vitrail_pki }}/ca/current.pem"
 
 - name: Issue the operator's certificate
+  when: (vitrail_pki ~ '/issued/operator-admin/certificate.pem') is not exists
   run_once: true
   delegate_to: localhost
   become: false
@@ -25,34 +27,49 @@
     - name: Leave this host
       ansible.builtin.meta: end_host
 
-- name: Look for the account
+- name: List the certificates
+  run_once: true
+  delegate_to: localhost
+  become: false
   ansible.builtin.command:
-    argv: [id, -u, vitrail]
-  register: account_before
+    argv: "{{ vitrail_pki_command + ['show'] }}"
+  register: certificates
   changed_when: false
-  failed_when: false
   check_mode: false
+
+- name: Look at the host
+  ansible.builtin.import_tasks: survey.yml
+
+- name: Note the account's uid
+  vars:
+    uids: "{{ vitrail_survey.stdout_lines | select('match', 'uid vitrail ') | map('split') | map('last') | list }}"
+  ansible.builtin.set_fact:
+    vitrail_has_account: "{{ uids | length > 0 }}"
+    vitrail_uid_here: "{{ uids | first | default(vitrail_uid) | string }}"
 
 # An account that exists keeps its uid and gid, because its files and processes use them.
 - name: Create the group
-  when: account_before.rc != 0
+  when: not vitrail_has_account
   ansible.builtin.group:
     name: vitrail
     gid: "{{ vitrail_uid }}"
     system: true
 
 - name: Create the account
+  when: "'account vitrail /var/lib/vitrail /usr/sbin/nologin' not in vitrail_survey.stdout_lines"
   ansible.builtin.user:
     name: vitrail
-    uid: "{{ vitrail_uid if account_before.rc != 0 else omit }}"
-    group: "{{ 'vitrail' if account_before.rc != 0 else omit }}"
+    uid: "{{ omit if vitrail_has_account else vitrail_uid }}"
+    group: "{{ omit if vitrail_has_account else 'vitrail' }}"
     system: true
     home: /var/lib/vitrail
     create_home: false
     shell: /usr/sbin/nologin
 
 - name: Create the coordinator's account
-  when: vitrail_is_coordinator and vitrail_coordinator_user != 'vitrail'
+  when:
+    - vitrail_is_coordinator and vitrail_coordinator_user != 'vitrail'
+    - "['account', vitrail_coordinator_user, vitrail_coordinator_dir, '/usr/sbin/nologin'] | join(' ') not in vitrail_survey.stdout_lines"
   ansible.builtin.user:
     name: "{{ vitrail_coordinator_user }}"
     system: true
@@ -60,24 +77,15 @@
     create_home: false
     shell: /usr/sbin/nologin
 
-- name: Note the account's uid
-  ansible.builtin.set_fact:
-    vitrail_uid_here: "{{ (account_before.stdout if account_before.rc == 0 else vitrail_uid) | string }}"
-
 # Every secret in /etc/vitrail has an owner and a mode of its own.
 - name: Create the folders
-  ansible.builtin.file:
-    path: "{{ item.path }}"
-    state: directory
-    owner: "{{ item.owner }}"
-    group: "{{ item.owner }}"
-    mode: "{{ item.mode }}"
-  loop:
-    - { path: /etc/vitrail, owner: root, mode: "0755" }
-    - { path: /etc/vitrail/tls, owner: root, mode: "0755" }
-    - { path: /var/lib/vitrail, owner: vitrail, mode: "0750" }
-  loop_control:
-    label: "{{ item.path }}"
+  ansible.builtin.import_tasks: folders.yml
+  vars:
+    what: the folders
+    folders:
+      /etc/vitrail: { mode: "0755" }
+      /etc/vitrail/tls: { mode: "0755" }
+      /var/lib/vitrail: { owner: vitrail, group: vitrail, mode: "0750" }
 
 - name: Install from packages
   ansible.builtin.include_tasks: install_packages.yml

@@ -19,7 +19,8 @@
 - name: Look at what the host has
   ansible.builtin.shell:
     cmd: |
-      for path in /etc/vitrail/agent.toml /etc/vitrail/coordinator.toml /etc/vitrail/maintenance /var/lib/vitrail/coordinator {{ vitrail_bin_dir }}/vtctl; do
+      for path in /etc/vitrail/agent.toml /etc/vitrail/coordinator.toml /etc/vitrail/maintenance /var/lib/vitrail/coordinator {{ vitrail_bin_dir }}/vtctl \
+        /usr/sbin/mysqld {{ vitrail_mysql_prefix | quote }}/.unpacked; do
         [ ! -e "$path" ] || echo "$path"
       done
       grep -s '^prefix = ' /etc/vitrail/agent.toml || true

@@ -5,7 +5,7 @@
     cmd: |
       began=$(TZ=UTC systemctl show --property=ExecMainStartTimestamp --value {{ unit }}) || exit
       systemctl is-active --quiet {{ unit }} || exit 0
-      drop_ins=$(ls /etc/systemd/system/{{ unit }}.service.d/backup-store.conf /etc/systemd/system/{{ unit }}.service.d/account.conf 2>/dev/null)
+      drop_ins=$(for name in backup-store account data-dir; do ls /etc/systemd/system/{{ unit }}.service.d/$name.conf 2>/dev/null; done)
       program={{ vitrail_bin_dir }}/{{ unit }}
       running=$(readlink "/proc/$(systemctl show --property=MainPID --value {{ unit }})/exe")
       [ -z "$running" ] || [ "$running" = "$(realpath "$program")" ] || echo "$running"

@@ -1,4 +1,8 @@
 # Copies the present certificates and CAs to this host, and waits until its programs use them.
+- name: Look at the host
+  when: vitrail_is_coordinator or vitrail_is_agent
+  ansible.builtin.import_tasks: survey.yml
+
 - name: Copy the coordinator's certificate
   when: vitrail_is_coordinator
   ansible.builtin.include_tasks: copy_certificate.yml

@@ -7,6 +7,7 @@
   when: vitrail_mysql_package | length > 0
 
 - name: Check the version of the distribution's server
+  when: vitrail_mysql_package | length > 0 or '/usr/sbin/mysqld' in vitrail_paths.stdout_lines
   ansible.builtin.command: /usr/sbin/mysqld --no-defaults --version
   register: mysql_installed
   changed_when: false
@@ -30,7 +31,7 @@
       Set vitrail_mysql_package or vitrail_mysql_archive; inventory.example says how.
 
 - name: Create MySQL's installation directory
-  when: vitrail_mysql_home != '/usr'
+  when: mysql_needs_unpacking
   ansible.builtin.file:
     path: "{{ vitrail_mysql_prefix }}"
     state: directory
@@ -38,7 +39,7 @@
   register: mysql_prefix_made
 
 - name: Unpack the server
-  when: vitrail_mysql_home != '/usr' and not (ansible_check_mode and mysql_prefix_made is changed)
+  when: mysql_needs_unpacking and not (ansible_check_mode and mysql_prefix_made is changed)
   ansible.builtin.unarchive:
     src: "{{ vitrail_mysql_archive }}"
     dest: "{{ vitrail_mysql_prefix }}"
@@ -60,7 +61,7 @@
   check_mode: false
 
 - name: Mark the archive as unpacked
-  when: vitrail_mysql_home != '/usr' and mysql_found is not skipped
+  when: mysql_needs_unpacking and mysql_found is not skipped
   ansible.builtin.copy:
     content: ""
     dest: "{{ vitrail_mysql_prefix }}/.unpacked"
