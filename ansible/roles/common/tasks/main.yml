@@ -68,10 +68,10 @@
 
 - name: Create the coordinator's account
   when:
-    - vitrail_is_coordinator and vitrail_coordinator_user != 'vitrail'
-    - "['account', vitrail_coordinator_user, vitrail_coordinator_dir, '/usr/sbin/nologin'] | join(' ') not in vitrail_survey.stdout_lines"
+    - vitrail_is_coordinator and vitrail_coordinator_next_user != 'vitrail'
+    - "['account', vitrail_coordinator_next_user, vitrail_coordinator_dir, '/usr/sbin/nologin'] | join(' ') not in vitrail_survey.stdout_lines"
   ansible.builtin.user:
-    name: "{{ vitrail_coordinator_user }}"
+    name: "{{ vitrail_coordinator_next_user }}"
     system: true
     home: "{{ vitrail_coordinator_dir }}"
     create_home: false

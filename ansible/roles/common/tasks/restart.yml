@@ -6,11 +6,18 @@
   when: vitrail_has_gate and (program == 'coordinator' or vitrail_is_tablet)
 
 - name: "Restart the {{ program }}"
+  when: program == 'agent' or vitrail_coordinator_user == vitrail_coordinator_next_user
   ansible.builtin.systemd:
     name: "vt-{{ program }}"
     state: restarted
     # systemd may not have read a unit that an interrupted run wrote.
     daemon_reload: true
+
+- name: Restart the coordinator under its other account
+  when: program == 'coordinator' and vitrail_coordinator_user != vitrail_coordinator_next_user
+  ansible.builtin.include_role:
+    name: coordinator
+    tasks_from: change_account
 
 - name: Wait until it is back
   ansible.builtin.import_tasks: ready.yml

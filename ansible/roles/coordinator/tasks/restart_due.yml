@@ -7,3 +7,8 @@
     unit: vt-coordinator
     fact: vitrail_restart_coordinator
     files: [/etc/vitrail/coordinator.toml]
+
+- name: Note that a change of account needs a restart too
+  when: vitrail_coordinator_user != vitrail_coordinator_next_user
+  ansible.builtin.set_fact:
+    vitrail_restart_coordinator: true
