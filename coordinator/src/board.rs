@@ -8,6 +8,7 @@ use std::{
 };
 
 use vt_coordinator_core::{
+    consensus::member::NodeStatus,
     findings::{Finding, Hosts, Sight, TableProblems, findings, table_findings},
     log::command::RecordKey,
 };
@@ -30,12 +31,15 @@ pub struct Found {
     pub findings: Vec<Finding>,
     since_ms: BTreeMap<(FindingId, RecordKey), u64>,
     at_ms: u64,
+    /// The last look at which this member knew a leader.
+    had_leader_at_ms: Option<u64>,
 }
 
 impl Found {
     /// The look after this one.
     #[must_use]
-    pub fn followed_by(&self, findings: Vec<Finding>, at_ms: u64) -> Self {
+    pub fn followed_by(&self, findings: Vec<Finding>, status: &NodeStatus) -> Self {
+        let at_ms = status.now.monotonic_ms;
         let since = |it: &Finding| {
             let key = (it.id, it.subject.clone());
             let since_ms = self.since_ms.get(&key).copied().unwrap_or(at_ms);
@@ -45,7 +49,13 @@ impl Found {
             since_ms: findings.iter().map(since).collect(),
             findings,
             at_ms,
+            had_leader_at_ms: status.leader_id.map(|_| at_ms).or(self.had_leader_at_ms),
         }
+    }
+
+    /// None if this member has known no leader since it started.
+    pub fn without_leader_ms(&self) -> Option<u64> {
+        Some(self.at_ms.saturating_sub(self.had_leader_at_ms?))
     }
 
     pub fn age_ms(&self, finding: &Finding) -> u64 {
@@ -121,7 +131,7 @@ impl Board {
             all.sort();
         }
         let mut kept = self.kept();
-        *kept = Arc::new(kept.followed_by(all, sight.status.now.monotonic_ms));
+        *kept = Arc::new(kept.followed_by(all, sight.status));
         kept.clone()
     }
 

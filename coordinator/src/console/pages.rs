@@ -1,7 +1,7 @@
 //! Maps URLs to pages, and renders the layout around them.
 
 use maud::{DOCTYPE, Markup, html};
-use vt_proto::wire::PageResponse;
+use vt_proto::{text::duration_text, wire::PageResponse};
 
 use super::{
     ask,
@@ -146,7 +146,13 @@ fn frame(view: &View<'_>, page: &Page, is_live: bool) -> Markup {
                             h1 { (title) }
                             @if status.is_leader { p.sub { (sentence(&page.summary)) } } @else {
                                 p.bad { "Start a majority of the coordinators. Until then queries continue, but nothing fails over." }
-                                p.sub { "This page shows the last known state of coordinator " (status.id) ", which gets no reports from tablets." }
+                                p.sub {
+                                    "This page shows the last known state of coordinator " (status.id) ", which gets no reports from tablets. "
+                                    @match view.found.without_leader_ms() {
+                                        Some(age_ms) => { "It last had a leader " (duration_text(age_ms)) " ago." },
+                                        None => { "It has had no leader since it started." },
+                                    }
+                                }
                             }
                         }
                         div { (page.tools) }

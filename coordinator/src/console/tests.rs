@@ -101,7 +101,10 @@ fn render_with(
         },
     };
     let stock = &|_: &_| Default::default();
-    let found = &Found::default().followed_by(findings(sight, stock, None, &Default::default()), 0);
+    let began = Instant::now();
+    let all = findings(sight, stock, None, &Default::default());
+    let found = &Found::default().followed_by(all, sight.status);
+    println!("{} findings in {:?}", found.findings.len(), began.elapsed());
     let history = &mut History::default();
     history.add(Sample::of(sight), None);
     for point in 0..POINTS_MAX {
@@ -195,5 +198,28 @@ fn strangers_see_the_first_page_and_nobody_acts_without_a_leader() {
         let pages = render(&core(3), is_leader, &visitor, &paths);
         assert_eq!(Vec::from_iter(pages.iter().map(|it| it.status)), expected);
         assert_eq!(pages[0].html.contains("No leading coordinator"), !is_leader);
+    }
+}
+
+#[test]
+fn the_time_without_a_leader_counts_from_the_last_look_that_had_one() {
+    let mut found = Found::default();
+    for (monotonic_ms, leader_id, expected) in [
+        (1_000, None, None),
+        (2_000, Some(2), Some(0)),
+        (3_000, None, Some(1_000)),
+        (9_000, None, Some(7_000)),
+        (10_000, Some(1), Some(0)),
+    ] {
+        let status = NodeStatus {
+            leader_id,
+            now: Now {
+                monotonic_ms,
+                unix_ms: 0,
+            },
+            ..NodeStatus::default()
+        };
+        found = found.followed_by(Vec::new(), &status);
+        assert_eq!(found.without_leader_ms(), expected, "at {monotonic_ms}");
     }
 }
