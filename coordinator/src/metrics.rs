@@ -16,6 +16,7 @@ use vt_tls::metrics::TlsMetrics;
 
 mod backups;
 mod failover;
+mod gauges;
 mod topology;
 
 pub use backups::BackupMetrics;

@@ -1,14 +1,10 @@
 //! Metrics of backups, by replica set. Only the leader has them.
 
-use std::sync::atomic::AtomicU64;
-
-use prometheus_client::{
-    metrics::{family::Family, gauge::Gauge},
-    registry::Registry,
-};
+use prometheus_client::registry::Registry;
 use vt_coordinator_core::backup::{ALARMS, Scene, Stocktaking};
 
-type Gauges = Family<Vec<(&'static str, String)>, Gauge<f64, AtomicU64>>;
+use super::gauges::{Gauges, register};
+
 type Measure = fn(&Scene<'_>, &Stocktaking) -> Option<f64>;
 
 const MEASURES: [(&str, &str, Measure); 5] = [
@@ -57,11 +53,7 @@ pub struct BackupMetrics {
 
 impl BackupMetrics {
     pub(super) fn new(registry: &mut Registry) -> Self {
-        let mut family = |name: &str, help: &str| {
-            let family = Gauges::default();
-            registry.register(name, help, family.clone());
-            family
-        };
+        let mut family = |name: &str, help: &str| register(registry, name, help);
         Self {
             measured: MEASURES.map(|(name, help, _)| family(name, help)),
             alarms: family(
@@ -92,6 +84,6 @@ impl BackupMetrics {
         self.measured
             .iter()
             .chain([&self.alarms])
-            .for_each(Family::clear);
+            .for_each(Gauges::clear);
     }
 }

@@ -1,18 +1,14 @@
 //! Metrics of replica sets, shards and workflows. Only the leader has them.
 
-use std::sync::atomic::AtomicU64;
-
-use prometheus_client::{
-    metrics::{family::Family, gauge::Gauge},
-    registry::Registry,
-};
+use prometheus_client::registry::Registry;
 use vt_coordinator_core::{
     findings::Sight,
     workflow::{self, Situation, shard_usage},
 };
 use vt_proto::wire::{ShardUsage, WorkflowReport};
 
-type Gauges = Family<Vec<(&'static str, String)>, Gauge<f64, AtomicU64>>;
+use super::gauges::{Gauges, register};
+
 type Measure<T> = (&'static str, &'static str, fn(&T) -> f64);
 
 #[rustfmt::skip]
@@ -38,11 +34,7 @@ pub struct TopologyMetrics {
 
 impl TopologyMetrics {
     pub(super) fn new(registry: &mut Registry) -> Self {
-        let mut family = |name: &str, help: &str| {
-            let family = Gauges::default();
-            registry.register(name, help, family.clone());
-            family
-        };
+        let mut family = |name: &str, help: &str| register(registry, name, help);
         Self {
             serving: family("replica_set_serving", "1 if the replica set has a primary"),
             shards: OF_SHARDS.map(|(name, help, _)| family(name, help)),
@@ -59,7 +51,7 @@ impl TopologyMetrics {
         let all = [&self.serving, &self.workflow_state].into_iter();
         all.chain(&self.shards)
             .chain(&self.workflows)
-            .for_each(Family::clear);
+            .for_each(Gauges::clear);
         if !sight.status.is_leader {
             return;
         }
