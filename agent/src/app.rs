@@ -84,7 +84,7 @@ pub async fn run(config: Config, config_path: PathBuf) -> anyhow::Result<()> {
     vt_process::register(&mut registry);
     // The files are looked at as long as this lives.
     let (incoming, live) = open_door(&config, &mut registry).await?;
-    let line = Line::new(&config);
+    let line = Line::new(&config, live.clone());
 
     // What coordinators have said in this life, for the accounts of users.
     let news = watch::Sender::new(Arc::default());
@@ -207,7 +207,7 @@ fn routing_watch(
 ) -> RoutingWatch<Holder> {
     RoutingWatch {
         coordinators: line.coordinators.clone(),
-        tls: config.tls.clone(),
+        tls: line.tls.clone(),
         data_dir: config.data_dir.clone(),
         known,
         router: router.map_or_else(|| name(config), |it| it.local_address().to_string()),

@@ -125,7 +125,7 @@ impl App {
             stores.clone(),
             self.metrics.clone(),
         )));
-        let dialer = Dialer::new(self.config.tls.clone());
+        let dialer = Dialer::new(self.tls.clone());
         let (on_call, _keepers) = OnCall::start(
             self.handle.clone(),
             Board::new(stores.clone(), self.tls),

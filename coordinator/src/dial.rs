@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use tonic::transport::{Channel, Endpoint};
 use vt_tls::{
-    dial::{DialError, connect},
-    files::TlsFiles,
+    dial::{DialError, connect_live},
+    live::Live,
 };
 
 /// A member that does not accept a connection within this time is tried again by whoever wants it.
@@ -14,14 +14,13 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 const KEEPALIVE: Duration = Duration::from_secs(2);
 
 /// How this member reaches the others: with its certificate, or in plaintext where it has none.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Default)]
 pub struct Dialer {
-    tls: Option<TlsFiles>,
+    tls: Option<Live>,
 }
 
 impl Dialer {
-    /// With the files of the configuration.
-    pub fn new(tls: Option<TlsFiles>) -> Self {
+    pub fn new(tls: Option<Live>) -> Self {
         Self { tls }
     }
 
@@ -38,6 +37,6 @@ impl Dialer {
             .keep_alive_timeout(KEEPALIVE)
             .keep_alive_while_idle(true)
             .tcp_nodelay(true);
-        connect(endpoint, self.tls.as_ref()).await
+        connect_live(endpoint, self.tls.as_ref()).await
     }
 }

@@ -11,6 +11,7 @@ use vt_proto::{
     routing::RoutingSnapshot,
     topology::Endpoint,
 };
+use vt_tls::live::Live;
 
 use crate::{
     config::Config,
@@ -31,6 +32,8 @@ use crate::{
 pub(super) struct Line {
     /// In the order in which this agent tries them.
     pub coordinators: Vec<Endpoint>,
+    /// None: plaintext.
+    pub tls: Option<Live>,
     /// The cluster that it belongs to; empty before the first contact.
     pub cluster_id: watch::Sender<String>,
     /// Whether a leader listens.
@@ -41,11 +44,12 @@ pub(super) struct Line {
 }
 
 impl Line {
-    pub(super) fn new(config: &Config) -> Self {
+    pub(super) fn new(config: &Config, tls: Option<Live>) -> Self {
         let mut coordinators = config.coordinators.clone();
         coordinators.shuffle(&mut rand::rng());
         Self {
             coordinators,
+            tls,
             cluster_id: watch::Sender::new(String::new()),
             connected: watch::Sender::new(false),
             leader: watch::Sender::new(None),
@@ -92,7 +96,7 @@ impl Line {
         let questions = prepared::serve(questions, layout.socket(), config.credentials.clone());
         Uplink {
             coordinators: line.coordinators,
-            tls: config.tls.clone(),
+            tls: self.tls.clone(),
             reports: handle.reports.clone(),
             arrivals: arrivals.clone(),
             cluster_id: line.cluster_id,
@@ -146,7 +150,7 @@ impl Line {
             Some(_) => Leader::Shared(self.leader.subscribe()),
             None => Leader::Sought {
                 coordinators: self.coordinators.clone(),
-                tls: config.tls.clone(),
+                tls: self.tls.clone(),
             },
         }
     }

@@ -12,7 +12,7 @@ use tonic::{
     transport::{Channel, Endpoint as Dial},
 };
 use vt_proto::topology::Endpoint;
-use vt_tls::{dial::connect, files::TlsFiles};
+use vt_tls::{dial::connect_live, live::Live};
 
 /// The metadata key under which a member that is not the leader names it.
 pub const LEADER_KEY: &str = "vitrail-leader";
@@ -114,7 +114,7 @@ fn named_leader(status: &Status) -> Option<Endpoint> {
 /// is noticed after twice `keepalive`: a ping, and no answer.
 pub async fn dial(
     member: &Endpoint,
-    tls: Option<&TlsFiles>,
+    tls: Option<&Live>,
     keepalive: Duration,
 ) -> Result<Channel, Status> {
     let unavailable =
@@ -130,7 +130,7 @@ pub async fn dial(
         .keep_alive_timeout(keepalive)
         .keep_alive_while_idle(true)
         .tcp_nodelay(true);
-    let connected = connect(endpoint, tls).await;
+    let connected = connect_live(endpoint, tls).await;
     let distrusted = connected.as_ref().err().filter(|error| error.refused);
     tell(member, distrusted.map(|error| error.what.as_str()));
     connected.map_err(|error| unavailable(error.what))

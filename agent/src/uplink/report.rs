@@ -19,7 +19,7 @@ use vt_proto::{
         agent_uplink_client::AgentUplinkClient,
     },
 };
-use vt_tls::files::TlsFiles;
+use vt_tls::live::Live;
 
 use super::{
     desired::{Arrival, read},
@@ -67,7 +67,7 @@ pub struct Uplink {
     /// In the order in which this agent tries them.
     pub coordinators: Vec<Endpoint>,
     /// None: plaintext.
-    pub tls: Option<TlsFiles>,
+    pub tls: Option<Live>,
     pub reports: watch::Receiver<Option<Arc<Outgoing>>>,
     pub arrivals: watch::Sender<Option<Arrival>>,
     pub tasks: TaskLine,

@@ -24,7 +24,7 @@ use vt_proto::{
     topology::Endpoint,
     wire::{self, WatchRoutingRequest, routing_client::RoutingClient},
 };
-use vt_tls::files::TlsFiles;
+use vt_tls::live::Live;
 
 use super::{
     leader::{Search, dial},
@@ -60,7 +60,7 @@ pub struct RoutingWatch<P> {
     /// In the order in which this router tries them.
     pub coordinators: Vec<Endpoint>,
     /// None: plaintext.
-    pub tls: Option<TlsFiles>,
+    pub tls: Option<Live>,
     pub data_dir: PathBuf,
     /// What an earlier life kept.
     pub known: Option<Arc<RoutingSnapshot>>,

@@ -20,7 +20,7 @@ use vt_proto::{
         router_order, session_question::What,
     },
 };
-use vt_tls::files::TlsFiles;
+use vt_tls::live::Live;
 
 use super::leader::{Search, dial};
 
@@ -148,7 +148,7 @@ pub enum Leader {
     /// A router without a tablet looks for it.
     Sought {
         coordinators: Vec<Endpoint>,
-        tls: Option<TlsFiles>,
+        tls: Option<Live>,
     },
 }
 
@@ -199,7 +199,7 @@ impl<A: Fn(&SessionQuestion) -> SessionAnswer + Send> SessionLink<A> {
         }
     }
 
-    async fn run_alone(&mut self, coordinators: Vec<Endpoint>, tls: Option<TlsFiles>) {
+    async fn run_alone(&mut self, coordinators: Vec<Endpoint>, tls: Option<Live>) {
         let mut search = Search::new(coordinators, 0);
         loop {
             let member = search.next().await;

@@ -1,5 +1,4 @@
-//! Opens gRPC channels to coordinators, and explains connection failures. The TLS files are read for each new
-//! connection, so a long-running program always uses the current ones.
+//! Opens gRPC channels to coordinators, and explains connection failures.
 
 use std::{
     error::Error,
@@ -19,7 +18,7 @@ use tonic::{
     transport::{Channel, Endpoint},
 };
 
-use crate::{files::TlsFiles, trust::WrongRole};
+use crate::{files::TlsFiles, live::Live, trust::WrongRole};
 
 /// Name look-up, connection and handshake, where the caller's endpoint has no limit of its own.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -33,16 +32,36 @@ pub struct DialError {
     pub refused: bool,
 }
 
+/// Where a new connection gets its certificate and CAs.
+#[derive(Clone)]
+pub(crate) enum Keys {
+    Files(TlsFiles),
+    Live(Live),
+}
+
 /// Connects to the endpoint, whose address is `http://host:port` in both cases: with TLS where there are files, else in plaintext.
-pub async fn connect(endpoint: Endpoint, files: Option<&TlsFiles>) -> Result<Channel, DialError> {
-    let connected = match files {
+/// The files are read for each new connection.
+pub fn connect(
+    endpoint: Endpoint,
+    files: Option<&TlsFiles>,
+) -> impl Future<Output = Result<Channel, DialError>> {
+    connect_with(endpoint, files.cloned().map(Keys::Files))
+}
+
+/// The same for a daemon, which must still reach the coordinators while its files are broken.
+pub fn connect_live(
+    endpoint: Endpoint,
+    live: Option<&Live>,
+) -> impl Future<Output = Result<Channel, DialError>> {
+    connect_with(endpoint, live.cloned().map(Keys::Live))
+}
+
+async fn connect_with(endpoint: Endpoint, keys: Option<Keys>) -> Result<Channel, DialError> {
+    let connected = match keys {
         None => endpoint.connect().await,
-        Some(files) => {
+        Some(keys) => {
             let limit = endpoint.get_connect_timeout().unwrap_or(CONNECT_TIMEOUT);
-            let connector = Connector {
-                files: files.clone(),
-                limit,
-            };
+            let connector = Connector { keys, limit };
             endpoint
                 .connect_timeout(limit)
                 .connect_with_connector(connector)
@@ -54,7 +73,7 @@ pub async fn connect(endpoint: Endpoint, files: Option<&TlsFiles>) -> Result<Cha
 
 /// Makes the TLS connections of one channel.
 struct Connector {
-    files: TlsFiles,
+    keys: Keys,
     limit: Duration,
 }
 
@@ -71,22 +90,27 @@ impl Service<Uri> for Connector {
     }
 
     fn call(&mut self, uri: Uri) -> Connecting {
-        let (files, limit) = (self.files.clone(), self.limit);
+        let (keys, limit) = (self.keys.clone(), self.limit);
         Box::pin(async move {
             let late =
                 |_| io::Error::new(io::ErrorKind::TimedOut, "the connection attempt timed out");
-            timeout(limit, open(files, uri)).await.map_err(late)?
+            timeout(limit, open(keys, uri)).await.map_err(late)?
         })
     }
 }
 
-pub(crate) async fn open(files: TlsFiles, uri: Uri) -> io::Result<Connection> {
+pub(crate) async fn open(keys: Keys, uri: Uri) -> io::Result<Connection> {
     let host = uri.host().unwrap_or_default();
     let host = host.trim_start_matches('[').trim_end_matches(']');
     let port = uri.port_u16().unwrap_or_default();
     let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
-    let loaded = spawn_blocking(move || files.load()).await?;
-    let loaded = loaded.map_err(io::Error::other)?;
+    let loaded = match keys {
+        Keys::Live(live) => live.current(),
+        Keys::Files(files) => {
+            let loaded = spawn_blocking(move || files.load()).await?;
+            Arc::new(loaded.map_err(io::Error::other)?)
+        }
+    };
     let stream = TcpStream::connect((host, port)).await?;
     stream.set_nodelay(true)?;
     let connector = TlsConnector::from(Arc::clone(&loaded.client));

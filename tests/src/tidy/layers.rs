@@ -41,7 +41,8 @@ pub const LAYERS: &[Layers] = &[
         source: "proto/tls/src",
         groups: &[
             &["listen"],
-            &["live", "dial", "ticket"],
+            &["dial"],
+            &["live", "ticket"],
             &["files"],
             &["trust"],
             &["role", "metrics"],

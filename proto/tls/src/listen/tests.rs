@@ -15,8 +15,9 @@ use tokio_stream::StreamExt;
 
 use super::*;
 use crate::{
-    dial::{explain, open},
+    dial::{Keys, explain, open},
     files::TlsFiles,
+    role::Role,
     tests::{Ca, Issued},
 };
 
@@ -68,8 +69,12 @@ impl Server {
 
     /// A connection, or why there is none.
     async fn dial(&self, files: &TlsFiles, host: &str) -> Result<Client, String> {
+        self.dial_with(Keys::Files(files.clone()), host).await
+    }
+
+    async fn dial_with(&self, keys: Keys, host: &str) -> Result<Client, String> {
         let uri = format!("http://{host}:{}", self.address.port());
-        let opened = tokio::time::timeout(DEADLINE, open(files.clone(), uri.parse().unwrap()));
+        let opened = tokio::time::timeout(DEADLINE, open(keys, uri.parse().unwrap()));
         match opened.await.unwrap() {
             Ok(stream) => Ok(Client(stream.into_inner())),
             Err(error) => Err(explain(&error).what),
@@ -228,6 +233,29 @@ async fn only_a_coordinator_passes_for_one_and_only_on_its_host() {
         let files = server.client("ann", &ann, &[&ca]);
         let why = server.why_not(&files, "127.0.0.1").await;
         assert!(why.contains(words), "{why}");
+    }
+}
+
+#[tokio::test]
+async fn a_daemon_dials_with_its_last_usable_certificate() {
+    let ca = Ca::new();
+    let mut server = Server::start(coordinator(&ca), &[&ca], Limits::default()).await;
+    let files = server.client("a", &ca.leaf("agent", "old", &[], 3_600), &[&ca]);
+    let metrics = TlsMetrics::default();
+    let live = Live::start(files.clone(), Role::Agent, metrics.clone());
+    let keys = Keys::Live(live.await.unwrap());
+
+    fs::write(&files.certificate, "nonsense").unwrap();
+    until(async || metrics.certificate_reload_failed.get() == 1).await;
+    assert!(server.dial(&files, "127.0.0.1").await.is_err());
+    server.dial_with(keys.clone(), "127.0.0.1").await.unwrap();
+
+    server.client("a", &ca.leaf("agent", "new", &[], 3_600), &[&ca]);
+    until(async || metrics.certificate_reloads.get() == 1).await;
+    server.dial_with(keys, "127.0.0.1").await.unwrap();
+    for name in ["old", "new"] {
+        let peer = server.peers.recv().await.unwrap();
+        assert_eq!(&*peer.identity.unwrap().name, name);
     }
 }
 

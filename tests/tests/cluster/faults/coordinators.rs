@@ -108,16 +108,24 @@ pub async fn short_certificate(stage: &mut Stage) -> Done {
     told
 }
 
+/// The programs keep their last usable certificates, so the agent still finds a new leader.
 pub async fn broken_certificate(stage: &mut Stage) -> Done {
-    let file = stage
-        .cluster
-        .dir()
-        .join("pki/issued")
-        .join(LAST)
-        .join("certificate.pem");
-    let whole = fs::read(&file)?;
-    fs::write(&file, &whole[..whole.len() / 2])?;
-    let told = stage.is_told().await;
-    fs::write(&file, whole)?;
+    let issued = stage.cluster.dir().join("pki/issued");
+    let mut wholes = Vec::new();
+    for name in [LAST.to_owned(), format!("agent-{}", stage.replica())] {
+        let file = issued.join(name).join("certificate.pem");
+        let whole = fs::read(&file)?;
+        fs::write(&file, &whole[..whole.len() / 2])?;
+        wholes.push((file, whole));
+    }
+    let told = async {
+        stage.is_told().await?;
+        stage.vtctl("coordinator transfer").await?;
+        stage.settle().await
+    };
+    let told = told.await;
+    for (file, whole) in wholes {
+        fs::write(file, whole)?;
+    }
     told
 }
