@@ -1,4 +1,5 @@
-// Uses the console of a local cluster as an operator and as a viewer would, through a coordinator that does not lead.
+// Uses the console as an operator and as a viewer would, through a coordinator that does not lead. The cluster is the local one,
+// unless VT_CONSOLES lists the consoles of another and VT_PKI_DIR names its PKI.
 "use strict";
 const assert = require("node:assert/strict");
 const { execFileSync, spawnSync } = require("node:child_process");
@@ -14,12 +15,15 @@ const LOOKS = {
 };
 // The exit code of some commands tells of the cluster, not of the command.
 const vtctl = (...words) => JSON.parse(spawnSync("vtctl", ["-o", "json", ...words]).stdout);
-const local = vtctl("local", "status");
+const local = process.env.VT_CONSOLES ? undefined : vtctl("local", "status");
+const consoles = process.env.VT_CONSOLES?.split(" ") ?? local.processes.filter((it) => !it.tablet && it.pid).map((it) => new URL(it.status_page).origin);
+const pki = process.env.VT_PKI_DIR ?? `${process.env.VT_LOCAL_DIR ?? local.dir}/pki`;
+const tablet = vtctl("tablet", "list")[0].alias;
 
 async function signIn(browser, options, ...flags) {
   const link = new URL(vtctl("console", ...flags).url);
-  const others = local.processes.filter((it) => !it.tablet && it.pid).map((it) => new URL(it.status_page).origin);
-  const page = await browser.newPage({ baseURL: others.find((it) => it !== link.origin) ?? link.origin, ...options });
+  const baseURL = consoles.find((it) => it !== link.origin) ?? link.origin;
+  const page = await browser.newPage({ baseURL, ignoreHTTPSErrors: true, ...options });
   assert.equal((await page.goto("/users")).status(), 403);
   await page.goto(link.pathname + link.search);
   return page;
@@ -29,7 +33,7 @@ async function everyPageIsClean(page) {
   const complaints = [];
   page.on("console", (message) => /Content.Security.Policy/.test(message.text()) && complaints.push(message.text()));
   page.on("pageerror", (error) => complaints.push(error.message));
-  const paths = ["", "replica-set/main", "tablet/zone1-100", "keyspaces", `keyspace/${vtctl("keyspace", "list")[0].name}`, "queries", "sessions"];
+  const paths = ["", "replica-set/main", `tablet/${tablet}`, "keyspaces", `keyspace/${vtctl("keyspace", "list")[0].name}`, "queries", "sessions"];
   for (const path of [...paths, "backups", "workflows", "events", "event/5", "users", "coordinators", "findings", "do/switchover?of=main"]) {
     assert.equal((await page.goto(`/${path}`)).status(), 200, path);
     await page.evaluate(axe.source);
@@ -46,12 +50,39 @@ async function everyPageIsClean(page) {
   assert.deepEqual(complaints, []);
 }
 
-async function send(page, from, button, reason) {
+async function send(page, from, button, reason, fields = {}) {
   await page.goto(from);
   await page.getByRole("link", { name: button }).press("Enter");
-  await page.getByLabel("Reason").fill(reason);
+  for (const [label, text] of Object.entries({ ...fields, Reason: reason })) await page.getByLabel(label).fill(text);
   await page.getByLabel("Reason").press("Enter");
-  await page.waitForURL(from);
+  await page.waitForURL((url) => url.pathname === from);
+}
+
+function eventIsRecorded(kind, reason) {
+  const events = vtctl("events", "--limit", "100").map((it) => JSON.stringify(it));
+  assert.ok(events.some((it) => it.includes(kind) && it.includes(reason)), `no event ${kind} with '${reason}'`);
+}
+
+// For a healthy cluster with a backup store, and with only one user, whom it may drop.
+async function otherFormsWorkWithoutScript(page, user) {
+  for (const [from, button, kind, fields] of [
+    ["/users", "Drop", "user.", { "Type its name": user }],
+    ["/replica-set/main", "Move the primary", "switchover"],
+    ["/replica-set/main", "Durability", "durability", { Acknowledgements: "2" }],
+    ["/replica-set/main", "Durability", "durability", { Acknowledgements: "1" }],
+    ["/backups", "Back up now", "backup"],
+    [`/tablet/${tablet}`, "Drain", "tablet.drained"],
+    [`/tablet/${tablet}`, "Undrain", "tablet.undrained"],
+  ]) {
+    const reason = `${button} by keyboard, ${Date.now()}`;
+    await send(page, from, button, reason, fields);
+    eventIsRecorded(kind, reason);
+    const deadline = Date.now() + 60_000;
+    while (vtctl("replica-set", "show", "main").phase !== "stable") {
+      assert.ok(Date.now() < deadline, `main is not stable after ${button}`);
+      await page.waitForTimeout(200);
+    }
+  }
 }
 
 async function formsWorkWithoutScript(page, watching) {
@@ -87,14 +118,16 @@ async function aSessionIsEnded(operator, viewer) {
 
 async function main() {
   const name = `browser${process.pid}`;
-  const dir = process.env.VT_LOCAL_DIR ?? local.dir;
-  execFileSync("vtctl", ["--dir", dir, "pki", "issue", "viewer", name]);
-  const args = ["--disable-gpu", "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1"];
+  execFileSync("vtctl", ["pki", "--pki-dir", pki, "issue", "viewer", name]);
+  const reachable = new Set(consoles.map((it) => `EXCLUDE ${new URL(it).hostname}`));
+  const args = ["--disable-gpu", `--host-resolver-rules=MAP * ~NOTFOUND, ${[...reachable].join(", ")}`];
   const browser = await chromium.launch({ executablePath: process.env.CHROMIUM, args });
   try {
     const operator = await signIn(browser, {});
-    await formsWorkWithoutScript(await signIn(browser, { javaScriptEnabled: false }), operator);
-    const viewer = await signIn(browser, {}, "--tls-dir", `${dir}/pki/issued/viewer-${name}`);
+    const withoutScript = await signIn(browser, { javaScriptEnabled: false });
+    await formsWorkWithoutScript(withoutScript, operator);
+    if (process.env.VT_DROPPED_USER) await otherFormsWorkWithoutScript(withoutScript, process.env.VT_DROPPED_USER);
+    const viewer = await signIn(browser, {}, "--tls-dir", `${pki}/issued/viewer-${name}`);
     await othersChangeNothing(operator, viewer);
     await everyPageIsClean(operator);
     if (process.env.VT_SLEEPER) await aSessionIsEnded(operator, viewer);

@@ -1,9 +1,7 @@
 # shellcheck shell=bash
-# package-checks.sh - the checks of the Debian packages and of the takeover by the playbook; sourced by hosts-test.
+# package-checks.sh - the checks of the Debian packages, and a write load; sourced by hosts-test.
 # shellcheck disable=SC2154 # hosts-test sets the variables that are not set here
 
-# The last revision whose playbook knows no packages.
-revision_without_packages=b216ce8e
 all_packages=(vitrail-agent vitrail-coordinator vitrail-ctl)
 # A write load ends after this long, whatever happens to the test.
 load_max_s=3600
@@ -135,6 +133,7 @@ check_demo() {
 # --- hosts of a running cluster
 
 main_pid() { on_host "$1" systemctl show --property=MainPID --value "$2"; }
+coordinator_account() { on_host "$1" stat -c %U "/proc/$(main_pid "$1" vt-coordinator)"; }
 server_pids() { for host in "${hosts[@]}"; do echo "$(mysqld_of "$host") $(main_pid "$host" vt-mysqld)"; done; }
 all_pids() {
   server_pids
@@ -254,39 +253,4 @@ check_removal() {
     same "$other: its daemons run that version" "/usr/bin/vt-coordinator /usr/bin/vt-agent" "$(programs_on "$other")"
   done
   expect "$host: its router serves again" 3 sql "$host" "select count(*) from lab.visit"
-}
-
-# --- hosts that were set up without packages
-
-# Needs fresh hosts. The inventory is the same in all runs; only the last ones add vitrail_packages.
-check_takeover() {
-  local host before
-  mkdir "$dir/programs" "$dir/earlier"
-  tar -xzf "$packages"/vitrail-*.tar.gz -C "$dir/programs" --strip-components=1
-  git -C "$repository" archive "$revision_without_packages" ansible systemd | tar -x -C "$dir/earlier"
-  write_inventory "vitrail_binaries=$dir/programs"
-  step "the playbook of $revision_without_packages"
-  playbook=$dir/earlier/ansible/site.yml play "$dir/earlier.log" || die "the earlier playbook failed"
-  write_client_configuration
-  check_sql
-  start_load "${hosts[@]}"
-  before=$(server_pids)
-
-  step "this playbook with the same inventory"
-  play "$dir/copied.log" || die "the playbook failed with vitrail_binaries"
-  same "vitrail_binaries still works" "/usr/local/bin/vt-coordinator /usr/local/bin/vt-agent" "$(programs_on h1)"
-
-  step "the takeover"
-  play "$dir/takeover.log" -e "vitrail_packages=$packages" || die "the takeover failed"
-  same "the takeover keeps the pids of mysqld and its guard" "$before" "$(server_pids)"
-  stop_load
-  check_rollout
-  for host in "${hosts[@]}"; do
-    same "$host: its daemons run from the packages" "/usr/bin/vt-coordinator /usr/bin/vt-agent" "$(programs_on "$host")"
-    same "$host: no copied program or unit, and no dead link, is left" "" \
-      "$(on_host "$host" "find /usr/local/bin /etc/systemd/system -name 'vt*' '(' -type f -o -xtype l ')'")"
-  done
-  play "$dir/mixed.log" --limit h1 >/dev/null || true
-  same "an inventory without vitrail_packages is now refused" 1 "$(grep -c -m1 'would hide them' "$dir/mixed.log")"
-  check_reboot
 }

@@ -1,50 +1,7 @@
 # shellcheck shell=bash
-# unit-checks.sh - the part `units` of hosts-test: what makes site.yml safe to run, and what the systemd units promise.
-# shellcheck disable=SC2154 # hosts-test sets the variables that are not set here
-
-# book NAME [ARGUMENT...]: runs that playbook, with its output in $dir/book.log, and prints its exit code.
-book() {
-  local status=0 began=$SECONDS
-  playbook=$repository/ansible/$1.yml play "$dir/book.log" "${@:2}" >/dev/null || status=$?
-  cat "$dir/book.log" >>"$dir/books.log"
-  echo "     $*: exit code $status after $((SECONDS - began)) s" >&3
-  echo "$status"
-}
-book_said() { grep -q -- "$1" "$dir/book.log" && echo yes; }
-changed_in_book() { changes "$dir/book.log" | tr ' ' '\n' | awk '{ sum += $1 } END { print sum }'; }
-
-# succeeds NAME [ARGUMENT...]: the later checks depend on it, so a failure ends the test.
-succeeds() {
-  local status
-  status=$(book "$@")
-  same "$* succeeds" 0 "$status"
-  [ "$status" = 0 ] || { tail -n 30 "$dir/book.log"; die "$1.yml has failed"; }
-}
-
-changes_nothing() {
-  succeeds "$@"
-  same "$* changes nothing" 0 "$(changed_in_book)"
-}
-
-# refuses WORDS NAME [ARGUMENT...]
-refuses() { same "${*:2} is refused with '$1'" "2 yes" "$(book "${@:2}") $(book_said "$1")"; }
-
-# killed TASKS NAME [ARGUMENT...]: kills the playbook while it runs the task of that number, if it gets so far. Ansible's
-# workers leave their process group, so all run in a cgroup. What it has started on the hosts goes on.
-killed() {
-  local pid group=$cgroup2/$lab/controller
-  : >"$dir/killed.log"
-  mkdir -p "$group"
-  (
-    echo "$BASHPID" >"$group/cgroup.procs"
-    playbook=$repository/ansible/$2.yml play "$dir/killed.log" "${@:3}"
-  ) >/dev/null 8>&- 3>&- &
-  pid=$!
-  while kill -0 "$pid" 2>/dev/null && [ "$(grep -c '^TASK' "$dir/killed.log")" -lt "$1" ]; do sleep 0.1; done
-  sleep "0.$((RANDOM % 10))"
-  { echo 1 >"$group/cgroup.kill" && wait "$pid"; } 2>/dev/null || true
-  echo "     $2.yml was killed after $(grep '^TASK' "$dir/killed.log" | tail -n 1 | tr -d '*')"
-}
+# unit-checks.sh - the part `units` of hosts-test: what makes site.yml safe to run, and what the systemd units promise, also without
+# the data volume and without memory.
+# shellcheck disable=SC2154,SC2034 # hosts-test sets and reads the variables that are not set or read here
 
 # Debian 12 and 13 in turn.
 mixed_hosts() {
@@ -98,14 +55,9 @@ check_units() {
   expect "$host: each unit has its status line" 3 status_lines "$host"
   same "$host: systemd-analyze verify says nothing" "" "$(on_host "$host" systemd-analyze verify --man=no vt-mysqld.service vt-agent.service vt-coordinator.service 2>&1)"
   same "$host: no unit's exposure is above 2.0" "" "$(exposure_above_2 "$host")"
-  same "$host: the coordinator has its own account" vitrail-coordinator "$(on_host "$host" stat -c %U "/proc/$(main_pid "$host" vt-coordinator)")"
+  same "$host: the coordinator has its own account" vitrail-coordinator "$(coordinator_account "$host")"
   same "$host: mysqld's account reads neither its key nor its data" 2 \
     "$(on_host "$host" 'runuser -u vitrail -- ls /etc/vitrail/tls/coordinator /var/lib/vitrail-coordinator 2>&1' | grep -c denied)"
-  # A container may lack the right to lower a score.
-  case $(oom_scores "$host") in
-    *' -900') same "$host: the kernel would kill mysqld first" "-500 -900 -900 -900" "$(oom_scores "$host")" ;;
-    *) echo "     $host: not checked, because this machine does not allow OOMScoreAdjust: $(oom_scores "$host")" ;;
-  esac
 
   pid=$(main_pid "$host" vt-mysqld)
   on_host "$host" kill -KILL "$pid"
@@ -120,12 +72,74 @@ check_units() {
 
 restarts_by_systemd() { for host in "${hosts[@]}"; do on_host "$host" journalctl --unit='vt-*' --no-pager | grep -c 'Watchdog timeout' || true; done | paste -sd' '; }
 
+# site.yml skips what is as it should be, so it must notice each kind of difference.
+check_drift() {
+  local files='/etc/vitrail/credentials.toml /etc/vitrail/my.cnf /etc/vitrail/tls/agent /etc/vitrail/tls/agent/ca.pem' before
+  described() { on_host "$1" "stat -c '%n %U:%G %a' $files; cat /etc/vitrail/my.cnf; systemctl is-enabled vt-mysqld; getent passwd vitrail"; }
+  before=$(described "$1")
+  on_host "$1" "chmod 644 /etc/vitrail/credentials.toml; echo '# by hand' >>/etc/vitrail/my.cnf; chgrp root /etc/vitrail/tls/agent
+    rm /etc/vitrail/tls/agent/ca.pem; systemctl --quiet disable vt-mysqld; usermod --shell /bin/sh vitrail"
+  succeeds site --limit "$1" --diff
+  same "$1: site.yml undoes changes that were made by hand" "$before" "$(described "$1")"
+  same "its diff shows the setting, and no password" "1 0" \
+    "$(grep -c '^-# by hand' "$book_log") $(grep -cFf "$dir/inventory/secrets/admin" "$book_log")"
+}
+
+# A container cannot mount a disk, so a bind mount stands in for it.
+add_volume() {
+  on_host "$1" "mkdir -p /srv/disk /data && echo '/srv/disk /data none bind,nofail' >>/etc/fstab && systemctl daemon-reload && mount /data"
+  edit_inventory "s|^$1 vitrail_alias.*|& vitrail_mysqld_data_dir=/data/mysql|"
+}
+
+check_missing_volume() {
+  local host=$1 alias=zone1-10${1#h} uuid
+  uuid=$(on_host "$host" cat /srv/disk/mysql/auto.cnf)
+  same "$host: mysqld starts after its volume" 1 "$(shown "$host" vt-mysqld After | grep -cw data.mount)"
+  same "$host: a restore may write beside the data directory" vitrail "$(on_host "$host" stat -c %U /data)"
+  on_host "$host" "sed -i 's|^/srv/disk|#&|' /etc/fstab"
+  reboot_host "$host"
+  expect "$host: a finding names the directory" 1 doctor_says "data is missing in /data/mysql"
+  expect "$host: its router serves" 3 sql "$host" "select count(*) from lab.visit"
+  refuses "Mount its volume" site --limit "$host"
+  same "$host: mysqld stays down, and no new data are made" "" "$(mysqld_of "$host"; on_host "$host" ls -A /data)"
+  on_host "$host" "sed -i 's|^#/srv/disk|/srv/disk|' /etc/fstab && systemctl daemon-reload && mount /data"
+  expect "$host: with the volume, it acknowledges writes again" yes acknowledges "$alias"
+  same "$host: it has its old data" "$uuid" "$(on_host "$host" cat /data/mysql/auto.cnf)"
+}
+
+# From its console, because the kernel would first kill each new login.
+killed_by_kernel() { sed -n 's/.*Killed process [0-9]* (\([^)]*\)).*/\1/p' "$dir/hosts/$1/console" | grep -E '^(vt-|mysqld)' | sort -u; }
+vitrail_pids() { on_host "$1" systemctl show --property=MainPID --value vt-mysqld vt-agent vt-coordinator; }
+
+# HOST runs Debian 12, whose systemd brings the library that loads the network driver.
+# The kernel may not kill the eater, so it has to choose among the others, as when mysqld itself has grown too large.
+check_memory() {
+  local host=$1 before patience_s=300
+  "$scripts/hosts/emulate" "$host" 3072 8>&- 3>&-
+  expect "$host: it boots with a kernel of its own" 1 on_host "$host" 'grep -c nvme /proc/cmdline'
+  expect "$host: it acknowledges writes" yes acknowledges "zone1-10${host#h}"
+  same "$host: the kernel would kill mysqld first" "-500 -900 -900 -900" "$(oom_scores "$host")"
+  before=$(vitrail_pids "$host")
+  on_lan ssh -F "$dir/ssh_config" "$(address_of "$host")" 'cat >/root/eat_memory.py' <"$scripts/hosts/eat_memory.py"
+  on_host "$host" systemd-run --quiet --unit=eater --property=OOMScoreAdjust=-1000 python3 /root/eat_memory.py "$(mysqld_of "$host")" 15999
+  expect "$host: a finding says that memory is short" 1 doctor_says memory-short
+  on_lan bash -c "echo >/dev/udp/$(address_of "$host")/15999"
+  expect "$host: the kernel kills mysqld, and no program of Vitrail" mysqld killed_by_kernel "$host"
+  expect "$host: the eater has ended" inactive shown "$host" eater ActiveState
+  expect "$host: mysqld is restarted" 1 on_host "$host" pgrep -c -u vitrail -x mysqld
+  expect "$host: its tablet acknowledges writes again" yes acknowledges "zone1-10${host#h}"
+  same "$host: the kernel has killed no program of Vitrail since" mysqld "$(killed_by_kernel "$host")"
+  same "$host: guard, agent and coordinator have kept their pids" "$before" "$(vitrail_pids "$host")"
+}
+
 part_units() {
-  local host
+  local host task
   mixed_hosts "${#hosts[@]}"
   check_before_the_first_run
+  add_volume h3
   step "runs that are killed"
-  for _ in $(seq "${VT_KILLS:-20}"); do killed $((RANDOM % 55 + 8)) site; done
+  # In rising order, so that each run is killed in work that no run has done before.
+  for task in $(shuf --input-range=0-56 --head-count="${VT_KILLS:-20}" | sort -n); do killed "Create the certificate authority" "$task" site; done
   succeeds site
   write_client_configuration
   check_rollout
@@ -135,5 +149,10 @@ part_units() {
   step units
   for host in h1 h2; do check_units "$host"; done
   same "the watchdog has fired only for those agents" "1 1 0" "$(restarts_by_systemd)"
+  check_drift h1
+  step "a boot without the data volume"
+  check_missing_volume h3
+  step "a host runs out of memory"
+  check_memory h1
   [ "$failed" = 0 ] || tell
 }
