@@ -74,11 +74,11 @@ restarts_by_systemd() { for host in "${hosts[@]}"; do on_host "$host" journalctl
 
 # site.yml skips what is as it should be, so it must notice each kind of difference.
 check_drift() {
-  local files='/etc/vitrail/credentials.toml /etc/vitrail/my.cnf /etc/vitrail/tls/agent /etc/vitrail/tls/agent/ca.pem' before
+  local files='/etc/vitrail/{agent.toml,credentials.toml,my.cnf,tls/agent,tls/agent/ca.pem}' before
   described() { on_host "$1" "stat -c '%n %U:%G %a' $files; cat /etc/vitrail/my.cnf; systemctl is-enabled vt-mysqld; getent passwd vitrail"; }
   before=$(described "$1")
   on_host "$1" "chmod 644 /etc/vitrail/credentials.toml; echo '# by hand' >>/etc/vitrail/my.cnf; chgrp root /etc/vitrail/tls/agent
-    rm /etc/vitrail/tls/agent/ca.pem; systemctl --quiet disable vt-mysqld; usermod --shell /bin/sh vitrail"
+    chown nobody /etc/vitrail/agent.toml; rm /etc/vitrail/tls/agent/ca.pem; systemctl --quiet disable vt-mysqld; usermod --shell /bin/sh vitrail"
   succeeds site --limit "$1" --diff
   same "$1: site.yml undoes changes that were made by hand" "$before" "$(described "$1")"
   same "its diff shows the setting, and no password" "1 0" \
