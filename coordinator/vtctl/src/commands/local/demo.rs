@@ -111,7 +111,7 @@ pub async fn run(arguments: Arguments, global: &Global) -> anyhow::Result<()> {
     result(&sharded.text());
 
     let restored_rows = back_up_and_restore(&demo).await?;
-    let title = "9. Add a replica set, and move 8 shards there (vtctl shard move) while twelve clients write";
+    let title = "9. Add a replica set, and move 8 shards there (vtctl shard move) while three clients write";
     let moved = step(title, demo.grow("shop")).await?;
     result(&moved.text());
 
@@ -152,7 +152,7 @@ async fn fill_and_shard(demo: &DemoCluster) -> anyhow::Result<Sharding> {
     step(title, SHOP.load(demo)).await?;
     let before = demo.count_at_each_router("shop", JOIN).await?;
     result(&format!("each router finds {before} orders"));
-    let title = "5. Divide `shop` into 16 shards (vtctl keyspace shard) while twelve clients write";
+    let title = "5. Divide `shop` into 16 shards (vtctl keyspace shard) while three clients write";
     let sharding = step(title, demo.shard("shop", &examples::sharded_shop()?)).await?;
     let after = demo.count_at_each_router("shop", JOIN).await?;
     ensure!(

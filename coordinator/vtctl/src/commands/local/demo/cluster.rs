@@ -31,6 +31,8 @@ use crate::{
 /// Each command has a shorter timeout of its own, with a better message.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(900);
 const WRITERS_PER_ROUTER: usize = 4;
+/// A workflow yields to applications and waits for replicas. With more writers, six servers on a small machine never catch up.
+const WRITERS_PER_ROUTER_IN_WORKFLOWS: usize = 1;
 /// Writes that must be acknowledged before the crash, and again after the failover.
 const WRITES: usize = 1_000;
 
@@ -190,7 +192,8 @@ impl DemoCluster {
 
     /// Runs a command that starts and switches a workflow, and completes that.
     async fn under_writers(&self, keyspace: &str, command: &[&str]) -> anyhow::Result<Sharding> {
-        let writers = Writers::start(&self.routers, keyspace, WRITERS_PER_ROUTER).await?;
+        let writers =
+            Writers::start(&self.routers, keyspace, WRITERS_PER_ROUTER_IN_WORKFLOWS).await?;
         ensure!(
             writers.go_on(WRITES, UP_TIMEOUT).await,
             "the cluster accepts no writes"
