@@ -2,8 +2,6 @@
 
 use std::{
     fs,
-    net::TcpListener,
-    path::Path,
     process::{Child, Command, Stdio},
     time::{Duration, Instant},
 };
@@ -33,6 +31,7 @@ use vt_agent_core::{Action, Server};
 use vt_proto::{epoch::Epoch, gtid::GtidSet, topology::Endpoint};
 use vt_tests::{
     bed::programs::template_dir,
+    cluster::local::free_base_port,
     sim::script::{Answer, FIRST_ROW, Looks, Seen, Sight, Step, account, alias, endpoint, name},
 };
 
@@ -81,16 +80,15 @@ fn passwords() -> Passwords {
 }
 
 impl Real {
-    async fn new(index: usize) -> Self {
+    async fn new(index: usize, port: u16) -> Self {
         let directory = tempfile::tempdir().expect("a directory");
         let binaries = Binaries::find(None).await.expect("mysqld");
-        let free = TcpListener::bind("127.0.0.1:0").expect("a free port");
         let settings = Settings {
             layout: Layout::new(directory.path(), None),
             version: binaries.version,
             server_id: alias(index).server_id(),
             host: "127.0.0.1".to_owned(),
-            port: free.local_addr().expect("an address").port(),
+            port,
             innodb_buffer_pool_size: Some("32M".to_owned()),
             include: None,
             user: default_user(directory.path()),
@@ -146,7 +144,19 @@ impl Real {
     }
 
     async fn login(&self) -> AdminConn {
-        login(&self.layout().socket()).await
+        let deadline = Instant::now() + PATIENCE;
+        let socket = self.layout().socket();
+        loop {
+            match AdminConn::connect_within(&socket, &passwords().admin, PATIENCE).await {
+                Ok(conn) => return conn,
+                Err(error) => assert!(
+                    Instant::now() < deadline,
+                    "{error}\n{}",
+                    fs::read_to_string(self.layout().error_log()).unwrap_or_default()
+                ),
+            }
+            tokio::time::sleep(PAUSE).await;
+        }
     }
 
     fn signal(&self, signal: Signal) {
@@ -288,23 +298,14 @@ impl Drop for Real {
     }
 }
 
-async fn login(socket: &Path) -> AdminConn {
-    let deadline = Instant::now() + PATIENCE;
-    loop {
-        match AdminConn::connect_within(socket, &passwords().admin, PATIENCE).await {
-            Ok(conn) => return conn,
-            Err(error) => assert!(Instant::now() < deadline, "{error}"),
-        }
-        tokio::time::sleep(PAUSE).await;
-    }
-}
-
 impl Reals {
     /// So many that run.
     pub async fn new(count: usize) -> Self {
         let mut servers: Vec<Real> = Vec::new();
-        for index in 0..count {
-            servers.push(Real::new(index).await);
+        // The kernel could give a port of its own choice to a line, or to another test, before mysqld has taken it.
+        let first_port = free_base_port().expect("free ports") + 100;
+        for (index, port) in (0..count).zip(first_port..) {
+            servers.push(Real::new(index, port).await);
         }
         let mut lines = Vec::new();
         for _ in 0..count {
