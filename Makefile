@@ -43,8 +43,8 @@ test: ## every test: cores, simulator, real clusters on real mysqld; installs wh
 test-all: ## SUITES="": every long suite, or those named, in turn, with a log of each and a table of results; takes hours
 	$(scripts)/test-all $(SUITES)
 
-test-long: ## cluster tests that wait for long timeouts, which `make test` leaves out
-	$(scripts)/run-tests --ignore-default-filter -E 'binary(cluster) & test(/^(alone|missing_data)::|^lost_acker::a_lost_host_leaves/)'
+test-long: ## cluster tests that take minutes, which `make test` leaves out
+	$(scripts)/run-tests --ignore-default-filter -E 'binary(cluster) & test(/^(alone|missing_data|suites)::|^lost_acker::a_lost_host_leaves|^workflows::resharding/)'
 
 findings-test: ## FAULTS="": each finding and each alert, caused by its fault on a real cluster; needs root
 	$(scripts)/findings-test $(FAULTS)

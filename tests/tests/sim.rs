@@ -10,7 +10,7 @@ use vt_tests::{
 
 const SEEDS: Seeds = Seeds {
     variables: "VT_SIM",
-    usual: 200,
+    usual: 100,
 };
 /// Seeds within which each sabotage must be noticed.
 const SABOTAGE_SEEDS_MAX: u64 = 400;

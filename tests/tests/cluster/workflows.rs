@@ -193,15 +193,30 @@ async fn large_tables_change_under_load() -> anyhow::Result<()> {
 async fn a_running_keyspace_is_sharded_and_returns() -> anyhow::Result<()> {
     on_a_cluster(async |cluster| {
         let shop = Shop::open(cluster).await?;
-        back_up(cluster).await?;
         shard::keys_are_suggested(&shop).await.context("suggest")?;
         shard::problems_are_listed(&shop)
             .await
             .context("preflight")?;
+        let load = shard::survives_faults_and_returns(&shop).await;
+        shard::nothing_is_lost(&shop, load.context("faults")?).await
+    })
+    .await
+}
+
+/// Two copies of the keyspace, which a restore replays: `make test-long` runs it.
+#[tokio::test(flavor = "multi_thread")]
+async fn resharding_and_its_history_are_restored() -> anyhow::Result<()> {
+    on_a_cluster(async |cluster| {
+        let shop = Shop::open(cluster).await?;
+        back_up(cluster).await?;
         let unsharded = position(&shop.cluster.routers().await?[0]).await?;
-        shard::survives_faults_and_returns(&shop)
+        let mut load = shard::survives_faults_and_returns(&shop)
             .await
             .context("faults")?;
+        shard::keys_change(&shop, &mut load)
+            .await
+            .context("other keys")?;
+        shard::nothing_is_lost(&shop, load).await?;
         shard::the_past_is_restored(&shop, &unsharded)
             .await
             .context("restores")

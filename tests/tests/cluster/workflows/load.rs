@@ -29,6 +29,9 @@ const DUPLICATE: u16 = 1062;
 const DEADLOCK: u16 = 1213;
 /// Rows that change all the time, in the first and the last chunk.
 const HOT_ROWS: u64 = 12;
+/// The copy waits for replicas that are behind, so writers that take all CPU time of a small machine hold it up.
+const TRANSACTION_PAUSE: Duration = Duration::from_millis(20);
+const LEDGER_PAUSE: Duration = Duration::from_millis(40);
 
 /// The rows of the table `item`: `VT_WORKFLOW_ROWS`, or just enough to count as large.
 pub fn rows() -> u64 {
@@ -180,7 +183,7 @@ impl Shared {
                 break;
             }
             self.commits.fetch_add(1, Relaxed);
-            sleep(Duration::from_millis(5)).await;
+            sleep(TRANSACTION_PAUSE).await;
         }
         Ok(())
     }
@@ -221,7 +224,7 @@ impl Shared {
             }
             self.longest_gap_ms
                 .fetch_max(began.elapsed().as_millis() as u64, Relaxed);
-            sleep(Duration::from_millis(10)).await;
+            sleep(LEDGER_PAUSE).await;
         }
         Ok(())
     }

@@ -1,6 +1,6 @@
 //! The scenarios of sharding a running keyspace.
 
-use anyhow::{Context as _, ensure};
+use anyhow::ensure;
 use mysql_async::prelude::Queryable as _;
 use serde_json::{Value, json};
 
@@ -171,7 +171,7 @@ async fn found_rows_survive(shop: &Shop<'_>, command: &str) -> anyhow::Result<()
 }
 
 /// Most rows and every lookup entry change, and the number of shards stays.
-async fn keys_change(shop: &Shop<'_>, load: &mut load::Load) -> anyhow::Result<()> {
+pub async fn keys_change(shop: &Shop<'_>, load: &mut load::Load) -> anyhow::Result<()> {
     let mut vschema = vschema();
     vschema["vindexes"]["other"] = json!({"type": "xxhash"});
     vschema["tables"]["item"]["column_vindexes"][0] = by("owner", "other");
@@ -190,7 +190,8 @@ async fn keys_change(shop: &Shop<'_>, load: &mut load::Load) -> anyhow::Result<(
     Ok(())
 }
 
-pub async fn survives_faults_and_returns(shop: &Shop<'_>) -> anyhow::Result<()> {
+/// Returns the application, which still writes.
+pub async fn survives_faults_and_returns(shop: &Shop<'_>) -> anyhow::Result<load::Load> {
     let (login, mut load) = (&shop.routers[0], shop.load().await?);
     shard(shop, &vschema(), "--no-wait").await?;
     shop.vtctl("workflow pace commerce fast").await?;
@@ -244,8 +245,12 @@ pub async fn survives_faults_and_returns(shop: &Shop<'_>) -> anyhow::Result<()> 
     shop.wait_for(KEYSPACE, "switched").await?;
     shop.vtctl("workflow complete commerce").await?;
     load.goes_on("the completion").await?;
-    keys_change(shop, &mut load).await.context("other keys")?;
-    load.finish(login, KEYSPACE).await?;
+    Ok(load)
+}
+
+/// Stops the application, and checks its rows and their lookup entries.
+pub async fn nothing_is_lost(shop: &Shop<'_>, load: load::Load) -> anyhow::Result<()> {
+    load.finish(&shop.routers[0], KEYSPACE).await?;
     let mut session = shop.session().await?;
     for (lookup, column) in [("item_ids", "id"), ("item_tokens", "token")] {
         let sum = |table: &str| format!("SELECT COUNT(*), SUM({column}) FROM {table}");
