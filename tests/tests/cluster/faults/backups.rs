@@ -56,8 +56,11 @@ pub async fn store_away(stage: &mut Stage) -> Done {
 
 pub async fn segments_removed(stage: &mut Stage) -> Done {
     let folder = store(stage).await?;
-    // The primary's own row is written all the time, and a segment is sealed each second.
-    sleep(Duration::from_secs(8)).await;
+    // Only segments after the newest backup count. One is closed each second, as long as an application writes.
+    for _ in 0..8 {
+        stage.sql("INSERT INTO t VALUES ()").await?;
+        sleep(Duration::from_secs(1)).await;
+    }
     let (mut folders, mut segments) = (vec![folder], Vec::new());
     while let Some(folder) = folders.pop() {
         for entry in fs::read_dir(&folder)? {
