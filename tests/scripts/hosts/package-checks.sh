@@ -4,7 +4,7 @@
 
 all_packages=(vitrail-agent vitrail-coordinator vitrail-ctl)
 # A write load ends after this long, whatever happens to the test.
-load_max_s=3600
+load_max_s=10800
 
 # upload HOST DIRECTORY: its packages replace those in the host's ~/debs.
 upload() {
