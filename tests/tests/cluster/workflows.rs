@@ -28,10 +28,12 @@ mod shard;
 struct Shop<'a> {
     cluster: &'a LocalCluster,
     routers: Vec<Login>,
+    rows: u64,
 }
 
 impl<'a> Shop<'a> {
-    async fn open(cluster: &'a LocalCluster) -> anyhow::Result<Self> {
+    async fn open(cluster: &'a LocalCluster, usual_rows: u64) -> anyhow::Result<Self> {
+        let rows = load::rows(usual_rows);
         ask(
             cluster,
             &format!("keyspace create {WITNESS} --replica-set {REPLICA_SET}"),
@@ -54,9 +56,13 @@ impl<'a> Shop<'a> {
                 .map(|it| login.at_port(it.port)),
         );
         for keyspace in [KEYSPACE, WITNESS] {
-            load::fill(&routers[0], keyspace).await?;
+            load::fill(&routers[0], keyspace, rows).await?;
         }
-        Ok(Self { cluster, routers })
+        Ok(Self {
+            cluster,
+            routers,
+            rows,
+        })
     }
 
     async fn session(&self) -> anyhow::Result<Conn> {
@@ -68,7 +74,7 @@ impl<'a> Shop<'a> {
     }
 
     async fn load(&self) -> anyhow::Result<Load> {
-        Load::start(&self.routers, KEYSPACE).await
+        Load::start(&self.routers, KEYSPACE, self.rows).await
     }
 
     async fn wait_for(&self, name: &str, state: &str) -> anyhow::Result<Value> {
@@ -164,7 +170,7 @@ fn fails<T>(outcome: Result<T, impl Into<anyhow::Error>>, words: &[&str]) -> any
 #[tokio::test(flavor = "multi_thread")]
 async fn large_tables_change_under_load() -> anyhow::Result<()> {
     on_a_cluster(async |cluster| {
-        let shop = Shop::open(cluster).await?;
+        let shop = Shop::open(cluster, load::LARGE).await?;
         alter::methods_are_chosen(&shop).await.context("methods")?;
         alter::bad_rows_stop_the_copy(&shop)
             .await
@@ -192,7 +198,7 @@ async fn large_tables_change_under_load() -> anyhow::Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_running_keyspace_is_sharded_and_returns() -> anyhow::Result<()> {
     on_a_cluster(async |cluster| {
-        let shop = Shop::open(cluster).await?;
+        let shop = Shop::open(cluster, load::SMALL).await?;
         shard::keys_are_suggested(&shop).await.context("suggest")?;
         shard::problems_are_listed(&shop)
             .await
@@ -207,7 +213,7 @@ async fn a_running_keyspace_is_sharded_and_returns() -> anyhow::Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn resharding_and_its_history_are_restored() -> anyhow::Result<()> {
     on_a_cluster(async |cluster| {
-        let shop = Shop::open(cluster).await?;
+        let shop = Shop::open(cluster, load::LARGE).await?;
         back_up(cluster).await?;
         let unsharded = position(&shop.cluster.routers().await?[0]).await?;
         let mut load = shard::survives_faults_and_returns(&shop)

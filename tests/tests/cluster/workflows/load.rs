@@ -33,10 +33,15 @@ const HOT_ROWS: u64 = 12;
 const TRANSACTION_PAUSE: Duration = Duration::from_millis(20);
 const LEDGER_PAUSE: Duration = Duration::from_millis(40);
 
-/// The rows of the table `item`: `VT_WORKFLOW_ROWS`, or just enough to count as large.
-pub fn rows() -> u64 {
+/// Just enough for ALTER TABLE to count a table as large.
+pub const LARGE: u64 = 21_000;
+/// Enough for several chunks.
+pub const SMALL: u64 = 5_000;
+
+/// The rows of the table `item`: `VT_WORKFLOW_ROWS`, or `usual`.
+pub fn rows(usual: u64) -> u64 {
     let given = std::env::var("VT_WORKFLOW_ROWS").ok();
-    given.and_then(|it| it.parse().ok()).unwrap_or(21_000)
+    given.and_then(|it| it.parse().ok()).unwrap_or(usual)
 }
 
 async fn samples(session: &mut Conn) -> anyhow::Result<Samples> {
@@ -44,7 +49,7 @@ async fn samples(session: &mut Conn) -> anyhow::Result<Samples> {
     Ok(Samples::of(&version.unwrap_or_default()))
 }
 
-pub async fn fill(login: &Login, keyspace: &str) -> anyhow::Result<()> {
+pub async fn fill(login: &Login, keyspace: &str, rows: u64) -> anyhow::Result<()> {
     let mut session = login.connect(Some(keyspace)).await?;
     session.query_drop(SESSION).await?;
     let samples = samples(&mut session).await?;
@@ -54,7 +59,7 @@ pub async fn fill(login: &Login, keyspace: &str) -> anyhow::Result<()> {
         "INSERT INTO sample VALUES {}",
         samples.rows(1, 40).join(", ")
     ));
-    for ids in Vec::from_iter(1..=rows()).chunks(5_000) {
+    for ids in Vec::from_iter(1..=rows).chunks(5_000) {
         let values = Vec::from_iter(
             ids.iter()
                 .map(|id| format!("({id}, {}, {id}, 'René {id}')", id % 997)),
@@ -111,11 +116,11 @@ pub async fn touch_all(login: &Login, keyspace: &str) -> anyhow::Result<()> {
 }
 
 /// One transaction, in which `$` stands for the keyspace.
-fn change(dice: &mut StdRng) -> Vec<String> {
+fn change(dice: &mut StdRng, rows: u64) -> Vec<String> {
     let mut id = || match dice.random_range(0..4) {
         0 => dice.random_range(1..=HOT_ROWS),
-        1 => rows() - dice.random_range(0..HOT_ROWS),
-        _ => dice.random_range(1..=rows() + 500),
+        1 => rows - dice.random_range(0..HOT_ROWS),
+        _ => dice.random_range(1..=rows + 500),
     };
     let (a, b, owner) = (id(), id(), dice.random_range(0..997));
     match dice.random_range(0..7) {
@@ -161,10 +166,15 @@ impl Shared {
         self.is_failing.load(Relaxed) && matches!(error, Error::Server(it) if it.code >= 9_000)
     }
 
-    async fn run_transactions(&self, mut session: Conn, keyspace: &str) -> anyhow::Result<()> {
+    async fn run_transactions(
+        &self,
+        mut session: Conn,
+        keyspace: &str,
+        rows: u64,
+    ) -> anyhow::Result<()> {
         let mut dice = StdRng::seed_from_u64(1);
         while !self.is_over.load(Relaxed) {
-            let statements = change(&mut dice);
+            let statements = change(&mut dice, rows);
             let mut all = vec!["BEGIN".to_owned()];
             for name in [WITNESS, keyspace] {
                 all.extend(statements.iter().map(|it| it.replace('$', name)));
@@ -231,14 +241,18 @@ impl Shared {
 }
 
 impl Load {
-    pub async fn start(routers: &[Login], keyspace: &'static str) -> anyhow::Result<Self> {
+    pub async fn start(
+        routers: &[Login],
+        keyspace: &'static str,
+        rows: u64,
+    ) -> anyhow::Result<Self> {
         let (shared, mut tasks) = (Arc::new(Shared::default()), JoinSet::new());
         for (writer, router) in (1..).zip(routers) {
             let (session, shared) = (router.connect(Some(keyspace)).await?, shared.clone());
             tasks.spawn(async move { shared.run_ledger(session, writer).await });
         }
         let (session, own) = (routers[0].connect(Some(keyspace)).await?, shared.clone());
-        tasks.spawn(async move { own.run_transactions(session, keyspace).await });
+        tasks.spawn(async move { own.run_transactions(session, keyspace, rows).await });
         Ok(Self { shared, tasks })
     }
 

@@ -194,8 +194,9 @@ pub async fn keys_change(shop: &Shop<'_>, load: &mut load::Load) -> anyhow::Resu
 pub async fn survives_faults_and_returns(shop: &Shop<'_>) -> anyhow::Result<load::Load> {
     let (login, mut load) = (&shop.routers[0], shop.load().await?);
     shard(shop, &vschema(), "--no-wait").await?;
-    shop.vtctl("workflow pace commerce fast").await?;
+    shop.vtctl("workflow pace commerce paused").await?;
     shop.wait_for(KEYSPACE, "copying").await?;
+    shop.vtctl("workflow pace commerce fast").await?;
     shop.fail_over(&mut load, "the copy").await?;
     shop.wait_for(KEYSPACE, "ready").await?;
     load::touch_all(login, KEYSPACE).await?;
