@@ -1,5 +1,5 @@
-"""eat_memory.py PID PORT - takes memory until little is left. After a UDP packet to PORT, it has the kernel's OOM killer choose one
-victim after another, until it has chosen process PID.
+"""eat_memory.py NAME PORT - takes memory until little is left. After a UDP packet to PORT, it has the kernel's OOM killer choose one
+victim after another, until it has chosen a process of that name.
 
 Taking the last pages too would start the killer in the end, but an emulated host first spends many minutes on dropping programs'
 pages and reading them again. The signal is a packet because a host in that state hardly lets anybody log in.
@@ -24,12 +24,12 @@ def available_share() -> float:
     return kib["MemAvailable:"] / kib["MemTotal:"]
 
 
-def next_victim(kernel_log: int) -> int | None:
+def next_victim(kernel_log: int) -> str | None:
     """None if the kernel has chosen nobody, as while the victim before is still ending."""
     Path("/proc/sysrq-trigger").write_text("f")
     while select.select([kernel_log], [], [], 2)[0]:
-        if killed := re.search(rb"Killed process (\d+)", os.read(kernel_log, 8192)):
-            return int(killed[1])
+        if killed := re.search(rb"Killed process \d+ \((.*?)\)", os.read(kernel_log, 8192)):
+            return killed[1].decode()
     return None
 
 
@@ -42,7 +42,7 @@ def main() -> None:
     while not select.select([listener], [], [], 0.2)[0]:
         while available_share() > SHARE_LEFT:
             eaten.append(mmap.mmap(-1, BITE_BYTES, flags=mmap.MAP_PRIVATE | mmap.MAP_POPULATE))
-    while next_victim(kernel_log) != int(sys.argv[1]):
+    while next_victim(kernel_log) != sys.argv[1]:
         pass
 
 

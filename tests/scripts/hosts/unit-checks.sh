@@ -121,7 +121,7 @@ check_memory() {
   same "$host: the kernel would kill mysqld first" "-500 -900 -900 -900" "$(oom_scores "$host")"
   before=$(vitrail_pids "$host")
   on_lan ssh -F "$dir/ssh_config" "$(address_of "$host")" 'cat >/root/eat_memory.py' <"$scripts/hosts/eat_memory.py"
-  on_host "$host" systemd-run --quiet --unit=eater --property=OOMScoreAdjust=-1000 python3 /root/eat_memory.py "$(mysqld_of "$host")" 15999
+  on_host "$host" systemd-run --quiet --unit=eater --property=OOMScoreAdjust=-1000 python3 /root/eat_memory.py mysqld 15999
   expect "$host: a finding says that memory is short" 1 doctor_says memory-short
   on_lan bash -c "echo >/dev/udp/$(address_of "$host")/15999"
   expect "$host: the kernel kills mysqld, and no program of Vitrail" mysqld killed_by_kernel "$host"
