@@ -240,8 +240,11 @@ impl Store {
         listed.retain(|id, _| is_plain(id));
         self.keep_manifests(shelf, &listed);
         for (id, size) in listed {
-            let read = self.listed_manifest(shelf, &id, size).await;
-            backups.extend(unless_lost(read, problems)?);
+            match self.listed_manifest(shelf, &id, size).await {
+                // The backup has expired since the listing.
+                Err(StoreError::Missing(_)) => {}
+                read => backups.extend(unless_lost(read, problems)?),
+            }
         }
         backups.sort_by_key(|backup| backup.end_ms);
         Ok(backups)

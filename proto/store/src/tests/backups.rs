@@ -246,26 +246,45 @@ async fn the_log_of_the_oldest_backup_stays_while_its_map_or_manifest_is_lost() 
     }
 }
 
-#[tokio::test]
-async fn a_backup_that_expires_during_a_check_is_no_problem() {
-    let bed = Bed::new().await;
-    for second in 1..=3 {
-        bed.back_up(second, "", &pages(1..9)).await;
-    }
-    let progress = Progress::default();
-    let mut check = Box::pin(bed.store.check(&bed.shelf, true, &progress));
-    // The check is paused as soon as it has listed the backups.
-    let paused = poll_fn(|context| match check.as_mut().poll(context) {
-        Poll::Pending if progress.now().name.is_empty() => Poll::Pending,
-        other => Poll::Ready(other),
+#[test]
+fn a_backup_that_expires_during_a_check_is_no_problem() {
+    let mut runtime = tokio::runtime::Builder::new_current_thread();
+    let runtime = runtime.enable_all().max_blocking_threads(1).build();
+    runtime.unwrap().block_on(async {
+        // Each round pauses the check one read later, until it ends before its pause.
+        for reads in 0.. {
+            let bed = Bed::new().await;
+            for second in 1..=3 {
+                bed.back_up(second, "", &pages(1..9)).await;
+            }
+            let progress = Progress::default();
+            let mut check = Box::pin(bed.store.check(&bed.shelf, true, &progress));
+            if !pause_after(reads, &mut check).await {
+                assert!(reads > 10, "the check has ended after {reads} reads");
+                break;
+            }
+            bed.store.delete_backup(&bed.shelf, "at3").await.unwrap();
+            let problems = check.await.unwrap().problems;
+            assert_eq!(problems, [""; 0], "after {reads} reads");
+        }
+    });
+}
+
+/// False if `work` has ended before. The runtime must have one blocking thread.
+async fn pause_after(mut reads: usize, work: &mut (impl Future + Unpin)) -> bool {
+    poll_fn(|context| {
+        // The thread is kept busy meanwhile: a read that is done at once would not return here.
+        let (_busy, released) = std::sync::mpsc::channel::<()>();
+        tokio::task::spawn_blocking(move || released.recv());
+        match std::pin::Pin::new(&mut *work).poll(context) {
+            Poll::Pending if reads > 0 => {
+                reads -= 1;
+                Poll::Pending
+            }
+            polled => Poll::Ready(polled.is_pending()),
+        }
     })
-    .await;
-    bed.store.delete_backup(&bed.shelf, "at3").await.unwrap();
-    let checked = match paused {
-        Poll::Ready(checked) => checked,
-        Poll::Pending => check.await,
-    };
-    assert_eq!(checked.unwrap().problems, [""; 0]);
+    .await
 }
 
 #[tokio::test]
