@@ -113,8 +113,9 @@ def the_doctor_names_a_host_name_and_an_account(stage: Stage) -> None:
     try:
         with suppress(Failure):
             cluster.vtctl("user", "create", "newcomer", "--timeout=1s", stdin=cluster.password + "\n")
-        until("the doctor names the account", lambda: "account of newcomer" in findings(), pause=1)
-        contains(findings(), '"account-refused"', "policy", '"dns"', f"the host of {replica} cannot resolve {name}")
+        # By its id: `blocked` may name the account too, from the first attempt on.
+        until("the doctor reports the refusal", lambda: '"account-refused"' in findings(), pause=1)
+        contains(findings(), "account of newcomer (error 1819", "policy", '"dns"', f"the host of {replica} cannot resolve {name}")
     finally:
         admin.run("UNINSTALL COMPONENT 'file://component_validate_password'")
     until("the account is made", lambda: "account-refused" not in findings(), pause=1)
