@@ -64,7 +64,8 @@ async fn lose(cluster: &LocalCluster, before: &Overview, first: &str) -> anyhow:
         signal(agent.pid, Signal::SIGSTOP)?;
         let alias = agent.tablet.as_deref().context("a tablet")?;
         if alias != first {
-            let mut replica = Conn::new(cluster.admin(alias, KEYSPACE)?).await?;
+            // The replica may not have applied the keyspace's CREATE DATABASE yet.
+            let mut replica = Conn::new(cluster.admin(alias, "mysql")?).await?;
             replica.query_drop("STOP REPLICA IO_THREAD").await?;
         }
     }
