@@ -37,4 +37,4 @@
       run_once: true
       ansible.builtin.debug:
         msg: >-
-          {{ vitrail_set }} is ready. `vtctl shard list KEYSPACE --advise` says which shards to move to it; see docs/grow.md.
+          {{ vitrail_set }} is ready. `vtctl shard list KEYSPACE --advise` says which shards to move to it; see docs/sharding/grow.md.

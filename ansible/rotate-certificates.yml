@@ -1,5 +1,6 @@
 # Renews the certificates that expire soon, and copies them to the hosts. Nothing restarts.
-# `-e vitrail_ca_step=N` replaces the CA instead, in three steps; `-e vitrail_ca_step=all` takes them all. See docs/certificates.md.
+# `-e vitrail_ca_step=N` replaces the CA instead, in three steps; `-e vitrail_ca_step=all` takes them all.
+# See docs/operations/certificates.md.
 - name: Check the inventory
   ansible.builtin.import_playbook: prepare.yml
 

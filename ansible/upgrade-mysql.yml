@@ -37,7 +37,7 @@
         quiet: true
         that: vitrail_mysql_home != '/usr'
         fail_msg: >-
-          This host runs the MySQL of a distribution's package, which apt upgrades. See "Upgrade MySQL" in docs/upgrades.md.
+          This host runs the MySQL of a distribution's package, which apt upgrades. See "Upgrade MySQL" in docs/operations/upgrades.md.
 
     - name: Stop a check whose MySQL is not unpacked
       when: mysql_found is skipped

@@ -178,7 +178,7 @@ fn obstacles(schema: &Schema) -> Vec<String> {
         .map(|it| format!("{it} cannot be copied to the shards; drop it first"));
     let keyless = schema.tables.iter().filter(|it| !it.has_key()).map(|it| {
         format!(
-            "table {} has no primary key, which the copy needs; add one as docs/add-a-primary-key.md describes, because \
+            "table {} has no primary key, which the copy needs; add one as docs/operations/add-a-primary-key.md describes, because \
              ALTER TABLE may number the rows differently on each replica",
             it.name
         )

@@ -94,7 +94,7 @@ def prometheus_finds_every_program_and_fills_every_panel(stage: Stage) -> None:
             with cases.case(name):
                 checked = subprocess.run(["promtool", "check", "metrics"], input=fetch(f"{url}/metrics"), capture_output=True, text=True, check=False)
                 equal([it for it in checked.stderr.splitlines() if not it.endswith(ACCEPTED)], [], "promtool's complaints")
-        documented = [it.split("`")[1] for it in (DOCS / "metrics.md").read_text().splitlines() if it.startswith(("| `vt_mysqld", "| `process_"))]
+        documented = [it.split("`")[1] for it in (DOCS / "reference/metrics.md").read_text().splitlines() if it.startswith(("| `vt_mysqld", "| `process_"))]
         equal([it for it in documented if not server.values(f'{{__name__=~"{it}(_total)?"}}')], [], "metrics without a value")
 
         leader = cluster.leader()

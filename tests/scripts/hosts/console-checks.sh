@@ -117,7 +117,7 @@ check_lost_majority() {
   expect "all is well" "all is well" headline
 }
 
-# As docs/hosts.md says.
+# As docs/operations/hosts.md says.
 check_five_coordinators() {
   local host
   for host in h4 h5; do edit_inventory "s/^\[agents\]/$host ansible_host=$(address_of "$host") vitrail_member_id=${host#h}\n&/"; done

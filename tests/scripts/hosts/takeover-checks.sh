@@ -61,7 +61,7 @@ check_move_to_packages() {
   refuses "would hide them" site --limit h1
 }
 
-# As docs/security.md says.
+# As docs/start/security.md says.
 check_move_to_own_account() {
   on_host "$1" 'systemctl stop vt-coordinator && mv /var/lib/vitrail/coordinator /var/lib/vitrail-coordinator'
   succeeds site -e "vitrail_packages=$packages" --limit "$1"

@@ -23,7 +23,7 @@ from .advice import create_keyspace, suggest
 
 KEYSPACE = "tpcc"
 TERMINALS = 4
-KEY_PAGE = Path(__file__).parents[3] / "docs" / "add-a-primary-key.md"
+KEY_PAGE = Path(__file__).parents[3] / "docs" / "operations" / "add-a-primary-key.md"
 # About 210,000 rows.
 tpcc.WAREHOUSES, tpcc.DISTRICTS, tpcc.CUSTOMERS, tpcc.ITEMS = 20, 10, 150, 7_500
 WANTED = {

@@ -1,4 +1,4 @@
-//! Runs the `grpcurl` examples of docs/admin-api.md against a real cluster, and compares their output with the page.
+//! Runs the `grpcurl` examples of docs/reference/admin-api.md against a real cluster, and compares their output with the page.
 
 use std::{env, fs, path::Path, process::Stdio};
 
@@ -39,7 +39,7 @@ async fn the_grpcurl_examples_print_what_the_manual_says() -> anyhow::Result<()>
 }
 
 async fn run_examples(cluster: &LocalCluster, grpcurl: &Path) -> anyhow::Result<()> {
-    let page = fs::read_to_string(root().join("docs/admin-api.md"))?;
+    let page = fs::read_to_string(root().join("docs/reference/admin-api.md"))?;
     let examples = examples(&page)?;
     let overview = cluster.overview().await?;
     let coordinator = overview.coordinators().next().context("a coordinator")?;
@@ -76,7 +76,7 @@ async fn run_examples(cluster: &LocalCluster, grpcurl: &Path) -> anyhow::Result<
         ensure!(
             example.output.len() == output.lines().count()
                 && pairs.all(|(pattern, line)| matches(pattern, line)),
-            "$ {}\nprinted:\n{output}\nbut docs/admin-api.md says:\n{}",
+            "$ {}\nprinted:\n{output}\nbut docs/reference/admin-api.md says:\n{}",
             example.command,
             example.output.join("\n")
         );

@@ -1,6 +1,10 @@
 //! Checks the manual: its generated parts are up to date, it covers all settings and alerts, and its links resolve.
 
-use std::{collections::BTreeSet, env, fs, path::Path};
+use std::{
+    collections::BTreeSet,
+    env, fs,
+    path::{Path, PathBuf},
+};
 
 use anyhow::{Context as _, ensure};
 use vt_coordinator_core::failover::{classes, table};
@@ -79,7 +83,7 @@ fn the_failover_tables_are_drawn_from_code() -> anyhow::Result<()> {
         &table::as_markdown(),
     )?;
     drawn(
-        "docs/failures.md",
+        "docs/incidents/failures.md",
         "classes drawn from code",
         &classes::as_markdown(),
     )
@@ -107,7 +111,7 @@ fn the_commands_are_drawn_from_code() -> anyhow::Result<()> {
                 .map(|it| (format!("{words} {}", it.get_name()), it)),
         );
     }
-    drawn("docs/commands.md", "drawn from code", &table)
+    drawn("docs/reference/commands.md", "drawn from code", &table)
 }
 
 fn is_name(text: &str) -> bool {
@@ -152,7 +156,7 @@ fn the_metrics_are_drawn_from_code() -> anyhow::Result<()> {
         .into_iter()
         .map(|(name, help)| format!("| `{name}` | {help} |\n"));
     drawn(
-        "docs/metrics.md",
+        "docs/reference/metrics.md",
         "drawn from code",
         &format!("| metric | what |\n|---|---|\n{}", String::from_iter(rows)),
     )
@@ -161,7 +165,10 @@ fn the_metrics_are_drawn_from_code() -> anyhow::Result<()> {
 #[test]
 fn the_settings_are_those_that_the_code_reads() -> anyhow::Result<()> {
     let mut listed = BTreeSet::new();
-    for (page, column) in [("docs/settings.md", 2), ("docs/router-settings.md", 1)] {
+    for (page, column) in [
+        ("docs/reference/settings.md", 2),
+        ("docs/reference/router-settings.md", 1),
+    ] {
         let text = read(page)?;
         let cells = text.lines().filter_map(|line| line.split('|').nth(column));
         listed.extend(
@@ -191,7 +198,7 @@ fn the_settings_are_those_that_the_code_reads() -> anyhow::Result<()> {
         {
             ensure!(
                 listed.contains(pair[1]),
-                "docs/settings.md or router-settings.md lacks {}",
+                "docs/reference/settings.md or router-settings.md lacks {}",
                 pair[1]
             );
         }
@@ -254,9 +261,10 @@ fn every_finding_is_explained_in_a_few_lines() {
     }
 }
 
-/// As GitHub makes it of a heading.
+/// The anchor that GitHub gives a heading, which may be a link.
 fn anchor(heading: &str) -> String {
-    let letters = heading
+    let text = heading.split("](").next().unwrap_or_default();
+    let letters = text
         .trim_start_matches('#')
         .trim()
         .to_lowercase()
@@ -267,41 +275,119 @@ fn anchor(heading: &str) -> String {
         .collect()
 }
 
-#[test]
-fn links_lead_somewhere() -> anyhow::Result<()> {
-    let mut pages = vec![root().join("README.md")];
-    for folder in ["docs", "docs/internals"] {
-        for entry in fs::read_dir(root().join(folder))? {
-            pages.extend(
-                Some(entry?.path()).filter(|it| it.extension().is_some_and(|it| it == "md")),
-            );
+/// The files in `folder` and below it, without hidden files and build output.
+fn files_in(folder: &Path) -> anyhow::Result<Vec<PathBuf>> {
+    let mut files = Vec::new();
+    for entry in fs::read_dir(folder)? {
+        let entry = entry?;
+        let name = entry.file_name().to_string_lossy().into_owned();
+        if name.starts_with('.') || ["target", "__pycache__"].contains(&name.as_str()) {
+            continue;
+        }
+        if entry.file_type()?.is_dir() {
+            files.extend(files_in(&entry.path())?);
+        } else {
+            files.push(entry.path());
         }
     }
-    for page in pages {
-        let (text, name) = (fs::read_to_string(&page)?, page.display());
+    Ok(files)
+}
+
+fn is_page(file: &Path) -> bool {
+    file.extension().is_some_and(|it| it == "md")
+}
+
+/// Whether the file and the heading that `link` names exist. The link is relative to the file `from`.
+fn arrives(from: &Path, link: &str) -> bool {
+    let (file, wanted) = link.split_once('#').unwrap_or((link, ""));
+    let target = if file.is_empty() {
+        from.to_path_buf()
+    } else {
+        from.with_file_name(file)
+    };
+    let text = fs::read_to_string(&target).unwrap_or_default();
+    let mut headings = text.lines().filter(|it| it.starts_with('#'));
+    target.exists() && (wanted.is_empty() || headings.any(|it| anchor(it) == wanted))
+}
+
+#[test]
+fn links_lead_somewhere() -> anyhow::Result<()> {
+    let mut pages = files_in(&root().join("docs"))?;
+    pages.push(root().join("README.md"));
+    for page in pages.iter().filter(|it| is_page(it)) {
+        let text = fs::read_to_string(page)?;
         let links = text
             .split("](")
             .skip(1)
             .filter_map(|it| it.split(')').next());
         for link in links.filter(|it| !it.contains("://")) {
-            let (file, wanted) = link.split_once('#').unwrap_or((link, ""));
-            let target = if file.is_empty() {
-                page.clone()
-            } else {
-                page.with_file_name(file)
-            };
-            let has_anchor = |target: &Path| {
-                let text = fs::read_to_string(target).unwrap_or_default();
-                let mut headings = text.lines().filter(|it| it.starts_with('#'));
-                // A heading that was renamed leaves such an anchor, so that old links still arrive.
-                headings.any(|it| anchor(it) == wanted)
-                    || text.contains(&format!("<a id=\"{wanted}\">"))
-            };
             ensure!(
-                target.exists() && (wanted.is_empty() || has_anchor(&target)),
-                "{name}: {link} leads nowhere"
+                arrives(page, link),
+                "{}: {link} leads nowhere",
+                page.display()
             );
         }
     }
     Ok(())
+}
+
+#[test]
+fn pages_that_the_code_names_exist() -> anyhow::Result<()> {
+    let contents = root().join("docs/README.md");
+    for folder in [
+        "agent",
+        "ansible",
+        "coordinator",
+        "docs",
+        "proto",
+        "systemd",
+        "tests",
+    ] {
+        for file in files_in(&root().join(folder))?
+            .iter()
+            .filter(|it| !is_page(it))
+        {
+            // Pictures and other binary files name no page.
+            let text = fs::read_to_string(file).unwrap_or_default();
+            for rest in text.split("docs/").skip(1) {
+                let mut words =
+                    rest.split(|it: char| !it.is_ascii_alphanumeric() && !"/-_.#".contains(it));
+                let link = words
+                    .next()
+                    .unwrap_or_default()
+                    .trim_end_matches(['.', '#']);
+                let page = link.split('#').next().unwrap_or_default();
+                if is_page(Path::new(page)) {
+                    ensure!(
+                        arrives(&contents, link),
+                        "{}: docs/{link} leads nowhere",
+                        file.display()
+                    );
+                    ensure!(
+                        !is_pointer(page),
+                        "{}: docs/{link} has moved; name the page that it points to",
+                        file.display()
+                    );
+                }
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Whether a page, named relative to `docs/`, only forwards a released link.
+fn is_pointer(page: &str) -> bool {
+    fs::read_to_string(root().join("docs").join(page)).is_ok_and(|text| !text.starts_with("# "))
+}
+
+#[test]
+fn links_that_releases_print_still_arrive() {
+    let contents = root().join("docs/README.md");
+    let links = include_str!("released-links.txt").lines();
+    for link in links.filter(|it| !it.starts_with('#')) {
+        assert!(
+            arrives(&contents, link),
+            "a release prints docs/{link}: leave a pointer there"
+        );
+    }
 }

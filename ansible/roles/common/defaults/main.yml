@@ -19,7 +19,7 @@ vitrail_users:
   - name: app
     password: "{{ lookup('ansible.builtin.password', vitrail_secrets ~ '/user_app', length=32, chars=['ascii_letters', 'digits']) }}"
 
-# The certificates of all programs, kept on the controller; made at the first run. See docs/certificates.md.
+# The certificates of all programs, kept on the controller; made at the first run. See docs/operations/certificates.md.
 vitrail_pki: "{{ inventory_dir }}/pki"
 vitrail_certificate_days: 365
 
@@ -29,7 +29,7 @@ vitrail_agent_http_port: 15201
 vitrail_mysqld_port: 15206
 # The routers' port, on every address of the host: applications connect here.
 vitrail_router_listen: 0.0.0.0:15306
-# More keys of [router] in agent.toml, as docs/router-settings.md has them: {server_connections_max: 200, slow_statement_ms: 500}
+# More keys of [router] in agent.toml, as docs/reference/router-settings.md has them: {server_connections_max: 200, slow_statement_ms: 500}
 vitrail_router_settings: {}
 # [tracing] in agent.toml, for example {collector: '127.0.0.1:4317', one_of: 1000}
 vitrail_tracing: {}
@@ -39,13 +39,13 @@ vitrail_log_filter: info
 
 vitrail_replica_set: main
 vitrail_kind: replica
-# For a volume of its own, mount that first and name a directory in it, as in /data/mysql (docs/hardware.md).
+# For a volume of its own, mount that first and name a directory in it, as in /data/mysql (docs/start/hardware.md).
 vitrail_mysqld_data_dir: /var/lib/vitrail/mysql
 vitrail_buffer_pool_size: 128M
 # Lines for mysqld's own configuration, for example "max_connections = 500".
 vitrail_my_cnf: ""
 
-# Backups (docs/backups.md): a folder that every host has mounted, or s3://bucket/prefix?region=REGION. Empty: none.
+# Backups (docs/operations/backups.md): a folder that every host has mounted, or s3://bucket/prefix?region=REGION. Empty: none.
 vitrail_backup_store: ""
 vitrail_backup_store_name: main
 # Made on the controller at the first run. Without it no backup can be restored.
