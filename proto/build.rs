@@ -4,7 +4,6 @@ use std::{env, error::Error, fs, path::PathBuf};
 
 use prost::Message;
 
-const FINDINGS: &str = "../docs/findings.md";
 const FILES: &[&str] = &[
     "topology.proto",
     "follow.proto",
@@ -28,9 +27,6 @@ fn main() -> Result<(), Box<dyn Error>> {
     let descriptors = protox::compile(FILES, ["proto"])?;
     let out = PathBuf::from(env::var("OUT_DIR")?);
     fs::write(out.join("vitrail.v1.bin"), descriptors.encode_to_vec())?;
-    // Cargo notes an included file outside the package by its absolute path: a clone in another place would build everything again.
-    println!("cargo:rerun-if-changed={FINDINGS}");
-    fs::copy(FINDINGS, out.join("findings.md"))?;
     let rpc = env::var_os("CARGO_FEATURE_RPC").is_some();
     tonic_prost_build::configure()
         .build_client(rpc)

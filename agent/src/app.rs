@@ -25,6 +25,14 @@ use vt_proto::{
     routing::RoutingSnapshot,
     topology::{Endpoint, Tablet},
 };
+use vt_router::{
+    Router, RouterHandle, Tracing,
+    elsewhere::{Elsewhere, asking},
+    net::server_tls::ServerTls,
+    spans,
+    topology::Topology,
+    users,
+};
 use vt_tls::{
     listen::{Incoming, Mode},
     live::Live,
@@ -39,10 +47,6 @@ use crate::{
     http::{self, Pages},
     metrics::SupervisorMetrics,
     mysqld::{APP_USER, Layout, certificates::renew, error_log, figures::Figures},
-    router::{
-        self, Router, RouterHandle, Tracing, net::server_tls::ServerTls, topology::Topology, users,
-    },
-    spans,
     state_file::StateFile,
     supervisor::{Handle, Supervisor, host::Host, users::KnownUsers},
     tasks::{Runner, replay::Archives},
@@ -50,7 +54,6 @@ use crate::{
         kept::KeptOrder,
         report::TaskLine,
         routing::{Publish, RoutingWatch, load},
-        sessions::{Elsewhere, asking},
     },
 };
 
@@ -388,12 +391,12 @@ fn start_router(
     let Some(section) = &config.router else {
         return Ok(None);
     };
-    let backend = router::Credentials {
+    let backend = vt_router::Credentials {
         user: APP_USER.to_owned(),
         password: config.credentials.app.expose().to_owned(),
     };
     let users = users::load(&section.users_file)?;
-    let mut routing = router::Config::new(section.listen, users, backend);
+    let mut routing = vt_router::Config::new(section.listen, users, backend);
     routing.statement_time_max = section.statement_time_max;
     routing.transaction_time_max = section.transaction_time_max;
     let tablet = config.tablet.as_ref();
@@ -419,7 +422,7 @@ fn start_router(
     routing.log_one_of = section.log_one_of;
     routing.tracing = tracing;
     routing.elsewhere = Some(elsewhere);
-    routing.archives = archives;
+    routing.archives = archives.map(|it| Arc::new(it) as _);
     routing.tls = files::client_tls(section, live)?;
     routing.server_tls = server_tls(section.server_tls, live)?;
     let registry = registry.sub_registry_with_prefix("vt_router");
@@ -435,7 +438,7 @@ fn start_router(
 }
 
 /// Puts the limits that an operator chose in place of the router's own.
-fn limit(routing: &mut router::Config, chosen: &RouterLimits) {
+fn limit(routing: &mut vt_router::Config, chosen: &RouterLimits) {
     let number =
         |chosen: Option<NonZeroU32>, own: usize| chosen.map_or(own, |it| it.get() as usize);
     let mebibytes = |chosen: Option<NonZeroU32>, own: usize| number(chosen, own >> 20) << 20;

@@ -1,8 +1,8 @@
 //! The agent of one host: supervises its mysqld and embeds the router. `main` only calls this library.
 //!
 //! Control path: `uplink` receives desired states; `supervisor` compares them with what `mysqld` and `replication`
-//! observe (using the pure `vt-agent-core`) and runs one action at a time. Query path: `router`. The two paths never
-//! import each other.
+//! observe (using the pure `vt-agent-core`) and runs one action at a time. Query path: the crate
+//! `vt-router`, which `app` starts. The supervisor never imports it.
 
 pub mod app;
 pub mod config;
@@ -14,8 +14,6 @@ pub mod metrics;
 pub mod mysqld;
 pub mod recovery;
 pub mod replication;
-pub mod router;
-pub mod spans;
 pub mod state_file;
 pub mod supervisor;
 pub mod task;

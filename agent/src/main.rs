@@ -14,9 +14,9 @@ use vt_agent::{
     guard::{self, GuardConfig},
     logging,
     mysqld::binaries::Binaries,
-    router::users,
     state_file, task,
 };
+use vt_router::users;
 
 /// The exit code of mistakes in the command line or the configuration.
 const EXIT_CONFIG: u8 = 2;

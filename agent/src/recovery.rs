@@ -17,11 +17,11 @@ use std::{
 use tokio::{sync::watch, time::sleep};
 use tokio_util::sync::CancellationToken;
 use vt_proto::wire::AtomicCommits;
+use vt_router::topology::Topology;
 
 use crate::{
     config::Credentials,
     mysqld::admin_conn::{AdminConn, AdminError},
-    router::topology::Topology,
     uplink::report::Outgoing,
 };
 

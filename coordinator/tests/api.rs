@@ -13,7 +13,7 @@ use std::{
 use tempfile::TempDir;
 use tokio::{
     sync::mpsc,
-    time::{Instant, sleep, timeout},
+    time::{sleep, timeout},
 };
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -23,6 +23,7 @@ use vt_coordinator::{
     config::{Config, LogFormat},
     node::Handle,
 };
+use vt_kit::{eventually, eventually_ok};
 use vt_proto::{
     convert::read_update,
     routing::RoutingSnapshot,
@@ -33,8 +34,6 @@ use vt_proto::{
 };
 use vt_tls::listen::Limits;
 
-#[path = "support/ports.rs"]
-mod ports;
 #[path = "api/records.rs"]
 mod records;
 #[path = "api/refusals.rs"]
@@ -54,7 +53,7 @@ struct Group {
 impl Group {
     async fn start() -> Self {
         let directory = tempfile::tempdir().unwrap();
-        let ports = ports::free_ports(6);
+        let ports = vt_kit::ports::addresses(6);
         let addresses: BTreeMap<u64, String> =
             (1..=3).zip(ports.iter().map(ToString::to_string)).collect();
         let stop = CancellationToken::new();
@@ -84,16 +83,14 @@ impl Group {
     }
 
     async fn leader(&self) -> u64 {
-        let began = Instant::now();
-        loop {
-            for (id, (_, handle)) in &self.members {
-                if handle.status().borrow().is_leader {
-                    return *id;
-                }
-            }
-            assert!(began.elapsed() < DEADLINE, "no leader");
-            sleep(STEP).await;
-        }
+        eventually("a leader", async || {
+            self.members
+                .iter()
+                .find(|(_, (_, handle))| handle.status().borrow().is_leader)
+                .map(|(id, _)| *id)
+        })
+        .await
+        .unwrap()
     }
 
     async fn channel(&self, id: u64) -> Channel {
@@ -169,16 +166,20 @@ impl Router {
             after: known.as_ref().map(|known| known.version.into()),
             ..wire::WatchRoutingRequest::default()
         };
-        let began = Instant::now();
-        let news = loop {
-            let mut client = RoutingClient::new(channel.clone());
-            match client.watch(request.clone()).await {
-                Ok(response) => break response.into_inner(),
-                Err(refused) => assert_eq!(refused.code(), Code::Unavailable, "{refused}"),
+        let news = eventually("a watch", async || {
+            match RoutingClient::new(channel.clone())
+                .watch(request.clone())
+                .await
+            {
+                Ok(response) => Some(response.into_inner()),
+                Err(refused) => {
+                    assert_eq!(refused.code(), Code::Unavailable, "{refused}");
+                    None
+                }
             }
-            assert!(began.elapsed() < DEADLINE);
-            sleep(STEP).await;
-        };
+        })
+        .await
+        .unwrap();
         Self {
             known,
             news,
@@ -220,17 +221,15 @@ async fn end(mut agent: Agent) -> Status {
 
 /// Asks a follower until it names the leader; before it has heard of one it says that there is none.
 async fn named_leader<T>(mut ask: impl AsyncFnMut() -> Result<T, Status>) -> String {
-    let began = Instant::now();
-    loop {
+    eventually("the name of the leader", async || {
         let refused = ask().await.err().unwrap();
-        if let Some(leader) = refused.metadata().get("vitrail-leader") {
-            assert_eq!(refused.code(), Code::FailedPrecondition, "{refused}");
-            return leader.to_str().unwrap().to_owned();
-        }
-        assert_eq!(refused.code(), Code::Unavailable, "{refused}");
-        assert!(began.elapsed() < DEADLINE);
-        sleep(STEP).await;
-    }
+        let leader = refused.metadata().get("vitrail-leader");
+        let expected = leader.map_or(Code::Unavailable, |_| Code::FailedPrecondition);
+        assert_eq!(refused.code(), expected, "{refused}");
+        leader.map(|it| it.to_str().unwrap().to_owned())
+    })
+    .await
+    .unwrap()
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -498,12 +497,12 @@ async fn routers_of_every_member_hear_changes_and_go_on_from_where_they_were() {
             replica_set: "main".to_owned(),
             ..Default::default()
         };
-        let began = Instant::now();
         // The replica set is there when the agent's first report is committed.
-        while let Err(refused) = admin.create_keyspace(request.clone()).await {
-            assert!(began.elapsed() < DEADLINE, "{refused}");
-            sleep(STEP).await;
-        }
+        eventually_ok("a keyspace", async || {
+            admin.create_keyspace(request.clone()).await
+        })
+        .await
+        .unwrap();
     };
     create("one").await;
     let mut routers = Vec::new();

@@ -16,10 +16,7 @@ use std::{
 };
 
 use tempfile::TempDir;
-use tokio::{
-    net::TcpStream,
-    time::{Instant, sleep, timeout},
-};
+use tokio::{net::TcpStream, time::timeout};
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tonic::{
     Code, Status,
@@ -36,6 +33,7 @@ use vt_proto::wire::{self, admin_client::AdminClient, routing_client::RoutingCli
 use vt_tls::{dial::connect, files::TlsFiles, listen::Limits, role::Role};
 
 use pki::Ca;
+use vt_kit::eventually;
 
 mod files {
     pub use vt_tls::files::TlsFiles;
@@ -43,8 +41,6 @@ mod files {
 #[expect(dead_code, reason = "its own crate needs more of it")]
 #[path = "../../proto/tls/src/tests.rs"]
 mod pki;
-#[path = "support/ports.rs"]
-mod ports;
 
 /// Longer than anything here may take on a busy machine.
 const DEADLINE: Duration = Duration::from_secs(60);
@@ -61,7 +57,7 @@ impl Group {
     async fn start() -> Self {
         let directory = tempfile::tempdir().unwrap();
         let ca = Ca::new();
-        let ports = ports::free_ports(6);
+        let ports = vt_kit::ports::addresses(6);
         let addresses = (1..=3).zip(ports.iter().map(ToString::to_string));
         let addresses: BTreeMap<u64, String> = addresses.collect();
         let stop = CancellationToken::new();
@@ -92,16 +88,14 @@ impl Group {
     }
 
     async fn leader(&self) -> SocketAddr {
-        let began = Instant::now();
-        loop {
-            for (address, handle) in self.members.values() {
-                if handle.status().borrow().is_leader {
-                    return *address;
-                }
-            }
-            assert!(began.elapsed() < DEADLINE, "no leader");
-            sleep(STEP).await;
-        }
+        eventually("a leader", async || {
+            self.members
+                .values()
+                .find(|(_, handle)| handle.status().borrow().is_leader)
+                .map(|(address, _)| *address)
+        })
+        .await
+        .unwrap()
     }
 
     /// A certificate of this group's CA.
@@ -312,7 +306,11 @@ async fn certificates_are_rotated_and_floods_endured_while_raft_goes_on() {
     let address = group.leader().await;
     let ann = group.channel(Role::Operator, "ann").await;
     // The followers have heard of the term too.
-    until(async || group.terms().windows(2).all(|two| two[0] == two[1])).await;
+    eventually("one term", async || {
+        group.terms().windows(2).all(|two| two[0] == two[1])
+    })
+    .await
+    .unwrap();
     let before = group.terms();
     let watch = wire::WatchRoutingRequest::default();
     let router = group.channel(Role::Agent, "zone1-100").await;
@@ -358,7 +356,11 @@ async fn trust_both_then_new(group: &Group, new: &Ca) -> TlsFiles {
         certify(&group.ca, id, &group.directory, &[&group.ca, new]);
     }
     for (member, _) in group.members.values() {
-        until(async || dial(*member, Some(&late)).await.is_ok()).await;
+        eventually("the new certificate is accepted", async || {
+            dial(*member, Some(&late)).await.is_ok()
+        })
+        .await
+        .unwrap();
     }
     for id in 1..=3 {
         certify(new, id, &group.directory, &[&group.ca, new]);
@@ -366,7 +368,11 @@ async fn trust_both_then_new(group: &Group, new: &Ca) -> TlsFiles {
     let old = group.files(Role::Operator, "old");
     // Whoever accepts the old CA alone does not accept the members any more once they have their new certificates.
     for (member, _) in group.members.values() {
-        until(async || dial(*member, Some(&old)).await.is_err()).await;
+        eventually("the old certificate is refused", async || {
+            dial(*member, Some(&old)).await.is_err()
+        })
+        .await
+        .unwrap();
     }
     late
 }
@@ -384,12 +390,4 @@ async fn endure_flood(group: &Group, address: SocketAddr, ann: Channel) {
     }
     assert_eq!(group.leader().await, address);
     drop(flood);
-}
-
-async fn until(mut done: impl AsyncFnMut() -> bool) {
-    let began = Instant::now();
-    while !done().await {
-        assert!(began.elapsed() < DEADLINE, "it does not happen");
-        sleep(STEP).await;
-    }
 }

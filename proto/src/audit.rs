@@ -211,16 +211,3 @@ words! {
         Note = "note",
     }
 }
-
-impl FindingId {
-    /// Its section of the manual, as one paragraph.
-    pub fn explanation(self) -> String {
-        let mut sections = include_str!(concat!(env!("OUT_DIR"), "/findings.md")).split("\n## ");
-        let text = sections.find_map(|it| it.strip_prefix(self.word())?.strip_prefix('\n'));
-        text.unwrap_or_default()
-            .trim()
-            .replace('\n', " ")
-            .replace('[', "")
-            .replace("](", " (docs/")
-    }
-}

@@ -25,7 +25,7 @@ FAILED = "FAILED"
 
 
 @contextmanager
-def running_cluster(wants_own_mount: bool, shape: tuple[int, int] = (2, 3)) -> Iterator[Cluster]:
+def running_cluster(wants_own_mount: bool, shape: tuple[int, int] = (2, 3), running: Path | None = None) -> Iterator[Cluster]:
     with ExitStack() as stack:
         folder = stack.enter_context(tempfile.TemporaryDirectory(prefix="vt-movement-"))
         mount = ["mount", "-t", "tmpfs", "-o", "mode=700", "tmpfs", folder]
@@ -33,8 +33,11 @@ def running_cluster(wants_own_mount: bool, shape: tuple[int, int] = (2, 3)) -> I
         if is_mounted:
             stack.callback(subprocess.run, ["umount", "--lazy", folder], check=False)
         cluster = Cluster(Path(folder), is_mounted)
-        stack.callback(cluster.remove)
-        cluster.start(*shape)
+        if running:
+            cluster.attach(running)
+        else:
+            stack.callback(cluster.remove)
+            cluster.start(*shape)
         yield cluster
 
 
@@ -74,6 +77,7 @@ def main() -> int:
     parser.add_argument("--list", action="store_true", help="name the scenarios, and play none")
     parser.add_argument("--time-commits", action="store_true", help="measure atomic commits, and play no scenario")
     parser.add_argument("--time-moves", type=int, metavar="MIB", help="measure moves of so much data, and play no scenario")
+    parser.add_argument("--cluster", type=Path, metavar="DIR", help="use this running local cluster of two replica sets")
     parser.add_argument("--own-mount", action="store_true", help=argparse.SUPPRESS)
     arguments = parser.parse_args()
     scenarios.load()
@@ -81,6 +85,8 @@ def main() -> int:
         parser.error(f"there is no scenario {min(unknown)}; tests/movement/__init__.py lists those that are not played")
     chosen = [it for it in SCENARIOS if not arguments.numbers or set(it.numbers) & set(arguments.numbers)]
     chosen.sort(key=lambda it: it.numbers)
+    if arguments.cluster and any(it.own_cluster for it in chosen):
+        parser.error("one of these scenarios needs a cluster of its own: leave out --cluster")
     if arguments.list:
         print("\n".join(line(it).rstrip() for it in chosen))
         return 0
@@ -97,7 +103,7 @@ def main() -> int:
     began = time.monotonic()
     groups, results = [[it for it in chosen if not it.own_cluster], *([it] for it in chosen if it.own_cluster)], []
     for group in filter(None, groups):
-        with running_cluster(arguments.own_mount, group[0].own_cluster or (2, 3)) as cluster:
+        with running_cluster(arguments.own_mount and not arguments.cluster, group[0].own_cluster or (2, 3), arguments.cluster) as cluster:
             if not results:
                 print(f"MySQL {'.'.join(map(str, cluster.version))}", flush=True)
             results += [play(it, cluster) for it in group]

@@ -68,6 +68,15 @@ class Cluster:
 
     def start(self, replica_sets: int, tablets: int) -> None:
         self.grow(replica_sets, f"--base-port={free_base_port()}", f"--tablets={tablets}")
+        self.create_user()
+
+    def attach(self, local: Path) -> None:
+        """Uses a running cluster of two replica sets."""
+        self.local = local
+        self.grow(2)
+        self.create_user()
+
+    def create_user(self) -> None:
         self.vtctl("user", "create", USER, stdin=self.password + "\n")
         with self.admin() as admin:
             self.version = tuple(int(it) for it in admin.value("SELECT VERSION()").split("-")[0].split("."))

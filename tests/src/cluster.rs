@@ -2,7 +2,7 @@
 
 pub mod data;
 pub mod local;
-pub mod plain;
+pub mod shared;
 pub mod view;
 
 pub use vtctl::{local::login, writer};

@@ -16,7 +16,7 @@ use tokio::task::JoinSet;
 
 use self::{usage::Usage, visit::Visitors};
 use crate::cluster::{
-    local::{LocalCluster, REPLICA_SET},
+    local::{LocalCluster, REPLICA_SET, Shape},
     login::Login,
 };
 
@@ -86,7 +86,7 @@ pub struct Report {
 
 /// A cluster of its own under clients for so long.
 pub async fn run(seed: u64, seconds: u64) -> anyhow::Result<Report> {
-    let cluster = LocalCluster::up().await?;
+    let cluster = LocalCluster::up(Shape::OneSet).await?;
     let create = ["keyspace", "create", KEYSPACE, "--replica-set", REPLICA_SET];
     cluster.vtctl(&create).await?;
     run_on(&cluster, seed, seconds).await

@@ -5,17 +5,17 @@
 use std::path::PathBuf;
 
 use tokio::time::Instant;
+use vt_client::{Connection, within};
 use vt_store::{Plan, Progress, Store};
 
 use crate::{
-    connection::{Connection, within},
     definition,
     error::{BackupError, Result},
     folder::in_folder,
     restore::{Restored, lap, revive},
     rows::{RowCopy, STEP_TIME_MAX},
     scratch::Mysqld,
-    server::{Server, identifier},
+    server::{Queries as _, Server, identifier},
     tables::{NEUTRAL_SESSION, Table},
 };
 

@@ -1,11 +1,11 @@
 //! Prepares a table's definition for creating a copy of the table on another server.
 
-use vt_planner::value::hex;
+use vt_client::{Connection, QUERY_TIME_MAX};
+use vt_sql::value::hex;
 
 use crate::{
-    connection::Connection,
     error::Result,
-    server::{QUERY_TIME_MAX, identifier},
+    server::{Queries as _, identifier},
     tables::{Column, Table},
 };
 

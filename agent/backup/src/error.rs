@@ -5,11 +5,10 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use vt_client::ConnectionError;
 use vt_proto::gtid::GtidSet;
 use vt_store::StoreError;
 use vt_wire::Malformed;
-
-use crate::connection::ConnectionError;
 
 pub type Result<T> = std::result::Result<T, BackupError>;
 

@@ -10,15 +10,15 @@ use tokio::{
     sync::watch,
     time::{Instant, sleep},
 };
+use vt_client::Connection;
 use vt_proto::gtid::GtidSet;
 use vt_store::{Plan, Progress, Store};
 
 use self::door::Door;
 use crate::{
-    connection::Connection,
     error::{BackupError, Result},
     replay::Player,
-    server::SCAN_TIME_MAX,
+    server::{Queries as _, SCAN_TIME_MAX},
 };
 
 /// Sent and not yet applied: it lies in the relay log. One transaction may be larger.

@@ -4,9 +4,7 @@
 
 mod archive;
 mod beside;
-pub mod connection;
 pub mod definition;
-mod dump;
 mod error;
 mod feeder;
 mod folder;

@@ -5,17 +5,17 @@ use std::{collections::BTreeMap, path::PathBuf, time::Duration};
 
 use rand::seq::SliceRandom;
 use tokio::time::{Instant, sleep};
+use vt_client::{Connection, ConnectionError};
 use vt_proto::gtid::GtidSet;
 use vt_store::{Moment, Plan, Progress, Shelf, Store, StoreError, now_ms};
 
 use crate::{
     archive::PROBE_WAIT_MAX,
-    connection::{Connection, ConnectionError},
     error::{BackupError, Result},
     folder::in_folder,
     restore::{Restored, lap, revive},
     scratch::{Mysqld, Scratch},
-    server::{SCAN_TIME_MAX, Server},
+    server::{Queries as _, SCAN_TIME_MAX, Server},
     tables::{Column, Digest, NEUTRAL_SESSION, Table},
     unpack::keeping_reserve,
 };

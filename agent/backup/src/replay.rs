@@ -33,7 +33,7 @@ pub async fn replay<F: Future<Output = std::io::Result<()>>>(
             player.play(&segment, &leg.take, &mut |it| events.extend_from_slice(it))?;
             send(events)
                 .await
-                .map_err(crate::connection::ConnectionError::from)?;
+                .map_err(vt_client::ConnectionError::from)?;
         }
     }
     match player.sent.contains(wanted) {

@@ -11,15 +11,16 @@ use std::{
 
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
+use vt_client::ConnectionError;
 use vt_proto::gtid::GtidSet;
 use vt_store::{Plan, Progress, Store, blocking, gtid_text};
 
 use crate::{
-    connection::ConnectionError,
     error::{BackupError, Result, at},
     feeder::roll_forward,
     folder::{in_folder, tree},
     scratch::{DATA, Mysqld, Scratch},
+    server::Queries as _,
     tables::Table,
     unpack::{room_runs_out, unpack},
 };

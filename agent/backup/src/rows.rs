@@ -1,15 +1,15 @@
-//! Copies a table's rows into a table with the same definition on another server. `vt_planner::value` encodes the
+//! Copies a table's rows into a table with the same definition on another server. `vt_sql::value` encodes the
 //! values.
 
 use std::time::Duration;
 
-use vt_planner::value::{Form, Value, string};
+use vt_client::{Connection, QUERY_TIME_MAX, within};
+use vt_sql::value::{Form, Value, string};
 use vt_store::Progress;
 
 use crate::{
-    connection::{Connection, within},
     error::{BackupError, Result},
-    server::{QUERY_TIME_MAX, identifier},
+    server::{Queries as _, identifier},
     tables::{Column, Table},
 };
 

@@ -14,13 +14,13 @@ use tokio::{
     process::{Child, ChildStdin, Command},
     time::{Instant, sleep, timeout},
 };
+use vt_client::{Account, Address, Connection, ConnectionError};
 use vt_store::{Manifest, blocking};
 
 use crate::{
-    connection::{Account, Address, Connection, ConnectionError},
     error::{BackupError, Result, at},
     folder::hand_over,
-    server::{Server, random_password, release},
+    server::{Queries as _, Server, random_password, release},
 };
 
 /// The settings that a manifest records, and the only ones that are taken from it.

@@ -2,16 +2,12 @@
 
 use std::time::Duration;
 
+use vt_client::{Account, Address, Connection, QUERY_TIME_MAX};
 use vt_proto::gtid::GtidSet;
 use vt_wire::Malformed;
 
-use crate::{
-    connection::{Account, Address, Connection},
-    error::{BackupError, Result},
-};
+use crate::error::{BackupError, Result};
 
-/// For a statement whose work does not grow with the rows.
-pub(crate) const QUERY_TIME_MAX: Duration = Duration::from_secs(120);
 /// For work that reads a whole table or server.
 pub(crate) const SCAN_TIME_MAX: Duration = Duration::from_secs(24 * 3600);
 pub(crate) const SYSTEM_SCHEMAS: &str =
@@ -33,18 +29,25 @@ impl Server {
     }
 }
 
-impl Connection {
-    pub(crate) async fn run(&mut self, sql: &str) -> Result<()> {
-        Ok(self.query(sql, QUERY_TIME_MAX).await.map(drop)?)
+/// The small queries of this crate, with its own errors.
+pub(crate) trait Queries {
+    fn connection(&mut self) -> &mut Connection;
+
+    async fn run(&mut self, sql: &str) -> Result<()> {
+        Ok(self
+            .connection()
+            .query(sql, QUERY_TIME_MAX)
+            .await
+            .map(drop)?)
     }
 
     /// Rows of `N` texts. NULL is an empty text.
-    pub(crate) async fn texts<const N: usize>(
+    async fn texts<const N: usize>(
         &mut self,
         sql: &str,
         limit: Duration,
     ) -> Result<Vec<[String; N]>> {
-        let rows = self.query(sql, limit).await?;
+        let rows = self.connection().query(sql, limit).await?;
         let text = |value: Option<bytes::Bytes>| {
             String::from_utf8_lossy(&value.unwrap_or_default()).into_owned()
         };
@@ -54,25 +57,31 @@ impl Connection {
             .collect())
     }
 
-    pub(crate) async fn column(&mut self, sql: &str) -> Result<Vec<String>> {
+    async fn column(&mut self, sql: &str) -> Result<Vec<String>> {
         Ok(self.texts::<1>(sql, QUERY_TIME_MAX).await?.into_flattened())
     }
 
-    pub(crate) async fn global(&mut self, name: &str) -> Result<String> {
+    async fn global(&mut self, name: &str) -> Result<String> {
         Ok(self
             .column(&format!("SELECT @@GLOBAL.{name}"))
             .await?
             .concat())
     }
 
-    pub(crate) async fn executed(&mut self) -> Result<GtidSet> {
+    async fn executed(&mut self) -> Result<GtidSet> {
         parse_set(&self.global("gtid_executed").await?)
     }
 
     /// Everything that InnoDB may have committed by now: a transaction enters `gtid_executed` a moment after its commit.
-    pub(crate) async fn executed_at_most(&mut self) -> Result<GtidSet> {
+    async fn executed_at_most(&mut self) -> Result<GtidSet> {
         let owned = parse_set(&without_owners(&self.global("gtid_owned").await?))?;
         Ok(self.executed().await?.union(&owned))
+    }
+}
+
+impl Queries for Connection {
+    fn connection(&mut self) -> &mut Connection {
+        self
     }
 }
 

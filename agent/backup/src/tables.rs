@@ -3,10 +3,11 @@
 
 use std::fmt;
 
+use vt_client::{Connection, ConnectionError, QUERY_TIME_MAX};
+
 use crate::{
-    connection::{Connection, ConnectionError},
     error::{BackupError, Result},
-    server::{QUERY_TIME_MAX, SCAN_TIME_MAX, SYSTEM_SCHEMAS, constant, identifier},
+    server::{Queries as _, SCAN_TIME_MAX, SYSTEM_SCHEMAS, constant, identifier},
 };
 
 /// In such a session a value has the same text on every server, and goes in as it came out.

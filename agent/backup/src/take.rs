@@ -20,16 +20,16 @@ use tokio::{
     sync::mpsc,
     time::{Instant, sleep},
 };
+use vt_client::{Connection, ConnectionError};
 use vt_store::{Manifest, Object, Progress, Shelf, Store, StoreError, blocking, now_ms};
 
 use self::assembly::{Assembly, Piece};
 use crate::{
-    connection::{Connection, ConnectionError},
     error::{BackupError, Result},
     folder::in_folder,
     patience::patiently,
     scratch::INHERITED_SETTINGS,
-    server::{SYSTEM_SCHEMAS, Server, release},
+    server::{Queries as _, SYSTEM_SCHEMAS, Server, release},
 };
 
 /// A piece is at most 4 MiB, and a pack 16 MiB.

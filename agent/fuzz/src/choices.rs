@@ -1,6 +1,6 @@
 //! Reads the first bytes of an input as choices. If the input is too short, each choice is its first option.
 
-use vt_planner::{ClientCharset, LexOptions};
+use vt_sql::{ClientCharset, LexOptions};
 use vt_wire::Capabilities;
 
 /// How many lengths of pieces an input gives; they are repeated up to its end.

@@ -1,6 +1,6 @@
 //! Rewrites SQL with other constants, whitespace and comments. It works token by token, so that nothing else changes.
 
-use vt_planner::{LexOptions, Lexer, Token, TokenKind};
+use vt_sql::{LexOptions, Lexer, Token, TokenKind};
 
 /// What becomes of names in quotes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -3,7 +3,7 @@
 //!
 //! A key is never parsed as SQL: it has no spaces between operators, so `/ *` would look like the start of a comment.
 
-use vt_planner::{LexOptions, Lexer, TokenKind, append_key};
+use vt_sql::{LexOptions, Lexer, TokenKind, append_key};
 
 use crate::choices::Choices;
 use crate::disguise::{Names, disguised};

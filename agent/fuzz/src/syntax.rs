@@ -1,9 +1,14 @@
 //! Checks parse trees: nodes are nested in source order, stay within the depth limit, and agree with the classifier.
 //! Name resolution terminates without a panic for any input.
 
-use vt_planner::syntax::names::{Names, Owner, Value};
-use vt_planner::syntax::{HEIGHT_MAX, Modes, NodeId, NodeKind, Problem, Tree, parse_from};
-use vt_planner::{Kind, LexOptions, Span, Statement, statements};
+use vt_sql::{
+    Kind, LexOptions, Span, Statement, statements,
+    syntax::{
+        HEIGHT_MAX, Modes, NodeId, NodeKind, Problem, Tree,
+        names::{Names, Owner, Value},
+        parse_from,
+    },
+};
 
 use crate::choices::Choices;
 

@@ -1,7 +1,7 @@
 //! Checks the lexer and classifier: tokens and statements cover the SQL without gaps or overlaps, and a statement's
 //! classification does not depend on its constants.
 
-use vt_planner::{
+use vt_sql::{
     Kind, LexOptions, Lexer, Plan, Span, Statement, Token, TokenKind, Traits, classify,
     find_traceparent, statements, summarize,
 };

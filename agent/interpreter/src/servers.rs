@@ -1,11 +1,10 @@
 //! What the interpreter needs from the MySQL servers of a cluster, within one client's session.
 
-use vt_planner::LexOptions;
 use vt_planner::sharding::{
     Catalog, Column, Details, Fetch, Keys, Leftovers, Part, Plan, Refusal, ResultColumn, Sequence,
     Shard,
 };
-use vt_planner::syntax::Modes;
+use vt_sql::{LexOptions, syntax::Modes};
 
 /// The connections of [`Lookups::Uncommitted`] have given up: on a metadata lock (1205), or on a full pool (9006).
 pub(crate) const ERRORS_OF_WAITING: [u16; 2] = [1205, 9006];

@@ -1,6 +1,7 @@
 //! Runs the steps of a write in order, and adds up their results. [`run_step`] has one match arm for each kind of step.
 
-use vt_planner::sharding::{NewIds, Part, Refusal, Route, Step, StepKind, qualified, quoted};
+use vt_planner::sharding::{NewIds, Part, Refusal, Route, Step, StepKind};
+use vt_sql::splice::{qualified, quoted};
 
 use crate::servers::{Changes, ERRORS_OF_WAITING, Lookups, Row, Servers};
 

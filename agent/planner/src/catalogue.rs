@@ -3,9 +3,9 @@
 //! rewritten to use that shard's schema name, and [`Renames`] changes the names back in the result.
 //!
 //! ```
-//! use vt_planner::LexOptions;
+//! use vt_sql::LexOptions;
 //! use vt_planner::catalogue::{Place, rewrite};
-//! use vt_planner::syntax::Modes;
+//! use vt_sql::syntax::Modes;
 //!
 //! let shards = ["shop$_80", "shop$80_"];
 //! let place = Place { keyspace: "shop", schema: "shop$_80", shards: &shards };
@@ -15,7 +15,6 @@
 //! # Ok::<(), vt_planner::sharding::Refusal>(())
 //! ```
 
-mod alter;
 mod changes;
 mod check;
 mod definition;
@@ -33,22 +32,18 @@ mod subject;
 mod tables;
 #[cfg(test)]
 mod tests;
-mod words;
 
 use std::borrow::Cow;
 
-use crate::classify::classify;
-use crate::cursor::Cursor;
-use crate::options::LexOptions;
-use crate::sharding::Refusal;
-use crate::statement::{Kind, Statement};
-use crate::syntax::Modes;
-use crate::token::{Span, TokenKind};
+use vt_sql::{
+    Kind, LexOptions, Span, Statement, TokenKind, classify, cursor::Cursor, syntax::Modes,
+};
 
-pub use alter::{TableChange, changed_tables};
+use crate::sharding::Refusal;
+
 pub use changes::{Cascade, Changes, KeyPart, Verb};
 pub use check::{TableFacts, check_entry, check_statement, newly_numbered, unenforced_keys};
-pub use definition::{Definition, defined_table};
+pub use definition::Definition;
 pub use foreign::check_foreign_keys;
 pub use functions::{called_functions, unusable_functions};
 pub use lookup_table::{altered_lookup_table, lookup_table};

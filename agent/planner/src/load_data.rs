@@ -3,13 +3,16 @@
 
 mod fields;
 
+use vt_sql::{
+    LexOptions, Span, TokenKind,
+    cursor::{Cursor, Item},
+    splice::quoted,
+    string_value, unquote,
+    value::hex,
+};
+
 use self::fields::{Field, Format};
-use crate::cursor::{Cursor, Item};
-use crate::options::LexOptions;
 use crate::sharding::{Column, Refusal};
-use crate::splice::quoted;
-use crate::token::{Span, TokenKind, string_value, unquote};
-use crate::value::hex;
 
 /// The statement, and how much of its file was read.
 #[derive(Debug)]

@@ -38,15 +38,14 @@ mod tests;
 mod variables;
 mod views;
 
-use self::context::with_context;
-use crate::LexOptions;
-use crate::syntax::Modes;
+use vt_sql::{LexOptions, syntax::Modes};
 
-pub use crate::splice::{Hole, Text, qualified, quoted};
+use self::context::with_context;
+
 pub use catalog::column::{Column, ColumnKind};
 pub use catalog::details::{Details, NEUTRAL_SCHEMA, View};
 pub use catalog::keys::{Keys, UniqueKey};
-pub use catalog::sequence::{IdSpacing, Sequence, SequenceKind};
+pub use catalog::sequence::{COUNTER_COLUMNS, COUNTER_TABLE, IdSpacing, Sequence, SequenceKind};
 pub use catalog::{Catalog, Keyspace, Owners, Shard};
 pub use limits::{KeyLimits, ROWS_ASKED_MAX, ROWS_WORTH_A_PROBE, SHIPPED_BYTES_MAX};
 pub use plan::entries::{Entries, Leftovers};

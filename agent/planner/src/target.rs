@@ -1,9 +1,11 @@
 //! Parses a target, Vitess's form of a database name: `shop`, `shop@replica`, `shop:-80`,
 //! `shop[40-80]@rdonly`. Does not check that the keyspace or shard exists.
 
-use crate::splice::{Splices, quoted};
-use crate::statement::Statement;
-use crate::vindex::KeyspaceId;
+use vt_sql::{
+    Statement,
+    splice::{Splices, quoted},
+};
+use vt_vschema::vindex::KeyspaceId;
 
 /// Read from the back, for keyspaces may have a `:` in their own names.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -2,13 +2,13 @@
 //! vschema or a plan. Access checks and the state of routers and servers are handled by the caller.
 //!
 //! ```
-//! use vt_planner::LexOptions;
+//! use vt_sql::LexOptions;
 //! use vt_planner::vitess::{Command, Like};
 //!
 //! let found = Command::find(b"SHOW VITESS_SHARDS LIKE 'shop/%'", &LexOptions::default())?;
 //! let Some(Command::Shards(Some(like))) = found else { unreachable!() };
 //! assert!(like.matches(b"shop/-80"));
-//! # Ok::<(), vt_planner::vschema::AlterVschemaError>(())
+//! # Ok::<(), vt_vschema::AlterVschemaError>(())
 //! ```
 
 mod command;

@@ -4,15 +4,15 @@ use std::path::Path;
 
 use anyhow::Context as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject as _};
+use vt_router::{
+    net::tls::{ClientCa, Tls},
+    users,
+};
 use vt_tls::{files::read, live::Live, role::Role};
 
 use crate::{
     config::{Config, ConfigErrors, RouterConfig, TlsFiles},
     mysqld::my_cnf::check_include,
-    router::{
-        net::tls::{ClientCa, Tls},
-        users,
-    },
 };
 
 /// Reads them all as a start would, and names every mistake.

@@ -9,13 +9,10 @@ use prometheus_client::{metrics::gauge::Gauge, registry::Registry};
 use sd_notify::NotifyState;
 use tokio::{sync::watch, time::sleep};
 use vt_proto::report::{MysqldState, Report};
+use vt_router::{RouterHandle, observe::pulse::Pulses};
 
 use super::Line;
-use crate::{
-    router::{RouterHandle, observe::pulse::Pulses},
-    supervisor::Handle,
-    uplink::report::Outgoing,
-};
+use crate::{supervisor::Handle, uplink::report::Outgoing};
 
 const PERIOD: Duration = Duration::from_secs(1);
 /// Unless the unit sets another time. A restart ends the router's sessions, never mysqld.

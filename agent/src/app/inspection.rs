@@ -19,6 +19,7 @@ use vt_proto::{
         SessionQuestion, TableSizes,
     },
 };
+use vt_router::{RouterHandle, elsewhere::Questions, observe::activity::Watcher, users};
 use vt_tls::live::Live;
 
 use super::{Line, names};
@@ -26,8 +27,7 @@ use crate::{
     config::{Config, Secret},
     guard, logging, metrics,
     mysqld::{Layout, lock_waits, table_sizes},
-    router::{RouterHandle, observe::activity::Watcher, users},
-    uplink::sessions::{Questions, SessionLink},
+    uplink::sessions::SessionLink,
 };
 
 const UNITS: [&str; 3] = [

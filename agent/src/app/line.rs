@@ -11,13 +11,13 @@ use vt_proto::{
     routing::RoutingSnapshot,
     topology::Endpoint,
 };
+use vt_router::topology::Topology;
 use vt_tls::live::Live;
 
 use crate::{
     config::Config,
     mysqld::{Layout, lost::shelf::serve_lost, prepared, purge::Purger},
     recovery::Recovery,
-    router::topology::Topology,
     supervisor::Handle,
     tasks::{replay::Archives, workflows},
     uplink::{

@@ -14,8 +14,9 @@ use tokio::{
     time::{Instant, sleep},
 };
 use vt_proto::routing::RoutingSnapshot;
+use vt_router::topology::Topology;
 
-use crate::{config::Config, router::topology::Topology};
+use crate::config::Config;
 
 const PERIOD: Duration = Duration::from_secs(60);
 const FIRST_PAUSE: Duration = Duration::from_secs(5);

@@ -260,8 +260,9 @@ mod tests {
     use super::*;
     use crate::mysqld::{
         rewind::forget_identity,
-        testing::{PATIENCE, TestTablet, until, value},
+        testing::{PATIENCE, TestTablet, value},
     };
+    use vt_kit::eventually;
 
     /// Transactions that are prepared and whose session is gone: they hold their locks for ever.
     async fn leave_prepared(tablet: &TestTablet) {
@@ -345,11 +346,12 @@ mod tests {
         let password = &recipient.passwords.replication;
         let cloned = copy_over(&donor, &recipient, password).await;
         assert_eq!(cloned.unwrap(), Cloned::Restarting);
-        until("its second life", async || {
+        eventually("its second life", async || {
             let status = recipient.service.status().await.unwrap();
             (status.incarnation == 2 && status.pid().is_some()).then_some(())
         })
-        .await;
+        .await
+        .unwrap();
         let mut copy = recipient.admin().await;
         assert_eq!(verify(&mut copy).await.unwrap(), Ok(()));
         assert_eq!(
@@ -415,11 +417,12 @@ mod tests {
         let password = &recipient.passwords.replication;
         let mut observer = recipient.admin().await;
         let begun = async {
-            until("copied files", async || {
+            eventually("copied files", async || {
                 let progress = read_progress(&mut observer).await.ok()?;
                 (progress.copied_bytes > 0).then_some(())
             })
-            .await;
+            .await
+            .unwrap();
             donor.kill().await;
             donor.start().await;
         };

@@ -145,6 +145,7 @@ async fn finish(
 #[cfg(test)]
 mod tests {
     use tokio::sync::oneshot;
+    use vt_kit::eventually;
     use vt_proto::wire::{EndPrepared, ListPrepared, LostRequest};
 
     use super::*;
@@ -207,14 +208,15 @@ mod tests {
             });
             let again = end.clone();
             // A session that has just ended lets go of it a moment later.
-            crate::mysqld::testing::until("its end", async || {
+            eventually("its end", async || {
                 ask(&questions, end.clone())
                     .await
                     .error
                     .is_none()
                     .then_some(())
             })
-            .await;
+            .await
+            .unwrap();
             let error = ask(&questions, again).await.error.unwrap();
             assert!(error.contains("no prepared transaction"), "{error}");
         }

@@ -1,18 +1,19 @@
 //! Test fixture: a real mysqld under a real guard, in its own directory and on a free port, removed afterwards.
 
 use std::{
-    env, fs,
-    net::TcpListener,
+    fs,
     path::{Path, PathBuf},
     process::Child,
-    time::Duration,
 };
 
 use mysql_async::{Conn, OptsBuilder};
 use tempfile::TempDir;
-use tokio::{
-    task::JoinHandle,
-    time::{Instant, sleep},
+use tokio::task::JoinHandle;
+pub use vt_kit::PATIENCE;
+use vt_kit::eventually;
+use vt_kit::{
+    ports,
+    starts::{self, Started},
 };
 use vt_proto::ids::TabletAlias;
 
@@ -25,9 +26,6 @@ use super::{
     service::Service,
 };
 use crate::guard::{process, protocol::Status, tests::start_guard_process};
-
-/// Longer than anything takes on a machine that still works.
-pub const PATIENCE: Duration = Duration::from_secs(120);
 
 /// Opens a new server for writes and makes a table.
 pub const OPEN_WITH_TABLE: [&str; 4] = [
@@ -55,13 +53,13 @@ impl TestTablet {
         let directory = tempfile::tempdir().unwrap();
         let layout = Layout::new(directory.path(), None);
         let binaries = Binaries::find(None).await.unwrap();
-        let free = TcpListener::bind("127.0.0.1:0").unwrap();
+        starts::record(Started::Server).unwrap();
         let settings = Settings {
             layout: layout.clone(),
             version: binaries.version,
             server_id: alias.parse::<TabletAlias>().unwrap().server_id(),
             host: "127.0.0.1".to_owned(),
-            port: free.local_addr().unwrap().port(),
+            port: ports::address().port(),
             innodb_buffer_pool_size: Some("32M".to_owned()),
             include: None,
             user: default_user(directory.path()),
@@ -77,8 +75,7 @@ impl TestTablet {
                 replication: "replication's password".to_owned(),
                 app: "app's password".to_owned(),
             },
-            template: env::var_os("VT_MYSQL_PREFIX")
-                .map(|prefix| PathBuf::from(prefix).with_file_name("data")),
+            template: vt_kit::mysqld::template_dir(),
             service: Service::new(&layout),
         }
     }
@@ -104,10 +101,11 @@ impl TestTablet {
 
     pub async fn start_guard(&mut self) {
         self.guard = Some(start_guard_process(self.dir()));
-        until("a guard that answers", async || {
+        eventually("a guard that answers", async || {
             self.service.status().await.ok()
         })
-        .await;
+        .await
+        .unwrap();
     }
 
     pub fn kill_guard(&mut self) {
@@ -131,11 +129,12 @@ impl TestTablet {
 
     pub async fn admin(&self) -> AdminConn {
         let (socket, password) = (self.layout().socket(), &self.passwords.admin);
-        until("a login", async || {
+        eventually("a login", async || {
             let connect = AdminConn::connect_within(&socket, password, PATIENCE);
             connect.await.ok()
         })
         .await
+        .unwrap()
     }
 
     /// A login over TCP, as others come.
@@ -146,10 +145,11 @@ impl TestTablet {
             .user(Some(user))
             .pass(Some(password))
             .prefer_socket(false);
-        until("a login over TCP", async || {
+        eventually("a login over TCP", async || {
             Conn::new(options.clone()).await.ok()
         })
         .await
+        .unwrap()
     }
 
     /// Carries out a statement whose commit waits for ackers that do not exist, in a session of its own, and returns when it waits.
@@ -166,23 +166,25 @@ impl TestTablet {
             .await;
         let mut writer = self.admin().await;
         let writing = tokio::spawn(async move { writer.execute(&statement).await });
-        until("a transaction that waits", async || {
+        eventually("a transaction that waits", async || {
             let asked = "SELECT VARIABLE_VALUE FROM performance_schema.global_status \
                          WHERE VARIABLE_NAME = 'Rpl_semi_sync_source_wait_sessions'";
             (value(&mut admin, asked).await == "1").then_some(())
         })
-        .await;
+        .await
+        .unwrap();
         writing
     }
 
     /// Kills mysqld and waits until the guard has seen it.
     pub async fn kill(&self) {
         self.service.kill().await.unwrap();
-        until("the exit", async || {
+        eventually("the exit", async || {
             let status = self.service.status().await.unwrap();
             status.pid().is_none().then_some(())
         })
-        .await;
+        .await
+        .unwrap();
     }
 }
 
@@ -209,18 +211,6 @@ impl AdminConn {
             let done = self.execute_within(statement, PATIENCE).await;
             done.unwrap_or_else(|error| panic!("{error}"));
         }
-    }
-}
-
-/// Asks again until there is an answer.
-pub async fn until<T>(what: &str, mut ask: impl AsyncFnMut() -> Option<T>) -> T {
-    let deadline = Instant::now() + PATIENCE;
-    loop {
-        if let Some(answer) = ask().await {
-            return answer;
-        }
-        assert!(Instant::now() < deadline, "waited in vain for {what}");
-        sleep(Duration::from_millis(10)).await;
     }
 }
 

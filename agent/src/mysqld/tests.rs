@@ -7,6 +7,7 @@ use nix::{
     sys::signal::{Signal, kill},
     unistd::Pid,
 };
+use vt_kit::eventually;
 use vt_proto::gtid::GtidSet;
 
 use super::{
@@ -15,7 +16,7 @@ use super::{
     init::Prepared,
     probe::{Liveness, probe},
     rewind::binlog_files,
-    testing::{PATIENCE, TestTablet, until, value},
+    testing::{PATIENCE, TestTablet, value},
 };
 use crate::guard::protocol::Server;
 
@@ -195,12 +196,13 @@ async fn follow(replica: &mut AdminConn, source: &TestTablet) {
 
 /// Waits until the table has these rows.
 async fn has_rows(conn: &mut AdminConn, rows: &str) {
-    until(rows, async || {
+    eventually(rows, async || {
         let query = "SELECT COALESCE((SELECT GROUP_CONCAT(i ORDER BY i) FROM d.t), '')";
         let found: Vec<(String,)> = conn.rows(query).await.ok()?;
         (found[0].0 == rows).then_some(())
     })
-    .await;
+    .await
+    .unwrap();
 }
 
 /// A server that comes back without transactions of its own, which others have: from a disk that had not kept what it said, or from

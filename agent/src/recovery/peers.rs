@@ -6,14 +6,15 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use anyhow::Context as _;
-use vt_backup::connection::{Account, Address, Connection, Row};
+use vt_client::{Account, Address, Connection, Row};
 use vt_proto::{
     atomic_commit::{CommitId, DECISIONS, SCHEMA, Xid},
     ids::ReplicaSetName,
 };
+use vt_router::net::server_tls::ServerTls;
 
 use super::Recovery;
-use crate::{mysqld::APP_USER, router::net::server_tls::ServerTls};
+use crate::mysqld::APP_USER;
 
 const STATEMENT_LIMIT: Duration = Duration::from_secs(3);
 

@@ -130,7 +130,8 @@ impl Source {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::mysqld::testing::{TestTablet, until};
+    use crate::mysqld::testing::TestTablet;
+    use vt_kit::eventually;
 
     #[tokio::test]
     async fn a_source_is_asked_once_for_each_connection() {
@@ -171,11 +172,12 @@ mod tests {
         };
         let mut source = Source::default();
         let (first, next) = (Incarnation(1), Incarnation(2));
-        let known = until("the word of the source", async || {
+        let known = eventually("the word of the source", async || {
             source.look(&mut channel, first, &password);
             channel.source_executed.take()
         })
-        .await;
+        .await
+        .unwrap();
         assert_eq!(known, executed);
         admin.carry_out(&["CREATE DATABASE e"]).await;
         source.look(&mut channel, first, &password);

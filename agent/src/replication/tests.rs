@@ -3,6 +3,7 @@
 use std::time::Instant;
 
 use mysql_async::prelude::Queryable;
+use vt_kit::eventually;
 
 use super::{
     fence,
@@ -12,7 +13,7 @@ use super::{
 use crate::mysqld::{
     APP_USER,
     admin_conn::{AdminConn, CONNECT_TIMEOUT},
-    testing::{TestTablet, until, value},
+    testing::{TestTablet, value},
 };
 
 #[tokio::test]
@@ -117,10 +118,11 @@ async fn a_demotion_leaves_reads_alone(tablet: &TestTablet, admin: &mut AdminCon
     });
     let running = "SELECT CAST(COUNT(*) AS CHAR) FROM performance_schema.threads \
                    WHERE processlist_info LIKE '/* a trace%'";
-    until("both", async || {
+    eventually("both", async || {
         (value(admin, running).await == "2").then_some(())
     })
-    .await;
+    .await
+    .unwrap();
     let seen = observe(admin, &Interest::default(), "", &mut Known::default()).await;
     assert_eq!(seen.unwrap().app_transactions, 1);
     let mut spare = tablet.admin().await;

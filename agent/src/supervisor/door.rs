@@ -70,11 +70,12 @@ pub(super) async fn keep(
 #[cfg(test)]
 mod tests {
     use mysql_async::Conn;
+    use vt_kit::eventually;
 
     use super::*;
     use crate::mysqld::{
         APP_USER,
-        testing::{TestTablet, until, value},
+        testing::{TestTablet, value},
     };
 
     #[test]
@@ -139,9 +140,10 @@ mod tests {
         }
         assert!(clients.len() <= 20, "{} clients", clients.len());
         drop(clients);
-        until("the end of the crowd", async || {
+        eventually("the end of the crowd", async || {
             (count(&mut widened).await.1 == 20).then_some(())
         })
-        .await;
+        .await
+        .unwrap();
     }
 }

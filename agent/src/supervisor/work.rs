@@ -8,12 +8,12 @@ use std::{
 };
 
 use vt_agent_core::Work;
-use vt_planner::{LexOptions, check_change, summarize};
 use vt_proto::{
     desired::SchemaTask,
     epoch::{Epoch, Incarnation},
     ids::TabletAlias,
 };
+use vt_sql::{LexOptions, check_change, summarize};
 
 use super::host::Host;
 use crate::{

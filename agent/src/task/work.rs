@@ -8,13 +8,14 @@ use vt_agent_core::tasks::is_short_of_space;
 use vt_backup::{
     Archive, ArchiveStatus, BackupError, Beside, Mysqld, Pace, Prove, Restore, Restored,
     SPOOL_BYTES_MAX, Server, Take,
-    connection::{Account, Address},
 };
+use vt_client::{Account, Address};
 use vt_proto::{
     backups::{CopyFacts, RestoreFacts},
     task::{Job, JobKind, JobReport, Reign, TaskProblem, Tasks},
     topology::{Endpoint, replication_user},
 };
+use vt_router::net::server_tls::ServerTls;
 use vt_store::{Moment, Plan, Progress, Shelf, Store, StoreConfig, StoreError};
 
 use super::options;
@@ -24,7 +25,6 @@ use crate::{
         ADMIN_USER, APP_USER, Layout, after_restore, binaries::Binaries, my_cnf::default_user,
         staged::Staged,
     },
-    router::net::server_tls::ServerTls,
 };
 
 /// As much of an error as goes into a record.

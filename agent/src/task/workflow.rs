@@ -3,17 +3,17 @@
 
 use anyhow::Context as _;
 use tokio::{net::UnixStream, sync::watch};
-use vt_backup::connection::Account;
+use vt_client::Account;
 use vt_proto::{
     user::{STREAM_USER, stream_password},
     wire::{WorkflowInput, WorkflowReport},
 };
+use vt_router::net::server_tls::ServerTls;
 use vt_workflow::moves::{self, Peer};
 
 use crate::{
     config::Config,
     mysqld::APP_USER,
-    router::net::server_tls::ServerTls,
     tasks::{frames, workflows::own_server},
 };
 

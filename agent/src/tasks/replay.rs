@@ -3,8 +3,10 @@
 use std::{path::PathBuf, time::Duration};
 
 use bytes::{Bytes, BytesMut};
+use futures_util::future::BoxFuture;
 use tokio::{net::UnixStream, process::Child, sync::watch, time::timeout};
 use vt_proto::{gtid::GtidSet, wire};
+use vt_router::archive::{self, ReplayError};
 use vt_wire::binlog::EventHeader;
 
 use super::{child, frames};
@@ -12,15 +14,6 @@ use crate::uplink::desired::Arrival;
 
 /// The child tries a store that is away again for two minutes.
 const PART_TIME_MAX: Duration = Duration::from_secs(180);
-
-/// Why the archive gives no more.
-#[derive(Debug, thiserror::Error)]
-#[error("{text}")]
-pub struct ReplayError {
-    pub text: String,
-    /// Another attempt would meet the same.
-    pub lasts: bool,
-}
 
 fn passing(error: impl ToString) -> ReplayError {
     ReplayError {
@@ -37,14 +30,14 @@ pub struct Archives {
 }
 
 /// Events on their way. The child ends when this is dropped.
-pub struct Replay {
+struct Replay {
     _child: Child,
     line: UnixStream,
     input: BytesMut,
 }
 
 impl Archives {
-    pub async fn open(
+    async fn start_child(
         &self,
         replica_set: &str,
         have: &GtidSet,
@@ -80,8 +73,7 @@ impl Archives {
 }
 
 impl Replay {
-    /// The next event; None behind the last. After a wait that was given up, the replay is of no more use.
-    pub async fn next(&mut self) -> Result<Option<Bytes>, ReplayError> {
+    async fn next_event(&mut self) -> Result<Option<Bytes>, ReplayError> {
         loop {
             if let Ok(header) = EventHeader::parse(&self.input)
                 && self.input.len() >= header.length as usize
@@ -101,5 +93,25 @@ impl Replay {
             }
             self.input.extend_from_slice(&part.events);
         }
+    }
+}
+
+impl archive::Archives for Archives {
+    fn open<'a>(
+        &'a self,
+        replica_set: &'a str,
+        have: &'a GtidSet,
+        wanted: &'a GtidSet,
+    ) -> BoxFuture<'a, Result<Box<dyn archive::Replay>, ReplayError>> {
+        Box::pin(async move {
+            let replay = self.start_child(replica_set, have, wanted).await?;
+            Ok(Box::new(replay) as Box<dyn archive::Replay>)
+        })
+    }
+}
+
+impl archive::Replay for Replay {
+    fn next(&mut self) -> BoxFuture<'_, Result<Option<Bytes>, ReplayError>> {
+        Box::pin(self.next_event())
     }
 }

@@ -14,10 +14,8 @@ use tokio::{
     time::sleep,
 };
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
-use vt_backup::{
-    Server,
-    connection::{Account, Address},
-};
+use vt_backup::Server;
+use vt_client::{Account, Address};
 use vt_proto::{
     desired::Desired,
     routing::RoutingSnapshot,

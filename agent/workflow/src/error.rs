@@ -1,6 +1,7 @@
 //! Sorts errors into those that pass by themselves and those that stop a workflow until an operator acts.
 
-use vt_backup::{BackupError, connection::ConnectionError};
+use vt_backup::BackupError;
+use vt_client::ConnectionError;
 use vt_wire::Malformed;
 
 pub type Result<T> = std::result::Result<T, Error>;

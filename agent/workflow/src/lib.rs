@@ -13,6 +13,5 @@ pub use error::Error;
 pub use plan::{
     places::{Places, Side},
     resume::{Noted, Start, resume},
-    shard::COUNTER_COLUMNS,
 };
 pub use run::{check::check, engine::run};

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use vt_planner::sharding::{Catalog, Column, ColumnKind, Keys, Keyspace, Owners, Shard};
-use vt_planner::vschema::{self, CompiledKeyspace};
+use vt_vschema::CompiledKeyspace;
 
 use crate::schema::Schema;
 
@@ -95,7 +95,7 @@ impl<'a> Tables<'a> {
     }
 
     /// With the lookup tables that a workflow would create.
-    pub fn sharded(&'a self, document: vschema::Keyspace) -> Result<Sharded<'a>, String> {
+    pub fn sharded(&'a self, document: vt_vschema::Keyspace) -> Result<Sharded<'a>, String> {
         let vschema = document.compile().map_err(|findings| {
             Vec::from_iter(findings.iter().map(ToString::to_string)).join("; ")
         })?;

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use vt_planner::sharding::{Column, ColumnKind};
-use vt_planner::vschema::{self, ColumnVindex, Keyspace, VindexDefinition};
+use vt_vschema::{ColumnVindex, Keyspace, VindexDefinition};
 
 use crate::schema::{Schema, Table, can_shard_by};
 
@@ -158,7 +158,7 @@ fn add_lookup(
         owner: table.name.clone(),
     };
     document.vindexes.insert(name.clone(), definition);
-    let own = vschema::Table {
+    let own = vt_vschema::Table {
         column_vindexes: vec![by_function(document, &table.columns[lookup.columns[0]])],
         ..Default::default()
     };
@@ -176,7 +176,7 @@ pub fn document<'a>(
         ..Keyspace::default()
     };
     for (at, placement) in placements {
-        let (table, mut entry) = (&schema.tables[at], vschema::Table::default());
+        let (table, mut entry) = (&schema.tables[at], vt_vschema::Table::default());
         match placement {
             Placement::Pinned => "00".clone_into(&mut entry.pinned),
             Placement::Reference => "reference".clone_into(&mut entry.type_name),

@@ -6,9 +6,8 @@ use vt_planner::catalogue::Definition;
 use vt_planner::sharding::{
     Answer, Catalog as _, Part, Query, Question, Refusal, Route, StepKind, route,
 };
-use vt_planner::syntax::Modes;
-use vt_planner::vschema::TableKind;
-use vt_planner::{Kind, LexOptions, classify};
+use vt_sql::{Kind, LexOptions, classify, syntax::Modes};
+use vt_vschema::TableKind;
 
 use crate::catalog::Sharded;
 use crate::workload::Statement;

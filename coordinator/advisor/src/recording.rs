@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
-use vt_planner::{LexOptions, append_key};
+use vt_sql::{LexOptions, append_key};
 
 const FORMAT: u32 = 1;
 const EXAMPLES_MAX: usize = 32;

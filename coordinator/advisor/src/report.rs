@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use serde::Serialize;
-use vt_planner::vschema::{self, Keyspace};
+use vt_vschema::Keyspace;
 
 use crate::catalog::{Cluster, Sharded, Tables};
 use crate::placement::document;
@@ -76,7 +76,7 @@ pub fn check(
         vschema
             .tables
             .entry(table.name.clone())
-            .or_insert_with(|| vschema::Table {
+            .or_insert_with(|| vt_vschema::Table {
                 pinned: "00".to_owned(),
                 ..Default::default()
             });

@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 
 use vt_planner::catalogue::TableFacts;
-use vt_planner::sharding::{Column, ColumnKind, Keys, quoted};
+use vt_planner::sharding::{Column, ColumnKind, Keys};
+use vt_sql::splice::quoted;
 
 #[derive(Debug, Clone, Default)]
 pub struct Schema {

@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 
 use vt_planner::catalogue::{check_entry, check_foreign_keys, unenforced_keys};
-use vt_planner::vschema::{CompiledTable, TableKind};
+use vt_vschema::{CompiledTable, TableKind};
 
 use crate::catalog::{Cluster, Sharded};
 use crate::reach::Reach;

@@ -1,7 +1,7 @@
 //! Suggestions and checks for a small shop.
 
 use vt_planner::sharding::Column;
-use vt_planner::vschema::Keyspace;
+use vt_vschema::Keyspace;
 
 use super::*;
 

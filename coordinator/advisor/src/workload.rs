@@ -3,9 +3,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use vt_planner::syntax::names::{ColumnName, Columns, Names, Source, TableId, Value};
-use vt_planner::syntax::{Literal, Modes, NodeId, NodeKind, Tree, parse};
-use vt_planner::{Kind, LexOptions, classify};
+use vt_sql::{
+    Kind, LexOptions, classify,
+    syntax::{
+        Literal, Modes, NodeId, NodeKind, Tree,
+        names::{ColumnName, Columns, Names, Source, TableId, Value},
+        parse,
+    },
+};
 
 use crate::recording::Recording;
 use crate::schema::Schema;

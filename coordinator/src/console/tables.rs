@@ -4,11 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use maud::{Markup, html};
 use vt_coordinator_core::log::vschema;
-use vt_planner::{
-    LexOptions, Lexer, TokenKind,
-    vschema::{Keyspace, Table},
-};
 use vt_proto::{ids::KeyspaceName, text::bytes_text, wire::StatementKind};
+use vt_sql::{LexOptions, Lexer, TokenKind};
+use vt_vschema::{Keyspace, Table};
 
 use super::{
     graph::NUMBER,

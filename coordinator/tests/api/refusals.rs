@@ -1,6 +1,7 @@
 //! Tests that a refused request stays refused under its request id, even if a delayed earlier attempt arrives when the
 //! state would allow it.
 
+use vt_kit::eventually;
 use vt_proto::wire::{
     AddCoordinatorRequest, ApplySchemaRequest, ApplyVschemaRequest, CreateKeyspaceRequest,
     DeleteKeyspaceRequest, ListCoordinatorsRequest, ListKeyspacesRequest, RemoveCoordinatorRequest,
@@ -113,11 +114,11 @@ async fn turn(group: &Group, admin: &mut Admin, moved: u64) -> Admin {
     let to = (1..=3).find(|id| ![leader, moved].contains(id)).unwrap();
     let transfer = TransferLeadershipRequest { to };
     admin.transfer_leadership(transfer).await.unwrap();
-    let began = Instant::now();
-    while !group.members[&to].1.status().borrow().is_leader {
-        assert!(began.elapsed() < DEADLINE, "{to} does not lead");
-        sleep(STEP).await;
-    }
+    eventually("the new leader", async || {
+        group.members[&to].1.status().borrow().is_leader
+    })
+    .await
+    .unwrap();
     // Who leads no more must not be asked: it would name the leader, and refuse nothing.
     let mut admin = AdminClient::new(group.channel(to).await);
     let address = wire::SetCoordinatorAddressRequest {

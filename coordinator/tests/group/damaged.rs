@@ -7,9 +7,7 @@ use std::{
     process::{Child, Command, Stdio},
 };
 
-use tokio::time::{Instant, sleep};
-
-use super::{DEADLINE, STEP, free_ports};
+use vt_kit::eventually;
 
 /// The optimised program where the tests have one, for it is built otherwise than the tests are.
 fn program() -> PathBuf {
@@ -38,11 +36,8 @@ fn said(directory: &Path) -> String {
 
 async fn lives_until_it_leads(directory: &Path) {
     let mut child = start(directory);
-    let began = Instant::now();
-    while !said(directory).contains("leads=true") {
-        assert!(began.elapsed() < DEADLINE, "{}", said(directory));
-        sleep(STEP).await;
-    }
+    let leads = eventually("it leads", async || said(directory).contains("leads=true"));
+    assert!(leads.await.is_ok(), "{}", said(directory));
     child.kill().unwrap();
     child.wait().unwrap();
 }
@@ -52,7 +47,7 @@ async fn damaged_files_end_the_process_with_the_way_out() {
     let directory = tempfile::tempdir().unwrap();
     let at = directory.path();
     let data_dir = at.join("data");
-    let ports = free_ports(2);
+    let ports = vt_kit::ports::addresses(2);
     let text = format!(
         "cluster = \"kill\"\nmember_id = 1\ndata_dir = {data_dir:?}\nlisten = \"{}\"\nhttp_listen = \"{}\"\nplaintext = true\n[members]\n1 = \"{}\"\n",
         ports[0], ports[1], ports[0]

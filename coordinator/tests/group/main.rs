@@ -7,8 +7,6 @@
 
 mod damaged;
 mod membership;
-#[path = "../support/ports.rs"]
-mod ports;
 mod processes;
 
 use std::{collections::BTreeMap, net::SocketAddr, path::Path, time::Duration};
@@ -25,13 +23,12 @@ use vt_coordinator::{
     node::{Handle, WriteError},
 };
 use vt_coordinator_core::log::command::{Change, Command, RecordValue};
+use vt_kit::{eventually, eventually_ok};
 use vt_proto::{
     epoch::Revision,
     topology::{Cell, Keyspace},
 };
 use vt_tls::listen::Limits;
-
-use ports::free_ports;
 
 /// Longer than anything here may take on a busy machine.
 const DEADLINE: Duration = Duration::from_secs(60);
@@ -70,7 +67,7 @@ impl Group {
     async fn start(size: u64) -> Self {
         let directory = tempfile::tempdir().unwrap();
         let count = usize::try_from(size).unwrap();
-        let ports = free_ports(2 * count);
+        let ports = vt_kit::ports::addresses(2 * count);
         let (grpc, http) = ports.split_at(count);
         let configs = (1..=size).map(|id| (id, config(id, directory.path(), grpc, http)));
         let mut group = Self {
@@ -85,15 +82,9 @@ impl Group {
     }
 
     async fn start_member(&mut self, id: u64) {
-        let began = Instant::now();
-        let app = loop {
-            match App::start(self.configs[&id].clone()).await {
-                Ok(app) => break app,
-                // The member before it may still be letting go.
-                Err(error) => assert!(began.elapsed() < DEADLINE, "{error:#}"),
-            }
-            sleep(STEP).await;
-        };
+        // The member before it may still be letting go.
+        let start = async || App::start(self.configs[&id].clone()).await;
+        let app = eventually_ok("the member starts", start).await.unwrap();
         let stop = CancellationToken::new();
         let handle = app.handle.clone();
         let serve = app.serve(stop.clone());
@@ -120,30 +111,27 @@ impl Group {
     }
 
     async fn leader(&self) -> u64 {
-        let began = Instant::now();
-        loop {
-            for (id, member) in &self.running {
-                if member.handle.status().borrow().is_leader {
-                    return *id;
-                }
-            }
-            assert!(began.elapsed() < DEADLINE, "no leader");
-            sleep(STEP).await;
-        }
+        eventually("a leader", async || {
+            self.running
+                .iter()
+                .find(|(_, it)| it.handle.status().borrow().is_leader)
+                .map(|(id, _)| *id)
+        })
+        .await
+        .unwrap()
     }
 
     /// Writes as a client does: again and again with one request id until the outcome is known.
     async fn write(&self, command: Command) -> Revision {
-        let began = Instant::now();
-        loop {
+        eventually_ok("a write", async || {
             let leader = self.leader().await;
             match self.running[&leader].handle.propose(command.clone()).await {
-                Ok(revision) => return revision,
                 Err(WriteError::Refused(refusal)) => panic!("{refusal}"),
-                Err(error) => assert!(began.elapsed() < DEADLINE, "{error}"),
+                result => result,
             }
-            sleep(STEP).await;
-        }
+        })
+        .await
+        .unwrap()
     }
 
     async fn keyspaces(&self) -> Vec<String> {
@@ -331,7 +319,7 @@ async fn bad_starts_touch_nothing() {
     );
     assert!(!other.data_dir.exists());
     // The directory is in use.
-    let ports = free_ports(2);
+    let ports = vt_kit::ports::addresses(2);
     let same_directory = Config {
         listen: ports[0],
         http_listen: ports[1],

@@ -16,6 +16,7 @@ use tonic::{
     Status,
     transport::{Channel, Endpoint},
 };
+use vt_kit::eventually;
 use vt_proto::{
     backup::Backup,
     wire::{
@@ -24,7 +25,7 @@ use vt_proto::{
     },
 };
 
-use super::{DEADLINE, STEP, free_ports};
+use super::{DEADLINE, STEP};
 
 /// Members by id; ids are given by the group.
 struct Members {
@@ -38,7 +39,7 @@ impl Members {
     fn new() -> Self {
         Self {
             directory: tempfile::tempdir().unwrap(),
-            ports: free_ports(14),
+            ports: vt_kit::ports::addresses(14),
             at: BTreeMap::new(),
             running: BTreeMap::new(),
         }
@@ -91,11 +92,9 @@ impl Members {
     /// A removed member ends by itself.
     async fn ended(&mut self, id: u64) {
         let mut child = self.running.remove(&id).unwrap();
-        let began = Instant::now();
-        while child.try_wait().unwrap().is_none() {
-            assert!(began.elapsed() < DEADLINE, "{id} does not end");
-            sleep(STEP).await;
-        }
+        eventually("the member ends", async || child.try_wait().unwrap())
+            .await
+            .unwrap();
     }
 
     async fn channel(&self, id: u64) -> Result<Channel, Status> {
@@ -312,11 +311,11 @@ async fn a_group_grows_loses_a_member_replaces_it_and_shrinks() {
     members
         .ask(|channel| async move { AdminClient::new(channel).transfer_leadership(request).await })
         .await;
-    let began = Instant::now();
-    while members.list().await.leader_id != 4 {
-        assert!(began.elapsed() < DEADLINE);
-        sleep(STEP).await;
-    }
+    eventually("member 4 leads", async || {
+        members.list().await.leader_id == 4
+    })
+    .await
+    .unwrap();
     members.remove(4).await;
     members.ended(4).await;
     members.voters(&[1, 3]).await;
@@ -342,18 +341,14 @@ async fn a_lost_group_begins_again_from_a_backup() {
     let first = members.at[&1];
     members.configure(1, first, &[1, 2, 3]);
     members.start(1);
-    let began = Instant::now();
     let mut damaged = bytes.clone();
     damaged[bytes.len() / 2] ^= 1;
-    let refused = loop {
-        match members.restore(1, &damaged).await.unwrap_err() {
-            status if status.code() == tonic::Code::Unavailable => {
-                assert!(began.elapsed() < DEADLINE, "{status}");
-                sleep(STEP).await;
-            }
-            status => break status,
-        }
-    };
+    let refused = eventually("a refusal", async || {
+        let status = members.restore(1, &damaged).await.unwrap_err();
+        (status.code() != tonic::Code::Unavailable).then_some(status)
+    })
+    .await
+    .unwrap();
     assert!(refused.message().contains("damaged"), "{refused}");
     let index = members.restore(1, &bytes).await.unwrap();
     assert!(index > backup.index + 1_000_000);

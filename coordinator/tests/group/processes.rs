@@ -15,6 +15,7 @@ use tempfile::TempDir;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::{Channel, Endpoint};
+use vt_kit::eventually;
 use vt_proto::{
     epoch::{Epoch, Generation, Incarnation},
     report::{MysqldState, Report},
@@ -22,7 +23,7 @@ use vt_proto::{
     wire::{self, admin_client::AdminClient, agent_uplink_client::AgentUplinkClient},
 };
 
-use super::{DEADLINE, STEP, free_ports};
+use super::{DEADLINE, STEP};
 
 struct Processes {
     directory: TempDir,
@@ -32,7 +33,7 @@ struct Processes {
 
 impl Processes {
     fn start() -> Self {
-        let ports = free_ports(6);
+        let ports = vt_kit::ports::addresses(6);
         let (grpc, http) = ports.split_at(3);
         let directory = tempfile::tempdir().unwrap();
         let mut processes = Self {
@@ -254,11 +255,11 @@ async fn acknowledged_writes_survive_kill_9_of_any_and_of_all() {
         })
     };
     let reached = async |count: usize| {
-        let began = Instant::now();
-        while acknowledged.load(Ordering::Relaxed) < count {
-            assert!(began.elapsed() < DEADLINE, "the writer does not get on");
-            sleep(STEP).await;
-        }
+        eventually("more writes", async || {
+            acknowledged.load(Ordering::Relaxed) >= count
+        })
+        .await
+        .unwrap();
     };
     // Each member once: the leader is among them.
     for (count, position) in [(5, 0), (15, 1), (25, 2)] {

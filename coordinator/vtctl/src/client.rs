@@ -389,9 +389,7 @@ mod tests {
 
     #[tokio::test]
     async fn nobody_there_is_unreachable_within_the_time_limit() {
-        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-        let address = listener.local_addr().unwrap().to_string();
-        drop(listener);
+        let address = vt_kit::ports::address().to_string();
         let mut client = Client::new(vec![address.clone()], None, Duration::from_millis(200));
         let request = vt_proto::wire::GetClusterRequest { stale: false };
         let send = |mut admin: AdminClient<Channel>, request| async move {

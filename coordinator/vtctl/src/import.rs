@@ -13,7 +13,7 @@ use std::{
 
 use anyhow::Context as _;
 use mysql_async::Row;
-use vt_planner::vschema::CompiledKeyspace;
+use vt_vschema::CompiledKeyspace;
 
 use crate::{
     dump::{Definition, Dump, Severity, Survey, Thing, quoted},

@@ -4,8 +4,10 @@
 use anyhow::Result;
 use mysql_async::Conn;
 use mysql_async::prelude::Queryable;
-use vt_planner::LexOptions;
-use vt_planner::syntax::{Literal, Modes, NodeId, NodeKind, Operator, parse};
+use vt_sql::{
+    LexOptions,
+    syntax::{Literal, Modes, NodeId, NodeKind, Operator, parse},
+};
 
 use crate::outcome::{Difference, Outcome, run};
 

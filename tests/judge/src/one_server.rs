@@ -13,8 +13,7 @@ use vt_planner::sharding::{
     Catalog, Column, Details, Fetch, KeyLimits, Keys, Leftovers, Merged, Part, Plan, Refusal,
     Route, Sequence, Shard,
 };
-use vt_planner::syntax::Modes;
-use vt_planner::{LexOptions, Traits, classify};
+use vt_sql::{LexOptions, Traits, classify, syntax::Modes};
 
 use crate::outcome::{Outcome, run};
 use crate::world::World;

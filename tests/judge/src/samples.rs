@@ -3,7 +3,7 @@
 
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
-use vt_planner::value::hex;
+use vt_sql::value::hex;
 
 /// In such a session all rows can be inserted, and their fingerprints mean the same on every server.
 pub const SESSION: &str =

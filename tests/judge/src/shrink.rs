@@ -1,8 +1,10 @@
 //! Shrinks a failing statement for as long as it still fails: it removes clauses and items, and replaces expressions by
 //! their parts.
 
-use vt_planner::syntax::{Modes, NodeId, NodeKind, Tree, parse};
-use vt_planner::{LexOptions, Span};
+use vt_sql::{
+    LexOptions, Span,
+    syntax::{Modes, NodeId, NodeKind, Tree, parse},
+};
 
 /// Texts that are a little smaller than this one, the smallest first.
 pub fn smaller(sql: &[u8]) -> Vec<Vec<u8>> {

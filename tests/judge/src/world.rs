@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use vt_planner::sharding::{
     Catalog, Column, Details, KeyLimits, Keys, Keyspace, ROWS_WORTH_A_PROBE, Shard,
 };
-use vt_planner::vschema::CompiledKeyspace;
+use vt_vschema::CompiledKeyspace;
 
 type Owners = Box<dyn Fn(&[u8], &[u8]) -> Vec<usize> + Send>;
 

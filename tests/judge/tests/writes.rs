@@ -7,7 +7,6 @@ use vt_judge::one_server::OneServer;
 use vt_judge::outcome::Outcome;
 use vt_judge::server::Server;
 use vt_judge::world::World;
-use vt_planner::vschema;
 
 const VSCHEMA: &str = r#"{"sharded": true, "vindexes": {"hash": {"type": "hash"}, "xxhash": {"type": "xxhash"}}, "tables": {
     "job": {"column_vindexes": [{"column": "owner", "name": "hash"}]},
@@ -22,7 +21,7 @@ const JOBS: usize = 100;
 
 /// Four shards on two replica sets.
 async fn session(server: &Server) -> Result<OneServer> {
-    let parsed = vschema::Keyspace::parse(VSCHEMA).ok();
+    let parsed = vt_vschema::Keyspace::parse(VSCHEMA).ok();
     let compiled = parsed.and_then(|it| it.document.compile().ok());
     let mut world = World::default();
     world.add("work", Some(compiled.context("vschema")?), 4);

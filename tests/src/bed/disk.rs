@@ -182,6 +182,7 @@ mod tests {
     use super::*;
 
     #[test]
+    #[ignore = "make long SUITE=clusters"]
     fn who_still_uses_a_disk_for_a_moment_is_waited_for() {
         assert!(
             nix::unistd::geteuid().is_root(),

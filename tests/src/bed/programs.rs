@@ -23,9 +23,3 @@ pub fn folder(names: &[&str]) -> anyhow::Result<PathBuf> {
     }
     Ok(folder.canonicalize()?)
 }
-
-/// Beside the MySQL of the tests: fresh data for every server, made by the first.
-pub fn template_dir() -> Option<PathBuf> {
-    let prefix = std::env::var_os("VT_MYSQL_PREFIX")?;
-    Some(PathBuf::from(prefix).with_file_name("data"))
-}

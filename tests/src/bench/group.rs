@@ -2,7 +2,7 @@
 
 use std::{
     fs::{self, File},
-    net::{SocketAddr, TcpListener},
+    net::SocketAddr,
     path::{Path, PathBuf},
     process::{Child, Command, Stdio},
     time::{Duration, Instant},
@@ -48,7 +48,7 @@ impl Group {
     pub fn ours(program: &Path, directory: &Path, tls: bool) -> anyhow::Result<Self> {
         let directory_of_pki = directory.join("vitrail-pki");
         let shown = certificates(&directory_of_pki, tls)?;
-        let ports = free_ports(2 * MEMBERS)?;
+        let ports = vt_kit::ports::addresses(2 * MEMBERS);
         let (grpc, http) = ports.split_at(MEMBERS);
         let mut list = String::new();
         for (id, address) in (1..).zip(grpc) {
@@ -94,7 +94,7 @@ impl Group {
         let directory_of_pki = directory.join("etcd-pki");
         let shown = certificates(&directory_of_pki, tls)?;
         let scheme = if tls { "https" } else { "http" };
-        let ports = free_ports(2 * MEMBERS)?;
+        let ports = vt_kit::ports::addresses(2 * MEMBERS);
         let (client, peer) = ports.split_at(MEMBERS);
         let list: Vec<String> = (1..)
             .zip(peer)
@@ -274,11 +274,4 @@ fn etcd_certificates([certificate, key, ca]: &[PathBuf; 3]) -> Vec<String> {
         ]);
     }
     arguments
-}
-
-fn free_ports(count: usize) -> anyhow::Result<Vec<SocketAddr>> {
-    let listeners = (0..count).map(|_| TcpListener::bind("127.0.0.1:0"));
-    let listeners = listeners.collect::<Result<Vec<_>, _>>()?;
-    let addresses = listeners.iter().map(TcpListener::local_addr);
-    Ok(addresses.collect::<Result<_, _>>()?)
 }

@@ -13,12 +13,10 @@ use sha1::Digest;
 
 use super::{FRONT, HOSTS, Set, alias};
 use crate::{
-    bed::{
-        network::{self, GRPC_PORT, HTTP_PORT},
-        programs::template_dir,
-    },
+    bed::network::{self, GRPC_PORT, HTTP_PORT},
     cluster::login::Login,
 };
+use vt_kit::mysqld::template_dir;
 
 const AGENT_HTTP_PORT: u16 = 15102;
 pub const MYSQLD_PORT: u16 = 3306;

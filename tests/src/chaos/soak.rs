@@ -17,6 +17,7 @@ use std::{
 };
 
 use serde::{Deserialize, Serialize};
+use vt_sim::random::Random;
 
 use super::{
     backups::{self, Moment},
@@ -28,7 +29,6 @@ use super::{
     sharded,
     step::{Step, Who},
 };
-use crate::sim::random::Random;
 
 /// Rows of a phase. Two that overlap are common, three hurt.
 const ROWS: (u64, u64) = (1, 3);

@@ -4,16 +4,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use mysql_async::prelude::Queryable;
+use vt_sim::check::one_writer::{self, Write};
 
 use super::{KEYSPACE, bed::Bed, reader::STRANGERS};
-use crate::{
-    check::one_writer::{self, Write},
-    cluster::{
-        data,
-        login::Login,
-        view::ReplicaSet,
-        writer::{self, Ledger},
-    },
+use crate::cluster::{
+    data,
+    login::Login,
+    view::ReplicaSet,
+    writer::{self, Ledger},
 };
 
 /// Numbers that a sentence names.

@@ -5,7 +5,6 @@ use std::{
     collections::BTreeMap,
     env,
     fs::{self, File, TryLockError},
-    net::TcpListener,
     os::unix::process::CommandExt,
     path::{Path, PathBuf},
     process::{Output, Stdio},
@@ -21,6 +20,11 @@ use nix::{
 use serde::de::DeserializeOwned;
 use tempfile::TempDir;
 use tokio::process::Command;
+pub use vt_kit::PATIENCE;
+use vt_kit::{
+    eventually, ports,
+    starts::{self, Started},
+};
 
 use super::{
     login::Login,
@@ -28,16 +32,12 @@ use super::{
 };
 use crate::bed::{disk::Disk, shell::run_with};
 
-/// Longer than anything takes on a slow machine that still works.
-pub const PATIENCE: Duration = Duration::from_secs(120);
 /// Between two looks.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// `local up` makes three data directories and waits for a whole replica set.
 const UP_TIMEOUT: Duration = Duration::from_secs(240);
-/// All ports of a cluster lie within this distance above its base.
-const PORT_SPAN: u16 = 400;
-/// Bases that are tried: many tests of many users may run at once.
-const BASES_TRIED_MAX: u16 = 200;
+/// The servers are not in UTC, and have daylight saving time. As a POSIX rule it needs no time zone files.
+const TIME_ZONE: &str = "CET-1CEST,M3.5.0,M10.5.0/3";
 /// Lines of each log that a failed test shows.
 const LOG_LINES: usize = 25;
 
@@ -50,39 +50,61 @@ const FIRST_TABLET: usize = 100;
 /// A filesystem of a tablet: room for a server without data and for some binary logs.
 const DISK_BYTES: u64 = 800 * 1024 * 1024;
 
+/// The tablets of a cluster. It always has three coordinators.
+#[derive(Clone, Copy, Debug)]
+pub enum Shape {
+    /// A primary and two replicas.
+    OneSet,
+    /// Two replica sets of two tablets, `main` and `second`.
+    TwoSets,
+}
+
 /// A running cluster.
 pub struct LocalCluster {
-    /// Removed at the end.
-    directory: TempDir,
+    directory: PathBuf,
     vtctl: PathBuf,
     /// The filesystem of each tablet by its alias, where it has one of its own.
     disks: BTreeMap<String, Disk>,
+    /// Whether it goes on running when this is dropped.
+    is_kept: bool,
     /// Clusters take turns: two at once would take each other's processor time.
     _turn: File,
 }
 
 impl LocalCluster {
-    /// Three coordinators, three agents, three mysqlds, a primary that serves and two replicas.
-    pub async fn up() -> anyhow::Result<Self> {
-        Self::up_with(None, &[]).await
+    /// Returns when each primary serves and all replicas follow it.
+    pub async fn up(shape: Shape) -> anyhow::Result<Self> {
+        let cluster = Self::stopped().await?;
+        cluster.start_new(shape).await?;
+        Ok(cluster)
     }
 
-    /// Two replica sets of two tablets, `main` and `second`.
-    pub async fn up_with_two_sets() -> anyhow::Result<Self> {
-        Self::up_with(None, &["--replica-sets", "2", "--tablets", "2"]).await
+    /// A new directory, in which the caller starts the cluster.
+    pub async fn stopped() -> anyhow::Result<Self> {
+        // Short, for the sake of unix sockets.
+        let cluster = Self::at(TempDir::with_prefix("vt-")?.keep()).await?;
+        cluster.end_when_this_process_does()?;
+        Ok(cluster)
     }
 
-    /// The same, with a small filesystem for each tablet. Needs root.
+    /// One replica set, with a small filesystem for each tablet. Needs root.
     pub async fn up_on_disks() -> anyhow::Result<Self> {
         Self::up_on_disks_of(DISK_BYTES).await
     }
 
     /// The same with filesystems of this size. They take only the room that is written.
     pub async fn up_on_disks_of(bytes: u64) -> anyhow::Result<Self> {
-        Self::up_with(Some(bytes), &[]).await
+        let mut cluster = Self::up(Shape::OneSet).await?;
+        cluster.vtctl_within(&["local", "down"], UP_TIMEOUT).await?;
+        for number in 0..TABLETS {
+            cluster.move_to_disk(&format!("zone1-{}", FIRST_TABLET + number), bytes)?;
+        }
+        cluster.heal().await?;
+        Ok(cluster)
     }
 
-    async fn up_with(disk_bytes: Option<u64>, more: &[&str]) -> anyhow::Result<Self> {
+    /// Whatever is in this directory, once no other test has a cluster.
+    pub(super) async fn at(directory: PathBuf) -> anyhow::Result<Self> {
         let bin_dir = bin_dir()?;
         let vtctl = bin_dir.join("vtctl");
         ensure!(
@@ -90,31 +112,34 @@ impl LocalCluster {
             "{} is missing: build the workspace, or set VT_BIN_DIR to where its programs lie",
             vtctl.display()
         );
-        // Short, for the sake of unix sockets.
-        let directory = tempfile::Builder::new().prefix("vt-").tempdir_in("/tmp")?;
-        let mut cluster = Self {
+        Ok(Self {
             directory,
             disks: BTreeMap::new(),
+            is_kept: false,
             _turn: turn(&bin_dir).await?,
             vtctl,
-        };
-        cluster.end_when_this_process_does()?;
-        let base = free_base_port()?.to_string();
-        let arguments = ["local", "up", "--coordinators", "3", "--base-port", &base];
-        let arguments = [&arguments, more].concat();
-        let up = cluster.vtctl_within(&arguments, UP_TIMEOUT).await;
-        if let Err(error) = up {
-            cluster.show_failure(&error).await;
-            return Err(error);
+        })
+    }
+
+    /// Removes the cluster that an earlier test has left in the directory, and starts a new one.
+    pub(super) async fn replace(&self, shape: Shape) -> anyhow::Result<()> {
+        self.remove();
+        self.start_new(shape).await
+    }
+
+    pub(super) fn leave_running(&mut self) {
+        self.is_kept = true;
+    }
+
+    async fn start_new(&self, shape: Shape) -> anyhow::Result<()> {
+        starts::record(Started::Cluster)?;
+        let base = ports::cluster_base()?.to_string();
+        let mut arguments = vec!["local", "up", "--coordinators", "3", "--base-port", &base];
+        if let Shape::TwoSets = shape {
+            arguments.extend(["--replica-sets", "2", "--tablets", "2"]);
         }
-        if let Some(bytes) = disk_bytes {
-            cluster.vtctl_within(&["local", "down"], UP_TIMEOUT).await?;
-            for number in 0..TABLETS {
-                cluster.move_to_disk(&format!("zone1-{}", FIRST_TABLET + number), bytes)?;
-            }
-            cluster.heal().await?;
-        }
-        Ok(cluster)
+        let up = self.vtctl_within(&arguments, UP_TIMEOUT).await;
+        self.explained(up.map(drop)).await
     }
 
     /// Gives a tablet or a coordinator that does not run a filesystem of its own.
@@ -196,7 +221,7 @@ impl LocalCluster {
 
     /// Where `vtctl.toml` lies.
     pub fn dir(&self) -> &Path {
-        self.directory.path()
+        &self.directory
     }
 
     /// Runs `vtctl` on this cluster; its output is the answer, a failure an error that has its words.
@@ -224,6 +249,7 @@ impl LocalCluster {
             .arg(self.dir())
             .args(arguments)
             .env_remove("VT_COORDINATORS")
+            .env("TZ", TIME_ZONE)
             .stdin(Stdio::null())
             .kill_on_drop(true)
             .output();
@@ -259,18 +285,14 @@ impl LocalCluster {
         what: &str,
         is_there: impl Fn(&Overview) -> bool,
     ) -> anyhow::Result<Overview> {
-        let deadline = Instant::now() + PATIENCE;
-        loop {
-            let overview = self.overview().await?;
-            if is_there(&overview) {
-                return Ok(overview);
-            }
-            ensure!(
-                Instant::now() < deadline,
-                "waited in vain for {what}; at last there was {overview:#?}"
-            );
-            tokio::time::sleep(POLL_INTERVAL).await;
-        }
+        let mut last = None;
+        let waited = eventually(what, async || {
+            let overview = last.insert(self.overview().await?);
+            anyhow::Ok(is_there(overview).then(|| overview.clone()))
+        });
+        waited
+            .await
+            .with_context(|| format!("last seen: {last:#?}"))
     }
 
     /// The application's login at the router of each agent.
@@ -305,6 +327,14 @@ impl LocalCluster {
             .pass(Some(password))
             .db_name(Some(database));
         Ok(options.into())
+    }
+
+    /// Passes a result on, and prints the cluster's events and logs if it is an error.
+    pub async fn explained<T>(&self, result: anyhow::Result<T>) -> anyhow::Result<T> {
+        if let Err(error) = &result {
+            self.show_failure(error).await;
+        }
+        result
     }
 
     /// What failed and what everybody said, for whoever looks into a failed test.
@@ -360,6 +390,14 @@ impl LocalCluster {
 }
 
 impl LocalCluster {
+    fn remove(&self) {
+        if self.dir().join("vtctl.toml").exists() {
+            self.down(&["--purge"]);
+        }
+        // It may be gone already.
+        let _ = fs::remove_dir_all(self.dir());
+    }
+
     fn down(&self, arguments: &[&str]) {
         let down = std::process::Command::new(&self.vtctl)
             .arg("--dir")
@@ -390,7 +428,9 @@ impl Drop for LocalCluster {
                 report(disk.unmount());
             }
         }
-        self.down(&["--purge"]);
+        if !self.is_kept {
+            self.remove();
+        }
     }
 }
 
@@ -449,18 +489,6 @@ pub fn bin_dir() -> anyhow::Result<PathBuf> {
     let myself = env::current_exe()?;
     let folder = myself.parent().and_then(Path::parent);
     Ok(folder.context("this program lies nowhere")?.to_owned())
-}
-
-/// Below the range from which the kernel gives ports to outgoing connections.
-pub fn free_base_port() -> anyhow::Result<u16> {
-    for _ in 0..BASES_TRIED_MAX {
-        let base = rand::random_range(16_000..32_000 - PORT_SPAN);
-        let is_free = |port: u16| TcpListener::bind(("127.0.0.1", port)).is_ok();
-        if (base + 100..base + PORT_SPAN).all(is_free) {
-            return Ok(base);
-        }
-    }
-    bail!("no {PORT_SPAN} free ports in a row were found in {BASES_TRIED_MAX} attempts")
 }
 
 fn port(address: &str) -> anyhow::Result<u16> {

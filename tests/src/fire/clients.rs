@@ -11,15 +11,16 @@ use std::{
     time::{Duration, Instant},
 };
 
+use vt_sim::{
+    check::linearizable::{Answer, Call, Change},
+    random::Random,
+};
+
 use super::{
     MEMBERS,
     diary::Diary,
     recorder::Recorder,
     register::{Failure, Register},
-};
-use crate::{
-    check::linearizable::{Answer, Call, Change},
-    sim::random::Random,
 };
 
 /// Clients at once.

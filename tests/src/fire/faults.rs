@@ -10,6 +10,8 @@ use std::{
     time::{Duration, Instant},
 };
 
+use vt_sim::random::Random;
+
 use super::{
     MEMBERS,
     bed::Bed,
@@ -17,7 +19,7 @@ use super::{
     observer::Observed,
     plan::{Episode, Injury, Whom},
 };
-use crate::{bed::network, sim::random::Random};
+use crate::bed::network;
 
 /// Packets queue in it.
 const SLOW_KBIT: u32 = 256;

@@ -6,12 +6,8 @@ use std::time::{Duration, Instant};
 use anyhow::bail;
 use tokio_stream::{StreamExt, once, pending};
 use tonic::{Code, Status};
-use vt_proto::{
-    epoch::{Epoch, Generation, Incarnation},
-    report::{MysqldState, Report},
-    topology::{Endpoint, Tablet, TabletKind},
-    wire::{self, agent_uplink_client::AgentUplinkClient},
-};
+use vt_proto::wire::{self, agent_uplink_client::AgentUplinkClient};
+use vt_sim::report::first_report;
 
 use super::{
     MEMBERS,
@@ -41,7 +37,7 @@ pub async fn prepare(agent: &Register, operator: &Register, limit: Duration) -> 
 async fn make_keyspace(agent: &Register, operator: &Register, member: usize) -> Result<(), Status> {
     let message = wire::AgentMessage {
         cluster_id: String::new(),
-        report: Some(report().into()),
+        report: Some(first_report(REPLICA_SET).into()),
         lost_answer: None,
     };
     let mut uplink = AgentUplinkClient::new(agent.channel(member));
@@ -61,59 +57,5 @@ async fn make_keyspace(agent: &Register, operator: &Register, member: usize) -> 
     match operator.admin(member).create_keyspace(request).await {
         Err(refused) if refused.code() != Code::AlreadyExists => Err(refused),
         _ => Ok(()),
-    }
-}
-
-pub(crate) fn report() -> Report {
-    Report {
-        tablet: Tablet {
-            alias: "zone1-100".parse().expect("an alias"),
-            kind: TabletKind::Replica,
-            replica_set: REPLICA_SET.parse().expect("a name"),
-            mysql: Endpoint {
-                host: "127.0.0.1".to_owned(),
-                port: 3306,
-            },
-            router: None,
-        },
-        boot_id: "boot".to_owned(),
-        promised: Epoch::ZERO,
-        generation: Generation::ZERO,
-        mysqld: MysqldState::Starting,
-        incarnation: Incarnation::ZERO,
-        server_uuid: None,
-        gtid: None,
-        replication: None,
-        super_read_only: None,
-        semi_sync_source: None,
-        semi_sync_replica: None,
-        revoked: None,
-        fenced: None,
-        demoted: None,
-        serving: None,
-        amnesiac: false,
-        awaits_copy: false,
-        schema_results: Vec::new(),
-        blocked: None,
-        disk_free_bytes: None,
-        silent: None,
-        confirmed: None,
-        locked_out: None,
-        prepared: None,
-        write_probe: None,
-        disk_probe: None,
-        lost: Default::default(),
-        stop_asked: false,
-        mysql_version: None,
-        committing: None,
-        knows_users: false,
-        atomic_commits: Default::default(),
-        not_copied: Vec::new(),
-        lacks_rows: false,
-        starved: false,
-        lock_queue: None,
-        followed: None,
-        tasks: None,
-        workflows: None,
     }
 }

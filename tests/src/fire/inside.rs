@@ -14,6 +14,10 @@ use std::{
 use anyhow::Context;
 use tokio::task::JoinSet;
 use tonic::transport::ClientTlsConfig;
+use vt_sim::{
+    check::linearizable::{Answer, History},
+    random::Random,
+};
 
 use super::{
     MEMBERS,
@@ -29,12 +33,7 @@ use super::{
     verdict::{self, CONVERGENCE},
     watchers::{Seen, WATCHERS, Watcher},
 };
-use crate::{
-    bed::network,
-    check::linearizable::{Answer, History},
-    pki,
-    sim::random::Random,
-};
+use crate::{bed::network, pki};
 
 /// How long the members have until the first of them leads.
 const FIRST_LEADER: Duration = Duration::from_secs(30);

@@ -3,8 +3,9 @@
 
 use std::{fmt, time::Duration};
 
+use vt_sim::random::Random;
+
 use super::MEMBERS;
-use crate::sim::random::Random;
 
 /// Who is hit; leaders and followers are found out at the time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

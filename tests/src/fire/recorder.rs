@@ -5,7 +5,7 @@ use std::{
     time::Instant,
 };
 
-use crate::check::{
+use vt_sim::check::{
     linearizable::{Answer, Call, History, OperationId},
     revisions::Seen,
 };

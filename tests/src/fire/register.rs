@@ -7,12 +7,10 @@ use tonic::{
     transport::{Channel, ClientTlsConfig, Endpoint},
 };
 use vt_proto::wire::{self, admin_client::AdminClient, records_client::RecordsClient};
+use vt_sim::check::linearizable::{Answer, Change};
 
 use super::MEMBERS;
-use crate::{
-    bed::network::{self, GRPC_PORT},
-    check::linearizable::{Answer, Change},
-};
+use crate::bed::network::{self, GRPC_PORT};
 
 /// The records are the vschemas of tables in this keyspace.
 pub const KEYSPACE: &str = "fire";

@@ -4,6 +4,10 @@ use std::time::{Duration, Instant};
 
 use anyhow::ensure;
 use vt_proto::wire;
+use vt_sim::check::{
+    linearizable::{self, Answer, Call, History},
+    revisions::{self, Seen},
+};
 
 use super::{
     MEMBERS,
@@ -12,10 +16,6 @@ use super::{
     observer::look,
     recorder::Recorder,
     register::{Failure, Register},
-};
-use crate::check::{
-    linearizable::{self, Answer, Call, History},
-    revisions::{self, Seen},
 };
 
 /// How long a healed group may take until everybody is up to date and answers.

@@ -13,14 +13,14 @@ use std::{
 use prost::Message;
 use tokio::time::{Instant, timeout, timeout_at};
 use vt_proto::wire::{self, RecordsUpdate};
+use vt_sim::{
+    check::linearizable::{Answer, Call, History},
+    random::Random,
+};
 
 use super::{
     MEMBERS,
     register::{Register, named},
-};
-use crate::{
-    check::linearizable::{Answer, Call, History},
-    sim::random::Random,
 };
 
 /// Watchers at once.
@@ -186,8 +186,8 @@ impl Seen {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::check::linearizable::Change;
     use crate::fire::register::wire_record;
+    use vt_sim::check::linearizable::Change;
 
     fn update(revision: u64, full: bool, records: &[(&str, u64, Option<&str>)]) -> RecordsUpdate {
         let encode = |(name, revision, value): &(&str, u64, Option<&str>)| {

@@ -10,14 +10,12 @@ use tokio::{
     net::TcpStream,
     time::{Instant, sleep},
 };
+use vt_sim::random::Random;
 
 use super::Log;
-use crate::{
-    cluster::{
-        local::{LocalCluster, REPLICA_SET},
-        login::Login,
-    },
-    sim::random::Random,
+use crate::cluster::{
+    local::{LocalCluster, REPLICA_SET},
+    login::Login,
 };
 
 const PAUSE_MS: (u64, u64) = (50, 500);

@@ -12,9 +12,10 @@ use std::{
 
 use mysql_async::{ChangeUserOpts, Conn, Error, Row, prelude::Queryable};
 use tokio::{sync::watch, time::timeout};
+use vt_sim::random::Random;
 
 use super::{KEYSPACE, Log};
-use crate::{cluster::login::Login, sim::random::Random};
+use crate::cluster::login::Login;
 
 /// Acts of a session.
 const ACTS: (u64, u64) = (1, 25);

@@ -4,10 +4,8 @@ use std::{env, fs, path::Path, process::Stdio};
 
 use anyhow::{Context, ensure};
 use tokio::{process::Command, time::timeout};
-use vt_tests::{
-    cluster::local::{LocalCluster, PATIENCE, bin_dir},
-    tidy::root,
-};
+use vt_tests::cluster::local::{LocalCluster, PATIENCE, Shape, bin_dir};
+use vt_tidy::root;
 
 /// The page's address of a coordinator. The test's cluster has other ports.
 const DEFAULT_ADDRESS: &str = "127.0.0.1:15100";
@@ -20,8 +18,8 @@ struct Example<'a> {
     output: Vec<&'a str>,
 }
 
-/// A test of its own, so that `run-tests` can report it as skipped where grpcurl cannot be installed.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make long SUITE=clusters"]
 async fn the_grpcurl_examples_print_what_the_manual_says() -> anyhow::Result<()> {
     let mut install = Command::new(root().join("tests/scripts/install-grpcurl"));
     let installed = install.output().await?;
@@ -30,7 +28,7 @@ async fn the_grpcurl_examples_print_what_the_manual_says() -> anyhow::Result<()>
     let printed = String::from_utf8(installed.stdout)?;
     let grpcurl = printed.lines().last().context("the path of grpcurl")?;
 
-    let cluster = LocalCluster::up().await?;
+    let cluster = LocalCluster::up(Shape::OneSet).await?;
     let result = run_examples(&cluster, Path::new(grpcurl)).await;
     if let Err(error) = &result {
         cluster.show_failure(error).await;

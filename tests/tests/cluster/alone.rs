@@ -1,21 +1,21 @@
 //! With all coordinators permanently down, the cluster keeps serving, even across restarts of agents and mysqld.
 
-use std::{fs, time::Instant};
+use std::fs;
 
 use anyhow::{Context, ensure};
 use mysql_async::{Conn, OptsBuilder, SslOpts, prelude::Queryable};
+use vt_kit::eventually_ok;
 use vt_tests::cluster::{
-    local::{LocalCluster, PATIENCE, kill_now},
+    local::{LocalCluster, kill_now},
     login::Login,
     view::Overview,
     writer::{Writers, missing},
 };
 
-use super::{
-    ASK_AGAIN, KEYSPACE, finish, more_writes, mysqld_pids, on_a_cluster, primary, writers,
-};
+use super::{KEYSPACE, failover::mysqld_pids, finish, more_writes, on_a_cluster, primary, writers};
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make long SUITE=clusters"]
 async fn agents_and_mysqlds_come_back_without_coordinators() -> anyhow::Result<()> {
     on_a_cluster(go_on_alone).await
 }
@@ -118,7 +118,7 @@ async fn follows(cluster: &LocalCluster, alias: &str, writers: &Writers) -> anyh
         ensure!(status.1 == "ON", "{alias} does not acknowledge");
         Ok(())
     };
-    until(look).await
+    eventually_ok("the tablet has caught up", look).await
 }
 
 /// An order is kept a moment after it was carried out.
@@ -126,7 +126,10 @@ async fn orders_are_kept(cluster: &LocalCluster, overview: &Overview) -> anyhow:
     for agent in overview.agents() {
         let alias = agent.tablet.as_deref().unwrap_or_default();
         let path = cluster.dir().join(format!("data/{alias}/last-order"));
-        until(async || fs::metadata(&path).map(drop).context("no kept order")).await?;
+        eventually_ok("the order is stored", async || {
+            fs::metadata(&path).map(drop).context("no kept order")
+        })
+        .await?;
     }
     Ok(())
 }
@@ -147,7 +150,7 @@ fn show_certificate(config: &std::path::Path) -> anyhow::Result<()> {
 }
 
 async fn served_again(router: &Login) -> anyhow::Result<()> {
-    until(async || serves(router, true).await).await
+    eventually_ok("the router serves", async || serves(router, true).await).await
 }
 
 /// Reads and writes through one router.
@@ -162,15 +165,5 @@ async fn serves(router: &Login, with_tls: bool) -> anyhow::Result<()> {
     let write = "UPDATE acknowledged_write SET payload = 'written once' WHERE id = 0";
     conn.query_drop(write).await?;
     conn.disconnect().await?;
-    Ok(())
-}
-
-/// Tries until it succeeds.
-async fn until(attempt: impl AsyncFn() -> anyhow::Result<()>) -> anyhow::Result<()> {
-    let deadline = Instant::now() + PATIENCE;
-    while let Err(error) = attempt().await {
-        ensure!(Instant::now() < deadline, "waited in vain: {error:#}");
-        tokio::time::sleep(ASK_AGAIN).await;
-    }
     Ok(())
 }

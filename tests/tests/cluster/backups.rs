@@ -1,19 +1,18 @@
 //! Runs the manual's backup commands on a real cluster: acknowledged writes are restored from the store.
 
-use std::{fs, time::Instant};
+use std::fs;
 
 use anyhow::{Context, ensure};
 use mysql_async::{Row, prelude::Queryable};
 use serde_json::Value;
+use vt_kit::{eventually, eventually_ok};
 use vt_tests::cluster::{
     data,
-    local::{LocalCluster, PATIENCE, REPLICA_SET, SECOND_SET, kill_now},
+    local::{LocalCluster, REPLICA_SET, SECOND_SET, Shape, kill_now},
     writer::{self, Writers},
 };
 
-use super::{
-    ASK_AGAIN, KEYSPACE, failed_over, more_writes, on_a_cluster, primary, streams, writers,
-};
+use super::{KEYSPACE, failed_over, more_writes, on_a_cluster, primary, streams, writers};
 
 /// The mistake that is taken back: the writers lose their table.
 const DROP: &str = "DROP TABLE acknowledged_write";
@@ -80,41 +79,37 @@ pub async fn kill_primary(cluster: &LocalCluster) -> anyhow::Result<()> {
     failed_over(cluster, epoch).await.map(drop)
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_dropped_table_comes_back_with_the_writes_of_two_epochs() -> anyhow::Result<()> {
-    on_a_cluster(async |cluster| {
-        // The same failover shows a stream's way through it, so that the gate needs no cluster more.
-        let mut reader = streams::follow(cluster).await?;
-        let writers = writers(cluster).await?;
-        back_up(cluster).await?;
-        kill_primary(cluster).await?;
-        more_writes(&writers).await?;
-        let ledger = writers.finish().await;
-        reader.gets(&ledger).await?;
-        streams::refusals(cluster).await?;
-        sql(cluster, KEYSPACE, DROP).await?;
-        refused(
-            cluster,
-            "restore keyspace commerce --as commerce",
-            "never writes over data",
-        )
-        .await?;
-        refused(cluster, "restore replica-set main", "has data").await?;
-        ask(
-            cluster,
-            "restore keyspace commerce --as rescue --find",
-            &[DROP],
-        )
-        .await?;
-        ask(cluster, "store check --read-all", &[]).await?;
-        cluster.heal().await?;
-        data::check(cluster, "rescue", &ledger).await
-    })
-    .await
+pub async fn restore_a_dropped_table(cluster: &LocalCluster) -> anyhow::Result<()> {
+    // The same failover shows a stream's way through it, so that the gate needs no cluster more.
+    let mut reader = streams::follow(cluster).await?;
+    let writers = writers(cluster).await?;
+    back_up(cluster).await?;
+    kill_primary(cluster).await?;
+    more_writes(&writers).await?;
+    let ledger = writers.finish().await;
+    reader.gets(&ledger).await?;
+    streams::refusals(cluster).await?;
+    sql(cluster, KEYSPACE, DROP).await?;
+    refused(
+        cluster,
+        "restore keyspace commerce --as commerce",
+        "never writes over data",
+    )
+    .await?;
+    refused(cluster, "restore replica-set main", "has data").await?;
+    ask(
+        cluster,
+        "restore keyspace commerce --as rescue --find",
+        &[DROP],
+    )
+    .await?;
+    ask(cluster, "store check --read-all", &[]).await?;
+    cluster.heal().await?;
+    data::check(cluster, "rescue", &ledger).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "takes minutes: tests/scripts/restore-test"]
+#[ignore = "make long SUITE=restore"]
 async fn a_tablet_and_a_whole_set_start_again_from_the_store() -> anyhow::Result<()> {
     on_a_cluster(async |cluster| {
         let writing = writers(cluster).await?;
@@ -153,7 +148,7 @@ async fn a_tablet_and_a_whole_set_start_again_from_the_store() -> anyhow::Result
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "takes minutes: tests/scripts/restore-test"]
+#[ignore = "make long SUITE=restore"]
 async fn all_hosts_are_wiped_and_everything_comes_back() -> anyhow::Result<()> {
     on_a_cluster(async |cluster| {
         let writing = writers(cluster).await?;
@@ -182,11 +177,8 @@ async fn all_hosts_are_wiped_and_everything_comes_back() -> anyhow::Result<()> {
         before
             .agents()
             .try_for_each(|agent| cluster.start_agent(&agent.name))?;
-        let deadline = Instant::now() + PATIENCE;
-        while std::net::TcpStream::connect(&first.serves).is_err() {
-            ensure!(Instant::now() < deadline, "the coordinator does not listen");
-            tokio::time::sleep(ASK_AGAIN).await;
-        }
+        let connect = async || std::net::TcpStream::connect(&first.serves);
+        eventually_ok("the coordinator listens", connect).await?;
         ask(cluster, &format!("restore cluster --store {store}"), &[]).await?;
         failed_over(cluster, before.epoch()).await?;
         let mut tablets = Vec::new();
@@ -201,7 +193,7 @@ async fn all_hosts_are_wiped_and_everything_comes_back() -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "takes minutes: tests/scripts/restore-test"]
+#[ignore = "make long SUITE=restore"]
 async fn a_gtid_is_reached_exactly_after_the_store_has_hung() -> anyhow::Result<()> {
     on_a_cluster(async |cluster| {
         let writing = writers(cluster).await?;
@@ -213,11 +205,8 @@ async fn a_gtid_is_reached_exactly_after_the_store_has_hung() -> anyhow::Result<
         nix::unistd::mkfifo(&marker, nix::sys::stat::Mode::S_IRWXU)?;
         kill_primary(cluster).await?;
         more_writes(&writing).await?;
-        let deadline = Instant::now() + PATIENCE;
-        while cluster.vtctl(&["backup", "status"]).await.is_ok() {
-            ensure!(Instant::now() < deadline, "no alarm is on");
-            tokio::time::sleep(5 * ASK_AGAIN).await;
-        }
+        let alarms = async || cluster.vtctl(&["backup", "status"]).await.is_err();
+        eventually("an alarm is on", alarms).await?;
         let pipe = fs::File::options().read(true).write(true).open(&marker)?;
         fs::rename(&aside, &marker)?;
         drop(pipe);
@@ -230,10 +219,10 @@ async fn a_gtid_is_reached_exactly_after_the_store_has_hung() -> anyhow::Result<
             .await?
             .executed
             .subtract(&before);
-        while cluster.vtctl(&["backup", "status"]).await.is_err() {
-            ensure!(Instant::now() < deadline + PATIENCE, "the alarm stays on");
-            tokio::time::sleep(5 * ASK_AGAIN).await;
-        }
+        eventually_ok("the alarm is off", async || {
+            cluster.vtctl(&["backup", "status"]).await
+        })
+        .await?;
         for (side, flag, gtids) in [("upto", "--to", before), ("short", "--before", delete)] {
             let line = format!("restore keyspace {KEYSPACE} --as {side} {flag} {gtids}");
             ask(cluster, &line, &[]).await?;
@@ -249,9 +238,9 @@ async fn a_gtid_is_reached_exactly_after_the_store_has_hung() -> anyhow::Result<
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "takes minutes: tests/scripts/restore-test"]
+#[ignore = "make long SUITE=restore"]
 async fn a_keyspace_on_two_replica_sets_comes_back_whole() -> anyhow::Result<()> {
-    let cluster = &LocalCluster::up_with_two_sets().await?;
+    let cluster = &LocalCluster::up(Shape::TwoSets).await?;
     let played = async {
         let create = format!(
             "keyspace create {KEYSPACE} --sharded --shards 4 --replica-set {REPLICA_SET} --replica-set {SECOND_SET}"

@@ -1,36 +1,16 @@
 //! Tests the statements that tools and dumps send besides those for tables: CREATE and DROP DATABASE, and events.
 
-use std::{
-    fs,
-    time::{Duration, Instant},
-};
+use std::fs;
 
 use anyhow::{Context as _, ensure};
 use mysql_async::{Conn, prelude::Queryable as _};
+use vt_kit::eventually_ok;
 use vt_tests::cluster::{
-    local::{LocalCluster, PATIENCE, REPLICA_SET, kill_now},
+    local::{LocalCluster, REPLICA_SET, kill_now},
     login::Login,
 };
 
 use super::{KEYSPACE, primary};
-
-/// Asks again and again.
-pub async fn until(
-    what: &str,
-    mut is_so: impl AsyncFnMut() -> anyhow::Result<bool>,
-) -> anyhow::Result<()> {
-    let deadline = Instant::now() + PATIENCE;
-    loop {
-        match is_so().await {
-            Ok(true) => return Ok(()),
-            last => ensure!(
-                Instant::now() < deadline,
-                "waited in vain until {what}: {last:?}"
-            ),
-        }
-        tokio::time::sleep(Duration::from_millis(100)).await;
-    }
-}
 
 /// 0 where it succeeds.
 async fn code(session: &mut Conn, sql: &str) -> anyhow::Result<u16> {
@@ -70,8 +50,9 @@ pub async fn are_made_and_dropped_by_sql(cluster: &LocalCluster) -> anyhow::Resu
         .await?;
     cluster.heal().await?;
     let mut session = routers[number].connect(None).await?;
-    until("the router knows its leader", async || {
-        Ok(code(&mut session, "CREATE DATABASE test_shop CHARSET latin1").await? == 0)
+    eventually_ok("the router knows its leader", async || {
+        ensure!(code(&mut session, "CREATE DATABASE test_shop CHARSET latin1").await? == 0);
+        Ok(())
     })
     .await?;
     session.query_drop("USE test_shop").await?;
@@ -119,9 +100,10 @@ async fn need_ddl_everywhere(cluster: &LocalCluster, router: &Login) -> anyhow::
     let mut tester = router.clone();
     (tester.user, tester.password) = ("tester".to_owned(), "Hunter-two-2".to_owned());
     let is_refused = async || {
-        Ok(code(&mut tester.connect(None).await?, "DROP DATABASE test_shop").await? == 1044)
+        ensure!(code(&mut tester.connect(None).await?, "DROP DATABASE test_shop").await? == 1044);
+        Ok(())
     };
-    until("ddl on one keyspace is too little", is_refused).await
+    eventually_ok("ddl on one keyspace is too little", is_refused).await
 }
 
 pub async fn import_events(cluster: &LocalCluster) -> anyhow::Result<()> {
@@ -146,8 +128,9 @@ pub async fn import_events(cluster: &LocalCluster) -> anyhow::Result<()> {
 pub async fn events_run_on_the_primary_alone(cluster: &LocalCluster) -> anyhow::Result<()> {
     let mut session = cluster.routers().await?[0].connect(Some(KEYSPACE)).await?;
     let here = "SELECT name FROM ran WHERE server = @@server_uuid";
-    until("the event runs", async || {
-        Ok(session.query::<String, _>(here).await?.len() >= 2)
+    eventually_ok("the event runs", async || {
+        ensure!(session.query::<String, _>(here).await?.len() >= 2);
+        Ok(())
     })
     .await?;
     let names: Vec<String> = session.query("SELECT DISTINCT name FROM ran").await?;

@@ -3,18 +3,24 @@
 use std::time::Duration;
 
 use anyhow::ensure;
-use vt_tests::cluster::local::{LocalCluster, free_base_port};
+use vt_kit::starts::{self, Started};
+use vt_tests::cluster::local::LocalCluster;
 
 const DEMO_TIMEOUT: Duration = Duration::from_secs(300);
 
-pub async fn runs_only_on_its_own_cluster(cluster: &LocalCluster) -> anyhow::Result<()> {
-    let error =
-        |result: anyhow::Result<String>| result.map_or_else(|it| it.to_string(), |_| String::new());
+fn error(result: anyhow::Result<String>) -> String {
+    result.map_or_else(|it| it.to_string(), |_| String::new())
+}
+
+pub async fn refuses_another_cluster(cluster: &LocalCluster) -> anyhow::Result<()> {
     let refusal = error(cluster.vtctl(&["local", "demo"]).await);
     ensure!(refusal.contains("not the demo's"), "{refusal}");
+    Ok(())
+}
 
-    cluster.vtctl(&["local", "down", "--purge"]).await?;
-    let port = free_base_port()?.to_string();
+/// The cluster is stopped, and has no directory.
+pub async fn loses_no_write(cluster: &LocalCluster) -> anyhow::Result<()> {
+    let port = vt_kit::ports::cluster_base()?.to_string();
     let refusal = error(
         cluster
             .vtctl(&["local", "up", "--mysql-prefix", "/nonexistent"])
@@ -26,6 +32,7 @@ pub async fn runs_only_on_its_own_cluster(cluster: &LocalCluster) -> anyhow::Res
     );
     ensure!(!cluster.dir().exists(), "a refused start has left files");
 
+    starts::record(Started::Cluster)?;
     let demo = ["local", "demo", "--base-port", &port, "-o", "json"];
     let printed = cluster.vtctl_within(&demo, DEMO_TIMEOUT).await?;
     let summary: serde_json::Value = serde_json::from_str(&printed)?;

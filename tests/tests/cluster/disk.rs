@@ -10,6 +10,7 @@ use vt_tests::cluster::{
 use super::{KEYSPACE, REPLICA_SET, failed_over, finish, more_writes, primary, writers};
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make long SUITE=clusters"]
 async fn writes_go_on_while_the_disk_of_the_primary_is_bad() -> anyhow::Result<()> {
     let mut cluster = LocalCluster::up_on_disks().await?;
     let result = spoil_disks(&mut cluster).await;

@@ -6,19 +6,13 @@ use std::{env, fs, pin::Pin, time::Instant};
 use anyhow::{Context as _, ensure};
 use tokio::process::Command;
 use vt_proto::audit::FindingId;
-use vt_tests::tidy::root;
+use vt_tidy::root;
 
-#[path = "faults/backups.rs"]
 mod backups;
-#[path = "faults/coordinators.rs"]
 mod coordinators;
-#[path = "faults/hosts.rs"]
 mod hosts;
-#[path = "faults/prometheus.rs"]
 mod prometheus;
-#[path = "faults/servers.rs"]
 mod servers;
-#[path = "faults/stage.rs"]
 mod stage;
 
 use stage::Stage;
@@ -142,7 +136,7 @@ fn every_finding_and_every_alert_has_its_fault() -> Done {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "takes a quarter of an hour and root: make findings-test"]
+#[ignore = "make long SUITE=findings"]
 async fn each_fault_is_told() -> Done {
     if env::var_os(INSIDE).is_none() {
         let mut inside = Command::new("unshare");

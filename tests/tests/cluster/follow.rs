@@ -6,16 +6,14 @@ use std::{fs, time::Duration};
 use anyhow::{Context as _, ensure};
 use mysql_async::{Conn, prelude::Queryable as _};
 use tokio::sync::oneshot;
-use vt_tests::{
-    cluster::{
-        local::{LocalCluster, REPLICA_SET, kill_now},
-        plain::PlainServer,
-        view::Overview,
-    },
-    tidy::root,
+use vt_kit::{Mysqld, eventually_ok};
+use vt_tests::cluster::{
+    local::{LocalCluster, REPLICA_SET, Shape, kill_now},
+    view::Overview,
 };
+use vt_tidy::root;
 
-use super::{databases::until, primary};
+use super::primary;
 
 const PASSWORD: &str = "it's a \\ Secret-1";
 const WITH_GTIDS: [&str; 2] = ["--gtid-mode=ON", "--enforce-gtid-consistency=ON"];
@@ -25,27 +23,29 @@ const CONTENTS: &str = "SELECT CONCAT_WS(' ', (SELECT COUNT(*) FROM oldshop.tick
     (SELECT GROUP_CONCAT(name ORDER BY id) FROM oldshop.customer), (SELECT COUNT(*) FROM oldshop.later), (SELECT COUNT(*) FROM oldshop.beat))";
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "takes minutes: make follow-test"]
+#[ignore = "make long SUITE=follow"]
 async fn a_set_follows_from_a_clone() -> anyhow::Result<()> {
     moves_in(&WITH_GTIDS, false).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "takes minutes: make follow-test"]
+#[ignore = "make long SUITE=follow"]
 async fn a_set_follows_from_a_dump() -> anyhow::Result<()> {
     moves_in(&WITH_GTIDS, true).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "takes minutes: make follow-test"]
+#[ignore = "make long SUITE=follow"]
 async fn a_set_follows_a_server_without_gtids() -> anyhow::Result<()> {
     moves_in(&["--gtid-mode=OFF"], true).await
 }
 
 async fn moves_in(options: &[&str], by_dump: bool) -> anyhow::Result<()> {
+    // As on a server with default settings.
+    let options = [options, &["--performance-schema=ON"]].concat();
     let (cluster, old) = (
-        LocalCluster::up().await?,
-        PlainServer::start(options).await?,
+        LocalCluster::up(Shape::OneSet).await?,
+        Mysqld::start(&options).await?,
     );
     let played = async {
         let mut writer = furnish(&old).await?;
@@ -76,7 +76,7 @@ async fn moves_in(options: &[&str], by_dump: bool) -> anyhow::Result<()> {
     result
 }
 
-async fn furnish(old: &PlainServer) -> anyhow::Result<Conn> {
+async fn furnish(old: &Mysqld) -> anyhow::Result<Conn> {
     let mut session = old.root().await?;
     session.query_drop("CREATE DATABASE oldshop").await?;
     let dump = fs::read_to_string(root().join("docs/examples/old-shop.sql"))?;
@@ -107,7 +107,7 @@ async fn furnish(old: &PlainServer) -> anyhow::Result<Conn> {
     Ok(session)
 }
 
-async fn begin(cluster: &LocalCluster, old: &PlainServer, by_dump: bool) -> anyhow::Result<()> {
+async fn begin(cluster: &LocalCluster, old: &Mysqld, by_dump: bool) -> anyhow::Result<()> {
     let file = |name: &str| cluster.dir().join(name).display().to_string();
     let (secret, dump, address) = (
         file("secret"),
@@ -153,7 +153,7 @@ async fn begin(cluster: &LocalCluster, old: &PlainServer, by_dump: bool) -> anyh
         .map(drop)
 }
 
-async fn meanwhile(cluster: &LocalCluster, old: &PlainServer) -> anyhow::Result<()> {
+async fn meanwhile(cluster: &LocalCluster, old: &Mysqld) -> anyhow::Result<()> {
     let changes = "CREATE TABLE oldshop.later (n INT); INSERT INTO oldshop.later VALUES (1); CREATE USER stranger; FLUSH BINARY LOGS";
     old.root().await?.query_drop(changes).await?;
     kill_now(cluster.overview().await?.agent("zone1-101").mysqld_pid)?;
@@ -191,18 +191,17 @@ async fn meanwhile(cluster: &LocalCluster, old: &PlainServer) -> anyhow::Result<
     Ok(())
 }
 
-async fn open(cluster: &LocalCluster, old: &PlainServer) -> anyhow::Result<()> {
+async fn open(cluster: &LocalCluster, old: &Mysqld) -> anyhow::Result<()> {
     let mut session = old.root().await?;
     session
         .query_drop("SET GLOBAL super_read_only = ON")
         .await?;
     let level = async || {
-        Ok(cluster
-            .vtctl(&["replica-set", "show", REPLICA_SET])
-            .await?
-            .contains("nothing to wait for"))
+        let shown = cluster.vtctl(&["replica-set", "show", REPLICA_SET]).await?;
+        ensure!(shown.contains("nothing to wait for"), "{shown}");
+        Ok(())
     };
-    until("nothing is in the way", level).await?;
+    eventually_ok("nothing is in the way", level).await?;
     let expected: Option<String> = session.query_first(CONTENTS).await?;
     let aliases = Vec::from_iter(
         cluster
@@ -234,8 +233,9 @@ async fn open(cluster: &LocalCluster, old: &PlainServer) -> anyhow::Result<()> {
         .await?;
     ensure!(item.as_deref() == Some("NEW"), "{item:?}");
     let beats: Option<u64> = client.query_first("SELECT COUNT(*) FROM beat").await?;
-    until("the event runs", async || {
-        Ok(client.query_first("SELECT COUNT(*) FROM beat").await? > beats)
+    eventually_ok("the event runs", async || {
+        ensure!(client.query_first("SELECT COUNT(*) FROM beat").await? > beats);
+        Ok(())
     })
     .await?;
     let mut stranger = cluster.mysqld(&first).await?;

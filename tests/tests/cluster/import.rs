@@ -5,13 +5,12 @@ use std::{fs, time::Duration};
 
 use anyhow::{Context as _, ensure};
 use mysql_async::prelude::Queryable as _;
-use vt_tests::{
-    cluster::{
-        local::{LocalCluster, kill_now},
-        view::{Overview, Tablet},
-    },
-    tidy::root,
+use vt_kit::eventually;
+use vt_tests::cluster::{
+    local::{LocalCluster, kill_now},
+    view::{Overview, Tablet},
 };
+use vt_tidy::root;
 
 use super::{KEYSPACE, databases, on_a_cluster, primary};
 
@@ -19,6 +18,7 @@ use super::{KEYSPACE, databases, on_a_cluster, primary};
 const ROWS: u64 = 24_000;
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make long SUITE=clusters"]
 async fn dumps_come_whole_through_interruptions_and_the_console_shows_it() -> anyhow::Result<()> {
     on_a_cluster(async |cluster| {
         whole(cluster).await.context("an unsharded keyspace")?;
@@ -35,7 +35,7 @@ async fn dumps_come_whole_through_interruptions_and_the_console_shows_it() -> an
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "takes minutes: make follow-test"]
+#[ignore = "make long SUITE=follow"]
 async fn late_replicas_events_and_databases_are_seen_to() -> anyhow::Result<()> {
     on_a_cluster(async |cluster| {
         paused(cluster).await.context("a late replica")?;
@@ -273,8 +273,8 @@ async fn paused(cluster: &LocalCluster) -> anyhow::Result<()> {
     let late = late.context("a replica")?;
     let mut locker = mysql_async::Conn::new(cluster.admin(&late, KEYSPACE)?).await?;
     ask(cluster, KEYSPACE, "CREATE TABLE held (n INT)").await?;
-    databases::until("the table is locked", async || {
-        Ok(locker.query_drop("LOCK TABLES held READ").await.is_ok())
+    eventually("the table is locked", async || {
+        locker.query_drop("LOCK TABLES held READ").await.is_ok()
     })
     .await?;
     ask(cluster, KEYSPACE, "INSERT INTO held VALUES (1)").await?;
@@ -298,7 +298,7 @@ async fn paused(cluster: &LocalCluster) -> anyhow::Result<()> {
     )?;
     let count = async || ask(cluster, KEYSPACE, "SELECT COUNT(*) FROM paused").await;
     let release = async {
-        databases::until("the table is made", async || Ok(count().await.is_ok())).await?;
+        eventually("the table is made", async || count().await.is_ok()).await?;
         // Time for a loader that would not pause; one that does passes however slow the machine is.
         tokio::time::sleep(Duration::from_secs(2)).await;
         ensure!(

@@ -13,6 +13,7 @@ use vt_tests::cluster::{
 use super::{failed_over, finish, more_writes, on_a_cluster, primary, writers, writers_on};
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make long SUITE=clusters"]
 async fn a_lost_acker_leaves_and_the_primary_that_dies_later_has_a_successor() -> anyhow::Result<()>
 {
     on_a_cluster(lose_an_acker).await
@@ -65,6 +66,7 @@ async fn lose_an_acker(cluster: &LocalCluster) -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make long SUITE=clusters"]
 async fn a_lost_host_leaves_the_ackers_and_the_primary_that_dies_later_has_a_successor()
 -> anyhow::Result<()> {
     on_a_cluster(async |cluster| lose_a_host(cluster, false).await).await
@@ -72,6 +74,7 @@ async fn a_lost_host_leaves_the_ackers_and_the_primary_that_dies_later_has_a_suc
 
 /// Nobody but the primary can prove that this mysqld acknowledges nothing.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make long SUITE=clusters"]
 async fn a_mysqld_without_an_agent_that_answers_is_locked_out() -> anyhow::Result<()> {
     on_a_cluster(async |cluster| lose_a_host(cluster, true).await).await
 }

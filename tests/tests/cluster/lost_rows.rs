@@ -13,6 +13,7 @@ use vt_tests::cluster::{
 use super::{ASK_AGAIN, KEYSPACE, failed_over, on_a_cluster, primary};
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make long SUITE=clusters"]
 async fn what_was_cut_off_a_former_primary_is_shown_and_forgotten() -> anyhow::Result<()> {
     on_a_cluster(lose_and_look).await
 }

@@ -13,6 +13,7 @@ use vt_tests::cluster::{
 use super::{failed_over, finish, more_writes, on_a_cluster, primary, writers};
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make long SUITE=clusters"]
 async fn data_that_are_missing_come_back_or_are_given_up() -> anyhow::Result<()> {
     on_a_cluster(miss_data).await
 }
@@ -51,6 +52,7 @@ async fn miss_data(cluster: &LocalCluster) -> anyhow::Result<()> {
 
 /// Copies wait for commits of their donor, and these for acknowledgements that nobody can give before it is copied.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make long SUITE=clusters"]
 async fn replicas_that_lost_their_data_are_copied_though_commits_wait() -> anyhow::Result<()> {
     on_a_cluster(lose_all_replicas).await
 }

@@ -10,15 +10,14 @@ use tokio::{
     process::Command,
     time::{sleep, timeout},
 };
-use vt_tests::{
-    cluster::{
-        local::{LocalCluster, PATIENCE, bin_dir, kill_now},
-        login::Login,
-    },
-    tidy::root,
+use vt_kit::eventually_ok;
+use vt_tests::cluster::{
+    local::{LocalCluster, PATIENCE, bin_dir, kill_now},
+    login::Login,
 };
+use vt_tidy::root;
 
-use super::{ASK_AGAIN, CLIENTS_TIMEOUT, KEYSPACE, databases::until, primary};
+use super::{ASK_AGAIN, CLIENTS_TIMEOUT, KEYSPACE, primary};
 
 /// `about` is empty for all findings.
 pub async fn until_doctor_says(
@@ -26,15 +25,12 @@ pub async fn until_doctor_says(
     about: &str,
     words: &str,
 ) -> anyhow::Result<()> {
-    let began = Instant::now();
-    loop {
-        let said = cluster.vtctl(&["doctor", about]).await;
-        if said.as_ref().is_ok_and(|it| it.contains(words)) {
-            return Ok(());
-        }
-        ensure!(began.elapsed() < PATIENCE, "no {words} in {said:?}");
-        sleep(ASK_AGAIN).await;
-    }
+    eventually_ok(words, async || {
+        let said = cluster.vtctl(&["doctor", about]).await?;
+        ensure!(said.contains(words), "doctor says {said}");
+        Ok(())
+    })
+    .await
 }
 
 pub async fn sees_and_acts(cluster: &LocalCluster) -> anyhow::Result<()> {
@@ -93,13 +89,13 @@ pub async fn sees_and_acts(cluster: &LocalCluster) -> anyhow::Result<()> {
         "the session has ended"
     );
     // The leader gives the same answer for a second, and the browser has just asked.
-    until("top has the statement that has ended", async || {
+    eventually_ok("top has the statement that has ended", async || {
         let top = cluster.vtctl(&["top"]).await?;
         ensure!(
             top.contains("SLEEP(?)") && !top.contains("a literal"),
             "{top}"
         );
-        Ok(true)
+        Ok(())
     })
     .await?;
     bundle_has_no_secret(cluster).await?;

@@ -6,13 +6,11 @@ use anyhow::{Context as _, bail, ensure};
 
 use mysql_async::{Conn, InfileData, Row, Value, prelude::Queryable as _};
 use tokio::{sync::Barrier, task::JoinSet};
-use vt_tests::{
-    cluster::{
-        local::{LocalCluster, REPLICA_SET, SECOND_SET},
-        login::Login,
-    },
-    tidy::root,
+use vt_tests::cluster::{
+    local::{LocalCluster, REPLICA_SET, SECOND_SET},
+    login::Login,
 };
+use vt_tidy::root;
 
 use super::sharding::create;
 

@@ -4,12 +4,7 @@ use anyhow::{Context, bail, ensure};
 use mysql_async::{Conn, prelude::Queryable};
 use vt_tests::cluster::local::{LocalCluster, REPLICA_SET, kill_now};
 
-use super::{failed_over, finish, more_writes, on_a_cluster, primary, writers};
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_policy_changes_under_load_and_holds_after_a_failover() -> anyhow::Result<()> {
-    on_a_cluster(change_the_policy).await
-}
+use super::{failed_over, finish, more_writes, primary, writers};
 
 /// For how many acknowledgements the primary waits.
 async fn acks(cluster: &LocalCluster) -> anyhow::Result<u32> {
@@ -21,7 +16,7 @@ async fn acks(cluster: &LocalCluster) -> anyhow::Result<u32> {
     count.context("a number")
 }
 
-async fn change_the_policy(cluster: &LocalCluster) -> anyhow::Result<()> {
+pub async fn change_the_policy(cluster: &LocalCluster) -> anyhow::Result<()> {
     let writers = writers(cluster).await?;
     let change = |arguments: &'static [&'static str]| async move {
         let command = ["replica-set", "durability", REPLICA_SET];

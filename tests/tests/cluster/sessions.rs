@@ -8,7 +8,13 @@ const SEED: u64 = 1;
 /// Long enough for some hundred sessions. What grows only shows in an hour.
 const SECONDS: u64 = 20;
 
-pub async fn live_together(cluster: &LocalCluster) -> anyhow::Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "make long SUITE=clusters"]
+async fn no_session_sees_anything_of_another() -> anyhow::Result<()> {
+    super::on_a_cluster(live_together).await
+}
+
+async fn live_together(cluster: &LocalCluster) -> anyhow::Result<()> {
     let report = router_soak::run_on(cluster, SEED, SECONDS).await?;
     ensure!(report.wrong_count == 0, "{report:#?}");
     for what in [

@@ -34,6 +34,12 @@ const COLUMNS: &str = "(id BIGINT AUTO_INCREMENT PRIMARY KEY, tenant INT, name V
 pub async fn stays_right(cluster: &LocalCluster) -> anyhow::Result<()> {
     // The last shard has the counters, so they are on the set whose primary is killed.
     create(cluster, OLD, &[SECOND_SET, REPLICA_SET], VSCHEMA).await?;
+    let routers = cluster.routers().await?;
+    old_tables_are_findings(cluster, routers.first().context("a router")?).await?;
+    no_id_is_given_twice(cluster, &routers).await
+}
+
+pub async fn generated_changes(cluster: &LocalCluster) -> anyhow::Result<()> {
     create(
         cluster,
         schema::KEYSPACE,
@@ -43,16 +49,16 @@ pub async fn stays_right(cluster: &LocalCluster) -> anyhow::Result<()> {
     .await?;
     let routers = cluster.routers().await?;
     let router = routers.first().context("a router")?;
-    // `make judge-router` asks for more.
+    // `make long SUITE=judge-router` asks for more.
     let steps = std::env::var("VT_JUDGE_STEPS").map_or(Ok(180), |it| it.parse())?;
-    let report = schema::compare(&router.options(None), 1, steps).await?;
+    let seed = std::env::var("VT_JUDGE_SEED").map_or(Ok(1), |it| it.parse())?;
+    let report = schema::compare(&router.options(None), seed, steps).await?;
     println!("{report}");
     ensure!(
         report.wrong == 0 && report.refused() < report.changes / 4,
         "{report}"
     );
-    old_tables_are_findings(cluster, router).await?;
-    no_id_is_given_twice(cluster, &routers).await
+    Ok(())
 }
 
 /// Statements in chosen shards are not checked, as none were in earlier versions.

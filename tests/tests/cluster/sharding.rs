@@ -92,12 +92,12 @@ pub async fn lies_on_two_sets(cluster: &LocalCluster) -> anyhow::Result<()> {
     let mut session = router.connect(Some(SHARDED)).await?;
     go_together(&mut session).await?;
     prepared_goes_along(&mut session).await?;
-    numbers_are_made(&mut session).await?;
-    generated_statements(cluster, router).await
+    numbers_are_made(&mut session).await
 }
 
-/// The judge's statements through a real router, beside a server of the judge's own. `make judge-router` asks for more of them.
-async fn generated_statements(cluster: &LocalCluster, router: &Login) -> anyhow::Result<()> {
+/// The judge's statements through a real router, beside a server of the judge's own. `make long SUITE=judge-router` asks for more of them.
+pub async fn generated_statements(cluster: &LocalCluster) -> anyhow::Result<()> {
+    let router = cluster.routers().await?.remove(0);
     create(
         cluster,
         "judge",
@@ -107,7 +107,7 @@ async fn generated_statements(cluster: &LocalCluster, router: &Login) -> anyhow:
     .await?;
     let statements = std::env::var("VT_JUDGE_STATEMENTS").map_or(Ok(600), |it| it.parse())?;
     let wish = Wish {
-        seed: 7,
+        seed: std::env::var("VT_JUDGE_SEED").map_or(Ok(7), |it| it.parse())?,
         statements,
         block: 2_000,
         shards: vec![4],
@@ -138,7 +138,8 @@ pub async fn create(
     std::fs::write(&file, vschema)?;
     let file = file.to_str().context("a path of ASCII")?;
     let apply = ["vschema", "apply", "--keyspace", name, file];
-    cluster.vtctl(&apply).await.map(drop)
+    cluster.vtctl(&apply).await?;
+    cluster.settle().await
 }
 
 async fn compare(cluster: &LocalCluster, whole: &str, sets: &[&str]) -> anyhow::Result<()> {

@@ -1,14 +1,12 @@
 //! Tests the manual's change streams on a real cluster: third-party clients get each acknowledged write once, and
 //! nothing else.
 
-#[path = "streams/clients.rs"]
 pub mod clients;
-
-use std::time::Instant;
 
 use anyhow::{Context, bail, ensure};
 use mysql_async::{Conn, prelude::Queryable};
 use nix::sys::signal::Signal;
+use vt_kit::eventually;
 use vt_tests::cluster::{
     local::{LocalCluster, PATIENCE, REPLICA_SET, signal},
     login::Login,
@@ -25,21 +23,6 @@ use super::{
 const PASSWORD: &str = "a stream's secret";
 const SWITCHOVERS: usize = 18;
 
-pub async fn until(
-    what: &str,
-    mut holds: impl AsyncFnMut() -> anyhow::Result<bool>,
-) -> anyhow::Result<()> {
-    let deadline = Instant::now() + PATIENCE;
-    while !holds()
-        .await
-        .with_context(|| format!("wait until {what}"))?
-    {
-        ensure!(Instant::now() < deadline, "waited in vain until {what}");
-        tokio::time::sleep(ASK_AGAIN).await;
-    }
-    Ok(())
-}
-
 /// A new user at the first router.
 pub async fn user(cluster: &LocalCluster, name: &str, grant: &str) -> anyhow::Result<Login> {
     let file = cluster.dir().join("password");
@@ -54,7 +37,7 @@ pub async fn user(cluster: &LocalCluster, name: &str, grant: &str) -> anyhow::Re
         password: PASSWORD.to_owned(),
         ..cluster.routers().await?.remove(0)
     };
-    until("the router knows the user", async || {
+    eventually("the router knows the user", async || {
         Ok(login.connect_once(None).await.is_ok())
     })
     .await?;
@@ -77,7 +60,7 @@ pub async fn follow(cluster: &LocalCluster) -> anyhow::Result<Reader> {
 impl Reader {
     /// Waits for every acknowledged write. Each must come once, and no refused one.
     pub async fn gets(&mut self, ledger: &Ledger) -> anyhow::Result<()> {
-        until("the reader has every write", async || {
+        eventually("the reader has every write", async || {
             let ended = self.ended()?;
             let ids = self.ids()?;
             let distinct: std::collections::BTreeSet<u64> = ids.iter().copied().collect();
@@ -95,7 +78,7 @@ impl Reader {
     }
 
     async fn fails_with(mut self, hint: &str) -> anyhow::Result<Vec<u64>> {
-        until("the reader ends", async || Ok(self.ended()?.is_some())).await?;
+        eventually("the reader ends", async || Ok(self.ended()?.is_some())).await?;
         let words = self.ended()?.unwrap_or_default();
         ensure!(words.contains(hint), "not '{hint}': {words}");
         self.ids()
@@ -139,7 +122,7 @@ pub async fn refusals(cluster: &LocalCluster) -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "takes minutes: tests/scripts/streams-test"]
+#[ignore = "make long SUITE=streams"]
 async fn clients_get_each_write_once_through_failovers_and_a_purge() -> anyhow::Result<()> {
     on_a_cluster(async |cluster| {
         back_up(cluster).await?;
@@ -152,7 +135,7 @@ async fn clients_get_each_write_once_through_failovers_and_a_purge() -> anyhow::
         };
         let mut from_replica =
             Reader::mysqlbinlog(cluster, &at("@replica"), &start, "--stop-never")?;
-        let mut plain = Plain::follow(cluster, &at(""), &start).await?;
+        let mut plain = Plain::follow(&at(""), &start).await?;
         let _stuck = Reader::stuck(&user(cluster, "stuck", "read,stream:*").await?, &start)?;
         let writing = writers(cluster).await?;
         writing.slow_down();
@@ -187,7 +170,7 @@ async fn clients_get_each_write_once_through_failovers_and_a_purge() -> anyhow::
             "the orders differ"
         );
         plain.equals(&login).await?;
-        until("the client that reads nothing is gone", async || {
+        eventually("the client that reads nothing is gone", async || {
             Ok(!sql(cluster, KEYSPACE, "SHOW PROCESSLIST")
                 .await?
                 .contains("stuck"))
@@ -213,7 +196,7 @@ async fn clients_get_each_write_once_through_failovers_and_a_purge() -> anyhow::
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs Debezium: tests/scripts/streams-test"]
+#[ignore = "make long SUITE=streams"]
 async fn debezium_takes_its_snapshot_and_follows_through_a_failover() -> anyhow::Result<()> {
     on_a_cluster(async |cluster| {
         let login = user(cluster, "cdc", &format!("read,stream:{KEYSPACE}")).await?;
@@ -234,7 +217,7 @@ async fn debezium_takes_its_snapshot_and_follows_through_a_failover() -> anyhow:
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs Debezium: tests/scripts/streams-test"]
+#[ignore = "make long SUITE=streams"]
 async fn debezium_reads_a_sharded_keyspace_through_moves() -> anyhow::Result<()> {
     on_a_cluster(async |cluster| {
         let login = user(cluster, "cdc", &format!("read,stream:{KEYSPACE}")).await?;
@@ -338,7 +321,7 @@ async fn nothing_comes_before_it_is_acknowledged(
             .await
     });
     let waits = "SELECT COUNT(*) FROM information_schema.processlist WHERE state LIKE '%semi-sync ACK%' AND user NOT LIKE 'vtr%'";
-    let waited = until("a commit waits", async || {
+    let waited = eventually("a commit waits", async || {
         Ok(admin.query_first(waits).await? > Some(0_u64))
     })
     .await;
@@ -368,7 +351,7 @@ async fn fail_over(cluster: &LocalCluster, writing: &Writers) -> anyhow::Result<
     cluster.heal().await?;
     for _ in 0..SWITCHOVERS {
         let switch = ["replica-set", "switchover", REPLICA_SET];
-        until("a switchover is taken", async || {
+        eventually("a switchover is taken", async || {
             Ok(cluster.vtctl(&switch).await.is_ok())
         })
         .await?;
@@ -389,7 +372,7 @@ async fn purge(cluster: &LocalCluster) -> anyhow::Result<()> {
         &[],
     )
     .await?;
-    until("the primary has purged", async || {
+    eventually("the primary has purged", async || {
         let logs: Vec<(String, u64, String)> = admin.query("SHOW BINARY LOGS").await?;
         let newest = &logs.last().context("a binary log")?.0;
         admin

@@ -1,18 +1,13 @@
 //! Users created with `vtctl user` can log in at every router, privilege changes apply to their open sessions, and no
 //! password hash is shown.
 
-use std::{
-    fs,
-    io::Write as _,
-    os::unix::fs::OpenOptionsExt as _,
-    path::PathBuf,
-    time::{Duration, Instant},
-};
+use std::{fs, io::Write as _, os::unix::fs::OpenOptionsExt as _, path::PathBuf};
 
 use anyhow::{Context as _, bail, ensure};
 use mysql_async::{Conn, prelude::Queryable};
+use vt_kit::eventually_ok;
 use vt_tests::cluster::{
-    local::{LocalCluster, PATIENCE, REPLICA_SET},
+    local::{LocalCluster, REPLICA_SET},
     login::Login,
 };
 
@@ -21,7 +16,6 @@ use super::{KEYSPACE, primary};
 const USER: &str = "app-2";
 const OTHER: &str = "second";
 const PASSWORD: &str = "correct horse";
-const PAUSE: Duration = Duration::from_millis(20);
 const TABLE_ACCESS_DENIED: u16 = 1142;
 const ACCESS_DENIED: u16 = 1045;
 const NO_SUCH_THREAD: u16 = 1094;
@@ -47,7 +41,8 @@ pub async fn come_and_go(cluster: &LocalCluster) -> anyhow::Result<()> {
 
     let mut sessions = Vec::new();
     for router in cluster.routers().await? {
-        sessions.push(until(async || connect(&router).await).await?);
+        sessions
+            .push(eventually_ok("the new user logs in", async || connect(&router).await).await?);
     }
     for session in &mut sessions {
         ensure!(insert(session).await == Some(TABLE_ACCESS_DENIED));
@@ -56,9 +51,11 @@ pub async fn come_and_go(cluster: &LocalCluster) -> anyhow::Result<()> {
         .vtctl(&["user", "grant", USER, "write", KEYSPACE])
         .await?;
     for session in &mut sessions {
-        until(async || match insert(session).await {
-            None => Ok(()),
-            Some(code) => bail!("error {code}"),
+        eventually_ok("the grant is in force", async || {
+            match insert(session).await {
+                None => Ok(()),
+                Some(code) => bail!("error {code}"),
+            }
         })
         .await?;
     }
@@ -66,9 +63,11 @@ pub async fn come_and_go(cluster: &LocalCluster) -> anyhow::Result<()> {
         .vtctl(&["user", "revoke", USER, "write", KEYSPACE])
         .await?;
     for session in &mut sessions {
-        until(async || match insert(session).await {
-            Some(TABLE_ACCESS_DENIED) => Ok(()),
-            other => bail!("{other:?}"),
+        eventually_ok("the revoke is in force", async || {
+            match insert(session).await {
+                Some(TABLE_ACCESS_DENIED) => Ok(()),
+                other => bail!("{other:?}"),
+            }
         })
         .await?;
     }
@@ -90,7 +89,10 @@ async fn at_the_servers(cluster: &LocalCluster, sessions: &mut [Conn]) -> anyhow
     let mut sessions = sessions.iter_mut();
     let session = sessions.next().context("a session")?;
     let procedure = "CREATE PROCEDURE run(text VARCHAR(200)) BEGIN SET @s = text; PREPARE p FROM @s; EXECUTE p; END";
-    until(async || session.query_drop(procedure).await).await?;
+    eventually_ok("the procedure is created", async || {
+        session.query_drop(procedure).await
+    })
+    .await?;
     for (text, is_allowed) in [
         ("INSERT INTO commerce.product (name) VALUES (USER())", true),
         ("DROP TABLE second.other", false),
@@ -134,7 +136,7 @@ async fn grant_past_a_replica(cluster: &LocalCluster) -> anyhow::Result<Conn> {
         cluster.vtctl(&grant).await?;
     }
     // By its third try, routers have heard whatever the agent says of its first.
-    until(async || {
+    eventually_ok("the replica is hindered", async || {
         ensure!(failures()? >= before + 3, "{replica} is not hindered");
         Ok(())
     })
@@ -145,17 +147,21 @@ async fn grant_past_a_replica(cluster: &LocalCluster) -> anyhow::Result<Conn> {
 async fn drop_it(cluster: &LocalCluster, sessions: Vec<Conn>) -> anyhow::Result<()> {
     cluster.vtctl(&["user", "drop", USER]).await?;
     for mut session in sessions {
-        until(async || match session.query_drop("DO 1").await {
-            Ok(()) => bail!("a session of nobody goes on"),
-            Err(_) => Ok(()),
+        eventually_ok("the session ends", async || {
+            match session.query_drop("DO 1").await {
+                Ok(()) => bail!("a session of nobody goes on"),
+                Err(_) => Ok(()),
+            }
         })
         .await?;
     }
     for router in cluster.routers().await? {
         // One of the sessions was killed before, and says nothing of what its router has heard.
-        until(async || match connect(&router).await {
-            Err(error) if code(&error) == Some(ACCESS_DENIED) => Ok(()),
-            other => bail!("a login of nobody: {:?}", other.map(drop)),
+        eventually_ok("the login is refused", async || {
+            match connect(&router).await {
+                Err(error) if code(&error) == Some(ACCESS_DENIED) => Ok(()),
+                other => bail!("a login of nobody: {:?}", other.map(drop)),
+            }
         })
         .await?;
     }
@@ -206,7 +212,7 @@ async fn who_is_there(cluster: &LocalCluster, file: &str) -> anyhow::Result<()> 
     let mut open = connect(routers.last().context("a router")?).await?;
     open.query_drop("BEGIN").await?;
     // The list follows the answer to the client.
-    let first = until(async || {
+    let first = eventually_ok("the session is listed", async || {
         let first = sessions().await?.into_iter().next();
         let first = first.context("nobody is there")?;
         ensure!(
@@ -223,7 +229,7 @@ async fn who_is_there(cluster: &LocalCluster, file: &str) -> anyhow::Result<()> 
     let kill = [&["session", "kill", router, &id][..], &login].concat();
     cluster.vtctl(&kill).await?;
     ensure!(open.query_drop("SELECT 1").await.is_err());
-    until(async || {
+    eventually_ok("the killed session is gone", async || {
         let left = sessions().await?;
         let is_killed = |it: &serde_json::Value| it["id"] == open.id() && it["router"] == router;
         ensure!(!left.iter().any(is_killed), "{left:?}");
@@ -242,7 +248,7 @@ async fn from_another_router(cluster: &LocalCluster, sessions: &mut [Conn]) -> a
     };
     let id = last.id();
     let show = "SHOW PROCESSLIST";
-    until(async || {
+    eventually_ok("the other router lists it", async || {
         let rows: Vec<mysql_async::Row> = first.query(show).await?;
         let mut seen = rows.iter().filter_map(|row| row.get::<u32, _>("Id"));
         ensure!(seen.any(|seen| seen == id), "{id} is not in {rows:?}");
@@ -254,7 +260,7 @@ async fn from_another_router(cluster: &LocalCluster, sessions: &mut [Conn]) -> a
     let mut server = Conn::new(cluster.admin(&alias, KEYSPACE)?).await?;
     let sleeps = last.query_first("SELECT SLEEP(60)");
     let (slept, ended) = tokio::join!(sleeps, async {
-        until(async || {
+        eventually_ok("the statement sleeps", async || {
             let rows: Vec<mysql_async::Row> = first.query(show).await?;
             let text = |row: &mysql_async::Row| row.get::<Option<String>, _>("Info").flatten();
             let sleeps = |row| text(row).is_some_and(|text| text.contains("SLEEP"));
@@ -281,12 +287,12 @@ async fn from_another_router(cluster: &LocalCluster, sessions: &mut [Conn]) -> a
     first.query_drop(format!("KILL {id}")).await?;
     ensure!(last.query_drop("DO 1").await.is_err());
     // It is known until it has taken leave of its client.
-    until(
-        async || match first.query_drop(format!("KILL {id}")).await {
+    eventually_ok("the session is unknown", async || {
+        match first.query_drop(format!("KILL {id}")).await {
             Err(error) if code(&error) == Some(NO_SUCH_THREAD) => Ok(()),
             other => bail!("a second KILL: {other:?}"),
-        },
-    )
+        }
+    })
     .await
 }
 
@@ -334,18 +340,4 @@ fn code(error: &mysql_async::Error) -> Option<u16> {
 async fn insert(session: &mut Conn) -> Option<u16> {
     let written = session.query_drop("INSERT INTO product (name) VALUES ('a')");
     written.await.err().map(|error| code(&error).unwrap_or(0))
-}
-
-/// Tries again: routers hear of it within a second, and a busy machine takes its time.
-async fn until<T, E: std::fmt::Display>(
-    mut attempt: impl AsyncFnMut() -> Result<T, E>,
-) -> anyhow::Result<T> {
-    let deadline = Instant::now() + PATIENCE;
-    loop {
-        match attempt().await {
-            Ok(value) => return Ok(value),
-            Err(error) => ensure!(Instant::now() < deadline, "{error}"),
-        }
-        tokio::time::sleep(PAUSE).await;
-    }
 }

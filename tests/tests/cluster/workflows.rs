@@ -4,6 +4,7 @@
 use anyhow::{Context as _, ensure};
 use mysql_async::{Conn, prelude::Queryable as _};
 use serde_json::Value;
+use vt_kit::eventually;
 use vt_tests::cluster::{
     local::{LocalCluster, REPLICA_SET, kill_now},
     login::Login,
@@ -14,14 +15,11 @@ use super::{
     KEYSPACE,
     backups::{ask, back_up, kill_primary},
     on_a_cluster, primary,
-    streams::{position, until, user},
+    streams::{position, user},
 };
 
-#[path = "workflows/alter.rs"]
 mod alter;
-#[path = "workflows/load.rs"]
 mod load;
-#[path = "workflows/shard.rs"]
 mod shard;
 
 /// A cluster whose keyspace and witness are filled, and the application's login at each router.
@@ -80,7 +78,7 @@ impl<'a> Shop<'a> {
     async fn wait_for(&self, name: &str, state: &str) -> anyhow::Result<Value> {
         let show = format!("workflow show {name}");
         let mut last = Value::Null;
-        let waited = until(state, async || {
+        let waited = eventually(state, async || {
             last = self.vtctl(&show).await?;
             ensure!(
                 last["state"] != "stopped" || state == "stopped",
@@ -144,7 +142,7 @@ impl<'a> Shop<'a> {
             )
             .await?;
             let mut found: Vec<String> = Vec::new();
-            let waited = until("only the keyspace's schemas are left", async || {
+            let waited = eventually("only the keyspace's schemas are left", async || {
                 found = session.query(&sql).await?;
                 Ok(found.len() == count)
             });
@@ -168,6 +166,7 @@ fn fails<T>(outcome: Result<T, impl Into<anyhow::Error>>, words: &[&str]) -> any
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make long SUITE=workflows"]
 async fn large_tables_change_under_load() -> anyhow::Result<()> {
     on_a_cluster(async |cluster| {
         let shop = Shop::open(cluster, load::LARGE).await?;
@@ -196,6 +195,7 @@ async fn large_tables_change_under_load() -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make long SUITE=workflows"]
 async fn a_running_keyspace_is_sharded_and_returns() -> anyhow::Result<()> {
     on_a_cluster(async |cluster| {
         let shop = Shop::open(cluster, load::SMALL).await?;
@@ -209,8 +209,9 @@ async fn a_running_keyspace_is_sharded_and_returns() -> anyhow::Result<()> {
     .await
 }
 
-/// Two copies of the keyspace, which a restore replays: `make test-long` runs it.
+/// Two copies of the keyspace, which a restore replays.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make long SUITE=workflows"]
 async fn resharding_and_its_history_are_restored() -> anyhow::Result<()> {
     on_a_cluster(async |cluster| {
         let shop = Shop::open(cluster, load::LARGE).await?;

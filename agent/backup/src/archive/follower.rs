@@ -6,6 +6,7 @@ use tokio::{
     runtime::Handle,
     time::{Instant, sleep, timeout_at},
 };
+use vt_client::{Connection, ConnectionError, QUERY_TIME_MAX, within};
 use vt_proto::gtid::{GtidSet, GtidSource};
 use vt_store::{ArchiveEnd, Entry, Segment, SegmentWriter, Store, Transaction, blocking, now_ms};
 use vt_wire::{
@@ -20,9 +21,8 @@ use super::{
     timer::{Timer, is_probe},
 };
 use crate::{
-    connection::{Connection, ConnectionError, within},
     error::{BackupError, Result},
-    server::{QUERY_TIME_MAX, parse_set},
+    server::{Queries as _, parse_set},
 };
 
 const SEGMENT_BYTES: usize = 8 << 20;

@@ -8,6 +8,7 @@ use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::{TcpListener, TcpStream},
 };
+use vt_client::{ConnectionError, QUERY_TIME_MAX, within};
 use vt_wire::{
     Capabilities, ServerStatus,
     auth::{CACHING_SHA2_PLUGIN, DoubleHashes, FAST_AUTH_OK, Nonce},
@@ -19,9 +20,8 @@ use vt_wire::{
 };
 
 use crate::{
-    connection::{ConnectionError, within},
     replay::SERVER_ID,
-    server::{QUERY_TIME_MAX, SCAN_TIME_MAX, random_password},
+    server::{SCAN_TIME_MAX, random_password},
 };
 
 type Result<T> = std::result::Result<T, ConnectionError>;

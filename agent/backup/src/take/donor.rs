@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use vt_client::{Connection, ConnectionError, QUERY_TIME_MAX, within};
 use vt_proto::gtid::GtidSet;
 use vt_wire::{
     Malformed,
@@ -13,9 +14,8 @@ use vt_wire::{
 
 use super::{Abort, Outlet, assembly::Piece};
 use crate::{
-    connection::{Connection, ConnectionError, within},
     error::Result,
-    server::{QUERY_TIME_MAX, Server, release},
+    server::{Queries as _, Server, release},
 };
 
 /// The donor itself gives up after five minutes of waiting for commits or DDL, and then says why.

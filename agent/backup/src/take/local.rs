@@ -19,7 +19,7 @@ use super::{
 use crate::{
     error::{Result, at},
     folder::{hand_over, tree},
-    server::{SCAN_TIME_MAX, Server},
+    server::{Queries as _, SCAN_TIME_MAX, Server},
 };
 
 /// Returns the transactions that the copy has at least, and at most.

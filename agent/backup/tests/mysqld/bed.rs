@@ -1,9 +1,7 @@
 //! Test fixture: a mysqld without a TCP port and a store, both in a temporary folder that is removed afterwards.
 
 use std::{
-    fs,
     path::{Path, PathBuf},
-    process::{Child, Command, Stdio},
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering},
@@ -15,46 +13,26 @@ use tempfile::TempDir;
 use tokio::{
     sync::watch,
     task::JoinHandle,
-    time::{Instant, sleep, timeout},
+    time::{sleep, timeout},
 };
 use vt_backup::{
     Archive, ArchiveStatus, BackupError, Mysqld, Pace, Restore, Restored, SPOOL_BYTES_MAX, Server,
     Take,
-    connection::{Account, Address, Connection},
 };
+use vt_client::{Account, Address, Connection};
+pub use vt_kit::PATIENCE;
 use vt_proto::gtid::GtidSet;
 use vt_store::{Key, Manifest, Moment, Progress, Shelf, Store, StoreConfig};
 
-/// Longer than anything takes on a machine that still works.
-pub const PATIENCE: Duration = Duration::from_secs(120);
-
 pub fn mysqld() -> Mysqld {
-    let prefix = std::env::var_os("VT_MYSQL_PREFIX")
-        .expect("set VT_MYSQL_PREFIX to what tests/scripts/install-mysql prints");
     let user = nix::unistd::Uid::effective()
         .is_root()
         .then(|| "root".into());
     Mysqld {
-        program: Path::new(&prefix).join("bin/mysqld"),
+        program: vt_kit::mysqld::program("mysqld").unwrap(),
         user,
         options: Vec::new(),
     }
-}
-
-fn command(data: &Path) -> Command {
-    let Mysqld { program, user, .. } = mysqld();
-    let mut command = Command::new(program);
-    command
-        .arg("--no-defaults")
-        .arg(format!("--datadir={}", data.display()))
-        .args(user.map(|user| format!("--user={user}")));
-    command.args("--innodb-flush-log-at-trx-commit=2 --sync-binlog=0 --innodb-doublewrite=OFF --innodb-flush-method=fsync \
-        --secure-file-priv=NULL --performance-schema=OFF --auto-generate-certs=OFF --caching-sha2-password-auto-generate-rsa-keys=OFF \
-        --loose-sha256-password-auto-generate-rsa-keys=OFF --loose-innodb-redo-log-capacity=32M".split(' '));
-    command
-        .stdin(Stdio::null())
-        .stderr(fs::File::create(data.with_extension("log")).unwrap());
-    command
 }
 
 pub struct Session(pub Connection);
@@ -88,39 +66,31 @@ impl Session {
 }
 
 pub struct Running {
-    child: Child,
+    _process: vt_kit::Mysqld,
     pub server: Server,
 }
 
 impl Running {
     pub async fn start(data: &Path) -> Self {
-        let socket = data.with_extension("sock");
-        let options = "--skip-networking --loose-mysqlx=OFF --gtid-mode=ON --enforce-gtid-consistency=ON --plugin-load-add=mysql_clone.so";
-        let child = command(data)
-            .args(options.split(' '))
-            .arg(format!("--socket={}", socket.display()))
-            .spawn()
-            .unwrap();
+        let options = [
+            "--gtid-mode=ON",
+            "--enforce-gtid-consistency=ON",
+            "--plugin-load-add=mysql_clone.so",
+            "--innodb-buffer-pool-size=128M",
+            "--loose-innodb-redo-log-capacity=32M",
+        ];
+        let process = vt_kit::Mysqld::start_on(data, &options).await.unwrap();
         let server = Server {
-            address: Address::Socket(socket),
+            address: Address::Socket(process.socket()),
             account: Account {
                 user: "root".into(),
                 password: String::new(),
             },
         };
-        let (mut running, begun) = (Self { child, server }, Instant::now());
-        while let Err(error) =
-            Connection::open(&running.server.address, &running.server.account).await
-        {
-            let log = || fs::read_to_string(data.with_extension("log")).unwrap();
-            assert!(
-                running.child.try_wait().unwrap().is_none() && begun.elapsed() < PATIENCE,
-                "{error}\n{}",
-                log()
-            );
-            sleep(Duration::from_millis(25)).await;
+        Self {
+            _process: process,
+            server,
         }
-        running
     }
 
     pub async fn sql(&self, text: &str) -> String {
@@ -144,13 +114,6 @@ impl Running {
                 }
             }),
         )
-    }
-}
-
-impl Drop for Running {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
     }
 }
 
@@ -202,13 +165,7 @@ impl Bed {
     pub async fn new() -> Self {
         let folder = tempfile::tempdir().unwrap();
         let [data, key, store] = ["live", "key", "store"].map(|name| folder.path().join(name));
-        assert!(
-            command(&data)
-                .arg("--initialize-insecure")
-                .status()
-                .unwrap()
-                .success()
-        );
+        vt_kit::mysqld::create_data(&data).unwrap();
         Key::create(&key).unwrap();
         let config = StoreConfig {
             url: store.display().to_string(),

@@ -2,11 +2,12 @@
 
 use std::{fs, os::unix::fs::FileExt, time::Duration};
 
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 use vt_backup::{BackupError, Prove, Restore, Restored, Take};
+use vt_kit::eventually;
 use vt_store::{Map, MappedFile, Moment, Progress};
 
-use crate::bed::{Bed, PATIENCE, Running, Session, mysqld};
+use crate::bed::{Bed, Running, Session, mysqld};
 
 const TABLES: &str = "CREATE DATABASE d; CREATE DATABASE `no tables`; USE d; \
     CREATE TABLE accounts (id INT PRIMARY KEY, balance INT, filler VARBINARY(900), KEY (balance)); \
@@ -56,15 +57,6 @@ async fn prove(bed: &Bed, backup: &str) -> Result<Restored, BackupError> {
     tokio::spawn(async move { vt_backup::prove(&store, &order, &Progress::default()).await })
         .await
         .unwrap()
-}
-
-async fn until(reached: impl AsyncFn() -> bool) {
-    let waiting = async {
-        while !reached().await {
-            sleep(Duration::from_millis(10)).await;
-        }
-    };
-    timeout(PATIENCE, waiting).await.unwrap();
 }
 
 #[tokio::test]
@@ -141,7 +133,11 @@ async fn a_second_copy_stores_what_changed(bed: &Bed) {
     let mut copies = Vec::new();
     // A server without writers still purges and truncates undo logs for a while, at times of its own.
     for id in ["first", "second", "third", "fourth", "fifth", "sixth"] {
-        until(async || bed.live.sql(dirty).await.ends_with(" 0")).await;
+        eventually("no dirty pages", async || {
+            bed.live.sql(dirty).await.ends_with(" 0")
+        })
+        .await
+        .unwrap();
         let copy = bed.take(bed.order(id)).await.unwrap();
         assert_eq!(copy.gtid_low, copy.gtid_high);
         if id != "first" && copy.bytes_new < copy.bytes_data / 10 {
@@ -163,7 +159,9 @@ async fn a_cancelled_copy_frees_the_donor(bed: &Bed) {
     );
     order.pace.set(1000);
     let meanwhile = async {
-        until(async || progress.now().done > 0).await;
+        eventually("the backup has begun", async || progress.now().done > 0)
+            .await
+            .unwrap();
         bed.take(bed.order("beside")).await
     };
     tokio::select! {
@@ -171,7 +169,11 @@ async fn a_cancelled_copy_frees_the_donor(bed: &Bed) {
         refused = meanwhile => assert_eq!(refused.unwrap_err().code(), "backup.busy"),
     }
     let copies = "SELECT COUNT(*) FROM information_schema.processlist WHERE command = 'clone'";
-    until(async || bed.live.sql(copies).await == "0" && !bed.path("slow").exists()).await;
+    eventually("the cancelled backup is gone", async || {
+        bed.live.sql(copies).await == "0" && !bed.path("slow").exists()
+    })
+    .await
+    .unwrap();
     assert_eq!(
         bed.store
             .manifest(&bed.shelf, "slow")
@@ -205,9 +207,13 @@ async fn a_restore_that_fails_leaves_nothing(bed: &Bed) {
     };
     tokio::select! {
         ended = vt_backup::restore(&bed.store, &order, &progress) => panic!("{ended:?}"),
-        () = until(async || runs()) => {}
+        ran = eventually("the scratch server runs", async || runs()) => ran.unwrap(),
     }
-    until(async || !runs() && !bed.path("never.restoring").exists()).await;
+    eventually("the cancelled restore is gone", async || {
+        !runs() && !bed.path("never.restoring").exists()
+    })
+    .await
+    .unwrap();
     let mut too_large = order.clone();
     too_large.plan.base.id = "large".into();
     let map = Map {
@@ -250,7 +256,7 @@ async fn a_copy_releases_no_commit_that_waits(bed: &Bed) {
         let waiting = "SHOW STATUS LIKE 'Rpl_semi_sync_source_wait_sessions'";
         bed.live.sql(waiting).await.ends_with(" 1")
     };
-    until(waits).await;
+    eventually("the statement waits", waits).await.unwrap();
     let meanwhile = async {
         sleep(Duration::from_secs(1)).await;
         assert!(waits().await && !write.is_finished());

@@ -2,12 +2,9 @@
 
 use std::ops::Range;
 
+use vt_sql::{LexOptions, TokenKind, cursor::Cursor, ddl::Words, keyword::Keyword};
+
 use super::functions::varying_call;
-use super::words::Words;
-use crate::cursor::Cursor;
-use crate::keyword::Keyword;
-use crate::options::LexOptions;
-use crate::token::TokenKind;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Verb {

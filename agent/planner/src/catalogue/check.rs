@@ -1,12 +1,13 @@
 //! Checks that a table's definition and its vschema entry are compatible, so that every row can be found by each of its
 //! keys. DDL is checked against the entry, and a new entry against the table. Each refusal names a workaround.
 
+use vt_sql::LexOptions;
+use vt_vschema::{CompiledKeyspace, CompiledTable, TableKind, TableVindex};
+
 use super::changes::{Cascade, Changes, ColumnDefinition, Verb, assigned_by_trigger};
 use super::functions::varying_call;
 use super::proof::Proof;
-use crate::options::LexOptions;
 use crate::sharding::{Column, ColumnKind, Keys, UniqueKey};
-use crate::vschema::{CompiledKeyspace, CompiledTable, TableKind, TableVindex};
 
 /// A table as the servers have it now.
 #[derive(Debug, Clone, Default)]
@@ -397,7 +398,7 @@ pub fn unenforced_keys(facts: &TableFacts, entry: &CompiledTable, keys: &Keys) -
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::vschema::Keyspace;
+    use vt_vschema::Keyspace;
 
     const VSCHEMA: &str = r#"{"sharded": true,
         "vindexes": {"hash": {"type": "hash"}, "xxhash": {"type": "xxhash"},

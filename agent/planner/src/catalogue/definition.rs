@@ -1,20 +1,18 @@
 //! DDL that runs separately on each shard: which statements are refused, the SQL for each shard, and the errors that
 //! show a shard is already changed, so that a second run can finish an interrupted one.
 
-use crate::classify::classify;
-use crate::cursor::{Cursor, Item};
-use crate::keyword::Keyword;
-use crate::options::LexOptions;
+use vt_sql::{
+    Kind, LexOptions, Span, Statement, Traits, classify, cursor::Cursor, ddl::Words,
+    keyword::Keyword,
+};
+use vt_vschema::CompiledKeyspace;
+
 use crate::sharding::Refusal;
-use crate::statement::{Kind, Statement};
-use crate::token::Span;
-use crate::traits::Traits;
-use crate::vschema::CompiledKeyspace;
 
 use super::changes::Changes;
 use super::edits::{Edits, quoted};
 use super::foreign;
-use super::words::Words;
+use super::functions::creates_unusable_function;
 
 /// One statement that is the same in every shard, but for the schema's name.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -74,9 +72,7 @@ impl<'a> Definition<'a> {
         {
             foreign::check(&text, child, vschema)?;
         }
-        let start = text
-            .query_start()
-            .filter(|_| thing == Keyword::Table && text.is(0, "create"));
+        let start = query_start(&text).filter(|_| thing == Keyword::Table && text.is(0, "create"));
         let source = start.map(|at| {
             let before = at - 1 - usize::from(text.is(at - 1, "as"));
             let verbs = [
@@ -96,7 +92,7 @@ impl<'a> Definition<'a> {
             is_temporary: statement.traits.contains(Traits::TEMPORARY_TABLE),
             changes: Changes::read(sql, options),
             source,
-            done: text.done(thing),
+            done: done(&text, thing),
             qualifiers: statement.schemas,
             tables,
             has_rows: statement.kind == Kind::Maintenance,
@@ -142,19 +138,6 @@ impl<'a> Definition<'a> {
     }
 }
 
-/// The first table that a definition names, without its schema.
-pub fn defined_table(sql: &[u8], options: &LexOptions) -> Option<Vec<u8>> {
-    let items: Vec<_> = Cursor::new(sql, 0, options).of_one_statement().collect();
-    let text = Words { sql, items: &items };
-    let thing = text.thing();
-    let has_table = matches!(thing, Keyword::Table | Keyword::View | Keyword::Index);
-    text.tables(thing)
-        .0
-        .into_iter()
-        .next()
-        .filter(|_| has_table)
-}
-
 fn refuse<T>(what: impl Into<String>) -> Result<T, Refusal> {
     Err(Refusal::Construct(what.into()))
 }
@@ -167,18 +150,18 @@ fn refused(statement: &Statement, text: &Words<'_>, thing: Keyword) -> Option<&'
     }
 
     match (&statement.kind, thing) {
-        (Kind::Maintenance, _) if !text.is_table_at(1) => Some(
+        (Kind::Maintenance, _) if !is_table_at(text, 1) => Some(
             "CACHE INDEX, LOAD INDEX, or a maintenance statement without the word TABLE; run it in each shard, after USE `keyspace:shard`",
         ),
         (Kind::Maintenance, _) => None,
 
-        (Kind::Ddl, K::Trigger) if text.reaches_other_rows() => Some(
+        (Kind::Ddl, K::Trigger) if reaches_other_rows(text) => Some(
             "triggers that read or write other rows, which may be in other shards; do that in the application's transaction",
         ),
         (Kind::Ddl, K::Table | K::View | K::Index | K::Trigger) => None,
         // A session that has chosen shards may have made them.
         (Kind::Ddl, K::Procedure | K::Function) if text.is(0, "drop") => None,
-        (Kind::Ddl, K::Function) if text.creates_unusable_function() => Some(
+        (Kind::Ddl, K::Function) if creates_unusable_function(text) => Some(
             "stored functions that use tables, session variables, session state or a keyspace-qualified name, because they would see \
              only one shard; put the function's query into your statements",
         ),
@@ -190,148 +173,85 @@ fn refused(statement: &Statement, text: &Words<'_>, thing: Keyword) -> Option<&'
     }
 }
 
-impl Words<'_> {
-    /// What is defined. Nothing that may stand before the word is one of these, but for a definer behind a `=`.
-    pub(super) fn thing(&self) -> Keyword {
-        use Keyword as K;
-        if self.is(0, "truncate") {
-            return K::Table;
-        }
-        let found = (1..self.items.len()).find(|at| {
-            let is_thing = matches!(
-                self.items[*at].keyword,
-                K::Table
-                    | K::Tables
-                    | K::View
-                    | K::Index
-                    | K::Trigger
-                    | K::Procedure
-                    | K::Function
-                    | K::Event
-            );
-            is_thing && self.symbol(at - 1) != b'='
-        });
-        match found.map(|at| self.items[at].keyword) {
-            Some(K::Tables) => K::Table,
-            found => found.unwrap_or(K::None),
-        }
-    }
+/// `ANALYZE [NO_WRITE_TO_BINLOG | LOCAL] TABLE`
+fn is_table_at(text: &Words<'_>, from: usize) -> bool {
+    (from..from + 2).any(|at| text.is(at, "table") || text.is(at, "tables"))
+}
 
-    /// `ANALYZE [NO_WRITE_TO_BINLOG | LOCAL] TABLE`
-    fn is_table_at(&self, from: usize) -> bool {
-        (from..from + 2).any(|at| self.is(at, "table") || self.is(at, "tables"))
-    }
+/// Where the query of CREATE TABLE begins, if it has one.
+fn query_start(text: &Words<'_>) -> Option<usize> {
+    let table = text
+        .items
+        .iter()
+        .position(|it| it.keyword == Keyword::Table)?;
+    text.outermost(table + 1..text.items.len()).find(|at| {
+        let first = (*at..text.items.len()).find(|it| text.symbol(*it) != b'(');
+        let word = first.map_or(Keyword::None, |it| text.items[it].keyword);
+        matches!(
+            word,
+            Keyword::Select | Keyword::With | Keyword::Table | Keyword::Values
+        ) && !first.is_some_and(|it| text.is(it + 1, "parser"))
+    })
+}
 
-    /// Where the query of CREATE TABLE begins, if it has one.
-    fn query_start(&self) -> Option<usize> {
-        let table = self
-            .items
-            .iter()
-            .position(|it| it.keyword == Keyword::Table)?;
-        self.outermost(table + 1..self.items.len()).find(|at| {
-            let first = (*at..self.items.len()).find(|it| self.symbol(*it) != b'(');
-            let word = first.map_or(Keyword::None, |it| self.items[it].keyword);
-            matches!(
-                word,
-                Keyword::Select | Keyword::With | Keyword::Table | Keyword::Values
-            ) && !first.is_some_and(|it| self.is(it + 1, "parser"))
-        })
-    }
+/// Whether the body of a trigger does more than to set values of its own row.
+fn reaches_other_rows(text: &Words<'_>) -> bool {
+    let body = (0..text.items.len()).find(|at| text.is(*at, "each") && text.is(at + 1, "row"));
+    let Some(body) = body.filter(|_| text.is(0, "create")) else {
+        return false;
+    };
+    (body..text.items.len()).any(|at| match text.items[at].keyword {
+        Keyword::Select | Keyword::Update | Keyword::Delete | Keyword::Call => true,
+        // They are functions, too.
+        Keyword::Insert | Keyword::Replace => text.symbol(at + 1) != b'(',
+        _ => false,
+    })
+}
 
-    /// Whether the body of a trigger does more than to set values of its own row.
-    fn reaches_other_rows(&self) -> bool {
-        let body = (0..self.items.len()).find(|at| self.is(*at, "each") && self.is(at + 1, "row"));
-        let Some(body) = body.filter(|_| self.is(0, "create")) else {
-            return false;
-        };
-        (body..self.items.len()).any(|at| match self.items[at].keyword {
-            Keyword::Select | Keyword::Update | Keyword::Delete | Keyword::Call => true,
-            // They are functions, too.
-            Keyword::Insert | Keyword::Replace => self.symbol(at + 1) != b'(',
-            _ => false,
-        })
+/// The errors of a server that has done it already: of MySQL 9.7, when each statement is sent twice.
+fn done(text: &Words<'_>, thing: Keyword) -> Vec<u16> {
+    use Keyword as K;
+    let first = text.items.first().map_or(K::None, |it| it.keyword);
+    match (first, thing) {
+        (K::Create, K::Table | K::View) => vec![1050],
+        (K::Create, K::Index) => vec![1061],
+        (K::Create, K::Trigger) => vec![1359],
+        (K::Create, K::Function) => vec![1304],
+        (K::Drop, K::Table | K::View) => vec![1051],
+        (K::Drop, K::Index) => vec![1091],
+        (K::Drop, K::Trigger) => vec![1360],
+        (K::Drop, K::Procedure | K::Function) => vec![1305],
+        (K::Rename, _) => vec![1050, 1146],
+        (K::Alter, K::Table) => done_by_actions(text),
+        _ => Vec::new(),
     }
+}
 
-    /// The tables that it names first, without their schema; and whether one of them is written without a schema.
-    pub(super) fn tables(&self, thing: Keyword) -> (Vec<Vec<u8>>, bool) {
-        let word = match thing {
-            Keyword::Index => Keyword::On,
-            Keyword::Trigger => return (Vec::new(), false),
-            other => other,
-        };
-        let is_word = |item: &Item| {
-            item.keyword == word || word == Keyword::Table && item.keyword == Keyword::Tables
-        };
-        let mut at = match self.items.iter().position(is_word) {
-            Some(at) => at + 1,
-            None => 1,
-        };
-        while ["if", "not", "exists"].iter().any(|it| self.is(at, it)) {
-            at += 1;
-        }
-        let (mut tables, mut has_unqualified) = (Vec::new(), false);
-        while self.items.get(at).is_some_and(|it| it.kind.is_name()) {
-            if self.symbol(at + 1) == b'.' {
-                at += 2;
-            } else {
-                has_unqualified = true;
-            }
-            tables.push(self.name(at));
-            let continues =
-                self.symbol(at + 1) == b',' || self.is(0, "rename") && self.is(at + 1, "to");
-            if !continues {
-                break;
-            }
-            at += 2;
-        }
-        (tables, has_unqualified)
-    }
-
-    /// The errors of a server that has done it already: of MySQL 9.7, when each statement is sent twice.
-    fn done(&self, thing: Keyword) -> Vec<u16> {
-        use Keyword as K;
-        let first = self.items.first().map_or(K::None, |it| it.keyword);
-        match (first, thing) {
-            (K::Create, K::Table | K::View) => vec![1050],
-            (K::Create, K::Index) => vec![1061],
-            (K::Create, K::Trigger) => vec![1359],
-            (K::Create, K::Function) => vec![1304],
-            (K::Drop, K::Table | K::View) => vec![1051],
-            (K::Drop, K::Index) => vec![1091],
-            (K::Drop, K::Trigger) => vec![1360],
-            (K::Drop, K::Procedure | K::Function) => vec![1305],
-            (K::Rename, _) => vec![1050, 1146],
-            (K::Alter, K::Table) => self.done_by_actions(),
-            _ => Vec::new(),
+fn done_by_actions(text: &Words<'_>) -> Vec<u16> {
+    let mut codes: Vec<u16> = Vec::new();
+    for at in 0..text.items.len() {
+        if text.is(at, "add") {
+            // A column, an index, the primary key, a foreign key, a condition, a partition
+            codes.extend([1060, 1061, 1068, 1826, 3822, 1517]);
+        } else if text.is(at, "drop") {
+            // A column or index, a condition, any of both, a partition
+            codes.extend([1091, 3821, 3940, 1508]);
+        } else if text.is(at, "rename") && !is_part(text, at + 1) {
+            codes.extend([1050, 1146]);
+        } else if text.is(at, "change") || text.is(at, "rename") {
+            // A column, an index
+            codes.extend([1054, 1176]);
+        } else if text.is(at, "remove") {
+            codes.push(1505);
         }
     }
+    codes.sort_unstable();
+    codes.dedup();
+    codes
+}
 
-    fn done_by_actions(&self) -> Vec<u16> {
-        let mut codes: Vec<u16> = Vec::new();
-        for at in 0..self.items.len() {
-            if self.is(at, "add") {
-                // A column, an index, the primary key, a foreign key, a condition, a partition
-                codes.extend([1060, 1061, 1068, 1826, 3822, 1517]);
-            } else if self.is(at, "drop") {
-                // A column or index, a condition, any of both, a partition
-                codes.extend([1091, 3821, 3940, 1508]);
-            } else if self.is(at, "rename") && !self.is_part(at + 1) {
-                codes.extend([1050, 1146]);
-            } else if self.is(at, "change") || self.is(at, "rename") {
-                // A column, an index
-                codes.extend([1054, 1176]);
-            } else if self.is(at, "remove") {
-                codes.push(1505);
-            }
-        }
-        codes.sort_unstable();
-        codes.dedup();
-        codes
-    }
-
-    /// Whether a part of a table is renamed, and not the table.
-    fn is_part(&self, at: usize) -> bool {
-        let mut words = ["column", "index", "key"].iter();
-        words.any(|it| self.is(at, it))
-    }
+/// Whether a part of a table is renamed, and not the table.
+fn is_part(text: &Words<'_>, at: usize) -> bool {
+    let mut words = ["column", "index", "key"].iter();
+    words.any(|it| text.is(at, it))
 }

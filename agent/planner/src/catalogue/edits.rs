@@ -2,8 +2,8 @@
 
 use std::ops::{Deref, DerefMut};
 
-use crate::splice::Splices;
-pub use crate::splice::quoted;
+use vt_sql::splice::Splices;
+pub use vt_sql::splice::quoted;
 
 #[derive(Debug, Default)]
 pub struct Edits(Splices);

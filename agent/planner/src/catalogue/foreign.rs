@@ -1,13 +1,10 @@
 //! Checks foreign keys in a sharded keyspace. MySQL enforces them only within one shard, so parent and child row must
 //! be in the same shard: the key must include the sharding columns, or the parent must be a reference table.
 
-use crate::cursor::Cursor;
-use crate::keyword::Keyword;
-use crate::options::LexOptions;
-use crate::sharding::Refusal;
-use crate::vschema::{CompiledKeyspace, CompiledTable, ForeignKeyMode, TableKind};
+use vt_sql::{LexOptions, cursor::Cursor, ddl::Words, keyword::Keyword};
+use vt_vschema::{CompiledKeyspace, CompiledTable, ForeignKeyMode, TableKind};
 
-use super::words::Words;
+use crate::sharding::Refusal;
 
 /// `FOREIGN KEY (columns) REFERENCES parent (parent_columns)`, or a column with REFERENCES behind it.
 struct ForeignKey {

@@ -3,11 +3,12 @@
 
 use std::collections::BTreeSet;
 
-use super::words::Words;
-use crate::builtin::{is_builtin, varying_function};
-use crate::cursor::{Cursor, Item};
-use crate::options::LexOptions;
-use crate::token::TokenKind;
+use vt_sql::{
+    LexOptions, TokenKind,
+    builtin::{is_builtin, varying_function},
+    cursor::{Cursor, Item},
+    ddl::Words,
+};
 
 /// The statements that read or change tables, or run others. SELECT counts only together with FROM.
 const STATEMENTS: &str = "update delete call table create drop alter";
@@ -34,11 +35,11 @@ pub fn called_functions(sql: &[u8], options: &LexOptions) -> Vec<Call> {
                 && (is_builtin(item.span.of(sql)) || text.is_any(*at, OF_PROGRAMS));
             item.kind.is_name()
                 && text.symbol(at + 1) == b'('
-                && (!is_known || text.is_qualified(*at))
+                && (!is_known || is_qualified(text, *at))
         };
         let calls = (0..text.items.len()).filter(is_call);
         calls
-            .map(|at| (text.lowercase(at), text.is_qualified(at)))
+            .map(|at| (text.lowercase(at), is_qualified(text, at)))
             .collect()
     })
 }
@@ -60,7 +61,7 @@ pub fn unusable_functions(all: &[(String, Option<Vec<u8>>)]) -> BTreeSet<String>
                 .any(|it| it.1 || unusable.contains(&it.0))
         };
         let is_unusable = |body: &Vec<u8>| {
-            with_words(body, &options, |it| it.depends_on_shard(0)) || calls_one(body)
+            with_words(body, &options, |it| depends_on_shard(it, 0)) || calls_one(body)
         };
         let found = all
             .iter()
@@ -73,56 +74,51 @@ pub fn unusable_functions(all: &[(String, Option<Vec<u8>>)]) -> BTreeSet<String>
     }
 }
 
-impl Words<'_> {
-    fn is_qualified(&self, at: usize) -> bool {
-        at > 0 && self.symbol(at - 1) == b'.'
-    }
+fn is_qualified(text: &Words<'_>, at: usize) -> bool {
+    at > 0 && text.symbol(at - 1) == b'.'
+}
 
-    /// The same for a whole CREATE FUNCTION, where more can be seen: a name behind SET that was not declared is a system variable.
-    pub(super) fn creates_unusable_function(&self) -> bool {
-        let parameters = (0..self.items.len())
-            .skip_while(|at| !self.is(*at, "function"))
-            .find(|at| self.symbol(*at) == b'(');
-        let is_declared = |at: usize| {
-            (0..at)
-                .any(|it| self.items[it].kind.is_name() && self.lowercase(it) == self.lowercase(at))
-        };
-        let sets_variable = |at: usize| {
-            self.is(at, "set")
-                && !self.is_any(at - 1, "character char")
-                && self.symbol(at + 1) != b'('
-                && at + 1 < self.items.len()
-                && !is_declared(at + 1)
-        };
-        let calls_elsewhere = |at: usize| self.is_qualified(at) && self.symbol(at + 1) == b'(';
-        self.depends_on_shard(1)
-            || parameters.is_some_and(|from| {
-                (from..self.items.len()).any(|at| sets_variable(at) || calls_elsewhere(at))
-            })
-    }
+/// The same for a whole CREATE FUNCTION, where more can be seen: a name behind SET that was not declared is a system variable.
+pub(super) fn creates_unusable_function(text: &Words<'_>) -> bool {
+    let parameters = (0..text.items.len())
+        .skip_while(|at| !text.is(*at, "function"))
+        .find(|at| text.symbol(*at) == b'(');
+    let is_declared = |at: usize| {
+        (0..at).any(|it| text.items[it].kind.is_name() && text.lowercase(it) == text.lowercase(at))
+    };
+    let sets_variable = |at: usize| {
+        text.is(at, "set")
+            && !text.is_any(at - 1, "character char")
+            && text.symbol(at + 1) != b'('
+            && at + 1 < text.items.len()
+            && !is_declared(at + 1)
+    };
+    let calls_elsewhere = |at: usize| is_qualified(text, at) && text.symbol(at + 1) == b'(';
+    depends_on_shard(text, 1)
+        || parameters.is_some_and(|from| {
+            (from..text.items.len()).any(|at| sets_variable(at) || calls_elsewhere(at))
+        })
+}
 
-    /// Whether the body of a function, which begins here, uses a table or the session's state.
-    fn depends_on_shard(&self, from: usize) -> bool {
-        let all = || from..self.items.len();
-        let arguments = all().filter(|at| {
-            self.is_any(*at, "extract trim substring substr mid") && self.symbol(at + 1) == b'('
-        });
-        let arguments: Vec<usize> = arguments
-            .flat_map(|at| self.outermost(self.inside(at + 1)))
-            .collect();
-        all().any(|at| self.is(at, "select"))
-            && all().any(|at| self.is(at, "from") && !arguments.contains(&at))
-            || (from..self.items.len()).any(|at| match self.symbol(at + 1) == b'(' {
-                _ if self.items[at].kind == TokenKind::UserVariable
-                    || self.is_any(at, STATEMENTS) =>
-                {
-                    true
-                }
-                true => self.is_any(at, OF_CONNECTION),
-                // They are functions, too.
-                false => self.is_any(at, "insert replace"),
-            })
-    }
+/// Whether the body of a function, which begins here, uses a table or the session's state.
+fn depends_on_shard(text: &Words<'_>, from: usize) -> bool {
+    let all = || from..text.items.len();
+    let arguments = all().filter(|at| {
+        text.is_any(*at, "extract trim substring substr mid") && text.symbol(at + 1) == b'('
+    });
+    let arguments: Vec<usize> = arguments
+        .flat_map(|at| text.outermost(text.inside(at + 1)))
+        .collect();
+    all().any(|at| text.is(at, "select"))
+        && all().any(|at| text.is(at, "from") && !arguments.contains(&at))
+        || (from..text.items.len()).any(|at| match text.symbol(at + 1) == b'(' {
+            _ if text.items[at].kind == TokenKind::UserVariable || text.is_any(at, STATEMENTS) => {
+                true
+            }
+            true => text.is_any(at, OF_CONNECTION),
+            // They are functions, too.
+            false => text.is_any(at, "insert replace"),
+        })
 }
 
 #[cfg(test)]

@@ -2,9 +2,13 @@
 //! replaced by a filtered derived table. MySQL merges that into the query, and the result is correct in every kind of
 //! join.
 
-use crate::syntax::names::{Place as ConditionPlace, Source, TableId, Value};
-use crate::syntax::{NodeId, NodeKind, Operator};
-use crate::token::Span;
+use vt_sql::{
+    Span,
+    syntax::{
+        NodeId, NodeKind, Operator,
+        names::{Place as ConditionPlace, Source, TableId, Value},
+    },
+};
 
 use super::edits::quoted;
 use super::literal;

@@ -1,9 +1,11 @@
 //! The table of a lookup vindex uses the column types of its owner table. With other types it could reject the owner's
 //! values, or treat different values as equal.
 
+use vt_sql::splice::{qualified, quoted};
+use vt_vschema::TableVindex;
+
 use super::check::TableFacts;
-use crate::sharding::{Column, qualified, quoted};
-use crate::vschema::TableVindex;
+use crate::sharding::Column;
 
 fn definition(name: &str, like: &Column) -> Vec<u8> {
     let collation = match like.collation.as_str() {

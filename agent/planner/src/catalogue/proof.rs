@@ -1,11 +1,14 @@
 //! The conditions that a table's existing rows must meet before it gets a new vschema entry, and the queries that check
 //! them.
 
+use vt_sql::splice::{qualified, quoted, quoted_name};
+use vt_vschema::{
+    TableVindex,
+    vindex::{Destination, KeyspaceId, Value},
+};
+
 use super::check::{COPY_ADVICE, TableFacts};
-use crate::sharding::{ColumnKind, qualified, quoted};
-use crate::splice::quoted_name;
-use crate::vindex::{Destination, KeyspaceId, Value};
-use crate::vschema::TableVindex;
+use crate::sharding::ColumnKind;
 
 const WORKFLOW_ADVICE: &str =
     "On one replica set, `vtctl keyspace shard --vschema FILE` does the copy";

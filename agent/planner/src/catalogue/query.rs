@@ -2,12 +2,16 @@
 //! such a column is compared with a literal or with DATABASE(), that value is replaced by the schema name, so that the
 //! server can still use its indexes. Everywhere else the column's value is converted to the keyspace name.
 
-use crate::options::LexOptions;
+use vt_sql::{
+    LexOptions, Span, Statement, string_value,
+    syntax::{
+        Literal, Modes, NodeId, NodeKind, Operator, Problem, Tree,
+        names::{Names, Owner, Source, TableId},
+        parse_from,
+    },
+};
+
 use crate::sharding::Refusal;
-use crate::statement::Statement;
-use crate::syntax::names::{Names, Owner, Source, TableId};
-use crate::syntax::{Literal, Modes, NodeId, NodeKind, Operator, Problem, Tree, parse_from};
-use crate::token::{Span, string_value};
 
 use super::edits::{Edits, quoted};
 use super::tables::{Known, Listed, may_name_schema};
@@ -49,7 +53,7 @@ pub fn explained(
     const BEGINNINGS: [&[u8]; 9] = [
         b"select", b"with", b"table", b"values", b"insert", b"replace", b"update", b"delete", b"(",
     ];
-    let cursor = crate::cursor::Cursor::new(sql, statement.span.start, options);
+    let cursor = vt_sql::cursor::Cursor::new(sql, statement.span.start, options);
     let begins = |text: &[u8]| BEGINNINGS.iter().any(|it| it.eq_ignore_ascii_case(text));
     let query = cursor
         .of_one_statement()

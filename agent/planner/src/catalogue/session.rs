@@ -1,15 +1,16 @@
 //! Calls that ask for session state which only the router has. Each is replaced by its value, so that a server can run
 //! the rest of the statement.
 
+use vt_sql::{
+    Kind, LexOptions, Span, TokenKind,
+    cursor::{Cursor, Item},
+    keyword::Keyword,
+    statements,
+    syntax::{Modes, NodeKind, parse_from},
+};
+
 use super::edits::{Edits, quoted};
 use super::query::shortened;
-use crate::classify::statements;
-use crate::cursor::{Cursor, Item};
-use crate::keyword::Keyword;
-use crate::options::LexOptions;
-use crate::statement::Kind;
-use crate::syntax::{Modes, NodeKind, parse_from};
-use crate::token::{Span, TokenKind};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Fact {

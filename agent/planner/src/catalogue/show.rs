@@ -1,9 +1,10 @@
 //! Rewrites SHOW, SET and DO token by token, because the parser builds no tree for them.
 
-use crate::cursor::{Cursor, Item};
-use crate::options::LexOptions;
-use crate::statement::Statement;
-use crate::token::{TokenKind, string_value, unquote};
+use vt_sql::{
+    LexOptions, Statement, TokenKind,
+    cursor::{Cursor, Item},
+    string_value, unquote,
+};
 
 use super::edits::{Edits, quoted};
 use super::{Place, literal, own_names, qualifiers};

@@ -1,11 +1,15 @@
 //! Finds the schemas that an `information_schema` query asks about. A server has only its own schemas, so this
 //! determines which server can answer.
 
-use crate::lexer::Lexer;
-use crate::options::LexOptions;
-use crate::syntax::names::{Names, Source};
-use crate::syntax::{Literal, Modes, NodeId, NodeKind, Operator, Prefix, Tree, parse_from};
-use crate::token::{Span, TokenKind, string_value};
+use vt_sql::{
+    LexOptions, Lexer, Span, TokenKind, string_value,
+    syntax::{
+        Literal, Modes, NodeId, NodeKind, Operator, Prefix, Tree,
+        names::{Names, Source},
+        parse_from,
+    },
+};
+
 use crate::vitess::Like;
 
 use super::edits::Edits;

@@ -1,6 +1,6 @@
 //! The `information_schema` tables that cover all schemas, and their columns that hold schema names.
 
-use crate::syntax::names::Columns;
+use vt_sql::syntax::names::Columns;
 
 pub struct Listed {
     pub name: &'static str,

@@ -6,7 +6,6 @@ use proptest::prelude::*;
 use proptest::sample::select;
 
 use super::*;
-use crate::vschema;
 
 const VSCHEMA: &str = r#"{
     "sharded": true,
@@ -38,7 +37,7 @@ fn rewritten(sql: &str) -> String {
 
 /// The text for the second shard, the tables that it changes, and the errors by which it says that it has done that.
 fn defined(sql: &str) -> String {
-    let vschema = vschema::Keyspace::parse(VSCHEMA).unwrap().document;
+    let vschema = vt_vschema::Keyspace::parse(VSCHEMA).unwrap().document;
     let vschema = vschema.compile().unwrap();
     let definition = Definition::read(sql.as_bytes(), &LexOptions::default(), "shop", &vschema);
     let definition = match definition {

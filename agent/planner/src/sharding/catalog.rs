@@ -5,13 +5,14 @@ pub mod details;
 pub mod keys;
 pub mod sequence;
 
+use vt_vschema::CompiledKeyspace;
+
 use self::column::Column;
 use self::details::Details;
 use self::keys::Keys;
 use self::sequence::{IdSpacing, NewIds, Sequence};
 use crate::sharding::limits::{BATCH_ROWS, KeyLimits, ROWS_WORTH_A_PROBE, SHIPPED_BYTES_MAX};
 use crate::target::Target;
-use crate::vschema::CompiledKeyspace;
 
 /// Where some ids of a keyspace live.
 #[derive(Debug, Clone, PartialEq, Eq)]

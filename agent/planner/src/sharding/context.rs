@@ -6,14 +6,20 @@ pub mod questions;
 use std::borrow::Cow;
 use std::cell::RefCell;
 
+use vt_sql::{
+    LexOptions,
+    syntax::{
+        Modes, NodeId, NodeKind, Tree,
+        names::{Columns, Names},
+        parse,
+    },
+};
+
 use self::questions::QuestionLog;
-use crate::LexOptions;
 use crate::sharding::catalog::column::Column;
 use crate::sharding::catalog::{Catalog, home};
 use crate::sharding::plan::{Answer, Fetch, Part, Plan, Route};
 use crate::sharding::refusal::{Refusal, construct};
-use crate::syntax::names::{Columns, Names};
-use crate::syntax::{Modes, NodeId, NodeKind, Tree, parse};
 
 /// Plans with the answers so far; a question that stays open is the plan.
 pub fn with_context(

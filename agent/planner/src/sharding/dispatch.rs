@@ -1,6 +1,8 @@
 //! Applies the rewrites that all statements get, and passes each statement to the planner for its
 //! kind.
 
+use vt_sql::{Lexer, Span, TokenKind, splice::Splices, syntax::NodeKind};
+
 use crate::sharding::context::{Handled, Statement};
 use crate::sharding::dml::{insert, reference_tables, sequence, update_delete};
 use crate::sharding::plan::Route;
@@ -8,9 +10,6 @@ use crate::sharding::refusal::Refusal;
 use crate::sharding::select::{constants, skip_locked, vindex_table};
 use crate::sharding::sql::clauses::without_version_marks;
 use crate::sharding::{select, table, variables, views};
-use crate::splice::Splices;
-use crate::syntax::NodeKind;
-use crate::{Lexer, Span, TokenKind};
 
 /// Chooses the planner for the kind of statement.
 pub fn dispatch(statement: &Statement<'_>) -> Result<Route, Refusal> {

@@ -5,6 +5,16 @@ pub mod consistent;
 
 use std::collections::BTreeSet;
 
+use vt_sql::{
+    splice::{qualified, quoted},
+    syntax::{Literal, NodeId, NodeKind, names::Value},
+    value::{Form, string},
+};
+use vt_vschema::{
+    TableName, TableVindex,
+    vindex::{Destination, KeyspaceId, Lookup, ReadLock},
+};
+
 use crate::sharding::catalog::column::ColumnKind;
 use crate::sharding::context::Statement;
 use crate::sharding::plan::entries::{ANY_SHARD, Entry};
@@ -13,12 +23,6 @@ use crate::sharding::refusal::Refusal;
 use crate::sharding::sql::literal::{Key, is_literal, stored_literal};
 use crate::sharding::table::identity::condition;
 use crate::sharding::table::{RoutedTable, facts, owners};
-use crate::splice::{qualified, quoted};
-use crate::syntax::names::Value;
-use crate::syntax::{Literal, NodeId, NodeKind};
-use crate::value::{Form, string};
-use crate::vindex::{Destination, KeyspaceId, Lookup, ReadLock};
-use crate::vschema::{TableName, TableVindex};
 
 /// Rows of a vindex's table in one statement.
 pub const ENTRIES_PER_STATEMENT: usize = 1_000;
@@ -134,8 +138,8 @@ pub fn first_value(lookup: &Lookup, key: &Key<'_>) -> Option<Vec<u8>> {
     written(lookup.key(key.value()?)?)
 }
 
-fn written(value: crate::vindex::Value<'_>) -> Option<Vec<u8>> {
-    use crate::vindex::Value;
+fn written(value: vt_vschema::vindex::Value<'_>) -> Option<Vec<u8>> {
+    use vt_vschema::vindex::Value;
     match value {
         Value::Unsigned(number) => Some(number.to_string().into_bytes()),
         Value::Signed(number) => Some(number.to_string().into_bytes()),

@@ -8,6 +8,8 @@ pub mod query;
 pub mod shipment;
 pub mod types;
 
+use vt_sql::splice::Text;
+
 use self::entries::Entries;
 use self::merged::Merged;
 use self::probe::{Estimate, Probe};
@@ -18,7 +20,6 @@ use crate::sharding::catalog::column::Column;
 pub use crate::sharding::catalog::sequence::NewIds;
 use crate::sharding::catalog::sequence::Sequence;
 use crate::sharding::refusal::Refusal;
-use crate::splice::Text;
 
 /// Ends a derived table. Without the limit MySQL would ask the statement's conditions inside once more, in words of its own: there a 0
 /// is no date, and a number that was cast to a text has another collation.

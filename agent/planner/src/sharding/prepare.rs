@@ -1,7 +1,8 @@
 //! Plans a statement for PREPARE, when its values are unknown: the first shard reports its
 //! parameters and result columns.
 
-use crate::LexOptions;
+use vt_sql::{LexOptions, syntax::Modes};
+
 use crate::sharding::catalog::Catalog;
 use crate::sharding::context::{Statement, with_context};
 use crate::sharding::dispatch::rewritten;
@@ -10,7 +11,6 @@ use crate::sharding::plan::{Plan, Route};
 use crate::sharding::refusal::Refusal;
 use crate::sharding::select::target::Target;
 use crate::sharding::table;
-use crate::syntax::Modes;
 
 /// Plans a statement to be prepared and not to be run: every table is its part in one shard.
 pub fn shape(

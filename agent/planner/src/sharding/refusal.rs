@@ -1,10 +1,13 @@
 //! Why the planner refuses a statement, with MySQL's error number. A statement that might get a
 //! wrong result over shards is refused, and the message names a workaround.
 
+use vt_sql::{
+    Kind,
+    syntax::{Problem, SyntaxError},
+    value::Inexact,
+};
+
 use crate::sharding::limits::ROWS_ASKED_MAX;
-use crate::statement::Kind;
-use crate::syntax::{Problem, SyntaxError};
-use crate::value::Inexact;
 
 /// Why a statement is not carried out.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

@@ -9,13 +9,14 @@ pub mod whole_groups;
 
 use std::collections::BTreeSet;
 
+use vt_sql::syntax::NodeKind;
+
 use self::joins::follow_joins;
 use crate::sharding::context::Statement;
 use crate::sharding::lookup;
 use crate::sharding::plan::Scatter;
 use crate::sharding::refusal::Refusal;
 use crate::sharding::table::{RoutedTable, stored};
-use crate::syntax::NodeKind;
 
 /// The tables of all keyspaces, with the shards that matter.
 pub fn used<'a>(statement: &Statement<'a>) -> Result<Vec<RoutedTable<'a>>, Refusal> {

@@ -3,13 +3,19 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use vt_sql::{
+    LexOptions, Lexer, Span,
+    splice::qualified,
+    syntax::{
+        Modes, Problem,
+        names::{Names, Source, TableId},
+        parse_from,
+    },
+};
+use vt_vschema::{Keyspace, TableName, Vschema};
+
 use crate::sharding::refusal::Refusal;
 use crate::sharding::sql::rename::{Rename, renamed};
-use crate::splice::qualified;
-use crate::syntax::names::{Names, Source, TableId};
-use crate::syntax::{Modes, Problem, parse_from};
-use crate::vschema::{Keyspace, TableName, Vschema};
-use crate::{LexOptions, Lexer, Span};
 
 /// So many words tell what a statement is about.
 const HEAD_MAX: usize = 10;

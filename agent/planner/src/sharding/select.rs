@@ -26,13 +26,14 @@ pub mod vindex_query;
 pub mod vindex_table;
 pub mod workarounds;
 
+use vt_sql::syntax::NodeKind;
+
 use self::target::Target;
 use crate::sharding::context::{Handled, Statement};
 use crate::sharding::plan::{Part, Route};
 use crate::sharding::refusal::{Refusal, construct};
 use crate::sharding::route::used;
 use crate::sharding::table::RoutedTable;
-use crate::syntax::NodeKind;
 
 pub fn route(statement: &Statement<'_>) -> Result<Route, Refusal> {
     let mut all = used(statement)?;

@@ -4,6 +4,16 @@
 pub mod identity;
 pub mod reduction;
 
+use vt_sql::{
+    Span,
+    splice::Splices,
+    syntax::{
+        NodeId, NodeKind,
+        names::{ColumnName, Fact, Source, TableId},
+    },
+};
+use vt_vschema::{CompiledTable, TableKind, vindex::Destination};
+
 use self::reduction::Reduction;
 use crate::sharding::catalog::column::Column;
 use crate::sharding::catalog::details::Details;
@@ -13,13 +23,7 @@ use crate::sharding::catalog::{Keyspace, home};
 use crate::sharding::context::Statement;
 use crate::sharding::plan::Question;
 use crate::sharding::refusal::{Refusal, construct};
-use crate::splice::Splices;
-use crate::syntax::names::{ColumnName, Fact, Source, TableId};
-use crate::syntax::{NodeId, NodeKind};
 use crate::target::Target;
-use crate::token::Span;
-use crate::vindex::Destination;
-use crate::vschema::{CompiledTable, TableKind};
 
 /// A table of a keyspace where the statement uses it.
 #[derive(Clone)]

@@ -3,8 +3,17 @@
 
 use std::sync::Arc;
 
-use crate::LexOptions;
-use crate::lexer::Lexer;
+use vt_sql::{
+    LexOptions, Lexer, Span, TokenKind,
+    splice::push_quoted,
+    string_value,
+    syntax::{Literal, Modes, NodeId, NodeKind, Tree, names::Value as Told},
+};
+use vt_vschema::{
+    CompiledTable,
+    vindex::{Destination, KeyspaceId, Value, Vindex},
+};
+
 use crate::sharding::catalog::column::{Column, ColumnKind};
 use crate::sharding::catalog::sequence::Sequence;
 use crate::sharding::catalog::{Catalog, Keyspace};
@@ -12,12 +21,6 @@ use crate::sharding::context::{Statement, inspect};
 use crate::sharding::dml::insert_rows::{self, InsertRows};
 use crate::sharding::plan::Part;
 use crate::sharding::table::{RoutedTable, facts, path, stored};
-use crate::splice::push_quoted;
-use crate::syntax::names::Value as Told;
-use crate::syntax::{Literal, Modes, NodeId, NodeKind, Tree};
-use crate::token::{Span, TokenKind, string_value};
-use crate::vindex::{Destination, KeyspaceId, Value, Vindex};
-use crate::vschema::CompiledTable;
 
 /// Longer texts are planned each time.
 const LENGTH_MAX: usize = 4_096;

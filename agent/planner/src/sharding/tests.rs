@@ -5,9 +5,12 @@ mod join_keys;
 mod shop;
 mod writes;
 
+use vt_vschema::Vschema;
+
 use self::shop::{Shop, check_cases};
+use vt_sql::splice::Text;
+
 use super::*;
-use crate::vschema::Vschema;
 
 const VSCHEMA: &str = r#"{
     "sharded": true,

@@ -2,6 +2,12 @@
 //! literals, so it can run on any server and be routed by them. A query that assigns them runs on the server that has
 //! them.
 
+use vt_sql::{
+    splice::Splices,
+    syntax::{NodeId, NodeKind, Operator, Tree},
+    unquote,
+};
+
 use crate::sharding::context::Statement;
 use crate::sharding::plan::Route;
 use crate::sharding::plan::query::Query;
@@ -10,9 +16,6 @@ use crate::sharding::route::used;
 use crate::sharding::select::target::Target;
 use crate::sharding::sql::select_item::keep_names;
 use crate::sharding::table::RoutedTable;
-use crate::splice::Splices;
-use crate::syntax::{NodeId, NodeKind, Operator, Tree};
-use crate::token::unquote;
 
 /// One query asks for at most so many; see `computed_values`.
 const VALUES_PER_QUERY: usize = 80;

@@ -1,6 +1,15 @@
 //! Expands views. Each shard's view covers only its own rows, which gives wrong results for groups, limits and joins.
 //! So the view's name is replaced by its query, and a write through a view goes to the base table.
 
+use vt_sql::{
+    ClientCharset, LexOptions, Lexer, Span, TokenKind,
+    splice::{Splices, quoted},
+    syntax::{
+        NodeId, NodeKind,
+        names::{Owner, Source},
+    },
+};
+
 use crate::sharding::catalog::details::View;
 use crate::sharding::context::Statement;
 use crate::sharding::refusal::{Refusal, construct};
@@ -9,10 +18,6 @@ use crate::sharding::select::scan::lock;
 use crate::sharding::sql::clauses::has_subquery;
 use crate::sharding::sql::select_item::{keep_names, value_of};
 use crate::sharding::table::{RoutedTable, details, path, unqualify};
-use crate::splice::{Splices, quoted};
-use crate::syntax::names::{Owner, Source};
-use crate::syntax::{NodeId, NodeKind};
-use crate::{ClientCharset, LexOptions, Lexer, Span, TokenKind};
 
 /// The statement with one level of views replaced. None: it names no view.
 pub fn expanded(

@@ -1,11 +1,14 @@
 //! Recognizes Vitess's statements by their first words.
 
+use vt_sql::{
+    LexOptions, TokenKind,
+    cursor::{Cursor, Item},
+    keyword::Keyword,
+    string_value,
+};
+use vt_vschema::{AlterVschema, AlterVschemaError, TableName};
+
 use super::Like;
-use crate::cursor::{Cursor, Item};
-use crate::keyword::Keyword;
-use crate::options::LexOptions;
-use crate::token::{TokenKind, string_value};
-use crate::vschema::{AlterVschema, AlterVschemaError, TableName};
 
 /// A statement that Vitess has and MySQL does not.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -1,9 +1,7 @@
 //! Parses directives for the router, as in `SELECT /*vt+ QUERY_TIMEOUT_MS=500 ALLOW_SCATTER */ ..`. Servers treat them
 //! as comments.
 
-use crate::lexer::Lexer;
-use crate::options::LexOptions;
-use crate::token::TokenKind;
+use vt_sql::{LexOptions, Lexer, TokenKind};
 
 const OPENING: &[u8] = b"/*vt+";
 

@@ -1,7 +1,8 @@
 //! SHOW VSCHEMA: lists the contents of vschemas, with the same columns as Vitess.
 
+use vt_vschema::{ForeignKeyMode, Keyspace, VindexDefinition};
+
 use super::Rows;
-use crate::vschema::{ForeignKeyMode, Keyspace, VindexDefinition};
 
 /// SHOW VSCHEMA TABLES, of the session's keyspace.
 pub fn tables(keyspace: &Keyspace) -> Rows {

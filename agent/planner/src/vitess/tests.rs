@@ -1,12 +1,11 @@
 //! Tests the parsing and the results of Vitess's statements. A case is lines of SQL, `----`, the expected output and an
 //! empty line.
 
+use vt_sql::{LexOptions, splice::Text, syntax::Modes};
+use vt_vschema::{Keyspace, vindex::Vindex};
+
 use super::*;
-use crate::LexOptions;
-use crate::sharding::{Fetch, Part, Plan, Route, Text};
-use crate::syntax::Modes;
-use crate::vindex::Vindex;
-use crate::vschema::Keyspace;
+use crate::sharding::{Fetch, Part, Plan, Route};
 
 const VSCHEMA: &str = r#"{
     "sharded": true,

@@ -4,12 +4,17 @@
 use std::collections::BTreeSet;
 
 use serde::Serialize;
+use vt_sql::{
+    LexOptions,
+    syntax::{
+        Modes, NodeId, NodeKind, Operator, Problem, Tree,
+        names::{ColumnName, Names, Owner, Source},
+        parse_from,
+    },
+};
 
 use super::Rows;
-use crate::options::LexOptions;
 use crate::sharding::Refusal;
-use crate::syntax::names::{ColumnName, Names, Owner, Source};
-use crate::syntax::{Modes, NodeId, NodeKind, Operator, Problem, Tree, parse_from};
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
@@ -167,6 +172,6 @@ impl Reader<'_> {
 
     /// A name without its quotes.
     fn text(&self, name: &[u8]) -> String {
-        String::from_utf8_lossy(&crate::token::unquote(name)).into_owned()
+        String::from_utf8_lossy(&vt_sql::unquote(name)).into_owned()
     }
 }

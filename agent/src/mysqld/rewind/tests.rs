@@ -2,13 +2,14 @@
 
 use std::{fs, time::Duration};
 
+use vt_kit::eventually;
 use vt_proto::{epoch::Epoch, gtid::GtidSet};
 
 use super::{Rewind, rewind, server_uuid};
 use crate::mysqld::{
     admin_conn::AdminConn,
     lost::list,
-    testing::{TestTablet, until, value},
+    testing::{TestTablet, value},
 };
 
 const NEVER: Duration = Duration::from_secs(3600);
@@ -48,10 +49,11 @@ async fn blocked_insert(tablet: &TestTablet) -> tokio::task::JoinHandle<()> {
     let mut observer = tablet.admin().await;
     let query = "SELECT variable_value FROM performance_schema.global_status \
                  WHERE variable_name = 'Rpl_semi_sync_source_wait_sessions'";
-    until("a waiting commit", async || {
+    eventually("a waiting commit", async || {
         (value(&mut observer, query).await == "1").then_some(())
     })
-    .await;
+    .await
+    .unwrap();
     waiting
 }
 

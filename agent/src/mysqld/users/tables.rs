@@ -3,11 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use vt_planner::{
-    vindex::Vindex,
-    vschema::{Keyspace, TableName},
-};
 use vt_proto::{routing::RoutingSnapshot, user::Rights};
+use vt_vschema::{Keyspace, TableName, vindex::Vindex};
 
 /// MySQL's limit, in characters.
 const NAME_LENGTH_MAX: usize = 64;

@@ -4,13 +4,14 @@
 use std::{io::Read, net::TcpStream};
 
 use mysql_async::prelude::Queryable;
+use vt_kit::eventually;
 use vt_proto::topology::Endpoint;
 
 use super::*;
 use crate::{
     mysqld::{
         APP_USER,
-        testing::{OPEN_WITH_TABLE, PATIENCE, TestTablet, until, value},
+        testing::{OPEN_WITH_TABLE, PATIENCE, TestTablet, value},
     },
     replication::{control, semisync},
 };
@@ -26,11 +27,11 @@ async fn accounts_are_made_on_a_closed_server_and_leave_no_trace_in_its_log() {
     let others = ["vtr_zone1-101", "vtr_zone1-102"].map(str::to_owned);
     for open in [&others[..1], &others[..], &others[..]] {
         // A busy mysqld may take long to notice that the session of the call before has ended.
-        let settled = until("the end of that session", async || {
+        let settled = eventually("the end of that session", async || {
             let settled = settle(tablet.admin().await, &mut admin, open, password).await;
             (!matches!(settled, Err(AccountsError::Busy))).then_some(settled)
         });
-        settled.await.unwrap();
+        settled.await.unwrap().unwrap();
     }
     let rights = "SELECT GROUP_CONCAT(CONCAT(user, repl_slave_priv, account_locked, priv) ORDER BY user) \
          FROM mysql.user JOIN mysql.global_grants USING (user, host) WHERE user LIKE 'vtr%'";
@@ -43,11 +44,12 @@ async fn accounts_are_made_on_a_closed_server_and_leave_no_trace_in_its_log() {
     assert_eq!(value(&mut admin, closed).await, "1");
     // Whatever an earlier call still does in mysqld comes first.
     let mut earlier = tablet.admin().await;
-    until("the end of the last call's session", async || {
+    eventually("the end of the last call's session", async || {
         let taken = earlier.rows::<Option<u8>>(ONE_AT_A_TIME).await.unwrap();
         (taken == [Some(1)]).then_some(())
     })
-    .await;
+    .await
+    .unwrap();
     let late = settle(tablet.admin().await, &mut admin, &others, password).await;
     assert!(matches!(late, Err(AccountsError::Busy)), "{late:?}");
     let late = lock_out(tablet.admin().await, &others).await;
@@ -61,10 +63,11 @@ async fn a_client_that_takes_the_lock_keeps_nobody_from_being_locked_out() {
     let mut client = tablet.login(APP_USER, &tablet.passwords.app).await;
     let taken = client.query_first(ONE_AT_A_TIME).await.unwrap();
     assert_eq!(taken, Some(1));
-    until("the lock", async || {
+    eventually("the lock", async || {
         be_alone(&mut tablet.admin().await).await.ok()
     })
-    .await;
+    .await
+    .unwrap();
     assert!(client.query_drop("DO 1").await.is_err());
 }
 
@@ -114,10 +117,11 @@ async fn who_is_locked_out_acknowledges_nothing_until_it_is_let_in() {
         writer.execute_within(insert, PATIENCE).await
     });
     let error = "SELECT CAST(last_error_number AS CHAR) FROM performance_schema.replication_connection_status";
-    until("a refusal", async || {
+    eventually("a refusal", async || {
         (value(&mut theirs, error).await == "3118").then_some(())
     })
-    .await;
+    .await
+    .unwrap();
     lock_out(source.admin().await, &replicas).await.unwrap();
     assert!(!waiting.is_finished());
     assert_eq!(value(&mut ours, DUMPS).await, "0");
@@ -143,7 +147,9 @@ async fn a_login_that_began_before_the_lock_is_waited_for() {
     fence::open_for_agent(&mut ours).await.unwrap();
     let replicas = ["vtr_z-2".to_owned()];
     let address = ("127.0.0.1", source.settings.port);
-    let mut login = until("a connection", async || TcpStream::connect(address).ok()).await;
+    let mut login = eventually("a connection", async || TcpStream::connect(address).ok())
+        .await
+        .unwrap();
     let mut greeting = [0; 16];
     login.read_exact(&mut greeting).unwrap();
     let locked = lock_out(source.admin().await, &replicas).await;
@@ -152,8 +158,9 @@ async fn a_login_that_began_before_the_lock_is_waited_for() {
         "{locked:?}"
     );
     drop(login);
-    until("the end of that login", async || {
+    eventually("the end of that login", async || {
         lock_out(source.admin().await, &replicas).await.ok()
     })
-    .await;
+    .await
+    .unwrap();
 }

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use mysql_async::{Conn, Opts, OptsBuilder, prelude::Queryable};
+use vt_kit::eventually;
 use vt_proto::{
     keyrange::KeyRange,
     routing::{KeyspaceRoute, RoutingSnapshot, ShardRoute},
@@ -11,7 +12,7 @@ use vt_proto::{
 
 use super::*;
 use crate::mysqld::{
-    testing::{PATIENCE, TestTablet, until, value},
+    testing::{PATIENCE, TestTablet, value},
     users::accounts,
 };
 
@@ -68,7 +69,7 @@ async fn settle_all(tablet: &TestTablet, wanted: &[Account], known: &mut Prints)
     };
     let mut spare = tablet.admin().await;
     let mut turns = 0;
-    until("all accounts", async || {
+    eventually("all accounts", async || {
         turns += 1;
         let settled = settle(tablet.admin().await, &mut spare, wanted, &secrets, known).await;
         match settled {
@@ -77,7 +78,8 @@ async fn settle_all(tablet: &TestTablet, wanted: &[Account], known: &mut Prints)
             settled => (settled.unwrap() == Left::Nothing).then_some(()),
         }
     })
-    .await;
+    .await
+    .unwrap();
     turns
 }
 
@@ -243,7 +245,9 @@ async fn accounts_restore_themselves_and_leave_no_trace() {
         .await;
     settle_all(&tablet, &users, &mut known).await;
     let options = options(&tablet, &users[0]);
-    until("a login", async || Conn::new(options.clone()).await.ok()).await;
+    eventually("a login", async || Conn::new(options.clone()).await.ok())
+        .await
+        .unwrap();
     for (user, password) in [
         (APP_USER, &tablet.passwords.app),
         (CLONE_USER, &tablet.passwords.replication),
@@ -329,13 +333,14 @@ async fn an_account_that_cannot_be_changed_keeps_no_other_from_it() {
         app: &tablet.passwords.app,
         replication: &tablet.passwords.replication,
     };
-    until("a login of the second", async || {
+    eventually("a login of the second", async || {
         let own = tablet.admin().await;
         let settled = settle(own, &mut admin, &users, &secrets, &mut known).await;
         assert!(!matches!(settled, Ok(Left::Nothing)));
         Conn::new(options(&tablet, &users[1])).await.ok()
     })
-    .await;
+    .await
+    .unwrap();
 }
 
 /// As 9ad0ab6 made it.

@@ -1,13 +1,14 @@
 //! Tests on real servers: no lock that a client holds on a replica blocks the applier indefinitely.
 
 use mysql_async::prelude::Queryable as _;
+use vt_kit::eventually;
 use vt_proto::topology::Endpoint;
 
 use super::*;
 use crate::{
     mysqld::{
         APP_USER,
-        testing::{OPEN_WITH_TABLE, TestTablet, until, value},
+        testing::{OPEN_WITH_TABLE, TestTablet, value},
     },
     replication::{accounts, control},
 };
@@ -40,10 +41,11 @@ async fn replicate(source: &TestTablet, replica: &TestTablet) {
 async fn catch_up(source: &mut AdminConn, replica: &mut AdminConn) {
     let executed = value(source, "SELECT @@global.gtid_executed").await;
     let has_all = format!("SELECT CAST(GTID_SUBSET('{executed}', @@global.gtid_executed) AS CHAR)");
-    until("the replica to catch up", async || {
+    eventually("the replica to catch up", async || {
         (value(replica, &has_all).await == "1").then_some(())
     })
-    .await;
+    .await
+    .unwrap();
 }
 
 #[tokio::test]
@@ -82,7 +84,9 @@ async fn clients_that_block_the_applier_are_ended_and_others_are_not() {
         let id = u64::from(client.id());
         let names_client =
             |it: &LockQueue| it.holder.as_ref().is_some_and(|it| it.connection == id);
-        let queue = until("the queue", async || locks.queue().filter(names_client)).await;
+        let queue = eventually("the queue", async || locks.queue().filter(names_client))
+            .await
+            .unwrap();
         assert!(queue.stops_applier, "{queue:?}");
         client.query_drop("DO 1").await.unwrap();
         locks.order(Some(Applier::Awaited));

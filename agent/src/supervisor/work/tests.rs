@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use vt_agent_core::{Action, Memory, Observed, Persisted, Process, Record, Work, converge};
+use vt_kit::eventually;
 use vt_proto::{
     desired::{Desired, Goal, SchemaTask},
     epoch::{Epoch, Generation, Incarnation},
@@ -18,7 +19,7 @@ use crate::{
     mysqld::{
         APP_USER,
         admin_conn::{AdminConn, AdminError},
-        testing::{OPEN_WITH_TABLE, TestTablet, until, value},
+        testing::{OPEN_WITH_TABLE, TestTablet, value},
     },
     replication::{
         accounts, control, semisync,
@@ -80,14 +81,15 @@ impl Pair {
         semisync::set_replica(theirs, acknowledges).await.unwrap();
         let before = value(theirs, beats).await;
         control::start_io_thread(theirs).await.unwrap();
-        until("a heartbeat of this connection", async || {
+        eventually("a heartbeat of this connection", async || {
             let seen = observe(theirs, &Interest::default(), USER, &mut Known::default())
                 .await
                 .ok()?;
             let is_on = seen.channel?.io == ThreadState::On;
             (is_on && value(theirs, beats).await != before).then_some(())
         })
-        .await;
+        .await
+        .unwrap();
     }
 
     /// A commit that waits at the source and lies in the replica's relay log.
@@ -95,7 +97,7 @@ impl Pair {
         let mut writer = self.source.admin().await;
         let waiting = tokio::spawn(async move { writer.execute_within(statement, NEVER).await });
         let (ours, theirs) = (&mut self.ours, &mut self.theirs);
-        until("the waiting commit in the relay log", async || {
+        eventually("the waiting commit in the relay log", async || {
             let here = observe(ours, &Interest::default(), USER, &mut Known::default())
                 .await
                 .ok()?;
@@ -105,7 +107,8 @@ impl Pair {
             let of_source = |set: &GtidSet| set.of_server(&here.server_uuid).count();
             (of_source(&there.received) > of_source(&here.executed)).then_some(())
         })
-        .await;
+        .await
+        .unwrap();
         waiting
     }
 

@@ -3,7 +3,8 @@
 use std::time::{Duration, Instant};
 
 use tokio::time::sleep;
-use vt_backup::{RowCopy, connection::within, definition, tables::Table};
+use vt_backup::{RowCopy, definition, tables::Table};
+use vt_client::within;
 use vt_proto::{
     gtid::GtidSet,
     wire::WorkflowStep as Step,

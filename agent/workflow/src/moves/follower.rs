@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
-use vt_backup::connection::{Connection, ConnectionError, within};
+use vt_client::{Connection, ConnectionError, within};
 use vt_proto::gtid::GtidSet;
 use vt_wire::binlog::{EventHeader, EventType};
 use vt_wire::response::OK_BYTE;

@@ -1,9 +1,7 @@
 //! An order for a move, in the form that its steps use.
 
-use vt_backup::{
-    Server,
-    connection::{Account, Address, ClientTls},
-};
+use vt_backup::Server;
+use vt_client::{Account, Address, ClientTls};
 use vt_proto::{
     gtid::GtidSet,
     moves::{Method, Move},

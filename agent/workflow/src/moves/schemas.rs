@@ -1,13 +1,13 @@
 //! Questions about whole schemas, and the statements that protect and drop them.
 
 use vt_backup::tables::Table;
+use vt_planner::sharding::COUNTER_COLUMNS;
 use vt_proto::workflow::Mark;
 
 use super::job::Job;
 use crate::error::{Error, Result};
 use crate::plan::{
     replay::{PARKED_PREFIX, parked_name},
-    shard::COUNTER_COLUMNS,
     table::{joined, list, literal, quoted},
 };
 use crate::run::session::Session;

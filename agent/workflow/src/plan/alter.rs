@@ -1,7 +1,7 @@
 //! The flows of an online schema change: which key finds a row in both tables, and which changes a copy cannot make.
 
-use vt_planner::catalogue::TableChange;
 use vt_planner::sharding::{Column, ColumnKind};
+use vt_sql::ddl::TableChange;
 
 use super::flow::{Flow, implicit_default, needs_value};
 use super::key::Key;
@@ -99,7 +99,7 @@ fn converts_times(flow: &Flow) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use vt_planner::LexOptions;
+    use vt_sql::LexOptions;
 
     use super::*;
     use crate::plan::table::{Name, tests::table};

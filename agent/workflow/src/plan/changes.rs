@@ -3,10 +3,10 @@
 
 use std::collections::BTreeMap;
 
-use vt_planner::catalogue::changed_tables;
-use vt_planner::{Kind, LexOptions, classify};
+use vt_planner::sharding::COUNTER_TABLE;
 use vt_proto::gtid::{GtidSet, GtidSource};
 use vt_proto::workflow::Mark;
+use vt_sql::{Kind, LexOptions, classify, ddl::changed_tables};
 use vt_wire::Malformed;
 use vt_wire::binlog::rows::{Rows, TableMap, is_xa_prepare};
 use vt_wire::binlog::stream::{Event, StreamReader};
@@ -14,7 +14,6 @@ use vt_wire::binlog::stream::{Event, StreamReader};
 use super::flow::Flow;
 use super::key::RowKey;
 use super::places::Places;
-use super::shard::COUNTER_TABLE;
 use super::table::Name;
 use crate::error::{Error, Result};
 

@@ -3,9 +3,8 @@
 
 use vt_planner::catalogue::{Proof, TableFacts};
 use vt_planner::sharding::{Column, ColumnKind};
-use vt_planner::vindex::KeyspaceId;
-use vt_planner::vschema::TableVindex;
 use vt_proto::keyrange::KeyRange;
+use vt_vschema::{TableVindex, vindex::KeyspaceId};
 
 use super::exact::unrounded;
 use super::key::{Key, RowKey};

@@ -3,7 +3,7 @@
 
 use chrono::DateTime;
 use vt_planner::sharding::{Column, ColumnKind};
-use vt_planner::value::string;
+use vt_sql::value::string;
 use vt_wire::Malformed;
 use vt_wire::binlog::rows::{Image, digits_length};
 

@@ -2,9 +2,10 @@
 
 use vt_planner::catalogue::TableFacts;
 use vt_planner::sharding::ColumnKind;
-use vt_planner::vindex::Reads;
-use vt_planner::vschema::{CompiledKeyspace, CompiledTable, Keyspace, TableKind, TableVindex};
 use vt_proto::keyrange::KeyRange;
+use vt_vschema::{
+    CompiledKeyspace, CompiledTable, Keyspace, TableKind, TableVindex, vindex::Reads,
+};
 
 use super::flow::{Lookup, Sharding};
 use super::key::Key;
@@ -45,7 +46,7 @@ pub fn compile(document: &str, tables: &[String]) -> Result<CompiledKeyspace, St
         .document;
     for table in tables {
         let entry = document.tables.entry(table.clone());
-        entry.or_insert_with(|| vt_planner::vschema::Table {
+        entry.or_insert_with(|| vt_vschema::Table {
             pinned: "00".to_owned(),
             ..Default::default()
         });

@@ -5,11 +5,12 @@
 
 use std::collections::BTreeMap;
 
-use vt_planner::{Kind, LexOptions, catalogue::changed_tables, classify};
+use vt_planner::sharding::{COUNTER_COLUMNS, COUNTER_TABLE};
 use vt_proto::{
     gtid::{GtidSet, GtidSource},
     workflow::Mark,
 };
+use vt_sql::{Kind, LexOptions, classify, ddl::changed_tables};
 use vt_wire::binlog::{
     EventHeader, EventType,
     edit::{ChosenTables, with_table},
@@ -18,7 +19,6 @@ use vt_wire::binlog::{
     xa::XaStatement,
 };
 
-use super::shard::{COUNTER_COLUMNS, COUNTER_TABLE};
 use crate::error::{Error, Result};
 
 /// A longer transaction is applied while it is read.

@@ -10,7 +10,7 @@ pub fn quoted(name: &str) -> String {
 
 /// A text as a literal that `information_schema` compares with its indexes.
 pub fn literal(text: &str) -> String {
-    vt_planner::value::string("utf8mb4", text.as_bytes())
+    vt_sql::value::string("utf8mb4", text.as_bytes())
 }
 
 /// For `IN (...)`.

@@ -1,11 +1,11 @@
 //! Checks a workflow before it starts, and finds the cheapest way to run an ALTER TABLE.
 
 use vt_backup::Server;
-use vt_planner::catalogue::TableChange;
 use vt_proto::{
     wire::{SchemaChangeMethod as Method, WorkflowCheckResult as Checked, WorkflowOrder},
     workflow::SCHEMA_PREFIX,
 };
+use vt_sql::ddl::TableChange;
 
 use super::check_sharding::sharding;
 use super::job::Job;

@@ -6,10 +6,8 @@ use std::{
     time::{Duration, Instant},
 };
 
-use vt_backup::{
-    Server,
-    connection::{ConnectionError, within},
-};
+use vt_backup::Server;
+use vt_client::{ConnectionError, within};
 use vt_proto::gtid::GtidSet;
 use vt_wire::response::OK_BYTE;
 

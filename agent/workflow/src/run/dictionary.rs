@@ -1,11 +1,11 @@
 //! Reads definitions and sizes of tables from the server, and creates empty copies of them.
 
-use vt_planner::sharding::Column;
+use vt_planner::sharding::{COUNTER_TABLE, Column};
 
 use super::session::{Session, number};
 use crate::error::{Error, Result};
 use crate::plan::table::{Index, Name, Table, joined, literal, quoted};
-use crate::plan::{flow::Flow, key::RowKey, shard::COUNTER_TABLE};
+use crate::plan::{flow::Flow, key::RowKey};
 
 fn is_named(name: &Name) -> String {
     format!(

@@ -1,10 +1,10 @@
 //! An order in the form that the steps use, and the flows that follow from it and from the server's tables.
 
-use vt_planner::{LexOptions, catalogue::TableChange};
 use vt_proto::{
     wire::WorkflowOrder,
     workflow::{Kind, Mark, Workflow},
 };
+use vt_sql::{LexOptions, ddl::TableChange};
 
 use super::{inventory::Inventory, session::Session};
 use crate::error::{Error, Result};

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use vt_planner::value::string;
+use vt_sql::value::string;
 
 use super::apply::{Writer, short_lists};
 use crate::error::{Error, Result};

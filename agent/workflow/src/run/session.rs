@@ -2,10 +2,8 @@
 
 use std::time::Duration;
 
-use vt_backup::{
-    Server,
-    connection::{Connection, Row},
-};
+use vt_backup::Server;
+use vt_client::{Connection, Row};
 use vt_proto::{gtid::GtidSet, workflow::Mark};
 
 use crate::error::{Error, Result};

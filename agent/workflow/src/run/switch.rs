@@ -11,6 +11,7 @@ use std::{
 
 use tokio::time::{sleep, timeout};
 use vt_backup::Server;
+use vt_planner::sharding::{COUNTER_COLUMNS, COUNTER_TABLE};
 use vt_proto::workflow::Mark;
 
 use super::apply::saved_table;
@@ -21,7 +22,6 @@ use super::state::{PROGRESS, STATE};
 use crate::error::{Error, INTERRUPTED, LOCK_WAIT_TIMEOUT, Result};
 use crate::plan::{
     places::Side,
-    shard::{COUNTER_COLUMNS, COUNTER_TABLE},
     table::{Name, joined, literal},
 };
 
@@ -278,7 +278,7 @@ impl Copier {
             }
             let next = self.session.next_id(&flow.sources).await?;
             if let Some(counters) = counters {
-                let name = vt_planner::value::string("binary", flow.table.as_bytes());
+                let name = vt_sql::value::string("binary", flow.table.as_bytes());
                 self.session.run(&format!("UPDATE {counters} SET next_id = {next} WHERE name = {name} AND next_id < {next}")).await?;
             }
             if next > self.session.next_id(&flow.targets).await? {

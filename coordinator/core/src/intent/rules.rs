@@ -3,7 +3,6 @@
 
 use std::collections::BTreeMap;
 
-use vt_planner::vschema::{RoutingRule, TableName, Vschema};
 use vt_proto::{
     audit::EventKind,
     epoch::Revision,
@@ -11,6 +10,7 @@ use vt_proto::{
     topology::{AuditEvent, VschemaTable},
     wire,
 };
+use vt_vschema::{RoutingRule, TableName, Vschema};
 
 use super::{command, known_keyspace, refuse, vschema::new_errors, whole};
 use crate::{

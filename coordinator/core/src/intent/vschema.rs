@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use vt_planner::LexOptions;
-use vt_planner::vschema::{AlterVschema, Finding, Keyspace, Vschema};
 use vt_proto::{audit::EventKind, epoch::Revision, ids::KeyspaceName, topology::VschemaTable};
+use vt_sql::LexOptions;
+use vt_vschema::{AlterVschema, Finding, Keyspace, Vschema};
 
 use super::{TEXT_BYTES_MAX, command, event, known_keyspace, refuse, whole};
 use crate::{

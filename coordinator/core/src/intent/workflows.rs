@@ -7,10 +7,6 @@ mod tables;
 
 use std::collections::BTreeSet;
 
-use vt_planner::{
-    LexOptions,
-    catalogue::{TableChange, changed_tables},
-};
 use vt_proto::{
     audit::EventKind,
     ids::KeyspaceName,
@@ -18,6 +14,10 @@ use vt_proto::{
     topology::{SchemaChangeStatus, Shard},
     wire::WorkflowAction as Action,
     workflow::{Kind, Pace, Phase, Workflow},
+};
+use vt_sql::{
+    LexOptions,
+    ddl::{TableChange, changed_tables},
 };
 
 use super::{command, known_keyspace, missing, refuse, whole};
@@ -64,7 +64,7 @@ pub fn draft(
                     "the statement is not one ALTER TABLE, CREATE INDEX or DROP INDEX for a table of {keyspace}"
                 ));
             };
-            vt_planner::check_change([statement.as_str()], keyspace.as_str())
+            vt_sql::check_change([statement.as_str()], keyspace.as_str())
                 .map_err(|error| Refusal::invalid(error.to_string()))?;
             *table = change.table;
         }

@@ -1,8 +1,8 @@
 //! Assembles a keyspace's VSchema document from its records: one for each table, and one for
 //! everything else.
 
-use vt_planner::vschema::{Keyspace, RoutingRule, Vschema};
 use vt_proto::{ids::KeyspaceName, topology::VschemaTable};
+use vt_vschema::{Keyspace, RoutingRule, Vschema};
 
 use crate::log::state::State;
 

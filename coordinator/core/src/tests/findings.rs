@@ -292,13 +292,6 @@ fn a_silent_agent_is_no_dead_primary_and_a_new_leader_raises_no_alarm() {
 }
 
 #[test]
-fn the_manual_explains_every_finding() {
-    for id in FindingId::ALL {
-        assert!(id.explanation().ends_with('.'), "{id}");
-    }
-}
-
-#[test]
 fn a_host_may_stop_while_others_carry_its_work() {
     let mut stage = Stage::stable(1);
     let may = |stage: &Stage, last_ms| {

@@ -1,11 +1,11 @@
 //! What routers are told of tables that move between keyspaces.
 
-use vt_planner::vschema::{RoutingRule, TableName, Vschema};
 use vt_proto::{
     ids::KeyspaceName,
     wire::WorkflowRoute,
     workflow::{Phase, Workflow},
 };
+use vt_vschema::{RoutingRule, TableName, Vschema};
 
 use super::records::{is_in_doubt, unfinished};
 use crate::log::{state::State, vschema};

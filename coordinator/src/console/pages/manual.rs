@@ -10,7 +10,7 @@ pub fn page() -> Page {
         title: "What each finding means".to_owned(),
         summary: "From the manual, docs/findings.md.".to_owned(),
         body: html! {
-            @for id in FindingId::ALL { h2 id=(id) { (id) } p.prose { (sentence(&id.explanation())) } }
+            @for id in FindingId::ALL { h2 id=(id) { (id) } p.prose { (sentence(&vt_manual::explanation(*id))) } }
         },
         ..Page::default()
     }

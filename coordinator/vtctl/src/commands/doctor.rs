@@ -32,7 +32,7 @@ fn finding_id(text: &str) -> Result<FindingId, String> {
 
 pub async fn run(arguments: Arguments, global: &Global) -> anyhow::Result<()> {
     if let Some(id) = arguments.explain {
-        return output::print(global.output, &id.explanation(), |text| {
+        return output::print(global.output, &vt_manual::explanation(id), |text| {
             wrapped("", text).join("\n")
         });
     }

@@ -8,7 +8,6 @@ use std::{
 use anyhow::Context as _;
 use clap::Subcommand;
 use serde::Serialize;
-use vt_planner::{LexOptions, check_change, classify, with_innodb};
 use vt_proto::{
     text::unmarked,
     wire::{
@@ -16,6 +15,7 @@ use vt_proto::{
         StartWorkflowRequest, start_workflow_request,
     },
 };
+use vt_sql::{LexOptions, check_change, classify, with_innodb};
 
 use super::workflow;
 use crate::{
@@ -247,7 +247,7 @@ impl Run<'_> {
         let is_setting = |it: &String| {
             matches!(
                 classify(it.as_bytes(), &LexOptions::default()).kind,
-                vt_planner::Kind::Set(_)
+                vt_sql::Kind::Set(_)
             )
         };
         self.waiting.retain(is_setting);

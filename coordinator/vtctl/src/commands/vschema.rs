@@ -4,11 +4,11 @@ use std::collections::HashMap;
 
 use anyhow::Context as _;
 use clap::Subcommand;
-use vt_planner::vschema::Keyspace;
 use vt_proto::{
     topology::VschemaTable,
     wire::{ApplyVschemaRequest, GetVschemaRequest},
 };
+use vt_vschema::Keyspace;
 
 use super::schema::read_input;
 use crate::{

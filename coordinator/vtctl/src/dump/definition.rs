@@ -1,7 +1,7 @@
 //! Rewrites a CREATE or ALTER statement of a dump for a keyspace: removes the definer and the old host's file paths,
 //! switches to InnoDB, and replaces the database name with the keyspace's.
 
-use vt_planner::{Span, Statement, TokenKind};
+use vt_sql::{Span, Statement, TokenKind};
 
 use super::{
     Item, Settings, Severity,

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use vt_planner::{
+use vt_sql::{
     Assignment, Kind, LexOptions, Plan, Scope, Span, Statement, TokenKind, Traits, classify,
     summarize,
 };

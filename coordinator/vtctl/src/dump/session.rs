@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use vt_planner::{Assignment, ClientCharset, Kind, LexOptions, Scope, Statement, Traits, unquote};
+use vt_sql::{Assignment, ClientCharset, Kind, LexOptions, Scope, Statement, Traits, unquote};
 
 /// Modes of MySQL 5.7 and MariaDB that newer servers refuse, and that change no stored value.
 const GONE_MODES: [&str; 4] = [

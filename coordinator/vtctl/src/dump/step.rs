@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use vt_planner::summarize;
+use vt_sql::summarize;
 
 use super::{Settings, Thing};
 

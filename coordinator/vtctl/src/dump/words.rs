@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use vt_planner::{LexOptions, Lexer, Span, Token, TokenKind};
+use vt_sql::{LexOptions, Lexer, Span, Token, TokenKind};
 
 pub struct Words<'a> {
     pub sql: &'a [u8],

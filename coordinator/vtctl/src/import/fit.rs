@@ -3,7 +3,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use vt_planner::{Plan, catalogue, classify, vschema::CompiledKeyspace};
+use vt_planner::catalogue;
+use vt_sql::{Plan, classify};
+use vt_vschema::CompiledKeyspace;
 
 use crate::dump::{Definition, Severity, Survey, Thing};
 

@@ -47,8 +47,7 @@ impl Weed {
         fs::write(folder.path().join("s3.json"), IDENTITIES).unwrap();
         command.current_dir(folder).args("server -dir=. -ip=127.0.0.1 -ip.bind=127.0.0.1 -master.telemetry=false -master.peers=none \
             -master.volumeSizeLimitMB=64 -volume.max=32 -filer -filer.localSocket=filer.sock -s3 -s3.config=s3.json -s3.localSocket=s3.sock -s3.port.iceberg=0".split(' '));
-        let free: [_; 8] = std::array::from_fn(|_| TcpListener::bind("127.0.0.1:0").unwrap());
-        let ports = free.map(|listener| listener.local_addr().unwrap().port());
+        let ports: [u16; 8] = std::array::from_fn(|_| vt_kit::ports::address().port());
         for (part, ports) in ["s3", "filer", "master", "volume"]
             .iter()
             .zip(ports.chunks(2))

@@ -8,10 +8,10 @@ use tempfile::TempDir;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     task::JoinHandle,
-    time::Instant,
 };
 use tokio_rustls::TlsConnector;
 use tokio_stream::StreamExt;
+use vt_kit::eventually;
 
 use super::*;
 use crate::{
@@ -22,7 +22,6 @@ use crate::{
 };
 
 const DEADLINE: Duration = Duration::from_secs(30);
-const STEP: Duration = Duration::from_millis(10);
 
 /// A server that speaks first, as HTTP/2 does, and then sends back what it gets.
 struct Server {
@@ -117,14 +116,6 @@ impl Client {
             .await
             .unwrap()
             .is_ok()
-    }
-}
-
-async fn until(mut done: impl AsyncFnMut() -> bool) {
-    let began = Instant::now();
-    while !done().await {
-        assert!(began.elapsed() < DEADLINE, "it does not happen");
-        sleep(STEP).await;
     }
 }
 
@@ -246,12 +237,18 @@ async fn a_daemon_dials_with_its_last_usable_certificate() {
     let keys = Keys::Live(live.await.unwrap());
 
     fs::write(&files.certificate, "nonsense").unwrap();
-    until(async || metrics.certificate_reload_failed.get() == 1).await;
+    eventually("a failed reload", async || {
+        metrics.certificate_reload_failed.get() == 1
+    })
+    .await
+    .unwrap();
     assert!(server.dial(&files, "127.0.0.1").await.is_err());
     server.dial_with(keys.clone(), "127.0.0.1").await.unwrap();
 
     server.client("a", &ca.leaf("agent", "new", &[], 3_600), &[&ca]);
-    until(async || metrics.certificate_reloads.get() == 1).await;
+    eventually("a reload", async || metrics.certificate_reloads.get() == 1)
+        .await
+        .unwrap();
     server.dial_with(keys, "127.0.0.1").await.unwrap();
     for name in ["old", "new"] {
         let peer = server.peers.recv().await.unwrap();
@@ -271,7 +268,11 @@ async fn certificates_and_cas_are_replaced_under_open_connections() {
     // Nonsense changes nothing, and says so.
     let good = fs::read(&server.files.certificate).unwrap();
     fs::write(&server.files.certificate, "nonsense").unwrap();
-    until(async || server.metrics.certificate_reload_failed.get() == 1).await;
+    eventually("a failed reload", async || {
+        server.metrics.certificate_reload_failed.get() == 1
+    })
+    .await
+    .unwrap();
     assert!(
         server
             .dial(&before, "127.0.0.1")
@@ -281,20 +282,34 @@ async fn certificates_and_cas_are_replaced_under_open_connections() {
             .await
     );
     fs::write(&server.files.certificate, good).unwrap();
-    until(async || server.metrics.certificate_reload_failed.get() == 0).await;
+    eventually("no failed reload", async || {
+        server.metrics.certificate_reload_failed.get() == 0
+    })
+    .await
+    .unwrap();
 
     // Both CAs, then a certificate of the new one: who is connected stays so.
     let folder = server.dir.path().join("server");
     coordinator(&old).write(&folder, &[&old, &new]);
-    until(async || server.dial(&after, "127.0.0.1").await.is_ok()).await;
+    eventually("the new certificate is accepted", async || {
+        server.dial(&after, "127.0.0.1").await.is_ok()
+    })
+    .await
+    .unwrap();
     coordinator(&new).write(&folder, &[&old, &new]);
-    until(async || server.metrics.certificate_reloads.get() == 2).await;
+    eventually("a second reload", async || {
+        server.metrics.certificate_reloads.get() == 2
+    })
+    .await
+    .unwrap();
     assert!(kept.works().await);
     let mut young = server.dial(&after, "127.0.0.1").await.unwrap();
 
     // The old CA goes, and with it who has nothing else.
     coordinator(&new).write(&folder, &[&new]);
-    until(async || !kept.works().await).await;
+    eventually("the old connection ends", async || !kept.works().await)
+        .await
+        .unwrap();
     let why = server.why_not(&before, "127.0.0.1").await;
     assert!(why.contains("does not trust the CA"), "{why}");
     assert!(young.works().await);
@@ -307,7 +322,9 @@ async fn a_connection_ends_with_its_certificate() {
     let server = Server::start(coordinator(&ca), &[&ca], Limits::default()).await;
     let files = server.client("a", &ca.leaf("agent", "a", &[], 3), &[&ca]);
     let mut client = server.dial(&files, "127.0.0.1").await.unwrap();
-    until(async || !client.works().await).await;
+    eventually("the connection ends", async || !client.works().await)
+        .await
+        .unwrap();
 }
 
 #[tokio::test]
@@ -327,9 +344,17 @@ async fn a_flood_finds_its_bound_and_leaves_room_for_members() {
     for _ in 0..40 {
         silent.push(TcpStream::connect(server.address).await.unwrap());
     }
-    until(async || server.refused("too_many_handshakes") >= 32).await;
+    eventually("refused handshakes", async || {
+        server.refused("too_many_handshakes") >= 32
+    })
+    .await
+    .unwrap();
     // The silent ones are thrown out after a while; then there is room again.
-    until(async || server.refused("handshake_timeout") >= 8).await;
+    eventually("handshakes time out", async || {
+        server.refused("handshake_timeout") >= 8
+    })
+    .await
+    .unwrap();
     let mut open = Vec::new();
     for _ in 0..4 {
         open.push(server.dial(&agent, "127.0.0.1").await.unwrap());
@@ -345,6 +370,10 @@ async fn a_flood_finds_its_bound_and_leaves_room_for_members() {
             .await
     );
     open.pop();
-    until(async || server.dial(&agent, "127.0.0.1").await.is_ok()).await;
+    eventually("a connection is accepted", async || {
+        server.dial(&agent, "127.0.0.1").await.is_ok()
+    })
+    .await
+    .unwrap();
     assert!(Path::new(&agent.key).exists());
 }

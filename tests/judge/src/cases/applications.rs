@@ -6,10 +6,9 @@ use std::path::Path;
 
 use anyhow::{Context, Result};
 use serde_json::json;
-use vt_planner::LexOptions;
 use vt_planner::sharding::{Answer, Column, Keys, Question, Route, route};
-use vt_planner::syntax::Modes;
-use vt_planner::vschema::Keyspace;
+use vt_sql::{LexOptions, syntax::Modes};
+use vt_vschema::Keyspace;
 
 use super::tables::{Known, Table, needed};
 use super::{others, read};

@@ -7,11 +7,9 @@ use anyhow::{Context, Result, anyhow};
 use mysql_async::Conn;
 use mysql_async::prelude::Queryable;
 use serde_json::Value as Json;
-use vt_planner::catalogue::defined_table;
 use vt_planner::sharding::{Refusal, Rules};
-use vt_planner::syntax::Modes;
-use vt_planner::vschema::{Keyspace, RoutingRule, Vschema};
-use vt_planner::{Kind, LexOptions, Plan, classify};
+use vt_sql::{Kind, LexOptions, Plan, classify, ddl::defined_table, syntax::Modes};
+use vt_vschema::{Keyspace, RoutingRule, Vschema};
 
 use super::others::{self, Reach};
 use super::rows::{LOOKUPS, Maker};

@@ -3,9 +3,8 @@
 
 use serde_json::Value as Json;
 use vt_planner::catalogue::{self, Definition};
-use vt_planner::syntax::Modes;
 use vt_planner::vitess::{Command, Target};
-use vt_planner::{Kind, LexOptions, Plan, Show, classify};
+use vt_sql::{Kind, LexOptions, Plan, Show, classify, syntax::Modes};
 
 use super::Verdict;
 use crate::world::World;

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use serde_json::Value as Json;
-use vt_planner::vindex::Destination;
+use vt_vschema::vindex::Destination;
 
 use super::court::with_values;
 use super::rows::{Maker, value};

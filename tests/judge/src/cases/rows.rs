@@ -1,9 +1,11 @@
 //! The statements that create and fill a case's table, with the same rows unsharded and sharded, and the rows of its
 //! lookup vindexes.
 
-use vt_planner::value::string;
-use vt_planner::vindex::{Destination, KeyspaceId, Params, Value, Vindex};
-use vt_planner::vschema::{CompiledTable, TableKind};
+use vt_sql::value::string;
+use vt_vschema::{
+    CompiledTable, TableKind,
+    vindex::{Destination, KeyspaceId, Params, Value, Vindex},
+};
 
 use super::tables::Table;
 use crate::world::Place;

@@ -5,10 +5,15 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use anyhow::{Context, Result};
-use vt_planner::LexOptions;
-use vt_planner::syntax::names::{ColumnName, Names, Owner, Source, TableId};
-use vt_planner::syntax::{Modes, NodeKind, Tree, parse};
-use vt_planner::vindex::Reads;
+use vt_sql::{
+    LexOptions,
+    syntax::{
+        Modes, NodeKind, Tree,
+        names::{ColumnName, Names, Owner, Source, TableId},
+        parse,
+    },
+};
+use vt_vschema::vindex::Reads;
 
 use crate::world::World;
 
@@ -87,7 +92,7 @@ pub fn needed(sql: &str, world: &World, known: &Known, is_certain: bool) -> Opti
         let Source::Stored { schema, name } = used.source else {
             continue;
         };
-        let of = |span: vt_planner::Span| String::from_utf8_lossy(&span.name_of(text)).into_owned();
+        let of = |span: vt_sql::Span| String::from_utf8_lossy(&span.name_of(text)).into_owned();
         let keyspace = schema.map_or_else(|| world.default.clone().unwrap_or_default(), of);
         if world.place(&keyspace).is_none() {
             continue;

@@ -3,7 +3,6 @@
 use anyhow::{Context, Result, ensure};
 use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, Opts, OptsBuilder, Row, Value};
-use vt_planner::vschema;
 
 use super::dice::Dice;
 use super::expression::Writer;
@@ -88,7 +87,7 @@ impl Court {
         shards: usize,
         router: Option<Opts>,
     ) -> Result<Self> {
-        let parsed = vschema::Keyspace::parse(&tables::vschema());
+        let parsed = vt_vschema::Keyspace::parse(&tables::vschema());
         let compiled = parsed.ok().and_then(|it| it.document.compile().ok());
         let mut world = World::default();
         world.add(UNSHARDED, None, 1);

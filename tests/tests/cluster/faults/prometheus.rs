@@ -20,10 +20,8 @@ use tokio::{
     task::JoinSet,
     time::{interval, timeout},
 };
-use vt_tests::{
-    cluster::{local::REPLICA_SET, view::Process},
-    tidy::root,
-};
+use vt_tests::cluster::{local::REPLICA_SET, view::Process};
+use vt_tidy::root;
 
 use super::Done;
 

@@ -12,7 +12,7 @@ use vt_tests::{
 };
 
 use super::{Done, Stage};
-use crate::{ASK_AGAIN, failed_over, hand_over, lost_rows::lose_and_return};
+use crate::{ASK_AGAIN, failed_over, failover::hand_over, lost_rows::lose_and_return};
 
 const WRITE: &str = "INSERT INTO t VALUES ()";
 /// The applier of a replica waits for it.

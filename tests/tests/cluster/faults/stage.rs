@@ -2,18 +2,18 @@
 
 use std::time::Instant;
 
-use anyhow::{Context as _, bail, ensure};
+use anyhow::{Context as _, ensure};
 use mysql_async::{Conn, prelude::Queryable as _};
 use nix::sys::signal::Signal;
 use serde::Deserialize;
-use tokio::time::sleep;
+use vt_kit::eventually_ok;
 use vt_tests::cluster::{
     local::{LocalCluster, PATIENCE, TABLETS, signal},
     view::{Overview, Process},
 };
 
 use super::{Done, Fault, prometheus::Prometheus};
-use crate::{ASK_AGAIN, KEYSPACE, primary};
+use crate::{KEYSPACE, primary};
 
 /// More than the 5 GB below which a disk is soon full.
 const DISK_BYTES: u64 = 6 << 30;
@@ -82,7 +82,8 @@ impl Stage {
     pub async fn is_told(&mut self) -> Done {
         let (fault, prometheus) = self.fault.as_mut().context("a fault")?;
         for id in fault.findings.split_whitespace() {
-            let found = until(&self.cluster, |all| all.iter().any(|it| it.id == id)).await;
+            let found =
+                wait_for_findings(&self.cluster, |all| all.iter().any(|it| it.id == id)).await;
             for it in found
                 .with_context(|| format!("no {id}"))?
                 .iter()
@@ -122,7 +123,7 @@ impl Stage {
         }
         self.cluster.heal().await?;
         let is_well = |all: &[Finding]| all.iter().all(|it| it.severity == "note");
-        until(&self.cluster, is_well).await.map(drop)
+        wait_for_findings(&self.cluster, is_well).await.map(drop)
     }
 
     pub async fn vtctl(&self, line: &str) -> anyhow::Result<String> {
@@ -170,16 +171,14 @@ impl Stage {
     }
 }
 
-async fn until(
+async fn wait_for_findings(
     cluster: &LocalCluster,
     is_right: impl Fn(&[Finding]) -> bool,
 ) -> anyhow::Result<Vec<Finding>> {
-    let began = Instant::now();
-    loop {
-        match cluster.json::<Vec<Finding>>(&["doctor"]).await {
-            Ok(findings) if is_right(&findings) => return Ok(findings),
-            other if began.elapsed() > PATIENCE => bail!("doctor says {other:#?}"),
-            _ => sleep(5 * ASK_AGAIN).await,
-        }
-    }
+    eventually_ok("the doctor's findings", async || {
+        let findings = cluster.json::<Vec<Finding>>(&["doctor"]).await?;
+        anyhow::ensure!(is_right(&findings), "doctor says {findings:#?}");
+        Ok(findings)
+    })
+    .await
 }

@@ -9,12 +9,13 @@ use std::{
 };
 
 use anyhow::{Context, ensure};
-use mysql_async::{Conn, OptsBuilder, Row, prelude::Queryable};
+use mysql_async::{Conn, Row, prelude::Queryable};
 use tokio::process::{Child, Command};
+use vt_kit::{Mysqld, eventually};
 use vt_proto::gtid::GtidSet;
 use vt_tests::cluster::{local::LocalCluster, login::Login};
 
-use super::{KEYSPACE, until};
+use super::KEYSPACE;
 
 pub fn write_secret(path: &Path, text: &str) -> std::io::Result<()> {
     fs::write(path, text)?;
@@ -22,8 +23,7 @@ pub fn write_secret(path: &Path, text: &str) -> std::io::Result<()> {
 }
 
 fn mysql_program(name: &str) -> anyhow::Result<Command> {
-    let prefix = env::var_os("VT_MYSQL_PREFIX").context("set VT_MYSQL_PREFIX")?;
-    let mut command = Command::new(Path::new(&prefix).join("bin").join(name));
+    let mut command = Command::new(vt_kit::mysqld::program(name)?);
     command
         .arg("--no-defaults")
         .stdin(Stdio::null())
@@ -96,7 +96,7 @@ impl Reader {
         let mut command = Command::new("java");
         command
             .args(["-XX:TieredStopAtLevel=1", "-cp", &format!("{jars}/*")])
-            .arg(vt_tests::tidy::root().join("tests/clients/Debezium.java"))
+            .arg(vt_tidy::root().join("tests/clients/Debezium.java"))
             .args([login.port.to_string(), format!("{}|{database}", login.user)])
             .env("MYSQL_PWD", &login.password)
             .stdin(Stdio::null())
@@ -145,39 +145,22 @@ impl Reader {
 
 /// A mysqld that knows nothing of Vitrail, as a replica of a router.
 pub struct Plain {
-    _child: Child,
+    _server: Mysqld,
     session: Conn,
 }
 
 impl Plain {
-    pub async fn follow(cluster: &LocalCluster, login: &Login, have: &str) -> anyhow::Result<Self> {
-        let [data, socket, log] = ["plain", "plain.sock", "plain.log"]
-            .map(|it| cluster.dir().join(it).display().to_string());
-        let mysqld = |more: &str| {
-            let mut command = mysql_program("mysqld")?;
-            command
-                .args([format!("--datadir={data}"), format!("--log-error={log}"), format!("--socket={socket}")])
-                .args(nix::unistd::geteuid().is_root().then_some("--user=root"))
-                .args("--innodb-flush-log-at-trx-commit=2 --sync-binlog=0 --secure-file-priv=NULL --skip-networking --loose-mysqlx=OFF".split(' '))
-                .args(more.split(' '));
-            anyhow::Ok(command)
-        };
-        ensure!(
-            mysqld("--initialize-insecure")?.status().await?.success(),
-            "see {log}"
-        );
-        let options = "--server-id=4001 --gtid-mode=ON --enforce-gtid-consistency=ON --replicate-ignore-db=vitrail --replicate-wild-ignore-table=vitrail.%";
-        let child = mysqld(options)?.spawn()?;
-        let root = OptsBuilder::default()
-            .socket(Some(socket.clone()))
-            .user(Some("root"));
-        until("the plain mysqld answers", async || {
-            Ok(Conn::new(root.clone()).await.is_ok())
-        })
-        .await?;
+    pub async fn follow(login: &Login, have: &str) -> anyhow::Result<Self> {
+        let options = [
+            "--gtid-mode=ON",
+            "--enforce-gtid-consistency=ON",
+            "--replicate-ignore-db=vitrail",
+            "--replicate-wild-ignore-table=vitrail.%",
+        ];
+        let server = Mysqld::start(&options).await?;
         let mut plain = Self {
-            _child: child,
-            session: Conn::new(root).await?,
+            session: server.root().await?,
+            _server: server,
         };
         let (port, user, password) = (login.port, &login.user, login.password.replace('\'', "''"));
         plain.run(&format!(
@@ -197,7 +180,7 @@ impl Plain {
         let sums = "SELECT COUNT(*), BIT_XOR(CRC32(CONCAT(id, payload))), (SELECT BIT_XOR(CRC32(filler)) FROM commerce.large) \
             FROM commerce.acknowledged_write";
         let wanted: Option<(u64, u64, u64)> = login.connect(None).await?.query_first(sums).await?;
-        until("the plain mysqld has every row", async || {
+        eventually("the plain mysqld has every row", async || {
             let status: Option<Row> = self.session.query_first("SHOW REPLICA STATUS").await?;
             let status = status.context("a channel")?;
             let stopped = |thread: &str| status.get::<String, _>(thread).as_deref() == Some("No");

@@ -3,8 +3,9 @@
 use anyhow::{Context as _, ensure};
 use mysql_async::prelude::Queryable as _;
 use serde_json::Value;
+use vt_kit::eventually;
 
-use super::{KEYSPACE, Shop, WITNESS, ask, fails, load, position, until, user};
+use super::{KEYSPACE, Shop, WITNESS, ask, fails, load, position, user};
 use crate::{on_call::until_doctor_says, streams::clients::Reader};
 
 const ITEM: &str = "commerce.item";
@@ -160,7 +161,7 @@ pub async fn no_snapshot_sees_half_a_copy(shop: &Shop<'_>) -> anyhow::Result<()>
         .await?;
     apply(shop, "--postpone", "ALTER TABLE day FORCE").await?;
     shop.vtctl("workflow switch commerce.day --no-wait").await?;
-    until("the switch names the snapshot", async || {
+    eventually("the switch names the snapshot", async || {
         let shown = shop.vtctl("workflow show commerce.day").await?;
         ensure!(shown["switched"] == false, "{shown}");
         Ok(shown["switch_failure"]
@@ -328,7 +329,7 @@ pub async fn survives_faults_and_reverts(shop: &Shop<'_>) -> anyhow::Result<()> 
     );
 
     let mut reader = Reader::mysqlbinlog(shop.cluster, &streamer, &have, "--to-last-log")?;
-    until("the reader ends", async || Ok(reader.ended()?.is_some())).await?;
+    eventually("the reader ends", async || Ok(reader.ended()?.is_some())).await?;
     let text = reader.text()?;
     ensure!(
         text.contains("ALTER TABLE `item` MODIFY n BIGINT") && !text.contains("vitrail$"),
@@ -343,7 +344,7 @@ pub async fn survives_faults_and_reverts(shop: &Shop<'_>) -> anyhow::Result<()> 
     shop.vtctl(&format!("workflow back {ITEM} --no-wait"))
         .await?;
     let mut shown = Value::Null;
-    let named = until("the blocker is named", async || {
+    let named = eventually("the blocker is named", async || {
         shown = shop.vtctl(&format!("workflow show {ITEM}")).await?;
         Ok(shown.to_string().contains("of user shop"))
     });

@@ -3,8 +3,9 @@
 use anyhow::ensure;
 use mysql_async::prelude::Queryable as _;
 use serde_json::{Value, json};
+use vt_kit::eventually;
 
-use super::{KEYSPACE, Shop, ask, fails, load, position, until, user};
+use super::{KEYSPACE, Shop, ask, fails, load, position, user};
 use crate::streams::clients::Reader;
 
 const SHARDS: usize = 4;
@@ -221,7 +222,7 @@ pub async fn survives_faults_and_returns(shop: &Shop<'_>) -> anyhow::Result<load
     )?;
     let shards: Vec<String> = older.query("SHOW VITESS_SHARDS LIKE 'commerce/%'").await?;
     ensure!(shards.len() == SHARDS, "{shards:?}");
-    until("the stream ends", async || Ok(reader.ended()?.is_some())).await?;
+    eventually("the stream ends", async || Ok(reader.ended()?.is_some())).await?;
     ensure!(
         reader
             .ended()?

@@ -1,6 +1,6 @@
 //! The columns of a table, and the query that reads them from `information_schema`.
 
-use crate::value::{Form, hex, string};
+use vt_sql::value::{Form, hex, string};
 
 const GEOMETRIES: [&str; 8] = [
     "geometry",

@@ -2,10 +2,11 @@
 //! triggers. The router reads these with its own account, because a server hides triggers from users who may only write
 //! rows.
 
-use crate::LexOptions;
-use crate::cursor::{Cursor, Item};
-use crate::splice::{Splices, quoted};
-use crate::token::{Span, TokenKind};
+use vt_sql::{
+    LexOptions, Span, TokenKind,
+    cursor::{Cursor, Item},
+    splice::{Splices, quoted},
+};
 
 /// Queries run in this schema, so that SHOW CREATE VIEW writes each table with its own.
 pub const NEUTRAL_SCHEMA: &str = "information_schema";

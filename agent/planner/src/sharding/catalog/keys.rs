@@ -2,8 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use vt_sql::value::hex;
+
 use super::column::catalog_query;
-use crate::value::hex;
 
 const PRIMARY: &str = "PRIMARY";
 

@@ -2,6 +2,10 @@
 
 use std::ops::RangeInclusive;
 
+/// The routers' counters for AUTO_INCREMENT, in the last shard. Each layout has its own, so it is never copied or moved.
+pub const COUNTER_TABLE: &str = "_vitrail_sequences";
+pub const COUNTER_COLUMNS: &str = "(name VARBINARY(256) PRIMARY KEY, next_id BIGINT UNSIGNED NOT NULL, leased_until DATETIME(6)) ENGINE = InnoDB";
+
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Sequence {
     pub keyspace: String,

@@ -3,6 +3,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use vt_sql::{
+    splice::{qualified, quoted},
+    syntax::{Literal, NodeId, NodeKind, names::Owner},
+    value::is_null,
+};
+use vt_vschema::vindex::{Destination, KeyspaceId};
+
 use super::locks::Locks;
 use crate::sharding::context::{Handled, Statement};
 use crate::sharding::plan::query::{Item, Query};
@@ -13,11 +20,6 @@ use crate::sharding::sql::literal::is_literal;
 use crate::sharding::table;
 use crate::sharding::table::identity::condition;
 use crate::sharding::table::{RoutedTable, identity, owners};
-use crate::splice::{qualified, quoted};
-use crate::syntax::names::Owner;
-use crate::syntax::{Literal, NodeId, NodeKind};
-use crate::value::is_null;
-use crate::vindex::{Destination, KeyspaceId};
 
 /// Keys in one statement: servers give up to look for many more by an index.
 const KEYS_PER_STATEMENT: usize = 1_000;

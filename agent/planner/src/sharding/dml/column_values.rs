@@ -1,9 +1,12 @@
 //! Reads the values that the rows of an INSERT have for one column, and rewrites the INSERT with other values.
 
+use vt_sql::{
+    splice::{Splices, quoted_name},
+    syntax::{NodeId, NodeKind},
+};
+
 use super::insert_rows::{InsertRows, Value};
 use crate::sharding::context::Statement;
-use crate::splice::{Splices, quoted_name};
-use crate::syntax::{NodeId, NodeKind};
 
 pub struct ColumnValues<'s, 'a> {
     given: &'s InsertRows<'a>,

@@ -3,14 +3,17 @@
 
 use std::collections::BTreeMap;
 
+use vt_sql::{
+    splice::Splices,
+    syntax::{NodeId, NodeKind},
+};
+
 use super::insert::Insert;
 use super::insert_rows::InsertRows;
 use crate::sharding::context::{Handled, Statement};
 use crate::sharding::plan::Route;
 use crate::sharding::plan::query::{Item, Query};
 use crate::sharding::refusal::{Refusal, construct};
-use crate::splice::Splices;
-use crate::syntax::{NodeId, NodeKind};
 
 /// So many are asked for by one query. They pass through a temporary table, which as one of InnoDB has 1,017 columns at most.
 const VALUES_PER_QUERY: usize = 250;

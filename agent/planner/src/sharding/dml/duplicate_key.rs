@@ -4,6 +4,18 @@
 
 use std::collections::BTreeMap;
 
+use vt_sql::{
+    Span,
+    splice::{Splices, qualified, quoted},
+    syntax::{
+        Function, NodeId, NodeKind,
+        names::{Owner, Source},
+    },
+    unquote,
+    value::string,
+};
+use vt_vschema::{CompiledTable, vindex::Destination};
+
 use super::computed_values;
 use super::insert::Insert;
 use super::insert_rows::InsertRows;
@@ -18,13 +30,6 @@ use crate::sharding::select::target::Target;
 use crate::sharding::sql::literal::{Key, is_literal, stored_literal};
 use crate::sharding::table;
 use crate::sharding::table::{identity, owners};
-use crate::splice::{Splices, qualified, quoted};
-use crate::syntax::names::{Owner, Source};
-use crate::syntax::{Function, NodeId, NodeKind};
-use crate::token::{Span, unquote};
-use crate::value::string;
-use crate::vindex::Destination;
-use crate::vschema::CompiledTable;
 
 /// What becomes of a new row that another one is in the way of.
 #[derive(Clone, Copy, PartialEq, Eq)]

@@ -2,6 +2,11 @@
 //! union without indexes that every shard copies again. So one locking SELECT finds the rows and
 //! computes the values of subqueries, and the rows are then changed by key.
 
+use vt_sql::syntax::{
+    NodeKind,
+    names::{Owner, can_run_in_parts},
+};
+
 use super::by_key::{Change, assigned};
 use super::locks::{Locks, may_lock_every_block};
 use crate::sharding::context::{Handled, Statement};
@@ -9,8 +14,6 @@ use crate::sharding::plan::{Answer, Route};
 use crate::sharding::refusal::Refusal;
 use crate::sharding::sql::clauses::{aggregates_rows, has_subquery};
 use crate::sharding::table::{RoutedTable, keys};
-use crate::syntax::NodeKind;
-use crate::syntax::names::{Owner, can_run_in_parts};
 
 /// Whether a statement at this replica set would read a table as a union of shards, or fetch it.
 pub fn reads_other_shards(all: &[RoutedTable<'_>], set: usize) -> bool {

@@ -2,6 +2,16 @@
 
 use std::collections::BTreeMap;
 
+use vt_sql::{
+    Span,
+    splice::{Splices, qualified, quoted},
+    syntax::{Function, NodeId, NodeKind},
+};
+use vt_vschema::{
+    CompiledTable, TableVindex,
+    vindex::{Destination, KeyspaceId},
+};
+
 use super::insert_lookup::disagreement;
 use super::insert_rows::{InsertRows, Row, Value};
 use super::{
@@ -16,11 +26,6 @@ use crate::sharding::route::used;
 use crate::sharding::select::target::Target;
 use crate::sharding::sql::literal::{Key, is_literal};
 use crate::sharding::table::{RoutedTable, owners, path};
-use crate::splice::{Splices, qualified, quoted};
-use crate::syntax::{Function, NodeId, NodeKind};
-use crate::token::Span;
-use crate::vindex::{Destination, KeyspaceId};
-use crate::vschema::{CompiledTable, TableVindex};
 
 /// Rows go to servers in statements of about so many bytes at most: they take no longer ones.
 const BLOCK_BYTES: usize = 4 << 20;

@@ -3,6 +3,12 @@
 //! too large. The bounds come from a sample, which decides only how even the ranges are: any ascending
 //! bounds leave each row in exactly one range.
 
+use vt_sql::{
+    splice::{Splices, quoted},
+    syntax::NodeKind,
+    value::Form,
+};
+
 use super::insert::Insert;
 use super::insert_source::{SourceColumn, SourceQuery, target_columns};
 use crate::sharding::catalog::column::{Column, ColumnKind};
@@ -13,9 +19,6 @@ use crate::sharding::plan::{Answer, Step, StepKind};
 use crate::sharding::refusal::Refusal;
 use crate::sharding::sql::clauses::{add_condition, resolved};
 use crate::sharding::table::{self, identity};
-use crate::splice::{Splices, quoted};
-use crate::syntax::NodeKind;
-use crate::value::Form;
 
 const RANGES_MIN: usize = 4;
 const RANGES_MAX: usize = 4_096;

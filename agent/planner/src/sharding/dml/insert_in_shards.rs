@@ -1,6 +1,9 @@
 //! INSERT .. SELECT whose rows stay in their shard: the target's sharding key is copied from that of a
 //! table that is sharded alike. Each shard runs the statement itself, and no row passes the router.
 
+use vt_sql::splice::{qualified, quoted};
+use vt_vschema::{CompiledTable, TableVindex};
+
 use super::duplicate_key::may_be_elsewhere;
 use super::insert::{Insert, with_steps};
 use super::insert_source::{SourceColumn, SourceQuery};
@@ -12,8 +15,6 @@ use crate::sharding::refusal::Refusal;
 use crate::sharding::route::unit::{Unit, is_sharded_by};
 use crate::sharding::select::target::Target;
 use crate::sharding::table::{self, RoutedTable};
-use crate::splice::{qualified, quoted};
-use crate::vschema::{CompiledTable, TableVindex};
 
 /// None: rows may belong into another shard than they come from, or need something from the router.
 pub fn route(insert: &Insert<'_, '_>, vschema: &CompiledTable) -> Result<Option<Route>, Refusal> {

@@ -1,6 +1,9 @@
 //! Reads lookup vindexes for an INSERT: to find the shards if the primary vindex is a lookup, and
 //! to verify lookups that the table does not own.
 
+use vt_sql::{splice::quoted, value::Form};
+use vt_vschema::{TableVindex, vindex::KeyspaceId};
+
 use super::insert::Insert;
 use super::insert_rows::InsertRows;
 use crate::sharding::catalog::column::ColumnKind;
@@ -9,10 +12,6 @@ use crate::sharding::lookup::{ask, first_value, id, is_any_shard, table};
 use crate::sharding::plan::query::Item;
 use crate::sharding::refusal::{Refusal, construct};
 use crate::sharding::sql::literal::stored_literal;
-use crate::splice::quoted;
-use crate::value::Form;
-use crate::vindex::KeyspaceId;
-use crate::vschema::TableVindex;
 
 /// The ids that the vindex has for the value of each row. Values that are NULL have none.
 fn found(

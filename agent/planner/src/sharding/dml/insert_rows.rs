@@ -1,14 +1,14 @@
 //! The rows of an INSERT's VALUES or SET clause, and each row's value for a column.
 
+use vt_sql::syntax::{NodeId, NodeKind};
+use vt_vschema::{TableVindex, vindex::KeyspaceId};
+
 use crate::sharding::catalog::column::Column;
 use crate::sharding::context::Statement;
 use crate::sharding::refusal::Refusal;
 use crate::sharding::sql::literal::{Key, is_literal, stored_literal};
 use crate::sharding::table::RoutedTable;
 use crate::sharding::table::identity::id_of;
-use crate::syntax::{NodeId, NodeKind};
-use crate::vindex::KeyspaceId;
-use crate::vschema::TableVindex;
 
 pub struct InsertRows<'a> {
     columns: &'a [Column],

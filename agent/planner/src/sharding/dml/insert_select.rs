@@ -1,6 +1,17 @@
 //! INSERT .. SELECT. It runs inside each shard if the rows stay in their shard. Otherwise the rows
 //! are read first and inserted as VALUES, in batches if they are many.
 
+use vt_sql::{
+    LexOptions, Lexer,
+    splice::Splices,
+    syntax::{
+        NodeId, NodeKind,
+        names::{Owner, Source, TableId},
+    },
+    value::string,
+};
+use vt_vschema::CompiledTable;
+
 use super::insert::Insert;
 use super::insert_batches::Batches;
 use super::insert_in_shards;
@@ -12,12 +23,6 @@ use crate::sharding::plan::query::{Item, Query};
 use crate::sharding::plan::{Answer, Route};
 use crate::sharding::refusal::{Refusal, construct};
 use crate::sharding::select::constants::with_clock;
-use crate::splice::Splices;
-use crate::syntax::names::{Owner, Source, TableId};
-use crate::syntax::{NodeId, NodeKind};
-use crate::value::string;
-use crate::vschema::CompiledTable;
-use crate::{LexOptions, Lexer};
 
 pub fn route(insert: &Insert<'_, '_>, vschema: &CompiledTable) -> Result<Route, Refusal> {
     let Insert { statement, all, .. } = insert;

@@ -1,13 +1,16 @@
 //! The query of an INSERT .. SELECT: which columns it copies, and how its rows depend on each other.
 
+use vt_sql::syntax::{
+    NodeId, NodeKind,
+    names::{Block, Owner, TableId, can_run_in_parts},
+};
+
 use super::insert::Insert;
 use super::insert_rows::visible;
 use crate::sharding::catalog::column::Column;
 use crate::sharding::sql::clauses::{aggregates_rows, resolved};
 use crate::sharding::sql::select_item::value_of;
 use crate::sharding::table::RoutedTable;
-use crate::syntax::names::{Block, Owner, TableId, can_run_in_parts};
-use crate::syntax::{NodeId, NodeKind};
 
 /// The columns that get the query's values, in their order.
 pub fn target_columns(insert: &Insert<'_, '_>) -> Vec<Vec<u8>> {

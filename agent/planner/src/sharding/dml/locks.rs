@@ -2,12 +2,14 @@
 //! latest committed rows of all its tables. A SELECT does that only in the blocks that have a
 //! locking clause of their own, and reads the transaction's snapshot in the others.
 
+use vt_sql::{
+    splice::Splices,
+    syntax::{NodeId, NodeKind, names::Source},
+};
+
 use crate::sharding::context::Statement;
 use crate::sharding::table::RoutedTable;
 use crate::sharding::table::identity::alias;
-use crate::splice::Splices;
-use crate::syntax::names::Source;
-use crate::syntax::{NodeId, NodeKind};
 
 /// The default is FOR UPDATE on the outermost block alone.
 #[derive(Default)]

@@ -5,6 +5,9 @@
 
 use std::collections::BTreeSet;
 
+use vt_sql::syntax::NodeKind;
+use vt_vschema::{CompiledTable, TableVindex, vindex::KeyspaceId};
+
 use super::by_key::{Change, MatchedRow, assigned};
 use super::insert::Insert;
 use super::insert_rows::InsertRows;
@@ -15,10 +18,6 @@ use crate::sharding::plan::entries::Entry;
 use crate::sharding::plan::{Route, Step, StepKind};
 use crate::sharding::refusal::{Refusal, construct};
 use crate::sharding::table::RoutedTable;
-
-use crate::syntax::NodeKind;
-use crate::vindex::KeyspaceId;
-use crate::vschema::{CompiledTable, TableVindex};
 
 /// What leads to new rows.
 pub fn inserted(

@@ -1,6 +1,12 @@
 //! UPDATE of a sharding column. Rows that stay in their shard are updated there; the others are
 //! deleted and inserted into their new shard.
 
+use vt_sql::{
+    splice::{qualified, quoted},
+    syntax::NodeKind,
+};
+use vt_vschema::vindex::Destination;
+
 use super::by_key::{Change, MatchedRow};
 use super::insert_select::check_copy;
 use super::lookup_writes::uncounted;
@@ -10,9 +16,6 @@ use crate::sharding::plan::{Route, Step, StepKind};
 use crate::sharding::refusal::{Refusal, construct};
 use crate::sharding::table;
 use crate::sharding::table::{RoutedTable, owners};
-use crate::splice::{qualified, quoted};
-use crate::syntax::NodeKind;
-use crate::vindex::Destination;
 
 /// Rows in one INSERT.
 const ROWS_PER_STATEMENT: usize = 1_000;

@@ -2,13 +2,18 @@
 //! its copies. Otherwise a write goes to every copy, and expressions are evaluated once so that the
 //! copies stay equal.
 
+use vt_sql::{
+    LexOptions,
+    builtin::varying_function,
+    syntax::{NodeId, NodeKind, names::stored_function},
+};
+use vt_vschema::{CompiledTable, TableKind, TableName};
+
 use super::by_key::{Change, is_joined};
 use super::column_values::ColumnValues;
 use super::insert::Insert;
 use super::insert_rows::InsertRows;
 use super::{computed_values, insert_select};
-use crate::LexOptions;
-use crate::builtin::varying_function;
 use crate::sharding::context::{Handled, Statement};
 use crate::sharding::plan::{Route, Step, StepKind};
 use crate::sharding::refusal::{Refusal, construct};
@@ -16,9 +21,6 @@ use crate::sharding::select::target::Target;
 use crate::sharding::sql::literal::is_literal;
 use crate::sharding::sql::rename::{Rename, renamed};
 use crate::sharding::table::{RoutedTable, stored};
-use crate::syntax::names::stored_function;
-use crate::syntax::{NodeId, NodeKind};
-use crate::vschema::{CompiledTable, TableKind, TableName};
 
 pub fn insert(
     insert: &Insert<'_, '_>,

@@ -1,6 +1,15 @@
 //! Sequences: fills in the missing auto-increment values of an INSERT before the rest is planned, keeps a sequence
 //! above the ids that clients choose, and plans `SELECT NEXT VALUE`.
 
+use vt_sql::{
+    string_value,
+    syntax::{
+        Function, Literal, NodeId, NodeKind,
+        names::{Owner, Source},
+    },
+};
+use vt_vschema::TableKind;
+
 use super::by_key::assigned;
 use super::column_values::ColumnValues;
 use super::computed_values;
@@ -13,10 +22,6 @@ use crate::sharding::plan::{NewIds, Part, Question, Route, Step, StepKind};
 use crate::sharding::refusal::{Refusal, construct};
 use crate::sharding::sql::literal::{Key, is_literal};
 use crate::sharding::table::RoutedTable;
-use crate::syntax::names::{Owner, Source};
-use crate::syntax::{Function, Literal, NodeId, NodeKind};
-use crate::token::string_value;
-use crate::vschema::TableKind;
 
 /// What a row of an INSERT says about its id.
 #[derive(Clone, Copy, PartialEq, Eq)]

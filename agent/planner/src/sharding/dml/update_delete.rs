@@ -1,6 +1,15 @@
 //! UPDATE and DELETE: one statement if one server has all affected rows, one for each shard if the
 //! shards are independent, and otherwise by primary key.
 
+use vt_sql::{
+    Span,
+    splice::qualified,
+    syntax::{
+        NodeId, NodeKind,
+        names::{Source, TableUse, Value},
+    },
+};
+
 use super::by_key::{assigned, is_joined};
 use super::find_first::reads_other_shards;
 use super::{by_key, find_first, lookup_writes, move_rows, reference_tables, sequence};
@@ -13,10 +22,6 @@ use crate::sharding::select::target::Target;
 use crate::sharding::sql::clauses::has_subquery;
 use crate::sharding::sql::literal::Key;
 use crate::sharding::table::{RoutedTable, facts};
-use crate::splice::qualified;
-use crate::syntax::names::{Source, TableUse, Value};
-use crate::syntax::{NodeId, NodeKind};
-use crate::token::Span;
 
 pub fn route(statement: &Statement<'_>) -> Result<Route, Refusal> {
     let all = used(statement)?;

@@ -11,10 +11,20 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use vt_sql::{
+    LexOptions,
+    splice::{qualified, quoted},
+    syntax::Modes,
+    value::Form,
+};
+use vt_vschema::{
+    TableVindex,
+    vindex::{KeyspaceId, Lookup},
+};
+
 use super::{
     ENTRIES_PER_STATEMENT, columns, deletion, insertion, is_apart, table, trimmed, written,
 };
-use crate::LexOptions;
 use crate::sharding::catalog::Catalog;
 use crate::sharding::context::{Statement, with_context};
 use crate::sharding::lookup;
@@ -24,11 +34,6 @@ use crate::sharding::plan::{Answer, Plan, Route, Step, StepKind};
 use crate::sharding::refusal::Refusal;
 use crate::sharding::table::identity::condition;
 use crate::sharding::table::{RoutedTable, identity, stored, unknown};
-use crate::splice::{qualified, quoted};
-use crate::syntax::Modes;
-use crate::value::Form;
-use crate::vindex::{KeyspaceId, Lookup};
-use crate::vschema::TableVindex;
 
 /// The keyspace id of an entry that exists only to be locked. These are arbitrary bytes, which are no text and no likely number.
 const NO_ROW: [u8; 8] = [0xf7, 0xa1, 0xc3, 0xe5, 0x9b, 0x2d, 0x4c, 0x68];

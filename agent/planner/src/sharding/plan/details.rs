@@ -1,10 +1,10 @@
 //! The queries that read the [`Details`] of a table.
 
+use vt_sql::{splice::qualified, value::hex};
+
 use super::Part;
 use crate::sharding::catalog::Shard;
 use crate::sharding::catalog::details::{Details, NEUTRAL_SCHEMA, View};
-use crate::splice::qualified;
-use crate::value::hex;
 
 impl Details {
     /// One query for each replica set. Together they return the index of each of these shards in which the table has a row.

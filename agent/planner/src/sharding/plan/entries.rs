@@ -3,9 +3,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use vt_sql::splice::qualified;
+
 use crate::sharding::limits::ROWS_ASKED_MAX;
 use crate::sharding::refusal::{Refusal, construct};
-use crate::splice::qualified;
 
 /// A row of a vindex's table, as literals: the values, then what stands for the id.
 pub type Entry = Vec<Vec<u8>>;

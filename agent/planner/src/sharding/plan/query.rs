@@ -1,14 +1,16 @@
 //! A query that the planner needs answered. Its values become literals in later statements. They
-//! are read through [`crate::value`], so the client's character sets and `sql_select_limit` do not
+//! are read through [`vt_sql::value`], so the client's character sets and `sql_select_limit` do not
 //! affect them.
+
+use vt_sql::{
+    syntax::{NodeKind, Tree, names::has_volatile},
+    value::Form,
+};
 
 use super::Part;
 use crate::sharding::catalog::column::{Column, ColumnKind};
 use crate::sharding::limits::ROWS_ASKED_MAX;
 use crate::sharding::refusal::Refusal;
-use crate::syntax::names::has_volatile;
-use crate::syntax::{NodeKind, Tree};
-use crate::value::Form;
 
 /// The text as a client might send it, and what is known of each column of its result.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -1,9 +1,10 @@
 //! Encodes fetched rows as one JSON array, to be sent to another server inside a statement.
 //! `select::transfer` writes the SQL for both ends.
 
+use vt_sql::value::{Document, Form, Inexact, Value, hex};
+
 use crate::sharding::catalog::column::{Column, ColumnKind};
 use crate::sharding::refusal::Refusal;
-use crate::value::{Document, Form, Inexact, Value, hex};
 
 /// In the place of rows that nobody has.
 pub const NO_ROWS: &[u8] = b"_utf8mb4'[]'";

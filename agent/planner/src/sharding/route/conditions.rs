@@ -1,13 +1,16 @@
 //! Narrows a table's shards by its conditions and a functional vindex: `=`, IN (also of rows), AND,
 //! OR, and ranges if the vindex preserves order.
 
+use vt_sql::syntax::{
+    Literal, NodeId, NodeKind, Operator,
+    names::{Place, Value},
+};
+use vt_vschema::vindex::{Function, Reads};
+
 use crate::sharding::catalog::column::{Column, ColumnKind};
 use crate::sharding::context::Statement;
 use crate::sharding::sql::literal::Key;
 use crate::sharding::table::{RoutedTable, facts, owners};
-use crate::syntax::names::{Place, Value};
-use crate::syntax::{Literal, NodeId, NodeKind, Operator};
-use crate::vindex::{Function, Reads};
 
 /// Lists for several columns are multiplied up to so many combinations.
 const COMBINATIONS_MAX: usize = 1_000;

@@ -1,13 +1,18 @@
 //! The columns of derived tables and common table expressions, and the columns of inner tables that they are copies of.
 
+use vt_sql::{
+    splice::quoted,
+    syntax::{
+        JoinKind, NodeId, NodeKind,
+        names::{Block, Owner, Source, TableId},
+    },
+};
+
 use crate::sharding::catalog::column::Column;
 use crate::sharding::context::Statement;
 use crate::sharding::sql::clauses::only_block;
 use crate::sharding::sql::select_item::value_of;
 use crate::sharding::table::RoutedTable;
-use crate::splice::quoted;
-use crate::syntax::names::{Block, Owner, Source, TableId};
-use crate::syntax::{JoinKind, NodeId, NodeKind};
 
 /// A column of a stored or derived table.
 #[derive(Debug, Clone)]

@@ -1,5 +1,11 @@
 //! Joins on sharding keys: carries the shards of one table over to another.
 
+use vt_sql::syntax::{
+    NodeId, NodeKind,
+    names::{Block, ColumnName, Place, TableId, Value, gathers},
+};
+use vt_vschema::vindex::{Function, Lookup};
+
 use super::derived::TableColumn;
 use super::whole_groups::group_keys;
 use crate::sharding::catalog::column::{Column, ColumnKind};
@@ -7,9 +13,6 @@ use crate::sharding::context::Statement;
 use crate::sharding::sql::clauses::{column_of, only_block};
 use crate::sharding::sql::select_item::value_of;
 use crate::sharding::table::RoutedTable;
-use crate::syntax::names::{Block, ColumnName, Place, TableId, Value, gathers};
-use crate::syntax::{NodeId, NodeKind};
-use crate::vindex::{Function, Lookup};
 
 /// Rows that are joined by their keys lie in the same shard, where both tables are sharded by them in the same way.
 pub fn follow_joins(statement: &Statement<'_>, all: &mut [RoutedTable<'_>]) {

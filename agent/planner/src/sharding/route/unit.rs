@@ -1,14 +1,17 @@
 //! Finds units: query blocks that each shard can compute alone, subqueries and derived tables included, because equal
 //! sharding keys tie all their tables together. The joined rows of all shards are then the joined rows of the block.
 
+use vt_sql::syntax::{
+    NodeId, NodeKind,
+    names::{Block, ColumnName, Owner, Source, TableId},
+};
+
 use super::derived::{TableColumn, select_of, star_columns};
 use super::joins::{ShardingKey, links, links_without_nulls, sharding_key};
 use super::whole_groups::{has_whole_groups, own_order};
 use crate::sharding::context::Statement;
 use crate::sharding::sql::select_item::value_of;
 use crate::sharding::table::RoutedTable;
-use crate::syntax::names::{Block, ColumnName, Owner, Source, TableId};
-use crate::syntax::{NodeId, NodeKind};
 
 pub struct Unit<'s, 'a> {
     /// The stored tables of the block, and of its subqueries, derived tables and common table expressions.

@@ -1,10 +1,13 @@
 //! Decides whether each group and window partition of a query block is entirely in one shard, because its key contains
 //! the sharding key.
 
+use vt_sql::syntax::{
+    Literal, NodeId, NodeKind, Tree,
+    names::{Block, Owner},
+};
+
 use crate::sharding::context::Statement;
 use crate::sharding::sql::select_item::value_of;
-use crate::syntax::names::{Block, Owner};
-use crate::syntax::{Literal, NodeId, NodeKind, Tree};
 
 /// Whether each row of the block, before DISTINCT and LIMIT, is made of rows of one shard. `is_key` recognizes the sharding key.
 pub fn has_whole_groups(

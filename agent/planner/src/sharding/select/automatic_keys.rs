@@ -2,14 +2,19 @@
 //! type: a string like '1abc' compared with fractional numbers or years, bytes compared with ENUM members, and a BIT
 //! under NOT IN. An expression gets no index, so the column is wrapped in one.
 
+use vt_sql::{
+    splice::Splices,
+    syntax::{
+        NodeId, NodeKind, Operator, Tree,
+        names::{Block, ColumnName, Owner, Source, TableId},
+    },
+};
+
 use crate::sharding::catalog::column::ColumnKind;
 use crate::sharding::context::Statement;
 use crate::sharding::sql::clauses::only_block;
 use crate::sharding::sql::select_item::{keep_names, value_of};
 use crate::sharding::table::RoutedTable;
-use crate::splice::Splices;
-use crate::syntax::names::{Block, ColumnName, Owner, Source, TableId};
-use crate::syntax::{NodeId, NodeKind, Operator, Tree};
 
 /// A column that may be looked up by the value of `other`.
 struct Lookup {

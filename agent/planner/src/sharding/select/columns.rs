@@ -1,12 +1,17 @@
 //! Resolves `*`, aliases and ORDER BY positions to table columns.
 
+use vt_sql::{
+    splice::quoted,
+    syntax::{
+        JoinKind, Literal, NodeId, NodeKind,
+        names::{Block, Owner, Source, TableId},
+    },
+};
+
 use crate::sharding::catalog::column::{Column, ColumnKind};
 use crate::sharding::context::Statement;
 use crate::sharding::sql::select_item::value_of;
 use crate::sharding::table::{RoutedTable, identity};
-use crate::splice::quoted;
-use crate::syntax::names::{Block, Owner, Source, TableId};
-use crate::syntax::{JoinKind, Literal, NodeId, NodeKind};
 
 /// A statement with its stored tables.
 pub struct ColumnResolver<'s, 'a> {

@@ -1,12 +1,13 @@
 //! Splits a query into one statement for each replica set, which reads only the shards of that set.
 
+use vt_sql::syntax::NodeKind;
+
 use super::scan::shards_by_set;
 use super::target::Target;
 use crate::sharding::context::Statement;
 use crate::sharding::plan::Part;
 use crate::sharding::refusal::Refusal;
 use crate::sharding::table::RoutedTable;
-use crate::syntax::NodeKind;
 
 /// The statement for each replica set with shards of `anchor`, to which all other tables are tied.
 pub fn parts(

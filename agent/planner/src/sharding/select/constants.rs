@@ -1,6 +1,15 @@
 //! Replaces expressions that have one value for the whole statement by literals: the current time, and subqueries for a
 //! MIN or MAX. Conditions with them can then go to other replica sets, and use indexes there.
 
+use vt_sql::{
+    splice::Splices,
+    syntax::{
+        Function, NodeId, NodeKind, Operator,
+        names::{Owner, Place, Source, is_repeatable_with_subqueries, stored_function},
+    },
+    value::Form,
+};
+
 use super::columns::ColumnResolver;
 use super::reduce::{is_spread, may_reduce};
 use crate::sharding::catalog::column::{Column, ColumnKind};
@@ -11,10 +20,6 @@ use crate::sharding::refusal::Refusal;
 use crate::sharding::select::scan::shards_by_set;
 use crate::sharding::sql::select_item::{keep_names, value_of};
 use crate::sharding::table::RoutedTable;
-use crate::splice::Splices;
-use crate::syntax::names::{Owner, Place, Source, is_repeatable_with_subqueries, stored_function};
-use crate::syntax::{Function, NodeId, NodeKind, Operator};
-use crate::value::Form;
 
 /// The statement with such literals. None: it has nothing to replace.
 pub fn with_literals(

@@ -2,6 +2,15 @@
 //! infers the dependence from a table's keys, and a union of shards has none. So the query is
 //! rewritten, after a check against one shard's real tables that the dependence holds.
 
+use vt_sql::{
+    Span,
+    splice::{Splices, qualified, quoted},
+    syntax::{
+        Function, NodeId, NodeKind,
+        names::{Block, Owner, Source, TableId},
+    },
+};
+
 use super::columns::ColumnResolver;
 use super::union_types::{Usage, usage};
 use crate::sharding::catalog::column::{Column, ColumnKind};
@@ -10,10 +19,6 @@ use crate::sharding::plan::{Fetch, Part};
 use crate::sharding::refusal::{Refusal, construct};
 use crate::sharding::route::whole_groups::{is_same, key_of};
 use crate::sharding::table::{RoutedTable, path, unqualify};
-use crate::splice::{Splices, qualified, quoted};
-use crate::syntax::names::{Block, Owner, Source, TableId};
-use crate::syntax::{Function, NodeId, NodeKind};
-use crate::token::Span;
 
 /// Marks them in all blocks that read unions.
 pub fn put_dependents(

@@ -1,14 +1,16 @@
 //! Gives an uncorrelated `EXISTS` the `LIMIT 1` that it implies, so that each shard stops at its
 //! first row. MySQL would read the whole union of the shards before it looks for one.
 
+use vt_sql::{
+    splice::Splices,
+    syntax::{NodeKind, names::Block},
+};
+
 use super::listing::combines_rows;
 use crate::sharding::context::Statement;
 use crate::sharding::route::unit::Unit;
 use crate::sharding::sql::select_item::keep_names;
 use crate::sharding::table::RoutedTable;
-use crate::splice::Splices;
-use crate::syntax::NodeKind;
-use crate::syntax::names::Block;
 
 /// The statement with those limits. None: it needs none.
 pub fn with_limits<'a>(statement: &Statement<'a>, all: &[RoutedTable<'a>]) -> Option<Vec<u8>> {

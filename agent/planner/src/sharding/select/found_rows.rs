@@ -1,19 +1,21 @@
 //! Plans `SQL_CALC_FOUND_ROWS` as two queries: the page without that option, so that its LIMIT
 //! reaches the shards, and a count, which the router keeps for `FOUND_ROWS()`.
 
+use vt_sql::{
+    Lexer,
+    splice::Splices,
+    syntax::{NodeId, NodeKind, names::Block},
+    value::Form,
+};
+
 use super::columns::ColumnResolver;
 use super::listing::{combines_rows, has_version_comment, number, only_reads, outermost_block};
-use crate::lexer::Lexer;
 use crate::sharding::context::{Handled, Statement};
 use crate::sharding::plan::Route;
 use crate::sharding::plan::merged::{FoundRows, Merged};
 use crate::sharding::plan::query::{Item, Query};
 use crate::sharding::refusal::Refusal;
 use crate::sharding::table::RoutedTable;
-use crate::splice::Splices;
-use crate::syntax::names::Block;
-use crate::syntax::{NodeId, NodeKind};
-use crate::value::Form;
 
 const OPTION: &str = "SQL_CALC_FOUND_ROWS";
 /// MySQL takes these only in an outermost SELECT.

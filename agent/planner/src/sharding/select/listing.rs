@@ -1,13 +1,16 @@
 //! Describes a query whose result is made row by row from one table or one unit, so that the rows of
 //! all shards together are its result.
 
+use vt_sql::syntax::{
+    NodeId, NodeKind,
+    names::{Block, has_volatile, is_repeatable_with_subqueries},
+};
+
 use crate::sharding::context::Statement;
 use crate::sharding::plan::merged::Page;
 use crate::sharding::route::unit::Unit;
 use crate::sharding::sql::clauses::aggregates_rows;
 use crate::sharding::table::RoutedTable;
-use crate::syntax::names::{Block, has_volatile, is_repeatable_with_subqueries};
-use crate::syntax::{NodeId, NodeKind};
 
 pub struct Listing<'s, 'a> {
     pub statement: &'s Statement<'a>,

@@ -3,19 +3,17 @@
 
 use std::collections::BTreeMap;
 
-use crate::LexOptions;
-use crate::lexer::Lexer;
+use vt_sql::{
+    LexOptions, Lexer, Span,
+    syntax::{NodeKind, names::Value},
+};
+use vt_vschema::vindex::Destination;
 
 use crate::sharding::context::Statement;
 use crate::sharding::plan::Part;
 use crate::sharding::route::joins::sharding_key_of;
 use crate::sharding::sql::literal::Key;
 use crate::sharding::table::{RoutedTable, identity, owners};
-
-use crate::syntax::NodeKind;
-use crate::syntax::names::Value;
-use crate::token::Span;
-use crate::vindex::Destination;
 
 /// A list with so many values is worth the work of this module.
 pub const LONG_LIST: usize = 8;

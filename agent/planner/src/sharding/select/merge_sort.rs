@@ -3,16 +3,18 @@
 
 use std::collections::BTreeSet;
 
+use vt_sql::{
+    splice::Splices,
+    syntax::{NodeId, NodeKind, names::Owner},
+    value::Form as ValueForm,
+};
+
 use super::columns::ColumnResolver;
 use super::listing::Listing;
 use crate::sharding::catalog::column::{Column, ColumnKind};
 use crate::sharding::context::Statement;
 use crate::sharding::plan::merged::{Form, Merged, ZERO_DATE_MARK};
 use crate::sharding::sql::select_item::value_of;
-use crate::splice::Splices;
-use crate::syntax::names::Owner;
-use crate::syntax::{NodeId, NodeKind};
-use crate::value::Form as ValueForm;
 
 /// MySQL may sort longer strings by their beginning alone: see `max_sort_length`.
 const SORTED_LENGTH_MAX: usize = 255;

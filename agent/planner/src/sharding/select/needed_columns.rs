@@ -1,12 +1,12 @@
 //! Finds the columns that a union of shards has to return. A column that only the shards' own conditions read stays in
 //! the shards.
 
+use vt_sql::syntax::{JoinKind, NodeId, NodeKind, names::Owner};
+
 use crate::sharding::catalog::column::{Column, ColumnKind};
 use crate::sharding::context::Statement;
 use crate::sharding::refusal::{Refusal, construct};
 use crate::sharding::table::RoutedTable;
-use crate::syntax::names::Owner;
-use crate::syntax::{JoinKind, NodeId, NodeKind};
 
 pub struct Needed<'a> {
     pub columns: Vec<&'a Column>,

@@ -5,6 +5,12 @@
 //! The first is a lower bound, and a count of the rows before it shortens the OFFSET. Skewed shards
 //! make the bounds loose, but never wrong.
 
+use vt_sql::{
+    Span,
+    syntax::{NodeKind, names::is_repeatable_with_subqueries},
+    value::Form,
+};
+
 use super::columns::ColumnResolver;
 use super::concatenate::restricted;
 use super::listing::{Listing, has_version_comment, number};
@@ -17,11 +23,6 @@ use crate::sharding::plan::merged::Page;
 use crate::sharding::plan::query::{Item, Query};
 use crate::sharding::refusal::Refusal;
 use crate::sharding::sql::clauses::add_condition;
-
-use crate::syntax::NodeKind;
-use crate::syntax::names::is_repeatable_with_subqueries;
-use crate::token::Span;
-use crate::value::Form;
 
 /// A larger LIMIT usually means "all rows", and a probe would read them for nothing.
 const COUNT_MAX: u64 = 1_000_000;

@@ -19,6 +19,14 @@ mod types;
 use std::cell::RefCell;
 use std::cmp::Reverse;
 
+use vt_sql::{
+    splice::Splices,
+    syntax::{
+        NodeId, NodeKind,
+        names::{Block, Owner, TableId, is_repeatable_with_subqueries},
+    },
+};
+
 use self::finished::Finished;
 use self::shape::{Form, Shape, can_run_in_a_shard};
 use super::columns::ColumnResolver;
@@ -33,9 +41,6 @@ use crate::sharding::route::unit::{Unit, is_sharded_by};
 use crate::sharding::route::whole_groups::{has_whole_groups, own_order};
 use crate::sharding::sql::select_item::value_of;
 use crate::sharding::table::{RoutedTable, unqualify};
-use crate::splice::Splices;
-use crate::syntax::names::{Block, Owner, TableId, is_repeatable_with_subqueries};
-use crate::syntax::{NodeId, NodeKind};
 
 /// A column that each shard sends.
 struct Partial {

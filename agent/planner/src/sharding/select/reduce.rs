@@ -12,6 +12,8 @@ mod keys;
 mod sizes;
 mod subqueries;
 
+use vt_sql::syntax::NodeKind;
+
 use self::edges::Edge;
 use self::first_rows::FirstRows;
 use self::keys::Found;
@@ -24,7 +26,6 @@ use crate::sharding::limits::KeyLimits;
 use crate::sharding::refusal::Refusal;
 use crate::sharding::route::joins::{follow_joins, sharding_key_of};
 use crate::sharding::table::RoutedTable;
-use crate::syntax::NodeKind;
 
 /// Reading so few rows of a table costs less than a probe that would reduce them.
 const FEW_ROWS: u64 = 200;

@@ -3,13 +3,15 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
+use vt_sql::{
+    splice::{qualified, quoted},
+    syntax::{NodeKind, names::TableId},
+};
+
 use crate::sharding::context::Statement;
 use crate::sharding::route::derived::table_name;
 use crate::sharding::table::RoutedTable;
 use crate::sharding::table::identity::alias;
-use crate::splice::{qualified, quoted};
-use crate::syntax::NodeKind;
-use crate::syntax::names::TableId;
 
 pub struct Scan<'s, 'a> {
     statement: &'s Statement<'a>,

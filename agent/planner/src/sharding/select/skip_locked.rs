@@ -7,6 +7,16 @@
 
 use std::collections::BTreeSet;
 
+use vt_sql::{
+    Span,
+    splice::{Splices, quoted},
+    syntax::{
+        NodeId, NodeKind,
+        names::{Block, can_run_in_parts},
+    },
+    value::is_null,
+};
+
 use super::union_branches::rows_needed;
 use crate::sharding::catalog::column::ColumnKind;
 use crate::sharding::context::{Handled, Statement};
@@ -19,11 +29,6 @@ use crate::sharding::sql::clauses::{
     add_condition, aggregates_rows, resolved, without_version_marks,
 };
 use crate::sharding::table::{self, RoutedTable, identity};
-use crate::splice::{Splices, quoted};
-use crate::syntax::names::{Block, can_run_in_parts};
-use crate::syntax::{NodeId, NodeKind};
-use crate::token::Span;
-use crate::value::is_null;
 
 /// With many more keys in one statement, a server scans the table and locks all of it.
 const KEYS_MAX: usize = 1_000;

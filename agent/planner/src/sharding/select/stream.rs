@@ -1,6 +1,8 @@
 //! Plans queries whose rows go straight from each replica set to the client. No rows move between
 //! servers, so their number is not limited, and a page takes one round trip.
 
+use vt_sql::{splice::Splices, syntax::NodeKind};
+
 use super::listing::Listing;
 use super::page_bounds::{self, Bounds};
 use super::scan::shards_by_set;
@@ -12,8 +14,6 @@ use crate::sharding::refusal::Refusal;
 use crate::sharding::sql::clauses::add_condition;
 use crate::sharding::sql::select_item::value_of;
 use crate::sharding::table::RoutedTable;
-use crate::splice::Splices;
-use crate::syntax::NodeKind;
 
 /// None: one server has to compute the result.
 pub fn route<'a>(

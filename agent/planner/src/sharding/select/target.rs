@@ -2,6 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use vt_sql::{
+    Span,
+    splice::{Splices, qualified},
+    syntax::{NodeId, NodeKind, names::TableId},
+};
+
 use super::dependent_columns::put_dependents;
 use super::pushdown::push_down;
 
@@ -14,10 +20,6 @@ use crate::sharding::plan::Part;
 use crate::sharding::refusal::Refusal;
 use crate::sharding::sql::select_item::keep_names;
 use crate::sharding::table::{RoutedTable, path, unqualify};
-use crate::splice::{Splices, qualified};
-use crate::syntax::names::TableId;
-use crate::syntax::{NodeId, NodeKind};
-use crate::token::Span;
 
 /// The server that answers, and where names without a schema are meant there.
 pub struct Target {

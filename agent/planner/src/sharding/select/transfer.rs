@@ -1,14 +1,17 @@
 //! The SQL that moves rows between servers. The source selects each value in the form that
-//! [`crate::value`] reads. The destination reads the resulting JSON array with JSON_TABLE, using
+//! [`vt_sql::value`] reads. The destination reads the resulting JSON array with JSON_TABLE, using
 //! the types and collations of the original columns.
+
+use vt_sql::{
+    splice::{Text, quoted_name},
+    syntax::NodeKind,
+    value::Form,
+};
 
 use super::union_types::collated;
 use crate::sharding::catalog::column::{Column, ColumnKind};
 use crate::sharding::context::Statement;
 use crate::sharding::plan::shipment::{NO_ROWS, form, is_date};
-use crate::splice::{Text, quoted_name};
-use crate::syntax::NodeKind;
-use crate::value::Form;
 
 /// Ends the query of a fetch, which the session's `sql_select_limit` must not cut short.
 pub const ALL_ROWS: &[u8] = b" LIMIT 18446744073709551615";

@@ -2,6 +2,11 @@
 //! shards and for rows fetched from other servers. Conditions, ORDER BY and LIMIT are copied into
 //! the branches where that is safe, and also stay in the outer statement.
 
+use vt_sql::{
+    splice::{Text, quoted},
+    syntax::{Literal, NodeId, NodeKind, names::Owner},
+};
+
 use super::needed_columns::{Needed, needed};
 use super::scan::{Scan, shards_by_set};
 use super::transfer::{ALL_ROWS, arrived, select_list};
@@ -11,9 +16,6 @@ use crate::sharding::plan::{Fetch, Part};
 use crate::sharding::refusal::Refusal;
 use crate::sharding::table::RoutedTable;
 use crate::sharding::table::identity::alias;
-use crate::splice::{Text, quoted};
-use crate::syntax::names::Owner;
-use crate::syntax::{Literal, NodeId, NodeKind};
 
 /// The rows of one table, as they are read in each shard.
 pub struct UnionBranches<'s, 'a> {

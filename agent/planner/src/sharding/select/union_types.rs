@@ -2,13 +2,15 @@
 //! and computes differently; TINYINT(1) is no longer a boolean to drivers; ZEROFILL is dropped. A
 //! JSON_TABLE column can have any of these types, so each row passes through one.
 
+use vt_sql::{
+    splice::{Text, quoted_name},
+    syntax::{Literal, NodeId, NodeKind, names::Owner},
+};
+
 use crate::sharding::catalog::column::{Column, ColumnKind};
 use crate::sharding::context::Statement;
 use crate::sharding::plan::DERIVED_END;
 use crate::sharding::sql::select_item::value_of;
-use crate::splice::{Text, quoted_name};
-use crate::syntax::names::Owner;
-use crate::syntax::{Literal, NodeId, NodeKind};
 
 /// A derived table of a union, with the types of these columns. It lacks its alias.
 pub fn derived(statement: &Statement<'_>, union: &Text, columns: &[&Column]) -> Text {

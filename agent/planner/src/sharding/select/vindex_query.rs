@@ -1,12 +1,14 @@
 //! Parses and evaluates `SELECT id, keyspace_id, shard FROM vindex WHERE id = 5`, Vitess's way to
 //! ask which shard has a row.
 
-use crate::options::LexOptions;
+use vt_sql::{
+    LexOptions, string_value,
+    syntax::{Literal, Modes, NodeId, NodeKind, Operator, Prefix, Tree, parse},
+};
+use vt_vschema::vindex::{Destination, KeyspaceId, Value, Vindex};
+
 use crate::rows::Rows;
 use crate::sharding::refusal::Refusal;
-use crate::syntax::{Literal, Modes, NodeId, NodeKind, Operator, Prefix, Tree, parse};
-use crate::token::string_value;
-use crate::vindex::{Destination, KeyspaceId, Value, Vindex};
 
 /// In the words of Vitess.
 const FORM: &str =

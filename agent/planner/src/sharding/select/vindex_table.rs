@@ -1,15 +1,14 @@
 //! Plans a query that names a vindex as its table. The planner computes the rows, and a server
 //! returns them as constants.
 
+use vt_sql::{splice::quoted, syntax::names::Source, value::Value};
+use vt_vschema::vindex::Vindex;
+
 use super::vindex_query::{ShardRange, VindexQuery};
 use crate::sharding::catalog::Keyspace;
 use crate::sharding::context::Statement;
 use crate::sharding::plan::{Part, Route};
 use crate::sharding::refusal::{Refusal, construct};
-use crate::splice::quoted;
-use crate::syntax::names::Source;
-use crate::value::Value;
-use crate::vindex::Vindex;
 
 /// None: the statement names no vindex.
 pub fn route(statement: &Statement<'_>) -> Option<Result<Route, Refusal>> {

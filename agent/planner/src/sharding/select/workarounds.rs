@@ -1,6 +1,12 @@
 //! Constructs that MySQL evaluates differently on a derived table than on a base table. Each is
 //! rewritten to give the same result, or refused.
 
+use vt_sql::{
+    splice::Splices,
+    syntax::{NodeId, NodeKind, Operator, Test, Tree},
+    value::Form,
+};
+
 use super::automatic_keys::avoid_automatic_keys;
 use super::columns::ColumnResolver;
 use super::listing::combines_rows;
@@ -12,10 +18,6 @@ use crate::sharding::route::whole_groups::own_order;
 use crate::sharding::sql::clauses::only_block;
 use crate::sharding::sql::select_item::value_of;
 use crate::sharding::table::RoutedTable;
-use crate::splice::Splices;
-
-use crate::syntax::{NodeId, NodeKind, Operator, Test, Tree};
-use crate::value::Form;
 
 /// For a statement that reads a union of shards.
 pub fn put_workarounds(

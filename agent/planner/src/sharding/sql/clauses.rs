@@ -1,12 +1,16 @@
 //! Reads and extends the clauses of a query block.
 
-use crate::Lexer;
+use vt_sql::{
+    Lexer, TokenKind,
+    splice::Splices,
+    syntax::{
+        Literal, NodeId, NodeKind, Tree,
+        names::{Block, ColumnName, Owner},
+    },
+};
+
 use crate::sharding::context::Statement;
 use crate::sharding::sql::select_item::value_of;
-use crate::splice::Splices;
-use crate::syntax::names::{Block, ColumnName, Owner};
-use crate::syntax::{Literal, NodeId, NodeKind, Tree};
-use crate::token::TokenKind;
 
 pub fn has_subquery(tree: &Tree, node: NodeId) -> bool {
     let mut nodes = tree.descendants(node);

@@ -4,14 +4,14 @@
 
 use std::borrow::Cow;
 
-use crate::LexOptions;
-use crate::lexer::Lexer;
-use crate::options::ClientCharset;
+use vt_sql::{
+    ClientCharset, LexOptions, Lexer, TokenKind, string_value,
+    syntax::{Literal, Modes, NodeId, NodeKind, Operator, Prefix, Tree, parse},
+};
+use vt_vschema::vindex::Value;
+
 use crate::sharding::catalog::column::ColumnKind;
 use crate::sharding::context::Statement;
-use crate::syntax::{Literal, Modes, NodeId, NodeKind, Operator, Prefix, Tree, parse};
-use crate::token::{TokenKind, string_value};
-use crate::vindex::Value;
 
 /// What a literal is in a column.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -322,7 +322,7 @@ pub fn is_literal(statement: &Statement<'_>, node: NodeId) -> bool {
     let node = tree.bare(node);
     match tree.kind(node) {
         NodeKind::Literal(_) => true,
-        NodeKind::Prefix(crate::syntax::Prefix::Minus | crate::syntax::Prefix::Plus) => tree
+        NodeKind::Prefix(vt_sql::syntax::Prefix::Minus | vt_sql::syntax::Prefix::Plus) => tree
             .children(node)
             .all(|it| matches!(tree.kind(tree.bare(it)), NodeKind::Literal(_))),
         _ => false,

@@ -1,10 +1,15 @@
 //! Replaces tables in a statement. Aliases keep column references to the old names valid.
 
+use vt_sql::{
+    Span,
+    splice::{Splices, qualified, quoted},
+    syntax::{
+        NodeId, NodeKind, Tree,
+        names::{Names, Owner, Source, TableId},
+    },
+};
+
 use super::select_item::keep_names;
-use crate::splice::{Splices, qualified, quoted};
-use crate::syntax::names::{Names, Owner, Source, TableId};
-use crate::syntax::{NodeId, NodeKind, Tree};
-use crate::token::Span;
 
 /// A stored table of a statement, and the one that is meant by it.
 pub struct Rename {

@@ -1,7 +1,9 @@
 //! Items of a select list: their expressions, and the column names that a rewrite must preserve.
 
-use crate::splice::{Splices, quoted};
-use crate::syntax::{NodeId, NodeKind, Tree};
+use vt_sql::{
+    splice::{Splices, quoted},
+    syntax::{NodeId, NodeKind, Tree},
+};
 
 /// A column without a name of its own is called as its text. Where that has changed, it gets the old one.
 pub fn keep_names(tree: &Tree, sql: &[u8], splices: &mut Splices) {

@@ -3,14 +3,17 @@
 
 use std::collections::BTreeSet;
 
+use vt_sql::splice::quoted;
+use vt_vschema::{
+    TableVindex,
+    vindex::{Destination, KeyspaceId},
+};
+
 use super::RoutedTable;
 use crate::sharding::context::Statement;
 use crate::sharding::refusal::{Refusal, construct};
 use crate::sharding::sql::literal::{Key, stored_literal};
 use crate::sharding::table;
-use crate::splice::quoted;
-use crate::vindex::{Destination, KeyspaceId};
-use crate::vschema::TableVindex;
 
 /// The columns of the primary key, and those that decide where the row lies.
 pub fn columns(statement: &Statement<'_>, used: &RoutedTable<'_>) -> Result<Vec<String>, Refusal> {

@@ -2,8 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::splice::Splices;
-use crate::syntax::NodeId;
+use vt_sql::{splice::Splices, syntax::NodeId};
 
 /// Each condition is SQL for one shard, and names the table by its alias.
 #[derive(Debug, Clone, Default)]

@@ -1,8 +1,9 @@
 //! The catalog of the tests, a keyspace of four shards and an unsharded one, and the runner of case
 //! files.
 
+use vt_vschema::CompiledKeyspace;
+
 use crate::sharding::*;
-use crate::vschema::{self, CompiledKeyspace};
 
 pub struct Shop {
     pub may_scatter: bool,
@@ -21,7 +22,7 @@ impl Shop {
             schema: schema.to_owned(),
             set,
         };
-        let document = vschema::Keyspace::parse(vschema).unwrap().document;
+        let document = vt_vschema::Keyspace::parse(vschema).unwrap().document;
         Shop {
             vschema: document.compile().unwrap(),
             may_scatter: true,

@@ -3,8 +3,8 @@
 
 use std::collections::BTreeSet;
 
-use vt_planner::vschema::{Keyspace, TableName, Vschema};
 use vt_proto::ids::{KeyspaceName, ReplicaSetName};
+use vt_vschema::{Keyspace, TableName, Vschema};
 
 use crate::{
     intent::list,

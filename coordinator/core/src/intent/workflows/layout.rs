@@ -1,11 +1,11 @@
 //! Chooses and checks the shards and vschema that a workflow gives a keyspace.
 
-use vt_planner::vschema::{Finding, Keyspace, Vschema};
 use vt_proto::{
     ids::{KeyspaceName, SCHEMA_LENGTH_MAX},
     keyrange::{BOUNDARY_LENGTH_MAX, KeyRange},
     workflow::{Sharding, Workflow},
 };
+use vt_vschema::{Finding, Keyspace, Vschema};
 
 use crate::{
     intent::{list, refuse, vschema::new_errors, whole},

@@ -1,11 +1,11 @@
 //! Checks a request to move tables from one unsharded keyspace to another.
 
-use vt_planner::vschema::TableName;
 use vt_proto::{
     ids::{KeyspaceName, ReplicaSetName},
     keyrange::KeyRange,
     moves::{Method, Move},
 };
+use vt_vschema::TableName;
 
 use crate::{
     intent::{a_home, known_keyspace, refuse},

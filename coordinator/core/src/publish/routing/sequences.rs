@@ -1,8 +1,8 @@
 //! Resolves sequences that a vschema names without a keyspace. Routers need the qualified name because they do not get
 //! the vschemas of unsharded keyspaces, and agents need it to grant privileges on the table.
 
-use vt_planner::vschema::{Keyspace, TableName};
 use vt_proto::ids::KeyspaceName;
+use vt_vschema::{Keyspace, TableName};
 
 use crate::log::{
     state::State,

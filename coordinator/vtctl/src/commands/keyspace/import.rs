@@ -9,8 +9,8 @@ use std::{
 
 use indicatif::HumanBytes;
 use serde::Serialize;
-use vt_planner::vschema::{CompiledKeyspace, Keyspace};
 use vt_proto::ids::KeyspaceName;
+use vt_vschema::{CompiledKeyspace, Keyspace};
 
 use crate::{
     client::Client,

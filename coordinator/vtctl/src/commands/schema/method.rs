@@ -1,11 +1,11 @@
 //! Asks the primaries how a statement can run without blocking writes, and shows the answer.
 
 use serde::Serialize;
-use vt_planner::{LexOptions, catalogue::TableChange};
 use vt_proto::{
     text::bytes_text,
     wire::{PlanSchemaChangeRequest, SchemaChangeMethod as Method},
 };
+use vt_sql::{LexOptions, ddl::TableChange};
 
 use crate::{commands::workflow::CHECK_PATIENCE, global::Global, output, progress::Progress};
 

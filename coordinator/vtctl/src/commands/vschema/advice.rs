@@ -7,7 +7,7 @@ use std::{
 };
 
 use vt_advisor::{Cluster, Recording, Schema};
-use vt_planner::vschema::Keyspace;
+use vt_vschema::Keyspace;
 
 use super::tables;
 use crate::{

@@ -5,7 +5,8 @@ use std::time::Duration;
 use anyhow::Context as _;
 use mysql_async::{Conn, Row, prelude::Queryable as _};
 use vt_advisor::{ForeignKey, Index, Schema, Spread, Table, can_shard_by};
-use vt_planner::sharding::{Column, quoted};
+use vt_planner::sharding::Column;
+use vt_sql::splice::quoted;
 
 use crate::{
     local::login::Login,
@@ -40,7 +41,7 @@ pub async fn read(login: &Login, keyspace: &str) -> anyhow::Result<Schema> {
         keyspace: keyspace.to_owned(),
         ..Schema::default()
     };
-    let own = vt_planner::value::string("utf8mb4", keyspace.as_bytes());
+    let own = vt_sql::value::string("utf8mb4", keyspace.as_bytes());
     for (kind, column, rest) in [
         ("'view'", "table_name", "views WHERE table_schema"),
         ("'trigger'", "trigger_name", "triggers WHERE trigger_schema"),

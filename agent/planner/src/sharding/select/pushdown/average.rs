@@ -1,11 +1,11 @@
 //! Replaces AVG by SUM divided by COUNT, where the result is the same. For exact numbers both show the same digits, but
 //! AVG keeps more of them in further arithmetic: `AVG(a) * 1000000` is 1333333.3330 where the quotient gives 1333300.
 
+use vt_sql::syntax::{Function, Literal, NodeId, NodeKind, Operator, Prefix, names::Owner};
+
 use super::shape::Form;
 use super::{Pushdown, count, is_group_by};
 use crate::sharding::catalog::column::ColumnKind;
-use crate::syntax::names::Owner;
-use crate::syntax::{Function, Literal, NodeId, NodeKind, Operator, Prefix};
 
 /// The digits that AVG adds to those of its argument, with the default `div_precision_increment`.
 const ADDED_DIGITS: usize = 4;

@@ -1,12 +1,15 @@
 //! Writes the query that one shard runs for a unit.
 
+use vt_sql::{
+    Span,
+    splice::{Splices, qualified, quoted},
+    syntax::{NodeId, NodeKind},
+};
+
 use super::{Pushdown, name_of};
 use crate::sharding::context::Statement;
 use crate::sharding::route::derived::table_name;
 use crate::sharding::table::path;
-use crate::splice::{Splices, qualified, quoted};
-use crate::syntax::{NodeId, NodeKind};
-use crate::token::Span;
 
 impl Pushdown<'_, '_> {
     /// The UNION ALL of these shards' queries.

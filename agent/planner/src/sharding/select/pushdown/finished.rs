@@ -2,15 +2,20 @@
 //! possible if every group and partition is entirely in one shard. The answering server only applies DISTINCT, ORDER BY
 //! and LIMIT again.
 
+use vt_sql::{
+    splice::quoted,
+    syntax::{
+        Function, Literal, NodeId, NodeKind, Operator,
+        names::{Block, Owner, TableId, is_repeatable_with_subqueries},
+    },
+};
+
 use super::shape::Form;
 use super::types::has_known_members;
 use super::{Partial, Pushdown, count, is_group_by, name_of, order_and_limit};
 use crate::sharding::catalog::column::{Column, ColumnKind};
 use crate::sharding::route::derived::{TableColumn, select_of, star_columns};
 use crate::sharding::route::whole_groups::is_same;
-use crate::splice::quoted;
-use crate::syntax::names::{Block, Owner, TableId, is_repeatable_with_subqueries};
-use crate::syntax::{Function, Literal, NodeId, NodeKind, Operator};
 
 #[derive(Default)]
 pub struct Finished {

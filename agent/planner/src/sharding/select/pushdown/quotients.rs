@@ -1,9 +1,10 @@
 //! SUM and AVG of quotients, without GROUP BY. MySQL 8.0 adds up more digits of each quotient than its type shows, and
 //! rounds only the total. Partial sums of that type would each be rounded, so the shards send them with more digits.
 
+use vt_sql::syntax::{Function, NodeId, NodeKind, Operator};
+
 use super::{Pushdown, count, is_group_by};
 use crate::sharding::catalog::column::ColumnKind;
-use crate::syntax::{Function, NodeId, NodeKind, Operator};
 
 impl Pushdown<'_, '_> {
     /// Whether it is such a call. With GROUP BY, MySQL usually rounds after each row, and so do the shards.

@@ -2,12 +2,15 @@
 //! rank in its shard is at most its rank among all rows, so a shard need not send those that it ranks lower. The
 //! answering server ranks the rest again.
 
+use vt_sql::syntax::{
+    Literal, NodeId, NodeKind, Operator,
+    names::{Filter, Source, is_repeatable_with_subqueries},
+};
+
 use super::shape::Form;
 use super::{Pushdown, name_of};
 use crate::sharding::route::derived::select_of;
 use crate::sharding::route::whole_groups::own_nodes;
-use crate::syntax::names::{Filter, Source, is_repeatable_with_subqueries};
-use crate::syntax::{Literal, NodeId, NodeKind, Operator};
 
 const RANKS: [&[u8]; 3] = [b"ROW_NUMBER", b"RANK", b"DENSE_RANK"];
 

@@ -1,11 +1,14 @@
 //! A typed description of one SELECT, as far as pushing it down depends on it.
 
+use vt_sql::syntax::{
+    NodeId, NodeKind,
+    names::{Block, Owner, Source},
+};
+
 use crate::sharding::context::Statement;
 use crate::sharding::route::whole_groups::{is_grouped, own_nodes, own_order};
 use crate::sharding::select::union_branches::rows_needed;
 use crate::sharding::sql::select_item::value_of;
-use crate::syntax::names::{Block, Owner, Source};
-use crate::syntax::{NodeId, NodeKind};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Form {

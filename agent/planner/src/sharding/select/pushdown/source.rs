@@ -1,6 +1,11 @@
 //! Builds the union of the shards' results, from local shards and from other servers. Each other server first combines
 //! its own shards, so that it sends a group, or the first rows, only once.
 
+use vt_sql::{
+    splice::{Splices, Text},
+    syntax::{Function, NodeId, NodeKind, names::is_repeatable_with_subqueries},
+};
+
 use super::shape::Form;
 use super::{Pushdown, name_of};
 use crate::sharding::catalog::column::{Column, ColumnKind};
@@ -9,9 +14,6 @@ use crate::sharding::plan::types::TypeProbe;
 use crate::sharding::plan::{Fetch, Part};
 use crate::sharding::select::transfer::{ALL_ROWS, arrived, select_list};
 use crate::sharding::select::union_types::derived_with_names;
-use crate::splice::{Splices, Text};
-use crate::syntax::names::is_repeatable_with_subqueries;
-use crate::syntax::{Function, NodeId, NodeKind};
 
 impl Pushdown<'_, '_> {
     /// Puts the union behind FROM, and removes the clauses that the shards have applied. None: rows of other servers cannot be written

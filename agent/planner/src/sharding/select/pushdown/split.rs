@@ -1,6 +1,11 @@
 //! Splits a block in two: the shards send columns or partial aggregates, and the answering server computes the result
 //! from them.
 
+use vt_sql::{
+    splice::quoted,
+    syntax::{Function, Literal, NodeId, NodeKind, names::Owner},
+};
+
 use super::shape::Form;
 use super::types::has_known_members;
 use super::{Pushdown, count, is_group_by, name_of};
@@ -8,9 +13,6 @@ use crate::sharding::catalog::column::{Column, ColumnKind};
 use crate::sharding::route::derived::{TableColumn, star_columns};
 use crate::sharding::route::whole_groups::{is_same, own_nodes};
 use crate::sharding::select::union_types::{Usage, usage};
-use crate::splice::quoted;
-use crate::syntax::names::Owner;
-use crate::syntax::{Function, Literal, NodeId, NodeKind};
 
 impl Pushdown<'_, '_> {
     /// Replaces everything that reads the tables. None: the groups of a shard do not have it.

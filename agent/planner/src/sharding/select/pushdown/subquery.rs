@@ -1,10 +1,10 @@
 //! Subqueries in the select list or ORDER BY of a unit.
 
+use vt_sql::syntax::{Function, NodeId, NodeKind, names::Owner};
+
 use super::shape::Form;
 use super::{Pushdown, count, is_group_by, is_list, name_of};
 use crate::sharding::catalog::column::{Column, ColumnKind};
-use crate::syntax::names::Owner;
-use crate::syntax::{Function, NodeId, NodeKind};
 
 impl Pushdown<'_, '_> {
     /// A subquery of the select list or of ORDER BY runs in the shards, if the type of its value is known.

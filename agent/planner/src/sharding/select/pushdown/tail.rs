@@ -1,14 +1,19 @@
 //! ORDER BY and LIMIT of a block without groups, for each shard and for each other replica set. They also stay in the
 //! outer statement.
 
+use vt_sql::{
+    splice::Splices,
+    syntax::{
+        Literal, NodeId, NodeKind,
+        names::{Condition, Owner, Place, is_repeatable_with_subqueries},
+    },
+};
+
 use super::shape::Form;
 use super::{Pushdown, order_and_limit};
 use crate::sharding::context::Statement;
 use crate::sharding::route::derived::TableColumn;
 use crate::sharding::select::scan::order_index_hint;
-use crate::splice::Splices;
-use crate::syntax::names::{Condition, Owner, Place, is_repeatable_with_subqueries};
-use crate::syntax::{Literal, NodeId, NodeKind};
 
 impl Pushdown<'_, '_> {
     /// ORDER BY and LIMIT in a shard. None: it has to send all rows.

@@ -1,14 +1,16 @@
 //! The types that are known without asking a server: those of stored columns, and of arithmetic with exact numbers.
 
+use vt_sql::{
+    Span,
+    splice::Splices,
+    syntax::{Literal, NodeId, NodeKind, Operator, Prefix, names::Owner},
+};
+
 use super::{Pushdown, count};
 use crate::sharding::catalog::column::{Column, ColumnKind};
 use crate::sharding::context::Statement;
 use crate::sharding::route::derived::{TableColumn, select_of};
 use crate::sharding::route::whole_groups::{is_grouped, own_nodes};
-use crate::splice::Splices;
-use crate::syntax::names::Owner;
-use crate::syntax::{Literal, NodeId, NodeKind, Operator, Prefix};
-use crate::token::Span;
 
 impl<'a> Pushdown<'_, 'a> {
     /// The stored column that a node is, also through an alias or a derived table.

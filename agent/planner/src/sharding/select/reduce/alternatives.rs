@@ -1,11 +1,14 @@
 //! What an OR over several tables implies. `(a.x = 1 AND b.y = 2) OR (a.x = 3 AND b.y = 4)` needs only rows of `a` with
 //! 1 or 3.
 
+use vt_sql::syntax::{
+    NodeId, NodeKind, Operator, Tree,
+    names::{Block, ColumnName, Owner, Place, TableId, is_repeatable},
+};
+
 use crate::sharding::context::Statement;
 use crate::sharding::sql::clauses::column_of;
 use crate::sharding::table::RoutedTable;
-use crate::syntax::names::{Block, ColumnName, Owner, Place, TableId, is_repeatable};
-use crate::syntax::{NodeId, NodeKind, Operator, Tree};
 
 /// The conditions that AND connects in each alternative. Empty: it is no OR.
 fn alternatives(tree: &Tree, condition: NodeId) -> Vec<Vec<NodeId>> {

@@ -1,6 +1,14 @@
 //! Finds the pairs of columns along which keys may be passed: a row of the target matters only if the source has its
 //! value.
 
+use vt_sql::{
+    syntax::{
+        NodeId, NodeKind, Operator,
+        names::{Block, ColumnName, Place, Source, Value},
+    },
+    value::Form,
+};
+
 use super::alternatives::common_equalities;
 
 use crate::sharding::catalog::column::{Column, ColumnKind};
@@ -11,9 +19,6 @@ use crate::sharding::sql::clauses::{column_of, only_block};
 use crate::sharding::catalog::keys::Keys;
 use crate::sharding::refusal::Refusal;
 use crate::sharding::table::{RoutedTable, keys};
-use crate::syntax::names::{Block, ColumnName, Place, Source, Value};
-use crate::syntax::{NodeId, NodeKind, Operator};
-use crate::value::Form;
 
 /// Longer strings are not used as keys.
 const KEY_LENGTH_MAX: usize = 1_024;

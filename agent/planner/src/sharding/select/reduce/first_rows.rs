@@ -2,6 +2,14 @@
 
 use std::collections::BTreeMap;
 
+use vt_sql::{
+    splice::{Splices, quoted_name},
+    syntax::{
+        NodeId, NodeKind,
+        names::{Block, Place, has_volatile},
+    },
+};
+
 use super::keys::{Found, Row, column_name, primary, question, shard_of};
 use super::sizes::has_conditions;
 use crate::sharding::catalog::column::Column;
@@ -15,9 +23,6 @@ use crate::sharding::select::merge_sort;
 use crate::sharding::select::scan::order_index_hint;
 use crate::sharding::sql::select_item::keep_names;
 use crate::sharding::table::{RoutedTable, identity, keys};
-use crate::splice::{Splices, quoted_name};
-use crate::syntax::names::{Block, Place, has_volatile};
-use crate::syntax::{NodeId, NodeKind};
 
 /// An attempt may fail, so a table with a selective condition is the better start.
 const COST_MIN: u64 = 500;

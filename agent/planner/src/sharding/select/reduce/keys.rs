@@ -2,6 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use vt_sql::{
+    splice::{quoted, quoted_name},
+    value::is_null,
+};
+
 use super::edges::{Edge, is_key};
 use crate::sharding::catalog::column::{Column, ColumnKind};
 use crate::sharding::context::Statement;
@@ -15,8 +20,6 @@ use crate::sharding::select::transfer::ALL_ROWS;
 use crate::sharding::sql::literal::{Key, stored_literal};
 use crate::sharding::table::identity::alias;
 use crate::sharding::table::{RoutedTable, keys};
-use crate::splice::{quoted, quoted_name};
-use crate::value::is_null;
 
 /// The most SQL that one edge adds to a statement, over all shards.
 pub const SQL_BYTES_MAX: usize = 4 << 20;

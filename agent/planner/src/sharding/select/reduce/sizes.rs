@@ -3,13 +3,14 @@
 
 use std::collections::BTreeMap;
 
+use vt_sql::syntax::names::Value;
+
 use super::edges::Edge;
 use crate::sharding::context::Statement;
 use crate::sharding::plan::Part;
 use crate::sharding::refusal::Refusal;
 use crate::sharding::select::scan::Scan;
 use crate::sharding::table::{RoutedTable, facts, keys};
-use crate::syntax::names::Value;
 
 /// The guess for the rows that have one value of a column that is not unique.
 const ROWS_PER_KEY: u64 = 4;

@@ -1,14 +1,19 @@
 //! Conditions that a shard can evaluate with its own tables: the client's subqueries on the sharding key, and
 //! semi-joins that the planner adds.
 
+use vt_sql::{
+    splice::{Splices, qualified},
+    syntax::{
+        NodeId, NodeKind,
+        names::{Owner, Place, TableId, is_repeatable_with_subqueries},
+    },
+};
+
 use super::edges::{Edge, End};
 use super::keys::column_name;
 use crate::sharding::context::Statement;
 use crate::sharding::select::scan::Scan;
 use crate::sharding::table::{RoutedTable, path, unqualify};
-use crate::splice::{Splices, qualified};
-use crate::syntax::names::{Owner, Place, TableId, is_repeatable_with_subqueries};
-use crate::syntax::{NodeId, NodeKind};
 
 /// Moves such conditions of WHERE to the shards of their table. Returns the tables inside them, which nobody else has to read.
 pub fn absorb(

@@ -12,23 +12,21 @@ pub struct Example {
 
 pub const COMMERCE: Example = Example {
     keyspace: "commerce",
-    vschema: Some(include_str!(
-        "../../../../../../docs/examples/commerce/vschema.json"
-    )),
-    schema: include_str!("../../../../../../docs/examples/commerce/schema.sql"),
-    data: include_str!("../../../../../../docs/examples/commerce/data.sql"),
+    vschema: Some(vt_manual::COMMERCE.vschema),
+    schema: vt_manual::COMMERCE.schema,
+    data: vt_manual::COMMERCE.data,
 };
 
 pub const SHOP: Example = Example {
     keyspace: "shop",
     vschema: None,
-    schema: include_str!("../../../../../../docs/examples/shop/schema.sql"),
-    data: include_str!("../../../../../../docs/examples/shop/data.sql"),
+    schema: vt_manual::SHOP.schema,
+    data: vt_manual::SHOP.data,
 };
 
 /// The shop's vschema, with the table that the demo's clients write to.
 pub fn sharded_shop() -> anyhow::Result<String> {
-    let text = include_str!("../../../../../../docs/examples/shop/vschema.json");
+    let text = vt_manual::SHOP.vschema;
     let mut vschema: serde_json::Value = serde_json::from_str(text)?;
     vschema["tables"]["acknowledged_write"] =
         serde_json::json!({"column_vindexes": [{"column": "id", "name": "hash"}]});

@@ -1,0 +1,7 @@
+//! A minimal MySQL client for what client libraries lack: the CLONE protocol and binary log streams. It has no pool and
+//! tracks no session state. Backups, workflows and the router's binary log streams use it.
+
+mod connection;
+mod dump;
+
+pub use connection::*;

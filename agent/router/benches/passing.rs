@@ -1,0 +1,48 @@
+//! A client, the router and a real mysqld: the same statement passes as often as asked for. `tests/bench/instructions` runs it
+//! under callgrind. `cargo bench -p vt-router --bench passing -- [sharded-]text|prepared STATEMENTS`; asserts and prints nothing.
+
+#![expect(clippy::unwrap_used, reason = "what cannot go on shall stop")]
+#![allow(
+    dead_code,
+    reason = "the server and the client are those of the router's tests, which use more of them"
+)]
+
+#[path = "../tests/mysqld/passed.rs"]
+mod passed;
+#[path = "../tests/mysqld/raw.rs"]
+mod raw;
+#[path = "../tests/mysqld/server.rs"]
+mod server;
+
+use std::env;
+
+use self::passed::Repeater;
+use self::server::{Mysqld, TestRouter};
+
+fn main() {
+    let arguments: Vec<String> = env::args().filter(|a| !a.starts_with("--")).collect();
+    let [_, kind, statements] = &arguments[..] else {
+        panic!("two arguments are needed: text or prepared, and how many statements");
+    };
+    let statements: usize = statements.parse().expect("the number of statements");
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()
+        .unwrap();
+    let server = runtime.block_on(Mysqld::start());
+    let router = TestRouter::start(&server, |_| {});
+    let (keyspace, kind) = match kind.strip_prefix("sharded-") {
+        Some(kind) => {
+            runtime.block_on(router.spread(&[&server], 16));
+            ("spread", kind)
+        }
+        None => ("shop", kind.as_str()),
+    };
+    let mut client = passed::session(&router, keyspace);
+    let command = match kind {
+        "text" => passed::text(),
+        "prepared" => passed::prepared(&mut client),
+        other => panic!("{other}: neither text nor prepared"),
+    };
+    Repeater::new(&mut client, &command).ask(statements);
+}

@@ -1,0 +1,448 @@
+//! Gets the connection for a statement: the one that the session holds, or a pooled one set to the session's state.
+//!
+//! It waits for a primary, a replica or a free connection, but does not send the statement.
+
+use std::pin::pin;
+use std::rc::Rc;
+
+use vt_sql::Traits;
+use vt_wire::error_code::{self, ErrorCode};
+
+use super::attempt::endpoint_text;
+use super::reads::{awaited, has_own_writes, may_go_to_primary};
+use super::relay::given_up;
+use super::retry::{Retries, must_slow_down, slow_down, wait};
+use super::route::{Resolution, resolve};
+use super::settle::{keep_if_whole, survive_loss};
+use super::{Request, Worker};
+use crate::error::RouterError;
+use crate::pool::CheckoutError;
+use crate::pool::align::{AlignError, Wanted, align};
+use crate::pool::connection::{ConnectError, Connection};
+use crate::pool::inner::Bucket;
+use crate::pool::place::Place;
+use crate::state::{Lease, Role, State, Xa};
+
+/// A connection for the statement, aligned with the session; waits for a primary if need be.
+pub async fn acquire(
+    worker: &Worker,
+    state: &mut State,
+    request: &Request,
+    retries: &mut Retries,
+) -> Result<Lease, RouterError> {
+    if worker.topology.has_holds() {
+        Box::pin(super::moving::wait_for_shards(worker, state, request)).await?;
+    }
+    let lease = pin!(find(worker, state, request, retries)).await?;
+    // Another connection, or one that was used to bring it here, would tell of something else.
+    if request.traits.intersects(Traits::COUNTS)
+        && state.answered > 0
+        && !state.is_counted_by(&lease.connection)
+    {
+        keep_if_whole(worker, state, lease.connection, lease.place);
+        return Err(RouterError::DiagnosticsLost);
+    }
+    Ok(lease)
+}
+
+async fn find(
+    worker: &Worker,
+    state: &mut State,
+    request: &Request,
+    retries: &mut Retries,
+) -> Result<Lease, RouterError> {
+    loop {
+        let resolution = resolve(worker, state, request, retries.at_primary);
+        if state.lease.is_none() && state.is_pinned() {
+            // Its connection could not be used again, which was found between two statements.
+            survive_loss(state, resolution.replica_set(), request)?;
+        }
+        if let Resolution::Ready(place) = &resolution {
+            enter_successor(worker, state, place);
+            if must_slow_down(place, state, request, retries) {
+                Box::pin(slow_down(worker, state, place, request, retries)).await?;
+                continue;
+            }
+        }
+        if let Some(lease) = state.lease.take() {
+            let kept = pin!(keep_lease(worker, state, lease, &resolution, request)).await?;
+            match kept {
+                Kept::Yes(lease) => {
+                    match pin!(check_reads(worker, state, lease, request, retries)).await? {
+                        Some(lease) => return Ok(lease),
+                        None => continue,
+                    }
+                }
+                Kept::No => continue,
+                Kept::Later => {}
+            }
+        }
+        let place = match resolution {
+            Resolution::Ready(place) => place,
+            Resolution::Refuse(error) => return Err(error),
+            Resolution::Wait {
+                role: Role::Replica,
+                ..
+            } if state.role() == Role::Split => {
+                retries.at_primary = true;
+                continue;
+            }
+            Resolution::Wait {
+                replica_set, role, ..
+            } => {
+                Box::pin(wait(worker, state, &replica_set, request, retries, role)).await?;
+                continue;
+            }
+        };
+        let lent = {
+            // Pinned here, because `select!` would copy them.
+            let lent = pin!(checkout(worker, state, &place));
+            let given_up = pin!(given_up(worker, &place));
+            tokio::select! {
+                biased;
+                lent = lent => lent?,
+                () = state.process.interrupted() => return Err(RouterError::Interrupted),
+                // Its host may be gone with all the connections that are tried there, one after the other.
+                () = given_up => continue,
+            }
+        };
+        match lent {
+            Ok(connection) => {
+                let lease = Lease { connection, place };
+                let lease = pin!(check_reads(worker, state, lease, request, retries)).await?;
+                if let Some(lease) = lease {
+                    return Ok(lease);
+                }
+            }
+            Err(absent) => Box::pin(go_on(worker, state, &place, absent, request, retries)).await?,
+        }
+    }
+}
+
+/// Logs the session in where its primary will be soon. Else all sessions would do so at once, while writes wait for them.
+fn enter_successor(worker: &Worker, state: &mut State, place: &Place) {
+    let is_known = |successor: &Rc<Bucket>| {
+        let known = state.successor.as_ref();
+        known.is_some_and(|known| Rc::ptr_eq(known, successor))
+    };
+    let Some(successor) = place.successor.as_ref().filter(|it| !is_known(it)) else {
+        return;
+    };
+    worker
+        .pool
+        .open_ahead(successor, state.id, place.schema.as_ref());
+    state.successor = Some(Rc::clone(successor));
+}
+
+/// Lets a read wait until its replica has what the session wrote. `None`: another server has to answer.
+async fn check_reads(
+    worker: &Worker,
+    state: &mut State,
+    mut lease: Lease,
+    request: &Request,
+    retries: &mut Retries,
+) -> Result<Option<Lease>, RouterError> {
+    if awaited(state, request, &lease.place).is_none() {
+        return Ok(Some(lease));
+    }
+    let has = tokio::select! {
+        biased;
+        has = Box::pin(has_own_writes(worker, state, &mut lease, request)) => has,
+        // The connection is in the middle of the wait: nobody uses it again.
+        () = state.process.interrupted() => return Err(RouterError::Interrupted),
+    };
+    if has == Ok(true) {
+        return Ok(Some(lease));
+    }
+    if !may_go_to_primary(state, request) {
+        let replica_set = lease.place.replica_set.to_string();
+        let waited_ms = state.variables.read_wait(&worker.reads).as_millis() as u64;
+        keep_if_whole(worker, state, lease.connection, lease.place);
+        return Err(RouterError::ReplicaBehind {
+            replica_set,
+            waited_ms,
+        });
+    }
+    if has.is_ok() {
+        worker.pool.put_back(&lease.place.bucket, lease.connection);
+    }
+    retries.at_primary = true;
+    Ok(None)
+}
+
+/// May the session go on with the connection it holds?
+#[expect(
+    clippy::large_enum_variant,
+    reason = "lives for one match; a box would be an allocation for each statement of a transaction"
+)]
+enum Kept {
+    Yes(Lease),
+    /// It was let go: find another.
+    No,
+    /// The primary moves: the session still holds the connection, the statement waits.
+    Later,
+}
+
+async fn keep_lease(
+    worker: &Worker,
+    state: &mut State,
+    mut lease: Lease,
+    resolution: &Resolution,
+    request: &Request,
+) -> Result<Kept, RouterError> {
+    let in_transaction = state.is_in_transaction();
+    let may_finish = in_transaction || finishes_lock(worker, state, &lease, resolution);
+    // A sequence or another replica set may have made the newest number.
+    let lacks_id = request.traits.intersects(Traits::LAST_INSERT_ID)
+        && !lease.connection.insert_id.is_for(&state.insert_id);
+    let (replica_set, schema) = match resolution {
+        Resolution::Ready(place) if is_outdated(state, &lease, place, request) => {
+            return Ok(Kept::No);
+        }
+        Resolution::Ready(place) if Rc::ptr_eq(place, &lease.place) && !lacks_id => {
+            return Ok(Kept::Yes(lease));
+        }
+        _ if in_transaction && request.only_ends => return Ok(Kept::Yes(lease)),
+        Resolution::Ready(place) => (place.replica_set.as_str(), &place.schema),
+        // What runs already may come to its end while the primary moves.
+        Resolution::Wait {
+            replica_set,
+            schema,
+            ..
+        } if may_finish => (replica_set.as_str(), schema),
+        Resolution::Wait { .. } => {
+            state.lease = Some(lease);
+            return Ok(Kept::Later);
+        }
+        Resolution::Refuse(error) => {
+            state.lease = Some(lease);
+            return Err(error.clone());
+        }
+    };
+    let same_set = replica_set == lease.place.replica_set.as_str();
+    let there = match resolution {
+        Resolution::Ready(place) if place.is_same_server(&lease.place) => Some(Rc::clone(place)),
+        // The transaction goes on where it is, in the schema that is meant now.
+        _ if may_finish && same_set => Some(Rc::new(Place {
+            schema: schema.clone(),
+            ..(*lease.place).clone()
+        })),
+        _ => None,
+    };
+    if let Some(place) = there {
+        return Ok(Kept::Yes(
+            Box::pin(turn(worker, state, lease, place)).await?,
+        ));
+    }
+    if in_transaction || (state.pins.has_state() && !same_set) {
+        let first = lease.place.replica_set.to_string();
+        let second = replica_set.to_owned();
+        state.lease = Some(lease);
+        return Err(RouterError::SeveralReplicaSets { first, second });
+    }
+    if state.is_bound() {
+        // The connection ends, and what only it held is lost with it.
+        return Ok(Kept::No);
+    }
+    // Nobody else may ask for the warnings of this session.
+    lease.connection.needs_reset |= state.pins.diagnostics;
+    worker.pool.put_back(&lease.place.bucket, lease.connection);
+    Ok(Kept::No)
+}
+
+/// Whether the session holds a lock of GET_LOCK() at a primary that is about to hand over. That primary waits a moment for the release,
+/// so the statements up to it must not be held.
+fn finishes_lock(worker: &Worker, state: &State, lease: &Lease, resolution: &Resolution) -> bool {
+    matches!(
+        resolution,
+        Resolution::Wait {
+            role: Role::Primary,
+            ..
+        }
+    ) && !state.pins.locks.is_empty()
+        && lease.place.is_primary()
+        && !lease.place.is_replaced(&worker.topology.load())
+}
+
+/// Whether the connection has other rights than the session, which keeps it only for warnings that this request does not ask for. Each
+/// refusal there would keep it again.
+fn is_outdated(state: &State, lease: &Lease, place: &Place, request: &Request) -> bool {
+    let login = place.bucket.key.login.as_ref();
+    state.pins.diagnostics
+        && !state.is_bound()
+        && state.pins.xa == Xa::None
+        && !request.traits.intersects(Traits::ASKS_BACK)
+        && !lease.connection.has_rights_of(login)
+}
+
+/// Goes on with the same connection at another place on its server.
+async fn turn(
+    worker: &Worker,
+    state: &mut State,
+    mut lease: Lease,
+    place: Rc<Place>,
+) -> Result<Lease, RouterError> {
+    let aligned = align(&mut lease.connection, wanted(state, &place)).await;
+    if let Err(error) = aligned {
+        let error = align_failed(&place, &state.user, error);
+        // Then it is where it was, and so is its transaction. After other errors it is not known what was done.
+        if let RouterError::UnknownDatabase(_) | RouterError::DatabaseDenied { .. } = error {
+            keep_if_whole(worker, state, lease.connection, lease.place);
+        }
+        return Err(error);
+    }
+    lease.place = place;
+    Ok(lease)
+}
+
+fn wanted<'a>(state: &'a State, place: &'a Place) -> Wanted<'a> {
+    Wanted {
+        session: state.id,
+        collation: state.collation,
+        settings: &state.settings,
+        schema: place.schema.as_ref(),
+        capabilities: state.shared_capabilities(),
+        insert_id: &state.insert_id,
+    }
+}
+
+/// What a client is told whose database the server does not let the router use.
+fn refused_database(place: &Place, user: &str, code: ErrorCode) -> Option<RouterError> {
+    let database = place.schema.as_deref().unwrap_or_default().to_owned();
+    match code {
+        error_code::BAD_DATABASE => Some(RouterError::UnknownDatabase(database)),
+        error_code::DATABASE_ACCESS_DENIED => Some(RouterError::DatabaseDenied {
+            user: user.to_owned(),
+            database,
+        }),
+        _ => None,
+    }
+}
+
+fn align_failed(place: &Place, user: &str, error: AlignError) -> RouterError {
+    if let AlignError::Refused { code, .. } = error
+        && let Some(error) = refused_database(place, user, code)
+    {
+        return error;
+    }
+    let reason = match error {
+        AlignError::Refused { code, message } => format!("error {code}: {message}"),
+        AlignError::Replace(error) => error.to_string(),
+    };
+    RouterError::BackendRefused {
+        endpoint: endpoint_text(place),
+        reason,
+    }
+}
+
+/// Who is not there now, and will be.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Absent {
+    Server,
+    /// Its agent is about to tell it of the user, or of other rights.
+    User,
+}
+
+/// What follows where there is no connection now.
+async fn go_on(
+    worker: &Worker,
+    state: &mut State,
+    place: &Place,
+    absent: Absent,
+    request: &Request,
+    retries: &mut Retries,
+) -> Result<(), RouterError> {
+    let is_stranger = absent == Absent::User;
+    if is_stranger && place.snapshot.user(&state.user).is_none() {
+        if !state.is_of_file(&place.snapshot) {
+            return Err(RouterError::UserDropped(state.user.clone()));
+        }
+        worker.note_stranger(place.endpoint(), &state.user);
+        state.forget_places();
+    } else if place.is_primary() {
+        retries.stranger_at = is_stranger.then(|| endpoint_text(place));
+        let set = place.replica_set.to_string();
+        wait(worker, state, &set, request, retries, Role::Primary).await?;
+    } else {
+        worker.shun(place.endpoint());
+    }
+    Ok(())
+}
+
+/// Takes a connection from the pool and aligns it.
+async fn checkout(
+    worker: &Worker,
+    state: &State,
+    place: &Rc<Place>,
+) -> Result<Result<Connection, Absent>, RouterError> {
+    loop {
+        let lent = pin!(worker.pool.checkout(place, state.id, state.waits_briefly)).await;
+        let mut connection = match lent {
+            Ok(connection) => connection,
+            Err(CheckoutError::Exhausted { size }) => {
+                return Err(RouterError::PoolExhausted {
+                    endpoint: endpoint_text(place),
+                    size,
+                    waited_ms: worker.pool.wait_ms(),
+                });
+            }
+            Err(CheckoutError::Hopeless {
+                size,
+                waiting,
+                expected,
+            }) => {
+                return Err(RouterError::QueueTooLong {
+                    endpoint: endpoint_text(place),
+                    size,
+                    waiting,
+                    expected_ms: expected.as_millis() as u64,
+                    limit_ms: worker.pool.wait_ms(),
+                });
+            }
+            Err(CheckoutError::Connect(error)) => {
+                return connect_failed(place, &state.user, error).map(Err);
+            }
+        };
+        let aligned = pin!(align(&mut connection, wanted(state, place))).await;
+        match aligned {
+            Ok(()) => return Ok(Ok(connection)),
+            // A connection that went stale in the pool: the next is newer, or new.
+            Err(AlignError::Replace(error)) => {
+                tracing::debug!(%error, "replacing a stale pooled connection")
+            }
+            Err(refused) => return Err(align_failed(place, &state.user, refused)),
+        }
+    }
+}
+
+fn connect_failed(place: &Place, user: &str, error: ConnectError) -> Result<Absent, RouterError> {
+    if let ConnectError::Refused { code, .. } = error
+        && let Some(error) = refused_database(place, user, code)
+    {
+        return Err(error);
+    }
+    let has_account = place.bucket.key.login.is_some();
+    let reason = match error {
+        ConnectError::Unreachable(_) | ConnectError::TimedOut => return Ok(Absent::Server),
+        ConnectError::Plugin
+        | ConnectError::Refused {
+            code: error_code::ACCESS_DENIED | error_code::ACCOUNT_LOCKED,
+            ..
+        } if has_account => return Ok(Absent::User),
+        // These pass: the server starts, stops, or is crowded for the moment.
+        ConnectError::Refused {
+            code:
+                error_code::TOO_MANY_CONNECTIONS
+                | error_code::TOO_MANY_USER_CONNECTIONS
+                | error_code::SERVER_SHUTDOWN
+                | error_code::OFFLINE_MODE,
+            ..
+        } => return Ok(Absent::Server),
+        other => other.to_string(),
+    };
+    tracing::warn!(endpoint = %endpoint_text(place), %reason, "a server refuses the router's connection");
+    Err(RouterError::BackendRefused {
+        endpoint: endpoint_text(place),
+        reason,
+    })
+}

@@ -1,0 +1,409 @@
+//! One attempt to run a command on one connection: sends it, forwards the response, and returns the outcome.
+//!
+//! It never waits for another server and never retries.
+
+use std::io;
+use std::pin::pin;
+use std::rc::Rc;
+
+use tokio::time::Instant;
+use vt_sql::Traits;
+use vt_wire::Capabilities;
+use vt_wire::command::Command;
+use vt_wire::packet::HEADER_LENGTH;
+use vt_wire::prepared::{Parameters, replace_statement_id};
+use vt_wire::scanner::Summary;
+
+use super::head::Head;
+use super::not_run::NotRun;
+use super::relay::{Relay, Relayed, given_up};
+use super::sink::{KEPT_LENGTH_MAX, Sink};
+use super::{PreparedUse, Request, Worker};
+use crate::error::RouterError;
+use crate::pool::connection::Connection;
+use crate::pool::place::Place;
+use crate::pool::prepared::{Content, InUse};
+use crate::state::{Prepared, State};
+
+/// What became of it.
+#[derive(Debug)]
+pub enum Attempt {
+    Answered(Summary),
+    /// The server cannot have run it.
+    NotRun(Why),
+    /// It was sent whole, and the answer did not come whole.
+    Lost {
+        sent_any: bool,
+        boundary: Option<u8>,
+    },
+    Refused(RouterError),
+    Client(io::Error),
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Why {
+    /// The connection broke before everything was sent.
+    Broken,
+    /// The server takes no writes.
+    ReadOnly,
+    /// The server had forgotten a prepared statement.
+    UnknownStatement,
+}
+
+pub struct Parts<'a, 's> {
+    pub worker: &'a Worker,
+    pub place: &'a Rc<Place>,
+    pub connection: &'a mut Connection,
+    pub sink: &'a mut Sink<'s>,
+    pub state: &'a mut State,
+    /// Nothing may be sent on a connection that has ended already. Reads are repeated when theirs turns out to be dead, once.
+    pub must_live: bool,
+}
+
+impl Parts<'_, '_> {
+    pub async fn run(&mut self, request: &mut Request) -> Attempt {
+        if self.must_live && self.connection.channel.is_disturbed() {
+            return Attempt::NotRun(Why::Broken);
+        }
+        let deadline = (self.worker.statement_time_max).map(|time| Instant::now() + time);
+        let prelude = match pin!(self.prepare_prelude(request, deadline)).await {
+            Ok(prelude) => prelude,
+            Err(attempt) => return attempt,
+        };
+        self.connection.is_busy = true;
+        if pin!(self.send(&prelude, &request.wire)).await.is_err() {
+            return Attempt::NotRun(Why::Broken);
+        }
+        let statement_id = match request.prepared {
+            Some(PreparedUse::Prepare(id)) => Some(id),
+            _ => None,
+        };
+        let relay = Relay {
+            may_commit: self.may_commit(request),
+            worker: self.worker,
+            place: self.place,
+            connection: &mut *self.connection,
+            sink: &mut *self.sink,
+            state: &mut *self.state,
+            statement_id,
+            executes: request.execution().is_some(),
+            uploads: request.uploads,
+            deadline,
+            origins: request.origins.as_deref().unwrap_or_default(),
+            is_late: false,
+            head: Head::of(request.answer),
+            names: request.names.as_deref(),
+        };
+        let relayed = pin!(relay.run(request.answer)).await;
+        if matches!(
+            relayed,
+            Relayed::Whole { .. } | Relayed::NotRun(_) | Relayed::Switched(_)
+        ) {
+            self.connection.is_busy = false;
+            let pool = &self.worker.pool;
+            pin!(pool.settle_interrupt(self.connection)).await;
+        }
+        self.outcome(relayed, request, statement_id, !prelude.is_empty())
+    }
+
+    fn outcome(
+        &mut self,
+        relayed: Relayed,
+        request: &Request,
+        statement_id: Option<u32>,
+        has_long_data: bool,
+    ) -> Attempt {
+        match relayed {
+            Relayed::Whole { summary, prepared } => {
+                if let (Some(id), Some(prepared)) = (statement_id, prepared) {
+                    self.keep_prepared(id, prepared);
+                }
+                if summary.error.is_some() {
+                    self.connection.statements.doubt_types();
+                    if has_long_data {
+                        self.close_spoilt(request);
+                    }
+                }
+                Attempt::Answered(summary)
+            }
+            Relayed::NotRun(reason) => self.not_run(reason, request),
+            Relayed::Switched(error) => {
+                self.connection.statements.doubt_types();
+                Attempt::Refused(*error)
+            }
+            Relayed::Lost { sent_any, boundary } => Attempt::Lost { sent_any, boundary },
+            Relayed::Protocol {
+                reason,
+                sent_any: false,
+            } => Attempt::Refused(RouterError::BackendProtocol {
+                endpoint: endpoint_text(self.place),
+                reason,
+            }),
+            Relayed::Protocol {
+                reason,
+                sent_any: true,
+            } => Attempt::Client(io::Error::other(reason)),
+            Relayed::Abandoned => Attempt::Client(io::ErrorKind::ConnectionReset.into()),
+            Relayed::Client(error) => Attempt::Client(error),
+            Relayed::TooLong => Attempt::Refused(RouterError::AnswerTooLong(KEPT_LENGTH_MAX)),
+        }
+    }
+
+    /// What commits before it fails has committed the transaction as well.
+    fn may_commit(&self, request: &Request) -> bool {
+        let commits =
+            self.state.is_in_transaction() && request.traits.intersects(Traits::IMPLICIT_COMMIT);
+        commits || request.traits.intersects(Traits::MAY_COMMIT)
+    }
+
+    /// A server that takes no long data for a statement refuses it from then on, also to others.
+    fn close_spoilt(&mut self, request: &Request) {
+        let statements = &self.state.statements;
+        let statement = request.execution().and_then(|id| statements.get(&id));
+        if let Some(content) = statement.and_then(|it| it.content.as_ref()) {
+            self.connection.close_statement(content.number);
+        }
+    }
+
+    async fn send(&mut self, prelude: &[u8], wire: &[u8]) -> io::Result<()> {
+        (self.state.process).use_connection(
+            self.state.slot(),
+            &self.place.bucket.server,
+            self.connection.number,
+        );
+        let outstanding = std::mem::take(&mut self.connection.outstanding);
+        let channel = &mut self.connection.channel;
+        let write = async {
+            if outstanding.is_empty() && prelude.is_empty() {
+                return channel.write(wire).await;
+            }
+            channel.write(&[&outstanding, prelude, wire].concat()).await
+        };
+        tokio::select! {
+            biased;
+            result = write => result,
+            () = given_up(self.worker, self.place) => Err(io::ErrorKind::TimedOut.into()),
+        }
+    }
+
+    /// Makes sure that this server may get the statement and knows it, puts its id into the command, and returns the
+    /// long data that go in front.
+    async fn prepare_prelude(
+        &mut self,
+        request: &mut Request,
+        deadline: Option<Instant>,
+    ) -> Result<Vec<u8>, Attempt> {
+        if self.needs_open_server(request) {
+            Box::pin(self.check_open()).await?;
+        }
+        let Some(id) = request.execution() else {
+            return Ok(Vec::new());
+        };
+        let executes = matches!(request.prepared, Some(PreparedUse::Execute(_)));
+        let in_use = self.ensure_prepared(id, deadline).await?;
+        let malformed = |error: vt_wire::Malformed| Attempt::Refused(error.into());
+        replace_statement_id(&mut request.wire[HEADER_LENGTH..], in_use.id).map_err(malformed)?;
+        let mut prelude = Vec::new();
+        if executes && let Some(statement) = self.state.statements.get(&id) {
+            if !statement.long_data.is_empty() {
+                prelude.clone_from(&statement.long_data);
+                replace_ids(&mut prelude, in_use.id).map_err(malformed)?;
+            }
+            if !in_use.knows_types {
+                insert_types(&mut request.wire, statement, self.state.capabilities)
+                    .map_err(malformed)?;
+                let statements = &mut self.connection.statements;
+                statements.bind(in_use.number, &statement.types);
+            }
+        }
+        Ok(prelude)
+    }
+
+    /// The server's word for a statement, which is prepared first where this connection does not know it.
+    async fn ensure_prepared(
+        &mut self,
+        id: u32,
+        deadline: Option<Instant>,
+    ) -> Result<InUse, Attempt> {
+        let Some(statement) = self.state.statements.get(&id) else {
+            return Err(Attempt::Refused(RouterError::UnknownStatement(id)));
+        };
+        if let Some(content) = &statement.content
+            && !self.is_under_cursor(content.number, id)
+            && let Some(in_use) = self
+                .connection
+                .statements
+                .use_of(content.number, &statement.types)
+        {
+            return Ok(in_use);
+        }
+        let wire = Rc::clone(&statement.prepare_wire);
+        let types = statement.types.clone();
+        let number = self.name_content(id);
+        if let Some(in_use) = self.connection.statements.use_of(number, &types) {
+            return Ok(in_use);
+        }
+        let id = Box::pin(self.prepare_anew(number, &wire, deadline)).await?;
+        Ok(InUse {
+            number,
+            id,
+            knows_types: false,
+        })
+    }
+
+    /// Does another statement of the session, with a cursor that is open, go by this number?
+    fn is_under_cursor(&self, number: u64, id: u32) -> bool {
+        // Nearly always there is no cursor.
+        !self.state.pins.cursors.is_empty()
+            && self.state.under_cursors(Some(id)).any(|it| it == number)
+    }
+
+    /// Names what a statement is made of that is prepared now: as it was named before, or, if the session reads texts in
+    /// another way since or the connection is elsewhere, anew.
+    fn name_content(&mut self, id: u32) -> u64 {
+        let mut contents = self.worker.pool.contents.borrow_mut();
+        let settings = &self.state.settings;
+        let schema = &self.connection.schema;
+        let Some(statement) = self.state.statements.get(&id) else {
+            let named = contents.name_apart(Rc::clone(settings), schema.clone());
+            return named.number;
+        };
+        let mut named = match &statement.content {
+            Some(named) if named.settings == *settings && named.schema == *schema => named.clone(),
+            _ => contents.name(Content {
+                prepare_wire: Rc::clone(&statement.prepare_wire),
+                schema: schema.clone(),
+                settings: Rc::clone(settings),
+                collation: self.state.collation,
+            }),
+        };
+        if self.is_under_cursor(named.number, id) {
+            named = contents.name_apart(named.settings, named.schema);
+        }
+        let number = named.number;
+        if let Some(statement) = self.state.statements.get_mut(&id) {
+            statement.content = Some(named);
+        }
+        number
+    }
+
+    pub(super) fn add_statement(&mut self, number: u64, on_server: u32) {
+        let kept: Vec<u64> = self.state.under_cursors(None).collect();
+        self.connection.add_statement(number, on_server, &kept);
+    }
+
+    fn keep_prepared(&mut self, id: u32, prepared: vt_wire::prepared::PrepareOk) {
+        let number = self.name_content(id);
+        self.add_statement(number, prepared.statement_id);
+        if let Some(statement) = self.state.statements.get_mut(&id) {
+            statement.parameters = prepared.parameters;
+        }
+    }
+
+    fn not_run(&mut self, reason: NotRun, request: &Request) -> Attempt {
+        match reason {
+            NotRun::UnknownStatement => {
+                let statements = &self.state.statements;
+                let statement = request.execution().and_then(|id| statements.get(&id));
+                if let Some(content) = statement.and_then(|it| it.content.as_ref()) {
+                    self.connection.statements.forget(content.number);
+                }
+                Attempt::NotRun(Why::UnknownStatement)
+            }
+            NotRun::ReadOnly => Attempt::NotRun(Why::ReadOnly),
+        }
+    }
+}
+
+#[must_use]
+pub fn endpoint_text(place: &Place) -> String {
+    format!("{}:{}", place.endpoint().host, place.endpoint().port)
+}
+
+/// Puts `id` into each command of `wire`.
+fn replace_ids(wire: &mut [u8], id: u32) -> Result<(), vt_wire::Malformed> {
+    let mut rest = wire;
+    let mut continued = false;
+    while let Some(header) = vt_wire::packet::Header::peek(rest) {
+        let end = (HEADER_LENGTH + header.length).min(rest.len());
+        let (packet, tail) = rest.split_at_mut(end);
+        if !continued {
+            replace_statement_id(&mut packet[HEADER_LENGTH..], id)?;
+        }
+        continued = header.length == vt_wire::packet::PAYLOAD_LENGTH_MAX;
+        rest = tail;
+    }
+    Ok(())
+}
+
+/// An execution that relies on types sent before, for a server that never saw them.
+fn insert_types(
+    wire: &mut Vec<u8>,
+    statement: &Prepared,
+    capabilities: Capabilities,
+) -> Result<(), vt_wire::Malformed> {
+    let payload = vt_wire::packet::join_payload(wire);
+    let Command::StmtExecute {
+        flags, parameters, ..
+    } = Command::parse(&payload, capabilities)?
+    else {
+        return Ok(());
+    };
+    let parsed = Parameters::parse(parameters, statement.parameters, flags, capabilities)?;
+    let Some(parsed) = parsed.filter(|parsed| parsed.types.is_none()) else {
+        return Ok(());
+    };
+    if parsed.count != statement.typed {
+        return Err(vt_wire::Malformed(
+            "COM_STMT_EXECUTE without parameter types",
+        ));
+    }
+    let fixed = &payload[..payload.len() - parameters.len()];
+    let with_types = [fixed, &parsed.with_types(&statement.types)].concat();
+    wire.clear();
+    vt_wire::packet::put_packet(wire, 0, &with_types);
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use vt_sql::LexOptions;
+    use vt_wire::packet::put_packet;
+
+    #[test]
+    fn types_are_added_once() {
+        let statement = Prepared {
+            parameters: 1,
+            types: vec![8, 0],
+            typed: 1,
+            ..Prepared::new(&[], LexOptions::default())
+        };
+        let fixed = b"\x17\x01\0\0\0\0\x01\0\0\0";
+        let mut wire = Vec::new();
+        put_packet(&mut wire, 0, &[&fixed[..], &[0], &[0], b"value"].concat());
+        insert_types(&mut wire, &statement, Capabilities::NONE).unwrap();
+        let with_types = wire.clone();
+        assert_eq!(
+            &wire[HEADER_LENGTH..],
+            [&fixed[..], &[0], &[1], &[8, 0], b"value"].concat()
+        );
+        insert_types(&mut wire, &statement, Capabilities::NONE).unwrap();
+        assert_eq!(wire, with_types);
+
+        // Two values by the command's own count, and types of one.
+        let more = [&b"\x17\x01\0\0\0\x08\x01\0\0\0"[..], &[2, 0, 0], b"values"].concat();
+        let mut wire = Vec::new();
+        put_packet(&mut wire, 0, &more);
+        assert!(insert_types(&mut wire, &statement, Capabilities::QUERY_ATTRIBUTES).is_err());
+    }
+
+    #[test]
+    fn every_packet_of_long_data_gets_the_id() {
+        let mut wire = Vec::new();
+        put_packet(&mut wire, 0, b"\x18\x01\0\0\0\0\0ab");
+        put_packet(&mut wire, 0, b"\x18\x01\0\0\0\x01\0cd");
+        replace_ids(&mut wire, 7).unwrap();
+        assert_eq!((wire[5], wire[5 + 13]), (7, 7));
+    }
+}

@@ -1,0 +1,111 @@
+//! Replaces a shard's schema name with the keyspace name in the column definitions sent to the client. Rows are not
+//! inspected.
+
+use vt_wire::packet::{HEADER_LENGTH, Header};
+use vt_wire::reader::put_lenenc_bytes;
+use vt_wire::response::{ERR_BYTE, OK_BYTE, read_column_count};
+use vt_wire::scanner::Answer;
+use vt_wire::{Capabilities, Reader};
+
+use crate::catalog::Names;
+use crate::net::socket::Channel;
+
+/// Every definition begins so. The schema follows, behind one byte of length.
+pub const CATALOG: &[u8] = b"\x03def";
+
+/// How far the definitions of an answer have come.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Head {
+    Count,
+    Left(u64),
+}
+
+impl Head {
+    pub fn of(answer: Answer) -> Self {
+        match answer {
+            Answer::Results => Self::Count,
+            // It has no rows.
+            Answer::Prepare => Self::Left(u64::MAX),
+            _ => Self::Left(0),
+        }
+    }
+
+    /// Changes the first `ready` bytes of the input in place. Returns how many they are then.
+    pub fn rename(
+        &mut self,
+        server: &mut Channel,
+        mut ready: usize,
+        names: &Names,
+        origins: &mut &[Vec<u8>],
+        capabilities: Capabilities,
+    ) -> usize {
+        let mut at = 0;
+        while *self != Self::Left(0)
+            && let Some(mut header) = Header::peek(&server.input()[at..ready])
+        {
+            let body = at + HEADER_LENGTH;
+            let Some(payload) = server.input()[..ready].get(body..body + header.length) else {
+                *self = Self::Left(0);
+                break;
+            };
+            *self = Self::Left(match (*self, payload.first()) {
+                (Self::Left(left), _) => left - 1,
+                (Self::Count, Some(&(OK_BYTE | ERR_BYTE))) => 0,
+                (Self::Count, _) => match read_column_count(payload, capabilities) {
+                    Ok((count, true)) => count,
+                    _ => 0,
+                },
+            });
+            if payload.starts_with(CATALOG)
+                && let Some(new) = origins
+                    .split_off_first()
+                    .and_then(|it| with_origin(payload, it))
+            {
+                server.replace(body, header.length, &new);
+                ready = ready - header.length + new.len();
+                header.length = new.len();
+            } else if let Some([length, rest @ ..]) = payload.strip_prefix(CATALOG)
+                && let Some(schema) = rest.get(..usize::from(*length))
+                && let Some(keyspace) = names.keyspaces.get(schema)
+            {
+                let (old, new, field) = (schema.len(), keyspace.len(), body + CATALOG.len());
+                header.length = header.length - old + new;
+                ready = ready - old + new;
+                server.replace(field + 1, old, keyspace.as_bytes());
+                server.input_mut()[field] = new as u8;
+            }
+            server.input_mut()[at..at + 3].copy_from_slice(&header.length.to_le_bytes()[..3]);
+            at = body + header.length;
+        }
+        ready
+    }
+}
+
+/// A definition without a database gets the names and flags of the same column in one shard. Its type stays, for the rows have it.
+fn with_origin(own: &[u8], origin: &[u8]) -> Option<Vec<u8>> {
+    /// Where they stand behind the names.
+    const FLAGS: std::ops::Range<usize> = 8..10;
+    /// The one flag that changes what a binary value means.
+    const UNSIGNED: u8 = 32;
+    let (([_, schema, _, _, name, _], fixed), (names, flags)) = (fields(own)?, fields(origin)?);
+    if !schema.is_empty() || names[1].is_empty() || names[4] != name {
+        return None;
+    }
+    let mut out = Vec::with_capacity(origin.len());
+    names.iter().for_each(|it| put_lenenc_bytes(&mut out, it));
+    let (ours, theirs) = (fixed.get(FLAGS)?, flags.get(FLAGS)?);
+    out.extend_from_slice(&fixed[..FLAGS.start]);
+    out.extend([(theirs[0] & !UNSIGNED) | (ours[0] & UNSIGNED), theirs[1]]);
+    out.extend_from_slice(&fixed[FLAGS.end..]);
+    Some(out)
+}
+
+/// Catalogue, schema, table, its own name, column, its own name; and the numbers behind them.
+fn fields(definition: &[u8]) -> Option<([&[u8]; 6], &[u8])> {
+    let mut reader = Reader::new(definition);
+    let mut names = [&[][..]; 6];
+    for name in &mut names {
+        *name = reader.lenenc_bytes().ok()?;
+    }
+    Some((names, reader.rest()))
+}

@@ -1,0 +1,106 @@
+//! Statements that the router itself sends on a session's connection, such as COMMIT or SHOW WARNINGS. Their responses
+//! are not forwarded to the client.
+
+use vt_wire::Capabilities;
+use vt_wire::error_code::ErrorCode;
+use vt_wire::packet::{HEADER_LENGTH, put_packet};
+use vt_wire::response::ErrPacket;
+use vt_wire::scanner::Answer;
+
+use super::sink::Sink;
+use super::{Failure, Request, Savepoint, Target, Worker, single};
+use crate::analysis::analyse;
+use crate::backend::renamed::packets;
+use crate::error::RouterError;
+use crate::state::State;
+
+const COM_QUERY: u8 = 3;
+
+/// A COM_QUERY of which nothing is known.
+pub fn plain_request(sql: &[u8], state: &State) -> Request {
+    let mut payload = vec![COM_QUERY];
+    if state.capabilities.contains(Capabilities::QUERY_ATTRIBUTES) {
+        // No attributes, in one set.
+        payload.extend([0, 1]);
+    }
+    payload.extend_from_slice(sql);
+    let mut wire = Vec::with_capacity(payload.len() + HEADER_LENGTH);
+    put_packet(&mut wire, 0, &payload);
+    Request::new(wire, Answer::Results)
+}
+
+/// A COM_QUERY as the session's client would send it.
+pub fn request(sql: &[u8], state: &State) -> Result<Request, RouterError> {
+    let analysis = analyse(sql, &state.lex)?;
+    let mut request = plain_request(sql, state);
+    request.is_read_only = analysis.is_read_only;
+    request.may_write = analysis.may_write;
+    request.traits = analysis.traits;
+    request.untracked = analysis.untracked;
+    request.sight = analysis.sight;
+    request.schemas = analysis.schemas;
+    request.ends_transaction = analysis.ends_transaction;
+    request.savepoint = Savepoint::of(&analysis.first.kind);
+    request.only_ends = analysis.ends_transaction.is_some();
+    Ok(request)
+}
+
+/// Runs a statement on the connection that `state` holds, and returns the answer's packets.
+pub async fn run_here(
+    worker: &Worker,
+    state: &mut State,
+    sql: &[u8],
+) -> Result<Vec<u8>, RouterError> {
+    let here = state.lease_target();
+    run_at(worker, state, sql, here).await.map_err(error_of)
+}
+
+/// Of a statement whose answer does not go to the client.
+pub fn error_of(failure: Failure) -> RouterError {
+    match failure {
+        Failure::Answer(error) | Failure::AnswerAfterPart(error, _) => error,
+        Failure::Client(error) => RouterError::BackendRefused {
+            endpoint: "the server".to_owned(),
+            reason: error.to_string(),
+        },
+    }
+}
+
+pub async fn run_at(
+    worker: &Worker,
+    state: &mut State,
+    sql: &[u8],
+    target: Option<Target>,
+) -> Result<Vec<u8>, Failure> {
+    let mut request = request(sql, state)?;
+    request.target = target;
+    run(worker, state, &mut request).await
+}
+
+/// A server's error is a failure here.
+pub async fn run(
+    worker: &Worker,
+    state: &mut State,
+    request: &mut Request,
+) -> Result<Vec<u8>, Failure> {
+    let mut answer = Vec::new();
+    let summary = single::run(worker, state, &mut Sink::Kept(&mut answer), request).await?;
+    match summary.error {
+        None => Ok(answer),
+        Some(code) => Err(server_error(&answer, code).into()),
+    }
+}
+
+/// The error that ends an answer.
+pub fn server_error(answer: &[u8], code: ErrorCode) -> RouterError {
+    // Column definitions and rows may stand before it.
+    let (_, payload) = packets(answer).last().unwrap_or_default();
+    match ErrPacket::parse(payload) {
+        Ok(error) => error.into(),
+        Err(_) => RouterError::OfServer {
+            code,
+            sql_state: *b"HY000",
+            message: format!("error {code}"),
+        },
+    }
+}

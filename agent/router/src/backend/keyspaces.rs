@@ -1,0 +1,52 @@
+//! Determines which keyspaces a statement uses, and so whether it must be planned over shards.
+
+use super::{Worker, route};
+use crate::catalog;
+use crate::catalog::StatementCatalog;
+use crate::state::{Database, State};
+
+impl Worker {
+    /// The keyspaces of a statement that names these, if one of them is sharded or it `is_planned` in any case.
+    #[must_use]
+    pub fn catalog_for(
+        &self,
+        state: &State,
+        named: &[String],
+        is_planned: bool,
+    ) -> Option<StatementCatalog> {
+        // Nearly every statement: the session stays where it was, and that is one schema.
+        if named.is_empty()
+            && !is_planned
+            && let Some(place) = &state.place
+            && !place.is_sharded
+            && self.topology.is_current(&place.snapshot)
+        {
+            return None;
+        }
+        let snapshot = self.topology.load();
+        let own = match &state.database {
+            Some(Database::Keyspace { name, .. }) => Some(name.as_str()),
+            Some(Database::Shard {
+                keyspace, range, ..
+            }) => {
+                let chosen = route::shards(&snapshot, keyspace, range).unwrap_or_default();
+                // One shard takes any other text as it comes.
+                if chosen.len() > 1
+                    || !chosen.is_empty() && named.contains(keyspace) && !range.is_full()
+                {
+                    let mut catalog = self.catalog.for_statement(&snapshot, Some(keyspace), named);
+                    catalog.chosen = Some(chosen);
+                    return Some(catalog);
+                }
+                None
+            }
+            _ => None,
+        };
+        let is_sharded = |name: &str| snapshot.keyspace(name).is_some_and(catalog::is_sharded);
+        if !is_planned && !own.is_some_and(is_sharded) && !named.iter().any(|name| is_sharded(name))
+        {
+            return None;
+        }
+        Some(self.catalog.for_statement(&snapshot, own, named))
+    }
+}

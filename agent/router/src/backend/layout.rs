@@ -1,0 +1,80 @@
+//! Recognises statements that met a keyspace's switch between its old and its new shards.
+//!
+//! The switch renames the tables that were in use, so a statement that was planned for them fails with error 1146, or
+//! with 1049 once their schema has been dropped, and has not run. The switch of a move makes the old copy read-only, which gives error 3989.
+
+use vt_proto::routing::{KeyspaceRoute, RoutingSnapshot};
+use vt_wire::error_code::{BAD_DATABASE, ErrorCode};
+
+use super::{Request, Worker};
+use crate::error::{RouterError, WorkflowError};
+use crate::state::State;
+
+pub const NO_SUCH_TABLE: ErrorCode = 1146;
+const SCHEMA_READ_ONLY: ErrorCode = 3989;
+
+/// Whether the keyspace had other shards in `before`, or a table that moves between keyspaces has switched since.
+#[must_use]
+pub fn has_switched(before: &RoutingSnapshot, now: &KeyspaceRoute) -> bool {
+    let switches = |it: &KeyspaceRoute| it.workflows.iter().find_map(|it| it.table_switches);
+    before.keyspace(now.name.as_str()).is_some_and(|before| {
+        let [old, new] = [before, now].map(|it| it.shards.iter().map(|it| &it.schema));
+        !std::ptr::eq(before, now) && !old.eq(new) || switches(now) > switches(before).or(Some(0))
+    })
+}
+
+/// The error that makes the session plan its command again, if a switch may explain this one. The router may not have
+/// heard of the switch yet.
+#[must_use]
+pub fn replan_for(
+    worker: &Worker,
+    state: &State,
+    code: ErrorCode,
+    message: &[u8],
+) -> Option<RouterError> {
+    let account = state.account.as_ref().filter(|_| {
+        [NO_SUCH_TABLE, BAD_DATABASE, SCHEMA_READ_ONLY].contains(&code) && state.may_replan
+    })?;
+    let now = worker.topology.load();
+    let mut moving = now.keyspaces.iter().filter(|it| match code {
+        SCHEMA_READ_ONLY => it.moving().is_some(),
+        _ => it.has_two_layouts() || has_switched(&account.snapshot, it),
+    });
+    let keyspace =
+        moving.find(|it| it.name.as_str() == state.database_name() || mentions(message, it))?;
+    Some(RouterError::RoutingChanged(keyspace.name.to_string()))
+}
+
+/// Refuses a request that was made for a keyspace's earlier layout. It names no shard, so it would run in the first one.
+pub fn check_request(
+    state: &State,
+    request: &Request,
+    now: &RoutingSnapshot,
+) -> Result<(), RouterError> {
+    let is_unplanned = request.target.is_none() && request.ends_transaction.is_none();
+    let Some(account) = state.account.as_ref().filter(|_| is_unplanned) else {
+        return Ok(());
+    };
+    let named = request
+        .schemas
+        .iter()
+        .map(String::as_str)
+        .chain([state.database_name()]);
+    match named
+        .filter_map(|it| now.keyspace(it))
+        .find(|it| has_switched(&account.snapshot, it))
+    {
+        Some(keyspace) if state.may_replan => {
+            Err(RouterError::RoutingChanged(keyspace.name.to_string()))
+        }
+        Some(keyspace) => Err(WorkflowError::SwitchedInStatement(keyspace.name.to_string()).into()),
+        None => Ok(()),
+    }
+}
+
+/// It may also find the name in a string or in a longer name.
+#[must_use]
+pub fn mentions(text: &[u8], keyspace: &KeyspaceRoute) -> bool {
+    let name = keyspace.name.as_str().as_bytes();
+    text.windows(name.len()).any(|it| it == name)
+}

@@ -1,0 +1,234 @@
+//! Reads from replicas: decides which statements may go to a replica, and lets a session read its own writes there.
+//!
+//! It does not send the read; it waits for the replica to catch up, on the connection that will send it.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use tokio::time::{Instant, timeout};
+use vt_proto::topology::{Endpoint, TabletKind};
+use vt_sql::Traits;
+use vt_wire::command::encode_query;
+use vt_wire::packet::put_packet;
+use vt_wire::result_set::TextResult;
+use vt_wire::scanner::Answer;
+
+use super::{PreparedUse, Request, Worker};
+use crate::observe::metrics::ReadOutcome;
+use crate::pool::connection::Connection;
+use crate::pool::place::Place;
+use crate::state::{Lease, Role, Sight, State, Written};
+
+/// How long a session's own writes are awaited on a replica, unless configured: replicas of a healthy cluster need a few
+/// milliseconds, and an application that waits longer gains nothing over asking the primary.
+pub const READ_WAIT_DEFAULT: Duration = Duration::from_millis(200);
+/// For the way there and back, on top of what the server waits.
+const ANSWER_TIME: Duration = Duration::from_millis(500);
+/// What a replica was seen to have it keeps, unless its data are replaced: that takes longer than this.
+const APPLIED_TIME: Duration = Duration::from_secs(1);
+
+/// The tablets that shall run this statement of a session whose database names `declared`.
+pub fn role_for(state: &State, request: &Request, declared: Role, at_primary: bool) -> Role {
+    match declared {
+        Role::Primary | Role::Rdonly => declared,
+        Role::Replica | Role::Split if at_primary => Role::Primary,
+        Role::Replica => Role::Replica,
+        // What it asks about is known where the statement before it ran.
+        Role::Split
+            if meant(state, request)
+                .1
+                .intersects(Traits::DEPENDS_ON_PREVIOUS) =>
+        {
+            let at_replica = match &state.lease {
+                Some(lease) => !lease.place.is_primary(),
+                None => state.was_at_replica && meant(state, request).1.intersects(Traits::COUNTS),
+            };
+            match at_replica {
+                true => Role::Replica,
+                false => Role::Primary,
+            }
+        }
+        Role::Split if may_leave_primary(state, request) => Role::Replica,
+        Role::Split => Role::Primary,
+    }
+}
+
+/// Whether the statement only reads, and its traits. It is prepared where it would run.
+fn meant(state: &State, request: &Request) -> (bool, Traits) {
+    match request.prepared {
+        Some(PreparedUse::Prepare(id)) => state
+            .statements
+            .get(&id)
+            .map_or((false, Traits::NONE), |it| (it.is_read_only, it.traits)),
+        _ => (request.is_read_only, request.traits),
+    }
+}
+
+/// Nothing may depend on the connection, on a transaction or on statements before it.
+fn may_leave_primary(state: &State, request: &Request) -> bool {
+    let (is_read_only, traits) = meant(state, request);
+    is_read_only
+        && !traits.intersects(
+            Traits::DEPENDS_ON_PREVIOUS
+                | Traits::READS_USER_VARIABLE
+                | Traits::CONNECTION_ID
+                | Traits::SETS_LAST_INSERT_ID
+                | Traits::ASKS_FOR_LOCK,
+        )
+        && request.ends_transaction.is_none()
+        && state.is_autocommit()
+        && !state.is_bound()
+}
+
+/// What a replica has to have applied before the statement is run there; `None`: it sees nothing of it, or nothing was written.
+#[must_use]
+pub fn awaited(state: &State, request: &Request, place: &Place) -> Option<Written> {
+    if place.kind != Some(TabletKind::Replica) {
+        return None;
+    }
+    let sees = match request.sight {
+        Sight::Nothing => request.ends_transaction.is_some() && state.chains(),
+        Sight::WithTemporaryTables => state.is_bound(),
+        Sight::All => true,
+    };
+    let written = state.written.borrow().get(&place.replica_set).cloned();
+    written.filter(|_| sees && !state.is_in_transaction())
+}
+
+/// Whether the primary answers in the place of a replica that is behind. What does more than read may do it there, or lead the
+/// transaction there: nobody has asked for that.
+#[must_use]
+pub fn may_go_to_primary(state: &State, request: &Request) -> bool {
+    request.is_read_only && state.is_autocommit() && !state.is_bound()
+}
+
+/// Whether the replica at the end of `lease` has what the session wrote; waits for it, but no longer than configured. An error:
+/// the connection cannot be used any more.
+pub async fn has_own_writes(
+    worker: &Worker,
+    state: &State,
+    lease: &mut Lease,
+    request: &Request,
+) -> Result<bool, ()> {
+    let Some(written) = &awaited(state, request, &lease.place) else {
+        return Ok(true);
+    };
+    let endpoint = lease.place.endpoint();
+    let wait = state.variables.read_wait(&worker.reads);
+    // To ask would make the server forget what the statement wants to know of the one before, which has waited already.
+    let goes_on = meant(state, request).1.intersects(Traits::ASKS_BACK)
+        && state.is_counted_by(&lease.connection);
+    if wait.is_zero() || goes_on || worker.applied.has(endpoint, written) {
+        return Ok(true);
+    }
+    let limit = wait + ANSWER_TIME;
+    let asked = timeout(limit, ask(&mut lease.connection, written, wait)).await;
+    let has = asked.unwrap_or(Err(()));
+    let outcome = match has {
+        Ok(true) => {
+            worker.applied.note(endpoint, written);
+            ReadOutcome::awaited
+        }
+        Ok(false) | Err(()) => ReadOutcome::behind,
+    };
+    worker.metrics.count_read(outcome);
+    has
+}
+
+async fn ask(connection: &mut Connection, written: &Written, wait: Duration) -> Result<bool, ()> {
+    let sql = format!(
+        "SELECT WAIT_FOR_EXECUTED_GTID_SET('{}', {:.3}) LIMIT 1",
+        written.text(),
+        wait.as_secs_f64()
+    );
+    let payload = encode_query(sql.as_bytes(), connection.capabilities);
+    let mut commands = std::mem::take(&mut connection.outstanding);
+    put_packet(&mut commands, 0, &payload);
+    let answers = connection.exchange(&commands, &[Answer::Results]).await;
+    let answer = answers.map_err(drop)?.into_iter().next().ok_or(())?;
+    if answer.error.is_some() {
+        return Ok(false);
+    }
+    let result = TextResult::parse(&answer.wire, connection.capabilities).map_err(drop)?;
+    let value = result.rows.first().and_then(|row| row.first());
+    Ok(matches!(value, Some(Some(value)) if value == b"0"))
+}
+
+/// Up to where each replica was seen to have applied what one server wrote: what is before it need not be asked for again.
+#[derive(Debug, Default)]
+pub struct Applied {
+    catalog: RefCell<BTreeMap<Endpoint, StatementCatalog>>,
+}
+
+#[derive(Debug)]
+struct StatementCatalog {
+    source: Vec<u8>,
+    number: u64,
+    at: Instant,
+}
+
+impl Applied {
+    fn has(&self, endpoint: &Endpoint, written: &Written) -> bool {
+        let Some((source, number)) = written.last() else {
+            return false;
+        };
+        self.catalog.borrow().get(endpoint).is_some_and(|catalog| {
+            catalog.source == source
+                && catalog.number >= number
+                && catalog.at.elapsed() < APPLIED_TIME
+        })
+    }
+
+    fn note(&self, endpoint: &Endpoint, written: &Written) {
+        let Some((source, number)) = written.last() else {
+            return;
+        };
+        let mut all = self.catalog.borrow_mut();
+        all.retain(|_, catalog| catalog.at.elapsed() < APPLIED_TIME);
+        let is_newer =
+            |catalog: &StatementCatalog| catalog.source == source && catalog.number > number;
+        if !all.get(endpoint).is_some_and(is_newer) {
+            let catalog = StatementCatalog {
+                source: source.to_vec(),
+                number,
+                at: Instant::now(),
+            };
+            all.insert(endpoint.clone(), catalog);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn written(text: &str) -> Written {
+        Written::parse(text.as_bytes()).unwrap()
+    }
+
+    #[test]
+    fn what_a_replica_has_it_is_not_asked_for_again() {
+        let applied = Applied::default();
+        let endpoint = |port| Endpoint {
+            host: "db".to_owned(),
+            port,
+        };
+        applied.note(&endpoint(1), &written("a-b:7"));
+        applied.note(&endpoint(1), &written("a-b:5"));
+        for (port, text, expected) in [
+            (1, "a-b:7", true),
+            (1, "a-b:1", true),
+            (1, "a-b:8", false),
+            (1, "c:1", false),
+            (1, "a-b:1-3,c:1", false),
+            (2, "a-b:1", false),
+        ] {
+            assert_eq!(
+                applied.has(&endpoint(port), &written(text)),
+                expected,
+                "{text}"
+            );
+        }
+    }
+}

@@ -1,0 +1,548 @@
+//! Forwards a server's response to the client or another sink, one socket read at a time. Rows are not decoded: they
+//! are only scanned for the end of the response.
+
+use std::io;
+use std::pin::pin;
+use std::time::Duration;
+
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, sleep_until, timeout};
+use vt_wire::error_code;
+use vt_wire::packet::{HEADER_LENGTH, put_packet};
+use vt_wire::prepared::replace_statement_id;
+use vt_wire::response::{EOF_BYTE, ErrPacket, OK_BYTE, OkPacket};
+use vt_wire::scanner::{Answer, Event, ResponseScanner, Summary};
+use vt_wire::session_track;
+use vt_wire::upload::UploadScanner;
+use vt_wire::{Capabilities, Malformed, ServerStatus};
+
+use super::Worker;
+use super::head::Head;
+use super::layout::replan_for;
+use super::not_run::{NotRun, leaves_outcome_open, not_run, refuses_definer, refuses_writes};
+use super::sink::{Sink, TooLong};
+use crate::catalog::Names;
+use crate::error::RouterError;
+use crate::observe::processlist::Process;
+use crate::pool::connection::Connection;
+use crate::pool::kill::Running;
+use crate::pool::place::Place;
+use crate::state::{Role, State};
+
+/// How long a server that was replaced may still finish an answer that has begun.
+const REPLACED_GRACE: Duration = Duration::from_secs(2);
+/// How long one may still begin: what it had done before is on its way, and what it does now counts no more.
+const REPLACED_BEGIN_GRACE: Duration = Duration::from_millis(200);
+/// How long a replica counts as present that does not replicate: with each new primary all of them stop for a moment, and answer reads meanwhile.
+const REPLICA_GRACE: Duration = Duration::from_secs(1);
+
+/// How long a statement that was interrupted may take to end, where its session is to end with it.
+const ENDING_GRACE: Duration = Duration::from_secs(1);
+
+const DEFINER_ADVICE: &[u8] =
+    b"; vitrail: leave DEFINER out, or load a dump with: vtctl keyspace import NAME FILE";
+
+/// How an answer ended.
+#[derive(Debug)]
+pub enum Relayed {
+    /// All of it went to the client.
+    Whole {
+        summary: Summary,
+        prepared: Option<vt_wire::prepared::PrepareOk>,
+    },
+    /// The server refused by an error that says the statement did not run; nothing went to the client.
+    NotRun(NotRun),
+    /// A workflow has moved its tables, so it has to be planned again; nothing went to the client.
+    Switched(Box<RouterError>),
+    /// The server went away. `boundary`: part of the answer went out and ends at a packet's end.
+    Lost {
+        sent_any: bool,
+        boundary: Option<u8>,
+    },
+    /// The client went away before the answer was there, or does not read it and is to go.
+    Abandoned,
+    /// The server broke the protocol.
+    Protocol {
+        reason: &'static str,
+        sent_any: bool,
+    },
+    Client(io::Error),
+    /// Nobody can keep so much of it.
+    TooLong,
+}
+
+/// Passes one answer on.
+pub struct Relay<'a, 's> {
+    pub worker: &'a Worker,
+    pub place: &'a Place,
+    pub connection: &'a mut Connection,
+    pub sink: &'a mut Sink<'s>,
+    pub state: &'a mut State,
+    /// The id that the client shall know a statement by that is being prepared.
+    pub statement_id: Option<u32>,
+    /// A prepared statement runs, which the server may have forgotten.
+    pub executes: bool,
+    /// The client asked for a file of its own to be read.
+    pub uploads: bool,
+    /// Some of what it does may be committed before it fails.
+    pub may_commit: bool,
+    /// When the statement has taken too long.
+    pub deadline: Option<Instant>,
+    /// It was ended for that.
+    pub is_late: bool,
+    /// Names in errors that the client knows otherwise.
+    pub names: Option<&'a Names>,
+    /// Of the columns that are still to come.
+    pub origins: &'a [Vec<u8>],
+    pub(super) head: Head,
+}
+
+/// Why the wait for more of an answer is over.
+enum Woken {
+    More,
+    /// The server went away, or is replaced and does not come to an end.
+    Lost,
+    /// The statement was told to end.
+    Interrupted,
+    TooLong,
+    ClientGone,
+}
+
+impl Woken {
+    fn of_read(result: &io::Result<usize>) -> Self {
+        match result {
+            Ok(1..) => Self::More,
+            _ => Self::Lost,
+        }
+    }
+}
+
+enum Stop {
+    Done,
+    More,
+    /// A result is over and others follow, which matters to this client.
+    MoreResults,
+    /// The server waits for a file of the client.
+    Upload,
+    /// It failed in the middle of a commit, or after one, which is as if it had gone away.
+    Lost,
+    NotRun(NotRun),
+    Switched(RouterError),
+}
+
+/// What becomes of an error of the server.
+enum Judgement {
+    Pass,
+    /// The client gets this instead.
+    Replace(Vec<u8>),
+    /// The client gets nothing of it.
+    Stop(Stop),
+}
+
+/// What one pass over the input found.
+struct Pass {
+    /// Bytes that may go to the client.
+    ready: usize,
+    stop: Stop,
+}
+
+impl Relay<'_, '_> {
+    /// Passes the answer to one command on.
+    pub async fn run(mut self, answer: Answer) -> Relayed {
+        let mut scanner = ResponseScanner::new(answer, self.connection.capabilities);
+        let mut sent_any = false;
+        let mut prepared = None;
+        self.sink.begin();
+        loop {
+            let pass = match self.pass(&mut scanner, !sent_any, &mut prepared) {
+                Ok(pass) => pass,
+                Err(error) => {
+                    return Relayed::Protocol {
+                        reason: error.0,
+                        sent_any,
+                    };
+                }
+            };
+            if pass.ready > 0 {
+                if let Err(end) = pin!(self.send_on(pass.ready)).await {
+                    return end;
+                }
+                sent_any = true;
+            }
+            match pass.stop {
+                Stop::Done => {
+                    return Relayed::Whole {
+                        summary: *scanner.summary(),
+                        prepared,
+                    };
+                }
+                Stop::NotRun(reason) => return Relayed::NotRun(reason),
+                Stop::Switched(error) => return Relayed::Switched(Box::new(error)),
+                Stop::Lost => {
+                    return Relayed::Lost {
+                        sent_any: false,
+                        boundary: None,
+                    };
+                }
+                Stop::Upload => match Box::pin(self.upload(scanner.next_sequence())).await {
+                    Ok(sequence) => {
+                        scanner.go_on_at(sequence);
+                        continue;
+                    }
+                    Err(end) => return end,
+                },
+                Stop::MoreResults => {
+                    self.sink.end_result();
+                    continue;
+                }
+                Stop::More => {}
+            }
+            let woken = pin!(self.fill(sent_any)).await;
+            match woken {
+                Woken::More => continue,
+                Woken::Lost => {}
+                woken @ (Woken::Interrupted | Woken::TooLong) => {
+                    self.is_late = matches!(woken, Woken::TooLong);
+                    let running = Running::on(self.place.endpoint(), self.connection);
+                    self.connection.killing = self.worker.pool.begin_to_interrupt(running);
+                    continue;
+                }
+                Woken::ClientGone => return Relayed::Abandoned,
+            }
+            let boundary = scanner.boundary().filter(|_| sent_any);
+            return Relayed::Lost { sent_any, boundary };
+        }
+    }
+
+    /// Sends the first bytes of the input to the client.
+    async fn send_on(&mut self, mut ready: usize) -> Result<(), Relayed> {
+        let server = &mut self.connection.channel;
+        if let Some(names) = self.names {
+            ready = self.head.rename(
+                server,
+                ready,
+                names,
+                &mut self.origins,
+                self.connection.capabilities,
+            );
+        }
+        let limit = self.worker.client_write_time_max;
+        tokio::select! {
+            biased;
+            result = self.sink.take(ready, server) => match result {
+                Ok(result) => result.map_err(Relayed::Client),
+                Err(TooLong) => Err(Relayed::TooLong),
+            },
+            // A client that does not read would keep it for ever.
+            () = self.state.process.ended() => Err(Relayed::Abandoned),
+            // Made only where it is waited for.
+            () = async { sleep(limit).await } => {
+                tracing::info!(
+                    user = %self.state.user,
+                    peer = %self.state.process.peer,
+                    limit_s = limit.as_secs(),
+                    "disconnecting a client that has stopped reading its result"
+                );
+                Err(Relayed::Abandoned)
+            }
+        }
+    }
+
+    /// Understands as much of the input as is there.
+    fn pass(
+        &mut self,
+        scanner: &mut ResponseScanner,
+        is_first: bool,
+        prepared: &mut Option<vt_wire::prepared::PrepareOk>,
+    ) -> Result<Pass, Malformed> {
+        let mut ready = 0;
+        loop {
+            let step = scanner.feed(&self.connection.channel.input()[ready..])?;
+            let (consumed, length, done) = (step.consumed, step.event_length, step.done);
+            let start = ready + consumed - length;
+            let mut changed = None;
+            let has_event = step.event.is_some();
+            let ends_result = matches!(step.event, Some(Event::Ok { .. } | Event::Eof(_)));
+            match step.event {
+                Some(Event::Err(error)) => match self.judge(&error, is_first && start == 0) {
+                    Judgement::Pass => {}
+                    Judgement::Replace(payload) => changed = Some(payload),
+                    Judgement::Stop(stop) => {
+                        self.connection.channel.consume(consumed);
+                        return Ok(Pass { ready: 0, stop });
+                    }
+                },
+                Some(Event::Ok { ok, ends_rows })
+                    if ok.status.contains(ServerStatus::SESSION_STATE_CHANGED) =>
+                {
+                    if self.state.record(ok.session_state, &self.place.replica_set) {
+                        self.connection.settings = std::rc::Rc::clone(&self.state.settings);
+                    }
+                    changed = told(&ok, ends_rows, self.state);
+                }
+                Some(Event::Prepared(statement)) => *prepared = Some(statement),
+                Some(Event::LocalInfile) => {
+                    self.check_upload()?;
+                    return Ok(Pass {
+                        ready: ready + consumed,
+                        stop: Stop::Upload,
+                    });
+                }
+                _ => {}
+            }
+            ready += consumed;
+            if let Some(payload) = changed {
+                ready = self.replace_packet(start, length, &payload);
+            }
+            if let (Some(id), Some(_), true) =
+                (self.statement_id, &prepared, has_event && start == 0)
+            {
+                replace_statement_id(
+                    &mut self.connection.channel.input_mut()[HEADER_LENGTH..],
+                    id,
+                )?;
+            }
+            let stop = match has_event {
+                _ if done => Some(Stop::Done),
+                true if ends_result && self.sink.numbers_packets() => Some(Stop::MoreResults),
+                true => None,
+                false => Some(Stop::More),
+            };
+            if let Some(stop) = stop {
+                return Ok(Pass { ready, stop });
+            }
+        }
+    }
+
+    /// What to do with an error of the server; `is_all`: nothing of the answer was before it.
+    fn judge(&self, error: &ErrPacket<'_>, is_all: bool) -> Judgement {
+        let is_open = leaves_outcome_open(error.code)
+            || (self.may_commit
+                && self.place.is_primary()
+                && refuses_writes(error.code, error.message));
+        let is_interrupted = error.code == error_code::QUERY_INTERRUPTED;
+        match not_run(error, self.must_write(), self.executes) {
+            _ if is_open && is_all => Judgement::Stop(Stop::Lost),
+            _ if is_open => Judgement::Replace(self.outcome_unknown()),
+            Some(reason) if is_all => Judgement::Stop(Stop::NotRun(reason)),
+            None if is_all
+                && let Some(error) =
+                    replan_for(self.worker, self.state, error.code, error.message) =>
+            {
+                Judgement::Stop(Stop::Switched(error))
+            }
+            None if is_interrupted
+                && matches!(self.sink, Sink::Client(_))
+                && self.state.process.report_deadlock() =>
+            {
+                Judgement::Replace(RouterError::Deadlock.payload())
+            }
+            None if is_all && self.is_late && is_interrupted => {
+                Judgement::Replace(self.worker.too_long().payload())
+            }
+            None if is_interrupted
+                && let Some((limit_ms, setting)) = self.state.process.expired() =>
+            {
+                Judgement::Replace(RouterError::StatementTooLong { limit_ms, setting }.payload())
+            }
+            _ => self
+                .renamed(error)
+                .map_or(Judgement::Pass, Judgement::Replace),
+        }
+    }
+
+    /// The error with the keyspace's name in place of its shard's schema, or with what to do about a definer.
+    fn renamed(&self, error: &ErrPacket<'_>) -> Option<Vec<u8>> {
+        let message = match refuses_definer(error) {
+            true => [error.message, DEFINER_ADVICE].concat(),
+            false => self.names?.renames.apply(error.message)?,
+        };
+        let mut payload = Vec::new();
+        ErrPacket {
+            message: &message,
+            ..*error
+        }
+        .put(&mut payload);
+        Some(payload)
+    }
+
+    /// A primary takes writes; and where reads alone were sent to a replica, one that writes after all goes there.
+    fn must_write(&self) -> bool {
+        self.place.is_primary() || self.state.role() == Role::Split
+    }
+
+    /// In place of an error that says that a commit failed, or that may follow one.
+    fn outcome_unknown(&self) -> Vec<u8> {
+        let replica_set = self.place.replica_set.to_string();
+        RouterError::OutcomeUnknown { replica_set }.payload()
+    }
+
+    /// A server that asks without having been asked for it gets nothing.
+    fn check_upload(&self) -> Result<(), Malformed> {
+        let is_able = self.state.capabilities.contains(Capabilities::LOCAL_FILES);
+        match self.uploads && is_able {
+            true => Ok(()),
+            false => Err(Malformed("unexpected request for a LOCAL INFILE file")),
+        }
+    }
+
+    /// Passes the client's file on to the server; returns the sequence id of what follows. A server that goes away meanwhile
+    /// is no reason to stop in the middle: the client reads nothing before all is sent.
+    async fn upload(&mut self, sequence: u8) -> Result<u8, Relayed> {
+        let Sink::Client(client) = &mut *self.sink else {
+            return Err(Relayed::Abandoned);
+        };
+        let mut scanner = UploadScanner::new(sequence);
+        let mut is_lost = false;
+        loop {
+            let ready = scanner.feed(client.input_mut());
+            if is_lost {
+                client.consume(ready);
+            } else if ready > 0 {
+                let server = &mut self.connection.channel;
+                tokio::select! {
+                    biased;
+                    result = client.forward(ready, server) => is_lost = result.is_err(),
+                    () = given_up(self.worker, self.place) => is_lost = true,
+                }
+                if is_lost {
+                    client.consume(ready);
+                }
+            }
+            if scanner.is_done() {
+                client.begin_answer();
+                let sequence = scanner.reply_sequence();
+                return match is_lost {
+                    false => Ok(sequence),
+                    true => Err(Relayed::Lost {
+                        sent_any: true,
+                        boundary: Some(sequence),
+                    }),
+                };
+            }
+            tokio::select! {
+                biased;
+                result = client.fill() => match result {
+                    Ok(1..) => {}
+                    _ => return Err(Relayed::Abandoned),
+                },
+                () = self.connection.channel.closed(), if !is_lost => is_lost = true,
+                () = self.state.process.ended() => return Err(Relayed::Abandoned),
+            }
+        }
+    }
+
+    /// Puts another payload into the packet at `start`; returns the offset behind it.
+    fn replace_packet(&mut self, start: usize, length: usize, payload: &[u8]) -> usize {
+        let sequence = self.connection.channel.input()[start + HEADER_LENGTH - 1];
+        let mut packet = Vec::with_capacity(payload.len() + HEADER_LENGTH);
+        put_packet(&mut packet, sequence, payload);
+        self.connection.channel.replace(start, length, &packet);
+        start + packet.len()
+    }
+
+    /// Reads more of the answer, unless the server is replaced and does not come to an end, or nobody wants the answer any more.
+    async fn fill(&mut self, sent_any: bool) -> Woken {
+        // Nearly every answer comes before anything else happens, and needs no subscription to routing and no timer.
+        if self.deadline.is_none() && self.connection.killing.is_none() {
+            let (process, topology) = (&self.state.process, &self.worker.topology);
+            let has_news =
+                || process.order().is_some() || !topology.is_current(&self.place.snapshot);
+            tokio::select! {
+                biased;
+                result = self.connection.channel.fill() => return Woken::of_read(&result),
+                () = process.until(has_news) => {}
+                () = self.sink.closed() => return Woken::ClientGone,
+            }
+        }
+        Box::pin(self.fill_watching(sent_any)).await
+    }
+
+    async fn fill_watching(&mut self, sent_any: bool) -> Woken {
+        let grace = match sent_any {
+            true => REPLACED_GRACE,
+            false => REPLACED_BEGIN_GRACE,
+        };
+        let is_ending = self.connection.killing.is_some();
+        tokio::select! {
+            biased;
+            result = self.connection.channel.fill() => Woken::of_read(&result),
+            () = replaced(self.worker, self.place, grace) => Woken::Lost,
+            () = self.state.process.interrupted(), if !is_ending => Woken::Interrupted,
+            () = until(self.deadline), if !is_ending => Woken::TooLong,
+            () = ended(&self.state.process), if is_ending => Woken::ClientGone,
+            () = self.sink.closed() => Woken::ClientGone,
+        }
+    }
+}
+
+/// Returns at that time; never, if there is none.
+pub async fn until(deadline: Option<Instant>) {
+    match deadline {
+        Some(deadline) => sleep_until(deadline).await,
+        None => std::future::pending().await,
+    }
+}
+
+/// Returns when the session is to end and its statement, which was told so, does not: one that waits for acknowledgements of
+/// what it has written cannot be interrupted.
+pub async fn ended(process: &Process) {
+    process.ended().await;
+    sleep(ENDING_GRACE).await;
+}
+
+/// Returns when the server at `place` has been replaced and its time after that is over. One that has its place again meanwhile was not.
+async fn replaced(worker: &Worker, place: &Place, grace: Duration) {
+    let grace = match place.is_primary() {
+        true => grace,
+        false => grace.max(REPLICA_GRACE),
+    };
+    let mut changes = worker.topology.subscribe();
+    loop {
+        becomes(true, worker, place, &mut changes).await;
+        let returns = becomes(false, worker, place, &mut changes);
+        if timeout(grace, returns).await.is_err() {
+            return;
+        }
+    }
+}
+
+/// Returns when the server at `place` is replaced, or is not. With nobody left to tell of changes, what is known stays.
+async fn becomes(
+    replaced: bool,
+    worker: &Worker,
+    place: &Place,
+    changes: &mut watch::Receiver<u64>,
+) {
+    while place.is_replaced(&worker.topology.load()) != replaced {
+        if changes.changed().await.is_err() {
+            std::future::pending().await
+        }
+    }
+}
+
+/// Returns when it makes no sense any more to wait until the server at `place` begins to take or to answer something.
+pub async fn given_up(worker: &Worker, place: &Place) {
+    replaced(worker, place, REPLACED_BEGIN_GRACE).await;
+}
+
+/// The OK as the client shall have it, where that is not as it came: without tracker data for one that does not understand them,
+/// without what one did not ask for.
+fn told(ok: &OkPacket<'_>, ends_rows: bool, state: &State) -> Option<Vec<u8>> {
+    let client = state.capabilities;
+    let kept = match client.contains(Capabilities::SESSION_TRACK) {
+        true => session_track::wanted(ok.session_state, |change| state.wants(change))?,
+        false => Vec::new(),
+    };
+    let ok = OkPacket {
+        session_state: &kept,
+        ..*ok
+    };
+    let mut payload = Vec::new();
+    ok.put(
+        &mut payload,
+        if ends_rows { EOF_BYTE } else { OK_BYTE },
+        client,
+    );
+    Some(payload)
+}

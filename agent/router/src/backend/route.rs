@@ -1,0 +1,384 @@
+//! Chooses the server for a statement, from the session's database and the keyspaces that the statement names.
+//!
+//! It reads the routing snapshot and never waits; one possible result is that the caller must wait for a primary.
+
+use std::ops::Range;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use vt_proto::ids::ReplicaSetName;
+use vt_proto::keyrange::KeyRange;
+use vt_proto::routing::{
+    KeyspaceRoute, ReplicaSetRoute, RoutingSnapshot, ServingState, ShardRoute,
+};
+use vt_proto::topology::{Endpoint, TabletKind};
+use vt_sql::Traits;
+
+use super::choice::{Candidate, choose};
+use super::reads::role_for;
+use super::{Request, Worker};
+use crate::catalog::is_sharded;
+use crate::error::RouterError;
+use crate::pool::inner::{Login, PoolKey, Purpose};
+use crate::pool::place::Place;
+use crate::state::{Database, Role, State};
+
+/// Places that a session remembers for its plans.
+const AIMED_MAX: usize = 16;
+
+/// What is known of where to go.
+#[derive(Debug)]
+pub enum Resolution {
+    Ready(Rc<Place>),
+    /// The primary moves, or no fit replica is there now.
+    Wait {
+        replica_set: String,
+        schema: Option<Rc<str>>,
+        role: Role,
+    },
+    Refuse(RouterError),
+}
+
+impl Resolution {
+    /// The replica set, as far as it is known, for an error.
+    #[must_use]
+    pub fn replica_set(&self) -> String {
+        match self {
+            Self::Ready(place) => place.replica_set.to_string(),
+            Self::Wait { replica_set, .. } => replica_set.clone(),
+            Self::Refuse(_) => "the keyspace".to_owned(),
+        }
+    }
+}
+
+struct Server {
+    endpoint: Endpoint,
+    purpose: Purpose,
+}
+
+/// Finds the place for a statement; `at_primary` if a replica could not answer it.
+pub fn resolve(
+    worker: &Worker,
+    state: &mut State,
+    request: &Request,
+    at_primary: bool,
+) -> Resolution {
+    let role = role_for(state, request, state.role(), at_primary);
+    let kind = match role {
+        Role::Primary | Role::Split => None,
+        Role::Replica => Some(TabletKind::Replica),
+        Role::Rdonly => Some(TabletKind::Rdonly),
+    };
+    if let Some(place) = known_place(worker, state, request, kind) {
+        return Resolution::Ready(place);
+    }
+    let snapshot = worker.topology.load();
+    let checked = super::layout::check_request(state, request, &snapshot);
+    let (set, schema) = match checked.and_then(|()| find_set(&snapshot, state, request)) {
+        Ok(found) => found,
+        Err(error) => return Resolution::Refuse(error),
+    };
+    let server = match kind {
+        None => primary(set),
+        Some(kind) => replica(worker, state, set, kind),
+    };
+    let Some(server) = server else {
+        return Resolution::Wait {
+            replica_set: set.name.to_string(),
+            schema: schema.map(Rc::from),
+            role,
+        };
+    };
+    // The newest rights: they may change while a statement waits, and servers forget the passwords of earlier ones.
+    let known = state.account.as_ref().map(|account| &account.user);
+    let user = snapshot.user(&state.user).or(known);
+    // The routers' own account may do everything, so it stands in only for a user who may, too.
+    if user.is_some_and(|it| !it.has_account() && !it.rights_everywhere().admin) {
+        return Resolution::Refuse(RouterError::UserReserved(state.user.clone()));
+    }
+    let login = user.filter(|_| set.knows_users).and_then(Login::of);
+    let is_of_file = state.is_of_file(&snapshot);
+    let key = |server: Server| PoolKey {
+        login: login
+            .clone()
+            .filter(|_| !(is_of_file && worker.is_stranger(&server.endpoint, &state.user))),
+        endpoint: server.endpoint,
+        purpose: server.purpose,
+        capabilities: state.shared_capabilities(),
+        collation: state.collation,
+        has_schema: schema.is_some(),
+    };
+    let is_slowed = kind.is_none() && set.state == ServingState::Slowed;
+    let share = keyspace_of(&snapshot, request, schema).and_then(|it| {
+        worker
+            .pool
+            .share(&snapshot, (&set.name, &server.endpoint), it)
+    });
+    let place = Rc::new(Place {
+        replica_set: set.name.clone(),
+        share,
+        bucket: worker.pool.bucket(&key(server)),
+        schema: schema.map(Rc::from),
+        kind,
+        is_sharded: is_in_shards(&snapshot, state),
+        is_slowed,
+        successor: successor(set)
+            .filter(|_| is_slowed)
+            .map(|server| worker.pool.bucket(&key(server))),
+        snapshot: Arc::clone(&snapshot),
+    });
+    remember(state, request, &place);
+    Resolution::Ready(place)
+}
+
+/// The keyspace whose share of the pool a statement uses: the first that it names, else that of its schema.
+fn keyspace_of<'a>(
+    snapshot: &RoutingSnapshot,
+    request: &'a Request,
+    schema: Option<&'a str>,
+) -> Option<&'a str> {
+    let named = request.schemas.iter().filter(|_| request.target.is_none());
+    // The schema of a shard is `KEYSPACE$FROM_TO`.
+    let own = schema.and_then(|it| it.split('$').next());
+    let mut all = named.map(String::as_str).chain(own);
+    all.find(|it| snapshot.keyspace(it).is_some())
+}
+
+/// Keeps the place for the session's next statements of this kind.
+fn remember(state: &mut State, request: &Request, place: &Rc<Place>) {
+    if place.kind.is_some() && state.replica.as_ref() != Some(place.endpoint()) {
+        state.replica = Some(place.endpoint().clone());
+    }
+    if request.target.is_some() {
+        if state.aimed.len() >= AIMED_MAX {
+            state.aimed.remove(0);
+        }
+        state.aimed.push(Rc::clone(place));
+    } else if request.schemas.is_empty() && held_set(state, request).is_none() {
+        state.place = Some(Rc::clone(place));
+    }
+}
+
+fn has_keyspace(state: &State) -> bool {
+    matches!(
+        state.database,
+        Some(Database::Keyspace { .. } | Database::Shard { .. })
+    )
+}
+
+/// Whether a keyspace decides where the statement goes. If none does, any replica set can answer it.
+#[must_use]
+pub fn needs_keyspace(snapshot: &RoutingSnapshot, state: &State, request: &Request) -> bool {
+    let mut named = request.schemas.iter();
+    request.target.is_some()
+        || has_keyspace(state)
+        || named.any(|it| snapshot.keyspace(it).is_some())
+}
+
+/// The replica set where a session without a keyspace has its transaction, or something else that the statement may need.
+fn held_set<'a>(state: &'a State, request: &Request) -> Option<&'a ReplicaSetName> {
+    let lease = state.lease.as_ref().filter(|_| !has_keyspace(state))?;
+    let is_needed = state.is_bound() || request.traits.intersects(Traits::ASKS_BACK);
+    is_needed.then_some(&lease.place.replica_set)
+}
+
+/// Where the session's last such statements went, if that still holds.
+fn known_place(
+    worker: &Worker,
+    state: &State,
+    request: &Request,
+    kind: Option<TabletKind>,
+) -> Option<Rc<Place>> {
+    let known = match &request.target {
+        Some(target) => {
+            let mut aimed = state.aimed.iter().rev();
+            aimed.find(|place| {
+                place.kind == kind
+                    && place.replica_set == *target.replica_set
+                    && place.schema.as_deref() == Some(&target.schema[..])
+            })
+        }
+        None if request.schemas.is_empty() => {
+            let held = held_set(state, request);
+            let place = state.place.as_ref();
+            place.filter(|place| held.is_none_or(|it| *it == place.replica_set))
+        }
+        None => None,
+    };
+    let is_current = |place: &&Rc<Place>| {
+        place.kind == kind
+            && worker.topology.is_current(&place.snapshot)
+            && !worker.is_shunned(place.endpoint())
+    };
+    known.filter(is_current).cloned()
+}
+
+type Found<'a> = (&'a ReplicaSetRoute, Option<&'a str>);
+
+/// Whether the session's own keyspace has shards, or may have.
+fn is_in_shards(snapshot: &RoutingSnapshot, state: &State) -> bool {
+    match &state.database {
+        Some(Database::Keyspace { name, .. }) => snapshot.keyspace(name).is_none_or(is_sharded),
+        Some(Database::Shard {
+            keyspace, range, ..
+        }) => shards(snapshot, keyspace, range).is_ok_and(|it| it.len() > 1),
+        _ => false,
+    }
+}
+
+/// Where the request was sent by its plan, else where its keyspaces are.
+pub fn find_set<'a>(
+    snapshot: &'a RoutingSnapshot,
+    state: &'a State,
+    request: &'a Request,
+) -> Result<Found<'a>, RouterError> {
+    let Some(target) = &request.target else {
+        let (set, schema) = find_replica_set(snapshot, state.database.as_ref(), &request.schemas)?;
+        let held = held_set(state, request).filter(|_| !needs_keyspace(snapshot, state, request));
+        let held = held.and_then(|name| snapshot.replica_set(name));
+        return Ok((held.unwrap_or(set), schema));
+    };
+    let set = snapshot.replica_set(&target.replica_set);
+    set.map(|set| (set, Some(&*target.schema)))
+        .ok_or(RouterError::NoKeyspace)
+}
+
+/// The replica set for a text, and in which schema it is meant there; in none where the session's own is elsewhere.
+pub fn find_replica_set<'a>(
+    snapshot: &'a RoutingSnapshot,
+    database: Option<&'a Database>,
+    schemas: &[String],
+) -> Result<Found<'a>, RouterError> {
+    let own = match database {
+        Some(Database::Keyspace { name, .. }) => {
+            let keyspace = snapshot
+                .keyspace(name)
+                .ok_or_else(|| RouterError::UnknownDatabase(name.clone()))?;
+            Some(first_shard(keyspace)?)
+        }
+        Some(Database::Shard {
+            keyspace, range, ..
+        }) => {
+            let first = shards(snapshot, keyspace, range)?.start;
+            snapshot.keyspace(keyspace).map(|it| &it.shards[first])
+        }
+        _ => None,
+    };
+    let mut named: Option<(&ShardRoute, &str)> = None;
+    for schema in schemas {
+        let Some(keyspace) = snapshot.keyspace(schema) else {
+            continue;
+        };
+        let shard = first_shard(keyspace)?;
+        match named {
+            Some((first, first_name)) if first.replica_set != shard.replica_set => {
+                return Err(RouterError::SeveralReplicaSets {
+                    first: first_name.to_owned(),
+                    second: keyspace.name.to_string(),
+                });
+            }
+            _ => named = Some((shard, keyspace.name.as_str())),
+        }
+    }
+    let own_schema = match database {
+        Some(Database::System(name)) => Some(name.as_str()),
+        _ => own.map(|shard| shard.schema.as_str()),
+    };
+    let (set_name, schema) = match (named, own) {
+        (Some((shard, _)), Some(own)) if shard.replica_set != own.replica_set => {
+            (Some(&shard.replica_set), None)
+        }
+        (Some((shard, _)), None) => (Some(&shard.replica_set), own_schema),
+        (_, Some(own)) => (Some(&own.replica_set), own_schema),
+        (None, None) => (None, own_schema),
+    };
+    let set = match set_name {
+        Some(name) => snapshot.replica_set(name),
+        None => any_replica_set(snapshot),
+    };
+    set.map(|set| (set, schema)).ok_or(RouterError::NoKeyspace)
+}
+
+/// Statements that name no table may go to any primary; one that is open is better than one that moves.
+fn any_replica_set(snapshot: &RoutingSnapshot) -> Option<&ReplicaSetRoute> {
+    snapshot
+        .replica_sets
+        .iter()
+        .find(|set| primary(set).is_some())
+        .or(snapshot.replica_sets.first())
+        .map(|set| &**set)
+}
+
+/// The shard for what names no table, or what all have: whoever reads tables of several has planned it.
+fn first_shard(keyspace: &KeyspaceRoute) -> Result<&ShardRoute, RouterError> {
+    let shard = keyspace.shards.first();
+    shard.ok_or_else(|| RouterError::UnknownDatabase(keyspace.name.to_string()))
+}
+
+/// The places of the shards that make up exactly that range, among those of their keyspace.
+pub fn shards(
+    snapshot: &RoutingSnapshot,
+    keyspace: &str,
+    range: &KeyRange,
+) -> Result<Range<usize>, RouterError> {
+    let found = snapshot.keyspace(keyspace).and_then(|known| {
+        let (from, to) = range.bounds();
+        let first = known
+            .shards
+            .iter()
+            .position(|it| it.range.bounds().0 == from)?;
+        let last = known
+            .shards
+            .iter()
+            .position(|it| it.range.bounds().1 == to)?;
+        (first <= last).then_some(first..last + 1)
+    });
+    found.ok_or_else(|| RouterError::UnknownDatabase(format!("{keyspace}:{range}")))
+}
+
+fn primary(set: &ReplicaSetRoute) -> Option<Server> {
+    let (_, endpoint) = set
+        .primary
+        .as_ref()
+        .filter(|_| set.state != ServingState::Moving)?;
+    Some(Server {
+        endpoint: endpoint.clone(),
+        purpose: Purpose::Primary(set.epoch),
+    })
+}
+
+/// Who takes the primary's place soon, as what it will be then.
+fn successor(set: &ReplicaSetRoute) -> Option<Server> {
+    let candidate = set.candidate.as_ref()?;
+    let replica = set.replicas.iter().find(|it| it.alias == *candidate)?;
+    Some(Server {
+        endpoint: replica.mysql.clone(),
+        purpose: Purpose::Primary(set.epoch.next()),
+    })
+}
+
+fn replica(
+    worker: &Worker,
+    state: &State,
+    set: &ReplicaSetRoute,
+    kind: TabletKind,
+) -> Option<Server> {
+    let lag_max = state.variables.replica_lag_max_ms(&worker.reads);
+    let fit: Vec<Candidate<'_>> = set
+        .replicas
+        .iter()
+        .filter(|replica| replica.kind == kind && replica.healthy)
+        .filter(|replica| lag_max.is_none_or(|max| replica.lag_ms.is_some_and(|lag| lag <= max)))
+        .filter(|replica| !worker.is_shunned(&replica.mysql))
+        .map(|replica| Candidate {
+            endpoint: &replica.mysql,
+            is_near: worker.cell.as_ref() == Some(replica.alias.cell()),
+            load: worker.pool.load(&replica.mysql),
+        })
+        .collect();
+    let endpoint = choose(&fit, state.replica.as_ref(), state.id)?.clone();
+    Some(Server {
+        endpoint,
+        purpose: Purpose::Read,
+    })
+}

@@ -1,0 +1,389 @@
+//! Updates a session after a response or a lost connection: which state it keeps, and which error its client gets.
+//!
+//! It never waits and never retries.
+
+use std::rc::Rc;
+
+use vt_sql::{Kind, Traits};
+use vt_wire::ServerStatus;
+use vt_wire::scanner::{Answer, Summary};
+
+use super::{Failure, PreparedUse, Request, Worker};
+use crate::error::RouterError;
+use crate::pool::align;
+use crate::pool::connection::Connection;
+use crate::pool::place::Place;
+use crate::pool::settings::Untracked;
+use crate::state::{Broken, Lease, Sight, State, TransactionEnd, Xa};
+
+/// The connection is gone and the statement did not run. Fails if the session lost more than that.
+pub fn survive_loss(
+    state: &mut State,
+    replica_set: String,
+    request: &Request,
+) -> Result<(), RouterError> {
+    if state.is_in_transaction() {
+        let may_be_committed = std::mem::take(&mut state.may_have_ended);
+        state.status = state.status.without(ServerStatus::IN_TRANSACTION);
+        state.pins.cursors.clear();
+        state.pins.xa = Xa::None;
+        let set = replica_set.clone();
+        let (broken, error) = match may_be_committed {
+            // Who rolls back asks for nothing that is not so.
+            true if request.ends_transaction != Some(TransactionEnd::Rollback) => (
+                Broken::Unknown { replica_set: set },
+                RouterError::TransactionUnknown { replica_set },
+            ),
+            _ => (
+                Broken::Replaced { replica_set: set },
+                RouterError::TransactionLost { replica_set },
+            ),
+        };
+        // COMMIT and ROLLBACK end the transaction, and with it the error; with AND CHAIN the client believes to be in the next one.
+        if let None | Some(TransactionEnd::RollbackAndChain) = request.ends_transaction {
+            state.broken = Some(broken);
+        }
+        return Err(error);
+    }
+    if state.is_bound() && request.ends_transaction == Some(TransactionEnd::Rollback) {
+        // There is nothing to roll back. What else is gone, the next statement is told.
+        return Err(RouterError::TransactionLost { replica_set });
+    }
+    if state.is_bound() {
+        state.lose_connection();
+        return Err(RouterError::SessionStateLost { replica_set });
+    }
+    // What is prepared is on every server, and whoever has its name ends it.
+    state.pins.xa = Xa::None;
+    if std::mem::take(&mut state.pins.diagnostics) && request.traits.intersects(Traits::ASKS_BACK) {
+        return Err(RouterError::DiagnosticsLost);
+    }
+    Ok(())
+}
+
+/// The statement was sent and its answer did not come whole. Returns if it may be repeated.
+pub fn after_loss(
+    state: &mut State,
+    replica_set: String,
+    request: &Request,
+    sent_any: bool,
+    boundary: Option<u8>,
+) -> Result<(), Failure> {
+    let commits = request.ends_transaction == Some(TransactionEnd::Commit)
+        || request
+            .traits
+            .intersects(Traits::IMPLICIT_COMMIT | Traits::MAY_COMMIT);
+    // SET leaves nothing on a server but in its session, unless it ends a transaction.
+    let only_sets = request.sight == Sight::Nothing
+        && request.ends_transaction.is_none()
+        && !state.is_in_transaction()
+        && !state.may_have_ended;
+    // The server rolls back itself what a lost connection had open, and without autocommit whatever no commit follows.
+    let is_harmless = only_sets
+        || !commits && (request.is_read_only || request.only_ends || !state.is_autocommit());
+    let in_transaction = state.is_in_transaction() && !state.may_have_ended;
+    let error = match survive_loss(state, replica_set.clone(), request) {
+        Err(error) if is_harmless || (in_transaction && !commits) => error,
+        Ok(()) if is_harmless && !sent_any => return Ok(()),
+        lost => {
+            // One thing at a time: what else is gone, the next statement is told.
+            state.pins.state |= matches!(lost, Err(RouterError::SessionStateLost { .. }));
+            if state.broken.is_some() {
+                let replica_set = replica_set.clone();
+                state.broken = Some(Broken::Unknown { replica_set });
+            }
+            RouterError::OutcomeUnknown { replica_set }
+        }
+    };
+    match (sent_any, boundary) {
+        (false, _) => Err(error.into()),
+        (true, Some(sequence)) => Err(Failure::AnswerAfterPart(error, sequence)),
+        (true, None) => Err(Failure::Client(std::io::ErrorKind::UnexpectedEof.into())),
+    }
+}
+
+/// After an answer: what the session is now, and whether it keeps the connection.
+pub fn settle(
+    worker: &Worker,
+    state: &mut State,
+    lease: Lease,
+    request: &Request,
+    summary: &Summary,
+) {
+    let Lease {
+        mut connection,
+        place,
+    } = lease;
+    state.answered += 1;
+    connection.answered = state.answered;
+    state.was_at_replica = !place.is_primary();
+    if summary.results > 0 {
+        let kept = ServerStatus::IN_TRANSACTION
+            .with(ServerStatus::AUTOCOMMIT)
+            .with(ServerStatus::NO_BACKSLASH_ESCAPES)
+            .with(ServerStatus::IN_TRANSACTION_READONLY);
+        state.status = ServerStatus(summary.status.0 & kept.0);
+        state.lex.no_backslash_escapes = state.status.contains(ServerStatus::NO_BACKSLASH_ESCAPES);
+        state.may_have_ended = false;
+        // No text is sent while the client has to hear of a transaction that is gone, but one that begins with ROLLBACK.
+        if request.answer == Answer::Results {
+            state.broken = None;
+        }
+    }
+    if let Some(code) = summary.error {
+        state.may_have_ended = true;
+        connection.note_error(code);
+    }
+    if summary.last_insert_id != 0 && !request.keeps_insert_id
+        || request.traits.intersects(Traits::SETS_LAST_INSERT_ID)
+    {
+        connection.insert_id = state.insert_id.change(summary.last_insert_id);
+    }
+    note_writes(state, request, summary);
+    pin(state, request, summary);
+    if state.chooses_reports && state.note_autocommit() {
+        connection.settings = Rc::clone(&state.settings);
+    }
+    // Whether the session lost more than a connection, its next statement finds out.
+    keep_if_whole(worker, state, connection, place);
+}
+
+/// A statement that fails counts too: a procedure or a multi-statement query keeps what it has done before.
+fn note_writes(state: &mut State, request: &Request, summary: &Summary) {
+    let is_over = match summary.error {
+        None => {
+            !state.is_in_transaction() || request.only_ends && request.ends_transaction.is_some()
+        }
+        Some(_) => !state.is_in_transaction() && state.is_autocommit(),
+    };
+    state.has_written = !is_over && (state.has_written || request.writes());
+}
+
+fn pin(state: &mut State, request: &Request, summary: &Summary) {
+    let until_reset = Traits::INTO_VARIABLE
+        | Traits::ASSIGNS_USER_VARIABLE
+        | Traits::TEMPORARY_TABLE
+        | Traits::TABLE_LOCK
+        | Traits::HANDLER
+        | Traits::TEXT_PREPARE
+        | Traits::STORED_FUNCTION
+        | Traits::PROCEDURE;
+    let is_error = summary.error.is_some();
+    state.pins.xa = match request.traits {
+        _ if is_error => state.pins.xa,
+        traits if traits.contains(Traits::XA) => Xa::Open,
+        traits if traits.contains(Traits::XA_PREPARED) => Xa::Prepared,
+        traits if traits.contains(Traits::XA_OVER) => Xa::None,
+        _ => state.pins.xa,
+    };
+    if request.untracked > Untracked::Nothing || request.traits.intersects(until_reset) {
+        state.pins.state = true;
+    }
+    pin_locks(state, request, is_error);
+    // A statement without tables does not begin it, and UNLOCK TABLES or a DDL that fails early do not end it. Those that do cannot be
+    // told from them, and keep it needlessly.
+    let is_over = request.ends_transaction.is_some() && !is_error;
+    state.pins.next_transaction = !state.is_in_transaction()
+        && (request.traits.intersects(Traits::NEXT_TRANSACTION)
+            || (state.pins.next_transaction && !is_over));
+    state.chooses_reports |= request.untracked == Untracked::Reports && !is_error;
+    let asks_only = request.traits.intersects(Traits::DIAGNOSTICS);
+    state.pins.diagnostics = is_error
+        || summary.warnings > 0
+        || request.traits.intersects(Traits::SQL_CALC_FOUND_ROWS)
+        || (asks_only && state.pins.diagnostics);
+    if let Some(PreparedUse::Execute(id) | PreparedUse::Continue(id)) = request.prepared {
+        let is_open = summary.status.contains(ServerStatus::CURSOR_EXISTS)
+            && !summary.status.contains(ServerStatus::LAST_ROW_SENT)
+            && !is_error;
+        if is_open {
+            state.pins.cursors.insert(id);
+        } else {
+            state.pins.cursors.remove(&id);
+        }
+    }
+}
+
+fn pin_locks(state: &mut State, request: &Request, is_error: bool) {
+    if request
+        .traits
+        .contains(Traits::TABLE_LOCK | Traits::IMPLICIT_COMMIT)
+    {
+        state.pins.has_table_locks = !is_error;
+    } else if state.pins.has_table_locks && !is_error {
+        let unlocks = matches!(
+            request.committing_kind(state),
+            Some(Kind::UnlockTables | Kind::Begin(_))
+        );
+        state.pins.has_table_locks = !unlocks;
+    }
+    let is_counted = request.lock.as_ref().is_some_and(|change| {
+        // Under this limit a server calls no function, in DO either.
+        let limit = state.settings.get(&b"sql_select_limit"[..]);
+        let has_run = !is_error && limit.is_none_or(|it| it != b"0");
+        state.pins.locks.note(change, has_run)
+    });
+    state.pins.state |= request.traits.contains(Traits::ADVISORY_LOCK) && !is_counted;
+}
+
+pub fn keep_if_whole(worker: &Worker, state: &mut State, connection: Connection, place: Rc<Place>) {
+    if !connection.is_at_boundary() {
+        return;
+    }
+    if state.is_pinned() {
+        state.lease = Some(Lease { connection, place });
+    } else {
+        worker.pool.put_back(&place.bucket, connection);
+    }
+}
+
+/// Takes the session's connection away from it: reset in the background, then anybody's.
+pub fn release(worker: &Worker, state: &mut State) {
+    let Some(Lease {
+        mut connection,
+        place,
+    }) = state.lease.take()
+    else {
+        return;
+    };
+    // Before MySQL 8.0.29, only a disconnect detaches a prepared XA transaction from its connection.
+    if !connection.is_at_boundary() || state.pins.xa == Xa::Prepared {
+        return;
+    }
+    let pool = Rc::clone(&worker.pool);
+    let collation = state.collation;
+    tokio::task::spawn_local(async move {
+        if align::reset(&mut connection, collation).await.is_ok() {
+            pool.put_back(&place.bucket, connection);
+        }
+    });
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::*;
+    use crate::observe::processlist::Processlist;
+
+    /// What is asked for when the connection breaks before the answer has begun.
+    #[derive(Debug, Clone, Copy)]
+    enum Asked {
+        Read,
+        Write,
+        Commit,
+        Rollback,
+        RollbackAndChain,
+        WriteThenRollback,
+        /// SET autocommit and its like.
+        Set,
+    }
+
+    fn request(asked: Asked) -> Request {
+        let ends = match asked {
+            Asked::Read | Asked::Write | Asked::Set => None,
+            Asked::Commit => Some(TransactionEnd::Commit),
+            Asked::Rollback | Asked::WriteThenRollback => Some(TransactionEnd::Rollback),
+            Asked::RollbackAndChain => Some(TransactionEnd::RollbackAndChain),
+        };
+        Request {
+            is_read_only: matches!(asked, Asked::Read),
+            ends_transaction: ends,
+            only_ends: !matches!(
+                asked,
+                Asked::Read | Asked::Write | Asked::WriteThenRollback | Asked::Set
+            ),
+            sight: match asked {
+                Asked::Set => Sight::Nothing,
+                _ => Sight::All,
+            },
+            traits: match asked {
+                Asked::Set => Traits::MAY_COMMIT,
+                _ => Traits::NONE,
+            },
+            ..Request::new(Vec::new(), Answer::Results)
+        }
+    }
+
+    #[test]
+    fn only_an_open_xa_transaction_is_lost_with_its_connection() {
+        let steps = [Traits::XA, Traits::XA_PREPARED, Traits::XA_OVER];
+        for (count, is_bound, is_pinned) in [(1, true, true), (2, false, true), (3, false, false)] {
+            let list = Arc::new(Processlist::default());
+            let listed = list.enter(1, "127.0.0.1:1".parse().unwrap());
+            let mut state = State::new(1, Arc::clone(listed.process()));
+            for traits in steps.into_iter().take(count) {
+                let request = Request {
+                    traits,
+                    ..Request::new(Vec::new(), Answer::Results)
+                };
+                pin(&mut state, &request, &Summary::default());
+            }
+            let kept = (state.is_bound(), state.is_pinned());
+            assert_eq!(kept, (is_bound, is_pinned), "after {count} steps");
+            let next = Request::new(Vec::new(), Answer::Results);
+            let survives = survive_loss(&mut state, "main".into(), &next).is_ok();
+            assert_eq!(survives, !is_bound, "after {count} steps");
+            assert!(!state.is_pinned());
+        }
+    }
+
+    #[test]
+    fn what_a_lost_answer_is_told_as() {
+        #[derive(Debug, PartialEq)]
+        enum Told {
+            Repeated,
+            TransactionLost,
+            TransactionUnknown,
+            OutcomeUnknown,
+        }
+        use Told::*;
+        // Outside of a transaction, in one, and after an error in it, which may have ended it.
+        for (asked, expected) in [
+            (Asked::Read, [Repeated, TransactionLost, TransactionUnknown]),
+            (
+                Asked::Write,
+                [OutcomeUnknown, TransactionLost, OutcomeUnknown],
+            ),
+            (
+                Asked::Commit,
+                [OutcomeUnknown, OutcomeUnknown, OutcomeUnknown],
+            ),
+            // Whatever was not committed is rolled back with the connection.
+            (
+                Asked::Rollback,
+                [Repeated, TransactionLost, TransactionLost],
+            ),
+            (Asked::Set, [Repeated, OutcomeUnknown, OutcomeUnknown]),
+            // That no other begins has to be told.
+            (
+                Asked::RollbackAndChain,
+                [Repeated, TransactionLost, TransactionUnknown],
+            ),
+            (
+                Asked::WriteThenRollback,
+                [OutcomeUnknown, TransactionLost, OutcomeUnknown],
+            ),
+        ] {
+            let told = [(false, false), (true, false), (true, true)].map(|(is_open, erred)| {
+                let list = Arc::new(Processlist::default());
+                let listed = list.enter(1, "127.0.0.1:1".parse().unwrap());
+                let mut state = State::new(1, Arc::clone(listed.process()));
+                if is_open {
+                    state.status = state.status.with(ServerStatus::IN_TRANSACTION);
+                }
+                state.may_have_ended = erred;
+                match after_loss(&mut state, "main".into(), &request(asked), false, None) {
+                    Ok(()) => Repeated,
+                    Err(Failure::Answer(RouterError::TransactionLost { .. })) => TransactionLost,
+                    Err(Failure::Answer(RouterError::TransactionUnknown { .. })) => {
+                        TransactionUnknown
+                    }
+                    Err(Failure::Answer(RouterError::OutcomeUnknown { .. })) => OutcomeUnknown,
+                    Err(other) => panic!("{asked:?}: {other:?}"),
+                }
+            });
+            assert_eq!(told, expected, "{asked:?}");
+        }
+    }
+}

@@ -1,0 +1,144 @@
+//! Runs a command on one server: waits during a change of primary, retries what certainly did not run, and otherwise
+//! reports an unknown outcome.
+//!
+//! A statement that may have run is retried only if running it twice is harmless, and then only once.
+
+use std::pin::pin;
+use std::time::Duration;
+
+use tokio::time::Instant;
+use vt_proto::topology::TabletKind;
+use vt_wire::scanner::Summary;
+
+use super::acquire::acquire;
+use super::attempt::{Attempt, Parts, Why};
+use super::retry::{Retries, wait};
+use super::settle::{after_loss, keep_if_whole, settle, survive_loss};
+use super::sink::Sink;
+use super::{Failure, Request, Worker};
+use crate::error::RouterError;
+use crate::pool::connection::Connection;
+use crate::pool::place::Place;
+use crate::spans::Server;
+use crate::state::{Lease, Role, State};
+
+/// Carries `request` out and its answer to where it belongs.
+pub async fn run(
+    worker: &Worker,
+    state: &mut State,
+    sink: &mut Sink<'_>,
+    request: &mut Request,
+) -> Result<Summary, Failure> {
+    let mut retries = Retries::default();
+    loop {
+        let since = request.span.is_some().then(Instant::now);
+        let lease = pin!(acquire(worker, state, request, &mut retries)).await?;
+        let (mut connection, place) = (lease.connection, lease.place);
+        if let (Some(span), Some(since)) = (&mut request.span, since) {
+            span.attempts += 1;
+            span.waited += since.elapsed();
+            span.server = Some(server(&place, &connection));
+        }
+        let mut parts = Parts {
+            worker,
+            place: &place,
+            connection: &mut connection,
+            sink,
+            state,
+            must_live: !request.is_read_only || retries.was_lost,
+        };
+        let attempt = pin!(parts.run(request)).await;
+        let why = match attempt {
+            Attempt::Answered(summary) => {
+                let lease = Lease { connection, place };
+                settle(worker, state, lease, request, &summary);
+                return Ok(summary);
+            }
+            Attempt::Client(error) => {
+                worker.pool.abandon(place.endpoint(), connection);
+                return Err(Failure::Client(error));
+            }
+            Attempt::Refused(error) => {
+                connection.note_error(error.code());
+                keep_if_whole(worker, state, connection, place);
+                return Err(error.into());
+            }
+            Attempt::NotRun(Why::UnknownStatement) if !retries.was_forgotten => {
+                retries.was_forgotten = true;
+                state.lease = Some(Lease { connection, place });
+                continue;
+            }
+            Attempt::NotRun(Why::UnknownStatement) => {
+                keep_if_whole(worker, state, connection, place);
+                return Err(RouterError::UnknownStatement(0).into());
+            }
+            Attempt::NotRun(why) => {
+                drop(connection);
+                survive_loss(state, place.replica_set.to_string(), request)?;
+                why
+            }
+            Attempt::Lost { sent_any, boundary } => {
+                // Else the router itself gave it up, for a server that is replaced.
+                let has_ended = connection.channel.is_disturbed();
+                drop(connection);
+                let replica_set = place.replica_set.to_string();
+                after_loss(state, replica_set.clone(), request, sent_any, boundary)?;
+                if retries.was_so_before(has_ended) {
+                    return Err(RouterError::OutcomeUnknown { replica_set }.into());
+                }
+                Why::Broken
+            }
+        };
+        let next = before_next(worker, state, &place, request, &mut retries, why);
+        Box::pin(next).await?;
+    }
+}
+
+/// The server as a span names it.
+fn server(place: &Place, connection: &Connection) -> Server {
+    Server {
+        endpoint: place.endpoint().clone(),
+        role: match place.kind {
+            None => Role::Primary.name(),
+            Some(TabletKind::Replica) => Role::Replica.name(),
+            Some(TabletKind::Rdonly) => Role::Rdonly.name(),
+        },
+        connection: connection.number,
+    }
+}
+
+/// After an attempt that may be repeated: what to do before the next.
+async fn before_next(
+    worker: &Worker,
+    state: &mut State,
+    place: &Place,
+    request: &Request,
+    retries: &mut Retries,
+    why: Why,
+) -> Result<(), RouterError> {
+    if why == Why::ReadOnly && !place.is_primary() {
+        // It writes although it reads alone by its text.
+        retries.at_primary = true;
+        return Ok(());
+    }
+    if why == Why::Broken {
+        // What lies idle beside a broken connection is likely broken as well.
+        drop(place.bucket.take_stale(Instant::now(), Duration::ZERO));
+        if !std::mem::replace(&mut retries.was_broken, true) {
+            return Ok(());
+        }
+        if !place.is_primary() {
+            worker.shun(place.endpoint());
+            return Ok(());
+        }
+    }
+    wait(
+        worker,
+        state,
+        &place.replica_set.to_string(),
+        request,
+        retries,
+        Role::Primary,
+    )
+    .await
+}

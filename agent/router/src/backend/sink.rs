@@ -1,0 +1,109 @@
+//! The destination of a server's response: streamed to the client, or buffered for a statement whose result is built
+//! from several.
+
+use std::io;
+use std::time::Duration;
+
+use super::streams::Feed;
+use crate::net::socket::Channel;
+use crate::observe::processlist::Process;
+
+/// What is kept of an answer: counts, errors, descriptions of tables, and rows on their way to another server.
+pub const KEPT_LENGTH_MAX: usize = 8 << 20;
+
+pub enum Sink<'a> {
+    Client(&'a mut Channel),
+    /// The client gets nothing of it.
+    Kept(&'a mut Vec<u8>),
+    /// The router reads its rows as they come.
+    Stream(&'a mut Feed),
+}
+
+/// A [`Sink`] without the borrow of the client's socket.
+#[derive(Debug)]
+pub enum Goal<'a> {
+    Client,
+    Kept(&'a mut Vec<u8>),
+    Stream(&'a mut Feed),
+}
+
+impl<'a> Goal<'a> {
+    pub fn sink(self, client: &'a mut Channel) -> Sink<'a> {
+        match self {
+            Self::Client => Sink::Client(client),
+            Self::Kept(kept) => Sink::Kept(kept),
+            Self::Stream(feed) => Sink::Stream(feed),
+        }
+    }
+}
+
+/// An answer is longer than what may be kept.
+pub struct TooLong;
+
+impl Sink<'_> {
+    /// Forgets what came of an attempt before; nothing of one goes to a client that is repeated.
+    pub fn begin(&mut self) {
+        match self {
+            Self::Client(_) | Self::Stream(_) => {}
+            Self::Kept(kept) => kept.clear(),
+        }
+    }
+
+    /// Whether the number of a packet matters to what takes it.
+    pub fn numbers_packets(&self) -> bool {
+        matches!(self, Self::Client(client) if client.numbers_packets())
+    }
+
+    pub fn end_result(&mut self) {
+        if let Self::Client(client) = self {
+            client.end_result();
+        }
+    }
+
+    /// Returns when nobody wants the answer any more.
+    pub async fn closed(&mut self) {
+        match self {
+            Self::Client(client) => client.closed().await,
+            // Whoever keeps answers watches the client.
+            Self::Kept(_) | Self::Stream(_) => std::future::pending().await,
+        }
+    }
+
+    /// Takes the first bytes of a server's input.
+    pub async fn take(
+        &mut self,
+        ready: usize,
+        server: &mut Channel,
+    ) -> Result<io::Result<()>, TooLong> {
+        match self {
+            Self::Client(client) => Ok(server.forward(ready, client).await),
+            Self::Stream(feed) => {
+                let fed = feed.take(&server.input()[..ready]).await;
+                server.consume(ready);
+                Ok(fed.map_err(|error| io::Error::other(error.0)))
+            }
+            Self::Kept(kept) if kept.len() + ready > KEPT_LENGTH_MAX => Err(TooLong),
+            Self::Kept(kept) => {
+                kept.extend_from_slice(&server.input()[..ready]);
+                server.consume(ready);
+                Ok(Ok(()))
+            }
+        }
+    }
+}
+
+/// Writes to a client. One that reads nothing would otherwise keep its session, and its transaction's locks, for ever.
+pub async fn write_within(
+    client: &mut Channel,
+    process: &Process,
+    limit: Duration,
+    wire: &[u8],
+) -> io::Result<()> {
+    tokio::select! {
+        biased;
+        written = client.write(wire) => written,
+        () = process.ended() => Err(io::ErrorKind::ConnectionAborted.into()),
+        // The timer is made only if the write has to wait.
+        () = async { tokio::time::sleep(limit).await } => Err(io::ErrorKind::TimedOut.into()),
+    }
+}

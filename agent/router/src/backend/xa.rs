@@ -1,0 +1,44 @@
+//! Keeps XA statements away from a server that is no longer the primary. MySQL accepts XA COMMIT despite
+//! `super_read_only`, so a router with stale routing would acknowledge a commit that no other tablet receives.
+
+use vt_sql::Traits;
+use vt_wire::command::encode_query;
+use vt_wire::packet::put_packet;
+use vt_wire::scanner::Answer;
+
+use super::Request;
+use super::attempt::{Attempt, Parts, Why};
+use super::relay::given_up;
+use crate::pool::connection::CONNECT_TIME_MAX;
+use crate::state::Xa;
+
+/// With a limit of its own, because the session's `sql_select_limit` may be 0.
+pub const IS_CLOSED: &str = "SELECT 1 FROM DUAL WHERE @@global.read_only LIMIT 1";
+
+impl Parts<'_, '_> {
+    /// Within its XA transaction a session has asked before.
+    pub(super) fn needs_open_server(&self, request: &Request) -> bool {
+        request.traits.intersects(Traits::OF_XA)
+            && (self.state.pins.xa == Xa::None || !self.state.is_in_transaction())
+    }
+
+    /// The answer holds while the connection lives: a primary that has a prepared transaction ends all sessions before it closes.
+    pub(super) async fn check_open(&mut self) -> Result<(), Attempt> {
+        let mut commands = std::mem::take(&mut self.connection.outstanding);
+        let query = encode_query(IS_CLOSED.as_bytes(), self.connection.capabilities);
+        put_packet(&mut commands, 0, &query);
+        let answers = tokio::select! {
+            biased;
+            answers = self.connection.exchange(&commands, &[Answer::Results]) => answers.ok(),
+            () = given_up(self.worker, self.place) => None,
+            () = tokio::time::sleep(CONNECT_TIME_MAX) => None,
+        };
+        match answers.as_deref() {
+            Some([answer]) if answer.error.is_none() => match answer.summary.rows {
+                0 => Ok(()),
+                _ => Err(Attempt::NotRun(Why::ReadOnly)),
+            },
+            _ => Err(Attempt::NotRun(Why::Broken)),
+        }
+    }
+}

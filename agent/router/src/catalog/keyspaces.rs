@@ -1,0 +1,102 @@
+//! The router's own lookups on the keyspaces of a statement: their shards, and which keyspace is the statement's
+//! default.
+
+use std::cell::OnceCell;
+use std::collections::BTreeSet;
+use std::rc::Rc;
+
+use vt_planner::sharding::Shard;
+use vt_proto::routing::RoutingSnapshot;
+use vt_vschema::CompiledKeyspace;
+
+use super::{Known, Names, StatementCatalog, is_open};
+use crate::pool::place::Target;
+
+/// A sharded keyspace as its clients name it, and the shard that answers for it.
+pub struct Home<'a> {
+    pub keyspace: &'a str,
+    pub vschema: &'a Rc<CompiledKeyspace>,
+    pub shards: &'a [Shard],
+    pub names: &'a Rc<Names>,
+}
+
+pub type FunctionNames = Rc<BTreeSet<String>>;
+
+impl StatementCatalog {
+    /// The place for those stored functions of the session's keyspace that cannot run in just any shard.
+    pub fn unusable_functions(&self) -> Option<&OnceCell<FunctionNames>> {
+        Some(&self.own.as_ref()?.unusable_functions)
+    }
+
+    /// The keyspace that keeps the statement's plan, if it concerns no other.
+    pub(super) fn only(&self) -> Option<&Known> {
+        let first = self.own.as_ref().or(self.named.first())?;
+        self.named
+            .iter()
+            .all(|it| it.route.name == first.route.name)
+            .then_some(&**first)
+            .filter(|_| self.chosen.is_none() && self.temporary_tables.is_empty())
+    }
+
+    pub(super) fn find(&self, keyspace: &str) -> Option<&Rc<Known>> {
+        let mut all = self.own.iter().chain(&self.named).chain(&self.sources);
+        all.find(|it| it.route.name.as_str() == keyspace)
+    }
+
+    #[must_use]
+    pub fn has(&self, keyspace: &str) -> bool {
+        self.find(keyspace).is_some()
+    }
+
+    /// Where the shards of sharded keyspaces are, with the numbers of their replica sets.
+    #[must_use]
+    pub fn targets(&self) -> Vec<(usize, Target)> {
+        let all = self.own.iter().chain(&self.named);
+        let sharded = all.filter(|it| it.vschema.is_some());
+        let shards = sharded.flat_map(|it| it.shards.iter().zip(&*it.targets));
+        shards.map(|(shard, it)| (shard.set, it.clone())).collect()
+    }
+
+    /// What to rename in answers, if a keyspace is sharded.
+    #[must_use]
+    pub fn names(&self) -> Option<Rc<Names>> {
+        let mut all = self.named.iter().chain(&self.own);
+        all.find(|it| it.vschema.is_some())
+            .map(|it| Rc::clone(&it.names))
+    }
+
+    /// The session's own keyspace, or the only one that is named, if it is sharded.
+    #[must_use]
+    pub fn home(&self) -> Option<Home<'_>> {
+        let own = self.own.as_ref().filter(|it| it.vschema.is_some());
+        let known = match &self.named[..] {
+            [only] if self.chosen.is_none() => Some(only),
+            _ => own,
+        };
+        let known = known.filter(|it| it.vschema.is_some()).or(own)?;
+        Some(Home {
+            keyspace: known.route.name.as_str(),
+            vschema: known.vschema.as_ref()?,
+            shards: match &self.chosen {
+                Some(chosen) => known.shards.get(chosen.clone())?,
+                None => &known.shards,
+            },
+            names: &known.names,
+        })
+    }
+
+    /// A shard for what all of them know, such as the columns of a table. One replica set without a primary must not hold up the others,
+    /// and neither must a shard that moves.
+    #[must_use]
+    pub fn any_shard(&self, keyspace: &str, snapshot: &RoutingSnapshot) -> Option<&Shard> {
+        let known = self.find(keyspace)?;
+        let moving = snapshot.keyspace(keyspace).and_then(|it| it.moving());
+        let moves =
+            |shard: &Shard| moving.is_some_and(|it| it.moving_schemas.contains(&shard.schema));
+        let all = known.shards.iter().zip(&*known.targets);
+        Some(
+            all.min_by_key(|(shard, it)| (!is_open(snapshot, it), moves(shard)))?
+                .0,
+        )
+    }
+}

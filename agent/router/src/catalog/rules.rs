@@ -1,0 +1,107 @@
+//! The routing rules of the newest snapshot, compiled once per thread.
+
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+use std::sync::Arc;
+
+use vt_planner::sharding::Rules;
+use vt_proto::routing::RoutingSnapshot;
+use vt_sql::{LexOptions, Lexer};
+use vt_vschema::{Keyspace, TableName, Vschema};
+
+#[derive(Default)]
+pub struct Cache(RefCell<Option<(Arc<RoutingSnapshot>, Rc<Ready>)>>);
+
+pub struct Ready {
+    pub rules: Rules,
+    /// The names that mean another table, by table and keyspace. An empty keyspace: in a session without a database.
+    redirected: BTreeMap<Vec<u8>, BTreeSet<String>>,
+}
+
+impl Cache {
+    pub fn of(&self, snapshot: Arc<RoutingSnapshot>) -> Rc<Ready> {
+        let mut known = self.0.borrow_mut();
+        let ready = match known.take() {
+            Some((old, ready))
+                if Arc::ptr_eq(&old, &snapshot) || old.keyspaces == snapshot.keyspaces =>
+            {
+                ready
+            }
+            _ => Rc::new(Ready::of(&snapshot)),
+        };
+        *known = Some((snapshot, Rc::clone(&ready)));
+        ready
+    }
+}
+
+impl Ready {
+    pub(super) fn of(snapshot: &RoutingSnapshot) -> Self {
+        let mut whole = Vschema::default();
+        let mut redirected = BTreeMap::<_, BTreeSet<_>>::new();
+        let mut note = |table: &str, keyspace: Option<String>| {
+            redirected
+                .entry(table.as_bytes().to_vec())
+                .or_default()
+                .insert(keyspace.unwrap_or_default());
+        };
+        for route in &snapshot.keyspaces {
+            let parsed = route
+                .vschema
+                .as_deref()
+                .and_then(|it| Keyspace::parse(it).ok());
+            let keyspace = parsed.map(|it| it.document).unwrap_or_default();
+            keyspace.tables.keys().for_each(|table| note(table, None));
+            // The only keyspace is meant by sessions without a database once it has a vschema. Until then they hear what a server says.
+            if route.vschema.is_some() || snapshot.keyspaces.len() > 1 {
+                whole.keyspaces.insert(route.name.to_string(), keyspace);
+            }
+            match route.routing_rules.as_deref().map(Vschema::parse) {
+                Some(Ok(parsed)) => whole
+                    .routing_rules
+                    .rules
+                    .extend(parsed.document.routing_rules.rules),
+                Some(Err(findings)) => {
+                    tracing::error!(keyspace = %route.name, ?findings, "the router cannot read these routing rules")
+                }
+                None => {}
+            }
+        }
+        for rule in &whole.routing_rules.rules {
+            let name = rule.from_table.split('@').next().unwrap_or_default();
+            if let Ok(name) = name.parse::<TableName>() {
+                note(&name.table, name.keyspace);
+            }
+        }
+        Self {
+            rules: Rules::of(whole),
+            redirected,
+        }
+    }
+
+    /// A name in the text that may mean another table. Texts without one need not be parsed.
+    #[must_use]
+    pub fn suspect(
+        &self,
+        sql: &[u8],
+        options: &LexOptions,
+        own: &str,
+        named: &[String],
+    ) -> Option<String> {
+        if let (Some(only), "") = (self.rules.only(), own) {
+            return Some(only.to_owned());
+        }
+        if self.redirected.is_empty() {
+            return None;
+        }
+        let mut names = Lexer::new(sql, options)
+            .filter(|it| it.kind.is_name())
+            .map(|it| it.span.name_of(sql));
+        let found = names.find(|name| {
+            let keyspaces = self.redirected.get(&**name);
+            keyspaces
+                .is_some_and(|all| all.contains(own) || named.iter().any(|it| all.contains(it)))
+        });
+        found.map(|it| String::from_utf8_lossy(&it).into_owned())
+    }
+}

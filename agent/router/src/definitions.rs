@@ -1,0 +1,328 @@
+//! Keeps the table definitions and the vschema of a sharded keyspace consistent. The rules are in
+//! `vt_planner::catalogue`; this module reads their input from the servers. It checks clients' DDL and ALTER VSCHEMA,
+//! and the changes that the leading coordinator is asked to apply.
+
+mod audit;
+mod facts;
+mod proofs;
+mod renames;
+
+use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use tokio::time::timeout;
+use vt_planner::catalogue::{
+    Changes, TableFacts, Verb, check_entry, check_statement, newly_numbered,
+};
+use vt_planner::sharding::Refusal;
+use vt_proto::routing::RoutingSnapshot;
+use vt_proto::wire::session_question::What;
+use vt_proto::wire::{AlterVschema, DefinitionCheck, SessionQuestion, TablesChanged, Verdict};
+use vt_sql::{LexOptions, splice::quoted};
+use vt_vschema::{CompiledKeyspace, CompiledTable, Keyspace, OWN_LOOKUP_SUFFIX};
+
+pub use self::facts::Inspector;
+pub use self::renames::Renaming;
+use super::Shared;
+use super::backend::own_account::OwnAccount;
+use super::backend::{Failure, Worker};
+use super::error::RouterError;
+pub use crate::elsewhere::Checks;
+
+/// Until this router has heard of a change. Later statements may find it unchanged for a moment longer.
+const NEWS_TIME_MAX: Duration = Duration::from_secs(2);
+
+fn refusal(reason: String) -> Failure {
+    Refusal::Definition(reason).into()
+}
+
+/// None: it has mistakes, which the coordinator names.
+fn compile(vschema: &str) -> Option<CompiledKeyspace> {
+    Keyspace::parse(vschema).ok()?.document.compile().ok()
+}
+
+impl Inspector<'_> {
+    /// Returns the facts of those of the statement's tables that the vschema names.
+    pub async fn check_statement(
+        &self,
+        changes: &Changes,
+        vschema: &CompiledKeyspace,
+    ) -> Result<Vec<TableFacts>, Failure> {
+        let mut all = Vec::new();
+        for name in changes
+            .tables
+            .iter()
+            .filter(|_| changes.verb != Verb::Other)
+        {
+            let is_listed = vschema.table(name).is_some();
+            let facts = match is_listed {
+                true => self.facts(name).await?,
+                false => TableFacts {
+                    name: name.clone(),
+                    ..TableFacts::default()
+                },
+            };
+            if self.has_several_shards() {
+                check_statement(changes, vschema, &facts).map_err(refusal)?;
+                self.check_numbering(changes, vschema, &facts).await?;
+            }
+            all.extend(is_listed.then_some(facts));
+        }
+        Ok(all)
+    }
+
+    async fn check_numbering(
+        &self,
+        changes: &Changes,
+        vschema: &CompiledKeyspace,
+        facts: &TableFacts,
+    ) -> Result<(), Failure> {
+        let entry = vschema.table(&facts.name);
+        let Some(column) = entry.and_then(|it| newly_numbered(changes, it, facts)) else {
+            return Ok(());
+        };
+        let column = String::from_utf8_lossy(&quoted(column.as_bytes())).into_owned();
+        match self
+            .has_row(facts, &format!("{column} IS NULL OR {column} = 0"))
+            .await?
+        {
+            true => Err(refusal(format!(
+                "{} has rows with NULL or 0 in {column}, which each shard would number separately; give them ids first",
+                facts.name()
+            ))),
+            false => Ok(()),
+        }
+    }
+
+    /// Fails if the new vschema would hide rows. Returns warnings.
+    pub async fn check_vschema(
+        &self,
+        before: &CompiledKeyspace,
+        after: &CompiledKeyspace,
+    ) -> Result<Vec<String>, Failure> {
+        let mut changed: Vec<_> = after
+            .tables()
+            .filter(|(name, it)| before.table(name) != Some(it))
+            .collect();
+        if changed.is_empty() || !self.has_several_shards() {
+            return Ok(Vec::new());
+        }
+        let present = self.table_names().await?;
+        changed.retain(|it| present.iter().any(|name| name == it.0));
+        let mut warnings = Vec::new();
+        for (name, entry) in changed {
+            self.check_entry(after, &self.facts(name).await?, before.table(name), entry)
+                .await?;
+            warnings.extend(self.unenforced_keys(name, entry).await?);
+        }
+        Ok(warnings)
+    }
+
+    async fn check_entry(
+        &self,
+        vschema: &CompiledKeyspace,
+        facts: &TableFacts,
+        before: Option<&CompiledTable>,
+        after: &CompiledTable,
+    ) -> Result<(), Failure> {
+        for proof in check_entry(vschema, facts, before, after).map_err(refusal)? {
+            if !self.holds(&proof, facts, after).await? {
+                return Err(refusal(proof.failure(facts)));
+            }
+        }
+        Ok(())
+    }
+
+    /// For DDL that agents run in each shard, without a router. Returns the ALTER VSCHEMA statements that have to come first.
+    /// `renamed` collects the tables whose entries are copied.
+    async fn check_schema_change(
+        &self,
+        sql: &str,
+        vschema: &CompiledKeyspace,
+        renamed: &mut Vec<Vec<u8>>,
+    ) -> Result<Vec<String>, Failure> {
+        let changes = Changes::read(sql.as_bytes(), &LexOptions::default());
+        if changes.has_query && self.has_several_shards() {
+            return Err(refusal(format!(
+                "`{sql:.80}` would run its query in each shard separately; send it with `vtctl sql`"
+            )));
+        }
+        let mut named = changes
+            .tables
+            .iter()
+            .chain(changes.renames.iter().map(|it| &it.0));
+        if named.any(|it| renamed.contains(it)) && !changes.drops {
+            return Err(refusal(format!(
+                "`{sql:.80}` cannot be checked until the RENAME before it has run; apply them one after the other"
+            )));
+        }
+        let all = self.check_statement(&changes, vschema).await?;
+        let renaming = self.plan_renames(&changes, vschema).await?;
+        if !renaming.before.is_empty() {
+            renamed.extend(changes.renames.iter().map(|it| it.1.clone()));
+        }
+        let has_unique_lookup = |it: &CompiledTable| it.owned_lookups().any(|it| it.1.is_unique);
+        let leaves_lookup_rows = |it: &TableFacts| {
+            !it.filled_shards.is_empty() && vschema.table(&it.name).is_some_and(has_unique_lookup)
+        };
+        let has_own_lookup = |it: &TableFacts| {
+            let mut lookups = vschema
+                .table(&it.name)
+                .into_iter()
+                .flat_map(CompiledTable::owned_lookups);
+            lookups.any(|(vindex, lookup)| {
+                lookup.table.ends_with(OWN_LOOKUP_SUFFIX)
+                    && it.is_table()
+                    && vindex.columns.iter().any(|it| changes.retypes(it))
+            })
+        };
+        let needs_router = changes.verb == Verb::AlterTable && all.iter().any(has_own_lookup)
+            || changes.verb == Verb::RemoveRows && all.iter().any(leaves_lookup_rows)
+            || !renaming.after.is_empty()
+            || !renaming.emptied.is_empty();
+        match needs_router {
+            true => Err(refusal(format!(
+                "`{sql:.80}` affects a table with lookup vindexes, which only a router maintains; send it with `vtctl sql`"
+            ))),
+            false => Ok(renaming.before),
+        }
+    }
+}
+
+/// Has the leading coordinator run an ALTER VSCHEMA, and waits until this router knows of it.
+pub async fn send_change(
+    worker: &Worker,
+    shared: &Shared,
+    user: &str,
+    keyspace: &str,
+    statement: &str,
+) -> Result<(), RouterError> {
+    let refused = |reason: String| RouterError::VschemaUnchanged {
+        keyspace: keyspace.to_owned(),
+        reason,
+    };
+    let vschema =
+        |snapshot: &RoutingSnapshot| snapshot.keyspace(keyspace).map(|it| it.vschema.clone());
+    let before = vschema(&worker.topology.load());
+    let question = SessionQuestion {
+        user: user.to_owned(),
+        what: Some(What::AlterVschema(AlterVschema {
+            keyspace: keyspace.to_owned(),
+            statement: statement.to_owned(),
+        })),
+        ..SessionQuestion::default()
+    };
+    let leader = shared
+        .elsewhere
+        .as_ref()
+        .ok_or_else(|| refused("this router has no coordinator".to_owned()))?;
+    if !leader
+        .ask(question)
+        .await
+        .map_err(|why| refused(why.to_string()))?
+        .is_done
+    {
+        return Err(refused(
+            "the leading coordinator runs an older version: upgrade it".to_owned(),
+        ));
+    }
+    // It is changed, whether this router has heard of it or not.
+    await_routing(worker, |it| vschema(it) != before).await;
+    Ok(())
+}
+
+/// After DDL: has all threads of all routers read the definitions of tables again. A router that misses this does so within seconds.
+pub async fn announce_ddl(shared: &Shared) {
+    shared.ddl_count.fetch_add(1, Ordering::Release);
+    let question = SessionQuestion {
+        what: Some(What::TablesChanged(TablesChanged {})),
+        ..SessionQuestion::default()
+    };
+    if let Some(others) = &shared.elsewhere
+        && let Err(reason) = others.ask(question).await
+    {
+        tracing::debug!(%reason, "could not notify the other routers of DDL");
+    }
+}
+
+/// Returns whether the routing has become as wanted in time.
+async fn await_routing(worker: &Worker, is_wanted: impl Fn(&RoutingSnapshot) -> bool) -> bool {
+    let mut news = worker.topology.subscribe();
+    let heard =
+        async { while !is_wanted(&worker.topology.load()) && news.changed().await.is_ok() {} };
+    timeout(NEWS_TIME_MAX, heard).await.is_ok()
+}
+
+/// Answers the leading coordinator, which limits how many of its checks are under way.
+pub async fn serve(worker: Rc<Worker>, shared: Arc<Shared>, mut checks: Checks) {
+    while let Some((check, answer)) = checks.recv().await {
+        let (worker, shared) = (Rc::clone(&worker), Arc::clone(&shared));
+        tokio::task::spawn_local(async move {
+            let verdict = verdict(&worker, &shared, &check)
+                .await
+                .unwrap_or_else(|failure| Verdict {
+                    refusal: Some(match failure {
+                        Failure::Answer(RouterError::OverShards(Refusal::Definition(reason))) => {
+                            reason
+                        }
+                        Failure::Answer(error) | Failure::AnswerAfterPart(error, _) => format!(
+                            "the tables of {} could not be checked: {error}",
+                            check.keyspace
+                        ),
+                        Failure::Client(error) => error.to_string(),
+                    }),
+                    ..Verdict::default()
+                });
+            // The coordinator may have given up.
+            let _ = answer.send(verdict);
+        });
+    }
+}
+
+async fn verdict(
+    worker: &Worker,
+    shared: &Shared,
+    check: &DefinitionCheck,
+) -> Result<Verdict, Failure> {
+    let mut verdict = Verdict::default();
+    await_routing(worker, |it| it.version.revision.0 >= check.revision).await;
+    let Some(vschema) = compile(&check.vschema).filter(|_| !check.keyspace.is_empty()) else {
+        return Ok(verdict);
+    };
+    // The keyspace may have been created a moment ago.
+    await_routing(worker, |it| it.keyspace(&check.keyspace).is_some()).await;
+    // An operator sees the check in the process list, and can end it.
+    let id = shared.next_session.fetch_add(1, Ordering::Relaxed) as u32 & (u32::MAX >> 1);
+    let listed = shared.processlist.enter(id, ([127, 0, 0, 1], 0).into());
+    listed.process().begin(
+        "Query",
+        format!("checking the tables of {}", check.keyspace).as_bytes(),
+    );
+    let inspector = Inspector::new(
+        OwnAccount {
+            worker,
+            process: listed.process(),
+        },
+        &check.keyspace,
+    )?;
+    if check.is_audit {
+        verdict.problems = inspector.audit(&vschema).await?;
+    }
+    if let Some(after) = compile(&check.new_vschema) {
+        verdict.warnings = inspector.check_vschema(&vschema, &after).await?;
+    }
+    let mut renamed = Vec::new();
+    for sql in &check.statements {
+        for change in inspector
+            .check_schema_change(sql, &vschema, &mut renamed)
+            .await?
+        {
+            if !verdict.vschema_changes.contains(&change) {
+                verdict.vschema_changes.push(change);
+            }
+        }
+    }
+    Ok(verdict)
+}

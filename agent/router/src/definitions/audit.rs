@@ -1,0 +1,222 @@
+//! Audits existing tables for definitions and ids that did not pass through a router's checks; the leading coordinator
+//! reports them as findings. It runs alongside applications, so it reads only samples of rows.
+
+use std::collections::BTreeMap;
+
+use vt_planner::catalogue::{Proof, TableFacts, check_entry};
+use vt_planner::sharding::{ColumnKind, Shard};
+use vt_proto::wire::TableProblem;
+use vt_sql::{
+    splice::{qualified, quoted},
+    value::hex,
+};
+use vt_vschema::{CompiledKeyspace, CompiledTable, TableVindex};
+
+use super::Inspector;
+use super::proofs::SAMPLE_ROWS;
+use crate::backend::Failure;
+use crate::backend::own_account::{if_table_exists, number};
+
+/// Further ones are found when these are fixed.
+const PROBLEMS_MAX: usize = 20;
+
+fn text(sql: &[u8]) -> String {
+    String::from_utf8_lossy(sql).into_owned()
+}
+
+impl Inspector<'_> {
+    pub(super) async fn audit(
+        &self,
+        vschema: &CompiledKeyspace,
+    ) -> Result<Vec<TableProblem>, Failure> {
+        let (present, mut problems) = (self.table_names().await?, Vec::new());
+        for (name, entry) in vschema
+            .tables()
+            .filter(|it| present.iter().any(|name| name == it.0))
+        {
+            let facts = self.facts(name).await?;
+            // The table may be dropped meanwhile.
+            let hidden = if_table_exists(self.hidden_rows(vschema, &facts, entry).await)?.flatten();
+            let doubled = if_table_exists(self.doubled_id(&facts, entry).await)?.flatten();
+            for (message, has_doubled_ids) in [(hidden, false), (doubled, true)] {
+                problems.extend(message.map(|message| TableProblem {
+                    table: facts.name(),
+                    message,
+                    has_doubled_ids,
+                }));
+            }
+            if problems.len() >= PROBLEMS_MAX {
+                break;
+            }
+        }
+        Ok(problems)
+    }
+
+    /// Why the entry would be refused if it were new.
+    async fn hidden_rows(
+        &self,
+        vschema: &CompiledKeyspace,
+        facts: &TableFacts,
+        entry: &CompiledTable,
+    ) -> Result<Option<String>, Failure> {
+        let proofs = match check_entry(vschema, facts, None, entry) {
+            Ok(proofs) => proofs,
+            Err(reason) => return Ok(Some(reason)),
+        };
+        let is_readable = |vindex: &TableVindex| {
+            let mut kinds = vindex
+                .columns
+                .iter()
+                .filter_map(|it| Some(facts.column(it)?.kind));
+            kinds.all(|it| it.is_string() || matches!(it, ColumnKind::Integer { .. }))
+        };
+        for proof in proofs {
+            let holds = match &proof {
+                Proof::InShard(_) => self.holds(&proof, facts, entry).await?,
+                Proof::Placed(vindex) if is_readable(vindex) => {
+                    self.are_placed(facts, vindex, entry.primary() == Some(vindex), false)
+                        .await?
+                }
+                // Rows without an entry are in order if they have NULL, or if the owner's row is gone.
+                Proof::LookedUp(vindex)
+                    if is_readable(vindex) && vindex.is_owned && vindex.columns.len() == 1 =>
+                {
+                    self.are_first_rows_looked_up(facts, vindex).await?
+                }
+                Proof::Copied => {
+                    facts.filled_shards.len() == self.keyspace().shards.len()
+                        || self.has_changed(facts).await?
+                }
+                _ => true,
+            };
+            if !holds {
+                return Ok(Some(proof.failure(facts)));
+            }
+        }
+        Ok(None)
+    }
+
+    /// The first rows of a reference table arrive in one shard after the other.
+    async fn has_changed(&self, facts: &TableFacts) -> Result<bool, Failure> {
+        Ok(self.facts(&facts.name).await?.filled_shards != facts.filled_shards)
+    }
+
+    /// A lookup that was added to a filled table lacks its oldest rows.
+    async fn are_first_rows_looked_up(
+        &self,
+        facts: &TableFacts,
+        vindex: &TableVindex,
+    ) -> Result<bool, Failure> {
+        let lookup = vindex.vindex.lookup().filter(|it| !it.is_of_loose_text);
+        let (Some(lookup), Some(column)) = (lookup, facts.column(&vindex.columns[0])) else {
+            return Ok(true);
+        };
+        let home = Inspector::new(
+            self.account,
+            lookup.keyspace().unwrap_or(self.keyspace().name),
+        )?;
+        let name = text(&quoted(column.name.as_bytes()));
+        let (shown, introducer) = match column.collation.is_empty() {
+            true => (name.clone(), "_binary"),
+            false => (format!("CONVERT({name} USING utf8mb4)"), "_utf8mb4"),
+        };
+        for shard in facts
+            .filled_shards
+            .iter()
+            .map(|it| &self.keyspace().shards[*it])
+        {
+            let table = text(&qualified(&shard.schema, &facts.name));
+            let sql = format!(
+                "SELECT CAST({shown} AS BINARY) FROM (SELECT {name} FROM {table} LIMIT {SAMPLE_ROWS}) s WHERE {name} IS NOT NULL LIMIT 1"
+            );
+            let Some(value) = self
+                .rows_at(shard, &*sql)
+                .await?
+                .into_iter()
+                .flatten()
+                .flatten()
+                .next()
+            else {
+                continue;
+            };
+            let literal = match column.kind {
+                ColumnKind::Integer { .. } => text(&value),
+                _ => format!("{introducer} x'{}'", hex(&value)),
+            };
+            let condition = format!("{} = {literal}", text(&quoted(lookup.from[0].as_bytes())));
+            let found = home
+                .is_in_any(
+                    home.keyspace().shards,
+                    lookup.table_name().as_bytes(),
+                    &condition,
+                )
+                .await;
+            // A row that is deleted meanwhile takes its lookup row along.
+            if if_table_exists(found)? != Some(true)
+                && self.rows_at(shard, sql).await? == [[Some(value)]]
+            {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
+    /// Shards that count on their own all start with the same ids, and stay close to each other.
+    async fn doubled_id(
+        &self,
+        facts: &TableFacts,
+        entry: &CompiledTable,
+    ) -> Result<Option<String>, Failure> {
+        let column = facts
+            .columns
+            .iter()
+            .find(|it| it.is_numbered)
+            .zip(entry.primary());
+        let Some((column, _)) =
+            column.filter(|(column, primary)| primary.columns != [column.name.to_lowercase()])
+        else {
+            return Ok(None);
+        };
+        // With a key such as (tenant, id), equal ids may be meant.
+        let keys = self.keys(&facts.name).await?;
+        if !keys.unique.iter().any(|it| {
+            it.columns
+                .first()
+                .is_some_and(|it| it.eq_ignore_ascii_case(&column.name))
+        }) {
+            return Ok(None);
+        }
+        let name = text(&quoted(column.name.as_bytes()));
+        let mut seen: BTreeMap<u64, &Shard> = BTreeMap::new();
+        for shard in facts
+            .filled_shards
+            .iter()
+            .map(|it| &self.keyspace().shards[*it])
+        {
+            let table = text(&qualified(&shard.schema, &facts.name));
+            let ends = ["ASC", "DESC"].map(|it| {
+                format!("(SELECT {name} FROM {table} ORDER BY {name} {it} LIMIT {SAMPLE_ROWS})")
+            });
+            for id in self
+                .rows_at(shard, ends.join(" UNION "))
+                .await?
+                .iter()
+                .filter_map(|it| number(it.first()))
+            {
+                // The row may have moved from that shard to this one meanwhile.
+                if let Some(other) = seen.insert(id, shard)
+                    && self
+                        .is_in_any([other], &facts.name, &format!("{name} = {id}"))
+                        .await?
+                {
+                    return Ok(Some(format!(
+                        "several rows of {} have {id} in the AUTO_INCREMENT column {}",
+                        facts.name(),
+                        column.name
+                    )));
+                }
+            }
+        }
+        Ok(None)
+    }
+}

@@ -1,0 +1,255 @@
+//! Reads the table metadata that the checks need, with the router's own account.
+
+use std::collections::BTreeSet;
+
+use vt_interpreter::Row;
+use vt_planner::catalogue::{Cascade, Changes, TableFacts, altered_lookup_table, unenforced_keys};
+use vt_planner::sharding::{Catalog, Column, Details, Keys, Keyspace, NEUTRAL_SCHEMA, Part, Shard};
+use vt_sql::value::hex;
+use vt_vschema::{CompiledTable, OWN_LOOKUP_SUFFIX};
+
+use crate::backend::Failure;
+use crate::backend::own_account::{OwnAccount, if_table_exists, number};
+use crate::catalog::StatementCatalog;
+use crate::error::RouterError;
+
+pub struct Inspector<'a> {
+    pub(super) account: OwnAccount<'a>,
+    catalog: StatementCatalog,
+    /// It answers for all of them.
+    first: Shard,
+}
+
+fn literal(name: &[u8]) -> String {
+    format!("0x{}", hex(name))
+}
+
+fn text(field: Option<Vec<u8>>) -> String {
+    String::from_utf8_lossy(&field.unwrap_or_default()).into_owned()
+}
+
+/// One column of a foreign key.
+fn cascade(row: Row) -> Option<Cascade> {
+    let [column, parent, on_delete, on_update] = <[_; 4]>::try_from(row).ok()?;
+    let rules = [text(on_delete), text(on_update)];
+    Some(Cascade {
+        columns: vec![text(column)],
+        parent: parent?,
+        deletes_rows: rules[0] == "CASCADE",
+        copies_updates: rules[1] == "CASCADE",
+        sets_null: rules.iter().any(|it| it == "SET NULL"),
+    })
+}
+
+impl<'a> Inspector<'a> {
+    pub fn new(account: OwnAccount<'a>, keyspace: &str) -> Result<Self, RouterError> {
+        let worker = account.worker;
+        let catalog = worker
+            .catalog
+            .for_statement(&worker.topology.load(), Some(keyspace), &[]);
+        let first = catalog
+            .keyspace(None)
+            .and_then(|it| it.shards.first().cloned());
+        let first = first.ok_or_else(|| RouterError::UnknownDatabase(keyspace.to_owned()))?;
+        Ok(Self {
+            account,
+            catalog,
+            first,
+        })
+    }
+
+    pub(super) fn keyspace(&self) -> Keyspace<'_> {
+        self.catalog.keyspace(None).expect("`new` has found it")
+    }
+
+    pub(super) fn has_several_shards(&self) -> bool {
+        self.keyspace().shards.len() > 1
+    }
+
+    pub(super) async fn rows_at(
+        &self,
+        shard: &Shard,
+        sql: impl Into<Vec<u8>>,
+    ) -> Result<Vec<Row>, Failure> {
+        self.account
+            .rows(&Part::new(shard.set, NEUTRAL_SCHEMA.to_owned(), sql))
+            .await
+    }
+
+    pub(super) async fn table_names(&self) -> Result<Vec<Vec<u8>>, Failure> {
+        let schema = literal(self.first.schema.as_bytes());
+        let sql = format!(
+            "SELECT table_name FROM information_schema.tables WHERE table_schema = {schema}"
+        );
+        Ok(self
+            .rows_at(&self.first, sql)
+            .await?
+            .into_iter()
+            .flatten()
+            .flatten()
+            .collect())
+    }
+
+    /// Whether the first shard has such a table, and whether the last one has. They differ after DDL that has failed in between.
+    pub async fn has_table(&self, table: &[u8]) -> Result<[bool; 2], Failure> {
+        let mut found = [false; 2];
+        let last = self.keyspace().shards.last().unwrap_or(&self.first);
+        for (found, shard) in found.iter_mut().zip([&self.first, last]) {
+            *found = !self
+                .rows_at(shard, Column::query(&shard.schema, table))
+                .await?
+                .is_empty();
+        }
+        Ok(found)
+    }
+
+    async fn columns(&self, table: &[u8]) -> Result<TableFacts, Failure> {
+        let rows = self
+            .rows_at(&self.first, Column::query(&self.first.schema, table))
+            .await?;
+        Ok(TableFacts {
+            name: table.to_vec(),
+            columns: rows.into_iter().filter_map(Column::of_row).collect(),
+            ..TableFacts::default()
+        })
+    }
+
+    pub async fn facts(&self, table: &[u8]) -> Result<TableFacts, Failure> {
+        let mut facts = self.columns(table).await?;
+        if !facts.is_table() {
+            return Ok(facts);
+        }
+        let (schema, name) = (literal(self.first.schema.as_bytes()), literal(table));
+        let sql = format!(
+            "SELECT table_collation FROM information_schema.tables WHERE table_schema = {schema} AND table_name = {name}"
+        );
+        facts.collation = text(
+            self.rows_at(&self.first, sql)
+                .await?
+                .into_iter()
+                .flatten()
+                .flatten()
+                .next(),
+        );
+        let sql = format!(
+            "SELECT LOWER(k.column_name), r.referenced_table_name, r.delete_rule, r.update_rule \
+             FROM information_schema.referential_constraints r JOIN information_schema.key_column_usage k \
+             ON k.constraint_name = r.constraint_name AND k.table_schema = {schema} AND k.table_name = {name} \
+             WHERE r.constraint_schema = {schema} AND r.table_name = {name} AND k.referenced_table_name IS NOT NULL"
+        );
+        facts.cascades = self
+            .rows_at(&self.first, sql)
+            .await?
+            .into_iter()
+            .filter_map(cascade)
+            .collect();
+        let triggers = self
+            .account
+            .rows(&Details::triggers(&self.first, table))
+            .await?;
+        facts.triggers = triggers.into_iter().flatten().flatten().collect();
+        for part in Details::filled_shards(self.keyspace().shards, 0, table) {
+            // A broken run of CREATE, DROP or RENAME has left it in some shards only.
+            let rows = if_table_exists(self.account.rows(&part).await)?.unwrap_or_default();
+            facts.filled_shards.extend(
+                rows.iter()
+                    .filter_map(|it| Some(number(it.first())? as usize)),
+            );
+        }
+        Ok(facts)
+    }
+
+    /// ALTER TABLE for each lookup table that lacks the types of this table's columns, and whether a router has made that one.
+    pub async fn lookup_changes(&self, table: &[u8]) -> Result<Vec<(Vec<u8>, bool)>, Failure> {
+        let (keyspace, mut all) = (self.keyspace(), Vec::new());
+        let entry = keyspace.vschema.and_then(|it| it.table(table));
+        for (vindex, lookup) in entry.into_iter().flat_map(CompiledTable::owned_lookups) {
+            let name = lookup.keyspace().unwrap_or(keyspace.name);
+            // The vschema may name a keyspace that is yet to be created.
+            let Ok(home) = Inspector::new(self.account, name) else {
+                continue;
+            };
+            let (own, owner) = (
+                home.columns(lookup.table_name().as_bytes()).await?,
+                self.columns(table).await?,
+            );
+            let sql = altered_lookup_table(name, &own, &owner, vindex);
+            all.extend(sql.map(|it| (it, lookup.table.ends_with(OWN_LOOKUP_SUFFIX))));
+        }
+        Ok(all)
+    }
+
+    /// A warning for each unique key of the table that holds only within a shard.
+    pub async fn unenforced_keys(
+        &self,
+        table: &[u8],
+        entry: &CompiledTable,
+    ) -> Result<Vec<String>, Failure> {
+        if !self.has_several_shards() {
+            return Ok(Vec::new());
+        }
+        let keys = self.keys(table).await?;
+        Ok(unenforced_keys(&self.columns(table).await?, entry, &keys))
+    }
+
+    pub(super) async fn keys(&self, table: &[u8]) -> Result<Keys, Failure> {
+        let rows = self
+            .rows_at(&self.first, Keys::query(&self.first.schema, table))
+            .await?;
+        let pairs = rows
+            .into_iter()
+            .filter_map(|row| <[_; 2]>::try_from(row).ok());
+        Ok(Keys::of_rows(
+            pairs.map(|[name, column]| (text(name), text(column))),
+        ))
+    }
+
+    /// Takes the shards out of `order` that have run the statement before. They would add its unnamed keys a second time.
+    pub async fn skip_finished_shards(
+        &self,
+        changes: &Changes,
+        order: &mut Vec<usize>,
+    ) -> Result<(), Failure> {
+        let (Some(table), [_, .., last], true) = (
+            changes.tables.first(),
+            &order[..],
+            changes.has_unnamed_keys(),
+        ) else {
+            return Ok(());
+        };
+        let old = self.key_names(*last, table).await?;
+        let mut finished = 0;
+        // Shards run it in the same order each time, so those that have finished come first.
+        while order[finished] != *last
+            && self
+                .key_names(order[finished], table)
+                .await?
+                .difference(&old)
+                .any(|it| changes.is_done_by(it))
+        {
+            finished += 1;
+        }
+        order.drain(..finished);
+        Ok(())
+    }
+
+    async fn key_names(&self, shard: usize, table: &[u8]) -> Result<BTreeSet<String>, Failure> {
+        let shard = &self.keyspace().shards[shard];
+        let filter = format!(
+            "WHERE table_schema = {} AND table_name = {}",
+            literal(shard.schema.as_bytes()),
+            literal(table)
+        );
+        let sql = format!(
+            "SELECT CAST(index_name AS BINARY) FROM information_schema.statistics {filter} \
+             UNION SELECT CAST(constraint_name AS BINARY) FROM information_schema.table_constraints {filter}"
+        );
+        Ok(self
+            .rows_at(shard, sql)
+            .await?
+            .into_iter()
+            .flatten()
+            .map(text)
+            .collect())
+    }
+}

@@ -1,0 +1,205 @@
+//! Checks that a table's rows are in the shards where a new vschema entry expects them.
+
+use vt_planner::catalogue::{Proof, TableFacts};
+use vt_planner::sharding::Shard;
+use vt_sql::splice::{qualified, quoted};
+use vt_vschema::{CompiledTable, TableVindex, vindex::KeyspaceId};
+
+use super::Inspector;
+use crate::backend::Failure;
+use crate::backend::own_account::{if_table_exists, number};
+
+/// The rows of each shard whose keys are read. With another hash function than they were written by, nearly all are in the wrong shard.
+pub(super) const SAMPLE_ROWS: usize = 1_000;
+
+impl Inspector<'_> {
+    pub(super) async fn holds(
+        &self,
+        proof: &Proof<'_>,
+        facts: &TableFacts,
+        entry: &CompiledTable,
+    ) -> Result<bool, Failure> {
+        match proof {
+            Proof::InShard(id) => Ok(facts.filled_shards == self.owners(id)),
+            Proof::Placed(vindex) => {
+                self.are_placed(facts, vindex, entry.primary() == Some(vindex), true)
+                    .await
+            }
+            Proof::Copied => self.are_copied(facts).await,
+            Proof::LookedUp(vindex) => self.are_looked_up(facts, vindex, entry).await,
+        }
+    }
+
+    fn owners(&self, id: &KeyspaceId) -> Vec<usize> {
+        (self.keyspace().owners)(id, &id.next())
+    }
+
+    /// `reads_last`: also the row with the largest key, which may take a scan of the table.
+    pub(super) async fn are_placed(
+        &self,
+        facts: &TableFacts,
+        vindex: &TableVindex,
+        is_primary: bool,
+        reads_last: bool,
+    ) -> Result<bool, Failure> {
+        // A function that keeps the order of keys may agree with all of the first rows, and not with the last.
+        let first = String::from_utf8_lossy(&quoted(vindex.columns[0].as_bytes())).into_owned();
+        let orders = [
+            format!("LIMIT {SAMPLE_ROWS}"),
+            format!("ORDER BY {first} DESC LIMIT 1"),
+        ];
+        for index in &facts.filled_shards {
+            let shard = &self.keyspace().shards[*index];
+            for order in &orders {
+                let rows = self
+                    .rows_at(
+                        shard,
+                        Proof::sample_query(vindex, facts, &shard.schema, order),
+                    )
+                    .await?;
+                // Nobody looks for a row by NULL.
+                let mut keyed = rows
+                    .iter()
+                    .filter(|it| is_primary || it.iter().all(Option::is_some));
+                if !keyed.all(|row| {
+                    Proof::place(vindex, facts, row).is_some_and(|id| self.owners(&id) == [*index])
+                }) {
+                    return Ok(false);
+                }
+                if rows.len() < SAMPLE_ROWS || !reads_last {
+                    break;
+                }
+            }
+        }
+        Ok(true)
+    }
+
+    async fn are_copied(&self, facts: &TableFacts) -> Result<bool, Failure> {
+        let mut sums = Vec::new();
+        for shard in self.keyspace().shards {
+            let sql = [
+                b"CHECKSUM TABLE ",
+                &qualified(&shard.schema, &facts.name)[..],
+            ]
+            .concat();
+            sums.push(
+                self.rows_at(shard, sql)
+                    .await?
+                    .first()
+                    .and_then(|it| number(it.get(1))),
+            );
+            if sums.last() != sums.first() {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
+    /// A lookup that the table owns must have exactly its values. One that it shares must have at least as many.
+    async fn are_looked_up(
+        &self,
+        facts: &TableFacts,
+        vindex: &TableVindex,
+        entry: &CompiledTable,
+    ) -> Result<bool, Failure> {
+        let Some(lookup) = vindex.vindex.lookup() else {
+            return Ok(false);
+        };
+        let home = Inspector::new(
+            self.account,
+            lookup.keyspace().unwrap_or(self.keyspace().name),
+        )?;
+        let to = std::slice::from_ref(&lookup.to);
+        let found = self
+            .count(
+                home.keyspace().shards,
+                lookup.table_name().as_bytes(),
+                &lookup.from,
+                to,
+            )
+            .await;
+        let Some(found) = if_table_exists(found)?.filter(|it| it.0 > 0) else {
+            // The table's rows may all have NULL there, which is quicker to see than to count them.
+            return self.has_no_values(facts, vindex).await;
+        };
+        let primary = entry
+            .primary()
+            .filter(|_| vindex.is_owned)
+            .map(|it| &it.columns[..]);
+        let wanted = self
+            .count(
+                self.keyspace().shards,
+                &facts.name,
+                &vindex.columns,
+                primary.unwrap_or_default(),
+            )
+            .await?;
+        Ok(match vindex.is_owned && !lookup.is_of_loose_text {
+            true => found == wanted,
+            false => found.0 >= wanted.0,
+        })
+    }
+
+    async fn has_no_values(
+        &self,
+        facts: &TableFacts,
+        vindex: &TableVindex,
+    ) -> Result<bool, Failure> {
+        let column = String::from_utf8_lossy(&quoted(vindex.columns[0].as_bytes())).into_owned();
+        Ok(!self
+            .has_row(facts, &format!("{column} IS NOT NULL"))
+            .await?)
+    }
+
+    pub(super) async fn has_row(
+        &self,
+        facts: &TableFacts,
+        condition: &str,
+    ) -> Result<bool, Failure> {
+        let shards = facts
+            .filled_shards
+            .iter()
+            .map(|it| &self.keyspace().shards[*it]);
+        self.is_in_any(shards, &facts.name, condition).await
+    }
+
+    pub(super) async fn is_in_any(
+        &self,
+        shards: impl IntoIterator<Item = &Shard>,
+        table: &[u8],
+        condition: &str,
+    ) -> Result<bool, Failure> {
+        for shard in shards {
+            let sql = [
+                b"SELECT 1 FROM ",
+                &qualified(&shard.schema, table)[..],
+                b" WHERE ",
+                condition.as_bytes(),
+                b" LIMIT 1",
+            ];
+            if !self.rows_at(shard, sql.concat()).await?.is_empty() {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// The sums of [`Proof::count_query`] over these shards.
+    async fn count(
+        &self,
+        shards: &[Shard],
+        table: &[u8],
+        columns: &[String],
+        others: &[String],
+    ) -> Result<(u64, u64), Failure> {
+        let (mut count, mut checksum) = (0, 0_u64);
+        for shard in shards {
+            let sql = Proof::count_query(&qualified(&shard.schema, table), columns, others);
+            for row in self.rows_at(shard, sql).await? {
+                count += number(row.first()).unwrap_or(0);
+                checksum = checksum.wrapping_add(number(row.get(1)).unwrap_or(0));
+            }
+        }
+        Ok((count, checksum))
+    }
+}

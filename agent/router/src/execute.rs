@@ -1,0 +1,304 @@
+//! Runs a session's statements: on a single server, or as a plan over shards through `vt_interpreter`.
+//!
+//! It writes to the client only the rows that servers send. Every other response is returned to the session as a
+//! [`Reply`].
+
+mod commit;
+mod ddl;
+mod describe;
+mod functions;
+mod limits;
+mod load_data;
+mod locks;
+mod merge;
+mod metadata;
+mod plan;
+mod record;
+mod requests;
+mod sequences;
+mod servers;
+mod snapshot;
+mod steps;
+mod sums;
+mod targeted;
+mod variables;
+mod writes;
+
+use std::pin::pin;
+use std::rc::Rc;
+use std::time::Instant;
+
+use vt_interpreter::Changes;
+use vt_planner::sharding::{Merged, NewIds, Part, Plan, Route, Scatter};
+use vt_sql::{Kind, Traits};
+use vt_wire::scanner::Summary;
+
+pub use self::ddl::warning;
+use self::limits::Limits;
+pub use self::plan::Planned;
+pub use self::record::record_digest;
+pub use self::requests::{COM_STMT_PREPARE, ServerStatement};
+use super::Shared;
+use super::analysis::Analysis;
+use super::backend::diagnostics::Diagnostics;
+use super::backend::sink::Goal;
+use super::backend::{Failure, Request, Target, Worker};
+use super::catalog::{Names, Origins, StatementCatalog};
+use super::error::{RouterError, TRANSACTION_LOST};
+use super::net::socket::Channel;
+use super::observe::metrics::QueryKind;
+use super::state::State;
+use super::transaction::Transaction;
+
+const UNKNOWN_COLUMN: u16 = 1054;
+const DUPLICATE_ENTRY: u16 = 1062;
+/// The last run of an upsert also locks the keys that it does not find, so nobody can overtake it.
+const UPSERT_REPEATS_MAX: u8 = 2;
+
+/// The parts of a session that running a statement needs.
+pub struct Executor<'a> {
+    pub worker: &'a Worker,
+    pub shared: &'a Shared,
+    pub client: &'a mut Channel,
+    pub state: &'a mut State,
+    pub transaction: &'a mut Transaction,
+    pub context: &'a mut Context,
+}
+
+/// What is known about the running statement, and about the one before it.
+#[derive(Default)]
+pub struct Context {
+    /// The names of shards' schemas, which the client must not see in answers.
+    pub names: Option<Rc<Names>>,
+    /// The definitions of the columns that the statement answers with.
+    pub origins: Option<Origins>,
+    /// While a query of `information_schema` about another keyspace runs: where it goes, or why it is refused.
+    pub detour: Option<Box<Result<Target, RouterError>>>,
+    limits: Option<Box<Limits>>,
+    /// Set while VEXPLAIN QUERIES runs.
+    steps: Option<Box<steps::Steps>>,
+    /// The client's statement neither writes nor locks rows.
+    only_reads: bool,
+    /// Its rows come with their ids; see [`Request::keeps_insert_id`].
+    pub keeps_insert_id: bool,
+    /// Its stored functions leave nothing on a connection.
+    has_checked_functions: bool,
+    /// How often it may still be run again because another session has overtaken it, and whether its plans allow for that.
+    upsert_repeats: u8,
+    may_be_overtaken: bool,
+    /// For the statements that its steps consist of.
+    new_ids: Option<Rc<NewIds>>,
+    /// LOCK TABLES has run, so UNLOCK TABLES commits.
+    has_dump_locks: bool,
+    /// What the statement's plan asks, and the rows that it has fetched from one server for another.
+    pub scatter: Option<Box<Scatter>>,
+    pub rows_shipped: u64,
+    /// Of the last statement, if no single server knows them.
+    pub diagnostics: Option<Box<Diagnostics>>,
+}
+
+/// What is left for the session to do after [`Executor::run_sharded`].
+pub enum Reply {
+    /// Nothing has run: one server answers this statement, as in an unsharded keyspace.
+    Forward(ServerStatement),
+    /// The whole answer.
+    Packets(Vec<u8>),
+    /// The OK packet has this sequence id.
+    Changed(Changes, u8),
+    /// The rows are sent. The packet that ends them has this sequence id.
+    EndOfRows(Diagnostics, u8),
+}
+
+impl Context {
+    pub fn end_command(&mut self) {
+        self.names = None;
+        self.origins = None;
+        self.limits = None;
+        (self.keeps_insert_id, self.has_checked_functions) = (false, false);
+        (self.scatter, self.rows_shipped) = (None, 0);
+    }
+
+    /// A call of a stored function would keep the session at its connection.
+    fn spare_connection(&self, request: &mut Request) {
+        if self.has_checked_functions {
+            request.traits = request.traits.without(Traits::STORED_FUNCTION);
+        }
+    }
+
+    /// Keeps them for the next statement, with the keyspace's name in place of a shard's.
+    pub fn keep_diagnostics(&mut self, mut diagnostics: Diagnostics) {
+        if let Some(names) = &self.names {
+            for field in diagnostics.conditions.iter_mut().flatten().flatten() {
+                if let Some(renamed) = names.renames.apply(field) {
+                    *field = renamed;
+                }
+            }
+        }
+        self.diagnostics = Some(Box::new(diagnostics));
+    }
+}
+
+impl Executor<'_> {
+    /// Runs a request on one server, and counts it.
+    pub async fn run(
+        &mut self,
+        request: &mut Request,
+        kind: QueryKind,
+        goal: Goal<'_>,
+    ) -> Result<Summary, Failure> {
+        let started = self.admit(request, kind)?;
+        let mut sink = goal.sink(self.client);
+        let result = pin!(
+            self.transaction
+                .run(self.worker, self.state, &mut sink, request)
+        )
+        .await;
+        self.record(request, result.as_ref(), started);
+        result
+    }
+
+    /// Before each request. Returns when it began.
+    fn admit(&mut self, request: &mut Request, kind: QueryKind) -> Result<Instant, RouterError> {
+        self.worker.metrics.count_query(kind);
+        if let Some(target) = self.context.detour.as_deref() {
+            // With a target, the query also runs beside a transaction that is open at another replica set.
+            request.target.get_or_insert(target.clone()?);
+            request.is_detour = true;
+        }
+        request.keeps_insert_id = self.context.keeps_insert_id;
+        self.context.spare_connection(request);
+        self.context.diagnostics = None;
+        Ok(Instant::now())
+    }
+
+    /// Plans and runs a statement that concerns a sharded keyspace. `is_binary`: it is a prepared one. Its answer begins with `sequence`.
+    pub async fn run_sharded(
+        &mut self,
+        mut catalog: StatementCatalog,
+        (sql, analysis): (&[u8], &Analysis),
+        is_binary: bool,
+        sequence: u8,
+    ) -> Result<Reply, Failure> {
+        self.context.names = catalog.names();
+        self.context.only_reads = analysis.is_read_only;
+        let mut may_repeat = analysis.is_read_only;
+        // A file is read only once, and a variable would be assigned twice.
+        let runs_once = matches!(analysis.first.kind, Kind::LoadData { .. })
+            || analysis.traits.contains(Traits::ASSIGNS_USER_VARIABLE);
+        self.context.upsert_repeats = if runs_once { 0 } else { UPSERT_REPEATS_MAX };
+        loop {
+            let reply = self
+                .plan_and_run(&mut catalog, (sql, analysis), is_binary, sequence)
+                .await;
+            // A write has ended its transaction by now. That of a query has nothing to commit.
+            let was_implicit = self.close_snapshot().await;
+            self.context.new_ids = None;
+            if std::mem::take(&mut self.context.may_be_overtaken)
+                && matches!(&reply, Err(Failure::Answer(error)) if error.code() == DUPLICATE_ENTRY)
+            {
+                self.context.upsert_repeats -= 1;
+                self.context.limits = None;
+                continue;
+            }
+            let is_lost = match &reply {
+                Err(Failure::Answer(error)) => error.code() == TRANSACTION_LOST,
+                Err(Failure::AnswerAfterPart(error, next)) => {
+                    error.code() == TRANSACTION_LOST && *next == sequence
+                }
+                _ => false,
+            };
+            // Like any read with autocommit, it waits for the next primary.
+            if !(was_implicit && is_lost && std::mem::take(&mut may_repeat)) {
+                self.context.upsert_repeats = 0;
+                return reply;
+            }
+            // Its timer has ended with the transaction.
+            self.context.limits = None;
+        }
+    }
+
+    async fn reply_to_write(
+        &mut self,
+        plan: Plan,
+        analysis: &Analysis,
+        sequence: u8,
+    ) -> Result<Reply, Failure> {
+        let mut changes = self.run_write(plan).await?;
+        if analysis.first.kind == Kind::Update {
+            // No server has said so if planning found no row.
+            changes.updated.get_or_insert((0, 0));
+        }
+        Ok(Reply::Changed(changes, sequence))
+    }
+
+    async fn plan_and_run(
+        &mut self,
+        catalog: &mut StatementCatalog,
+        (sql, analysis): (&[u8], &Analysis),
+        is_binary: bool,
+        sequence: u8,
+    ) -> Result<Reply, Failure> {
+        if catalog.chosen.is_none() && analysis.first.rest.is_none() {
+            let kind = &analysis.first.kind;
+            if matches!(kind, Kind::LoadData { .. }) {
+                return Box::pin(self.load_data(catalog, sql, sequence)).await;
+            } else if locks::is_lock_or_snapshot(kind) {
+                let changes = Box::pin(self.lock_or_snapshot(catalog, kind, sql)).await?;
+                return Ok(Reply::Changed(changes, sequence));
+            }
+        }
+        let planned = match self.plan_with_origins(catalog, analysis, sql).await {
+            Ok(planned) => planned,
+            // `SELECT next value FROM t` is plain SQL, too, for a table that is no sequence.
+            Err(Failure::Answer(error))
+                if error.code() == UNKNOWN_COLUMN
+                    && analysis.traits.contains(Traits::NEXT_VALUES) =>
+            {
+                let (target, sql) = (self.unsharded_target(&analysis.schemas), sql.to_vec());
+                return Ok(Reply::Forward(ServerStatement { target, sql }));
+            }
+            Err(Failure::Answer(error @ RouterError::OverShards(_))) => {
+                return Err(self.explain_refusal(error, analysis, sql).await.into());
+            }
+            Err(failure) => return Err(failure),
+        };
+        let mut plan = match planned {
+            Planned::Rows(plan) => plan,
+            Planned::Metadata(query) => {
+                return Ok(Reply::Packets(self.run_metadata(&query, is_binary).await?));
+            }
+            Planned::Ddl(ddl) => return Box::pin(self.run_ddl(&ddl, sequence)).await,
+        };
+        self.context.keeps_insert_id = plan.has_sequence;
+        self.context.scatter = Some(Box::new(std::mem::take(&mut plan.scatter)));
+        let tried = self.try_first_rows((catalog, sql), &mut plan, is_binary, sequence);
+        if let Some(reply) = Box::pin(tried).await? {
+            return Ok(reply);
+        }
+        // Where a query that is split has no LIMIT, each server applies `sql_select_limit` to its own rows alone.
+        let rows_max = |parts: &[Part]| match parts.len() > 1 && catalog.chosen.is_none() {
+            true => self.state.select_limit(),
+            false => u64::MAX,
+        };
+        let (parts, order): (&[Part], Option<&Merged>) = match plan.route {
+            Route::Anywhere => {
+                let (target, sql) = (self.any_target(catalog, analysis), sql.to_vec());
+                return Ok(Reply::Forward(ServerStatement { target, sql }));
+            }
+            Route::One(part) => return Ok(Reply::Forward(self.statement_of(part)?)),
+            Route::Appended(ref parts) => (parts, None),
+            Route::Merged(ref order) => (&order.parts, Some(order)),
+            _ => return self.reply_to_write(plan, analysis, sequence).await,
+        };
+        let rows_max = rows_max(parts);
+        let sent = self
+            .send_rows((parts, order), rows_max, is_binary, sequence)
+            .await?;
+        if let Some(reply) = sent {
+            return Ok(reply);
+        }
+        // The planner merges no inner query, so this happens only once.
+        catalog.is_inner_query = true;
+        Box::pin(self.plan_and_run(catalog, (sql, analysis), is_binary, sequence)).await
+    }
+}

@@ -1,0 +1,115 @@
+//! COMMIT, ROLLBACK and savepoints of a transaction that spans replica sets, and the deletion of lookup rows that
+//! follows a commit.
+
+use vt_interpreter::plan_orphan_deletion;
+use vt_planner::sharding::{Entries, Refusal};
+
+use super::Executor;
+use crate::backend::internal::server_error;
+use crate::backend::sink::Goal;
+use crate::backend::{Failure, Request, Savepoint};
+use crate::observe::metrics::QueryKind;
+use crate::state::TransactionEnd;
+use crate::transaction::Committer;
+
+impl Executor<'_> {
+    /// Runs a client's statement that may end the transaction. Returns its answer, once all participants are done.
+    pub async fn end_transaction(&mut self, request: &mut Request) -> Result<Vec<u8>, Failure> {
+        let started = self.admit(request, QueryKind::transaction)?;
+        let (worker, mut answer) = (self.worker, Vec::new());
+        if let Some(TransactionEnd::Rollback | TransactionEnd::RollbackAndChain) =
+            request.ends_transaction
+        {
+            let result = self
+                .transaction
+                .roll_back(worker, self.state, request, &mut answer)
+                .await;
+            self.record(request, result.as_ref(), started);
+            return result.map(|_| answer);
+        }
+        let by_client = (&mut *request, Committer::Client);
+        let result = self
+            .transaction
+            .commit(worker, self.state, by_client, &mut answer)
+            .await;
+        self.record(request, result.as_ref().map(|it| &it.0), started);
+        let (summary, is_committed) = result?;
+        // Further statements would take the place of the errors and warnings that the client may ask for.
+        if is_committed && summary.error.is_none() && summary.warnings == 0 {
+            self.delete_leftovers().await;
+        }
+        Ok(answer)
+    }
+
+    /// Commits without an answer to the client.
+    pub async fn commit_silently(&mut self) -> Result<(), Failure> {
+        let mut request = self.request_for(&self.here("COMMIT"))?;
+        let started = self.admit(&mut request, QueryKind::write)?;
+        let (by_router, mut answer) = ((&mut request, Committer::Router), Vec::new());
+        let result = self
+            .transaction
+            .commit(self.worker, self.state, by_router, &mut answer)
+            .await;
+        self.record(&mut request, result.as_ref().map(|it| &it.0), started);
+        match result?.0.error {
+            Some(code) => Err(server_error(&answer, code).into()),
+            None => Ok(()),
+        }
+    }
+
+    /// Runs a client's savepoint statement at all participants, and returns its answer.
+    pub async fn savepoint(
+        &mut self,
+        request: &mut Request,
+        what: Savepoint,
+    ) -> Result<Vec<u8>, Failure> {
+        let sql = request
+            .sql(self.state.capabilities)
+            .unwrap_or_default()
+            .to_vec();
+        request.target = self.state.lease_target();
+        let mut answer = Vec::new();
+        let summary = self
+            .run(request, QueryKind::transaction, Goal::Kept(&mut answer))
+            .await?;
+        if summary.error.is_none() {
+            self.transaction
+                .spread_savepoint(self.worker, self.state, &sql, what)
+                .await?;
+        }
+        Ok(answer)
+    }
+
+    /// Deletes the lookup rows of deleted rows. The client hears of no failure, because a lookup row that stays does no harm.
+    pub(super) async fn delete_leftovers(&mut self) {
+        let Some(leftovers) = self.transaction.take_leftovers(self.state) else {
+            return;
+        };
+        for entries in leftovers.into_entries() {
+            self.transaction.set_implicit(true);
+            let done = Box::pin(self.delete_orphans(&entries)).await;
+            self.end_implicit(done.is_err()).await;
+            if let Err(Failure::Answer(error)) = done {
+                let (vindex, code) = (&entries.vindex, error.code());
+                tracing::debug!(
+                    vindex,
+                    code,
+                    "orphaned rows of a lookup could not be deleted"
+                );
+            }
+        }
+    }
+
+    async fn delete_orphans(&mut self, entries: &Entries) -> Result<(), Failure> {
+        let named = [entries.keyspace().to_owned()];
+        let catalog = self.worker.catalog_for(self.state, &named, true);
+        let mut catalog = catalog.ok_or(Refusal::Confused)?;
+        self.begin_at(self.transaction.last_target().as_ref())
+            .await?;
+        self.complete(&mut catalog);
+        let route = plan_orphan_deletion(self, &mut catalog, entries).await?;
+        self.run_and_commit(&route.into_steps()?, None)
+            .await
+            .map(drop)
+    }
+}

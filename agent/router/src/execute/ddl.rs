@@ -1,0 +1,318 @@
+//! DDL, SHOW TABLE STATUS and table maintenance in a sharded keyspace: each shard runs the statement for its own
+//! tables.
+
+mod lookups;
+mod tables;
+mod temporary;
+
+use std::rc::Rc;
+
+use vt_interpreter::Changes;
+use vt_planner::catalogue::Definition;
+use vt_planner::sharding::Refusal;
+use vt_sql::{Kind, Lexer, Show, Traits};
+use vt_vschema::TableKind;
+use vt_wire::error_code::{ErrorCode, UNKNOWN_ERROR};
+use vt_wire::packet::HEADER_LENGTH;
+use vt_wire::response::ErrPacket;
+use vt_wire::result_set::TextResult;
+
+use self::tables::TableDdl;
+use super::sequences::COUNTER_TABLE;
+use super::variables::has_variable_in_trigger;
+use super::{Executor, Reply, ServerStatement, sums};
+use crate::analysis::{Analysis, analyse};
+use crate::backend::Failure;
+use crate::backend::internal::server_error;
+use crate::backend::renamed::renamed;
+use crate::catalog::{Home, Names, StatementCatalog};
+use crate::definitions::announce_ddl;
+use crate::error::RouterError;
+
+/// A definition, as each shard takes it.
+#[derive(Debug)]
+pub struct Ddl {
+    keyspace: String,
+    pub(super) statements: Vec<ServerStatement>,
+    /// Errors that say that a shard has it already.
+    done: Vec<ErrorCode>,
+    /// The answer is the sum of the shards' rows.
+    pub(super) has_rows: bool,
+    commits: bool,
+    /// The reference tables.
+    copied: Vec<Vec<u8>>,
+    names: Rc<Names>,
+    /// None: it changes no table, or the session has chosen shards.
+    tables: Option<TableDdl>,
+}
+
+/// What the first shard that had something to do has answered.
+struct Defined {
+    answer: Vec<u8>,
+    /// Its warnings. None: the answer is an error, and no shard has changed.
+    changes: Option<Changes>,
+}
+
+impl Executor<'_> {
+    /// SHOW TABLE STATUS, as each shard takes it. None: it is another statement.
+    pub(super) fn table_status(
+        &self,
+        catalog: &StatementCatalog,
+        analysis: &Analysis,
+        sql: &[u8],
+    ) -> Result<Option<Ddl>, RouterError> {
+        let (Kind::Show(Show::TableLike), Some(home)) = (&analysis.first.kind, catalog.home())
+        else {
+            return Ok(None);
+        };
+        let names = Lexer::new(sql, &self.state.lex).filter(|it| it.kind.is_name());
+        let names: Vec<_> = names.map(|it| it.span.name_of(sql)).collect();
+        let is_status = names
+            .get(1)
+            .is_some_and(|it| it.eq_ignore_ascii_case(b"table"));
+        if !is_status || analysis.schemas.iter().any(|it| it != home.keyspace) {
+            return Ok(None);
+        }
+        let varying = sums::SUMMED.into_iter().chain([
+            &b"Avg_row_length"[..],
+            b"Auto_increment",
+            b"Update_time",
+            b"Create_time",
+            b"Check_time",
+        ]);
+        if names
+            .iter()
+            .any(|name| varying.clone().any(|it| name.eq_ignore_ascii_case(it)))
+        {
+            let what = "SHOW TABLE STATUS with a condition on sizes or times; filter its rows in the client";
+            return Err(RouterError::OverShards(Refusal::Construct(what.to_owned())));
+        }
+        let mut statements = Vec::new();
+        for (index, shard) in home.shards.iter().enumerate() {
+            let target = Some(self.worker.catalog.target(shard)?);
+            if let Some(query) = self.ask_shard_about(catalog, analysis, sql, index)? {
+                let sql = query.part.text.bytes;
+                statements.push(ServerStatement { target, sql });
+            }
+        }
+        Ok(Some(Ddl {
+            keyspace: home.keyspace.to_owned(),
+            statements,
+            done: Vec::new(),
+            has_rows: true,
+            commits: false,
+            tables: None,
+            copied: copied(&home),
+            names: Rc::clone(home.names),
+        }))
+    }
+
+    /// Reads a definition that was sent to a sharded keyspace.
+    pub(super) fn define(
+        &self,
+        catalog: &StatementCatalog,
+        traits: Traits,
+        sql: &[u8],
+    ) -> Result<Ddl, RouterError> {
+        let several = || {
+            let what = "DDL that names tables of several keyspaces; to move a table, create it in its new keyspace and copy \
+                        its rows with INSERT ... SELECT";
+            RouterError::OverShards(Refusal::Construct(what.to_owned()))
+        };
+        let home = catalog.home().ok_or_else(several)?;
+        let read = Definition::read(sql, &self.state.lex, home.keyspace, home.vschema);
+        let definition = read.map_err(RouterError::OverShards)?;
+        // Each shard would look such a table up in its own schema.
+        if definition.has_unqualified_table && home.keyspace != self.state.database_name() {
+            return Err(match self.state.database {
+                Some(_) => several(),
+                None => RouterError::NoDatabase,
+            });
+        }
+        if catalog.chosen.is_some() && (definition.is_temporary || definition.source.is_some()) {
+            let what = "temporary tables and CREATE TABLE ... SELECT in a session that targets several shards; USE one shard, or the keyspace";
+            return Err(RouterError::OverShards(Refusal::Construct(what.to_owned())));
+        }
+        let is_temporary = self.is_of_temporary_tables(&home, &definition)?;
+        let shards = &home.shards[..if is_temporary { 1 } else { home.shards.len() }];
+        if shards.iter().any(|it| it.set != shards[0].set)
+            && (traits.contains(Traits::READS_USER_VARIABLE)
+                || has_variable_in_trigger(sql, &self.state.lex))
+        {
+            let what =
+                "user variables in DDL, because only one replica set has them; use literal values";
+            return Err(RouterError::OverShards(Refusal::Construct(what.to_owned())));
+        }
+        if !is_temporary {
+            self.check_sources(&definition, sql)?;
+        }
+        let is_checked = catalog.chosen.is_none() && !definition.has_rows;
+        let statements = shards.iter().map(|shard| {
+            Ok(ServerStatement {
+                target: Some(self.worker.catalog.target(shard)?),
+                sql: definition.text(&shard.schema),
+            })
+        });
+        Ok(Ddl {
+            keyspace: home.keyspace.to_owned(),
+            statements: statements.collect::<Result<_, RouterError>>()?,
+            done: definition.done().to_vec(),
+            has_rows: definition.has_rows,
+            tables: is_checked.then(|| TableDdl::of(&home, &definition, sql, is_temporary)),
+            copied: copied(&home),
+            commits: traits.intersects(Traits::IMPLICIT_COMMIT),
+            names: Rc::clone(home.names),
+        })
+    }
+
+    /// What some shards have already is no error, so that sending it again finishes a broken run.
+    pub(super) async fn run_ddl(&mut self, ddl: &Ddl, sequence: u8) -> Result<Reply, Failure> {
+        if ddl.commits && self.state.is_in_transaction() {
+            // As on a server, a definition commits what is open.
+            self.commit_silently().await?;
+        }
+        let result = match &ddl.tables {
+            _ if ddl.has_rows => self.sum_in_turn(ddl).await.map(|it| (it, None)),
+            Some(tables) => self.change_tables(ddl, tables).await,
+            None => self
+                .define_in_turn(ddl, (0..ddl.statements.len()).collect())
+                .await
+                .map(|it| (it.answer, None)),
+        };
+        if !ddl.has_rows {
+            self.worker.catalog.forget(&ddl.keyspace);
+        }
+        // Temporary tables commit nothing.
+        if ddl.commits && !ddl.has_rows {
+            announce_ddl(self.shared).await;
+        }
+        Ok(match result? {
+            (_, Some(changes)) => Reply::Changed(changes, sequence),
+            (answer, None) => Reply::Packets(
+                renamed(&answer, &ddl.names.renames, false).map_err(RouterError::from)?,
+            ),
+        })
+    }
+
+    /// Runs DDL that the router has written as a client would.
+    pub async fn run_own_ddl(&mut self, sql: &[u8]) -> Result<(), Failure> {
+        let analysis = analyse(sql, &self.state.lex)?;
+        let catalog = self.worker.catalog_for(self.state, &analysis.schemas, true);
+        let ddl = self.define(&catalog.ok_or(Refusal::Confused)?, analysis.traits, sql)?;
+        match self.run_ddl(&ddl, 1).await? {
+            Reply::Packets(answer) => Err(server_error(&answer, UNKNOWN_ERROR).into()),
+            _ => Ok(()),
+        }
+    }
+
+    /// Runs it in the shards with these indexes.
+    async fn define_in_turn(&mut self, ddl: &Ddl, order: Vec<usize>) -> Result<Defined, Failure> {
+        let (mut defined, mut known) = (None, None);
+        let mut count = ddl.statements.len() - order.len();
+        for index in order {
+            let (summary, answer) = self.ask(&ddl.statements[index]).await?;
+            match summary.error {
+                Some(code) if ddl.done.contains(&code) => known = known.or(Some(answer)),
+                Some(_) if count == 0 => {
+                    return Ok(Defined {
+                        answer,
+                        changes: None,
+                    });
+                }
+                Some(code) => return Err(partly(&answer, code, count, ddl).into()),
+                None => {
+                    count += 1;
+                    if defined.is_none() {
+                        let changes = Some(
+                            self.warnings_of(&ddl.statements[index], summary.warnings)
+                                .await?,
+                        );
+                        defined = Some(Defined { answer, changes });
+                    }
+                }
+            }
+        }
+        Ok(defined.unwrap_or(Defined {
+            answer: known.unwrap_or_default(),
+            changes: None,
+        }))
+    }
+
+    async fn warnings_of(
+        &mut self,
+        statement: &ServerStatement,
+        count: u16,
+    ) -> Result<Changes, Failure> {
+        if count == 0 {
+            return Ok(Changes::default());
+        }
+        let show = ServerStatement {
+            target: statement.target.clone(),
+            sql: b"SHOW WARNINGS".to_vec(),
+        };
+        Ok(Changes::of_warnings(self.result_of(&show).await?.rows))
+    }
+
+    async fn sum_in_turn(&mut self, ddl: &Ddl) -> Result<Vec<u8>, Failure> {
+        let mut sum = TextResult::default();
+        for text in &ddl.statements {
+            let mut result = self.result_of(text).await?;
+            result
+                .rows
+                .retain(|it| it.first().and_then(Option::as_deref) != Some(COUNTER_TABLE));
+            for field in result.rows.iter_mut().flatten().flatten() {
+                if let Some(renamed) = ddl.names.renames.apply(field) {
+                    *field = renamed;
+                }
+            }
+            // Every shard has all rows of a reference table.
+            let is_copy = |row: &Vec<Option<Vec<u8>>>| {
+                let name = row.first().and_then(|it| it.as_deref()).unwrap_or_default();
+                let table = name.rsplit(|it| *it == b'.').next().unwrap_or_default();
+                ddl.copied.iter().any(|it| it == table)
+            };
+            sums::add(&mut sum, result, is_copy);
+        }
+        let mut answer = Vec::new();
+        sum.put(&mut answer, 1, self.state.status, self.state.capabilities);
+        Ok(answer)
+    }
+}
+
+/// A warning of the router's own.
+pub fn warning(text: &str) -> Changes {
+    let row = [
+        "Warning",
+        &UNKNOWN_ERROR.to_string(),
+        &format!("vitrail: {text}"),
+    ];
+    Changes::of_warnings(vec![row.map(|it| Some(it.into())).to_vec()])
+}
+
+fn copied(home: &Home<'_>) -> Vec<Vec<u8>> {
+    let references = home
+        .vschema
+        .tables()
+        .filter(|(_, it)| matches!(it.kind, TableKind::Reference { .. }));
+    references.map(|(name, _)| name.to_vec()).collect()
+}
+
+/// Says where it stands, with the server's own error.
+fn partly(answer: &[u8], code: ErrorCode, count: usize, ddl: &Ddl) -> RouterError {
+    let payload = answer.get(HEADER_LENGTH..).unwrap_or_default();
+    let error = ErrPacket::parse(payload);
+    let message = error.as_ref().map_or_else(
+        |_| format!("error {code}"),
+        |error| String::from_utf8_lossy(error.message).into_owned(),
+    );
+    let renamed = ddl.names.renames.apply(message.as_bytes());
+    let message = renamed.map_or(message, |it| String::from_utf8_lossy(&it).into_owned());
+    let all = ddl.statements.len();
+    RouterError::OfServer {
+        code,
+        sql_state: error.map_or(*b"HY000", |error| error.sql_state),
+        message: format!(
+            "{message} (done in {count} of {all} shards; send it again to finish the others)"
+        ),
+    }
+}

@@ -1,0 +1,90 @@
+//! Applies a table's DDL to the lookup tables that it owns: their rows are deleted with its rows, and their column
+//! types follow its column types.
+
+use vt_interpreter::{Changes, run_steps};
+use vt_sql::splice::qualified;
+use vt_vschema::CompiledTable;
+
+use super::tables::inner_step;
+use super::warning;
+use crate::backend::Failure;
+use crate::backend::own_account::if_table_exists;
+use crate::definitions::Inspector;
+use crate::execute::Executor;
+
+impl Executor<'_> {
+    /// Deletes the rows of the lookups that an emptied table owns, unless somebody has inserted into it meanwhile.
+    pub(super) async fn clear_lookups(
+        &mut self,
+        keyspace: &str,
+        table: &[u8],
+        entry: &CompiledTable,
+    ) -> Result<Changes, Failure> {
+        let mut total = Changes::default();
+        for (vindex, lookup) in entry.owned_lookups() {
+            let path = qualified(
+                lookup.keyspace().unwrap_or(keyspace),
+                lookup.table_name().as_bytes(),
+            );
+            let delete = [b"DELETE FROM ", &path[..], b" WHERE TRUE"].concat();
+            let owner = [
+                b"SELECT 1 FROM ",
+                &qualified(keyspace, table)[..],
+                b" LIMIT 1 FOR SHARE",
+            ]
+            .concat();
+            self.begin_at(None).await?;
+            self.transaction.set_implicit(true);
+            let cleared = async {
+                if_table_exists(run_steps(self, &[inner_step(delete)], None).await)?;
+                if if_table_exists(self.first_row(&owner).await)?
+                    .flatten()
+                    .is_some()
+                {
+                    return Ok(false);
+                }
+                self.commit_silently().await.map(|()| true)
+            };
+            let cleared = cleared.await;
+            self.end_implicit(!matches!(cleared, Ok(true))).await;
+            let reason = match cleared {
+                Ok(true) => continue,
+                Ok(false) => "the table already has new rows".to_owned(),
+                Err(Failure::Answer(error)) => error.to_string(),
+                Err(failure) => return Err(failure),
+            };
+            total.add(warning(&format!(
+                "the old rows of lookup vindex {} were not deleted from {}: {reason}",
+                vindex.name, lookup.table
+            )));
+        }
+        Ok(total)
+    }
+
+    /// Alters the lookup tables that a router has made, and warns of others.
+    pub(super) async fn retype_lookups(
+        &mut self,
+        keyspace: &str,
+        table: &[u8],
+    ) -> Result<Changes, Failure> {
+        let mut total = Changes::default();
+        for (sql, is_own) in Inspector::new(self.own_account(), keyspace)?
+            .lookup_changes(table)
+            .await?
+        {
+            let reason = match is_own {
+                true => match Box::pin(self.run_own_ddl(&sql)).await {
+                    Ok(()) => continue,
+                    Err(Failure::Answer(error)) => format!(" ({error})"),
+                    Err(failure) => return Err(failure),
+                },
+                false => String::new(),
+            };
+            let sql = String::from_utf8_lossy(&sql);
+            total.add(warning(&format!(
+                "the column types of a lookup table differ from those of its owner table{reason}; run: {sql}"
+            )));
+        }
+        Ok(total)
+    }
+}

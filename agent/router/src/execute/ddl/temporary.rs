@@ -1,0 +1,129 @@
+//! Temporary tables of a sharded keyspace. They are in its first shard, on the session's own connection.
+
+use std::rc::Rc;
+
+use vt_planner::catalogue::{Definition, Verb};
+use vt_planner::sharding::{Column, Refusal};
+use vt_sql::{Lexer, splice::qualified};
+
+use super::Ddl;
+use super::tables::TableDdl;
+use crate::backend::Failure;
+use crate::backend::own_account::if_table_exists;
+use crate::catalog::Home;
+use crate::error::RouterError;
+use crate::execute::{Executor, ServerStatement};
+use crate::state::TemporaryTable;
+
+impl Executor<'_> {
+    /// Whether the statement concerns temporary tables, which only the first shard gets.
+    pub(super) fn is_of_temporary_tables(
+        &self,
+        home: &Home<'_>,
+        definition: &Definition<'_>,
+    ) -> Result<bool, RouterError> {
+        let refuse = |what: &str| Err(RouterError::OverShards(Refusal::Construct(what.to_owned())));
+        let known = &self.state.pins.temporary_tables;
+        let is_known = |name: &Vec<u8>| {
+            known
+                .iter()
+                .any(|it| it.keyspace == home.keyspace && it.name == *name)
+        };
+        let changes = &definition.changes;
+        let is_created = changes.verb == Verb::CreateTable;
+        if !definition.is_temporary && (is_created || !changes.tables.iter().any(is_known)) {
+            return Ok(false);
+        }
+        if !definition.is_temporary && !changes.tables.iter().all(is_known) {
+            return refuse(
+                "temporary and other tables in one statement; send one statement for each kind",
+            );
+        }
+        let created = changes.tables.iter().filter(|_| is_created);
+        if created
+            .chain(changes.renames.iter().map(|it| &it.1))
+            .any(|it| home.vschema.table(it).is_some())
+        {
+            return refuse(
+                "a temporary table with the name of a table in the vschema; choose another name",
+            );
+        }
+        let first = self
+            .worker
+            .catalog
+            .target(home.shards.first().ok_or(RouterError::NoKeyspace)?)?;
+        let own = self.state.lease_target().filter(|_| self.state.is_bound());
+        if is_created && own.is_some_and(|it| it.replica_set != first.replica_set) {
+            return refuse(
+                "a temporary table in a session that is bound to another replica set; create it before you begin a transaction or set variables",
+            );
+        }
+        Ok(true)
+    }
+
+    /// Only the first shard could copy the definition of a temporary table.
+    pub(super) fn check_sources(
+        &self,
+        definition: &Definition<'_>,
+        sql: &[u8],
+    ) -> Result<(), RouterError> {
+        let known = &self.state.pins.temporary_tables;
+        if known.is_empty() || definition.changes.verb != Verb::CreateTable {
+            return Ok(());
+        }
+        let names = Lexer::new(sql, &self.state.lex)
+            .filter(|it| it.kind.is_name())
+            .map(|it| it.span.name_of(sql));
+        let mut rest = names.skip_while(|it| {
+            !["like", "select"]
+                .iter()
+                .any(|word| it.eq_ignore_ascii_case(word.as_bytes()))
+        });
+        match rest.any(|name| known.iter().any(|it| it.name == *name)) {
+true => Err(RouterError::OverShards(Refusal::Construct("creating a table from a temporary one; list its columns, and fill it with INSERT ... SELECT".to_owned()))),
+false => Ok(()),
+}
+    }
+
+    /// Reads the columns that the statement's tables have now, for the planner.
+    pub(super) async fn follow_temporary_tables(
+        &mut self,
+        ddl: &Ddl,
+        tables: &TableDdl,
+    ) -> Result<(), Failure> {
+        let (changes, first) = (&tables.changes, &ddl.statements[0]);
+        let is_old =
+            |it: &TemporaryTable| it.keyspace == ddl.keyspace && changes.tables.contains(&it.name);
+        self.state.pins.temporary_tables.retain(|it| !is_old(it));
+        let renamed = changes.renames.first().map(|it| &it.1);
+        let Some(name) = renamed
+            .or(changes.tables.first())
+            .filter(|_| !changes.drops)
+        else {
+            return Ok(());
+        };
+        let show = ServerStatement {
+            target: first.target.clone(),
+            sql: [
+                b"SHOW FULL COLUMNS FROM ",
+                &qualified(&tables.shards[0].schema, name)[..],
+            ]
+            .concat(),
+        };
+        if let Some(result) = if_table_exists(self.result_of(&show).await)? {
+            self.state
+                .pins
+                .temporary_tables
+                .push(Rc::new(TemporaryTable {
+                    keyspace: ddl.keyspace.clone(),
+                    name: name.clone(),
+                    columns: result
+                        .rows
+                        .into_iter()
+                        .filter_map(Column::of_shown)
+                        .collect(),
+                }));
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,163 @@
+//! Consistent snapshots across the replica sets of a keyspace, and the forms of LOCK TABLES that dumps need.
+
+use std::collections::BTreeSet;
+
+use vt_interpreter::Changes;
+use vt_planner::sharding::Refusal;
+use vt_proto::atomic_commit::TransactionMode;
+use vt_sql::{Kind, LexOptions, Lexer, TokenKind};
+
+use super::{Executor, ServerStatement};
+use crate::backend::{Failure, Target};
+use crate::catalog::{StatementCatalog, is_open};
+use crate::state::{Broken, Role};
+use crate::transaction::chosen_mode;
+
+pub(super) fn is_lock_or_snapshot(kind: &Kind) -> bool {
+    match kind {
+        Kind::Begin(begin) => begin.consistent_snapshot,
+        _ => matches!(kind, Kind::LockTables | Kind::UnlockTables),
+    }
+}
+
+impl Executor<'_> {
+    /// Runs START TRANSACTION WITH CONSISTENT SNAPSHOT, LOCK TABLES or UNLOCK TABLES.
+    pub(super) async fn lock_or_snapshot(
+        &mut self,
+        catalog: &StatementCatalog,
+        kind: &Kind,
+        sql: &[u8],
+    ) -> Result<Changes, Failure> {
+        let words = Lexer::new(sql, &self.state.lex).filter(|it| it.kind == TokenKind::Word);
+        let words: Vec<&[u8]> = words.map(|it| it.span.of(sql)).collect();
+        let count = |word: &str| {
+            words
+                .iter()
+                .filter(|it| it.eq_ignore_ascii_case(word.as_bytes()))
+                .count()
+        };
+        let is_reading_dump = count("WRITE") == 0 && count("READ") == count("LOCAL");
+        let is_loading_dump = count("READ") == 0
+            && self.state.has_setting(b"unique_checks", b"OFF")
+            && self.state.has_setting(b"foreign_key_checks", b"OFF");
+        if let Some(refusal) =
+            Refusal::of_kind(kind).filter(|_| !is_reading_dump && !is_loading_dump)
+        {
+            return Err(refusal.into());
+        }
+        let commits =
+            *kind != Kind::UnlockTables || std::mem::take(&mut self.context.has_dump_locks);
+        if commits && self.state.is_in_transaction() {
+            self.commit_silently().await?;
+        }
+        self.context.has_dump_locks = *kind == Kind::LockTables;
+        match kind {
+            Kind::Begin(_) => self.begin_everywhere(catalog, sql).await?,
+            // The session may have locked tables of an unsharded keyspace.
+            Kind::UnlockTables if self.state.pins.state => {
+                drop(self.require(&self.here(sql)).await?)
+            }
+            Kind::LockTables if is_reading_dump => {
+                self.begin_everywhere(
+                    catalog,
+                    b"START TRANSACTION READ ONLY, WITH CONSISTENT SNAPSHOT",
+                )
+                .await?;
+            }
+            _ => {}
+        }
+        Ok(Changes::default())
+    }
+
+    /// Whether atomic commits may span these replica sets, so that their snapshots must be opened together.
+    fn needs_gates(&self, targets: &[(usize, Target)]) -> bool {
+        let snapshot = self.worker.topology.load();
+        let schemas = targets.iter().map(|it| &*it.1.schema);
+        targets.len() > 1
+            && chosen_mode(&snapshot, self.state, schemas) != Some(TransactionMode::Multi)
+            && targets.iter().all(|it| snapshot.commits_atomically(&it.1.replica_set))
+            && matches!(self.state.role(), Role::Primary | Role::Split)
+            // MySQL ignores WITH CONSISTENT SNAPSHOT then.
+            && !self.transaction.is_below_repeatable_read(self.state)
+    }
+
+    /// Without gates, a replica set that has no primary joins when it is first used, as in any transaction.
+    async fn begin_everywhere(
+        &mut self,
+        catalog: &StatementCatalog,
+        begin: &[u8],
+    ) -> Result<(), Failure> {
+        let mut targets = replica_sets(catalog);
+        let needs_gates = self.needs_gates(&targets);
+        targets.retain(|it| needs_gates || is_open(&self.worker.topology.load(), &it.1));
+        let mut first = match needs_gates {
+            true => self.here(without_snapshot(begin, &self.state.lex)),
+            false => self.here(begin),
+        };
+        if !self.state.is_bound() {
+            first.target = targets.first().map(|it| it.1.clone());
+        }
+        self.require(&first).await?;
+        let targets = Vec::from_iter(targets.into_iter().map(|it| it.1));
+        let done = self.join_all(targets, needs_gates).await;
+        // The client hears that it has no transaction, so what has begun ends with this statement.
+        done.inspect_err(|_| {
+            self.transaction.set_implicit(true);
+        })
+    }
+
+    /// Before the first statement in a sharded keyspace: mysqldump begins its transaction before it selects one.
+    pub async fn reopen_snapshot(&mut self, catalog: &StatementCatalog) -> Result<(), Failure> {
+        let targets = replica_sets(catalog);
+        if !self.needs_gates(&targets) {
+            return Ok(());
+        }
+        let targets = Vec::from_iter(targets.into_iter().map(|it| it.1));
+        let replica_set = targets[0].replica_set.to_string();
+        let first = targets.first().cloned();
+        let mut done = self
+            .transaction
+            .restart_unused(self.worker, self.state, first)
+            .await;
+        if done.is_ok() {
+            done = self.join_all(targets, true).await;
+        }
+        if done.is_err() {
+            self.transaction
+                .abort(self.worker, self.state, Broken::Replaced { replica_set });
+        }
+        done
+    }
+
+    async fn join_all(&mut self, targets: Vec<Target>, needs_gates: bool) -> Result<(), Failure> {
+        for target in &targets {
+            let (target, sql) = (Some(target.clone()), b"DO 0".to_vec());
+            self.require(&ServerStatement { target, sql }).await?;
+        }
+        if needs_gates {
+            self.transaction
+                .open_snapshots(self.worker, self.state, targets)
+                .await?;
+        }
+        Ok(())
+    }
+}
+
+/// One shard of each.
+fn replica_sets(catalog: &StatementCatalog) -> Vec<(usize, Target)> {
+    let (mut targets, mut seen) = (catalog.targets(), BTreeSet::new());
+    targets.retain(|it| seen.insert(it.0));
+    targets
+}
+
+/// The same START TRANSACTION, whose snapshot opens with its first read.
+fn without_snapshot(begin: &[u8], options: &LexOptions) -> &'static str {
+    let has = |word: &[u8]| {
+        Lexer::new(begin, options).any(|it| it.span.of(begin).eq_ignore_ascii_case(word))
+    };
+    match () {
+        () if has(b"ONLY") => "START TRANSACTION READ ONLY",
+        () if has(b"WRITE") => "START TRANSACTION READ WRITE",
+        () => "START TRANSACTION",
+    }
+}

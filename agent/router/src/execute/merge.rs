@@ -1,0 +1,258 @@
+//! Combines the rows of several servers into one result: in order of arrival, or merged by the sort key that the plan
+//! appends to each row.
+
+use std::sync::Arc;
+
+use vt_planner::sharding::{Merged, Page, Part, Refusal};
+use vt_wire::packet::put_packet;
+use vt_wire::reader::put_lenenc;
+use vt_wire::response::read_column_count;
+use vt_wire::{Capabilities, Malformed, Reader};
+
+use super::{Executor, Reply};
+use crate::backend::diagnostics::Diagnostics;
+use crate::backend::renamed::{binary_lead, width};
+use crate::backend::sink::write_within;
+use crate::backend::streams::{Rows, Streams};
+use crate::backend::{Failure, Request};
+use crate::error::RouterError;
+use crate::net::socket::Channel;
+use crate::transaction::parallel::fill;
+
+/// A sort key begins with it, and has no other.
+const KEY_MARK: u8 = b'|';
+/// A larger page goes to the client before its last row is known.
+const HELD_BYTES_MAX: usize = 1 << 20;
+
+struct Merge<'a> {
+    order: Option<&'a Merged>,
+    capabilities: Capabilities,
+    is_binary: bool,
+    /// As the first server described its columns.
+    head: Vec<Vec<u8>>,
+    /// Those that the client asked for.
+    columns: usize,
+    last_key: Vec<u8>,
+    /// Up to the end of the page, with those before its offset.
+    rows: u64,
+    /// All other rows are dropped.
+    page: Page,
+    /// Of the next packet to the client.
+    sequence: u8,
+    out: Vec<u8>,
+    /// Nothing has gone to the client yet, so the page can still be planned in another way.
+    is_held: bool,
+    has_zero_date: bool,
+}
+
+impl Executor<'_> {
+    /// Runs queries at their replica sets at the same time, while `read` takes their rows.
+    pub(super) async fn read_in_parallel<T>(
+        &mut self,
+        requests: Vec<Request>,
+        read: impl AsyncFnOnce(Streams, &mut Channel) -> Result<T, Failure>,
+    ) -> Result<(T, Diagnostics), Failure> {
+        self.state.check_interrupt()?;
+        if !self.state.is_autocommit() && !self.state.is_in_transaction() {
+            self.begin_at(requests.first().and_then(|it| it.target.as_ref()))
+                .await?;
+        }
+        let read = async |streams| read(streams, self.client).await;
+        self.transaction
+            .read_in_parallel(self.worker, self.state, requests, read)
+            .await
+    }
+
+    /// Sends the client the rows of all parts, `rows_max` at most unless `order` has a page. None: nothing was sent, because of
+    /// [`Merged::has_zero_date`].
+    pub(super) async fn send_rows(
+        &mut self,
+        (parts, order): (&[Part], Option<&Merged>),
+        rows_max: u64,
+        is_binary: bool,
+        sequence: u8,
+    ) -> Result<Option<Reply>, Failure> {
+        let mut prepared = Vec::new();
+        let requests = parts.iter().map(|part| {
+            let request = self.request_in(&self.statement_of(part.clone())?, is_binary)?;
+            prepared.extend(request.execution());
+            Ok::<_, RouterError>(request)
+        });
+        let reply = match requests.collect() {
+            Ok(requests) => self.merge_rows(requests, order, rows_max, sequence).await,
+            Err(error) => Err(error.into()),
+        };
+        for id in prepared {
+            self.state.close_statement(id);
+        }
+        reply
+    }
+
+    async fn merge_rows(
+        &mut self,
+        requests: Vec<Request>,
+        order: Option<&Merged>,
+        rows_max: u64,
+        sequence: u8,
+    ) -> Result<Option<Reply>, Failure> {
+        let unpaged = Page {
+            offset: 0,
+            count: rows_max,
+        };
+        let mut merge = Merge {
+            order,
+            capabilities: self.state.shared_capabilities(),
+            is_binary: requests.iter().any(|it| it.prepared.is_some()),
+            head: Vec::new(),
+            columns: 0,
+            last_key: Vec::new(),
+            rows: 0,
+            page: order.and_then(|it| it.page).unwrap_or(unpaged),
+            sequence,
+            out: Vec::new(),
+            is_held: order.is_some_and(|it| it.page.is_some()),
+            has_zero_date: false,
+        };
+        let (process, limit) = (
+            Arc::clone(&self.state.process),
+            self.worker.client_write_time_max,
+        );
+        let read = self.read_in_parallel(requests, async |mut streams, client| {
+            while !streams.is_over() {
+                fill(&mut streams, client).await?;
+                let taken = merge.take(&mut streams.all);
+                merge.is_held &= merge.out.len() < HELD_BYTES_MAX;
+                if merge.is_held && taken.is_ok() && (merge.has_zero_date || !streams.is_over()) {
+                    continue;
+                }
+                let written = write_within(client, &process, limit, &merge.out).await;
+                merge.out.clear();
+                written.map_err(Failure::Client)?;
+                taken?;
+            }
+            Ok(())
+        });
+        let mut diagnostics = match Box::pin(read).await {
+            Ok(((), diagnostics)) => diagnostics,
+            // What is held back was never sent.
+            Err(Failure::Answer(error)) if !merge.out.is_empty() => {
+                return Err(Failure::Answer(error));
+            }
+            Err(Failure::Answer(error)) => {
+                return Err(Failure::AnswerAfterPart(error, merge.sequence));
+            }
+            Err(failure) => return Err(failure),
+        };
+        if merge.is_held && merge.has_zero_date {
+            return Ok(None);
+        }
+        self.warn_of_left_out(&mut diagnostics);
+        diagnostics.found_rows = Some(order.map_or(merge.rows, |it| it.found_rows(merge.rows)));
+        diagnostics.sent_rows = merge.rows.saturating_sub(merge.page.offset);
+        Ok(Some(Reply::EndOfRows(diagnostics, merge.sequence)))
+    }
+}
+
+impl Merge<'_> {
+    /// Takes the rows whose place in the answer is known.
+    fn take(&mut self, all: &mut [Rows]) -> Result<(), RouterError> {
+        for stream in all.iter_mut().filter(|it| !it.head.is_empty()) {
+            self.take_head(std::mem::take(&mut stream.head))?;
+        }
+        let Some(order) = self.order.filter(|it| it.has_sort_key()) else {
+            for stream in all {
+                for row in stream.rows.drain(..) {
+                    self.put_row(&row);
+                }
+                // Pages without ORDER BY would overlap if the faster server came first.
+                if self.order.is_some() && !stream.is_whole {
+                    break;
+                }
+            }
+            return Ok(());
+        };
+        while all.iter().all(|it| it.is_whole || !it.rows.is_empty()) {
+            let waiting = all
+                .iter_mut()
+                .map(|it| &mut it.rows)
+                .filter(|it| !it.is_empty());
+            let least = waiting.min_by(|one, other| order.compare(key(&one[0]), key(&other[0])));
+            let Some(row) = least.and_then(|it| it.pop_front()) else {
+                break;
+            };
+            if self.rows > 0 && order.compare(&self.last_key, key(&row)).is_gt() {
+                return Err(refusal(
+                    "ORDER BY of strings that the servers sort only by a prefix; raise max_sort_length",
+                ));
+            }
+            key(&row).clone_into(&mut self.last_key);
+            self.has_zero_date |=
+                self.rows < self.page.end() && Merged::has_zero_date(&self.last_key);
+            let row = self.without_key(row)?;
+            self.put_row(&row);
+        }
+        Ok(())
+    }
+
+    fn take_head(&mut self, mut head: Vec<Vec<u8>>) -> Result<(), RouterError> {
+        if !self.head.is_empty() {
+            let widths = |head: &[Vec<u8>]| head.iter().map(|it| width(it)).collect::<Vec<_>>();
+            return match head[0] == self.head[0]
+                && (!self.is_binary || widths(&head) == widths(&self.head))
+            {
+                true => Ok(()),
+                false => Err(refusal(
+                    "a table whose columns differ between replica sets; finish its ALTER TABLE",
+                )),
+            };
+        }
+        self.head.clone_from(&head);
+        if self.order.is_some_and(Merged::has_sort_key) {
+            let (count, has_definitions) = read_column_count(&head[0], self.capabilities)?;
+            self.columns = count as usize - 1;
+            let (mut first, mut reader) = (Vec::new(), Reader::new(&head[0]));
+            put_lenenc(&mut first, reader.lenenc()? - 1);
+            first.extend_from_slice(reader.rest());
+            head[0] = first;
+            if has_definitions {
+                head.remove(count as usize);
+            }
+        }
+        head.iter().for_each(|it| self.put(it));
+        Ok(())
+    }
+
+    fn without_key(&self, mut row: Vec<u8>) -> Result<Vec<u8>, Malformed> {
+        let length = key(&row).len();
+        let mut prefix = Vec::new();
+        put_lenenc(&mut prefix, length as u64);
+        let values = row[..row.len() - length].strip_suffix(&prefix[..]);
+        row.truncate(values.ok_or(Malformed("a row without its sort key"))?.len());
+        let lead = binary_lead(self.columns);
+        if self.is_binary && lead < binary_lead(self.columns + 1) && lead < row.len() {
+            row.remove(lead);
+        }
+        Ok(row)
+    }
+
+    fn put_row(&mut self, row: &[u8]) {
+        if self.rows < self.page.end() {
+            self.rows += 1;
+            if self.rows > self.page.offset {
+                self.put(row);
+            }
+        }
+    }
+
+    fn put(&mut self, payload: &[u8]) {
+        self.sequence = put_packet(&mut self.out, self.sequence, payload);
+    }
+}
+
+fn key(row: &[u8]) -> &[u8] {
+    &row[row.iter().rposition(|it| *it == KEY_MARK).unwrap_or(0)..]
+}
+
+fn refusal(what: &str) -> RouterError {
+    RouterError::OverShards(Refusal::Construct(what.to_owned()))
+}

@@ -1,0 +1,377 @@
+//! Dispatches a statement in a sharded keyspace by its kind. The interpreter plans those that read or change rows.
+
+use vt_interpreter::prepare;
+use vt_planner::sharding::{IdSpacing, Part, Plan, Refusal, Route};
+use vt_sql::{Kind, LexOptions, Lexer, Statement, TokenKind, Traits, classify};
+
+use super::ddl::Ddl;
+use super::metadata::MetadataQuery;
+use super::{Executor, variables};
+use crate::analysis::{Analysis, analyse, is_query};
+use crate::backend::{Failure, Target};
+use crate::catalog::StatementCatalog;
+use crate::error::RouterError;
+use crate::state::{Sight, Xa};
+use crate::transaction::concerns_lock;
+use crate::users::Needs;
+
+const SYNTAX_ERROR: u16 = 1064;
+/// Bytes of a client's word that a refusal quotes.
+const WORD_LENGTH_MAX: usize = 32;
+
+pub enum Planned {
+    /// It reads or changes rows, or names no table.
+    Rows(Plan),
+    /// It asks about the keyspace, not for what is in it.
+    Metadata(MetadataQuery),
+    /// Each shard runs it for its own tables.
+    Ddl(Box<Ddl>),
+}
+
+impl Planned {
+    pub(super) fn of(route: Route) -> Self {
+        Self::Rows(Plan::of(route))
+    }
+
+    /// The parts whose answers are the client's. A write of several steps has none.
+    #[must_use]
+    pub fn parts(&self) -> &[Part] {
+        match self {
+            Self::Rows(plan) => plan.route.parts(),
+            Self::Metadata(query) => std::slice::from_ref(&query.part),
+            Self::Ddl(_) => &[],
+        }
+    }
+}
+
+/// What means the same at each server, and changes no table.
+pub(super) fn is_of_session(kind: &Kind) -> bool {
+    matches!(
+        kind,
+        Kind::Empty
+            | Kind::Begin(_)
+            | Kind::Commit(_)
+            | Kind::Rollback(_)
+            | Kind::Savepoint { .. }
+            | Kind::RollbackToSavepoint { .. }
+            | Kind::ReleaseSavepoint { .. }
+            | Kind::Set(_)
+            | Kind::SetTransaction { .. }
+            | Kind::Show(_)
+            | Kind::Do
+            | Kind::GetDiagnostics
+            | Kind::UnlockTables
+    )
+}
+
+/// The first word of a statement, to name it in a refusal.
+pub(super) fn first_word(sql: &[u8], lex: &LexOptions) -> String {
+    let word = Lexer::new(sql, lex).find(|it| it.kind == TokenKind::Word);
+    let word = word.map_or(sql, |it| it.span.of(sql));
+    String::from_utf8_lossy(&word[..word.len().min(WORD_LENGTH_MAX)]).to_ascii_uppercase()
+}
+
+/// Names a statement that is not planned over shards, and what works instead.
+fn unsupported(kind: &Kind, word: &str) -> String {
+    if let Some(Refusal::Construct(what)) =
+        Refusal::of_kind(kind).filter(|_| *kind != Kind::LockTables)
+    {
+        return what;
+    }
+    let on_one_shard = "choose a shard with USE `keyspace:-80`, and send it there";
+    let what = match kind {
+        Kind::Do => "DO with a subquery; use SELECT",
+        Kind::Set(_) => {
+            "SET of a system variable to a subquery; assign the subquery to a user variable first"
+        }
+        Kind::LoadData { .. }
+        | Kind::LockTables
+        | Kind::Prepare { .. }
+        | Kind::Execute { .. }
+        | Kind::Deallocate { .. } => {
+            "LOAD DATA, LOCK TABLES, PREPARE and EXECUTE as prepared statements; send them as text"
+        }
+        Kind::Other => {
+            return format!(
+                "an unrecognised statement that begins with {word}; check its syntax, or {on_one_shard}"
+            );
+        }
+        _ => {
+            return format!(
+                "this {word} statement, which would reach only one shard; {on_one_shard}"
+            );
+        }
+    };
+    what.to_owned()
+}
+
+impl Executor<'_> {
+    /// Plans a statement of any kind. That may ask servers for columns, keys and rows.
+    pub async fn plan(
+        &mut self,
+        catalog: &mut StatementCatalog,
+        analysis: &Analysis,
+        sql: &[u8],
+    ) -> Result<Planned, Failure> {
+        if catalog.chosen.is_some() {
+            return Ok(self.plan_targeted(catalog, analysis, sql)?);
+        }
+        let statement = &analysis.first;
+        let refuse = |what: &str| Err(Refusal::Construct(what.to_owned()).into());
+        if analysis.traits.contains(Traits::STORED_FUNCTION) {
+            Box::pin(self.check_functions(catalog, analysis, sql)).await?;
+        }
+        if matches!(statement.kind, Kind::Ddl | Kind::Maintenance) && statement.rest.is_none() {
+            return Ok(Planned::Ddl(Box::new(self.define(
+                catalog,
+                analysis.traits,
+                sql,
+            )?)));
+        }
+        if statement.rest.is_none()
+            && let Some(status) = self.table_status(catalog, analysis, sql)?
+        {
+            return Ok(Planned::Ddl(Box::new(status)));
+        }
+        if statement.rest.is_none()
+            && let Some(named) = self.ask_about(catalog, analysis, sql)?
+        {
+            return self.plan_metadata(catalog, statement, named).await;
+        }
+        // SET and DO may read tables, too.
+        let is_plain = match statement.kind {
+            Kind::Set(_) => analysis.sight == Sight::Nothing,
+            Kind::Do => analysis.needs == Needs::NONE,
+            _ => true,
+        };
+        if statement.rest.is_some() {
+            return refuse(
+                "several statements in one query, unless the client has enabled multi-statements; send them one by one",
+            );
+        }
+        if is_of_session(&statement.kind) && is_plain {
+            if let Some(is_own) = variables::sets_clock(statement, sql) {
+                self.state.pins.has_own_clock = is_own;
+            }
+            return Ok(Planned::of(Route::Anywhere));
+        }
+        if let Some(query) = variables::as_query(statement, sql) {
+            let statement = classify(&query, &self.state.lex);
+            return Ok(Planned::Rows(
+                self.plan_rows(catalog, &statement, &query).await?,
+            ));
+        }
+        if !is_query(&statement.kind) {
+            return refuse(&unsupported(
+                &statement.kind,
+                &first_word(sql, &self.state.lex),
+            ));
+        }
+        Ok(Planned::Rows(
+            self.plan_rows(catalog, statement, sql).await?,
+        ))
+    }
+
+    async fn plan_rows(
+        &mut self,
+        catalog: &mut StatementCatalog,
+        statement: &Statement,
+        sql: &[u8],
+    ) -> Result<Plan, Failure> {
+        let (writes, is_read_only) = (statement.kind != Kind::Select, statement.is_read_only());
+        self.begin_limits(sql)?;
+        self.worker.metrics.plans_made.inc();
+        self.limit_plan(catalog);
+        if is_read_only {
+            self.leave_out(catalog);
+        }
+        if statement.traits.intersects(Traits::USER_VARIABLES) {
+            Box::pin(self.bind_variables(catalog, statement.traits)).await?;
+        }
+        self.complete(catalog);
+        catalog.may_claim_rows = self.state.pins.xa == Xa::None;
+        catalog.repeats_upserts = self.context.upsert_repeats > 0;
+        catalog.outer_new_ids.clone_from(&self.context.new_ids);
+        let mut plan = prepare(self, catalog, sql, writes).await?;
+        self.context.may_be_overtaken |= plan.route.may_be_overtaken();
+        if let (Some(new), Route::Steps(_)) = (&plan.new_ids, &plan.route) {
+            self.context.new_ids = Some(new.clone().into());
+        }
+
+        variables::check_assignments(catalog, statement.traits, &mut plan)?;
+        // The router has a transaction to end, or a sequence's number to report.
+        let needs_router = writes && self.transaction.is_implicit() || plan.new_ids.is_some();
+        plan.route = match plan.route {
+            // The answer needs a warning of the router's.
+            Route::One(part) if !catalog.left_out.is_empty() => Route::Appended(vec![part]),
+            // The router has a snapshot to end after the rows.
+            Route::One(part) if !writes && self.transaction.is_implicit() => {
+                Route::Appended(vec![part])
+            }
+            Route::One(part) if needs_router => Route::Each(vec![part]),
+            // Its functions are checked each time.
+            route if self.context.has_checked_functions => route,
+            Route::One(part) if plan.fetches.is_empty() && plan.rows_expected.is_none() => {
+                let dialect = (&self.state.lex, self.state.modes());
+                self.worker.catalog.keep(catalog, sql, dialect, &part);
+                Route::One(part)
+            }
+            route => route,
+        };
+        Ok(plan)
+    }
+
+    /// A query of `information_schema` may read tables of the keyspace besides.
+    async fn plan_metadata(
+        &mut self,
+        catalog: &mut StatementCatalog,
+        statement: &Statement,
+        mut query: MetadataQuery,
+    ) -> Result<Planned, Failure> {
+        if is_query(&statement.kind) {
+            let writes = statement.kind != Kind::Select;
+            self.limit_plan(catalog);
+            self.complete(catalog);
+            catalog.is_inner_query = true;
+            match prepare(self, catalog, &query.part.text.bytes, writes)
+                .await?
+                .route
+            {
+                Route::Anywhere => {}
+                Route::One(part) => (query.part, query.follows_last) = (part, false),
+                _ => {
+                    let what = "a write to several shards that reads information_schema; run the SELECT first, and write its values as literals";
+                    return Err(Refusal::Construct(what.to_owned()).into());
+                }
+            }
+        }
+        Ok(Planned::Metadata(query))
+    }
+
+    /// Plans a statement that the router has written as a client would.
+    pub(super) async fn plan_inner(&mut self, sql: &[u8]) -> Result<Plan, Failure> {
+        let analysis = analyse(sql, &self.state.lex)?;
+        let catalog = self
+            .worker
+            .catalog_for(self.state, &analysis.schemas, analysis.is_planned);
+        let Some(mut catalog) = catalog else {
+            return Ok(Plan::of(Route::Anywhere));
+        };
+        catalog.is_inner_query = true;
+        match self.plan(&mut catalog, &analysis, sql).await? {
+            Planned::Rows(plan) => Ok(plan),
+            Planned::Metadata(query) => Ok(Plan::of(Route::One(query.part))),
+            Planned::Ddl(_) => Err(Refusal::Confused.into()),
+        }
+    }
+
+    /// The plan of a query for VEXPLAIN. It reads join keys, but fetches no rows.
+    pub async fn plan_only(
+        &mut self,
+        catalog: &mut StatementCatalog,
+        sql: &[u8],
+    ) -> Result<Plan, Failure> {
+        self.complete(catalog);
+        self.context.only_reads = false;
+        catalog.is_explained = true;
+        let plan = vt_interpreter::plan(self, catalog, sql, false).await;
+        self.close_snapshot().await;
+        plan
+    }
+
+    /// Adds what the planner needs besides the keyspaces that the statement names.
+    pub(super) fn complete(&self, catalog: &mut StatementCatalog) {
+        self.worker
+            .catalog
+            .add_sources(catalog, &self.worker.topology.load());
+        let increment = self.state.settings.get(&b"div_precision_increment"[..]);
+        catalog.has_snapshot = self.has_snapshot();
+        catalog.has_older_snapshot = self.transaction.may_have_snapshot(self.state);
+        catalog.locks_sources = !self.transaction.is_below_repeatable_read(self.state);
+        catalog.has_safe_updates = self.state.has_setting(b"sql_safe_updates", b"ON");
+        catalog.has_usual_precision = increment.is_none_or(|it| it == b"4");
+        catalog.id_spacing = IdSpacing {
+            increment: self
+                .state
+                .number_setting(b"auto_increment_increment")
+                .unwrap_or(1),
+            offset: self
+                .state
+                .number_setting(b"auto_increment_offset")
+                .unwrap_or(1),
+        };
+        let mode = self.state.settings.get(&b"sql_mode"[..]);
+        catalog.is_strict = mode.is_none_or(|it| it.windows(7).any(|it| it == b"STRICT_"));
+        catalog
+            .temporary_tables
+            .clone_from(&self.state.pins.temporary_tables);
+    }
+
+    /// Where a statement without tables goes.
+    pub(super) fn any_target(
+        &self,
+        catalog: &StatementCatalog,
+        analysis: &Analysis,
+    ) -> Option<Target> {
+        match analysis.traits.intersects(Traits::ASKS_BACK) {
+            true => self.transaction.last_target(),
+            // Without a target it goes to the first shard, where all sessions have their locks.
+            false if catalog.chosen.is_some() || concerns_lock(analysis.traits) => None,
+            false => self.state.lease_target().or_else(|| {
+                let shard =
+                    catalog.any_shard(self.state.database_name(), &self.worker.topology.load())?;
+                self.worker.catalog.target(shard).ok()
+            }),
+        }
+    }
+
+    /// If neither the router nor a server can parse a query, the mistake is the client's, who then gets the server's error.
+    pub async fn explain_refusal(
+        &mut self,
+        error: RouterError,
+        analysis: &Analysis,
+        sql: &[u8],
+    ) -> RouterError {
+        let is_unread = match &error {
+            RouterError::OverShards(Refusal::Syntax(_)) => is_query(&analysis.first.kind),
+            RouterError::OverShards(_) => analysis.first.kind == Kind::Other,
+            _ => false,
+        };
+        if !is_unread || analysis.first.rest.is_some() {
+            return error;
+        }
+        if analysis.first.kind == Kind::Other {
+            return match self.prepare_only(&self.here(sql)).await {
+                Err(Failure::Answer(said)) if said.code() == SYNTAX_ERROR => said,
+                _ => error,
+            };
+        }
+        match self
+            .result_of(&self.here([b"EXPLAIN ", sql].concat()))
+            .await
+        {
+            Err(Failure::Answer(said)) if said.code() == SYNTAX_ERROR => said,
+            _ => error,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_refusal_names_the_statement_and_an_alternative() {
+        let lex = LexOptions::default();
+        for (sql, expected) in [
+            ("/* why */ signal sqlstate '45000'", "this SIGNAL statement"),
+            ("selec 1", "begins with SELEC; check its syntax"),
+        ] {
+            let sql = sql.as_bytes();
+            let text = unsupported(&classify(sql, &lex).kind, &first_word(sql, &lex));
+            assert!(text.contains(expected), "{text}");
+            assert!(text.contains("USE `keyspace:-80`"), "{text}");
+        }
+        assert_eq!(first_word(&[b'x'; 100], &lex).len(), WORD_LENGTH_MAX);
+    }
+}

@@ -1,0 +1,192 @@
+//! Reserves ids from sequences, and raises sequences above the ids that clients supply. Each change commits separately,
+//! whatever happens to the client's statement. So ids have gaps, and none is generated twice.
+
+mod automatic;
+mod explicit;
+mod restored;
+
+use std::time::{Duration, Instant};
+
+use tokio::time::{sleep, timeout};
+use vt_planner::sharding::{Refusal, Sequence, SequenceKind};
+
+pub(super) use self::automatic::COUNTER_TABLE;
+use super::Executor;
+use crate::backend::Failure;
+use crate::catalog::sequences::{Block, Counter, History, lease};
+use crate::error::RouterError;
+
+/// After so long a session asks the server itself, and does not wait for the one before it.
+const TURN_TIME_MAX: Duration = Duration::from_secs(1);
+
+impl Executor<'_> {
+    /// The first of so many numbers.
+    pub(super) async fn numbers(
+        &mut self,
+        sequence: &Sequence,
+        count: u64,
+    ) -> Result<u64, Failure> {
+        let (counter, asked) = (self.worker.catalog.sequences.of(sequence), Instant::now());
+        counter.count_statement(asked);
+        let _waiting = counter.wait_for(count);
+        let _turn = timeout(TURN_TIME_MAX, counter.turn.lock()).await;
+        let sequence = &self.resolve_sequence(sequence).await?;
+        loop {
+            let history = History::of(&self.worker.topology.load(), &sequence.keyspace);
+            if let Some(first) = counter.give(count, asked, history) {
+                return Ok(first);
+            }
+            self.check_sequence(sequence, &counter, history).await?;
+            let (sent, ahead) = (Instant::now(), counter.ahead(sequence.kind, count));
+            let wanted = counter.waiting().max(count).saturating_add(ahead);
+            let first = match sequence.kind {
+                SequenceKind::Automatic => {
+                    self.counter_row(sequence)?.take(wanted, ahead > 0).await?
+                }
+                SequenceKind::Explicit => self.take_explicit(sequence, wanted).await?,
+            };
+            if History::of(&self.worker.topology.load(), &sequence.keyspace).restores
+                != history.restores
+            {
+                // The UPDATE has waited through a restore, so the sequence is not raised yet.
+                continue;
+            }
+            counter.keep(Block {
+                numbers: first + count..first + wanted,
+                until: if ahead > 0 {
+                    sent + lease(sequence.kind)
+                } else {
+                    sent
+                },
+                history,
+            });
+            return Ok(first);
+        }
+    }
+
+    /// Raises a sequence that may be behind its rows. A restore can cause that; for a table's own counter, so can `vtctl schema apply` and
+    /// a router of an older version.
+    async fn check_sequence(
+        &mut self,
+        sequence: &Sequence,
+        counter: &Counter,
+        history: History,
+    ) -> Result<(), Failure> {
+        let (revision, checked) = (
+            self.worker.topology.load().version.revision,
+            counter.checked.get(),
+        );
+        let was_restored =
+            history.restores != checked.map_or(0, |it| it.1.restores) && history.restores > 0;
+        match sequence.kind {
+            SequenceKind::Automatic
+                if was_restored || checked.is_none_or(|it| it.0 != revision) =>
+            {
+                self.counter_row(sequence)?
+                    .follow_rows(was_restored)
+                    .await?;
+            }
+            SequenceKind::Automatic => {}
+            SequenceKind::Explicit => {
+                if counter.cache.get().is_none() {
+                    counter.cache.set(Some(
+                        self.cache_of(&sequence.keyspace, &sequence.table).await?,
+                    ));
+                }
+                if was_restored {
+                    Box::pin(self.raise_restored(sequence)).await?;
+                }
+            }
+        }
+        counter.checked.set(Some((revision, history)));
+        Ok(())
+    }
+
+    /// Afterwards the sequence gives only numbers above `id`. Another router may still have lower ones of an explicit sequence, for a lease.
+    pub(super) async fn raise_above(
+        &mut self,
+        sequence: &Sequence,
+        id: u64,
+    ) -> Result<(), Failure> {
+        let (counter, asked) = (self.worker.catalog.sequences.of(sequence), Instant::now());
+        counter.count_statement(asked);
+        let turn = timeout(TURN_TIME_MAX, counter.turn.lock()).await;
+        if counter.is_past(id, asked) {
+            return Ok(());
+        }
+        let sequence = &match self.resolve_sequence(sequence).await {
+            // No router takes ids from a sequence that it cannot find, and rows may be loaded before it exists.
+            Err(Failure::Answer(RouterError::OverShards(Refusal::Construct(_)))) => return Ok(()),
+            found => found?,
+        };
+        // A client that inserts ascending ids one by one would otherwise need a commit for each.
+        let next = id
+            .saturating_add(1)
+            .saturating_add(counter.ahead(sequence.kind, 1));
+        let sent = Instant::now();
+        let reached = match sequence.kind {
+            SequenceKind::Automatic => self.counter_row(sequence)?.raise(next).await?,
+            SequenceKind::Explicit => self
+                .raise_explicit(sequence, next)
+                .await
+                .map(|_| Some(next))?,
+        };
+        match reached {
+            Some(next) => counter.note_raised(next, sent + lease(sequence.kind)),
+            None => {
+                drop(turn);
+                sleep(lease(sequence.kind)).await;
+            }
+        }
+        Ok(())
+    }
+
+    /// Raises the sequence above every id that the table has had.
+    pub(super) async fn raise_above_rows(
+        &mut self,
+        sequence: &Sequence,
+        (keyspace, table): (&str, &[u8]),
+    ) -> Result<(), Failure> {
+        let own = Sequence {
+            keyspace: keyspace.to_owned(),
+            table: table.to_vec(),
+            kind: SequenceKind::Automatic,
+        };
+        let next = self.counter_row(&own)?.next_in_shards(true).await?;
+        if next > 1 {
+            self.raise_above(sequence, next - 1).await?;
+        }
+        Ok(())
+    }
+
+    /// After another table has got this name: the counter that the name had may be behind its rows.
+    pub(super) async fn follow_renamed(&self, sequence: &Sequence) -> Result<(), Failure> {
+        self.counter_row(sequence)?.follow_rows(true).await?;
+        self.worker.catalog.sequences.of(sequence).forget();
+        Ok(())
+    }
+
+    /// After ALTER TABLE .. AUTO_INCREMENT. The counter is lowered only if it is idle and far ahead: the ids just above the stored ones may
+    /// belong to statements that are still running.
+    pub(super) async fn follow_altered(&mut self, sequence: &Sequence) -> Result<(), Failure> {
+        let row = self.counter_row(sequence)?;
+        let stored = row.next_in_shards(true).await?;
+        let far = stored.saturating_mul(2).saturating_add(100);
+        match row.raise(stored.max(2)).await? {
+            Some(next) if next > far => self.reset_counter(sequence).await,
+            _ => self.raise_above(sequence, stored.max(2) - 1).await,
+        }
+    }
+
+    /// After a table was emptied or created: its counter begins where those of its shards are.
+    pub(super) async fn reset_counter(&mut self, sequence: &Sequence) -> Result<(), Failure> {
+        let table = self.counter_row(sequence)?;
+        if table.delete().await? {
+            self.worker.catalog.sequences.of(sequence).forget();
+            sleep(lease(sequence.kind)).await;
+            // Meanwhile other routers may have stored ids by what they knew of the old counter.
+            table.follow_rows(true).await?;
+        }
+        Ok(())
+    }
+}

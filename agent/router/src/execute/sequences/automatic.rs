@@ -1,0 +1,156 @@
+//! The counters of AUTO_INCREMENT columns that have no explicit sequence: one row each, in a table in the keyspace's
+//! last shard. Clients do not see that table, because the first shard answers their metadata queries.
+//!
+//! A counter can always be rebuilt from MySQL's own counters in the shards, which are above every id stored there.
+
+use std::collections::BTreeMap;
+
+use vt_planner::sharding::{Catalog, NEUTRAL_SCHEMA, Part, Sequence, Shard};
+use vt_sql::{splice::qualified, value::hex};
+use vt_wire::scanner::Summary;
+
+use crate::backend::Failure;
+use crate::backend::own_account::{OwnAccount, if_table_exists, number};
+use crate::catalog::is_open;
+use crate::catalog::sequences::lease;
+use crate::error::RouterError;
+use crate::execute::Executor;
+
+pub const COUNTER_TABLE: &[u8] = vt_planner::sharding::COUNTER_TABLE.as_bytes();
+/// What [`CounterRow::raise`] gets in place of the next id, which is at least 2 then.
+const IS_LEASED: u64 = 1;
+
+/// The counter of one table.
+pub struct CounterRow<'a> {
+    account: OwnAccount<'a>,
+    sequence: Sequence,
+    shards: Vec<Shard>,
+}
+
+impl Executor<'_> {
+    pub(super) fn counter_row(&self, sequence: &Sequence) -> Result<CounterRow<'_>, RouterError> {
+        let catalog = self.worker.catalog.for_statement(
+            &self.worker.topology.load(),
+            Some(&sequence.keyspace),
+            &[],
+        );
+        let keyspace = catalog
+            .keyspace(None)
+            .ok_or_else(|| RouterError::UnknownDatabase(sequence.keyspace.clone()))?;
+        Ok(CounterRow {
+            account: self.own_account(),
+            sequence: sequence.clone(),
+            shards: keyspace.shards.to_vec(),
+        })
+    }
+}
+
+impl CounterRow<'_> {
+    /// Returns the first of so many numbers. `is_leased`: some are for statements that come later.
+    pub async fn take(&self, count: u64, is_leased: bool) -> Result<u64, Failure> {
+        let mut change = format!("next_id = LAST_INSERT_ID(next_id) + {count}");
+        if is_leased {
+            let micros = lease(self.sequence.kind).as_micros();
+            change += &format!(", leased_until = UTC_TIMESTAMP(6) + INTERVAL {micros} MICROSECOND");
+        }
+        self.update(&change).await
+    }
+
+    /// Returns the next id, which is at least `next`. None: it is raised, but a router has lower numbers until its lease ends.
+    pub async fn raise(&self, next: u64) -> Result<Option<u64>, Failure> {
+        let raised = format!("GREATEST(next_id, {next})");
+        let change = format!(
+            "next_id = {raised} + 0 * LAST_INSERT_ID(IF(leased_until > UTC_TIMESTAMP(6), {IS_LEASED}, {raised}))"
+        );
+        Ok(Some(self.update(&change).await?).filter(|it| *it != IS_LEASED))
+    }
+
+    /// Raises the counter, if there is one, to those of the shards.
+    pub async fn follow_rows(&self, needs_all_sets: bool) -> Result<(), Failure> {
+        let next = self.next_in_shards(needs_all_sets).await?;
+        let rest = format!(
+            "SET next_id = {next} WHERE name = {} AND next_id < {next}",
+            self.name()
+        );
+        if_table_exists(self.run("UPDATE", &rest).await).map(drop)
+    }
+
+    /// Returns whether there was one.
+    pub async fn delete(&self) -> Result<bool, Failure> {
+        let deleted = self
+            .run("DELETE FROM", &format!("WHERE name = {}", self.name()))
+            .await;
+        Ok(if_table_exists(deleted)?.is_some_and(|it| it.affected_rows > 0))
+    }
+
+    /// The largest of the shards' own counters. Unless all are needed, replica sets without a primary are left out.
+    pub async fn next_in_shards(&self, needs_all_sets: bool) -> Result<u64, Failure> {
+        let worker = self.account.worker;
+        let mut schemas: BTreeMap<usize, Vec<String>> = BTreeMap::new();
+        for shard in &self.shards {
+            if needs_all_sets || is_open(&worker.topology.load(), &worker.catalog.target(shard)?) {
+                schemas
+                    .entry(shard.set)
+                    .or_default()
+                    .push(format!("0x{}", hex(shard.schema.as_bytes())));
+            }
+        }
+        let mut next = 1;
+        for (set, schemas) in schemas {
+            let sql = format!(
+                "SELECT auto_increment FROM information_schema.tables WHERE table_schema IN ({}) AND table_name = {}",
+                schemas.join(", "),
+                self.name()
+            );
+            let rows = self
+                .account
+                .rows(&Part::new(set, NEUTRAL_SCHEMA.to_owned(), sql))
+                .await?;
+            next = rows
+                .iter()
+                .filter_map(|it| number(it.first()))
+                .fold(next, u64::max);
+        }
+        Ok(next)
+    }
+
+    /// Changes the row, which is made first if there is none. Returns what the change gave to LAST_INSERT_ID(), which must not be 0.
+    async fn update(&self, change: &str) -> Result<u64, Failure> {
+        let rest = format!("SET {change} WHERE name = {}", self.name());
+        loop {
+            match if_table_exists(self.run("UPDATE", &rest).await)? {
+                Some(done) if done.last_insert_id != 0 => return Ok(done.last_insert_id),
+                Some(_) => {}
+                None => drop(
+                    self.run(
+                        "CREATE TABLE IF NOT EXISTS",
+                        vt_planner::sharding::COUNTER_COLUMNS,
+                    )
+                    .await?,
+                ),
+            }
+            let next = self.next_in_shards(true).await?;
+            let row = format!(
+                "(name, next_id) VALUES ({}, {next}) ON DUPLICATE KEY UPDATE next_id = GREATEST(next_id, {next})",
+                self.name()
+            );
+            self.run("INSERT INTO", &row).await?;
+        }
+    }
+
+    async fn run(&self, verb: &str, rest: &str) -> Result<Summary, Failure> {
+        let last = self.shards.last().ok_or(RouterError::NoKeyspace)?;
+        let sql = [
+            verb.as_bytes(),
+            &qualified(&last.schema, COUNTER_TABLE),
+            rest.as_bytes(),
+        ]
+        .join(&b' ');
+        let part = Part::new(last.set, NEUTRAL_SCHEMA.to_owned(), sql);
+        Ok(self.account.run(&part).await?.0)
+    }
+
+    fn name(&self) -> String {
+        format!("0x{}", hex(&self.sequence.table))
+    }
+}

@@ -1,0 +1,384 @@
+//! Gives the interpreter access to the cluster's servers, through a session's connections, rights and transaction.
+
+use std::time::{Duration, Instant};
+
+use vt_interpreter::{Changes, Lookups, Row, Rows, Servers};
+use vt_planner::sharding::{
+    Catalog, Column, Details, Fetch, Keys, Leftovers, Part, Plan, Refusal, ResultColumn, Sequence,
+    Shard,
+};
+use vt_sql::{LexOptions, syntax::Modes};
+use vt_wire::result_set::{TextResult, parse_row};
+use vt_wire::scanner::Summary;
+
+use super::{Executor, ServerStatement};
+use crate::analysis::analyse;
+use crate::backend::own_account::OwnAccount;
+use crate::backend::sink::Goal;
+use crate::backend::streams::{Feed, Streams};
+use crate::backend::{Failure, Request};
+use crate::catalog::StatementCatalog;
+use crate::error::RouterError;
+use crate::observe::metrics::QueryKind;
+use crate::transaction::parallel::fill;
+
+const WIDE_CHARSETS: [&[u8]; 3] = [b"ucs2", b"utf16", b"utf32"];
+/// A side connection queues behind an ALTER TABLE that waits for the session's own transaction. No server sees that as a deadlock.
+const SHORT_LOCK_WAIT: &[u8] = b"SET_VAR(lock_wait_timeout = 1)";
+
+impl Servers for Executor<'_> {
+    type Scope = StatementCatalog;
+    type Error = Failure;
+
+    fn error_code(failure: &Failure) -> Option<u16> {
+        match failure {
+            Failure::Answer(error) => Some(error.code()),
+            Failure::AnswerAfterPart(..) | Failure::Client(_) => None,
+        }
+    }
+
+    fn dialect(&self) -> (LexOptions, Modes) {
+        (self.state.lex, self.state.modes())
+    }
+
+    fn catalog<'a>(&'a self, catalog: &'a StatementCatalog) -> &'a dyn Catalog {
+        catalog
+    }
+
+    fn any_shard(&self, catalog: &StatementCatalog, keyspace: &str) -> Result<Shard, Failure> {
+        let shard = catalog.any_shard(keyspace, &self.worker.topology.load());
+        Ok(shard
+            .ok_or_else(|| RouterError::UnknownDatabase(keyspace.to_owned()))?
+            .clone())
+    }
+
+    async fn query_catalog(&mut self, shard: &Shard, sql: String) -> Result<Vec<Row>, Failure> {
+        let statement = ServerStatement {
+            target: Some(self.worker.catalog.target(shard)?),
+            sql: sql.into_bytes(),
+        };
+        Ok(self.result_of(&statement).await?.rows)
+    }
+
+    async fn query_as_router(&mut self, part: &Part) -> Result<Vec<Row>, Failure> {
+        self.own_account().rows(part).await
+    }
+
+    fn add_columns(
+        &mut self,
+        catalog: &mut StatementCatalog,
+        (keyspace, table): (&str, &[u8]),
+        all: Vec<Column>,
+    ) {
+        // A user without rights in the keyspace sees no columns.
+        catalog.is_private |= all.is_empty() || self.hides_columns();
+        self.worker
+            .catalog
+            .learn_columns(catalog, keyspace, table, all);
+    }
+
+    fn add_keys(
+        &mut self,
+        catalog: &mut StatementCatalog,
+        (keyspace, table): (&str, &[u8]),
+        keys: Keys,
+    ) {
+        catalog.is_private |= keys.unique.is_empty() || self.hides_columns();
+        self.worker
+            .catalog
+            .learn_keys(catalog, keyspace, table, keys);
+    }
+
+    fn add_details(
+        &mut self,
+        catalog: &mut StatementCatalog,
+        (keyspace, table): (&str, &[u8]),
+        details: Details,
+    ) {
+        self.worker
+            .catalog
+            .learn_details(catalog, keyspace, table, details);
+    }
+
+    async fn next_numbers(&mut self, sequence: &Sequence, count: u64) -> Result<u64, Failure> {
+        Box::pin(self.numbers(sequence, count)).await
+    }
+
+    async fn raise_sequence(
+        &mut self,
+        catalog: &mut StatementCatalog,
+        sequence: &Sequence,
+        id: u64,
+    ) -> Result<(), Failure> {
+        Box::pin(self.raise_above(sequence, id)).await?;
+        catalog.raised.push((sequence.clone(), id));
+        Ok(())
+    }
+
+    async fn raise_to_rows(
+        &mut self,
+        sequence: &Sequence,
+        table: (&str, &[u8]),
+    ) -> Result<(), Failure> {
+        Box::pin(self.raise_above_rows(sequence, table)).await
+    }
+
+    async fn prepare_inner(&mut self, sql: &[u8]) -> Result<Plan, Failure> {
+        Box::pin(self.plan_inner(sql)).await
+    }
+
+    async fn query(&mut self, part: Option<&Part>, sql: Vec<u8>) -> Result<Rows, Failure> {
+        let started = Instant::now();
+        self.state.check_interrupt()?;
+        let statement = self.statement_at(part, sql)?;
+        let (summary, answer) = self.require(&statement).await?;
+        let capabilities = self.state.shared_capabilities();
+        let result = TextResult::parse(&answer, capabilities).map_err(RouterError::from)?;
+        self.note_query(part, statement.sql, result.rows.len() as u64, started);
+        let columns = result.columns.iter().map(|it| ResultColumn {
+            kind: it.kind,
+            is_binary: it.is_binary,
+            has_members: it.has_members,
+            is_unsigned: it.is_unsigned,
+            length: it.length,
+            decimals: it.decimals,
+        });
+        Ok(Rows {
+            columns: columns.collect(),
+            rows: result.rows,
+            warnings: summary.warnings,
+        })
+    }
+
+    async fn stream(
+        &mut self,
+        part: Option<&Part>,
+        sql: Vec<u8>,
+        width: usize,
+        mut take: impl FnMut(&Row),
+    ) -> Result<u16, Failure> {
+        let started = Instant::now();
+        self.state.check_interrupt()?;
+        let statement = self.statement_at(part, sql)?;
+        let request = self.request_for(&statement)?;
+        let mut streams = Streams::default();
+        let feed = streams.add(self.state.shared_capabilities());
+        // It owns the streams: if it fails, the rest of the answer is dropped instead of waiting for it.
+        let reading = async move {
+            while !streams.is_over() {
+                streams.fill().await?;
+                for row in streams.all[0].rows.drain(..) {
+                    take(&parse_row(&row, width).map_err(RouterError::from)?);
+                }
+            }
+            Ok::<(), RouterError>(())
+        };
+        let (summary, read) = tokio::join!(Box::pin(self.run_into(request, feed)), reading);
+        let summary = summary?;
+        read?;
+        self.note_query(part, statement.sql, summary.rows, started);
+        Ok(summary.warnings)
+    }
+
+    async fn describe(
+        &mut self,
+        part: Option<&Part>,
+        sql: Vec<u8>,
+    ) -> Result<Vec<ResultColumn>, Failure> {
+        if self.state.has_setting(b"resultset_metadata", b"NONE") {
+            let what = "a statement that copies computed values between shards, with resultset_metadata = NONE; set it to FULL";
+            return Err(Refusal::Construct(what.to_owned()).into());
+        }
+        Ok(self.query(part, sql).await?.columns)
+    }
+
+    async fn write(&mut self, part: Option<&Part>, sql: Vec<u8>) -> Result<Changes, Failure> {
+        let mut statement = self.statement_at(part, sql)?;
+        let (summary, answer) = self.require(&statement).await?;
+        let mut changes = Changes {
+            affected_rows: summary.affected_rows,
+            last_insert_id: summary.last_insert_id,
+            first_number: None,
+            updated: matched_and_changed(&answer),
+            warnings: summary.warnings,
+            conditions: Vec::new(),
+        };
+        if summary.warnings > 0 {
+            statement.sql = b"SHOW WARNINGS".to_vec();
+            changes.conditions = self.result_of(&statement).await?.rows;
+        }
+        Ok(changes)
+    }
+
+    async fn fetch(
+        &mut self,
+        fetches: &[Fetch],
+        mut take: impl FnMut(usize, &Row) -> Result<(), Refusal>,
+    ) -> Result<(), Failure> {
+        let request =
+            |it: &Fetch| self.request_for(&self.statement_at(Some(&it.part), it.part.sql(&[]))?);
+        let requests = fetches.iter().map(request).collect::<Result<_, _>>()?;
+        let (started, mut counts) = (Instant::now(), vec![(0, Duration::ZERO); fetches.len()]);
+        let read = self.read_in_parallel(requests, async |mut streams, client| {
+            while !streams.is_over() {
+                fill(&mut streams, client).await?;
+                for (index, stream) in streams.all.iter_mut().enumerate() {
+                    if stream.is_whole && counts[index].1.is_zero() {
+                        counts[index].1 = started.elapsed();
+                    }
+                    for row in stream.rows.drain(..) {
+                        counts[index].0 += 1;
+                        let row = parse_row(&row, fetches[index].width());
+                        take(index, &row.map_err(RouterError::from)?)?;
+                    }
+                }
+            }
+            Ok(())
+        });
+        let read = Box::pin(read).await;
+        for (fetch, (rows, elapsed)) in fetches.iter().zip(counts) {
+            self.context.rows_shipped += rows;
+            self.note_step(
+                if fetch.is_probe { "keys" } else { "fetch" },
+                &fetch.part,
+                rows,
+                elapsed,
+            );
+        }
+        read.map(drop)
+    }
+
+    /// With a wide connection character set, MySQL 8.0 stores the dates that arrive from another server as 0000-00-00.
+    async fn check_receiver(&mut self, part: &Part, fetches: &[Fetch]) -> Result<(), Failure> {
+        let collation = self.state.settings.get(&b"collation_connection"[..]);
+        let charset = collation.or(self.state.settings.get(&b"character_set_connection"[..]));
+        let is_wide = |name: &Vec<u8>| WIDE_CHARSETS.iter().any(|it| name.starts_with(it));
+        if !charset.is_some_and(is_wide) {
+            return Ok(());
+        }
+        let Some(column) = fetches.iter().find_map(Fetch::date_column) else {
+            return Ok(());
+        };
+        let sql = b"SELECT 1 FROM DUAL WHERE @@version LIKE _ascii'8.0.%' LIMIT 1".to_vec();
+        if self.query(Some(part), sql).await?.rows.is_empty() {
+            return Ok(());
+        }
+        let what = format!(
+            "dates of column {column} from another replica set, on MySQL 8.0 with a character_set_connection of ucs2, utf16 or utf32; \
+             use utf8mb4"
+        );
+        Err(Refusal::Construct(what).into())
+    }
+
+    async fn begin(&mut self) -> Result<(), Failure> {
+        self.begin_implicit(None).await.map(drop)
+    }
+
+    async fn begin_snapshot(&mut self, first: Option<&Part>) -> Result<(), Failure> {
+        Box::pin(self.open_snapshot(first)).await
+    }
+
+    fn is_autocommit(&self) -> bool {
+        self.state.is_autocommit()
+    }
+
+    fn set_lookups(&mut self, lookups: Lookups) -> Lookups {
+        let before = self.transaction.set_lookups(lookups);
+        if before == Lookups::Uncommitted {
+            self.transaction.release_uncommitted(self.worker);
+        }
+        before
+    }
+
+    fn leftovers(&mut self) -> &mut Leftovers {
+        self.transaction.leftovers()
+    }
+
+    fn check_interrupt(&self) -> Result<(), Failure> {
+        Ok(self.state.check_interrupt()?)
+    }
+}
+
+impl Executor<'_> {
+    pub fn own_account(&self) -> OwnAccount<'_> {
+        OwnAccount {
+            worker: self.worker,
+            process: &self.state.process,
+        }
+    }
+
+    pub(super) fn statement_at(
+        &self,
+        part: Option<&Part>,
+        sql: Vec<u8>,
+    ) -> Result<ServerStatement, RouterError> {
+        let target = match part {
+            Some(part) => Some(self.target_of(part)?),
+            None => {
+                let named = self.unsharded_target(&analyse(&sql, &self.state.lex)?.schemas);
+                // It may read the session's variables.
+                named.or_else(|| self.state.lease_target().filter(|_| self.state.pins.state))
+            }
+        };
+        let sql = match self.transaction.reads_uncommitted() {
+            true => with_hint(sql, SHORT_LOCK_WAIT),
+            false => sql,
+        };
+        Ok(ServerStatement { target, sql })
+    }
+
+    /// Runs a query whose rows go to `feed`. A server's error is a failure.
+    async fn run_into(&mut self, mut request: Request, mut feed: Feed) -> Result<Summary, Failure> {
+        let kind = match request.is_read_only {
+            true => QueryKind::read,
+            false => QueryKind::write,
+        };
+        let result = self.run(&mut request, kind, Goal::Stream(&mut feed)).await;
+        match (result, feed.error.take()) {
+            // The client has got none of its packets.
+            (Err(Failure::AnswerAfterPart(error, _)), _) | (Ok(_), Some(error)) => {
+                Err(Failure::Answer(error))
+            }
+            (result, _) => result,
+        }
+    }
+
+    /// Lists a query of the planner for VEXPLAIN QUERIES.
+    fn note_query(&mut self, part: Option<&Part>, sql: Vec<u8>, rows: u64, started: Instant) {
+        let Some(part) = part.filter(|_| self.context.steps.is_some()) else {
+            return;
+        };
+        let kind = match sql.starts_with(b"EXPLAIN") {
+            true => "estimate",
+            false => "query",
+        };
+        let sent = Part::new(part.set, part.schema.clone(), sql);
+        self.note_step(kind, &sent, rows, started.elapsed());
+    }
+
+    /// No query can overrule this setting.
+    fn hides_columns(&self) -> bool {
+        let name = b"show_gipk_in_create_table_and_information_schema";
+        self.state.has_setting(name, b"OFF")
+    }
+}
+
+/// Gives the first SELECT of a text that the planner has written an optimizer hint. A server reads only one comment of hints there.
+fn with_hint(sql: Vec<u8>, hint: &[u8]) -> Vec<u8> {
+    const SELECT: &[u8] = b"SELECT";
+    let Some(at) = sql.windows(SELECT.len()).position(|it| it == SELECT) else {
+        return sql;
+    };
+    let (head, rest) = sql.split_at(at + SELECT.len());
+    match rest.trim_ascii_start().strip_prefix(b"/*+") {
+        Some(others) => [head, b" /*+ ", hint, b" ", others].concat(),
+        None => [head, b" /*+ ", hint, b" */", rest].concat(),
+    }
+}
+
+/// The numbers in `Rows matched: 2  Changed: 1`.
+fn matched_and_changed(answer: &[u8]) -> Option<(u64, u64)> {
+    let text = String::from_utf8_lossy(answer);
+    let mut words = text.split_once("Rows matched: ")?.1.split_whitespace();
+    Some((words.next()?.parse().ok()?, words.nth(1)?.parse().ok()?))
+}

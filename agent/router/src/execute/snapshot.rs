@@ -1,0 +1,146 @@
+//! Queries that take several round trips. With autocommit they run in a transaction that the router starts, so that all
+//! steps see one snapshot of each replica set.
+
+use vt_interpreter::prepare_again;
+use vt_planner::sharding::{Part, Plan, Route};
+use vt_wire::packet::put_packet;
+
+use super::{Executor, Reply};
+use crate::backend::Failure;
+use crate::backend::diagnostics::Diagnostics;
+use crate::backend::sink::{KEPT_LENGTH_MAX, write_within};
+use crate::catalog::StatementCatalog;
+use crate::transaction::parallel::fill;
+
+const ISOLATION: &[u8] = b"transaction_isolation";
+
+/// What became of a query whose answer is right only if it fills its page.
+enum Attempt {
+    /// With the sequence id of the packet that ends it.
+    Sent(Diagnostics, u8),
+    /// It has only so many rows.
+    Short(u64),
+    /// It is full, but was too large to hold back.
+    Dropped,
+}
+
+impl Executor<'_> {
+    /// Whether all reads of a statement see the same rows, once [`Executor::open_snapshot`] was called.
+    pub(super) fn has_snapshot(&self) -> bool {
+        if self.state.is_in_transaction() || !self.state.is_autocommit() {
+            self.has_default_isolation()
+        } else {
+            !self.state.pins.state
+        }
+    }
+
+    fn has_default_isolation(&self) -> bool {
+        let level = self.state.settings.get(ISOLATION);
+        level.is_none_or(|it| it == b"REPEATABLE-READ") && !self.transaction.has_characteristics()
+    }
+
+    pub(super) async fn open_snapshot(&mut self, first: Option<&Part>) -> Result<(), Failure> {
+        let is_open = self.transaction.is_implicit() || self.state.is_in_transaction();
+        // Without autocommit the first read begins a transaction. A session with state may hold LOCK TABLES, which BEGIN would release.
+        if is_open || !self.state.is_autocommit() || self.state.pins.state {
+            return Ok(());
+        }
+        let target = match first.filter(|_| !self.state.is_bound()) {
+            Some(part) => Some(self.target_of(part)?),
+            None => self.state.lease_target(),
+        };
+        let isolation = "SET TRANSACTION ISOLATION LEVEL REPEATABLE READ";
+        let begin = match self.context.only_reads {
+            true => "START TRANSACTION READ ONLY",
+            false => "START TRANSACTION",
+        };
+        let isolation =
+            (self.context.only_reads && !self.has_default_isolation()).then_some(isolation);
+        for sql in isolation.into_iter().chain([begin]) {
+            let mut statement = self.here(sql);
+            statement.target.clone_from(&target);
+            self.require(&statement).await?;
+        }
+        self.transaction.set_implicit(true);
+        Ok(())
+    }
+
+    /// After the last row of a query. Returns whether it had a transaction of the router's own.
+    pub(super) async fn close_snapshot(&mut self) -> bool {
+        if self.transaction.is_implicit() {
+            self.state.stop_interrupts();
+            Box::pin(self.transaction.end_reading(self.worker, self.state)).await;
+        }
+        self.end_implicit(true).await
+    }
+
+    /// Runs the plan, and further ones, for as long as their answers may be too short. Returns the reply if one was sent; otherwise
+    /// `plan` is one whose answer is right as it comes.
+    pub(super) async fn try_first_rows(
+        &mut self,
+        (catalog, sql): (&mut StatementCatalog, &[u8]),
+        plan: &mut Plan,
+        is_binary: bool,
+        sequence: u8,
+    ) -> Result<Option<Reply>, Failure> {
+        while let Some((part, expected)) = plan.uncertain()? {
+            match self.send_page(part, expected, is_binary, sequence).await? {
+                Attempt::Sent(mut diagnostics, sequence) => {
+                    diagnostics.found_rows = Some(plan.route.found_rows(diagnostics.sent_rows));
+                    return Ok(Some(Reply::EndOfRows(diagnostics, sequence)));
+                }
+                Attempt::Dropped => break,
+                Attempt::Short(rows) => {
+                    let answers = std::mem::take(&mut plan.answers);
+                    *plan = prepare_again(self, catalog, sql, answers, rows).await?;
+                    if let Route::One(part) = &plan.route {
+                        plan.route = Route::Appended(vec![part.clone()]);
+                    }
+                }
+            }
+        }
+        Ok(None)
+    }
+
+    async fn send_page(
+        &mut self,
+        part: &Part,
+        expected: u64,
+        is_binary: bool,
+        mut sequence: u8,
+    ) -> Result<Attempt, Failure> {
+        let request = self.request_in(&self.statement_of(part.clone())?, is_binary)?;
+        let prepared = request.execution();
+        let (mut wire, mut rows) = (Vec::new(), 0);
+        let read = self.read_in_parallel(vec![request], async |mut streams, client| {
+            while !streams.is_over() {
+                fill(&mut streams, client).await?;
+                let stream = &mut streams.all[0];
+                rows += stream.rows.len() as u64;
+                for payload in stream.head.drain(..).chain(stream.rows.drain(..)) {
+                    if wire.len() <= KEPT_LENGTH_MAX {
+                        sequence = put_packet(&mut wire, sequence, &payload);
+                    }
+                }
+            }
+            Ok(())
+        });
+        let read = Box::pin(read).await;
+        prepared
+            .into_iter()
+            .for_each(|id| self.state.close_statement(id));
+        let ((), mut diagnostics) = read?;
+        if rows < expected {
+            return Ok(Attempt::Short(rows));
+        }
+        if wire.len() > KEPT_LENGTH_MAX {
+            return Ok(Attempt::Dropped);
+        }
+        let limit = self.worker.client_write_time_max;
+        let written = write_within(self.client, &self.state.process, limit, &wire).await;
+        written.map_err(Failure::Client)?;
+        self.warn_of_left_out(&mut diagnostics);
+        diagnostics.sent_rows = rows;
+        Ok(Attempt::Sent(diagnostics, sequence))
+    }
+}

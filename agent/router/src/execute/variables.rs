@@ -1,0 +1,96 @@
+//! User variables in a sharded keyspace. They stay on the session's own connection; the planner passes their values to
+//! other servers.
+
+use vt_planner::sharding::{Plan, Refusal};
+use vt_sql::{Kind, LexOptions, Lexer, Scope, Statement, TokenKind, Traits, splice::quoted};
+
+use super::Executor;
+use crate::backend::Failure;
+use crate::catalog::StatementCatalog;
+use crate::pool::settings::CLOCK;
+
+/// `SET @a = (SELECT ..), @b = 1` as `SELECT (SELECT ..), 1 INTO @a, @b`, which the planner knows. None: it sets something else.
+pub fn as_query(statement: &Statement, sql: &[u8]) -> Option<Vec<u8>> {
+    let Kind::Set(assignments) = &statement.kind else {
+        return None;
+    };
+    let (mut values, mut names) = (Vec::new(), Vec::new());
+    for assignment in assignments {
+        (assignment.scope == Scope::User).then_some(())?;
+        values.push(assignment.value.of(sql));
+        names.push([b"@", &quoted(&assignment.name)[..]].concat());
+    }
+    Some(
+        [
+            b"SELECT ",
+            &values.join(&b", "[..])[..],
+            b" INTO ",
+            &names.join(&b", "[..]),
+        ]
+        .concat(),
+    )
+}
+
+/// Whether `SET timestamp` stops the clock or lets it run again. None: it is another statement.
+pub fn sets_clock(statement: &Statement, sql: &[u8]) -> Option<bool> {
+    let Kind::Set(all) = &statement.kind else {
+        return None;
+    };
+    let value = all
+        .iter()
+        .rfind(|it| it.scope == Scope::Session && it.name == CLOCK)?
+        .value
+        .of(sql);
+    Some(value != b"0" && !value.eq_ignore_ascii_case(b"DEFAULT"))
+}
+
+/// The traits of CREATE TRIGGER leave out its body.
+pub fn has_variable_in_trigger(sql: &[u8], options: &LexOptions) -> bool {
+    let mut tokens = Lexer::new(sql, options);
+    tokens.any(|it| it.span.of(sql).eq_ignore_ascii_case(b"TRIGGER"))
+        && tokens.any(|it| it.kind == TokenKind::UserVariable)
+}
+
+/// Refuses a write that would assign a variable on another connection than the session's.
+pub fn check_assignments(
+    catalog: &StatementCatalog,
+    traits: Traits,
+    plan: &mut Plan,
+) -> Result<(), Refusal> {
+    if !traits.contains(Traits::ASSIGNS_USER_VARIABLE) {
+        return Ok(());
+    }
+    let mut elsewhere = plan
+        .route
+        .parts_mut()
+        .into_iter()
+        .filter(|it| Some(it.set) != catalog.variables_set);
+    match elsewhere.any(|it| it.text.bytes.windows(2).any(|it| it == b":=")) {
+        true => Err(Refusal::Construct(
+            "assigning a user variable in a write to another replica set; number rows with ROW_NUMBER(), or SET the variable first".to_owned(),
+        )),
+        false => Ok(()),
+    }
+}
+
+impl Executor<'_> {
+    /// Tells the planner where the session's variables are. One that is about to get its first is bound to a connection now.
+    pub(super) async fn bind_variables(
+        &mut self,
+        catalog: &mut StatementCatalog,
+        traits: Traits,
+    ) -> Result<(), Failure> {
+        if traits.contains(Traits::ASSIGNS_USER_VARIABLE) && !self.state.pins.state {
+            let mut statement = self.here("SET @vitrail = NULL");
+            if !self.state.is_bound() {
+                let shard =
+                    catalog.any_shard(self.state.database_name(), &self.worker.topology.load());
+                statement.target = shard.map(|it| self.worker.catalog.target(it)).transpose()?;
+            }
+            self.require(&statement).await?;
+        }
+        let lease = self.state.lease.as_ref().filter(|_| self.state.pins.state);
+        catalog.variables_set = lease.map(|it| self.worker.catalog.number(&it.place.replica_set));
+        Ok(())
+    }
+}

@@ -1,0 +1,203 @@
+//! Makes a multi-step write atomic, with a transaction that the router starts or a savepoint in the client's
+//! transaction.
+
+use std::rc::Rc;
+use std::time::SystemTime;
+
+use vt_interpreter::{Changes, run_steps};
+use vt_planner::sharding::{NewIds, Plan, Step, StepKind};
+use vt_wire::error_code::LOCK_DEADLOCK;
+
+use super::Executor;
+use crate::backend::{Failure, Savepoint, Target};
+use crate::error::RouterError;
+use crate::pool::settings::CLOCK;
+
+/// A statement that fails in one of its shards is rolled back to this.
+const SAVEPOINT: &str = "`vitrail statement`";
+/// How often a transaction of the router's own is tried, if it is lost with its primary.
+const ATTEMPTS: usize = 2;
+
+impl Executor<'_> {
+    pub(super) async fn run_write(&mut self, plan: Plan) -> Result<Changes, Failure> {
+        let steps = plan.route.into_steps()?;
+        let is_single = matches!(
+            &steps[..],
+            [] | [Step {
+                what: StepKind::Part(_),
+                ..
+            }]
+        );
+        let write =
+            async |this: &mut Self| this.run_atomically(&steps, plan.new_ids.as_ref()).await;
+        match plan.reads_clock && !is_single {
+            true => self.at_one_time(write).await,
+            false => write(self).await,
+        }
+    }
+
+    /// Gives all statements of `write` the same NOW(), that of the router's clock.
+    pub(super) async fn at_one_time<T>(&mut self, write: impl AsyncFnOnce(&mut Self) -> T) -> T {
+        if self.state.pins.has_own_clock {
+            return write(self).await;
+        }
+        let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
+        let now = format!("{}.{:06}", now.as_secs(), now.subsec_micros());
+        let before = Rc::clone(&self.state.settings);
+        Rc::make_mut(&mut self.state.settings).insert(CLOCK.to_vec(), now.into_bytes());
+        // A connection that the session keeps gets the settings only when its place is looked up again.
+        self.state.forget_places();
+        let done = write(self).await;
+        self.state.settings = before;
+        self.state.forget_places();
+        done
+    }
+
+    async fn run_atomically(
+        &mut self,
+        steps: &[Step],
+        new_ids: Option<&NewIds>,
+    ) -> Result<Changes, Failure> {
+        let first = match steps.first().map(|it| &it.what) {
+            Some(StepKind::Part(part)) => Some(self.target_of(part)?),
+            _ => None,
+        };
+        // If planning has begun the transaction, the steps depend on rows that were read in it.
+        let may_repeat = !self.transaction.is_implicit();
+        let mut attempt = 1;
+        loop {
+            let done = match self.begin_implicit(first.as_ref()).await {
+                Ok(true) => self.run_and_commit(steps, new_ids).await,
+                Ok(false) => self.run_in_clients_transaction(steps, new_ids).await,
+                Err(failure) => Err(failure),
+            };
+            let is_lost = matches!(
+                &done,
+                Err(Failure::Answer(RouterError::TransactionLost { .. }))
+            );
+            let was_implicit = self.end_implicit(done.is_err()).await;
+            if was_implicit && is_lost && may_repeat && attempt < ATTEMPTS {
+                attempt += 1;
+                continue;
+            }
+            return self.finish_write(done, was_implicit).await;
+        }
+    }
+
+    /// After the transaction of a write has ended, or stays open as the client's.
+    pub(super) async fn finish_write(
+        &mut self,
+        done: Result<Changes, Failure>,
+        was_implicit: bool,
+    ) -> Result<Changes, Failure> {
+        if was_implicit && done.is_ok() {
+            self.delete_leftovers().await;
+        }
+        // ROW_COUNT() of the connection is now that of COMMIT, not that of the client's statement.
+        self.state.answered += 1;
+        let mut changes = done?;
+        if let Some(first) = changes.first_number {
+            changes.last_insert_id = first;
+            self.state.insert_id.change(first);
+        }
+        Ok(changes)
+    }
+
+    /// Begins a transaction for one statement, unless one is open. Returns whether the open one is the router's own.
+    pub(super) async fn begin_implicit(&mut self, first: Option<&Target>) -> Result<bool, Failure> {
+        if !self.transaction.is_implicit() && !self.state.is_in_transaction() {
+            self.begin_at(first).await?;
+            // Without autocommit it is the client's, which this statement would begin.
+            self.transaction.set_implicit(self.state.is_autocommit());
+        }
+        Ok(self.transaction.is_implicit())
+    }
+
+    /// Begins a transaction where its first part will run, unless the session is bound to a connection.
+    pub(super) async fn begin_at(&mut self, first: Option<&Target>) -> Result<(), Failure> {
+        let mut begin = self.here("START TRANSACTION");
+        if first.is_some() && !self.state.is_bound() {
+            begin.target = first.cloned();
+        }
+        self.require(&begin).await.map(drop)
+    }
+
+    /// After a statement: leaves no transaction of the router's own behind. Returns whether there was one.
+    pub async fn end_implicit(&mut self, has_failed: bool) -> bool {
+        if !self.transaction.set_implicit(false) {
+            return false;
+        }
+        if has_failed && self.state.is_in_transaction() {
+            self.state.stop_interrupts();
+            // If this fails too, the connection is gone, and the transaction with it.
+            let _ = self.ask(&self.here("ROLLBACK")).await;
+        }
+        if has_failed {
+            self.transaction.release_others(self.worker);
+        }
+        self.state.broken = None;
+        true
+    }
+
+    /// The caller rolls the transaction back if this fails.
+    pub(super) async fn run_and_commit(
+        &mut self,
+        steps: &[Step],
+        new_ids: Option<&NewIds>,
+    ) -> Result<Changes, Failure> {
+        let changes = run_steps(self, steps, new_ids).await?;
+        self.state.stop_interrupts();
+        self.commit_silently().await?;
+        Ok(changes)
+    }
+
+    /// If a step fails, only this statement is undone.
+    async fn run_in_clients_transaction(
+        &mut self,
+        steps: &[Step],
+        new_ids: Option<&NewIds>,
+    ) -> Result<Changes, Failure> {
+        if steps.len() < 2
+            && steps
+                .iter()
+                .all(|it| matches!(it.what, StepKind::Part(_)) && !it.inserts_one)
+        {
+            // A server undoes a single statement itself.
+            return run_steps(self, steps, new_ids).await;
+        }
+        self.undone_on_failure(async |this| run_steps(this, steps, new_ids).await)
+            .await
+    }
+
+    /// Within the client's transaction.
+    pub(super) async fn undone_on_failure(
+        &mut self,
+        write: impl AsyncFnOnce(&mut Self) -> Result<Changes, Failure>,
+    ) -> Result<Changes, Failure> {
+        // It replaces that of the statement before, so none is ever released.
+        self.own_savepoint("SAVEPOINT", Savepoint::Mark).await?;
+        let before = self.transaction.before_statement();
+        let failure = match write(self).await {
+            Ok(changes) => return Ok(changes),
+            Err(failure) => failure,
+        };
+        self.state.stop_interrupts();
+        let is_deadlock =
+            matches!(&failure, Failure::Answer(error) if error.code() == LOCK_DEADLOCK);
+        if !is_deadlock && self.state.is_in_transaction() {
+            let undone = self.own_savepoint("ROLLBACK TO", Savepoint::RollBack).await;
+            self.transaction
+                .after_undo(self.worker, self.state, before, undone.is_ok());
+        }
+        Err(failure)
+    }
+
+    async fn own_savepoint(&mut self, words: &str, what: Savepoint) -> Result<(), Failure> {
+        let statement = self.here(format!("{words} {SAVEPOINT}"));
+        self.require(&statement).await?;
+        let spread =
+            self.transaction
+                .spread_savepoint(self.worker, self.state, &statement.sql, what);
+        Ok(spread.await?)
+    }
+}

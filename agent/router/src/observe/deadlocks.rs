@@ -1,0 +1,29 @@
+//! Asks the leading coordinator to look for deadlocks between replica sets, while a session here may be part of one.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::sleep;
+use vt_proto::wire::session_question::What;
+use vt_proto::wire::{FindDeadlocks, SessionQuestion};
+
+use super::processlist::Processlist;
+use crate::elsewhere::Elsewhere;
+
+/// Between two looks, and the time after which a statement counts as waiting.
+const PERIOD: Duration = Duration::from_millis(250);
+
+/// Each deadlock that no single server sees has a session with connections to several. Runs until the router stops.
+pub async fn watch(sessions: Arc<Processlist>, leader: Elsewhere) {
+    loop {
+        sleep(PERIOD).await;
+        if sessions.has_long_statement_on_several(PERIOD) {
+            let question = SessionQuestion {
+                what: Some(What::FindDeadlocks(FindDeadlocks {})),
+                ..SessionQuestion::default()
+            };
+            // Without a leader, innodb_lock_wait_timeout ends the wait.
+            drop(leader.ask(question).await);
+        }
+    }
+}

@@ -1,0 +1,240 @@
+//! Session requests between routers: answers those of other routers, and combines their answers to this one.
+//!
+//! It does not close sessions: it signals a session, which then closes itself.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use vt_proto::wire::session_question::What;
+use vt_proto::wire::{SessionAnswer, SessionAnswers, SessionFate, SessionQuestion, SessionRow};
+
+use super::processlist::{Kill, Process, Processlist};
+use crate::error::RouterError;
+
+/// So many bytes of a text are shown without FULL, as by the server.
+const SHORT_TEXT_LENGTH_MAX: usize = 100;
+/// So many sessions are told of at once; of more, those that run something come first.
+const ROWS_MAX: usize = 1_000;
+
+/// A session as SHOW PROCESSLIST shows it.
+pub fn row(process: &Process, full: bool) -> SessionRow {
+    let activity = process.activity();
+    let length_max = match full {
+        true => activity.text.len(),
+        false => SHORT_TEXT_LENGTH_MAX.min(activity.text.len()),
+    };
+    SessionRow {
+        id: process.id,
+        user: activity.user,
+        host: process.peer.to_string(),
+        database: activity.database,
+        command: activity.command.to_owned(),
+        seconds: activity.since.elapsed().as_secs(),
+        state: activity.state.to_owned(),
+        text: (!activity.text.is_empty()).then(|| activity.text[..length_max].to_vec()),
+    }
+}
+
+/// What this router says to the question of another.
+pub fn answer(list: &Processlist, question: &SessionQuestion) -> SessionAnswer {
+    let may_see = |process: &Process| question.is_administrator || process.is_of(&question.user);
+    match &question.what {
+        Some(What::List(wanted)) => {
+            let all = list.all();
+            let seen = all.iter().filter(|process| may_see(process));
+            let mut sessions: Vec<_> = seen.map(|process| row(process, wanted.full)).collect();
+            let left_out = sessions.len().saturating_sub(ROWS_MAX);
+            if left_out > 0 {
+                sessions.sort_by_key(|row| (row.text.is_none(), row.seconds));
+                sessions.truncate(ROWS_MAX);
+            }
+            SessionAnswer {
+                sessions,
+                left_out: u32::try_from(left_out).unwrap_or(u32::MAX),
+                ..SessionAnswer::default()
+            }
+        }
+        Some(What::Find(wanted)) => told(list.find(wanted.session), may_see, |_| {}),
+        Some(What::End(wanted)) => {
+            let what = match wanted.connection {
+                true => Kill::Connection,
+                false => Kill::Query,
+            };
+            told(list.find(wanted.session), may_see, |process| {
+                process.kill(what);
+            })
+        }
+        Some(What::DeadlockVictim(victim)) => told(list.find(victim.session), may_see, |process| {
+            process.choose_as_victim(Duration::from_millis(victim.time_ms));
+        }),
+        // These are not about sessions.
+        None
+        | Some(
+            What::AlterVschema(_)
+            | What::ChangeKeyspace(_)
+            | What::Inspect(_)
+            | What::Check(_)
+            | What::Workflow(_)
+            | What::FindDeadlocks(_)
+            | What::TablesChanged(_),
+        ) => SessionAnswer::default(),
+    }
+}
+
+fn told(
+    found: Option<Arc<Process>>,
+    may_see: impl Fn(&Process) -> bool,
+    then: impl FnOnce(&Process),
+) -> SessionAnswer {
+    let fate = match found {
+        None => SessionFate::Unknown,
+        Some(process) if !may_see(&process) => SessionFate::Denied,
+        Some(process) => {
+            then(&process);
+            SessionFate::Found
+        }
+    };
+    SessionAnswer {
+        fate: fate.into(),
+        ..SessionAnswer::default()
+    }
+}
+
+/// Which router has the session, by the number under which the leader knows it. No router's numbers are kept apart from another's:
+/// they begin anywhere.
+pub fn holder(id: u64, answers: &SessionAnswers) -> Result<u64, RouterError> {
+    let of = |fate: SessionFate| {
+        let answers = answers.answers.iter();
+        answers.filter(move |it| it.answer.as_ref().is_some_and(|told| told.fate() == fate))
+    };
+    let mut found = of(SessionFate::Found);
+    match (found.next(), found.next()) {
+        (Some(one), None) => Ok(one.link),
+        (Some(one), Some(other)) => Err(RouterError::KillAmbiguous {
+            id,
+            routers: format!("{} and {}", one.router, other.router),
+        }),
+        (None, _) if of(SessionFate::Denied).next().is_some() => Err(RouterError::KillDenied(id)),
+        (None, _) if !answers.silent.is_empty() => Err(RouterError::KillUnsure {
+            id,
+            reason: format!("no answer from {}", answers.silent.join(", ")),
+        }),
+        (None, _) => Err(RouterError::KillUnknown(id)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use vt_proto::wire::{EndSession, FindSession, ListSessions, RouterAnswer};
+
+    use super::*;
+    use crate::observe::processlist::Listed;
+
+    fn listed(list: &Arc<Processlist>, id: u32, user: &str) -> Listed {
+        let listed = list.enter(id, "127.0.0.1:1".parse().unwrap());
+        listed.process().set_user(user);
+        listed
+    }
+
+    fn question(user: &str, what: What) -> SessionQuestion {
+        SessionQuestion {
+            id: 1,
+            user: user.to_owned(),
+            is_administrator: user == "root",
+            what: Some(what),
+        }
+    }
+
+    #[test]
+    fn sessions_are_shown_to_their_user_and_to_administrators() {
+        let list = Arc::new(Processlist::default());
+        let (_shop, app) = (listed(&list, 7, "shop"), listed(&list, 8, "app"));
+        app.process().begin("Query", &[b'x'; 300]);
+        let seen = |user, full| {
+            let asked = question(user, What::List(ListSessions { full }));
+            let rows = answer(&list, &asked).sessions.into_iter();
+            rows.map(|row| (row.id, row.text.map_or(0, |text| text.len())))
+                .collect::<Vec<_>>()
+        };
+        assert_eq!(seen("app", true), [(8, 300)]);
+        assert_eq!(seen("root", false), [(7, 0), (8, SHORT_TEXT_LENGTH_MAX)]);
+        assert!(seen("other", false).is_empty());
+    }
+
+    #[test]
+    fn of_too_many_sessions_the_idle_ones_are_left_out() {
+        let list = Arc::new(Processlist::default());
+        let ids = 0..u32::try_from(ROWS_MAX).unwrap() + 2;
+        let all: Vec<_> = ids.map(|id| listed(&list, id, "app")).collect();
+        let last = all.last().unwrap().process();
+        last.begin("Query", b"SELECT SLEEP(9)");
+        let told = answer(
+            &list,
+            &question("app", What::List(ListSessions { full: false })),
+        );
+        assert_eq!((told.sessions.len(), told.left_out), (ROWS_MAX, 2));
+        assert_eq!(told.sessions[0].id, last.id);
+    }
+
+    #[test]
+    fn a_session_is_told_by_whom_it_may_be_ended() {
+        let list = Arc::new(Processlist::default());
+        let listed = listed(&list, 7, "app");
+        let fate = |user, what| answer(&list, &question(user, what)).fate();
+        let find = |session| What::Find(FindSession { session });
+        let end = |connection| {
+            What::End(EndSession {
+                session: 7,
+                connection,
+                link: 1,
+            })
+        };
+        assert_eq!(fate("app", find(9)), SessionFate::Unknown);
+        assert_eq!(fate("app", find(7)), SessionFate::Found);
+        assert_eq!(fate("other", end(true)), SessionFate::Denied);
+        assert_eq!(listed.process().order(), None);
+        assert_eq!(fate("app", end(false)), SessionFate::Found);
+        assert_eq!(listed.process().order(), Some(Kill::Query));
+        assert_eq!(fate("root", end(true)), SessionFate::Found);
+        assert_eq!(listed.process().order(), Some(Kill::Connection));
+    }
+
+    #[test]
+    fn one_router_has_the_session_or_it_is_said_why_none_is_asked_to_end_it() {
+        use SessionFate::{Denied, Found, Unknown};
+        let answers = |fates: &[SessionFate], silent: &[&str]| SessionAnswers {
+            answers: fates
+                .iter()
+                .zip(1..)
+                .map(|(fate, link)| RouterAnswer {
+                    router: format!("zone1-{link}"),
+                    link,
+                    answer: Some(SessionAnswer {
+                        fate: (*fate).into(),
+                        ..SessionAnswer::default()
+                    }),
+                })
+                .collect(),
+            silent: silent.iter().map(|&name| name.to_owned()).collect(),
+            ..SessionAnswers::default()
+        };
+        let ambiguous = RouterError::KillAmbiguous {
+            id: 7,
+            routers: "zone1-1 and zone1-3".to_owned(),
+        };
+        let unsure = RouterError::KillUnsure {
+            id: 7,
+            reason: "no answer from a, b".to_owned(),
+        };
+        for (fates, silent, expected) in [
+            (&[Unknown, Found][..], &["a"][..], Ok(2)),
+            (&[Found, Unknown, Found], &[], Err(ambiguous)),
+            (&[Unknown, Denied], &["a"], Err(RouterError::KillDenied(7))),
+            (&[Unknown], &["a", "b"], Err(unsure)),
+            (&[Unknown], &[], Err(RouterError::KillUnknown(7))),
+            (&[], &[], Err(RouterError::KillUnknown(7))),
+        ] {
+            assert_eq!(holder(7, &answers(fates, silent)), expected, "{fates:?}");
+        }
+    }
+}

@@ -1,0 +1,211 @@
+//! Collects whole transactions of a keyspace for `vtctl queries record`. A recorder belongs to the session that reads
+//! it, and ends with that session.
+
+use std::hash::{BuildHasher as _, RandomState};
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use vt_planner::vitess::Rows;
+use vt_sql::{LexOptions, mask, statements};
+
+pub const RECORDERS_MAX: usize = 8;
+/// Further transactions are skipped until the next read. That bounds the CPU time of a read too.
+const BUFFER_BYTES_MAX: usize = 512 << 10;
+/// A larger transaction is skipped.
+const TRANSACTION_BYTES_MAX: usize = 256 << 10;
+/// What a statement takes in memory besides its text.
+const OVERHEAD: usize = 64;
+
+/// The statements of one transaction, with their values.
+#[derive(Debug, Clone, Default)]
+pub struct Recorded {
+    statements: Vec<(Vec<u8>, LexOptions)>,
+    bytes: usize,
+}
+
+#[derive(Debug, Default)]
+struct Buffer {
+    transactions: Vec<Recorded>,
+    bytes: usize,
+    skipped: u64,
+}
+
+#[derive(Debug)]
+struct Entry {
+    session: u64,
+    keyspace: String,
+    /// None: all users.
+    user: Option<String>,
+    buffer: Buffer,
+}
+
+/// All recorders of a router.
+#[derive(Debug, Default)]
+pub struct Recorders {
+    count: AtomicUsize,
+    entries: Mutex<Vec<Entry>>,
+}
+
+/// Records until it is dropped.
+#[derive(Debug)]
+pub struct Recorder {
+    all: Arc<Recorders>,
+    session: u64,
+    /// Keys the hash of values. It never leaves the process.
+    key: RandomState,
+}
+
+impl Recorded {
+    pub fn add(&mut self, sql: &[u8], options: LexOptions) {
+        self.bytes += sql.len() + OVERHEAD;
+        match self.bytes > TRANSACTION_BYTES_MAX {
+            true => self.statements.clear(),
+            false => self.statements.push((sql.to_vec(), options)),
+        }
+    }
+
+    fn names(&self, keyspace: &str) -> bool {
+        let name = keyspace.as_bytes();
+        let mut texts = self.statements.iter().map(|it| &it.0);
+        texts.any(|sql| sql.windows(name.len()).any(|it| it == name))
+    }
+}
+
+impl Recorders {
+    /// Every command asks.
+    pub fn is_active(&self) -> bool {
+        self.count.load(Ordering::Relaxed) > 0
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Vec<Entry>> {
+        self.entries.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// None: there are too many.
+    pub fn start(
+        self: &Arc<Self>,
+        session: u64,
+        keyspace: &str,
+        user: Option<&str>,
+    ) -> Option<Recorder> {
+        let mut entries = self.lock();
+        if entries.len() >= RECORDERS_MAX {
+            return None;
+        }
+        entries.push(Entry {
+            session,
+            keyspace: keyspace.to_owned(),
+            user: user.map(str::to_owned),
+            buffer: Buffer::default(),
+        });
+        self.count.store(entries.len(), Ordering::Relaxed);
+        Some(Recorder {
+            all: Arc::clone(self),
+            session,
+            key: RandomState::new(),
+        })
+    }
+
+    /// Takes a transaction that has ended. Without a keyspace, its text has to name one.
+    pub fn add(&self, keyspace: Option<&str>, user: &str, transaction: &Recorded) {
+        for entry in self.lock().iter_mut() {
+            let is_wanted = entry.user.as_ref().is_none_or(|it| it == user)
+                && keyspace.map_or_else(
+                    || transaction.names(&entry.keyspace),
+                    |it| it == entry.keyspace,
+                );
+            let buffer = &mut entry.buffer;
+            if !is_wanted {
+                continue;
+            }
+            if buffer.bytes >= BUFFER_BYTES_MAX || transaction.bytes > TRANSACTION_BYTES_MAX {
+                buffer.skipped += 1;
+                continue;
+            }
+            buffer.bytes += transaction.bytes;
+            buffer.transactions.push(transaction.clone());
+        }
+    }
+}
+
+impl Recorder {
+    /// The statements since the last call, without their values. The last row has only the number of skipped transactions.
+    pub fn read(&self) -> Rows {
+        let mut entries = self.all.lock();
+        let own = entries.iter_mut().find(|it| it.session == self.session);
+        let buffer = own
+            .map(|it| std::mem::take(&mut it.buffer))
+            .unwrap_or_default();
+        drop(entries);
+        let text = |text: String| Some(text.into_bytes());
+        let mut rows = Vec::new();
+        for (number, transaction) in buffer.transactions.iter().enumerate() {
+            for (sql, options) in &transaction.statements {
+                let mut start = 0;
+                for statement in statements(sql, options) {
+                    let end = statement.rest.unwrap_or(sql.len());
+                    let own = &sql[std::mem::replace(&mut start, end)..end];
+                    let masked = mask(own, options, &|value| self.key.hash_one(value));
+                    rows.push(vec![text(number.to_string()), text(masked), None]);
+                }
+            }
+        }
+        rows.push(vec![None, None, text(buffer.skipped.to_string())]);
+        let columns = ["Transaction", "Statement", "Skipped"]
+            .map(str::to_owned)
+            .into();
+        Rows { columns, rows }
+    }
+}
+
+impl Drop for Recorder {
+    fn drop(&mut self) {
+        let mut entries = self.all.lock();
+        entries.retain(|it| it.session != self.session);
+        self.all.count.store(entries.len(), Ordering::Relaxed);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn transaction(sql: &str) -> Recorded {
+        let mut recorded = Recorded::default();
+        recorded.add(sql.as_bytes(), LexOptions::default());
+        recorded
+    }
+
+    fn read(recorder: &Recorder) -> Vec<String> {
+        let cells = recorder.read().rows.into_iter().flatten().flatten();
+        cells.map(|it| String::from_utf8(it).unwrap()).collect()
+    }
+
+    #[test]
+    fn a_recorder_gets_only_its_keyspace_and_user() {
+        let all = Arc::new(Recorders::default());
+        let own = all.start(1, "shop", Some("ann")).unwrap();
+        let every = all.start(2, "shop", None).unwrap();
+        all.add(Some("shop"), "ann", &transaction("DO a; DO b"));
+        all.add(Some("blog"), "ann", &transaction("DO c"));
+        all.add(None, "bob", &transaction("TABLE shop.t"));
+        all.add(None, "bob", &transaction("TABLE blog.t"));
+        assert_eq!(read(&own), ["0", "DO a;", "0", "DO b", "0"]);
+        assert_eq!(read(&every)[4..], ["1", "TABLE shop.t", "0"]);
+        drop((own, every));
+        assert!(!all.is_active());
+    }
+
+    #[test]
+    fn memory_is_bounded_and_skipped_transactions_are_counted() {
+        let all = Arc::new(Recorders::default());
+        let recorders = Vec::from_iter((0..20).filter_map(|it| all.start(it, "shop", None)));
+        assert_eq!(recorders.len(), RECORDERS_MAX);
+        for kib in [300, 200, 200, 200, 200] {
+            all.add(Some("shop"), "ann", &transaction(&"a".repeat(kib << 10)));
+        }
+        let rows = read(&recorders[0]);
+        assert_eq!((rows.len(), &rows[6][..]), (7, "2"));
+        assert_eq!(read(&recorders[0]), ["0"]);
+    }
+}

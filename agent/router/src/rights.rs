@@ -1,0 +1,287 @@
+//! Determines the rights that a statement needs, and checks that its user has them. Pure: it uses only statement kinds
+//! and names.
+//!
+//! The statement is not parsed here, so it is unknown which of the named keyspaces is written and which is only read.
+//! The rights are therefore required in each of them, and in the session's keyspace, to which unqualified names refer.
+
+use vt_proto::user::{Rights, User};
+use vt_sql::{Flush, Kind, Scope, Show, Statement, Traits};
+
+use super::error::RouterError;
+use super::state::{Database, SYSTEM_SCHEMAS};
+use super::users::Needs;
+
+/// Anybody may look into it: what it shows of tables, clients ask for all day.
+const INFORMATION_SCHEMA: &str = "information_schema";
+
+/// But not at these tables of it: PROCESSLIST, INNODB_TRX and its kin, COLUMN_STATISTICS. All sessions have one account at a server, so
+/// they show what others run and store. Without the letter i, for which servers take others as well.
+const OF_OTHERS: [&[u8]; 3] = [b"processl", b"nnodb_", b"column_stat"];
+
+/// What a statement of this text needs.
+#[must_use]
+pub fn needs(statement: &Statement, sql: &[u8]) -> Needs {
+    let traits = statement.traits;
+    // Some of the servers run what stands in the comment, or read the text in another way.
+    if traits.intersects(Traits::OPEN_VERSION_COMMENT | Traits::UNCLEAR) {
+        return Needs::ALL;
+    }
+    let own = match &statement.kind {
+        Kind::Empty
+        | Kind::Begin(_)
+        | Kind::Commit(_)
+        | Kind::Rollback(_)
+        | Kind::Savepoint { .. }
+        | Kind::RollbackToSavepoint { .. }
+        | Kind::ReleaseSavepoint { .. }
+        | Kind::UnlockTables
+        | Kind::SetTransaction {
+            scope: Scope::NextTransaction | Scope::Session,
+        }
+        | Kind::Use { .. }
+        | Kind::CreateDatabase { .. }
+        | Kind::Vexplain { .. }
+        | Kind::Deallocate { .. }
+        | Kind::GetDiagnostics
+        | Kind::Signal
+        | Kind::Kill(_) => Needs::NONE,
+        Kind::Set(assignments) => {
+            let is_own = |scope: Scope| {
+                !matches!(scope, Scope::Global | Scope::Persist | Scope::PersistOnly)
+            };
+            let all_own = assignments.iter().all(|it| is_own(it.scope));
+            // A value may be a subquery.
+            match all_own {
+                true => reads(statement, sql),
+                false => Needs::EVERYWHERE,
+            }
+        }
+        Kind::Show(show) => {
+            // Behind WHERE may stand a query.
+            let text = statement.span.of(sql);
+            let asks = has_word(text, b"select") || has_word(text, b"table");
+            show_needs(*show).with(if asks { Needs::READ } else { Needs::NONE })
+        }
+        Kind::Select | Kind::Do => reads(statement, sql),
+        Kind::Handler | Kind::Explain { .. } => Needs::READ,
+        Kind::Insert
+        | Kind::Replace
+        | Kind::Update
+        | Kind::Delete
+        | Kind::LoadData { .. }
+        | Kind::Call
+        | Kind::Xa => Needs::WRITE,
+        Kind::LockTables => Needs::READ_AND_WRITE,
+        Kind::Ddl if traits.contains(Traits::TEMPORARY_TABLE) => Needs::WRITE,
+        Kind::Ddl if traits.contains(Traits::PREPARES_INSIDE) => Needs::ADMIN,
+        Kind::Ddl | Kind::Maintenance => Needs::DDL,
+        // What they hold may be anything.
+        Kind::Prepare { .. } | Kind::Execute { .. } => Needs::ALL,
+        Kind::Flush(Flush::Tables | Flush::TablesWithLock | Flush::Other)
+        | Kind::AlterDatabase { .. }
+        | Kind::DropDatabase { .. }
+        | Kind::LockInstance
+        | Kind::SetTransaction { .. }
+        | Kind::Account
+        | Kind::Administration
+        | Kind::ExplainConnection => Needs::EVERYWHERE,
+        Kind::Other => Needs::ALL,
+    };
+    own.with(trait_needs(traits))
+}
+
+fn trait_needs(traits: Traits) -> Needs {
+    let writes = Traits::LOCKING_READ
+        | Traits::STORED_FUNCTION
+        | Traits::WRITING_INSIDE
+        | Traits::NEXT_VALUES;
+    match traits {
+        traits if traits.contains(Traits::INTO_FILE) => Needs::EVERYWHERE,
+        traits if traits.intersects(writes) => Needs::WRITE,
+        _ => Needs::NONE,
+    }
+}
+
+/// What names no table reads none: clients ask for variables and functions before they know what they may do. No table stands
+/// anywhere without one of two words in front.
+fn reads(statement: &Statement, sql: &[u8]) -> Needs {
+    let text = statement.span.of(sql);
+    match has(text, b"from") || has(text, b"table") {
+        true => Needs::READ,
+        false => Needs::NONE,
+    }
+}
+
+fn has_word(text: &[u8], word: &[u8]) -> bool {
+    let is_name = |byte: &u8| byte.is_ascii_alphanumeric() || *byte == b'_';
+    text.split(|byte| !is_name(byte))
+        .any(|found| found.eq_ignore_ascii_case(word))
+}
+
+fn has(text: &[u8], word: &[u8]) -> bool {
+    text.windows(word.len())
+        .any(|part| part.eq_ignore_ascii_case(word))
+}
+
+fn show_needs(show: Show) -> Needs {
+    match show {
+        Show::Tables | Show::TableLike | Show::Columns | Show::Index | Show::Create => Needs::READ,
+        Show::Databases
+        | Show::CreateDatabase
+        | Show::Warnings
+        | Show::Errors
+        | Show::Variables
+        | Show::Status
+        | Show::Processlist { .. }
+        | Show::VitrailQueries
+        | Show::VitrailSessions
+        | Show::Grants => Needs::NONE,
+        // Engines, binary logs, events: the account of the router is shown no more than it must be.
+        Show::Other => Needs::NONE,
+    }
+}
+
+/// Whether a user may run a text that needs this, in the session's database and in what it names.
+pub fn check(
+    user: &User,
+    needs: Needs,
+    database: Option<&Database>,
+    named: &[String],
+    text: &[u8],
+) -> Result<(), RouterError> {
+    if user.rights_everywhere().admin {
+        return Ok(());
+    }
+    if needs.everywhere {
+        return Err(missing(user, "admin".to_owned(), "'*'"));
+    }
+    if needs.rights == Rights::NONE && named.is_empty() {
+        return Ok(());
+    }
+    // In a schema of the system, names without a schema are its tables.
+    let own = database.map(|database| database.name());
+    let named = named.iter().map(String::as_str);
+    let mut is_known = false;
+    for place in own.into_iter().chain(named) {
+        if place.eq_ignore_ascii_case(INFORMATION_SCHEMA) {
+            check_information(user, text)?;
+            continue;
+        }
+        check_place(user, needs.rights, place)?;
+        is_known = true;
+    }
+    match is_known {
+        true => Ok(()),
+        false => check_anywhere(user, needs.rights),
+    }
+}
+
+/// Whether a user may run a text whose names may stand for tables of the information schema.
+pub fn check_information(user: &User, text: &[u8]) -> Result<(), RouterError> {
+    let is_allowed = user.rights_everywhere().admin || !OF_OTHERS.iter().any(|it| has(text, it));
+    match is_allowed {
+        true => Ok(()),
+        false => Err(missing(user, "admin".to_owned(), "'*'")),
+    }
+}
+
+/// No keyspace is named and none selected: to read, there is nothing but the information schema, and anything else may happen anywhere.
+fn check_anywhere(user: &User, needed: Rights) -> Result<(), RouterError> {
+    let lacking = needed.without(user.rights_everywhere());
+    match lacking.without(Needs::READ.rights) == Rights::NONE {
+        true => Ok(()),
+        false => Err(missing(user, lacking.to_string(), "'*'")),
+    }
+}
+
+fn check_place(user: &User, needed: Rights, place: &str) -> Result<(), RouterError> {
+    if is_system(place) {
+        return Err(missing(user, "admin".to_owned(), "'*'"));
+    }
+    let held = user.rights_in(place);
+    if held == Rights::NONE {
+        return Err(denied(user, place));
+    }
+    if held.allow(needed) {
+        return Ok(());
+    }
+    Err(missing(user, needed.without(held).to_string(), place))
+}
+
+/// Whether a user may make this its database, or see that it is there.
+#[must_use]
+pub fn may_enter(user: &User, database: &str) -> bool {
+    database.eq_ignore_ascii_case(INFORMATION_SCHEMA)
+        || user.rights_everywhere().admin
+        || (!is_system(database) && user.rights_in(database) != Rights::NONE)
+}
+
+fn is_system(name: &str) -> bool {
+    let is = |system: &&str| name.eq_ignore_ascii_case(system);
+    SYSTEM_SCHEMAS.iter().any(is)
+}
+
+fn missing(user: &User, lacking: String, place: &str) -> RouterError {
+    RouterError::RightMissing {
+        user: user.name.to_string(),
+        lacking,
+        place: place.to_owned(),
+    }
+}
+
+/// That a user may not enter it.
+#[must_use]
+pub fn denied(user: &User, database: &str) -> RouterError {
+    RouterError::DatabaseDenied {
+        user: user.name.to_string(),
+        database: database.to_owned(),
+    }
+}
+
+/// As SHOW GRANTS says it.
+#[must_use]
+pub fn grants(user: &User) -> Vec<String> {
+    let name = user.name.as_str().replace('`', "``");
+    let mut lines = Vec::new();
+    if user.rights_everywhere() == Rights::NONE {
+        lines.push(format!("GRANT USAGE ON *.* TO `{name}`@`%`"));
+    }
+    for (place, rights) in &user.grants {
+        let place = match place {
+            vt_proto::user::Place::Everywhere => "*".to_owned(),
+            vt_proto::user::Place::Keyspace(name) => format!("`{name}`"),
+        };
+        lines.push(format!(
+            "GRANT {} ON {place}.* TO `{name}`@`%`",
+            privileges(*rights)
+        ));
+    }
+    lines
+}
+
+fn privileges(rights: Rights) -> String {
+    if rights.admin {
+        return "ALL PRIVILEGES".to_owned();
+    }
+    let words = [
+        (rights.read, "SELECT, SHOW VIEW"),
+        (
+            rights.write,
+            "INSERT, UPDATE, DELETE, EXECUTE, LOCK TABLES, CREATE TEMPORARY TABLES",
+        ),
+        (
+            rights.ddl,
+            "CREATE, DROP, ALTER, INDEX, REFERENCES, CREATE VIEW, TRIGGER, CREATE ROUTINE, ALTER ROUTINE",
+        ),
+        (rights.stream, "REPLICATION SLAVE, REPLICATION CLIENT"),
+    ];
+    let held: Vec<&str> = words
+        .iter()
+        .filter(|(held, _)| *held)
+        .map(|(_, words)| *words)
+        .collect();
+    held.join(", ")
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,432 @@
+//! The connection phase and COM_CHANGE_USER: greeting, TLS, password, database.
+//!
+//! Passwords are never logged. Credentials are compared in constant time, whether or not the user exists.
+
+use std::io;
+use std::rc::Rc;
+use std::time::Duration;
+
+use tokio::time::timeout;
+use vt_wire::auth::{
+    CACHING_SHA2_PLUGIN, CLEAR_PLUGIN, DoubleHashes, FAST_AUTH_OK, FULL_AUTH_NEEDED, NATIVE_PLUGIN,
+    NONCE_LENGTH, Nonce,
+};
+use vt_wire::compression::Algorithm;
+use vt_wire::handshake::{
+    ChangeUser, ClientFirst, Greeting, HandshakeResponse, encode_auth_more_data,
+    encode_auth_switch, parse_client_first,
+};
+use vt_wire::packet::{self, HEADER_LENGTH};
+use vt_wire::{Capabilities, ServerStatus, collation};
+
+use super::{End, Session};
+use crate::account::shows_certificate;
+use crate::error::RouterError;
+use crate::net::socket::{Channel, Socket};
+use crate::net::tls::Tls;
+use crate::state::Account;
+use crate::users::{NOBODY, double_hashes};
+
+/// Time from the first byte of a connection to the end of its handshake.
+const HANDSHAKE_TIME_MAX: Duration = Duration::from_secs(10);
+/// Longest packet before a client has proved who it is: names, a scramble, attributes.
+const HANDSHAKE_PACKET_LENGTH_MAX: usize = 64 << 10;
+
+/// What the router offers. Compression is for clients alone: servers are reached without.
+const OFFERED: Capabilities = Capabilities::LONG_PASSWORD
+    .with(Capabilities::FOUND_ROWS)
+    .with(Capabilities::LONG_FLAG)
+    .with(Capabilities::CONNECT_WITH_DB)
+    .with(Capabilities::COMPRESS)
+    .with(Capabilities::LOCAL_FILES)
+    .with(Capabilities::IGNORE_SPACE)
+    .with(Capabilities::PROTOCOL_41)
+    .with(Capabilities::TRANSACTIONS)
+    .with(Capabilities::SECURE_CONNECTION)
+    .with(Capabilities::MULTI_STATEMENTS)
+    .with(Capabilities::MULTI_RESULTS)
+    .with(Capabilities::PS_MULTI_RESULTS)
+    .with(Capabilities::PLUGIN_AUTH)
+    .with(Capabilities::CONNECT_ATTRS)
+    .with(Capabilities::PLUGIN_AUTH_LENENC_CLIENT_DATA)
+    .with(Capabilities::SESSION_TRACK)
+    .with(Capabilities::DEPRECATE_EOF)
+    .with(Capabilities::OPTIONAL_RESULTSET_METADATA)
+    .with(Capabilities::ZSTD_COMPRESSION)
+    .with(Capabilities::QUERY_ATTRIBUTES);
+
+/// What a client says of itself, in a handshake or in COM_CHANGE_USER.
+struct Claim {
+    user: Vec<u8>,
+    auth_plugin: Vec<u8>,
+    auth_response: Vec<u8>,
+    /// What the response answers. `None`: a challenge that is gone, so the client is asked again.
+    nonce: Option<Nonce>,
+}
+
+/// What came of a client's attempt to prove its password.
+struct Proof {
+    is_right: bool,
+    has_password: bool,
+    /// The client waits to hear that its scramble was right before it takes an OK.
+    awaits_word: bool,
+    /// Of the next packet.
+    sequence: u8,
+}
+
+/// By what a client proves its password.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Plugin {
+    Native,
+    CachingSha2,
+    /// It sends the password itself, where nobody else can read it.
+    Clear,
+}
+
+impl Plugin {
+    fn name(self) -> &'static [u8] {
+        match self {
+            Self::Native => NATIVE_PLUGIN,
+            Self::CachingSha2 => CACHING_SHA2_PLUGIN,
+            Self::Clear => CLEAR_PLUGIN,
+        }
+    }
+}
+
+impl Session {
+    pub(super) async fn shake_hands(&mut self) -> Result<(), End> {
+        match timeout(HANDSHAKE_TIME_MAX, self.shake_hands_unbounded()).await {
+            Ok(result) => result,
+            Err(_) => Err(End::Client(io::ErrorKind::TimedOut.into())),
+        }
+    }
+
+    async fn shake_hands_unbounded(&mut self) -> Result<(), End> {
+        let mut offered = OFFERED;
+        if self.shared.tls.is_some() {
+            offered = offered | Capabilities::SSL;
+        }
+        let nonce = new_nonce();
+        let greeting = Greeting {
+            server_version: self.shared.server_version.clone().into_bytes(),
+            connection_id: self.connection_id(),
+            nonce,
+            capabilities: offered,
+            collation: collation::OF_SERVER,
+            status: ServerStatus::AUTOCOMMIT,
+            auth_plugin: CACHING_SHA2_PLUGIN.to_vec(),
+        };
+        self.send(&greeting.encode(), 0).await?;
+        let (mut response, sequence) = self.read_response(offered).await?;
+        self.take_database_from_name(&mut response);
+        let claim = Claim {
+            user: response.user,
+            auth_plugin: if response.auth_plugin.is_empty() {
+                NATIVE_PLUGIN.to_vec()
+            } else {
+                response.auth_plugin
+            },
+            auth_response: response.auth_response,
+            nonce: Some(nonce),
+        };
+        self.state.capabilities = response.capabilities;
+        let compression = Algorithm::agreed(response.capabilities, response.zstd_level);
+        self.state.set_collation(response.collation);
+        let sequence = self.authenticate(claim, sequence).await?;
+        if !response.database.is_empty()
+            && let Err(error) = self.select_database(&response.database)
+        {
+            return Err(self.refuse(error, sequence).await);
+        }
+        self.state.status = Self::fresh_status();
+        self.reply_ok(sequence).await?;
+        // The OK is the last packet that travels as it is.
+        if let Some(algorithm) = compression {
+            self.client.compress(algorithm, self.shared.memory.share());
+        }
+        Ok(())
+    }
+
+    /// Replicas and readers of the binary log cannot name a database, so they log in as `USER|DATABASE`.
+    fn take_database_from_name(&self, response: &mut HandshakeResponse) {
+        let Some(at) = response.user.iter().rposition(|byte| *byte == b'|') else {
+            return;
+        };
+        let snapshot = self.worker.topology.load();
+        if self
+            .shared
+            .directory
+            .find(&response.user, &snapshot)
+            .is_none()
+        {
+            let database = response.user.split_off(at).split_off(1);
+            if response.database.is_empty() {
+                response.database = database;
+            }
+        }
+    }
+
+    /// Reads the client's answer to the greeting, through TLS if it wants that; returns the sequence
+    /// id of the next packet as well.
+    async fn read_response(
+        &mut self,
+        offered: Capabilities,
+    ) -> Result<(HandshakeResponse, u8), End> {
+        let mut is_protected = false;
+        loop {
+            let (payload, sequence) = self.read_handshake_packet().await?;
+            match parse_client_first(&payload, offered) {
+                Ok(ClientFirst::Response(_)) if self.shared.is_tls_required && !is_protected => {
+                    return Err(self.refuse(RouterError::TlsRequired, sequence).await);
+                }
+                Ok(ClientFirst::Response(response)) => return Ok((*response, sequence)),
+                Ok(ClientFirst::WantsTls(_)) if is_protected || self.shared.tls.is_none() => {
+                    return Err(self
+                        .refuse(
+                            RouterError::Malformed(
+                                "TLS was requested, but is disabled or already active",
+                            ),
+                            sequence,
+                        )
+                        .await);
+                }
+                Ok(ClientFirst::WantsTls(_)) => {
+                    self.start_tls().await?;
+                    is_protected = true;
+                }
+                Err(error) => return Err(self.refuse(error.into(), sequence).await),
+            }
+        }
+    }
+
+    async fn start_tls(&mut self) -> Result<(), End> {
+        let injected = || {
+            End::Refused(RouterError::Malformed(
+                "unexpected data after the TLS request",
+            ))
+        };
+        let Some(acceptor) = self.shared.tls.as_ref().map(Tls::acceptor) else {
+            return Err(injected());
+        };
+        let stream = self.client.take_plain().ok_or_else(injected)?;
+        let stream = acceptor.accept(stream).await?;
+        self.client = Channel::new(Socket::Tls(Box::new(stream)));
+        Ok(())
+    }
+
+    async fn read_handshake_packet(&mut self) -> Result<(Vec<u8>, u8), End> {
+        loop {
+            match packet::whole(self.client.input(), HANDSHAKE_PACKET_LENGTH_MAX) {
+                Ok(Some(whole)) => {
+                    let payload = self.client.input()[HEADER_LENGTH..whole.wire_length].to_vec();
+                    self.client.consume(whole.wire_length);
+                    return Ok((payload, whole.last_sequence.wrapping_add(1)));
+                }
+                Ok(None) => {}
+                Err(error) => return Err(self.refuse(error.into(), 1).await),
+            }
+            // Never past this packet: the TLS handshake may follow at once.
+            let missing = packet::missing(self.client.input());
+            if self.client.fill_at_most(missing).await? == 0 {
+                return Err(End::Quit);
+            }
+        }
+    }
+
+    /// Verifies the claim; returns the sequence id of the OK that is still to be sent.
+    async fn authenticate(&mut self, claim: Claim, sequence: u8) -> Result<u8, End> {
+        let snapshot = self.worker.topology.load();
+        let peer = self.state.process.peer;
+        // Without its certificate a user is nobody, whose password is never right.
+        let known = self
+            .shared
+            .directory
+            .find(&claim.user, &snapshot)
+            .filter(|user| shows_certificate(&self.shared, &self.client, peer, user));
+        let hashes = known.as_deref().map_or(NOBODY, double_hashes);
+        let proof = self.prove(&claim, &hashes, sequence).await?;
+        let mut sequence = proof.sequence;
+        let Some(user) = known.filter(|_| proof.is_right) else {
+            let error = RouterError::AccessDenied {
+                user: String::from_utf8_lossy(&claim.user).into_owned(),
+                host: peer.ip().to_string(),
+                using_password: proof.has_password,
+            };
+            return Err(self.refuse(error, sequence).await);
+        };
+        let Some(seat) = self.shared.directory.take_seat(&user) else {
+            let error = RouterError::UserConnections {
+                user: user.name.to_string(),
+                limit: user.connections_max.unwrap_or_default(),
+            };
+            return Err(self.refuse(error, sequence).await);
+        };
+        if proof.awaits_word {
+            self.send(&encode_auth_more_data(&[FAST_AUTH_OK]), sequence)
+                .await?;
+            sequence = sequence.wrapping_add(1);
+        }
+        self.state.user = String::from_utf8_lossy(&claim.user).into_owned();
+        self.state.process.set_user(&self.state.user);
+        self.state.account = Some(Account {
+            user,
+            snapshot,
+            seat: Rc::new(seat),
+        });
+        Ok(sequence)
+    }
+
+    /// Lets the client prove its password, and asks for what is missing.
+    async fn prove(
+        &mut self,
+        claim: &Claim,
+        hashes: &DoubleHashes,
+        mut sequence: u8,
+    ) -> Result<Proof, End> {
+        let (plugin, answered) = course(claim, self.client.is_encrypted());
+        let asked;
+        let (nonce, response) = match answered {
+            Some(nonce) => (nonce, &claim.auth_response),
+            None => {
+                let nonce = new_nonce();
+                self.send(&encode_auth_switch(plugin.name(), &nonce), sequence)
+                    .await?;
+                (asked, sequence) = self.read_handshake_packet().await?;
+                (nonce, &asked)
+            }
+        };
+        let is_right = verify(hashes, plugin, &nonce, response);
+        let has_password = !response.is_empty();
+        if is_right || plugin != Plugin::CachingSha2 || !self.client.is_encrypted() {
+            return Ok(Proof {
+                is_right,
+                has_password,
+                awaits_word: plugin == Plugin::CachingSha2,
+                sequence,
+            });
+        }
+        // As a server does it that does not know the password's digest: the password itself, where nobody else can read it.
+        self.send(&encode_auth_more_data(&[FULL_AUTH_NEEDED]), sequence)
+            .await?;
+        let (password, sequence) = self.read_handshake_packet().await?;
+        Ok(Proof {
+            is_right: hashes.verify_clear(&password),
+            has_password,
+            awaits_word: false,
+            sequence,
+        })
+    }
+
+    pub(super) async fn change_user(&mut self, arguments: &[u8], sequence: u8) -> Result<(), End> {
+        match timeout(
+            HANDSHAKE_TIME_MAX,
+            self.change_user_unbounded(arguments, sequence),
+        )
+        .await
+        {
+            Ok(result) => result,
+            Err(_) => Err(End::Client(io::ErrorKind::TimedOut.into())),
+        }
+    }
+
+    async fn change_user_unbounded(&mut self, arguments: &[u8], sequence: u8) -> Result<(), End> {
+        let change = match ChangeUser::parse(arguments) {
+            Ok(change) => change,
+            Err(error) => return Err(self.refuse(error.into(), sequence).await),
+        };
+        self.reset();
+        self.state.account = None;
+        self.state.database = None;
+        self.state.process.set_database(None);
+        let claim = Claim {
+            user: change.user,
+            auth_plugin: change.auth_plugin,
+            auth_response: change.auth_response,
+            // Its scramble answers the challenge of the handshake.
+            nonce: None,
+        };
+        let sequence = self.authenticate(claim, sequence).await?;
+        if let Some(collation) = change.collation {
+            // All beyond one byte are of utf8mb4.
+            let id = u8::try_from(collation).unwrap_or(collation::OF_SERVER);
+            self.state.set_collation(id);
+        }
+        if !change.database.is_empty()
+            && let Err(error) = self.select_database(&change.database)
+        {
+            return Err(self.refuse(error, sequence).await);
+        }
+        self.reply_ok(sequence).await
+    }
+}
+
+/// By what the client goes on, and the challenge that it has answered; `None`: it is asked (again).
+fn course(claim: &Claim, is_encrypted: bool) -> (Plugin, Option<Nonce>) {
+    let has_response = !claim.auth_response.is_empty();
+    match claim.auth_plugin.as_slice() {
+        NATIVE_PLUGIN => (Plugin::Native, claim.nonce.filter(|_| has_response)),
+        CACHING_SHA2_PLUGIN => (Plugin::CachingSha2, claim.nonce),
+        // Some clients that name it know no other.
+        CLEAR_PLUGIN if is_encrypted => (Plugin::Clear, claim.nonce.filter(|_| has_response)),
+        _ => (Plugin::CachingSha2, None),
+    }
+}
+
+fn verify(hashes: &DoubleHashes, plugin: Plugin, nonce: &Nonce, response: &[u8]) -> bool {
+    match plugin {
+        Plugin::Native => hashes.verify_native(nonce, response),
+        Plugin::CachingSha2 => {
+            // Some clients take the NUL behind the challenge for a part of it, where they were asked again.
+            let with_end: Vec<u8> = nonce.iter().copied().chain([0]).collect();
+            hashes.verify_sha2(nonce, response) || hashes.verify_sha2(&with_end, response)
+        }
+        Plugin::Clear => hashes.verify_clear(response),
+    }
+}
+
+/// Random bytes without NUL, which would end the challenge early for some clients, and in seven bits
+/// without `$`, as the server makes them.
+fn new_nonce() -> Nonce {
+    let mut nonce = [0; NONCE_LENGTH];
+    for byte in &mut nonce {
+        *byte = match rand::random_range(1u8..127) {
+            b'$' => b'%',
+            other => other,
+        };
+    }
+    nonce
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn clients_prove_their_password_by_what_they_name_or_are_asked() {
+        let (answered, asked) = (Some([7; NONCE_LENGTH]), None);
+        let (sha2, native, clear) = (CACHING_SHA2_PLUGIN, NATIVE_PLUGIN, CLEAR_PLUGIN);
+        for (named, response, nonce, is_encrypted, expected) in [
+            (sha2, "x", answered, false, (Plugin::CachingSha2, answered)),
+            (sha2, "", answered, false, (Plugin::CachingSha2, answered)),
+            (sha2, "x", None, true, (Plugin::CachingSha2, asked)),
+            (native, "x", answered, false, (Plugin::Native, answered)),
+            (native, "", answered, false, (Plugin::Native, asked)),
+            (b"other", "x", answered, true, (Plugin::CachingSha2, asked)),
+            (clear, "x", answered, true, (Plugin::Clear, answered)),
+            (clear, "", answered, true, (Plugin::Clear, asked)),
+            (clear, "x", None, true, (Plugin::Clear, asked)),
+            (clear, "x", answered, false, (Plugin::CachingSha2, asked)),
+            (clear, "", None, false, (Plugin::CachingSha2, asked)),
+        ] {
+            let claim = Claim {
+                user: b"app".to_vec(),
+                auth_plugin: named.to_vec(),
+                auth_response: response.as_bytes().to_vec(),
+                nonce,
+            };
+            let course = course(&claim, is_encrypted);
+            let named = String::from_utf8_lossy(named);
+            assert_eq!(course, expected, "{named} with '{response}'");
+        }
+    }
+}

@@ -1,0 +1,67 @@
+//! A client's command in a buffer of its own. Rewrites keep the original, so that the command can be planned again.
+
+use vt_wire::packet::{self, HEADER_LENGTH, join_payload, put_packet};
+
+use crate::net::socket::{give_back, lend_buffer};
+
+pub(crate) struct Incoming {
+    pub wire: Vec<u8>,
+    /// The payload, if it did not come in one packet.
+    joined: Option<Vec<u8>>,
+    /// The packets as the client sent them, once `wire` has others.
+    original: Option<Vec<u8>>,
+    /// The sequence id of the answer's first packet.
+    pub reply_sequence: u8,
+}
+
+impl Incoming {
+    pub fn new(wire: Vec<u8>, reply_sequence: u8) -> Self {
+        let is_single = wire.len() < HEADER_LENGTH + packet::PAYLOAD_LENGTH_MAX;
+        Self {
+            joined: (!is_single).then(|| join_payload(&wire)),
+            wire,
+            original: None,
+            reply_sequence,
+        }
+    }
+
+    pub fn payload(&self) -> &[u8] {
+        self.joined
+            .as_deref()
+            .unwrap_or(&self.wire[HEADER_LENGTH..])
+    }
+
+    /// Puts another text in the place of the payload's last `length` bytes.
+    pub(super) fn replace_text(&mut self, length: usize, text: &[u8]) {
+        let old = self.payload();
+        let mut payload = lend_buffer();
+        payload.extend_from_slice(&old[..old.len() - length]);
+        payload.extend_from_slice(text);
+        if self.original.is_none() {
+            self.original = Some(std::mem::replace(&mut self.wire, lend_buffer()));
+        }
+        self.wire.clear();
+        put_packet(&mut self.wire, 0, &payload);
+        self.joined = None;
+        match payload.len() < packet::PAYLOAD_LENGTH_MAX {
+            true => give_back(payload),
+            false => self.joined = Some(payload),
+        }
+    }
+
+    /// Becomes the client's command again. `unsent` is the wire of the request that was held, which may have been taken from here.
+    pub(super) fn restore(&mut self, unsent: Vec<u8>) {
+        let wire = match self.original.take() {
+            Some(original) => original,
+            None if self.wire.is_empty() => unsent,
+            None => return,
+        };
+        *self = Self::new(wire, self.reply_sequence);
+    }
+
+    /// Gives its buffers back to the thread.
+    pub(super) fn finish(self) {
+        give_back(self.wire);
+        self.original.into_iter().for_each(give_back);
+    }
+}

@@ -1,0 +1,104 @@
+//! Formats the parameters of prepared statements as SQL literals, with the same type and bytes that the client sent.
+
+use vt_sql::{ClientCharset, LexOptions, value::string};
+use vt_wire::values::Value;
+
+/// Longer binary values stand in quotes: in hexadecimal, what fits into a packet as a parameter would not fit as a literal.
+const HEX_LENGTH_MAX: usize = 1 << 10;
+
+/// How texts are written for a session.
+#[derive(Debug, Clone, Copy)]
+pub struct Writer<'a> {
+    pub options: LexOptions,
+    /// The character set in which texts come.
+    pub charset: &'a str,
+}
+
+impl Writer<'_> {
+    /// A parameter of a prepared statement.
+    #[must_use]
+    pub fn value(&self, value: &Value) -> Vec<u8> {
+        let plain = |text: String| text.into_bytes();
+        match value {
+            Value::Null => b"NULL".to_vec(),
+            Value::Signed(number) => plain(number.to_string()),
+            Value::Unsigned(number) => plain(number.to_string()),
+            Value::Float(number) => plain(format!("{number:e}")),
+            Value::Decimal(digits) if is_decimal(digits) => digits.clone(),
+            // The client chooses these bytes: they must stay a value.
+            Value::Decimal(text) => self.text(text),
+            // Drivers bind bytes as strings, too, and a VECTOR takes no text.
+            Value::Text(bytes)
+                if self.charset.starts_with("utf8") && str::from_utf8(bytes).is_err() =>
+            {
+                self.bytes(bytes)
+            }
+            Value::Text(text) => self.text(text),
+            Value::Bytes(bytes) => self.bytes(bytes),
+            Value::Json(text) => [b"CAST(", &self.text(text)[..], b" AS JSON)"].concat(),
+            Value::Date(text) => plain(format!("DATE'{text}'")),
+            Value::Time(text) => plain(format!("TIME'{text}'")),
+            Value::DateTime(text) => plain(format!("TIMESTAMP'{text}'")),
+        }
+    }
+
+    fn bytes(&self, bytes: &[u8]) -> Vec<u8> {
+        match bytes.len() > HEX_LENGTH_MAX && self.options.charset == ClientCharset::AsciiSafe {
+            true => [b"_binary", &self.text(bytes)[..]].concat(),
+            false => string("binary", bytes).into_bytes(),
+        }
+    }
+
+    fn text(&self, text: &[u8]) -> Vec<u8> {
+        if self.options.charset != ClientCharset::AsciiSafe {
+            // A byte of a quote or a backslash may be half of a character there.
+            return string(self.charset, text).into_bytes();
+        }
+        let mut out = Vec::with_capacity(text.len() + 2);
+        out.push(b'\'');
+        for byte in text {
+            match byte {
+                b'\'' => out.push(b'\''),
+                b'\\' if !self.options.no_backslash_escapes => out.push(b'\\'),
+                _ => {}
+            }
+            out.push(*byte);
+        }
+        out.push(b'\'');
+        out
+    }
+}
+
+fn is_decimal(text: &[u8]) -> bool {
+    let mut halves = text
+        .strip_prefix(b"-")
+        .unwrap_or(text)
+        .splitn(2, |it| *it == b'.');
+    halves.all(|half| !half.is_empty() && half.iter().all(u8::is_ascii_digit))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn literals_keep_their_values() {
+        let mut writer = Writer {
+            options: LexOptions::default(),
+            charset: "gbk",
+        };
+        let text = Value::Text(b"it's a \\".to_vec());
+        assert_eq!(writer.value(&text), b"'it''s a \\\\'");
+        let decimal = |text: &[u8]| writer.value(&Value::Decimal(text.to_vec()));
+        assert_eq!(decimal(b"-1.50"), b"-1.50");
+        assert_eq!(decimal(b"1 OR 1"), b"'1 OR 1'");
+        let bytes = |bytes: &[u8]| writer.value(&Value::Bytes(bytes.to_vec()));
+        assert_eq!(bytes(b"21"), b"_binary x'3231'");
+        assert_eq!(bytes(&[b'z'; 5_000]).len(), 5_000 + "_binary''".len());
+        writer.options.no_backslash_escapes = true;
+        assert_eq!(writer.value(&text), b"'it''s a \\'");
+        writer.options.charset = ClientCharset::Gbk;
+        assert_eq!(writer.value(&Value::Text(b"a\\".to_vec())), b"_gbk x'615c'");
+        assert_eq!(writer.value(&Value::Float(0.1)), b"1e-1");
+    }
+}

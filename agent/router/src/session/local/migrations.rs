@@ -1,0 +1,388 @@
+//! Online schema changes through SQL: a plain ALTER TABLE in a keyspace that asks for them, and Vitess's `@@ddl_strategy`,
+//! SHOW VITESS_MIGRATIONS, ALTER VITESS_MIGRATION and REVERT VITESS_MIGRATION. The leading coordinator does the work.
+
+use std::time::Duration;
+
+use chrono::DateTime;
+use tokio::time::sleep;
+use vt_interpreter::Changes;
+use vt_planner::vitess::{Like, MigrationVerb, Rows};
+use vt_proto::wire::{
+    AlterTable, ChangeWorkflowRequest, ListWorkflowsRequest, PlanSchemaChangeRequest,
+    SchemaChangeMethod as Method, SessionQuestion, StartWorkflowRequest, Workflow,
+    WorkflowAction as Action, WorkflowAnswer, WorkflowQuestion, WorkflowView, session_question,
+    start_workflow_request, workflow::Kind, workflow_question::What,
+};
+use vt_sql::{LexOptions, ddl::TableChange};
+use vt_wire::error_code::UNKNOWN_ERROR;
+
+use crate::backend::Failure;
+use crate::error::{RouterError, WorkflowError};
+use crate::session::Session;
+use crate::state::{Database, variables::DdlStrategy};
+use crate::users::Needs;
+
+/// Longer than primaries and routers may take to check a statement.
+const ANSWER_TIME_MAX: Duration = Duration::from_secs(60);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// The session stops waiting after so many questions in a row without an answer. The workflow goes on.
+const UNANSWERED_MAX: u32 = 300;
+const COLUMNS: &str = "id migration_uuid keyspace shard mysql_table migration_statement strategy added_timestamp \
+    migration_status progress eta_seconds rows_copied table_rows ready_to_complete postpone_completion message";
+
+/// What the client gets.
+pub(super) enum Outcome {
+    Done(Changes),
+    Rows(Rows),
+}
+
+fn refused(reason: impl ToString) -> RouterError {
+    WorkflowError::Refused(reason.to_string()).into()
+}
+
+/// In the form of Vitess's, which tools check.
+fn uuid(id: u64) -> String {
+    format!("00000000_0000_0000_0000_{id:012x}")
+}
+
+fn uuid_row(id: u64) -> Outcome {
+    Outcome::Rows(Rows {
+        columns: vec!["uuid".to_owned()],
+        rows: vec![vec![Some(uuid(id).into_bytes())]],
+    })
+}
+
+fn record(view: &WorkflowView) -> Workflow {
+    view.workflow.clone().unwrap_or_default()
+}
+
+/// Vitess's word for the state.
+fn status(view: &WorkflowView) -> &'static str {
+    let record = record(view);
+    match view.state.as_str() {
+        _ if record.switched => "complete",
+        "stopped" => "failed",
+        "cancelling" | "cancelled" => "cancelled",
+        _ if !record.switches.is_empty() && !record.switch_wanted => "cancelled",
+        _ => "running",
+    }
+}
+
+fn cells(view: &WorkflowView, change: AlterTable) -> Vec<Option<Vec<u8>>> {
+    let (record, report) = (record(view), view.progress.clone().unwrap_or_default());
+    let is_copied = record.switched || view.state == "ready" || view.state == "switching";
+    let percent = if is_copied {
+        100
+    } else {
+        (report.rows_done * 100 / report.rows_total.max(1)).min(99)
+    };
+    let added =
+        DateTime::from_timestamp((record.created_ms / 1_000).cast_signed(), 0).unwrap_or_default();
+    let notes = [record.error, report.waits_for, record.switch_failure];
+    let texts = [
+        record.id.to_string(),
+        uuid(record.id),
+        record.keyspace,
+        "-".to_owned(),
+        change.table,
+        change.statement,
+        "vitess".to_owned(),
+        added.naive_utc().to_string(),
+        status(view).to_owned(),
+        percent.to_string(),
+        report
+            .remaining_ms
+            .map_or(-1, |it| (it / 1_000).cast_signed())
+            .to_string(),
+        report.rows_done.to_string(),
+        report.rows_total.to_string(),
+        u8::from(is_copied).to_string(),
+        u8::from(!record.switched && !record.switch_wanted).to_string(),
+        notes
+            .into_iter()
+            .find(|it| !it.is_empty())
+            .unwrap_or_default(),
+    ];
+    texts.into_iter().map(|it| Some(it.into_bytes())).collect()
+}
+
+/// With the number of MySQL's own error, which migration tools look at.
+fn stopped(error: &str) -> RouterError {
+    let code = error
+        .rsplit_once("(error ")
+        .and_then(|it| it.1.split_once(')')?.0.parse().ok());
+    let cause = error.rsplit_once("; ").map_or(error, |it| it.0);
+    RouterError::OfServer {
+        code: code.unwrap_or(UNKNOWN_ERROR),
+        sql_state: *vt_wire::error_code::sql_state(code.unwrap_or(UNKNOWN_ERROR)),
+        message: format!("vitrail: the table was not altered: {cause}"),
+    }
+}
+
+impl Session {
+    async fn ask_about_workflows(&self, what: What) -> Result<WorkflowAnswer, RouterError> {
+        let leader = self
+            .shared
+            .elsewhere
+            .as_ref()
+            .ok_or_else(|| refused("this router has no coordinator"))?;
+        let question = SessionQuestion {
+            user: self.state.user.clone(),
+            what: Some(session_question::What::Workflow(WorkflowQuestion {
+                what: Some(what),
+            })),
+            ..SessionQuestion::default()
+        };
+        let answers = leader
+            .ask_within(question, ANSWER_TIME_MAX)
+            .await
+            .map_err(refused)?;
+        answers
+            .workflow
+            .ok_or_else(|| refused("the leading coordinator runs an older version: upgrade it"))
+    }
+
+    async fn workflows(&self, name: String) -> Result<Vec<WorkflowView>, RouterError> {
+        Ok(self
+            .ask_about_workflows(What::List(ListWorkflowsRequest { name }))
+            .await?
+            .workflows)
+    }
+
+    async fn change_workflow(
+        &self,
+        id: u64,
+        action: Action,
+        force: bool,
+    ) -> Result<(), RouterError> {
+        let request = ChangeWorkflowRequest {
+            name: format!("#{id}"),
+            action: action.into(),
+            force,
+            ..ChangeWorkflowRequest::default()
+        };
+        self.ask_about_workflows(What::Change(request))
+            .await
+            .map(drop)
+    }
+
+    /// The keyspace of a statement that is to run as a workflow if its table needs that.
+    fn keyspace_for_online(&self, change: &TableChange) -> Option<String> {
+        let own = match &self.state.database {
+            Some(Database::Keyspace { name, .. }) => Some(name),
+            Some(Database::Shard { .. }) => return None,
+            _ => None,
+        };
+        let snapshot = self.worker.topology.load();
+        let keyspace = snapshot.keyspace(change.schema.as_ref().or(own)?)?;
+        let is_wanted = self
+            .state
+            .variables
+            .ddl_strategy
+            .map_or(keyspace.online_ddl, |it| it != DdlStrategy::Direct);
+        is_wanted.then(|| keyspace.name.to_string())
+    }
+
+    /// None: the statement goes to the servers as it is.
+    pub(super) async fn alter_online(&mut self, sql: &[u8]) -> Result<Option<Outcome>, Failure> {
+        let statement = String::from_utf8_lossy(sql).into_owned();
+        let change =
+            TableChange::parse(&statement, &self.state.lex).filter(|_| self.state.broken.is_none());
+        let Some(keyspace) = change.as_ref().and_then(|it| self.keyspace_for_online(it)) else {
+            return Ok(None);
+        };
+        let vitess = match self.state.variables.ddl_strategy {
+            Some(DdlStrategy::Vitess {
+                postpones,
+                prefers_instant,
+            }) => Some((postpones, prefers_instant)),
+            _ => None,
+        };
+        // The agent has none of the session's temporary tables and locks, and reads the text as UTF-8 in the server's modes.
+        let is_text_clear = sql.is_ascii()
+            || self.state.charset().starts_with("utf8") && str::from_utf8(sql).is_ok();
+        let is_read_alike =
+            TableChange::parse(&statement, &LexOptions::default()) == change && is_text_clear;
+        if self.state.pins.state || !is_read_alike {
+            let reason = "an online schema change needs a session without temporary tables, table locks, user variables and ANSI_QUOTES, and UTF-8 text";
+            return vitess.map_or(Ok(None), |_| Err(refused(reason).into()));
+        }
+        if vitess.is_none_or(|(_, prefers_instant)| prefers_instant) {
+            let statements = vec![statement.clone()];
+            let request = PlanSchemaChangeRequest {
+                keyspace: keyspace.clone(),
+                statements,
+            };
+            match self
+                .ask_about_workflows(What::Plan(request))
+                .await?
+                .check
+                .unwrap_or_default()
+                .method()
+            {
+                Method::Online => {}
+                Method::Blocking if vitess.is_some() => {}
+                _ => return Ok(None),
+            }
+        }
+        if self.state.is_in_transaction() {
+            self.executor().commit_silently().await?;
+        }
+        let id = self
+            .start_workflow(
+                keyspace,
+                statement,
+                vitess.is_none_or(|(postpones, _)| !postpones),
+            )
+            .await?;
+        if vitess.is_some() {
+            return Ok(Some(uuid_row(id)));
+        }
+        self.state
+            .process
+            .set_state("Copying the table in a workflow");
+        let outcome = self.wait_for_workflow(id).await;
+        self.state.process.set_state("");
+        outcome?;
+        crate::definitions::announce_ddl(&self.shared).await;
+        Ok(Some(Outcome::Done(Changes::default())))
+    }
+
+    async fn start_workflow(
+        &self,
+        keyspace: String,
+        statement: String,
+        switch_wanted: bool,
+    ) -> Result<u64, RouterError> {
+        let request = StartWorkflowRequest {
+            label: String::new(),
+            keyspace,
+            kind: Some(start_workflow_request::Kind::AlterTable(AlterTable {
+                table: String::new(),
+                statement,
+            })),
+            switch_wanted,
+            ..StartWorkflowRequest::default()
+        };
+        let answer = self.ask_about_workflows(What::Start(request)).await?;
+        match answer.id {
+            0 => Err(refused(
+                answer.check.unwrap_or_default().problems.join("; "),
+            )),
+            id => Ok(id),
+        }
+    }
+
+    /// As with MySQL's own ALTER TABLE, an error or a KILL leaves the table as it was, and no workflow behind.
+    async fn wait_for_workflow(&self, id: u64) -> Result<(), RouterError> {
+        let (mut failure, mut unanswered) = (None, 0);
+        loop {
+            tokio::select! {
+                () = sleep(POLL_INTERVAL) => {}
+                () = self.state.process.interrupted(), if failure.is_none() => failure = Some(RouterError::Interrupted),
+            }
+            let view = match self.workflows(format!("#{id}")).await {
+                Ok(mut views) => views.pop().unwrap_or_default(),
+                Err(error) if unanswered >= UNANSWERED_MAX => return Err(error),
+                Err(_) => {
+                    unanswered += 1;
+                    continue;
+                }
+            };
+            unanswered = 0;
+            let record = record(&view);
+            if record.switched {
+                return Ok(());
+            }
+            if view.state == "cancelled" {
+                return Err(failure.unwrap_or_else(|| refused("it was cancelled")));
+            }
+            if !record.error.is_empty() {
+                failure.get_or_insert_with(|| stopped(&record.error));
+            }
+            if failure.is_some() && view.state != "cancelling" {
+                // It is refused during a switch, and asked for again if that fails.
+                let _ = self.change_workflow(id, Action::Cancel, false).await;
+            }
+        }
+    }
+
+    /// The schema changes of the session's keyspace.
+    async fn migrations(&mut self) -> Result<Vec<(WorkflowView, AlterTable)>, RouterError> {
+        let keyspace = self
+            .state
+            .database
+            .as_ref()
+            .ok_or(RouterError::NoDatabase)?
+            .name()
+            .to_owned();
+        // Errors may quote rows.
+        self.check_rights(Needs::DDL, std::slice::from_ref(&keyspace), b"")?;
+        let views = self.workflows(String::new()).await?.into_iter();
+        let own = views.filter_map(|view| match record(&view) {
+            Workflow {
+                kind: Some(Kind::AlterTable(change)),
+                keyspace: of,
+                ..
+            } if of == keyspace => Some((view, change)),
+            _ => None,
+        });
+        Ok(own.collect())
+    }
+
+    pub(super) async fn show_migrations(
+        &mut self,
+        like: Option<&Like>,
+    ) -> Result<Rows, RouterError> {
+        let is_wanted = |view: &WorkflowView| {
+            like.is_none_or(|it| {
+                it.matches(uuid(record(view).id).as_bytes()) || it.matches(status(view).as_bytes())
+            })
+        };
+        let all = self
+            .migrations()
+            .await?
+            .into_iter()
+            .filter(|it| is_wanted(&it.0));
+        Ok(Rows {
+            columns: COLUMNS.split_whitespace().map(str::to_owned).collect(),
+            rows: all.map(|(view, change)| cells(&view, change)).collect(),
+        })
+    }
+
+    pub(super) async fn steer_migration(
+        &mut self,
+        name: &str,
+        verb: Option<MigrationVerb>,
+    ) -> Result<Outcome, RouterError> {
+        let (action, force) = match verb {
+            Some(MigrationVerb::Cancel) => (Action::Cancel, false),
+            Some(MigrationVerb::Complete) => (Action::Switch, false),
+            Some(MigrationVerb::ForceCutover) => (Action::Switch, true),
+            Some(MigrationVerb::Retry) => (Action::Resume, false),
+            Some(MigrationVerb::Cleanup) => (Action::Complete, false),
+            Some(MigrationVerb::Revert) => (Action::Back, false),
+            None => {
+                return Err(refused(
+                    "ALTER VITESS_MIGRATION takes one uuid, and CANCEL, COMPLETE, FORCE_CUTOVER, RETRY or CLEANUP",
+                ));
+            }
+        };
+        let mut ids = self
+            .migrations()
+            .await?
+            .into_iter()
+            .map(|it| record(&it.0).id);
+        let id = ids
+            .find(|id| uuid(*id) == name)
+            .ok_or_else(|| refused(format!("this keyspace has no migration {name}")))?;
+        self.change_workflow(id, action, force).await?;
+        Ok(match action {
+            Action::Back => uuid_row(id),
+            _ => Outcome::Done(Changes {
+                affected_rows: 1,
+                ..Changes::default()
+            }),
+        })
+    }
+}

@@ -1,0 +1,292 @@
+//! SHOW PROCESSLIST, SHOW VITRAIL SESSIONS and QUERIES, and KILL.
+//!
+//! Session ids are the routers' own, as returned by CONNECTION_ID(); the servers do not know them.
+
+use std::time::Instant;
+
+use vt_proto::wire::session_question::What;
+use vt_proto::wire::{
+    EndSession, FindSession, ListSessions, SessionAnswers, SessionQuestion, SessionRow,
+};
+use vt_wire::result_set::{Column, TextResult};
+
+use crate::elsewhere::Unasked;
+use crate::error::RouterError;
+use crate::observe::other_routers;
+use crate::observe::processlist::{Activity, Kill, Process};
+use crate::session::{End, Session};
+
+impl Session {
+    pub(in crate::session) async fn kill_by_text(
+        &mut self,
+        kill: vt_sql::Kill,
+        sequence: u8,
+    ) -> Result<(), End> {
+        let Some(id) = kill.id else {
+            return self
+                .reply_error(&RouterError::KillExpression, sequence)
+                .await;
+        };
+        let what = match kill.connection {
+            true => Kill::Connection,
+            false => Kill::Query,
+        };
+        self.kill(what, id, sequence).await
+    }
+
+    /// Ends what another session of the same user runs, or that session, at whichever router it is.
+    pub(in crate::session) async fn kill(
+        &mut self,
+        what: Kill,
+        id: u64,
+        sequence: u8,
+    ) -> Result<(), End> {
+        let outcome = match self.kill_here(what, id) {
+            // Boxed: it is seldom, and idle sessions would keep the room for it.
+            Err(RouterError::KillUnknown(_)) => Box::pin(self.kill_elsewhere(what, id)).await,
+            outcome => outcome,
+        };
+        match outcome {
+            Ok(()) => self.reply_ok(sequence).await,
+            Err(error) => self.reply_error(&error, sequence).await,
+        }
+    }
+
+    fn kill_here(&self, what: Kill, id: u64) -> Result<(), RouterError> {
+        let found = u32::try_from(id)
+            .ok()
+            .and_then(|id| self.shared.processlist.find(id));
+        match found {
+            None => Err(RouterError::KillUnknown(id)),
+            Some(process) if !self.may_see(&process) => Err(RouterError::KillDenied(id)),
+            Some(process) => {
+                process.kill(what);
+                match process.id == self.connection_id() {
+                    true => Err(RouterError::Interrupted),
+                    false => Ok(()),
+                }
+            }
+        }
+    }
+
+    async fn kill_elsewhere(&self, what: Kill, id: u64) -> Result<(), RouterError> {
+        let (Some(_), Ok(session)) = (&self.shared.elsewhere, u32::try_from(id)) else {
+            return Err(RouterError::KillUnknown(id));
+        };
+        let unsure = |why: Unasked| RouterError::KillUnsure {
+            id,
+            reason: why.to_string(),
+        };
+        let found = self.ask_others(What::Find(FindSession { session })).await;
+        let link = other_routers::holder(id, &found.map_err(unsure)?)?;
+        let end = EndSession {
+            session,
+            connection: what == Kill::Connection,
+            link,
+        };
+        let told = self.ask_others(What::End(end)).await;
+        // The same words say whether it was told, for only that router was asked.
+        other_routers::holder(id, &told.map_err(unsure)?).map(|_| ())
+    }
+
+    pub(in crate::session) async fn ask_others(
+        &self,
+        what: What,
+    ) -> Result<SessionAnswers, Unasked> {
+        let Some(elsewhere) = &self.shared.elsewhere else {
+            return Ok(SessionAnswers::default());
+        };
+        let question = SessionQuestion {
+            id: 0,
+            user: self.state.user.clone(),
+            is_administrator: self.is_administrator(),
+            what: Some(what),
+        };
+        elsewhere.ask(question).await
+    }
+
+    /// Its own sessions, or as an administrator all of them.
+    fn may_see(&self, process: &Process) -> bool {
+        self.is_administrator() || process.is_of(&self.state.user)
+    }
+
+    /// The user's sessions at all routers, for an administrator all sessions.
+    pub(in crate::session) async fn show_processlist(
+        &mut self,
+        full: bool,
+        sequence: u8,
+    ) -> Result<(), End> {
+        let processes = self.shared.processlist.all();
+        let seen = processes.iter().filter(|process| self.may_see(process));
+        let mut sessions: Vec<_> = seen
+            .map(|process| other_routers::row(process, full))
+            .collect();
+        // Boxed: it is seldom, and idle sessions would keep the room for it.
+        let others = Box::pin(self.ask_others(What::List(ListSessions { full }))).await;
+        sessions.extend(rows_of_others(others));
+        let rows = sessions.into_iter().map(row).collect();
+        let result = TextResult {
+            columns: vec![
+                Column::number(b"Id"),
+                Column::text(b"User"),
+                Column::text(b"Host"),
+                Column::text(b"db"),
+                Column::text(b"Command"),
+                Column::number(b"Time"),
+                Column::text(b"State"),
+                Column::text(b"Info"),
+            ],
+            rows,
+        };
+        self.reply_result(&result, sequence).await
+    }
+
+    /// The user's sessions, for an administrator all, with what each holds: longest open transaction first.
+    pub(in crate::session) async fn show_sessions(&mut self, sequence: u8) -> Result<(), End> {
+        let processes = self.shared.processlist.all();
+        let mut sessions: Vec<_> = processes
+            .iter()
+            .filter(|process| self.may_see(process))
+            .map(|process| (process, process.activity()))
+            .collect();
+        sessions.sort_by_key(|(process, activity)| {
+            let since = activity.transaction_since;
+            (since.is_none(), since, activity.since, process.id)
+        });
+        let rows = sessions
+            .into_iter()
+            .map(|(process, activity)| held_row(process, activity))
+            .collect();
+        let result = TextResult {
+            columns: vec![
+                Column::number(b"Id"),
+                Column::text(b"User"),
+                Column::text(b"Host"),
+                Column::text(b"db"),
+                Column::text(b"Command"),
+                Column::number(b"Time_ms"),
+                Column::text(b"State"),
+                Column::number(b"Transaction_ms"),
+                Column::text(b"Kept_for"),
+                Column::number(b"Connected_s"),
+                Column::text(b"Info"),
+            ],
+            rows,
+        };
+        self.reply_result(&result, sequence).await
+    }
+
+    /// What the user's sessions ran at this router since it started, for an administrator all sessions, the most costly first.
+    pub(in crate::session) async fn show_queries(&mut self, sequence: u8) -> Result<(), End> {
+        let own = (!self.is_administrator()).then_some(self.state.user.as_str());
+        let digests = self.shared.digests.of_user(own);
+        let number = |number: u128| Some(number.to_string().into_bytes());
+        let rows = digests
+            .into_iter()
+            .map(|(name, figures)| {
+                let count = u128::from(figures.count);
+                vec![
+                    Some(name.text),
+                    Some(name.database.into_bytes()),
+                    Some(name.user.into_bytes()),
+                    number(count),
+                    number(figures.errors.into()),
+                    number(figures.rows.into()),
+                    number(figures.affected_rows.into()),
+                    number(figures.total.as_micros()),
+                    number(figures.total.as_micros() / count.max(1)),
+                    number(figures.percentile(95).as_micros()),
+                    number(figures.percentile(99).as_micros()),
+                    number(figures.longest.as_micros()),
+                    number(figures.shards().into()),
+                    number(figures.rows_shipped.into()),
+                    Some(figures.advice.into_bytes()),
+                ]
+            })
+            .collect();
+        let numbers = [
+            "Count",
+            "Errors",
+            "Rows",
+            "Affected_rows",
+            "Total_us",
+            "Average_us",
+            "P95_us",
+            "P99_us",
+            "Longest_us",
+            "Shards",
+            "Rows_shipped",
+        ];
+        let numbers = numbers.map(|name| Column::number(name.as_bytes()));
+        let texts = ["Query", "db", "User"];
+        let mut columns = texts.map(|name| Column::text(name.as_bytes())).to_vec();
+        columns.extend(numbers);
+        columns.push(Column::text(b"Advice"));
+        self.reply_result(&TextResult { columns, rows }, sequence)
+            .await
+    }
+}
+
+fn text(text: &str) -> Option<Vec<u8>> {
+    Some(text.as_bytes().to_vec())
+}
+
+/// Their sessions, and a row for each router whose sessions are not known.
+fn rows_of_others(answers: Result<SessionAnswers, Unasked>) -> Vec<SessionRow> {
+    let unknown = |router: String, why: String| SessionRow {
+        host: router,
+        command: "Daemon".to_owned(),
+        state: why,
+        ..SessionRow::default()
+    };
+    let answers = match answers {
+        Ok(answers) => answers,
+        Err(why) => {
+            let state = format!("sessions of other routers are not shown: {why}");
+            return vec![unknown(String::new(), state)];
+        }
+    };
+    let mut rows = Vec::new();
+    for told in answers.answers {
+        let answer = told.answer.unwrap_or_default();
+        rows.extend(answer.sessions);
+        if answer.left_out > 0 {
+            let state = format!("{} more sessions are not shown", answer.left_out);
+            rows.push(unknown(told.router, state));
+        }
+    }
+    let silent = answers.silent.into_iter();
+    rows.extend(silent.map(|router| unknown(router, "did not answer in time".to_owned())));
+    rows
+}
+
+fn row(session: SessionRow) -> Vec<Option<Vec<u8>>> {
+    vec![
+        text(&session.id.to_string()),
+        text(&session.user),
+        text(&session.host),
+        session.database.map(String::into_bytes),
+        text(&session.command),
+        text(&session.seconds.to_string()),
+        text(&session.state),
+        session.text,
+    ]
+}
+
+fn held_row(process: &Process, activity: Activity) -> Vec<Option<Vec<u8>>> {
+    let milliseconds = |since: Instant| text(&since.elapsed().as_millis().to_string());
+    let reasons: Vec<_> = activity.kept_for.reasons().collect();
+    vec![
+        text(&process.id.to_string()),
+        text(&activity.user),
+        text(&process.peer.to_string()),
+        activity.database.map(String::into_bytes),
+        text(activity.command),
+        milliseconds(activity.since),
+        text(activity.state),
+        activity.transaction_since.and_then(milliseconds),
+        (!reasons.is_empty()).then(|| reasons.join(", ").into_bytes()),
+        text(&process.entered.elapsed().as_secs().to_string()),
+        (!activity.text.is_empty()).then_some(activity.text),
+    ]
+}

@@ -1,0 +1,181 @@
+//! ALTER VSCHEMA: the leading coordinator changes the vschema, and the statement returns once this router has received
+//! the change.
+
+use vt_interpreter::Changes;
+use vt_planner::catalogue::lookup_table;
+use vt_planner::sharding::Refusal;
+use vt_proto::routing::RoutingSnapshot;
+use vt_sql::LexOptions;
+use vt_vschema::{AlterVschema, CompiledKeyspace, Keyspace, TableName, VschemaChange};
+
+use crate::backend::Failure;
+use crate::catalog::is_sharded;
+use crate::definitions::{Inspector, send_change};
+use crate::error::RouterError;
+use crate::execute::warning;
+use crate::rights;
+use crate::session::Session;
+use crate::state::Database;
+use crate::users::Needs;
+
+impl Session {
+    /// Returns warnings.
+    pub(in crate::session) async fn alter_vschema(
+        &mut self,
+        change: &AlterVschema,
+        sql: &[u8],
+    ) -> Result<Changes, Failure> {
+        let own = match &self.state.database {
+            Some(Database::Keyspace { name, .. }) => Some(name.clone()),
+            _ => None,
+        };
+        let keyspace = change.keyspace.clone().or(own);
+        let keyspace = keyspace.ok_or(RouterError::NoDatabase)?;
+        self.check_rights(Needs::DDL, std::slice::from_ref(&keyspace), sql)?;
+        let statement = String::from_utf8_lossy(sql).into_owned();
+        self.check_targets(&statement, &keyspace)?;
+        let mut warnings = Changes::default();
+        if let Some((before, after)) = self.vschemas(change, &keyspace) {
+            let executor = self.executor();
+            let inspector = Inspector::new(executor.own_account(), &keyspace)?;
+            for text in inspector.check_vschema(&before, &after).await? {
+                warnings.add(warning(&text));
+            }
+            if let Some((table, vindex)) = change.change.own_lookup() {
+                let owner = inspector.facts(table.as_bytes()).await?;
+                let mut vindexes = after
+                    .table(table.as_bytes())
+                    .into_iter()
+                    .flat_map(|it| &it.vindexes);
+                let Some(create) = vindexes
+                    .find(|it| it.name == vindex)
+                    .and_then(|it| lookup_table(&keyspace, &owner, it))
+                else {
+                    let reason = format!(
+                        "the lookup table of {vindex} takes its column types from {table}; create {table} first"
+                    );
+                    return Err(Refusal::Definition(reason).into());
+                };
+                self.executor().run_own_ddl(&create).await?;
+            }
+        }
+        send_change(
+            &self.worker,
+            &self.shared,
+            &self.state.user,
+            &keyspace,
+            &statement,
+        )
+        .await?;
+        Ok(warnings)
+    }
+
+    /// The vschema before and after the change. None: the keyspace is not sharded, or the coordinator will refuse the change.
+    fn vschemas(
+        &self,
+        change: &AlterVschema,
+        keyspace: &str,
+    ) -> Option<(CompiledKeyspace, CompiledKeyspace)> {
+        let snapshot = self.worker.topology.load();
+        let before = Keyspace::parse(snapshot.keyspace(keyspace)?.vschema.as_deref()?)
+            .ok()?
+            .document;
+        let after = change.apply(keyspace, &before).ok()?;
+        Some((before.compile().ok()?, after.compile().ok()?))
+    }
+
+    /// A lookup vindex or a sequence opens its table to all users of the keyspace. Only who may read and write there can pass that on.
+    fn check_targets(&self, statement: &str, keyspace: &str) -> Result<(), RouterError> {
+        // Parsed as the coordinator will, without the session's sql_mode and character set. What cannot be parsed so, it refuses.
+        let parsed = AlterVschema::parse(statement.as_bytes(), &LexOptions::default());
+        let Ok(Some(AlterVschema { change, .. })) = parsed else {
+            return Ok(());
+        };
+        let dropped = || RouterError::UserDropped(self.state.user.clone());
+        let user = self.known_user().ok_or_else(dropped)?;
+        let mut named = targets(&change, &self.worker.topology.load());
+        named.retain(|it| it != keyspace);
+        if named.is_empty() {
+            return Ok(());
+        }
+        rights::check(user, Needs::READ_AND_WRITE, None, &named, b"")
+    }
+}
+
+/// The keyspaces in which the lookup table or sequence that a statement defines may lie. A lookup table without a keyspace is in the vschema's
+/// own; a sequence without one may be in any that is not sharded.
+fn targets(change: &VschemaChange, snapshot: &RoutingSnapshot) -> Vec<String> {
+    let keyspace_of = |name: &str| name.parse::<TableName>().ok()?.keyspace;
+    match change {
+        VschemaChange::CreateVindex { definition, .. }
+        | VschemaChange::AddColumnVindex {
+            definition: Some(definition),
+            ..
+        } => {
+            let table = definition.params.get("table");
+            Vec::from_iter(table.and_then(|it| keyspace_of(it)))
+        }
+        VschemaChange::AddAutoIncrement { auto_increment, .. } => {
+            match keyspace_of(&auto_increment.sequence) {
+                Some(keyspace) => vec![keyspace],
+                None => {
+                    let unsharded = snapshot.keyspaces.iter().filter(|it| !is_sharded(it));
+                    unsharded.map(|it| it.name.to_string()).collect()
+                }
+            }
+        }
+        _ => Vec::new(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use vt_proto::routing::KeyspaceRoute;
+
+    use super::*;
+
+    #[test]
+    fn definitions_name_the_keyspaces_that_they_open() {
+        let unsharded = |name: &str| {
+            Arc::new(KeyspaceRoute {
+                name: name.parse().unwrap(),
+                shards: Vec::new(),
+                vschema: None,
+                routing_rules: None,
+                online_ddl: false,
+                transaction_mode: None,
+                handovers: Vec::new(),
+                workflows: Vec::new(),
+            })
+        };
+        let snapshot = RoutingSnapshot {
+            keyspaces: vec![unsharded("ids"), unsharded("payroll")],
+            ..RoutingSnapshot::default()
+        };
+        for (text, expected) in [
+            ("ON t ADD VINDEX hash(id) USING hash", ""),
+            ("ON t ADD VINDEX l(name)", ""),
+            (
+                "ON t ADD VINDEX l(name) USING lookup WITH table=staff, from=name, to=pin",
+                "",
+            ),
+            (
+                "ON t ADD VINDEX l(name) USING lookup WITH table=`payroll.staff`, from=name, to=pin",
+                "payroll",
+            ),
+            (
+                "CREATE VINDEX l USING lookup WITH table=`payroll.staff`, from=name, to=pin",
+                "payroll",
+            ),
+            ("ON t ADD AUTO_INCREMENT id USING ids.numbers", "ids"),
+            ("ON t ADD AUTO_INCREMENT id USING numbers", "ids payroll"),
+        ] {
+            let sql = format!("ALTER VSCHEMA {text}");
+            let parsed = AlterVschema::parse(sql.as_bytes(), &LexOptions::default());
+            let change = parsed.unwrap().unwrap().change;
+            assert_eq!(targets(&change, &snapshot).join(" "), expected, "{text}");
+        }
+    }
+}

@@ -1,0 +1,83 @@
+//! What a move of shards means for a session's transaction, its connection and its reads on replicas.
+
+use vt_proto::moves::Handover;
+use vt_proto::routing::{KeyspaceRoute, RoutingSnapshot};
+use vt_wire::command::Command;
+
+use super::Session;
+use crate::backend::settle;
+use crate::catalog::is_sharded;
+use crate::state::Written;
+
+/// With the pause before each, about as long as a statement waits for a primary.
+const REPLANS_IN_MOVE_MAX: u8 = 50;
+
+impl Session {
+    /// Whether a statement should keep trying. Routers hear that a switch was given up before the shards are writable again.
+    pub(super) fn awaits_reopening(&self) -> bool {
+        let snapshot = self.worker.topology.load();
+        self.replans < REPLANS_IN_MOVE_MAX
+            && snapshot.keyspaces.iter().any(|it| it.moving().is_some())
+            // There a missing table causes attempts too, and its error must not be that late.
+            && !snapshot.keyspaces.iter().any(|it| it.has_two_layouts())
+    }
+
+    /// A statement that has found a shard closed waits for the switch. But the switch would wait for its transaction, if
+    /// that has used other moving shards, so the transaction is rolled back.
+    pub(super) fn end_if_in_the_way(&mut self, command: &Command<'_>) {
+        if self.replans == 0 {
+            self.used_moving_shards = self.state.uses_moving_shards.get();
+        } else if !self.used_moving_shards {
+            self.state.uses_moving_shards.set(false);
+        } else {
+            let snapshot = self.worker.topology.load();
+            let held = snapshot
+                .keyspaces
+                .iter()
+                .filter(|it| it.is_handing_over() && self.concerns(command, it));
+            let held = Vec::from_iter(held.map(|it| it.name.to_string()));
+            self.switched.extend(held);
+        }
+    }
+
+    pub(super) fn follow_moves(&mut self, before: &RoutingSnapshot, now: &RoutingSnapshot) {
+        for keyspace in &now.keyspaces {
+            for handover in keyspace.handovers_since(before) {
+                self.follow_move(keyspace, handover);
+            }
+        }
+    }
+
+    fn follow_move(&mut self, keyspace: &KeyspaceRoute, handover: &Handover) {
+        let mut written = self.state.written.borrow_mut();
+        if written.contains_key(&handover.from)
+            && let Some(opened) = Written::parse(handover.opened_at.to_string().as_bytes())
+        {
+            let both = written.get(&handover.to).map(|it| it.with(&opened));
+            written.insert(handover.to.clone(), both.unwrap_or(opened));
+        }
+        drop(written);
+        self.state.forget_places();
+        if self.state.is_in_transaction() {
+            // An unsharded keyspace shares no transaction with another server, and an older snapshot may lack rows.
+            if !is_sharded(keyspace) || self.transaction.may_miss_rows_at(&self.state, &handover.to)
+            {
+                self.switched.push(keyspace.name.to_string());
+            }
+            return;
+        }
+        let is_left_behind = self
+            .state
+            .lease
+            .as_ref()
+            .is_some_and(|it| it.place.replica_set == handover.from)
+            && self.state.database_name() == keyspace.name.as_str()
+            && keyspace.shards.first().is_some_and(|it| {
+                it.replica_set != handover.from && handover.schemas.contains(&it.schema)
+            });
+        if is_left_behind && self.state.is_bound() {
+            // The client hears once that its variables and temporary tables are gone, as after a failover.
+            settle::release(&self.worker, &mut self.state);
+        }
+    }
+}

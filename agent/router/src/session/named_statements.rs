@@ -1,0 +1,198 @@
+//! PREPARE, EXECUTE and DEALLOCATE as SQL, for statements of sharded keyspaces. The router keeps the text, and plans it
+//! with the values of each execution.
+
+use vt_interpreter::values_of;
+use vt_planner::sharding::Refusal;
+use vt_sql::{Kind, LexOptions, Lexer, TokenKind};
+
+use super::{End, Incoming, Session};
+use crate::analysis::prepare::{Source, source};
+use crate::analysis::{Analysis, analyse};
+use crate::backend::Failure;
+use crate::error::RouterError;
+use crate::execute::ServerStatement;
+use crate::state::NamedStatement;
+
+/// The names and texts that one session may keep, in bytes.
+const KEPT_BYTES_MAX: usize = 4 << 20;
+/// What a statement counts for at least, so that their number is bounded too.
+const STATEMENT_BYTES_MIN: usize = 1 << 10;
+
+enum Outcome {
+    /// It is for a server, as in an unsharded keyspace.
+    NotMine,
+    Done,
+    Run(Vec<u8>),
+}
+
+fn server_error(code: u16, message: String) -> Failure {
+    let sql_state = *b"HY000";
+    RouterError::OfServer {
+        code,
+        sql_state,
+        message,
+    }
+    .into()
+}
+
+/// Whether a number after this text might be read as the position of a column in ORDER BY or GROUP BY.
+fn is_sort_key(before: &[u8], options: &LexOptions) -> bool {
+    let (mut is_in_list, mut starts_item) = (false, false);
+    for token in Lexer::new(before, options).filter(|it| !it.kind.is_trivia()) {
+        let is = |word: &str| token.span.of(before).eq_ignore_ascii_case(word.as_bytes());
+        is_in_list = is("BY") || is_in_list && !is("LIMIT") && !is(")");
+        starts_item = is("BY") || is(",");
+    }
+    is_in_list && starts_item
+}
+
+impl Session {
+    /// Returns whether the client has got its answer. The text is the last `length` bytes of the payload.
+    pub(super) async fn named_statement(
+        &mut self,
+        incoming: &mut Incoming,
+        length: usize,
+        analysis: &Analysis,
+    ) -> Result<bool, End> {
+        let (payload, sequence) = (incoming.payload(), incoming.reply_sequence);
+        match self
+            .outcome(&payload[payload.len() - length..], analysis)
+            .await
+        {
+            Ok(Outcome::NotMine) => return Ok(false),
+            Ok(Outcome::Done) => self.reply_ok(sequence).await?,
+            Ok(Outcome::Run(text)) => {
+                incoming.replace_text(length, &text);
+                Box::pin(self.query(incoming, text.len())).await?;
+            }
+            Err(failure) => self.answer_failure(failure, sequence).await?,
+        }
+        Ok(true)
+    }
+
+    async fn outcome(&mut self, sql: &[u8], analysis: &Analysis) -> Result<Outcome, Failure> {
+        let (Kind::Prepare { name } | Kind::Execute { name } | Kind::Deallocate { name }) =
+            analysis.first.kind
+        else {
+            return Ok(Outcome::NotMine);
+        };
+        let key = name.name_of(sql).to_ascii_lowercase();
+        let verb = match analysis.first.kind {
+            Kind::Prepare { .. } => return self.prepare_named(key, sql, analysis).await,
+            Kind::Execute { .. } if self.state.named_statements.contains_key(&key) => {
+                return self
+                    .bind_named(&key, &sql[name.end..])
+                    .await
+                    .map(Outcome::Run);
+            }
+            Kind::Execute { .. } => "EXECUTE",
+            _ if self.state.named_statements.remove(&key).is_some() => return Ok(Outcome::Done),
+            _ => "DEALLOCATE PREPARE",
+        };
+        if self.catalog_for(analysis).is_none() {
+            return Ok(Outcome::NotMine);
+        }
+        let name = String::from_utf8_lossy(&key);
+        Err(server_error(
+            1243,
+            format!("Unknown prepared statement handler ({name}) given to {verb}"),
+        ))
+    }
+
+    async fn prepare_named(
+        &mut self,
+        name: Vec<u8>,
+        sql: &[u8],
+        analysis: &Analysis,
+    ) -> Result<Outcome, Failure> {
+        self.state.named_statements.remove(&name);
+        let text = match source(&analysis.first, sql, &self.state.lex) {
+            Some(Source::Text(text)) => text.into_owned(),
+            Some(Source::Variable(variable)) => self.variable(variable).await?,
+            None => return Ok(Outcome::NotMine),
+        };
+        let inner = analyse(&text, &self.state.lex)?;
+        let Some(mut catalog) = self
+            .catalog_for(&inner)
+            .or_else(|| self.catalog_for(analysis))
+        else {
+            return Ok(Outcome::NotMine);
+        };
+        let bytes = |name: &[u8], sql: &[u8]| STATEMENT_BYTES_MIN.max(name.len() + sql.len());
+        let kept: usize = self
+            .state
+            .named_statements
+            .iter()
+            .map(|(name, it)| bytes(name, &it.sql))
+            .sum();
+        if kept + bytes(&name, &text) > KEPT_BYTES_MAX {
+            let what = format!(
+                "more than {} MiB of statements from PREPARE in one session; DEALLOCATE some",
+                KEPT_BYTES_MAX >> 20
+            );
+            return Err(Refusal::Construct(what).into());
+        }
+        // A shard finds the mistakes that a server would find now.
+        self.context.names = catalog.names();
+        let shaped = Box::pin(self.executor().shape(&mut catalog, &inner, &text)).await?;
+        let (target, sql) = (self.state.lease_target(), text.clone());
+        self.executor()
+            .prepare_only(&shaped.unwrap_or(ServerStatement { target, sql }))
+            .await?;
+        let database = self.state.database_name().to_owned();
+        self.state.named_statements.insert(
+            name,
+            NamedStatement {
+                database,
+                sql: text,
+            },
+        );
+        Ok(Outcome::Done)
+    }
+
+    /// The statement with the values of the variables in `using` for its `?`.
+    async fn bind_named(&mut self, name: &[u8], using: &[u8]) -> Result<Vec<u8>, Failure> {
+        let (options, statement) = (self.state.lex, &self.state.named_statements[name]);
+        if statement.database != self.state.database_name() {
+            return Err(Refusal::Construct(
+                "EXECUTE in a different database than its PREPARE; prepare it again".to_owned(),
+            )
+            .into());
+        }
+        let sql = statement.sql.clone();
+        let spans = |text, kind| {
+            Vec::from_iter(
+                Lexer::new(text, &options)
+                    .filter(|it| it.kind == kind)
+                    .map(|it| it.span),
+            )
+        };
+        let (places, variables) = (
+            spans(&sql, TokenKind::Placeholder),
+            spans(using, TokenKind::UserVariable),
+        );
+        if places.len() != variables.len() {
+            return Err(server_error(
+                1210,
+                "Incorrect arguments to EXECUTE".to_owned(),
+            ));
+        }
+        if places.is_empty() {
+            return Ok(sql);
+        }
+        let variables: Vec<&[u8]> = variables.iter().map(|it| it.of(using)).collect();
+        let bytes_max = self.shared.packet_length_max;
+        let values = values_of(&mut self.executor(), &variables, bytes_max).await?;
+        let (mut bound, mut at) = (Vec::new(), 0);
+        for (place, value) in places.iter().zip(values) {
+            let (head, tail): (&[u8], &[u8]) = match is_sort_key(&sql[..place.start], &options) {
+                true => (b" COALESCE(", b")"),
+                false => (b" ", b" "),
+            };
+            bound.extend([&sql[at..place.start], head, &value, tail].concat());
+            at = place.end;
+        }
+        bound.extend_from_slice(&sql[at..]);
+        Ok(bound)
+    }
+}

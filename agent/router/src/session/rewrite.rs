@@ -1,0 +1,158 @@
+//! Rewrites a client's SQL for the servers, sharded or not: applies routing rules, and fills in values that only the
+//! router knows.
+
+use vt_planner::catalogue::{Fact, with_facts};
+use vt_sql::{Kind, Traits, ddl::defined_table};
+
+use super::Session;
+use crate::analysis::is_query;
+use crate::analysis::prepare::{self, Source};
+use crate::analysis::{Analysis, analyse};
+use crate::error::RouterError;
+use crate::state::{Database, Role, SYSTEM_SCHEMAS, Sight};
+use crate::users::Needs;
+
+impl Session {
+    pub(super) fn has_limits(&self, traits: Traits) -> bool {
+        traits.intersects(Traits::DIRECTIVES) || self.state.variables.query_timeout_ms.is_some()
+    }
+
+    /// False for nearly every statement.
+    pub(super) fn may_restate(&self, traits: Traits) -> bool {
+        traits.intersects(Traits::IDENTITY | Traits::ASKS_BACK) || self.may_redirect()
+    }
+
+    pub(super) fn may_redirect(&self) -> bool {
+        self.worker.topology.has_rules() || self.state.database.is_none()
+    }
+
+    /// The new text, if there is one; `analysis` is then that of the new text.
+    pub(super) fn restate(
+        &self,
+        sql: &[u8],
+        analysis: &mut Analysis,
+    ) -> Result<Option<Vec<u8>>, RouterError> {
+        let counts = analysis.first.rest.is_none();
+        let filled = self.fill_facts(sql, analysis, counts)?;
+        let routed = self.redirect(filled.as_deref().unwrap_or(sql), analysis)?;
+        Ok(routed.or(filled))
+    }
+
+    /// `counts`: also what it asks about the statement before it.
+    pub(super) fn fill_facts(
+        &self,
+        sql: &[u8],
+        analysis: &mut Analysis,
+        counts: bool,
+    ) -> Result<Option<Vec<u8>>, RouterError> {
+        let state = &self.state;
+        let diagnostics = self
+            .context
+            .diagnostics
+            .as_ref()
+            .filter(|_| counts && analysis.traits.intersects(Traits::ASKS_BACK));
+        if diagnostics.is_none() && !analysis.traits.intersects(Traits::IDENTITY) {
+            return Ok(None);
+        }
+        // A server's own tables list its own connections and accounts.
+        let is_system = |name: &str| {
+            SYSTEM_SCHEMAS
+                .iter()
+                .any(|it| name.eq_ignore_ascii_case(it))
+        };
+        let reads_server = analysis.schemas.iter().any(|it| is_system(it))
+            || (is_system(state.database_name()) && analysis.needs != Needs::NONE);
+        let user = |host: &str| {
+            let name = format!("{}@{host}", state.user);
+            Some(vt_sql::value::string("utf8mb4", name.as_bytes()))
+        };
+        let text = with_facts(sql, &state.lex, state.modes(), |fact| match fact {
+            Fact::ConnectionId | Fact::User | Fact::CurrentUser if reads_server => None,
+            Fact::ConnectionId => Some(format!("CAST({} AS UNSIGNED)", self.connection_id())),
+            Fact::User => user(&state.process.peer.ip().to_string()),
+            Fact::CurrentUser => user("%"),
+            fact => Some(format!("CAST({} AS SIGNED)", diagnostics?.count(fact)?)),
+        });
+        if let Some(text) = &text {
+            *analysis = analyse(text, &state.lex)?;
+        }
+        Ok(text)
+    }
+
+    /// A name in the text that a rule may redirect.
+    pub(super) fn suspect(&self, sql: &[u8], named: &[String]) -> Option<String> {
+        if !self.may_redirect() || matches!(self.state.database, Some(Database::Shard { .. })) {
+            return None;
+        }
+        let ready = self.worker.catalog.rules.of(self.worker.topology.load());
+        ready.suspect(sql, &self.state.lex, self.state.database_name(), named)
+    }
+
+    /// The keyspace of a definition that names none, in a session without a database.
+    pub(super) fn home_of(&self, analysis: &Analysis, sql: &[u8]) -> Option<String> {
+        let first = &analysis.first;
+        if first.kind != Kind::Ddl || first.rest.is_some() || !analysis.schemas.is_empty() {
+            return None;
+        }
+        let ready = self.worker.catalog.rules.of(self.worker.topology.load());
+        let table = defined_table(sql, &self.state.lex);
+        ready.rules.home(table.as_deref()).map(str::to_owned)
+    }
+
+    /// For texts that a server prepares itself, which no rule can reach.
+    pub(super) fn check_unrouted(&self, sql: &[u8], named: &[String]) -> Result<(), RouterError> {
+        match self.suspect(sql, named) {
+            Some(name) if self.worker.topology.has_rules() => Err(RouterError::Unroutable(name)),
+            _ => Ok(()),
+        }
+    }
+
+    /// Applies the routing rules. The user needs its rights at their targets, too.
+    pub(super) fn redirect(
+        &self,
+        sql: &[u8],
+        analysis: &mut Analysis,
+    ) -> Result<Option<Vec<u8>>, RouterError> {
+        if let Some(Source::Text(text)) = prepare::source(&analysis.first, sql, &self.state.lex) {
+            self.check_unrouted(&text, &analysis.schemas)?;
+        }
+        if self.suspect(sql, &analysis.schemas).is_none() {
+            return Ok(None);
+        }
+        let (state, kind) = (&self.state, &analysis.first.kind);
+        let own = state.database.as_ref().map(Database::name);
+        let follows = is_query(kind) || matches!(kind, Kind::Show(_) | Kind::Explain { .. });
+        if !follows || analysis.first.rest.is_some() {
+            // Definitions mean the table as it is named. What touches rows must not reach the old one.
+            let touches_rows = analysis.first.rest.is_some()
+                || analysis
+                    .first
+                    .span
+                    .of(sql)
+                    .get(..8)
+                    .is_some_and(|it| it.eq_ignore_ascii_case(b"truncate"))
+                || matches!(kind, Kind::LoadData { .. } | Kind::Handler | Kind::Do)
+                || matches!(kind, Kind::Set(_) if analysis.sight != Sight::Nothing);
+            if touches_rows {
+                self.check_unrouted(sql, &analysis.schemas)?;
+            }
+            return Ok(None);
+        }
+        let role = match state.role() {
+            // It has to read what it wrote.
+            Role::Split => Role::Primary,
+            role => role,
+        };
+        let ready = self.worker.catalog.rules.of(self.worker.topology.load());
+        let text = ready
+            .rules
+            .apply(sql, &state.lex, state.modes(), own, role.name());
+        let text = text.map_err(RouterError::OverShards)?;
+        if let Some(text) = &text {
+            *analysis = analyse(text, &state.lex)?;
+            analysis.is_planned = is_query(&analysis.first.kind);
+            self.check_rights(analysis.needs, &analysis.schemas, text)?;
+        }
+        Ok(text)
+    }
+}

@@ -1,0 +1,88 @@
+//! PREPARE as SQL: the statement in the string or variable is checked like any other before a server prepares it.
+
+use std::time::Duration;
+
+use tokio::time::timeout;
+use vt_sql::classify;
+use vt_wire::command::encode_query;
+use vt_wire::packet::put_packet;
+use vt_wire::result_set::TextResult;
+use vt_wire::scanner::Answer;
+
+use super::Session;
+use crate::analysis::prepare::{Source, source};
+use crate::analysis::{Analysis, plan_of};
+use crate::backend::Request;
+use crate::backend::settle::survive_loss;
+use crate::error::RouterError;
+use crate::pool::connection::Connection;
+use crate::rights;
+
+/// A variable is read from memory.
+const ANSWER_TIME: Duration = Duration::from_secs(1);
+
+impl Session {
+    /// Whether the router serves what a variable holds that is prepared, and the user may run it. Among several statements the variable
+    /// has its value only when the others have run: only those may do that who may everything.
+    pub(super) async fn check_variable(
+        &mut self,
+        analysis: &Analysis,
+        sql: &[u8],
+    ) -> Result<(), RouterError> {
+        if !analysis.prepares_variable {
+            return Ok(());
+        }
+        if analysis.first.rest.is_some() {
+            return match self.is_administrator() {
+                true => Ok(()),
+                false => Err(RouterError::VariableAmongSeveral),
+            };
+        }
+        let Some(Source::Variable(name)) = source(&analysis.first, sql, &self.state.lex) else {
+            return Ok(());
+        };
+        let text = Box::pin(self.variable(name)).await?;
+        let inner = classify(&text, &self.state.lex);
+        plan_of(&inner)?;
+        let names = inner.schemas.iter().map(|name| name.name_of(&text));
+        let names: Vec<String> = names
+            .map(|name| String::from_utf8_lossy(&name).into_owned())
+            .collect();
+        self.check_unrouted(&text, &names)?;
+        self.check_rights(rights::needs(&inner, &text), &names, &text)
+    }
+
+    /// What a user variable holds. Nothing without a connection of its own, for such a session has set none. A connection that does not
+    /// answer is lost, with the variable: nobody knows what it would answer next.
+    pub(super) async fn variable(&mut self, name: &[u8]) -> Result<Vec<u8>, RouterError> {
+        let Some(mut lease) = self.state.lease.take() else {
+            return Ok(Vec::new());
+        };
+        let asked = timeout(ANSWER_TIME, ask(&mut lease.connection, name)).await;
+        if let Ok(Some(value)) = asked {
+            self.state.lease = Some(lease);
+            return Ok(value);
+        }
+        let replica_set = lease.place.replica_set.to_string();
+        let request = Request::new(Vec::new(), Answer::Results);
+        survive_loss(&mut self.state, replica_set, &request)?;
+        Ok(Vec::new())
+    }
+}
+
+/// The value; empty for NULL, and where the server refuses to say it, as it then refuses to prepare it.
+async fn ask(connection: &mut Connection, name: &[u8]) -> Option<Vec<u8>> {
+    // The session's `sql_select_limit` may be 0, and its `character_set_results` one that no statement is written in.
+    let sql = [b"SELECT CAST(", name, b" AS BINARY) LIMIT 1"].concat();
+    let payload = encode_query(&sql, connection.capabilities);
+    let mut commands = std::mem::take(&mut connection.outstanding);
+    put_packet(&mut commands, 0, &payload);
+    let answers = connection.exchange(&commands, &[Answer::Results]).await;
+    let answer = answers.ok()?.into_iter().next()?;
+    if answer.error.is_some() {
+        return Some(Vec::new());
+    }
+    let result = TextResult::parse(&answer.wire, connection.capabilities).ok()?;
+    let value = result.rows.into_iter().next()?.into_iter().next()?;
+    Some(value.unwrap_or_default())
+}

@@ -1,0 +1,106 @@
+//! A session's prepared statements, under the ids that its client knows.
+
+use std::rc::Rc;
+
+use vt_sql::{LexOptions, TraceParent, Traits};
+
+use super::{Database, Sight, State, TransactionEnd};
+use crate::observe::digests::DigestId;
+use crate::pool::prepared::Named;
+use crate::pool::settings::Untracked;
+use crate::users::Needs;
+
+/// A prepared statement of the session, to be prepared anew wherever it runs.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Prepared {
+    /// The packets of its COM_STMT_PREPARE.
+    pub prepare_wire: Rc<[u8]>,
+    /// The session's database then: it runs there wherever the session is now.
+    pub database: Option<Database>,
+    /// The text as the client sent it, where `prepare_wire` has its form in one shard.
+    pub over_shards: Option<Rc<[u8]>>,
+    /// By which connections know it, once it was prepared on one.
+    pub content: Option<Named>,
+    /// How its text was read.
+    pub lex: LexOptions,
+    pub parameters: u16,
+    /// Types of the parameters, as the last execution that carried them said, and for how many values.
+    pub types: Vec<u8>,
+    pub typed: u16,
+    /// Packets of COM_STMT_SEND_LONG_DATA that wait for the execution.
+    pub long_data: Vec<u8>,
+    /// SELECT, INSERT, REPLACE, UPDATE or DELETE.
+    pub is_query: bool,
+    pub is_read_only: bool,
+    pub may_write: bool,
+    pub needs: Needs,
+    pub traits: Traits,
+    pub untracked: Untracked,
+    pub sight: Sight,
+    pub schemas: Vec<String>,
+    pub ends_transaction: Option<TransactionEnd>,
+    /// Under what its executions are counted.
+    pub digest: Option<DigestId>,
+    /// The trace that its text names, until it was executed: it is hardly that of all executions.
+    pub parent: Option<TraceParent>,
+}
+
+impl Prepared {
+    /// A statement of which nothing is known but the packets that prepare it.
+    #[must_use]
+    pub fn new(prepare_wire: &[u8], lex: LexOptions) -> Self {
+        Self {
+            prepare_wire: Rc::from(prepare_wire),
+            over_shards: None,
+            database: None,
+            content: None,
+            lex,
+            parameters: 0,
+            types: Vec::new(),
+            typed: 0,
+            long_data: Vec::new(),
+            is_query: false,
+            is_read_only: false,
+            needs: Needs::default(),
+            traits: Traits::NONE,
+            untracked: Untracked::Nothing,
+            sight: Sight::All,
+            may_write: true,
+            schemas: Vec::new(),
+            ends_transaction: None,
+            digest: None,
+            parent: None,
+        }
+    }
+}
+
+impl State {
+    pub fn take_statement_id(&mut self) -> u32 {
+        loop {
+            let id = self.next_statement_id;
+            self.next_statement_id = id.checked_add(1).unwrap_or(1);
+            if !self.statements.contains_key(&id) {
+                return id;
+            }
+        }
+    }
+
+    pub fn close_statement(&mut self, id: u32) {
+        let Some(statement) = self.statements.remove(&id) else {
+            return;
+        };
+        let had_cursor = self.pins.cursors.remove(&id);
+        let Some(content) = statement.content else {
+            return;
+        };
+        if content.is_shared && !had_cursor {
+            return;
+        }
+        if let Some(lease) = &mut self.lease {
+            lease.connection.close_statement(content.number);
+        } else if let Some(place) = &self.place {
+            let session = self.id;
+            place.bucket.close_statement(session, content.number);
+        }
+    }
+}

@@ -1,0 +1,57 @@
+//! The timeout of a statement, which may run as several, and the interrupt mechanism that it shares with KILL QUERY.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::task::JoinHandle;
+
+use super::State;
+use crate::error::RouterError;
+use crate::observe::processlist::{Kill, Process};
+
+/// Interrupts the session wherever it waits, unless it is dropped before.
+#[derive(Debug)]
+pub struct Timer {
+    task: JoinHandle<()>,
+    process: Arc<Process>,
+}
+
+impl Timer {
+    /// `limit` is in milliseconds, with the name of its setting for the error.
+    #[must_use]
+    pub fn start(process: &Arc<Process>, limit: (u64, &'static str)) -> Self {
+        let interrupted = Arc::clone(process);
+        let task = tokio::task::spawn_local(async move {
+            tokio::time::sleep(Duration::from_millis(limit.0)).await;
+            interrupted.set_expired(Some(limit));
+            interrupted.kill(Kill::Query);
+        });
+        let process = Arc::clone(process);
+        Self { task, process }
+    }
+}
+
+impl Drop for Timer {
+    fn drop(&mut self) {
+        self.task.abort();
+        self.process.set_expired(None);
+    }
+}
+
+impl State {
+    /// For use before each part of a statement: a short part would be over before KILL reaches its server.
+    pub fn check_interrupt(&self) -> Result<(), RouterError> {
+        match self.process.order() {
+            Some(_) => Err(RouterError::Interrupted),
+            None => Ok(()),
+        }
+    }
+
+    /// What commits or undoes a statement must not be hit by the interrupt that was meant for the statement.
+    pub fn stop_interrupts(&self) {
+        if let Some(timer) = &self.timer {
+            timer.task.abort();
+        }
+        self.process.go_on();
+    }
+}

@@ -1,0 +1,468 @@
+//! Selects the events that a client gets from a succession of sources. Pure.
+//!
+//! A transaction is buffered until it is complete, so that another source can send it again if this one is lost.
+
+use bytes::Bytes;
+use vt_proto::atomic_commit::{DECISIONS, SCHEMA};
+use vt_proto::gtid::{GtidSet, GtidSource};
+use vt_proto::user::User;
+use vt_proto::workflow::{Mark, SCHEMA_PREFIX};
+use vt_wire::Malformed;
+use vt_wire::binlog::request::DumpRequest;
+use vt_wire::binlog::rows::statement_event;
+use vt_wire::binlog::stream::{Event, StreamReader, without_checksum, without_rows};
+use vt_wire::binlog::xa::{blanked, with_length};
+use vt_wire::binlog::{EventHeader, EventType};
+use vt_wire::packet::put_packet;
+use vt_wire::response::OK_BYTE;
+
+use super::fold::{Gtid, gtid_of};
+use super::{Stop, lacks_right, may_stream, unreadable};
+use crate::error::RouterError;
+
+/// A longer transaction is sent as it comes.
+pub(super) const HELD_BYTES_MAX: usize = 1 << 20;
+/// Of a client's set. A set that grew by failovers alone has far fewer.
+const INTERVALS_MAX: usize = 4_096;
+/// The agents' own tables, such as their heartbeat. Readers look up each table of a stream, and stop at one that they may not see.
+const INTERNAL_SCHEMA: &str = "vitrail";
+/// They have no rows of any keyspace: the agents' own schema, and what sessions use in place of none.
+const OPEN_SCHEMAS: [&str; 3] = ["", INTERNAL_SCHEMA, "information_schema"];
+
+#[derive(Debug)]
+pub struct Feed {
+    /// What the client had, and every whole transaction in or before `ready`.
+    pub have: GtidSet,
+    /// Packets for the client.
+    pub ready: Vec<u8>,
+    /// Of the next packet.
+    pub sequence: u8,
+    /// What the client expects of the next event: as it said itself, then as the last format description says.
+    pub(super) checksums: bool,
+    pub(super) wants_heartbeats: bool,
+    reader: StreamReader,
+    is_first: bool,
+    open: Option<Gtid>,
+    held: Vec<Bytes>,
+    /// Of the open transaction so far, held or sent.
+    open_bytes: usize,
+    /// Whether all tables of the open transaction so far are the agents' own. `None` before its first table.
+    is_internal: Option<bool>,
+    /// The open transaction is a workflow's.
+    is_copy: bool,
+    /// The open transaction has had an event that is no statement and no table.
+    has_rows: bool,
+    /// The rows that come are the decision of an atomic commit.
+    is_at_decision: bool,
+    /// Some of its events are left out, and those behind its GTID have `rest_length` bytes without them.
+    has_dropped: bool,
+    rest_length: u64,
+}
+
+fn source(sid: [u8; 16], tag: &[u8]) -> Result<GtidSource, Malformed> {
+    GtidSource::from_bytes(sid, &String::from_utf8_lossy(tag))
+        .map_err(|_| Malformed("a GTID whose tag is not valid"))
+}
+
+/// The schema of which this event says that it is the old copy of a shard that has moved.
+pub(super) fn old_copy_in(found: &Event<'_>) -> Option<String> {
+    let Event::Statement { text, .. } = found else {
+        return None;
+    };
+    match Mark::of(text)? {
+        (_, Mark::OldCopy { schema }) => Some(schema),
+        _ => None,
+    }
+}
+
+impl Feed {
+    pub fn new(
+        request: &DumpRequest,
+        sequence: u8,
+        checksums: bool,
+        wants_heartbeats: bool,
+    ) -> Result<Self, Malformed> {
+        let intervals = request.have.iter().map(|it| it.intervals.len().max(1));
+        if intervals.sum::<usize>() > INTERVALS_MAX {
+            return Err(Malformed("a GTID set with more than 4096 intervals"));
+        }
+        let mut have = GtidSet::new();
+        for part in &request.have {
+            let source = source(part.sid, &part.tag)?;
+            for (from, to) in &part.intervals {
+                have.add(source.clone(), *from, *to);
+            }
+        }
+        Ok(Self {
+            have,
+            ready: Vec::new(),
+            sequence,
+            checksums,
+            wants_heartbeats,
+            reader: StreamReader::default(),
+            is_first: true,
+            open: None,
+            held: Vec::new(),
+            open_bytes: 0,
+            is_internal: None,
+            is_copy: false,
+            has_rows: false,
+            is_at_decision: false,
+            has_dropped: false,
+            rest_length: 0,
+        })
+    }
+
+    /// Gets ready for the next source. False where the client has a part of a transaction: it drops that only with its connection.
+    pub fn change_source(&mut self) -> bool {
+        (self.reader, self.is_first, self.open) = (StreamReader::default(), true, None);
+        self.held.clear();
+        std::mem::take(&mut self.open_bytes) <= HELD_BYTES_MAX
+    }
+
+    #[must_use]
+    pub fn is_inside(&self) -> bool {
+        self.open.is_some()
+    }
+
+    /// `check_old_copy` may refuse a transaction that says that a schema has moved away.
+    pub fn take(
+        &mut self,
+        event: Bytes,
+        user: &User,
+        check_old_copy: impl Fn(&str, &Gtid) -> Result<(), RouterError>,
+    ) -> Result<(), Stop> {
+        let found = self.reader.take(&event).map_err(unreadable)?;
+        if self.is_of_workflow(&found) {
+            if let Some((schema, gtid)) = old_copy_in(&found).zip(self.open.as_ref()) {
+                check_old_copy(&schema, gtid)?;
+            }
+            return self.take_of_workflow(&found, event.clone(), user);
+        }
+        if !may_stream(user, None) {
+            check_schemas(&found, &event, user)?;
+        }
+        if self.is_of_decision(&found, &event) {
+            self.leave_out(&event);
+            return Ok(());
+        }
+        // Every source begins with a rotation that has a checksum.
+        let is_first = std::mem::take(&mut self.is_first);
+        match found {
+            Event::Between if is_first && !self.checksums => self.put(&without_checksum(&event)),
+            Event::Between => self.put(&event),
+            Event::Heartbeat if self.wants_heartbeats && !self.is_inside() => self.put(&event),
+            Event::Heartbeat => {}
+            Event::Format => {
+                self.checksums = self.reader.has_checksums();
+                self.put(&event);
+            }
+            Event::Begin(begin) => {
+                self.open = Some(gtid_of(&begin).map_err(unreadable)?);
+                (self.is_at_decision, self.rest_length) =
+                    (false, begin.length - event.len() as u64);
+                self.has_dropped = false;
+                self.open_bytes = event.len();
+                self.is_internal = None;
+                (self.is_copy, self.has_rows) = (false, false);
+                self.held.push(event);
+            }
+            Event::Table { schema, .. } => {
+                let is_internal = schema == INTERNAL_SCHEMA.as_bytes();
+                self.is_internal = Some(is_internal && self.is_internal != Some(false));
+                self.hold(event);
+            }
+            Event::Statement { .. } => self.hold(event),
+            Event::Inside => {
+                self.has_rows = true;
+                self.hold(event);
+            }
+        }
+        Ok(())
+    }
+
+    /// That row is in the transaction of the application's rows, and readers stop at a table that they may not see.
+    fn is_of_decision(&mut self, found: &Event<'_>, event: &[u8]) -> bool {
+        if let Event::Table { schema, table } = found {
+            self.is_at_decision = (*schema, *table) == (SCHEMA.as_bytes(), DECISIONS.as_bytes());
+        }
+        self.is_at_decision && EventHeader::parse(event).is_ok_and(|it| it.kind.is_of_rows())
+    }
+
+    fn leave_out(&mut self, event: &[u8]) {
+        if self.open_bytes > HELD_BYTES_MAX {
+            // The client has the transaction's length already.
+            self.put(&blanked(event, self.reader.has_checksums()));
+        } else {
+            self.has_dropped = true;
+            self.rest_length -= event.len() as u64;
+        }
+    }
+
+    /// A workflow's transactions begin with a row of its own schema, and its DDL with a comment. Under LOCK TABLES
+    /// the log names all locked tables before that row.
+    fn is_of_workflow(&self, found: &Event<'_>) -> bool {
+        match found {
+            Event::Table { schema, .. } => {
+                self.is_copy || !self.has_rows && schema.starts_with(SCHEMA_PREFIX.as_bytes())
+            }
+            Event::Statement { text, .. } => self.is_copy || Mark::of(text).is_some(),
+            Event::Inside => self.is_copy,
+            _ => false,
+        }
+    }
+
+    /// Copied rows are no changes, so clients get an empty transaction in their place, and an ALTER TABLE for its switch.
+    fn take_of_workflow(
+        &mut self,
+        found: &Event<'_>,
+        event: Bytes,
+        user: &User,
+    ) -> Result<(), Stop> {
+        self.is_copy = true;
+        if self.reader.is_inside() {
+            return Ok(());
+        }
+        let mark = match found {
+            Event::Statement { text, .. } => Mark::of(text).map(|it| it.1),
+            _ => None,
+        };
+        let like = |schema: &str, text: &str| {
+            statement_event(&event, schema, text, self.reader.has_checksums())
+        };
+        let events = match mark {
+            None => vec![event.to_vec()],
+            Some(Mark::Internal | Mark::OldCopy { .. }) => {
+                vec![like("", "BEGIN"), like("", "COMMIT")]
+            }
+            Some(Mark::Alter { schema, .. }) if !may_stream(user, schema.split('$').next()) => {
+                return Err(lacks_right(user, "'*'").into());
+            }
+            Some(Mark::Alter { schema, statement }) => vec![like(&schema, &statement)],
+            Some(Mark::Switch | Mark::Split) => return Err(switched(self.open.as_ref()).into()),
+        };
+        self.held.extend(events.into_iter().map(Bytes::from));
+        self.drop_held_rows();
+        for event in std::mem::take(&mut self.held) {
+            self.put(&event);
+        }
+        self.end_transaction();
+        Ok(())
+    }
+
+    fn end_transaction(&mut self) {
+        if let Some((source, number)) = self.open.take() {
+            self.have.add(source, number, number);
+            self.open_bytes = 0;
+        }
+    }
+
+    fn hold(&mut self, event: Bytes) {
+        self.open_bytes = self.open_bytes.saturating_add(event.len());
+        self.held.push(event);
+        let is_whole = !self.reader.is_inside();
+        if is_whole && self.open_bytes <= HELD_BYTES_MAX && self.is_internal == Some(true) {
+            self.drop_held_rows();
+        }
+        if is_whole || self.open_bytes > HELD_BYTES_MAX {
+            if std::mem::take(&mut self.has_dropped)
+                && let Some(gtid) = self.held.first_mut()
+                && let Ok(shorter) =
+                    with_length(gtid, self.rest_length, self.reader.has_checksums())
+            {
+                *gtid = shorter.into();
+            }
+            for event in std::mem::take(&mut self.held) {
+                self.put(&event);
+            }
+        }
+        if is_whole {
+            self.end_transaction();
+        }
+    }
+
+    /// The transaction itself stays: without its GTID, the client's position would have a gap for each heartbeat.
+    fn drop_held_rows(&mut self) {
+        let events: Vec<&[u8]> = self.held.iter().map(|it| &it[..]).collect();
+        if let Some(kept) = without_rows(&events, self.reader.has_checksums()) {
+            self.held = kept.into_iter().map(Bytes::from).collect();
+        }
+    }
+
+    pub(super) fn put(&mut self, event: &[u8]) {
+        self.put_payload(&[&[OK_BYTE], event].concat());
+    }
+
+    pub fn put_payload(&mut self, payload: &[u8]) {
+        self.sequence = put_packet(&mut self.ready, self.sequence, payload);
+    }
+}
+
+/// A client that filters by schema, or keeps the definitions of tables, would go wrong without noticing.
+pub(super) fn switched(transaction: Option<&Gtid>) -> RouterError {
+    let mut gtid = GtidSet::new();
+    if let Some((source, number)) = transaction.cloned() {
+        gtid.add(source, number, number);
+    }
+    RouterError::Stream(format!(
+        "a workflow switched tables to other schemas or definitions in transaction {gtid}, which changed no row. You have every \
+             change before it. See `vtctl workflow list --all`, adapt this client, add that GTID to its position, and connect again"
+    ))
+}
+
+/// The log also has keyspaces that were deleted, or made after the stream began. A table is named before its rows come.
+fn check_schemas(found: &Event<'_>, event: &[u8], user: &User) -> Result<(), RouterError> {
+    let kind = EventHeader::parse(event)?.kind;
+    // Nobody sees from outside whose rows and texts these hold.
+    if matches!(kind, EventType::TRANSACTION_PAYLOAD | EventType::ROWS_QUERY) {
+        return Err(lacks_right(user, "'*'"));
+    }
+    let schemas = match found {
+        Event::Table { schema, .. } => std::slice::from_ref(schema),
+        Event::Statement { schemas, .. } => schemas,
+        _ => &[],
+    };
+    for schema in schemas {
+        let schema = String::from_utf8_lossy(schema);
+        let keyspace = schema.split('$').next();
+        if !OPEN_SCHEMAS.contains(&&*schema) && !may_stream(user, keyspace) {
+            return Err(lacks_right(user, "'*'"));
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+pub(super) mod tests {
+    use vt_proto::user::PasswordHashes;
+
+    use super::*;
+
+    pub fn event(kind: u8, body: &[u8]) -> Bytes {
+        let length = (19 + body.len() as u32).to_le_bytes();
+        [&[0, 0, 0, 0, kind, 0, 0, 0, 0][..], &length, &[0; 6], body]
+            .concat()
+            .into()
+    }
+
+    /// Its GTID, its table, and so many bytes of rows, twice.
+    fn transaction(number: u64, schema: &str, rows: usize) -> Vec<Bytes> {
+        let rows = event(30, &vec![7; rows]);
+        with_gtid(number, vec![table(schema), rows.clone(), rows])
+    }
+
+    pub fn table(schema: &str) -> Bytes {
+        let names = [
+            &[0; 8][..],
+            &[schema.len() as u8],
+            schema.as_bytes(),
+            b"\0\x01t",
+        ];
+        event(19, &names.concat())
+    }
+
+    pub fn with_gtid(number: u64, mut events: Vec<Bytes>) -> Vec<Bytes> {
+        let head = [&[0][..], &[1; 16], &number.to_le_bytes(), &[0; 24], &[0xFE]].concat();
+        let length = 19 + head.len() + 8 + events.iter().map(Bytes::len).sum::<usize>();
+        let body = [&head[..], &(length as u64).to_le_bytes()].concat();
+        events.insert(0, event(33, &body));
+        events
+    }
+
+    fn user(place: &str) -> User {
+        User {
+            name: "cdc".parse().unwrap(),
+            password: PasswordHashes::HIDDEN,
+            grants: [(place.parse().unwrap(), "read,stream".parse().unwrap())].into(),
+            connections_max: None,
+            statements_per_second_max: None,
+            certificate: None,
+        }
+    }
+
+    fn feed() -> Feed {
+        Feed::new(&DumpRequest::default(), 1, true, false).unwrap()
+    }
+
+    fn take(feed: &mut Feed, events: &[Bytes], user: &User) -> Result<(), Stop> {
+        let mut events = events.iter().cloned();
+        events.try_for_each(|it| feed.take(it, user, |_, _| Ok(())))
+    }
+
+    #[test]
+    fn a_source_may_change_unless_the_client_has_half_a_transaction() {
+        let (mut feed, user, short) = (feed(), user("*"), transaction(1, "shop", 10));
+        take(&mut feed, &short[..3], &user).unwrap();
+        assert!(feed.ready.is_empty() && feed.change_source() && feed.have.is_empty());
+        take(&mut feed, &short, &user).unwrap();
+        assert_eq!((feed.sequence, feed.have.count()), (5, 1));
+        let long = transaction(2, "shop", HELD_BYTES_MAX);
+        take(&mut feed, &long[..3], &user).unwrap();
+        assert_eq!((feed.sequence, feed.have.count()), (8, 1));
+        assert!(!feed.change_source());
+    }
+
+    #[test]
+    fn a_heartbeat_write_becomes_an_empty_transaction() {
+        let (rows, commit) = (event(31, &[7; 300]), event(16, &[0; 8]));
+        for (schemas, is_emptied) in [
+            (&["vitrail"][..], true),
+            (&["shop"], false),
+            (&["vitrail", "shop"], false),
+            (&["shop", "vitrail"], false),
+        ] {
+            let events = schemas.iter().flat_map(|it| [table(it), rows.clone()]);
+            let whole = with_gtid(1, events.chain([commit.clone()]).collect());
+            let sent = match is_emptied {
+                true => with_gtid(1, vec![commit.clone()]),
+                false => whole.clone(),
+            };
+            let (mut found, mut expected) = (feed(), feed());
+            take(&mut found, &whole, &user("*")).unwrap();
+            sent.iter().for_each(|it| expected.put(it));
+            assert_eq!(found.ready, expected.ready, "{schemas:?}");
+            assert_eq!(found.have.count(), 1);
+        }
+    }
+
+    #[test]
+    fn the_decision_of_an_atomic_commit_does_not_leave() {
+        let names = [&[0; 8][..], b"\x07vitrail\0\x10commit_decisions"].concat();
+        let (decision, commit) = ([event(19, &names), event(30, &[9; 40])], event(16, &[0; 8]));
+        for (length, kinds) in [
+            (10, &[33, 19, 30, 16][..]),
+            (HELD_BYTES_MAX, &[33, 19, 30, 28, 28, 16]),
+        ] {
+            let rows = [table("shop"), event(30, &vec![7; length])];
+            let whole = with_gtid(
+                1,
+                [&rows[..], &decision, std::slice::from_ref(&commit)].concat(),
+            );
+            let (mut feed, mut reader) = (feed(), StreamReader::default());
+            take(&mut feed, &whole, &user("shop")).unwrap();
+            let sent =
+                Vec::from_iter(crate::backend::renamed::packets(&feed.ready).map(|it| &it.1[1..]));
+            assert!(sent.iter().all(|it| reader.take(it).is_ok()) && !reader.is_inside());
+            assert_eq!(Vec::from_iter(sent.iter().map(|it| it[4])), kinds);
+        }
+    }
+
+    #[test]
+    fn nothing_of_a_foreign_keyspace_leaves() {
+        for (schema, place, passes) in [
+            ("shop", "shop", true),
+            ("shop$_80", "shop", true),
+            ("vitrail", "shop", true),
+            ("shops", "shop", false),
+            ("mysql", "shop", false),
+            ("bank", "*", true),
+        ] {
+            let mut feed = feed();
+            let taken = take(&mut feed, &transaction(1, schema, 10), &user(place));
+            assert_eq!((taken.is_ok(), feed.ready.is_empty()), (passes, !passes));
+        }
+        let mut packed = transaction(1, "shop", 10);
+        packed[1] = event(EventType::TRANSACTION_PAYLOAD.0, b"");
+        assert!(take(&mut feed(), &packed, &user("shop")).is_err());
+    }
+}

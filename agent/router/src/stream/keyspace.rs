@@ -1,0 +1,240 @@
+//! One binary log for a keyspace: the transactions of all its replica sets, in the order of their commit times.
+//!
+//! The order depends only on the position, not on which server answers first. Debezium needs that: after a restart it
+//! reads its last transaction again, and skips as many events as it had read of it.
+
+mod course;
+mod rewrite;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use tokio::time::{Instant, sleep, timeout};
+use vt_proto::ids::ReplicaSetName;
+use vt_proto::routing::{KeyspaceRoute, RoutingSnapshot};
+use vt_vschema::{Keyspace, TableKind};
+use vt_wire::binlog::stream::{Event, StreamReader};
+
+use self::course::Course;
+use self::rewrite::Rewriter;
+pub use self::rewrite::file_name;
+use super::feed::{Feed, old_copy_in};
+use super::fold::{Gtid, gtid_of};
+use super::log::{Log, Next, Reader};
+use super::serve::{RETRY_PAUSE, Streamer};
+use super::{Stop, unreadable};
+use crate::error::RouterError;
+
+/// The first event of a replica set's next transaction.
+struct Head {
+    gtid: Gtid,
+    time_us: u64,
+    event: Bytes,
+}
+
+struct Part<'a> {
+    log: Log<'a>,
+    reader: StreamReader,
+    head: Option<Head>,
+    has_ended: bool,
+}
+
+struct Merge<'a> {
+    reader: Reader<'a>,
+    parts: BTreeMap<ReplicaSetName, Part<'a>>,
+    course: Course,
+    rewriter: Rewriter,
+    /// The routing that `course` and `rewriter` know.
+    snapshot: Option<Arc<RoutingSnapshot>>,
+    is_switching: bool,
+}
+
+/// Every shard has all their rows.
+fn reference_tables(keyspace: &KeyspaceRoute) -> Vec<Vec<u8>> {
+    let parsed = keyspace
+        .vschema
+        .as_deref()
+        .and_then(|it| Keyspace::parse(it).ok());
+    let Some(compiled) = parsed.and_then(|it| it.document.compile().ok()) else {
+        return Vec::new();
+    };
+    let copied = compiled
+        .tables()
+        .filter(|(_, it)| matches!(it.kind, TableKind::Reference { .. }));
+    copied.map(|(name, _)| name.to_vec()).collect()
+}
+
+impl Merge<'_> {
+    /// Between two transactions: takes over the newest routing, and reads the replica sets that the position needs.
+    fn renew(&mut self, name: &str, feed: &mut Feed) -> Result<(), Stop> {
+        let topology = &self.reader.worker.topology;
+        let is_new = !self
+            .snapshot
+            .as_ref()
+            .is_some_and(|it| topology.is_current(it));
+        if is_new {
+            let snapshot = topology.load();
+            let keyspace = snapshot
+                .keyspace(name)
+                .ok_or_else(|| RouterError::UnknownDatabase(name.to_owned()))?;
+            let before = self.snapshot.as_ref().and_then(|it| it.keyspace(name));
+            if before.is_none_or(|it| it.vschema != keyspace.vschema) {
+                self.rewriter.reference_tables = reference_tables(keyspace);
+            }
+            self.course.follow(keyspace);
+            self.is_switching = keyspace.is_handing_over();
+            self.snapshot = Some(snapshot);
+        }
+        if self.course.advance(&mut feed.have) || is_new {
+            let sets = self.course.sets();
+            self.parts.retain(|set, _| sets.contains(set));
+            for set in sets {
+                self.parts.entry(set.clone()).or_insert_with(|| Part {
+                    log: Log::new(self.reader, set),
+                    reader: StreamReader::default(),
+                    head: None,
+                    has_ended: false,
+                });
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Streamer<'_> {
+    pub(super) async fn follow_keyspace(
+        &mut self,
+        reader: Reader<'_>,
+        name: &str,
+        feed: &mut Feed,
+    ) -> Result<(), Stop> {
+        let mut merge = Merge {
+            reader,
+            parts: BTreeMap::new(),
+            course: Course::default(),
+            rewriter: Rewriter::new(name),
+            snapshot: None,
+            is_switching: false,
+        };
+        loop {
+            let mut changes = self.worker.topology.subscribe();
+            self.check_user()?;
+            merge.renew(name, feed)?;
+            let Merge {
+                is_switching,
+                parts,
+                course,
+                rewriter,
+                ..
+            } = &mut merge;
+            // Another replica set may be about to join, with an earlier transaction.
+            if *is_switching {
+                if self
+                    .pull(
+                        &mut feed.ready,
+                        timeout(reader.heartbeat, changes.changed()),
+                    )
+                    .await?
+                    .is_err()
+                {
+                    rewriter.heartbeat(feed);
+                }
+                continue;
+            }
+            let is_open = |it: &Part<'_>| it.head.is_none() && !it.has_ended;
+            let turn = |it: &Part<'_>| match &it.head {
+                Some(head) if course.allows(&it.log.set, &head.gtid) => Some(Some(head.time_us)),
+                // Nothing is chosen before every replica set has shown its next transaction.
+                _ => is_open(it).then_some(None),
+            };
+            let waiting = parts.values_mut().filter_map(|it| Some((turn(it)?, it)));
+            let Some((_, part)) = waiting.min_by_key(|it| it.0) else {
+                return Ok(());
+            };
+            let outcome = match part.head.take() {
+                None => self.read_between(part, rewriter, feed).await,
+                Some(head) => self.pass_transaction(part, head, rewriter, feed).await,
+            };
+            if let Err(Stop::Lost(why)) = outcome {
+                part.reader = StreamReader::default();
+                if !(part.log.change_source() & rewriter.forget_transaction()) {
+                    self.flush(&mut feed.ready).await?;
+                    return Err(Stop::Lost(format!("{}: {why}", part.log.set)));
+                }
+                rewriter.heartbeat(feed);
+                self.pull(&mut feed.ready, sleep(RETRY_PAUSE)).await?;
+            } else {
+                outcome?;
+            }
+        }
+    }
+
+    /// Reads one event outside a transaction.
+    async fn read_between(
+        &mut self,
+        part: &mut Part<'_>,
+        rewriter: &mut Rewriter,
+        feed: &mut Feed,
+    ) -> Result<(), Stop> {
+        match self
+            .pull(&mut feed.ready, part.log.next(&feed.have))
+            .await??
+        {
+            Next::End => part.has_ended = true,
+            Next::NewSource => part.reader = StreamReader::default(),
+            Next::Event(event) => match part.reader.take(&event).map_err(unreadable)? {
+                Event::Format => rewriter
+                    .describe(&event, part.reader.has_checksums(), feed)
+                    .map_err(unreadable)?,
+                Event::Heartbeat => rewriter.heartbeat(feed),
+                Event::Begin(begin) => {
+                    let (gtid, time_us) = (gtid_of(&begin).map_err(unreadable)?, begin.time_us);
+                    part.head = Some(Head {
+                        gtid,
+                        time_us,
+                        event: event.clone(),
+                    });
+                }
+                _ => {}
+            },
+        }
+        Ok(())
+    }
+
+    async fn pass_transaction(
+        &mut self,
+        part: &mut Part<'_>,
+        head: Head,
+        rewriter: &mut Rewriter,
+        feed: &mut Feed,
+    ) -> Result<(), Stop> {
+        // It may have waited long for its turn.
+        part.log.heard = Instant::now();
+        // A clone has the transactions of its donor too.
+        let is_new = !feed.have.has(&head.gtid.0, head.gtid.1);
+        rewriter.begin(&head.event, head.gtid.clone(), part.reader.has_checksums());
+        while part.reader.is_inside() {
+            let Next::Event(event) = self
+                .pull(&mut feed.ready, part.log.next(&feed.have))
+                .await??
+            else {
+                return Err(Stop::Lost(
+                    "the binary log ends within a transaction".to_owned(),
+                ));
+            };
+            let found = part.reader.take(&event).map_err(unreadable)?;
+            if is_new {
+                if let Some(schema) = old_copy_in(&found) {
+                    self.check_old_copy(&part.log.set, &schema, &head.gtid)?;
+                }
+                rewriter.take(&found, &event, feed)?;
+            }
+        }
+        if is_new {
+            rewriter.end(feed).map_err(unreadable)?;
+            feed.have.add(head.gtid.0, head.gtid.1, head.gtid.1);
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,127 @@
+//! Which replica sets a position of a keyspace has to read, and which of their transactions may come next. Pure.
+//!
+//! When shards have moved, a client gets the old replica set's log up to the switch before the new one's from there on.
+
+use std::collections::{BTreeSet, VecDeque};
+
+use vt_proto::gtid::GtidSet;
+use vt_proto::ids::ReplicaSetName;
+use vt_proto::moves::Handover;
+use vt_proto::routing::KeyspaceRoute;
+
+use crate::stream::fold::Gtid;
+
+#[derive(Debug, Default)]
+pub struct Course {
+    /// Where the shards are now.
+    present: BTreeSet<ReplicaSetName>,
+    /// The handovers that the client has not reached, oldest first.
+    pending: VecDeque<Handover>,
+    known: u64,
+}
+
+impl Course {
+    pub fn follow(&mut self, keyspace: &KeyspaceRoute) {
+        self.present = keyspace
+            .shards
+            .iter()
+            .map(|it| it.replica_set.clone())
+            .collect();
+        let new = keyspace
+            .handovers
+            .iter()
+            .filter(|it| it.number > self.known);
+        self.pending.extend(new.cloned());
+        self.known = keyspace.handovers.last().map_or(0, |it| it.number);
+    }
+
+    /// Passes the handovers that the position has reached, and says whether there was one.
+    pub fn advance(&mut self, have: &mut GtidSet) -> bool {
+        let count = self.pending.len();
+        // A client that began on the new replica set, after the whole keyspace had arrived there, is past all earlier ones.
+        let is_start = |it: &Handover| {
+            let of_old = it.closed_at.subtract(&it.opened_at);
+            it.are_first
+                && it.are_last
+                && have.contains(&it.opened_at)
+                && of_old.subtract(have) == of_old
+        };
+        let passed = self
+            .pending
+            .iter()
+            .rposition(is_start)
+            .map_or(0, |at| at + 1);
+        for it in self.pending.drain(..passed) {
+            *have = have.union(&it.closed_at).union(&it.opened_at);
+        }
+        while let Some(passed) = self.pending.pop_front_if(|it| have.contains(&it.closed_at)) {
+            // Until then that replica set's log has only copies, and may be purged.
+            if passed.are_first {
+                *have = have.union(&passed.opened_at);
+            }
+        }
+        self.pending.len() < count
+    }
+
+    /// Those that had the shards before the pending handovers.
+    pub fn sets(&self) -> BTreeSet<ReplicaSetName> {
+        let mut sets = self.present.clone();
+        for handover in self.pending.iter().rev() {
+            sets.insert(handover.from.clone());
+            if handover.are_first {
+                sets.remove(&handover.to);
+            }
+        }
+        sets
+    }
+
+    pub fn allows(&self, set: &ReplicaSetName, (source, number): &Gtid) -> bool {
+        let mut arrivals = self.pending.iter().filter(|it| it.to == *set);
+        arrivals.all(|it| it.opened_at.has(source, *number))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::stream::moved::tests::{gtids, handover};
+
+    #[test]
+    fn the_new_replica_set_is_read_only_after_the_switch() {
+        let (a, b): (ReplicaSetName, ReplicaSetName) = ("a".parse().unwrap(), "b".parse().unwrap());
+        let mut course = Course {
+            present: [a.clone(), b.clone()].into(),
+            pending: [handover()].into(),
+            known: 1,
+        };
+        let source = gtids("B:1").sources().next().unwrap().clone();
+        let mut have = gtids("A:1-9");
+        assert!(!course.advance(&mut have));
+        assert_eq!(course.sets(), [a.clone()].into());
+        assert_eq!(
+            [5, 6].map(|it| course.allows(&b, &(source.clone(), it))),
+            [true, false]
+        );
+
+        have = gtids("A:1-10");
+        assert!(course.advance(&mut have));
+        assert_eq!(have, gtids("A:1-10,B:1-5"));
+        assert_eq!(course.sets(), [a, b.clone()].into());
+        assert!(course.allows(&b, &(source, 6)));
+    }
+
+    #[test]
+    fn a_client_that_began_after_a_move_does_not_get_the_old_log() {
+        let whole = Handover {
+            are_last: true,
+            ..handover()
+        };
+        for (position, is_past) in [("B:1-7", true), ("B:1-4", false), ("A:1-9,B:1-7", false)] {
+            let mut course = Course {
+                pending: [whole.clone()].into(),
+                ..Course::default()
+            };
+            assert_eq!(course.advance(&mut gtids(position)), is_past, "{position}");
+        }
+    }
+}

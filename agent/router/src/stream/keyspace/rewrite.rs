@@ -1,0 +1,274 @@
+//! Writes the transactions of several servers as the log of one, which has only the keyspace, under its own name. Pure.
+
+use vt_proto::workflow::{Mark, SCHEMA_PREFIX};
+use vt_wire::Malformed;
+use vt_wire::binlog::edit::{ChosenTables, at_offset, heartbeat, with_statement, with_table};
+use vt_wire::binlog::rows::statement_event;
+use vt_wire::binlog::stream::{Event, rotation, without_checksum};
+use vt_wire::binlog::xa::with_length;
+use vt_wire::binlog::{EventHeader, EventType, MAGIC};
+
+use crate::error::RouterError;
+use crate::stream::feed::{Feed, HELD_BYTES_MAX, switched};
+use crate::stream::fold::Gtid;
+use crate::stream::{Stop, unreadable};
+
+/// Offsets have 32 bits.
+const FILE_BYTES_MAX: u32 = 1 << 30;
+/// The routers' own tables, which clients do not see.
+const HIDDEN_PREFIX: &str = "_vitrail_";
+const CONTROL_WORDS: [&[u8]; 4] = [b"BEGIN", b"COMMIT", b"ROLLBACK", b"SAVEPOINT "];
+
+#[must_use]
+pub fn file_name(keyspace: &str, number: u32) -> String {
+    format!("{keyspace}.{number:06}")
+}
+
+#[derive(Default)]
+struct Transaction {
+    gtid: Option<Gtid>,
+    has_checksums: bool,
+    /// The GTID event comes first. A long transaction leaves as it comes, with the length that its source has declared.
+    held: Vec<Vec<u8>>,
+    held_bytes: usize,
+    is_sent_in_part: bool,
+    tables: ChosenTables,
+    has_rows: bool,
+    is_copy: bool,
+}
+
+pub struct Rewriter {
+    keyspace: String,
+    pub reference_tables: Vec<Vec<u8>>,
+    /// The first format description of any source, and whether it announces checksums.
+    format: Option<(Vec<u8>, bool)>,
+    server_id: u32,
+    file: u32,
+    offset: u32,
+    open: Transaction,
+}
+
+fn find(text: &[u8], part: &[u8]) -> Option<usize> {
+    text.windows(part.len()).position(|it| it == part)
+}
+
+impl Rewriter {
+    pub fn new(keyspace: &str) -> Self {
+        Self {
+            keyspace: keyspace.to_owned(),
+            reference_tables: Vec::new(),
+            format: None,
+            server_id: 0,
+            file: 0,
+            offset: 0,
+            open: Transaction::default(),
+        }
+    }
+
+    /// None for a schema of another keyspace; otherwise whether it is the first shard's. `shop$_80` begins at zero.
+    fn is_first_shard(&self, schema: &[u8]) -> Option<bool> {
+        match schema.strip_prefix(self.keyspace.as_bytes())? {
+            [] | [b'$', b'_', ..] => Some(true),
+            [b'$', ..] => Some(false),
+            _ => None,
+        }
+    }
+
+    pub fn describe(
+        &mut self,
+        format: &[u8],
+        has_checksums: bool,
+        feed: &mut Feed,
+    ) -> Result<(), Malformed> {
+        if self.format.is_some() {
+            return Ok(());
+        }
+        self.server_id = EventHeader::parse(format)?.server_id;
+        self.format = Some((format.to_vec(), has_checksums));
+        self.begin_file(feed)
+    }
+
+    fn begin_file(&mut self, feed: &mut Feed) -> Result<(), Malformed> {
+        let Some((format, has_checksums)) = &self.format else {
+            return Ok(());
+        };
+        self.file += 1;
+        let rotation = rotation(self.server_id, &file_name(&self.keyspace, self.file), &[]);
+        feed.put(&if feed.checksums {
+            rotation
+        } else {
+            without_checksum(&rotation)
+        });
+        feed.checksums = *has_checksums;
+        // It has room for a checksum in any case.
+        let format = at_offset(format, MAGIC.len() as u32, (true, true))?;
+        self.offset = (MAGIC.len() + format.len()) as u32;
+        feed.put(&format);
+        Ok(())
+    }
+
+    pub fn heartbeat(&self, feed: &mut Feed) {
+        if feed.wants_heartbeats && self.format.is_some() {
+            let file = file_name(&self.keyspace, self.file);
+            feed.put(&heartbeat(
+                self.server_id,
+                &file,
+                self.offset,
+                feed.checksums,
+            ));
+        }
+    }
+
+    pub fn begin(&mut self, gtid_event: &[u8], gtid: Gtid, has_checksums: bool) {
+        self.open = Transaction {
+            gtid: Some(gtid),
+            has_checksums,
+            held: vec![gtid_event.to_vec()],
+            ..Transaction::default()
+        };
+    }
+
+    /// False if the client has a part of it, which it drops only with its connection.
+    pub fn forget_transaction(&mut self) -> bool {
+        !std::mem::take(&mut self.open).is_sent_in_part
+    }
+
+    pub fn take(&mut self, found: &Event<'_>, event: &[u8], feed: &mut Feed) -> Result<(), Stop> {
+        let events = match found {
+            Event::Table { schema, table } => {
+                return self.take_table(schema, table, event).map_err(unreadable);
+            }
+            Event::Statement { schemas, text } => {
+                Vec::from_iter(self.statement(schemas, text, event)?)
+            }
+            Event::Inside => self.rows(event)?,
+            _ => Vec::new(),
+        };
+        self.open.held_bytes += events.iter().map(Vec::len).sum::<usize>();
+        self.open.held.extend(events);
+        if self.open.held_bytes > HELD_BYTES_MAX {
+            self.open.is_sent_in_part = true;
+            self.send(feed).map_err(unreadable)?;
+        }
+        Ok(())
+    }
+
+    fn take_table(&mut self, schema: &[u8], table: &[u8], map: &[u8]) -> Result<(), Malformed> {
+        // A workflow's transactions begin with a row of its own schema.
+        self.open.is_copy |= !self.open.has_rows && schema.starts_with(SCHEMA_PREFIX.as_bytes());
+        let Some(is_first) = self.is_first_shard(schema) else {
+            return Ok(());
+        };
+        if table.starts_with(HIDDEN_PREFIX.as_bytes())
+            || !is_first && self.reference_tables.iter().any(|it| it == table)
+        {
+            return Ok(());
+        }
+        let map = with_table(
+            map,
+            (self.keyspace.as_bytes(), table),
+            self.open.has_checksums,
+        )?;
+        self.open.tables.choose(map)
+    }
+
+    fn rows(&mut self, event: &[u8]) -> Result<Vec<Vec<u8>>, Stop> {
+        match EventHeader::parse(event).map_err(unreadable)?.kind {
+            EventType::XID => Ok(vec![event.to_vec()]),
+            EventType::TRANSACTION_PAYLOAD => Err(RouterError::Stream(
+                "the log of a keyspace cannot be read from compressed transactions: turn binlog_transaction_compression off".to_owned(),
+            )
+            .into()),
+            kind => {
+                self.open.has_rows |= kind.has_rows();
+                let chosen = self.open.tables.statement(event, self.open.has_checksums).map_err(unreadable)?;
+                Ok(chosen.into_iter().flatten().filter(|_| !self.open.is_copy).collect())
+            }
+        }
+    }
+
+    /// DDL runs in every shard, and the client gets that of the first.
+    fn statement(
+        &self,
+        schemas: &[&[u8]],
+        text: &[u8],
+        event: &[u8],
+    ) -> Result<Option<Vec<u8>>, Stop> {
+        let (name, sums) = (self.keyspace.as_str(), self.open.has_checksums);
+        if CONTROL_WORDS.iter().any(|it| text.starts_with(it)) {
+            return Ok(Some(statement_event(
+                event,
+                "",
+                &String::from_utf8_lossy(text),
+                sums,
+            )));
+        }
+        let names_keyspace = || {
+            ["`", "$"]
+                .iter()
+                .any(|end| find(text, format!("`{name}{end}").as_bytes()).is_some())
+        };
+        let schema = match Mark::of(text).map(|it| it.1) {
+            Some(Mark::Switch) if names_keyspace() => {
+                return Err(switched(self.open.gtid.as_ref()).into());
+            }
+            Some(Mark::Alter { schema, statement }) if schema == name => {
+                return Ok(Some(statement_event(event, name, &statement, sums)));
+            }
+            Some(_) => None,
+            None => schemas
+                .iter()
+                .find(|it| self.is_first_shard(it) == Some(true)),
+        };
+        let Some(schema) =
+            schema.filter(|_| find(text, format!("`{HIDDEN_PREFIX}").as_bytes()).is_none())
+        else {
+            return Ok(None);
+        };
+        let (mut renamed, mut rest) = (Vec::new(), text);
+        while let Some(at) = find(rest, schema) {
+            renamed.extend([&rest[..at], name.as_bytes()].concat());
+            rest = &rest[at + schema.len()..];
+        }
+        renamed.extend(rest);
+        with_statement(event, name, &renamed, sums)
+            .map(Some)
+            .map_err(unreadable)
+    }
+
+    fn send(&mut self, feed: &mut Feed) -> Result<(), Malformed> {
+        for event in std::mem::take(&mut self.open.held) {
+            let event = at_offset(
+                &event,
+                self.offset,
+                (self.open.has_checksums, feed.checksums),
+            )?;
+            self.offset = self.offset.wrapping_add(event.len() as u32);
+            feed.put(&event);
+        }
+        Ok(())
+    }
+
+    /// A transaction without changes of the keyspace leaves empty, or the client's position would have a gap.
+    pub fn end(&mut self, feed: &mut Feed) -> Result<(), Malformed> {
+        let (open, sums) = (&mut self.open.held, self.open.has_checksums);
+        if !self.open.is_sent_in_part {
+            if let [gtid] = &open[..] {
+                open.extend(["BEGIN", "COMMIT"].map(|it| statement_event(gtid, "", it, sums)));
+            }
+            let rest = open.iter().skip(1).map(Vec::len).sum::<usize>();
+            // A tagged GTID keeps its length, which readers only show.
+            if let Some(gtid) = open.first_mut()
+                && let Ok(exact) = with_length(gtid, rest as u64, sums)
+            {
+                *gtid = exact;
+            }
+        }
+        self.send(feed)?;
+        self.open = Transaction::default();
+        match self.offset > FILE_BYTES_MAX {
+            true => self.begin_file(feed),
+            false => Ok(()),
+        }
+    }
+}

@@ -1,0 +1,291 @@
+//! Reads the binary log of one replica set, from a server or from the archive. It gives only acknowledged transactions,
+//! and XA transactions as plain ones.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use bytes::Bytes;
+use tokio::time::Instant;
+use vt_client::{Connection, within};
+use vt_proto::gtid::GtidSet;
+use vt_proto::ids::ReplicaSetName;
+use vt_wire::binlog::stream::Begin;
+use vt_wire::binlog::{EventHeader, EventType};
+use vt_wire::response::{EOF_BYTE, ErrPacket, OK_BYTE};
+
+use super::fold::{Commit, Folded, Folder, gtid_of, split};
+use super::moved::without_inherited;
+use super::past::{Events, Past};
+use super::source::{ANSWER_TIME_MAX, Witness, ask_set, connect};
+use super::{Servers, Stop, unreadable};
+use crate::Shared;
+use crate::archive::{Replay, ReplayError};
+use crate::backend::Worker;
+use crate::error::RouterError;
+use crate::state::Role;
+
+/// A log without a source for so long ends its client's connection.
+const OUTAGE_MAX: Duration = Duration::from_secs(30);
+/// One event may have a gigabyte; between transactions the heartbeats come.
+const SILENCE_MAX: [Duration; 2] = [Duration::from_secs(10), Duration::from_secs(120)];
+/// MySQL's ER_SOURCE_FATAL_ERROR_READING_BINLOG.
+const LOG_UNREADABLE: u16 = 1236;
+
+/// What a client has asked for, whichever replica set is read.
+#[derive(Clone, Copy)]
+pub struct Reader<'a> {
+    pub worker: &'a Worker,
+    pub shared: &'a Shared,
+    pub role: Role,
+    pub session: u64,
+    pub heartbeat: Duration,
+    /// It wants nothing behind the present end of the log.
+    pub ends: bool,
+}
+
+pub enum Next {
+    Event(Bytes),
+    /// The archive has ended, and the next event is the first of a server.
+    NewSource,
+    End,
+}
+
+enum Source {
+    Server(Box<Connection>, Witness),
+    /// With the transactions that the server has purged. They were committed long ago, so nobody needs to confirm them.
+    Archive(Box<dyn Replay>, GtidSet),
+}
+
+pub struct Log<'a> {
+    reader: Reader<'a>,
+    pub set: ReplicaSetName,
+    servers: Option<Servers>,
+    source: Option<Source>,
+    folder: Folder,
+    /// Of an XA transaction that has committed: events that are ready, rows that are read again, and its last event.
+    queue: VecDeque<Bytes>,
+    again: Option<(Events, Bytes)>,
+    /// When a source gave something last.
+    pub heard: Instant,
+}
+
+impl<'a> Log<'a> {
+    pub fn new(reader: Reader<'a>, set: ReplicaSetName) -> Self {
+        Self {
+            reader,
+            set,
+            servers: None,
+            source: None,
+            folder: Folder::default(),
+            queue: VecDeque::new(),
+            again: None,
+            heard: Instant::now(),
+        }
+    }
+
+    /// Makes the next call begin with another source. False: it has been without one for too long.
+    pub fn change_source(&mut self) -> bool {
+        (self.source, self.again) = (None, None);
+        self.queue.clear();
+        self.folder.change_source();
+        self.heard.elapsed() < OUTAGE_MAX
+    }
+
+    /// `have` is what the client has, with every whole transaction that this log has given.
+    pub async fn next(&mut self, have: &GtidSet) -> Result<Next, Stop> {
+        loop {
+            let event = match self.queue.pop_front() {
+                Some(event) => event,
+                None if self.again.is_some() => Box::pin(self.read_again()).await?,
+                None => match self.folder.output.pop_front() {
+                    Some(Folded::Event(event)) => event,
+                    Some(Folded::Commit(commit)) => {
+                        Box::pin(self.unfold(*commit, have)).await?;
+                        continue;
+                    }
+                    None => match self.read(have).await? {
+                        Next::Event(event) => {
+                            self.folder.take(event).map_err(unreadable)?;
+                            continue;
+                        }
+                        other => return Ok(other),
+                    },
+                },
+            };
+            let kind = EventHeader::parse(&event).map_err(unreadable)?.kind;
+            if kind.is_gtid() {
+                self.confirm(&event).await?;
+            }
+            // Not for other events: every source sends a few at its start, also one that fails behind them each time.
+            if kind.is_gtid() || matches!(kind, EventType::HEARTBEAT | EventType::HEARTBEAT_V2) {
+                self.heard = Instant::now();
+            }
+            return Ok(Next::Event(event));
+        }
+    }
+
+    fn present_servers(&self) -> Option<Servers> {
+        let Reader {
+            worker,
+            role,
+            session,
+            ..
+        } = self.reader;
+        let kept = self.servers.as_ref().map(|it| &it.source);
+        super::servers(&worker.topology.load(), (&self.set, role), kept, session)
+    }
+
+    fn check_servers(&self) -> Result<(), Stop> {
+        match self.present_servers() == self.servers {
+            true => Ok(()),
+            false => Err(no_server()),
+        }
+    }
+
+    async fn confirm(&mut self, gtid_event: &[u8]) -> Result<(), Stop> {
+        let gtid = Begin::parse(gtid_event)
+            .and_then(|it| gtid_of(&it))
+            .map_err(unreadable)?;
+        while let Some(Source::Server(_, witness)) = &mut self.source
+            && !witness.knows(&gtid)
+        {
+            Box::pin(witness.ask(&gtid)).await?;
+            if !witness.knows(&gtid) {
+                self.check_servers()?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn open(&mut self, have: &GtidSet) -> Result<Source, Stop> {
+        let Reader {
+            worker,
+            shared,
+            heartbeat,
+            ends,
+            ..
+        } = self.reader;
+        self.servers = self.present_servers();
+        let servers = self.servers.as_ref().ok_or_else(no_server)?;
+        let witness = Witness::open(&shared.access, &servers.primary).await?;
+        match witness.check_position(&without_inherited(&worker.topology.load(), &self.set, have)) {
+            // A position that was read at a replica may be a moment ahead of the primary's commits.
+            Err(error) if self.heard.elapsed() < ANSWER_TIME_MAX => {
+                return Err(Stop::Lost(error.to_string()));
+            }
+            checked => checked?,
+        }
+        let mut server = connect(&shared.access, &servers.source).await?;
+        let purged = ask_set(&mut server, "SELECT @@GLOBAL.gtid_purged")
+            .await?
+            .subtract(have);
+        if purged.is_empty() {
+            within(ANSWER_TIME_MAX, server.dump(have, heartbeat, ends)).await?;
+            return Ok(Source::Server(Box::new(server), witness));
+        }
+        drop(server);
+        let Some(archives) = &shared.archives else {
+            let text = "only a router on a tablet's host can read the archive".to_owned();
+            return Err(of_archive(ReplayError { text, lasts: true }, &purged));
+        };
+        let opened = archives.open(self.set.as_str(), have, &purged).await;
+        Ok(Source::Archive(
+            opened.map_err(|it| of_archive(it, &purged))?,
+            purged,
+        ))
+    }
+
+    async fn read(&mut self, have: &GtidSet) -> Result<Next, Stop> {
+        let (limit, mut began) = (SILENCE_MAX[usize::from(self.folder.is_inside())], None);
+        loop {
+            let mut changes = self.reader.worker.topology.subscribe();
+            if matches!(self.source, Some(Source::Server(..))) {
+                self.check_servers()?;
+            }
+            let payload = match &mut self.source {
+                None => {
+                    self.source = Some(Box::pin(self.open(have)).await?);
+                    continue;
+                }
+                Some(Source::Archive(replay, purged)) => {
+                    let event = replay.next().await.map_err(|it| of_archive(it, purged))?;
+                    self.heard = Instant::now();
+                    if event.is_none() {
+                        self.change_source();
+                    }
+                    return Ok(event.map_or(Next::NewSource, Next::Event));
+                }
+                Some(Source::Server(server, _)) => {
+                    let left =
+                        limit.saturating_sub(began.get_or_insert_with(Instant::now).elapsed());
+                    tokio::select! {
+                        biased;
+                        payload = within(left, server.payload()) => payload?,
+                        _ = changes.changed() => continue,
+                    }
+                }
+            };
+            return match payload.first() {
+                Some(&OK_BYTE) => Ok(Next::Event(payload.slice(1..))),
+                Some(&EOF_BYTE) if self.reader.ends => Ok(Next::End),
+                _ => Err(ended_by(&payload)),
+            };
+        }
+    }
+
+    /// Queues the rows of an XA transaction that has committed.
+    async fn unfold(&mut self, mut commit: Commit, have: &GtidSet) -> Result<(), Stop> {
+        let past = Past {
+            shared: self.reader.shared,
+            set: self.set.clone(),
+            server: self.servers.as_ref().ok_or_else(no_server)?.source.clone(),
+        };
+        let mut branch = match commit.branch.take() {
+            Some(branch) => branch,
+            None => past.find(&commit.xid, have, &mut self.folder).await?,
+        };
+        let (head, end) = commit.frame(&branch).map_err(unreadable)?;
+        self.queue.extend(head);
+        match branch.events.take() {
+            Some(events) => self.queue.extend(split(events).chain([end])),
+            None => self.again = Some((past.read(&branch).await?, end)),
+        }
+        Ok(())
+    }
+
+    async fn read_again(&mut self) -> Result<Bytes, Stop> {
+        let (mut events, end) = self.again.take().ok_or_else(no_server)?;
+        while let Some((event, is_of_branch)) = events.next().await? {
+            if is_of_branch {
+                self.again = Some((events, end));
+                return Ok(event);
+            }
+        }
+        Ok(end)
+    }
+}
+
+pub(super) fn no_server() -> Stop {
+    Stop::Lost("the primary is changing, or no tablet of the requested kind is healthy".to_owned())
+}
+
+fn of_archive(ReplayError { text, lasts }: ReplayError, purged: &GtidSet) -> Stop {
+    match lasts {
+        true => Stop::Refused(RouterError::Stream(format!(
+            "the server has purged transactions that you lack, and {text}; start again from a new copy of the data. Purged GTIDs: {purged}"
+        ))),
+        false => Stop::Lost(format!("the archive cannot be read: {text}")),
+    }
+}
+
+/// A file that was purged a moment ago is in the archive at the next attempt. Any other file that cannot be read stays so.
+fn ended_by(payload: &[u8]) -> Stop {
+    let Ok(error) = ErrPacket::parse(payload) else {
+        return Stop::Lost("the server ended the binary log stream".to_owned());
+    };
+    let text = String::from_utf8_lossy(error.message);
+    match error.code == LOG_UNREADABLE && !text.contains("purged") {
+        true => Stop::Refused(error.into()),
+        false => Stop::Lost(text.into_owned()),
+    }
+}

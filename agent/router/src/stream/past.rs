@@ -1,0 +1,158 @@
+//! Reads transactions again that a stream has passed, from its server or from the archive.
+
+use bytes::Bytes;
+use vt_client::{Connection, within};
+use vt_proto::gtid::GtidSet;
+use vt_proto::ids::ReplicaSetName;
+use vt_proto::topology::Endpoint;
+use vt_wire::binlog::stream::{Event, StreamReader};
+use vt_wire::response::OK_BYTE;
+
+use super::fold::{Branch, Folder, gtid_of, is_of_branch};
+use super::source::{ANSWER_TIME_MAX, ask_set, connect};
+use super::{Stop, unreadable};
+use crate::Shared;
+use crate::archive::{Replay, ReplayError};
+use crate::error::RouterError;
+
+/// How many of each server's newest transactions are searched for an XA PREPARE, one attempt after the other.
+const DEPTHS: [u64; 4] = [100, 10_000, 1_000_000, u64::MAX];
+/// A server first looks through the file that has the wanted transactions.
+const SILENCE_MAX: std::time::Duration = std::time::Duration::from_secs(120);
+
+/// Where the transactions of a stream are.
+pub struct Past<'a> {
+    pub shared: &'a Shared,
+    pub set: ReplicaSetName,
+    pub server: Endpoint,
+}
+
+enum Source {
+    Server(Connection),
+    Archive(Box<dyn Replay>),
+}
+
+/// The events of some transactions, and the format descriptions between them.
+pub struct Events {
+    source: Source,
+    reader: StreamReader,
+    remaining: GtidSet,
+    is_wanted: bool,
+}
+
+fn of_archive(error: ReplayError) -> Stop {
+    match error.lasts {
+        true => not_found(&error.text),
+        false => Stop::Lost(format!("the archive cannot be read: {}", error.text)),
+    }
+}
+
+fn not_found(why: &str) -> Stop {
+    Stop::Refused(RouterError::Stream(format!(
+        "an XA transaction commits whose rows are in a purged binary log, and {why}; start again from a new copy of the data"
+    )))
+}
+
+impl Past<'_> {
+    /// Either all of `wanted` are purged, or none.
+    async fn open(&self, wanted: GtidSet) -> Result<Events, Stop> {
+        let mut server = connect(&self.shared.access, &self.server).await?;
+        let purged = ask_set(&mut server, "SELECT @@GLOBAL.gtid_purged").await?;
+        let source = if purged.contains(&wanted) {
+            let archives = self.shared.archives.as_ref();
+            let archives = archives.ok_or_else(|| {
+                not_found("only a router on a tablet's host can read the archive")
+            })?;
+            let have = purged.subtract(&wanted);
+            Source::Archive(
+                archives
+                    .open(self.set.as_str(), &have, &wanted)
+                    .await
+                    .map_err(of_archive)?,
+            )
+        } else {
+            let executed = ask_set(&mut server, "SELECT @@GLOBAL.gtid_executed").await?;
+            let have = executed.subtract(&wanted);
+            within(ANSWER_TIME_MAX, server.dump(&have, ANSWER_TIME_MAX, true)).await?;
+            Source::Server(server)
+        };
+        Ok(Events {
+            source,
+            reader: StreamReader::default(),
+            remaining: wanted,
+            is_wanted: false,
+        })
+    }
+
+    /// Finds a branch that was prepared at the position `have`. `folder` learns of the others that it passes.
+    pub async fn find(
+        &self,
+        xid: &[u8],
+        have: &GtidSet,
+        folder: &mut Folder,
+    ) -> Result<Branch, Stop> {
+        let mut server = connect(&self.shared.access, &self.server).await?;
+        let purged = ask_set(&mut server, "SELECT @@GLOBAL.gtid_purged").await?;
+        let executed = ask_set(&mut server, "SELECT @@GLOBAL.gtid_executed").await?;
+        drop(server);
+        // The position of a keyspace also has the transactions of other replica sets.
+        let have = have.subtract(&have.subtract(&executed));
+        let logged = have.subtract(&purged);
+        let archived = have.subtract(&logged);
+        for (part, is_newest) in [(logged, true), (archived, false)] {
+            let mut depths = Vec::from(DEPTHS.map(|it| part.newest(it)));
+            depths.dedup();
+            for wanted in depths.into_iter().filter(|it| !it.is_empty()) {
+                let (mut events, mut found) = (self.open(wanted).await?, Folder::default());
+                while let Some((event, _)) = events.next().await? {
+                    found.take(event).map_err(unreadable)?;
+                    found.output.clear();
+                }
+                let Some(branch) = found.remove(xid) else {
+                    continue;
+                };
+                if is_newest {
+                    folder.learn_from(found);
+                }
+                return Ok(branch);
+            }
+        }
+        Err(not_found("the archive does not have them"))
+    }
+
+    pub async fn read(&self, branch: &Branch) -> Result<Events, Stop> {
+        let mut wanted = GtidSet::new();
+        wanted.add(branch.gtid.0.clone(), branch.gtid.1, branch.gtid.1);
+        self.open(wanted).await
+    }
+}
+
+impl Events {
+    /// The next event, and whether it stands between XA START and XA END if its transaction is a branch.
+    pub async fn next(&mut self) -> Result<Option<(Bytes, bool)>, Stop> {
+        while !self.remaining.is_empty() || self.reader.is_inside() {
+            let event = match &mut self.source {
+                Source::Archive(replay) => replay.next().await.map_err(of_archive)?,
+                Source::Server(server) => {
+                    let payload = within(SILENCE_MAX, server.payload()).await?;
+                    (payload.first() == Some(&OK_BYTE)).then(|| payload.slice(1..))
+                }
+            };
+            let lacking = || Stop::Lost(format!("the binary log lacks {}", self.remaining));
+            let event = event.ok_or_else(lacking)?;
+            let found = self.reader.take(&event).map_err(unreadable)?;
+            if let Event::Begin(begin) = &found {
+                let (source, number) = gtid_of(begin).map_err(unreadable)?;
+                self.is_wanted = self.remaining.has(&source, number);
+                let mut seen = GtidSet::new();
+                seen.add(source, number, number);
+                self.remaining = self.remaining.subtract(&seen);
+            }
+            if self.is_wanted || found == Event::Format {
+                let is_of_branch = is_of_branch(&found, self.reader.is_inside());
+                return Ok(Some((event, is_of_branch)));
+            }
+        }
+        Ok(None)
+    }
+}

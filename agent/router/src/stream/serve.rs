@@ -1,0 +1,200 @@
+//! Sends the binary log to one client. The connection survives failovers.
+//!
+//! A transient fault closes the connection without an error packet, because replicas and connectors retry after a
+//! disconnect but not after an error.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::sleep;
+use vt_proto::ids::ReplicaSetName;
+
+use super::feed::Feed;
+use super::fold::Gtid;
+use super::log::{Log, Next, Reader};
+use super::moved::{check_moves, check_old_copy};
+use super::{Stop, lacks_right, may_stream};
+use crate::Shared;
+use crate::account::renew_account;
+use crate::backend::Worker;
+use crate::backend::sink::write_within;
+use crate::error::RouterError;
+use crate::net::socket::Channel;
+use crate::state::{Database, State};
+use crate::users::Known;
+
+pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(200);
+/// Servers send a heartbeat at least so often, also for a client that wants none.
+const HEARTBEAT: Duration = Duration::from_secs(1);
+const HEARTBEAT_MIN: Duration = Duration::from_millis(10);
+/// So much is gathered for one write while the source has more.
+const WRITE_BYTES: usize = 256 << 10;
+
+/// Whose binary log a session means.
+#[derive(Debug, Clone)]
+pub enum Meant {
+    ReplicaSet(ReplicaSetName),
+    Keyspace(String),
+}
+
+pub struct Stream {
+    pub meant: Meant,
+    pub feed: Feed,
+    /// The client's own for heartbeats.
+    pub period: Option<Duration>,
+    /// It wants nothing behind the present end of the log.
+    pub ends: bool,
+}
+
+/// The parts of a session that reading the binary log needs.
+pub struct Streamer<'a> {
+    pub worker: &'a Worker,
+    pub shared: &'a Shared,
+    pub client: &'a mut Channel,
+    pub state: &'a mut State,
+}
+
+impl Streamer<'_> {
+    fn known_user(&self) -> Option<&Arc<Known>> {
+        self.state.account.as_ref().map(|account| &account.user)
+    }
+
+    fn user(&self) -> Result<Arc<Known>, RouterError> {
+        let user = self.known_user().cloned();
+        user.ok_or_else(|| RouterError::UserDropped(self.state.user.clone()))
+    }
+
+    /// Fails unless the session's user may read that log.
+    pub fn log_meant(&self) -> Result<Meant, RouterError> {
+        let (snapshot, user) = (self.worker.topology.load(), self.user()?);
+        match &self.state.database {
+            Some(Database::Keyspace { name, .. }) if self.state.reads_keyspace_log => {
+                match may_stream(&user, Some(name)) {
+                    true => Ok(Meant::Keyspace(name.clone())),
+                    false => Err(lacks_right(&user, name)),
+                }
+            }
+            database => {
+                super::replica_set(&snapshot, &user, database.as_ref()).map(Meant::ReplicaSet)
+            }
+        }
+    }
+
+    /// Returns well only at the end of the log, for a client that wants no more.
+    pub async fn follow_sources(&mut self, stream: &mut Stream) -> Result<(), Stop> {
+        let reader = Reader {
+            worker: self.worker,
+            shared: self.shared,
+            role: self.state.role(),
+            session: self.state.id,
+            heartbeat: stream
+                .period
+                .map_or(HEARTBEAT, |it| it.clamp(HEARTBEAT_MIN, HEARTBEAT)),
+            ends: stream.ends,
+        };
+        match &stream.meant {
+            Meant::ReplicaSet(set) => {
+                Box::pin(self.follow_set(Log::new(reader, set.clone()), &mut stream.feed)).await
+            }
+            Meant::Keyspace(name) => {
+                Box::pin(self.follow_keyspace(reader, name, &mut stream.feed)).await
+            }
+        }
+    }
+
+    async fn follow_set(&mut self, mut log: Log<'_>, feed: &mut Feed) -> Result<(), Stop> {
+        let start = feed.have.clone();
+        loop {
+            if !feed.is_inside() {
+                let (snapshot, name) = (self.worker.topology.load(), self.state.database_name());
+                let handovers = snapshot.keyspace(name).map_or(&[][..], |it| &it.handovers);
+                let login = || format!("{}|{name}", self.state.user);
+                check_moves(handovers, &log.set, (&start, &feed.have), login)?;
+            }
+            let lost = match self.pull(&mut feed.ready, log.next(&feed.have)).await? {
+                Ok(Next::Event(event)) => {
+                    self.check_user()?;
+                    feed.take(event, &*self.user()?, |schema, gtid| {
+                        self.check_old_copy(&log.set, schema, gtid)
+                    })?;
+                    continue;
+                }
+                Ok(Next::End) => return Ok(()),
+                Ok(Next::NewSource) => None,
+                Err(Stop::Lost(why)) => Some(why),
+                Err(stop) => return Err(stop),
+            };
+            self.flush(&mut feed.ready).await?;
+            let may_go_on = feed.change_source() & log.change_source();
+            match lost {
+                Some(_) if may_go_on => self.listen(sleep(RETRY_PAUSE)).await?,
+                Some(why) => return Err(Stop::Lost(why)),
+                None => {}
+            }
+        }
+    }
+
+    pub(super) fn check_old_copy(
+        &self,
+        set: &ReplicaSetName,
+        schema: &str,
+        gtid: &Gtid,
+    ) -> Result<(), RouterError> {
+        let snapshot = self.worker.topology.load();
+        let keyspace = snapshot.keyspace(self.state.database_name());
+        keyspace.map_or(Ok(()), |it| check_old_copy(it, set, schema, gtid))
+    }
+
+    /// Whether the user still may.
+    pub(super) fn check_user(&mut self) -> Result<(), Stop> {
+        let before = self.known_user().map(Arc::as_ptr);
+        renew_account(self.worker, self.shared, self.client, self.state)?;
+        if before != self.known_user().map(Arc::as_ptr) {
+            self.log_meant()?;
+        }
+        Ok(())
+    }
+
+    /// Waits for a source. The packets that are ready leave before any wait, and when there are enough of them.
+    pub(super) async fn pull<T>(
+        &mut self,
+        ready: &mut Vec<u8>,
+        work: impl Future<Output = T>,
+    ) -> Result<T, Stop> {
+        let mut work = std::pin::pin!(work);
+        if ready.len() < WRITE_BYTES {
+            tokio::select! {
+                biased;
+                done = &mut work => return Ok(done),
+                () = std::future::ready(()) => {}
+            }
+        }
+        self.flush(ready).await?;
+        self.listen(work).await
+    }
+
+    /// Waits for something, unless the client leaves. What it sends meanwhile, such as pings, gets no answer, as at a server.
+    async fn listen<T>(&mut self, work: impl Future<Output = T>) -> Result<T, Stop> {
+        let mut work = std::pin::pin!(work);
+        loop {
+            tokio::select! {
+                biased;
+                done = &mut work => return Ok(done),
+                read = self.client.fill() => match read {
+                    Ok(1..) => self.client.consume(self.client.input().len()),
+                    _ => return Err(Stop::Gone),
+                },
+            }
+        }
+    }
+
+    /// While a client takes nothing, the router reads nothing: the server's binary log is the buffer.
+    pub async fn flush(&mut self, ready: &mut Vec<u8>) -> Result<(), Stop> {
+        for part in std::mem::take(ready).chunks(WRITE_BYTES) {
+            let limit = self.shared.client_write_time_max;
+            let written = write_within(self.client, &self.state.process, limit, part);
+            written.await.map_err(|_| Stop::Gone)?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,101 @@
+//! The server connections of a stream: one dumps the binary log, and one asks the primary which transactions are
+//! acknowledged.
+
+use std::time::Duration;
+
+use vt_client::{Account, Address, Connection, ConnectionError, Row};
+use vt_proto::gtid::GtidSet;
+use vt_proto::topology::Endpoint;
+use vt_proto::user::{STREAM_USER, stream_password};
+use vt_wire::error_code::USER_LIMIT_REACHED;
+
+use super::Stop;
+use super::fold::Gtid;
+use crate::error::RouterError;
+use crate::net::server_tls::ServerTls;
+use crate::pool::connection::Access;
+
+/// For a question that a server answers from memory.
+pub const ANSWER_TIME_MAX: Duration = Duration::from_secs(5);
+
+impl From<ConnectionError> for Stop {
+    fn from(error: ConnectionError) -> Self {
+        Self::Lost(error.to_string())
+    }
+}
+
+/// Always with TLS, as replication is.
+pub async fn connect(access: &Access, endpoint: &Endpoint) -> Result<Connection, Stop> {
+    let own = || ServerTls::encrypt().ok()?.config();
+    let tls = access.tls.config().or_else(own);
+    let tls = tls.ok_or_else(|| Stop::Lost("TLS cannot be configured".to_owned()))?;
+    let account = Account {
+        user: STREAM_USER.to_owned(),
+        password: stream_password(&access.credentials.password),
+    };
+    let address = Address::Tcp(endpoint.clone(), tls);
+    match Connection::open(&address, &account).await {
+        Err(ConnectionError::Refused {
+            code: USER_LIMIT_REACHED,
+            ..
+        }) => Err(Stop::Lost(format!(
+            "{address} has reached its limit of binary log streams"
+        ))),
+        Err(error) => Err(Stop::Lost(format!("{address}: {error}"))),
+        Ok(connection) => Ok(connection),
+    }
+}
+
+/// The set in the first column of the only row. No row is a server that is closed.
+pub async fn ask_set(server: &mut Connection, sql: &str) -> Result<GtidSet, Stop> {
+    let rows: Vec<Row> = server.query(sql, ANSWER_TIME_MAX).await?;
+    let text = rows.into_iter().flatten().flatten().next();
+    let set = text.and_then(|it| String::from_utf8_lossy(&it).parse().ok());
+    set.ok_or_else(|| Stop::Lost("the primary is not accepting writes".to_owned()))
+}
+
+/// Knows what no failover will take back.
+///
+/// A server dumps a transaction before any replica has acknowledged it, but an open primary commits it only afterwards.
+pub struct Witness {
+    primary: Connection,
+    committed: GtidSet,
+}
+
+impl Witness {
+    const COMMITTED: &str = "SELECT @@GLOBAL.gtid_executed FROM DUAL WHERE NOT @@GLOBAL.read_only";
+
+    pub async fn open(access: &Access, endpoint: &Endpoint) -> Result<Self, Stop> {
+        let mut primary = connect(access, endpoint).await?;
+        let committed = ask_set(&mut primary, Self::COMMITTED).await?;
+        Ok(Self { primary, committed })
+    }
+
+    #[must_use]
+    pub fn knows(&self, (source, number): &Gtid) -> bool {
+        self.committed.has(source, *number)
+    }
+
+    /// Waits a moment for the commit of this transaction, and learns of all others.
+    pub async fn ask(&mut self, (source, number): &Gtid) -> Result<(), Stop> {
+        let mut gtid = GtidSet::new();
+        gtid.add(source.clone(), *number, *number);
+        let wait = format!("DO WAIT_FOR_EXECUTED_GTID_SET('{gtid}', 0.2)");
+        self.primary.query(&wait, ANSWER_TIME_MAX).await?;
+        self.committed = ask_set(&mut self.primary, Self::COMMITTED).await?;
+        Ok(())
+    }
+
+    /// Refuses a client that has transactions of the set's servers which the set itself has lost.
+    pub fn check_position(&self, have: &GtidSet) -> Result<(), RouterError> {
+        let more = have.subtract(&self.committed);
+        let ours = self.committed.sources().map(|it| more.of_server(it.uuid()));
+        let lost = ours.fold(GtidSet::new(), |all, some| all.union(&some));
+        match lost.is_empty() {
+            true => Ok(()),
+            false => Err(RouterError::Stream(format!(
+                "the replica set lacks transactions that you have, for example after a restore; start again from a new copy of the data. Missing GTIDs: {lost}"
+            ))),
+        }
+    }
+}

@@ -1,0 +1,239 @@
+//! A session's transaction, which may span replica sets. Every statement of a session passes through here to find its
+//! connection.
+//!
+//! The first participant is the session's own connection: methods get its [`State`] as `own`. Each further replica set
+//! has a participant here, with its own connection and server transaction. These are private to this module, and
+//! only [`Transaction::commit`] commits them together.
+
+mod branches;
+mod commit;
+mod gates;
+mod named_locks;
+pub mod parallel;
+mod participants;
+mod savepoints;
+mod single_writer;
+mod start;
+mod two_phases;
+
+use std::pin::pin;
+
+use vt_interpreter::Lookups;
+use vt_planner::sharding::Leftovers;
+use vt_proto::ids::ReplicaSetName;
+use vt_sql::Traits;
+use vt_wire::scanner::Summary;
+
+pub use self::branches::{chosen_mode, mode_in_force};
+pub use self::commit::Committer;
+pub use self::named_locks::concerns_lock;
+use self::participants::Participant;
+use self::start::Start;
+use super::backend::sink::Sink;
+use super::backend::{Failure, Request, Target, Worker, settle, single};
+use super::state::variables::Mode;
+use super::state::{Broken, Sight, State};
+
+#[derive(Default)]
+pub struct Transaction {
+    /// In the order in which they joined, which is the order in which they commit.
+    others: Vec<Participant>,
+    /// The participant that answered last, unless the session's own connection did. SHOW WARNINGS and the like go there.
+    last: Option<usize>,
+    /// Where the last statement was sent by its plan.
+    last_target: Option<Target>,
+    /// The client's SET TRANSACTION, which further participants repeat.
+    characteristics: Option<Vec<u8>>,
+    start: Start,
+    /// The router has begun it for one statement, and the client knows nothing of it.
+    is_implicit: bool,
+    /// Where it has written, with `transaction_mode = 'single'`.
+    writer: Option<ReplicaSetName>,
+    /// Counts the XA branches of the session, so that each has its own name.
+    branches: u32,
+    lookups: Lookups,
+    /// Lookup rows that are to be deleted after the commit.
+    leftovers: Option<Box<Leftovers>>,
+    /// Holds the locks of GET_LOCK() that the session took while its own connection was at another replica set.
+    lock_holder: Option<Box<State>>,
+}
+
+impl Transaction {
+    /// Runs a request at the participant for its replica set, which joins the transaction first if it is new.
+    pub async fn run(
+        &mut self,
+        worker: &Worker,
+        own: &mut State,
+        sink: &mut Sink<'_>,
+        request: &mut Request,
+    ) -> Result<Summary, Failure> {
+        let is_at_lock_holder = self.place_lock(worker, own, request)?;
+        // A lookup row without its owner changes no answer, so lookups do not count as a second writer.
+        let is_single = own.variables.transaction_mode == Some(Mode::Single)
+            && self.lookups == Lookups::Outside;
+        if is_single {
+            self.check_writer(own, request)?;
+        }
+        let is_unused = self.is_unused(own);
+        let was_unused = is_unused || !own.is_in_transaction();
+        if is_unused && !is_at_lock_holder {
+            Box::pin(self.move_unused(worker, own, request)).await?;
+        }
+        self.last_target.clone_from(&request.target);
+        // The rare paths are boxed, so that sessions at one replica set need no memory for them.
+        let result = match self.participant_for(own, request) {
+            _ if is_at_lock_holder => {
+                Box::pin(self.run_at_lock_holder(worker, own, sink, request)).await
+            }
+            None => pin!(single::run(worker, own, sink, request)).await,
+            Some(index) => Box::pin(self.run_at(index, worker, own, sink, request)).await,
+        };
+        if !self.others.is_empty() {
+            let error = result.as_ref().ok().and_then(|it| it.error);
+            Box::pin(self.spread_loss(worker, own, error)).await;
+        }
+        if is_single {
+            self.note_writer(own, request);
+        }
+        let is_done = result.as_ref().is_ok_and(|it| it.error.is_none());
+        self.note_start(worker, own, request, was_unused, is_done);
+        result
+    }
+
+    /// False if the session's own connection can end the transaction, or set a savepoint, by itself.
+    #[must_use]
+    pub fn is_distributed(&self) -> bool {
+        !self.others.is_empty() || self.leftovers.is_some()
+    }
+
+    #[must_use]
+    pub fn last_target(&self) -> Option<Target> {
+        self.last_target.clone()
+    }
+
+    pub fn set_last_target(&mut self, target: Option<Target>) {
+        self.last_target = target;
+    }
+
+    /// Whether the client has sent SET TRANSACTION for this transaction.
+    #[must_use]
+    pub fn has_characteristics(&self) -> bool {
+        self.characteristics.is_some()
+    }
+
+    /// Whether the client's isolation level is below REPEATABLE READ.
+    #[must_use]
+    pub fn is_below_repeatable_read(&self, own: &State) -> bool {
+        let chosen = String::from_utf8_lossy(self.characteristics.as_deref().unwrap_or_default());
+        let chosen = chosen.to_ascii_uppercase();
+        if chosen.contains("REPEATABLE") || chosen.contains("SERIALIZABLE") {
+            return false;
+        }
+        let level = own.settings.get(&b"transaction_isolation"[..]);
+        chosen.contains("COMMITTED") || level.is_some_and(|it| it.ends_with(b"COMMITTED"))
+    }
+
+    /// Whether statements go to the side connections of [`Lookups::Uncommitted`] now.
+    #[must_use]
+    pub fn reads_uncommitted(&self) -> bool {
+        self.lookups == Lookups::Uncommitted
+    }
+
+    #[must_use]
+    pub fn is_implicit(&self) -> bool {
+        self.is_implicit
+    }
+
+    /// Returns the previous value.
+    pub fn set_implicit(&mut self, is_implicit: bool) -> bool {
+        std::mem::replace(&mut self.is_implicit, is_implicit)
+    }
+
+    /// Returns the previous value.
+    pub fn set_lookups(&mut self, lookups: Lookups) -> Lookups {
+        std::mem::replace(&mut self.lookups, lookups)
+    }
+
+    pub fn leftovers(&mut self) -> &mut Leftovers {
+        self.leftovers.get_or_insert_default()
+    }
+
+    /// After a commit: the lookup rows that can be deleted now.
+    pub fn take_leftovers(&mut self, own: &State) -> Option<Box<Leftovers>> {
+        if own.is_in_transaction() {
+            // The statement that committed has begun the next transaction, so the deletion waits for that one's commit.
+            self.leftovers.as_mut()?.commit();
+            return None;
+        }
+        self.leftovers.take()
+    }
+
+    /// Between two commands: releases each participant that has no transaction and no warnings that the client may ask for.
+    pub fn end_command(&mut self, worker: &Worker, own: &State) {
+        if !own.is_in_transaction() && !own.pins.next_transaction {
+            self.characteristics = None;
+            self.leftovers = None;
+        }
+        if !self.others.is_empty() {
+            self.release_idle(worker);
+        }
+    }
+
+    /// Rolls back at the further replica sets, by releasing their connections.
+    pub fn release_others(&mut self, worker: &Worker) {
+        for mut participant in self.others.drain(..) {
+            settle::release(worker, &mut participant.state);
+        }
+        self.last = None;
+        self.leftovers = None;
+    }
+
+    /// Rolls back everywhere. The client gets the error for `reason` until it ends the transaction itself.
+    pub fn abort(&mut self, worker: &Worker, own: &mut State, reason: Broken) {
+        self.release_all(worker, own);
+        own.end_transaction(reason);
+    }
+
+    /// Rolls back everywhere, as MySQL does for the victim of a deadlock.
+    pub async fn roll_back_victim(&mut self, worker: &Worker, own: &mut State) {
+        worker.metrics.deadlocks.inc();
+        own.stop_interrupts();
+        self.release_others(worker);
+        if own.lease.is_some() {
+            self.roll_back_first(worker, own).await;
+        }
+    }
+
+    /// Releases all connections of a session that ends or is reset, and with them its locks.
+    pub fn close(&mut self, worker: &Worker, own: &mut State) {
+        self.release_all(worker, own);
+        if let Some(mut holder) = self.lock_holder.take() {
+            settle::release(worker, &mut holder);
+        }
+    }
+
+    fn release_all(&mut self, worker: &Worker, own: &mut State) {
+        self.release_others(worker);
+        self.start = Start::default();
+        settle::release(worker, own);
+    }
+}
+
+/// Whether a request commits or rolls back, or may do so: SET autocommit commits only when it switches autocommit on.
+#[must_use]
+pub fn may_end(request: &Request) -> bool {
+    let sets_autocommit =
+        request.sight == Sight::Nothing && request.traits.intersects(Traits::MAY_COMMIT);
+    sets_autocommit
+        || request.traits.intersects(Traits::IMPLICIT_COMMIT)
+        || request.ends_transaction.is_some()
+}
+
+/// The replica set of the session's own connection, for an error.
+fn first_name(own: &State) -> String {
+    let lease = own.lease.as_ref();
+    lease.map_or_else(
+        || "the first replica set".to_owned(),
+        |it| it.place.replica_set.to_string(),
+    )
+}

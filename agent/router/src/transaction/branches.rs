@@ -1,0 +1,173 @@
+//! Decides whether a further participant joins as an XA branch. MySQL wants to know that before its first statement.
+
+use std::time::SystemTime;
+
+use vt_proto::atomic_commit::{CommitId, GATE, SCHEMA, TransactionMode, Xid};
+use vt_proto::ids::ReplicaSetName;
+use vt_proto::routing::RoutingSnapshot;
+use vt_wire::ServerStatus;
+use vt_wire::result_set::TextResult;
+
+use super::Transaction;
+use crate::backend::{Request, Target, Worker, internal};
+use crate::error::RouterError;
+use crate::state::variables::Mode;
+use crate::state::{Joined, Role, State};
+
+/// The mode that the session has chosen, else the one of these keyspaces. `None`: nobody has chosen one.
+pub fn chosen_mode<'a>(
+    snapshot: &RoutingSnapshot,
+    own: &'a State,
+    schemas: impl IntoIterator<Item = &'a str>,
+) -> Option<TransactionMode> {
+    match own.variables.transaction_mode {
+        Some(Mode::Several(mode)) => return Some(mode),
+        Some(Mode::Single) => return Some(TransactionMode::Multi),
+        None => {}
+    }
+    // The schema of a shard is `KEYSPACE$FROM_TO`.
+    let names = schemas.into_iter().filter_map(|it| it.split('$').next());
+    let keyspaces = names
+        .chain([own.database_name()])
+        .filter_map(|it| snapshot.keyspace(it));
+    keyspaces.filter_map(|it| it.transaction_mode).max()
+}
+
+/// What `SELECT @@transaction_mode` shows if the session has set nothing.
+#[must_use]
+pub fn mode_in_force(snapshot: &RoutingSnapshot, own: &State) -> TransactionMode {
+    let is_ready = |set| snapshot.commits_atomically(set);
+    let are_all_ready = match snapshot.keyspace(own.database_name()) {
+        Some(keyspace) => keyspace.shards.iter().all(|it| is_ready(&it.replica_set)),
+        None => snapshot.replica_sets.iter().all(|it| is_ready(&it.name)),
+    };
+    chosen_mode(snapshot, own, []).unwrap_or(match are_all_ready {
+        true => TransactionMode::TwoPhases,
+        false => TransactionMode::Multi,
+    })
+}
+
+/// Opens a transaction's snapshot. It asks for a row that does not exist, so it waits for no lock at any isolation level.
+#[must_use]
+pub fn open_snapshot() -> String {
+    format!("SELECT 1 FROM {SCHEMA}.{GATE} WHERE id = 0 LIMIT 1")
+}
+
+impl Transaction {
+    /// Whether its commit may take two phases, or be refused because it cannot.
+    #[must_use]
+    pub fn may_be_atomic(&self) -> bool {
+        let mut open = self.others.iter().filter(|it| it.state.is_in_transaction());
+        open.any(|it| it.state.joined.is_some())
+    }
+
+    /// That of the open branches, else a new one. An id is never used for a second commit.
+    pub(super) fn commit_id(&self) -> CommitId {
+        let open = self.others.iter().filter(|it| it.state.is_in_transaction());
+        let known = open.filter_map(|it| it.state.xid()).next();
+        known.map_or_else(
+            || {
+                let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
+                CommitId::new(now.as_millis() as u64, rand::random())
+            },
+            |it| it.id,
+        )
+    }
+
+    /// How a participant at `target` takes part in a transaction whose first participant is at `decider`.
+    pub(super) fn role_at(
+        &mut self,
+        worker: &Worker,
+        own: &State,
+        (id, decider): (CommitId, &ReplicaSetName),
+        target: &Target,
+    ) -> Option<Joined> {
+        let place = own.lease.as_ref().map(|it| &it.place);
+        let only_reads = own.status.contains(ServerStatus::IN_TRANSACTION_READONLY)
+            || matches!(own.role(), Role::Replica | Role::Rdonly)
+            || own.is_in_transaction() && place.is_some_and(|it| !it.is_primary());
+        if only_reads {
+            return None;
+        }
+        let snapshot = worker.topology.load();
+        let first = place.and_then(|it| it.schema.as_deref());
+        let mode = chosen_mode(&snapshot, own, first.into_iter().chain([&*target.schema]));
+        let is_branch = mode != Some(TransactionMode::Multi)
+            && snapshot.commits_atomically(decider)
+            && snapshot.commits_atomically(&target.replica_set);
+        self.branches = self.branches.wrapping_add(1);
+        let joined = Joined {
+            xid: is_branch.then(|| Xid {
+                id,
+                number: self.branches,
+                decider: decider.clone(),
+            }),
+            must_be_atomic: mode == Some(TransactionMode::TwoPhases),
+            is_ended: false,
+        };
+        (is_branch || joined.must_be_atomic).then_some(joined)
+    }
+}
+
+/// A statement for the connection that `state` holds, also while its primary hands over. The router knows what it does
+/// to the connection, so its text has no effect on the session.
+pub(super) fn step(sql: &str, state: &State) -> Result<Request, RouterError> {
+    let mut request = internal::plain_request(sql.as_bytes(), state);
+    if state.lease.is_none() {
+        return Err(RouterError::TransactionLost {
+            replica_set: super::first_name(state),
+        });
+    }
+    request.target = state.lease_target();
+    (request.only_ends, request.keeps_insert_id) = (true, true);
+    Ok(request)
+}
+
+pub(super) async fn run_step(
+    worker: &Worker,
+    state: &mut State,
+    sql: &str,
+) -> Result<Vec<u8>, RouterError> {
+    let mut request = step(sql, state)?;
+    internal::run(worker, state, &mut request)
+        .await
+        .map_err(internal::error_of)
+}
+
+pub(super) async fn rows_of_step(
+    worker: &Worker,
+    state: &mut State,
+    sql: &str,
+) -> Result<TextResult, RouterError> {
+    let answer = run_step(worker, state, sql).await?;
+    Ok(TextResult::parse(&answer, state.shared_capabilities())?)
+}
+
+/// Sends XA END to a branch, unless that is done.
+pub(super) async fn end(worker: &Worker, state: &mut State) -> Result<(), RouterError> {
+    let open = state.joined.as_deref_mut().filter(|it| !it.is_ended);
+    let Some(Joined {
+        xid: Some(xid),
+        is_ended,
+        ..
+    }) = open
+    else {
+        return Ok(());
+    };
+    *is_ended = true;
+    let sql = format!("XA END {xid}");
+    run_step(worker, state, &sql).await.map(drop)
+}
+
+/// Commits a participant by itself, whether it is a branch or not.
+pub(super) async fn commit_alone(worker: &Worker, state: &mut State) -> Result<(), RouterError> {
+    end(worker, state).await?;
+    let sql = match state.xid() {
+        Some(xid) => format!("XA COMMIT {xid} ONE PHASE"),
+        None => "COMMIT".to_owned(),
+    };
+    let mut request = step(&sql, state)?;
+    request.ends_transaction = Some(crate::state::TransactionEnd::Commit);
+    let done = internal::run(worker, state, &mut request).await;
+    done.map(drop).map_err(internal::error_of)
+}

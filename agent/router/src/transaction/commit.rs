@@ -1,0 +1,444 @@
+//! Commits a transaction over several replica sets. Lookups commit first, so that no row is ever without its lookup row.
+//! The participants then commit in two phases if they can and must. Otherwise they commit in the order in which they
+//! joined, and a failure between two that have written leaves a partly committed transaction.
+
+use vt_agent_core::atomic_commit::{Participant as Member, Protocol, protocol};
+use vt_sql::{Kind, Scope, Traits, classify, unquote};
+use vt_wire::scanner::Summary;
+
+use super::branches::{commit_alone, end, rows_of_step, step};
+use super::two_phases::Plan;
+use super::{Transaction, first_name};
+use crate::backend::sink::Sink;
+use crate::backend::xa::IS_CLOSED;
+use crate::backend::{Failure, Request, Worker, internal, settle};
+use crate::error::{CommitError, RouterError};
+use crate::state::{Broken, State, TransactionEnd};
+
+/// Who has sent the statement that commits.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Committer {
+    Client,
+    Router,
+}
+
+impl Transaction {
+    /// Commits at all participants. `request` is COMMIT, or a statement that may commit implicitly. The session's own connection runs it,
+    /// and its answer goes into `answer`. Also returns whether the transaction is committed.
+    pub async fn commit(
+        &mut self,
+        worker: &Worker,
+        own: &mut State,
+        (request, committer): (&mut Request, Committer),
+        answer: &mut Vec<u8>,
+    ) -> Result<(Summary, bool), Failure> {
+        let chosen = self.protocol(own);
+        let unlocks_nothing =
+            !own.pins.has_table_locks && request.committing_kind(own) == Some(Kind::UnlockTables);
+        if unlocks_nothing || chosen != Protocol::InTurn && !commits(worker, own, request).await? {
+            return Ok((self.run_first(worker, own, request, answer).await?, false));
+        }
+        let (first, done) = match chosen {
+            Protocol::InTurn => match self.check_participants(worker, own, request).await {
+                Ok(()) => return self.commit_in_turn(worker, own, request, answer).await,
+                Err(error) => (None, Err(error)),
+            },
+            _ => {
+                self.commit_lookups(worker, own).await?;
+                let first = first_name(own);
+                let done = Box::pin(self.commit_atomically(worker, own, request, answer)).await;
+                (Some(first), done)
+            }
+        };
+        let is_commit = request.ends_transaction.is_some();
+        match done {
+            Ok(summary) if is_commit => Ok((summary, true)),
+            // A statement that commits implicitly would make the decision at a moment that nobody sees.
+            Ok(_) => Ok((self.run_first(worker, own, request, answer).await?, true)),
+            Err(error) => {
+                let broken = first.map(|replica_set| match error {
+                    RouterError::Commit(CommitError::Unknown(_)) => Broken::Unknown { replica_set },
+                    _ => Broken::Replaced { replica_set },
+                });
+                // The client's COMMIT ends the transaction, and with it the error.
+                let stays = committer == Committer::Router || !is_commit;
+                own.broken = broken.or(own.broken.take()).filter(|_| stays);
+                Err(error.into())
+            }
+        }
+    }
+
+    /// The indexes in the result are right once `others` has only the participants that [`is_member`] accepts.
+    fn protocol(&self, own: &State) -> Protocol {
+        if !self.may_be_atomic() {
+            return Protocol::InTurn;
+        }
+        let others = || self.others.iter().filter(|it| is_member(it));
+        let must_be_atomic =
+            others().any(|it| it.state.joined.as_ref().is_some_and(|it| it.must_be_atomic));
+        // A stored procedure may have ended the first participant's transaction, and LOCK TABLES hides the decisions from it.
+        let can_decide =
+            (own.is_in_transaction() || !own.is_autocommit()) && !own.pins.has_table_locks;
+        let first = own
+            .lease
+            .as_ref()
+            .filter(|_| can_decide)
+            .map(|it| &it.place.replica_set);
+        let members = others().map(|it| Member {
+            replica_set: (*it.replica_set).clone(),
+            has_written: it.state.has_written,
+            is_branch: it
+                .state
+                .xid()
+                .is_some_and(|xid| Some(&xid.decider) == first),
+        });
+        let mut members = Vec::from_iter(members);
+        let Some(replica_set) = first.or(members.first().map(|it| &it.replica_set)).cloned() else {
+            return Protocol::InTurn;
+        };
+        let first = Member {
+            replica_set,
+            has_written: own.has_written,
+            is_branch: false,
+        };
+        members.insert(0, first);
+        protocol(&members, must_be_atomic)
+    }
+
+    /// After a failure nothing of the transaction is open.
+    async fn commit_atomically(
+        &mut self,
+        worker: &Worker,
+        own: &mut State,
+        request: &mut Request,
+        answer: &mut Vec<u8>,
+    ) -> Result<Summary, RouterError> {
+        self.last = None;
+        for mut idle in self.others.extract_if(.., |it| !is_member(it)) {
+            settle::release(worker, &mut idle.state);
+        }
+        let (rounds, prepared_at) = match self.protocol(own) {
+            Protocol::TwoPhases {
+                rounds,
+                prepared_at,
+            } => (rounds, prepared_at),
+            refused => {
+                let index = if let Protocol::Refused(index) = refused {
+                    index - 1
+                } else {
+                    0
+                };
+                let sets = (first_name(own), self.others[index].replica_set.to_string());
+                self.release_others(worker);
+                self.roll_back_first(worker, own).await;
+                return Err(CommitError::Unsupported(sets.0, sets.1).into());
+            }
+        };
+        let plan = Plan {
+            id: self.commit_id(),
+            rounds,
+            prepared_at,
+        };
+        if request.ends_transaction.is_some() {
+            return self
+                .commit_in_two_phases(worker, own, (plan, request), answer)
+                .await;
+        }
+        let mut commit = step("COMMIT AND NO CHAIN NO RELEASE", own)?;
+        commit.ends_transaction = Some(TransactionEnd::Commit);
+        self.commit_in_two_phases(worker, own, (plan, &mut commit), &mut Vec::new())
+            .await
+    }
+
+    async fn commit_in_turn(
+        &mut self,
+        worker: &Worker,
+        own: &mut State,
+        request: &mut Request,
+        answer: &mut Vec<u8>,
+    ) -> Result<(Summary, bool), Failure> {
+        self.commit_lookups(worker, own).await?;
+        let first = first_name(own);
+        let has_written = own.has_written || request.writes();
+        let summary = match self.run_first(worker, own, request, answer).await {
+            Ok(summary) => summary,
+            Err(failure) => {
+                return Err(self.after_failed_commit(worker, own, (first, has_written), failure));
+            }
+        };
+        if !request.traits.intersects(Traits::IMPLICIT_COMMIT) {
+            if request.ends_transaction.is_some() && summary.error.is_some() {
+                self.release_others(worker);
+                return Ok((summary, false));
+            }
+            // SET autocommit commits only when it switches autocommit on.
+            if request.ends_transaction.is_none() && own.is_in_transaction() {
+                return Ok((summary, false));
+            }
+        }
+        self.commit_others(worker, own, has_written.then_some(first))
+            .await?;
+        Ok((summary, true))
+    }
+
+    /// Runs the client's ROLLBACK, and rolls the other participants back whatever becomes of it.
+    pub async fn roll_back(
+        &mut self,
+        worker: &Worker,
+        own: &mut State,
+        request: &mut Request,
+        answer: &mut Vec<u8>,
+    ) -> Result<Summary, Failure> {
+        let result = self.run_first(worker, own, request, answer).await;
+        self.release_others(worker);
+        result
+    }
+
+    /// Runs a request on the session's own connection. The others stay out of it until its outcome is known.
+    pub(super) async fn run_first(
+        &mut self,
+        worker: &Worker,
+        own: &mut State,
+        request: &mut Request,
+        answer: &mut Vec<u8>,
+    ) -> Result<Summary, Failure> {
+        self.last = None;
+        let others = std::mem::take(&mut self.others);
+        let result = self
+            .run(worker, own, &mut Sink::Kept(answer), request)
+            .await;
+        self.others = others;
+        result
+    }
+
+    /// Rolls everything back if one of the other participants has lost its part, or would refuse to commit it.
+    async fn check_participants(
+        &mut self,
+        worker: &Worker,
+        own: &mut State,
+        request: &Request,
+    ) -> Result<(), RouterError> {
+        let writers = self
+            .others
+            .iter()
+            .filter(|it| is_member(it) && it.state.has_written);
+        let may_tear = writers.count() + usize::from(own.has_written) > 1;
+        // Only COMMIT is sure to end the transaction.
+        let stays_open = may_tear || request.ends_transaction.is_none();
+        for participant in &mut self.others {
+            let state = &mut participant.state;
+            if !state.is_in_transaction() || can_commit(worker, state, stays_open).await {
+                continue;
+            }
+            let replica_set = participant.replica_set.to_string();
+            let lost = RouterError::TransactionLost {
+                replica_set: replica_set.clone(),
+            };
+            self.abort(worker, own, Broken::Replaced { replica_set });
+            return Err(lost);
+        }
+        Ok(())
+    }
+
+    /// If one of them fails, the client's transaction is rolled back.
+    async fn commit_lookups(
+        &mut self,
+        worker: &Worker,
+        own: &mut State,
+    ) -> Result<(), RouterError> {
+        while let Some(index) = self.others.iter().position(|it| it.is_side_connection) {
+            self.last = None;
+            let mut participant = self.others.remove(index);
+            let state = &mut participant.state;
+            let done = match state.is_in_transaction() {
+                true => internal::run_here(worker, state, b"COMMIT").await.map(drop),
+                false => Ok(()),
+            };
+            settle::release(worker, state);
+            let Err(error) = done else {
+                continue;
+            };
+            own.stop_interrupts();
+            self.release_others(worker);
+            if let Ok(mut request) = internal::request(b"ROLLBACK", own) {
+                request.target = own.lease_target();
+                // If this fails too, the connection is gone, and the transaction with it.
+                let _ = self
+                    .roll_back(worker, own, &mut request, &mut Vec::new())
+                    .await;
+            }
+            return Err(match is_unknown(&error) {
+                // Whatever became of the lookups, none of the client's rows is committed.
+                true => RouterError::TransactionLost {
+                    replica_set: participant.replica_set.to_string(),
+                },
+                false => error,
+            });
+        }
+        Ok(())
+    }
+
+    /// After the first participant has committed; `first` names it if it had written. Writers behind a failure are rolled back.
+    async fn commit_others(
+        &mut self,
+        worker: &Worker,
+        own: &State,
+        first: Option<String>,
+    ) -> Result<(), RouterError> {
+        let (mut committed, mut rolled_back) = (Vec::from_iter(first), Vec::new());
+        let mut failure = None;
+        for mut participant in std::mem::take(&mut self.others) {
+            let (name, state) = (participant.replica_set.to_string(), &mut participant.state);
+            let has_written = state.is_in_transaction() && state.has_written;
+            if failure.is_some() || !state.is_in_transaction() {
+                rolled_back.extend(has_written.then_some(name));
+                settle::release(worker, state);
+                continue;
+            }
+            own.stop_interrupts();
+            match commit_alone(worker, state).await {
+                _ if !has_written => {}
+                Ok(()) => committed.push(name),
+                Err(reason) => failure = Some((name, reason)),
+            }
+            settle::release(worker, state);
+        }
+        self.last = None;
+        let Some((name, reason)) = failure else {
+            return Ok(());
+        };
+        if committed.is_empty() {
+            return Err(after_first_writer(own, name, reason, &rolled_back));
+        }
+        rolled_back.insert(0, format!("{name} ({reason})"));
+        let failed = rolled_back.join(", ");
+        tracing::warn!(
+            user = %own.user,
+            ?committed,
+            %failed,
+            "a transaction over several replica sets was only partly committed"
+        );
+        Err(RouterError::PartlyCommitted {
+            committed: committed.join(", "),
+            failed,
+        })
+    }
+
+    /// The first COMMIT has failed: rolls the others back.
+    fn after_failed_commit(
+        &mut self,
+        worker: &Worker,
+        own: &State,
+        (first, has_written): (String, bool),
+        failure: Failure,
+    ) -> Failure {
+        let writers = self
+            .others
+            .iter()
+            .filter(|it| is_member(it) && it.state.has_written);
+        let others = Vec::from_iter(writers.map(|it| it.replica_set.to_string()));
+        self.release_others(worker);
+        match failure {
+            Failure::Answer(error) if is_unknown(&error) && !has_written && !others.is_empty() => {
+                RouterError::TransactionLost { replica_set: first }.into()
+            }
+            Failure::Answer(error) => after_first_writer(own, first, error, &others).into(),
+            other => other,
+        }
+    }
+}
+
+fn is_member(participant: &super::Participant) -> bool {
+    participant.state.is_in_transaction() && !participant.is_side_connection
+}
+
+fn is_unknown(error: &RouterError) -> bool {
+    matches!(
+        error,
+        RouterError::OutcomeUnknown { .. } | RouterError::TransactionUnknown { .. }
+    )
+}
+
+/// If the COMMIT of the first writer may have succeeded all the same, the client must hear that the others did not.
+fn after_first_writer(
+    own: &State,
+    first: String,
+    error: RouterError,
+    others: &[String],
+) -> RouterError {
+    if !is_unknown(&error) || others.is_empty() {
+        return error;
+    }
+    tracing::warn!(
+        user = %own.user,
+        unknown = %first,
+        rolled_back = ?others,
+        "a transaction over several replica sets may be only partly committed"
+    );
+    let others = others.join(", ");
+    RouterError::FirstCommitUnknown { first, others }
+}
+
+/// Whether a request that may commit will do so. Two phases cannot be taken back once the server has shown that.
+async fn commits(worker: &Worker, own: &mut State, request: &Request) -> Result<bool, RouterError> {
+    if request.ends_transaction.is_some() {
+        return request
+            .only_ends
+            .then_some(true)
+            .ok_or(CommitError::NotAlone.into());
+    }
+    if request.traits.intersects(Traits::IMPLICIT_COMMIT) || own.is_autocommit() {
+        return Ok(request.traits.intersects(Traits::IMPLICIT_COMMIT));
+    }
+    let sql = request.sql(own.capabilities).ok_or(CommitError::NotAlone)?;
+    let Kind::Set(assignments) = classify(sql, &own.lex).kind else {
+        return Err(CommitError::NotAlone.into());
+    };
+    let mut wanted = assignments
+        .iter()
+        .filter(|it| it.scope == Scope::Session && it.name == b"autocommit");
+    let Some(value) = wanted.next_back().map(|it| it.value.of(sql).trim_ascii()) else {
+        return Ok(false);
+    };
+    let is_on = |value: &[u8]| match &unquote(value).to_ascii_lowercase()[..] {
+        b"1" | b"on" | b"true" | b"default" => Some(true),
+        b"0" | b"off" | b"false" => Some(false),
+        _ => None,
+    };
+    if let Some(is_on) = is_on(value) {
+        return Ok(is_on);
+    }
+    let query = format!("SELECT {} LIMIT 1", String::from_utf8_lossy(value));
+    let rows = rows_of_step(worker, own, &query).await?.rows;
+    // MySQL refuses any other value, and commits nothing.
+    Ok(rows
+        .iter()
+        .flatten()
+        .flatten()
+        .next()
+        .and_then(|it| is_on(it))
+        == Some(true))
+}
+
+/// It asks the server too: a router's routing may be old, and a connection may have broken unnoticed. A branch answers
+/// by ending, unless it `stays_open`.
+pub(super) async fn can_commit(worker: &Worker, state: &mut State, stays_open: bool) -> bool {
+    // A primary that was replaced may still answer, but gets no acknowledgement for a commit.
+    let lease = state.lease.as_ref();
+    if lease
+        .is_some_and(|it| it.place.is_primary() && it.place.is_replaced(&worker.topology.load()))
+    {
+        return false;
+    }
+    if state.xid().is_some() && !stays_open {
+        return end(worker, state).await.is_ok();
+    }
+    let Ok(closed) = rows_of_step(worker, state, IS_CLOSED).await else {
+        return false;
+    };
+    let is_at_replica = state
+        .lease
+        .as_ref()
+        .is_some_and(|it| !it.place.is_primary());
+    state.is_in_transaction() && (is_at_replica || closed.rows.is_empty())
+}

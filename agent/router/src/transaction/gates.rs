@@ -1,0 +1,129 @@
+//! Opens the snapshots of all participants at a moment at which no atomic commit is half done. It stops those commits
+//! meanwhile, by locking the gate row of each replica set with the router's own account.
+
+use std::collections::BTreeSet;
+use std::rc::Rc;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
+use vt_proto::atomic_commit::{GATE, SCHEMA, Xid};
+
+use super::Transaction;
+use super::branches::{open_snapshot, rows_of_step, run_step};
+use crate::backend::own_account::OwnAccount;
+use crate::backend::{Target, Worker, internal, settle};
+use crate::error::{CommitError, LOCK_WAIT_TIMEOUT, RouterError};
+use crate::state::State;
+
+/// For a gate, and again for the branches that were prepared before it was locked. Commits wait meanwhile.
+const WAIT_MAX: Duration = Duration::from_secs(2);
+/// After this a server unlocks the gate of a router that hangs.
+const SILENCE_SECONDS_MAX: u64 = 5;
+const PAUSE: Duration = Duration::from_millis(1);
+
+impl Transaction {
+    /// The transaction has begun at all `targets`, and has read nothing yet.
+    pub async fn open_snapshots(
+        &mut self,
+        worker: &Worker,
+        own: &mut State,
+        mut targets: Vec<Target>,
+    ) -> Result<(), RouterError> {
+        // Replicas apply the parts of a commit at their own pace, whatever is locked.
+        targets.retain(|_| own.lease.as_ref().is_some_and(|it| it.place.is_primary()));
+        targets.sort_by(|one, other| one.replica_set.cmp(&other.replica_set));
+        let mut gates = Vec::from_iter(targets.iter().map(|_| gate(worker, own)));
+        let side = worker.side();
+        let done = self.open_behind(worker, own, &targets, &mut gates).await;
+        gates.iter_mut().for_each(|it| settle::release(side, it));
+        self.start.note_snapshot();
+        done
+    }
+
+    async fn open_behind(
+        &mut self,
+        worker: &Worker,
+        own: &mut State,
+        targets: &[Target],
+        gates: &mut [State],
+    ) -> Result<(), RouterError> {
+        let side = worker.side();
+        // Whatever may have to wait for a connection or a primary comes before the first lock.
+        for (gate, target) in gates.iter_mut().zip(targets) {
+            let begun = internal::run_at(side, gate, b"START TRANSACTION", Some(target.clone()));
+            begun.await.map_err(internal::error_of)?;
+            // So that the connection is reset afterwards, and does not time out in the pool.
+            gate.pins.state = true;
+        }
+        let lock = format!("SELECT 1 FROM {SCHEMA}.{GATE} WHERE id = 1 FOR UPDATE");
+        for (gate, target) in gates.iter_mut().zip(targets) {
+            match run_step(side, gate, &lock).await {
+                Err(error) if error.code() == LOCK_WAIT_TIMEOUT => return Err(blocked(target)),
+                locked => drop(locked?),
+            }
+        }
+        for (gate, target) in gates.iter_mut().zip(targets) {
+            wait_for_branches(side, gate, target).await?;
+        }
+        let others = self.others.iter_mut().map(|it| &mut it.state);
+        for state in [own]
+            .into_iter()
+            .chain(others)
+            .filter(|it| it.is_in_transaction())
+        {
+            run_step(worker, state, &open_snapshot()).await?;
+        }
+        // A connection that still answers has held its lock all the time. That counts only while its server is the primary.
+        for gate in gates {
+            run_step(side, gate, "ROLLBACK").await?;
+            let place = gate.lease.as_ref().map(|it| &it.place);
+            if let Some(place) = place.filter(|it| it.is_replaced(&worker.topology.load())) {
+                let replica_set = place.replica_set.to_string();
+                return Err(RouterError::TransactionLost { replica_set });
+            }
+        }
+        Ok(())
+    }
+}
+
+fn gate(worker: &Worker, own: &State) -> State {
+    let process = &own.process;
+    let mut state = OwnAccount { worker, process }.session();
+    let limits = [
+        ("innodb_lock_wait_timeout", WAIT_MAX.as_secs()),
+        ("wait_timeout", SILENCE_SECONDS_MAX),
+    ];
+    state.settings = Rc::new(
+        limits
+            .map(|it| (it.0.into(), it.1.to_string().into()))
+            .into(),
+    );
+    state
+}
+
+/// A commit unlocks a gate with that participant, and a failover does so too: other branches may still be prepared.
+/// Those that appear later belong to commits that write to only one of the locked replica sets.
+async fn wait_for_branches(
+    worker: &Worker,
+    gate: &mut State,
+    target: &Target,
+) -> Result<(), RouterError> {
+    let deadline = Instant::now() + WAIT_MAX;
+    let mut awaited: Option<BTreeSet<Xid>> = None;
+    loop {
+        let rows = rows_of_step(worker, gate, "XA RECOVER").await?.rows;
+        let prepared = BTreeSet::from_iter(rows.iter().filter_map(|it| Xid::of_row(it)));
+        let awaited = awaited.get_or_insert_with(|| prepared.clone());
+        if awaited.is_disjoint(&prepared) {
+            return Ok(());
+        }
+        if Instant::now() >= deadline {
+            return Err(blocked(target));
+        }
+        sleep(PAUSE).await;
+    }
+}
+
+fn blocked(target: &Target) -> RouterError {
+    CommitError::SnapshotBlocked(target.replica_set.to_string()).into()
+}

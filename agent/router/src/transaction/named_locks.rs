@@ -1,0 +1,122 @@
+//! Chooses the server for GET_LOCK(). A lock excludes only sessions on the same server, so all sessions of a keyspace
+//! take their locks on the replica set of its first shard. A session whose own connection must stay on another replica
+//! set gets a second connection for them.
+
+use vt_planner::sharding::Refusal;
+use vt_sql::Traits;
+use vt_wire::scanner::Summary;
+
+use super::Transaction;
+use super::participants::{Joining, join, lend};
+use crate::backend::route::find_replica_set;
+use crate::backend::sink::Sink;
+use crate::backend::{Failure, PreparedUse, Request, Worker, internal, settle, single};
+use crate::error::RouterError;
+use crate::state::{LockChange, Sight, State};
+
+/// Whether a statement takes a lock, releases one or asks about one.
+#[must_use]
+pub fn concerns_lock(traits: Traits) -> bool {
+    traits.intersects(Traits::ADVISORY_LOCK | Traits::ASKS_FOR_LOCK)
+}
+
+impl Transaction {
+    /// Notes in a request what it does to a lock. Returns whether it has to run on the second connection.
+    pub(super) fn place_lock(
+        &self,
+        worker: &Worker,
+        state: &State,
+        request: &mut Request,
+    ) -> Result<bool, RouterError> {
+        let has_trait = concerns_lock(request.traits);
+        if !has_trait && state.pins.locks.is_empty() && self.lock_holder.is_none() {
+            return Ok(false);
+        }
+        let sql = request.short_sql(state.capabilities);
+        request.lock = sql
+            .and_then(|it| LockChange::of(it, &state.lex))
+            .map(Box::new);
+        // In a sharded keyspace, a statement with tables has the target of its plan.
+        let is_sharded = has_trait && worker.catalog_for(state, &[], false).is_some();
+        let statement = request.prepared.map(PreparedUse::id);
+        let statement = statement.and_then(|id| state.statements.get(&id));
+        let is_unplanned = is_sharded && statement.is_some_and(|it| it.over_shards.is_none());
+        if request.lock.is_some() || is_unplanned {
+            // Such a target only says where the session's connection is.
+            request.target = None;
+        }
+        let has_no_tables = request.lock.is_some()
+            || is_sharded && request.target.is_none() && request.schemas.is_empty();
+        if !has_no_tables || self.lock_holder.is_none() && !is_bound_away_from_locks(worker, state)
+        {
+            return Ok(false);
+        }
+        let own =
+            Traits::READS_USER_VARIABLE | Traits::ASSIGNS_USER_VARIABLE | Traits::INTO_VARIABLE;
+        if request.traits.intersects(own) || request.sight == Sight::Nothing {
+            let what = "a named lock together with user variables, after the session has used a replica set other than that of the \
+                        first shard; send SELECT GET_LOCK('name', n) without variables";
+            return Err(RouterError::OverShards(Refusal::Construct(what.to_owned())));
+        }
+        Ok(true)
+    }
+
+    /// Runs a request on the second connection, which the session keeps while it may hold a lock there.
+    pub(super) async fn run_at_lock_holder(
+        &mut self,
+        worker: &Worker,
+        own: &mut State,
+        sink: &mut Sink<'_>,
+        request: &mut Request,
+    ) -> Result<Summary, Failure> {
+        let known = self.lock_holder.take();
+        let mut holder = known.unwrap_or_else(|| Box::new(own.fork()));
+        lend(own, &mut holder, request);
+        holder.forget_places();
+        // Drivers read from each answer whether their transaction is open, so one is open here too.
+        let mut beginning = Joining::default();
+        if own.is_in_transaction() {
+            beginning.statements.push(b"START TRANSACTION".to_vec());
+        }
+        let result = match join(worker, &mut holder, request, &beginning).await {
+            Ok(()) => single::run(worker, &mut holder, sink, request).await,
+            Err(failure) => Err(failure),
+        };
+        own.statements.append(&mut holder.statements);
+        if let Some(broken) = holder.broken.take() {
+            // The client is told that its transaction is gone.
+            self.abort(worker, own, broken);
+        } else if holder.is_in_transaction() {
+            own.stop_interrupts();
+            // If the connection is lost here, the next statement about a lock is told.
+            let end = b"ROLLBACK AND NO CHAIN";
+            let _ = internal::run_here(worker, &mut holder, end).await;
+        }
+        self.last = None;
+        own.answered += 1;
+        if holder.pins.has_state() {
+            self.lock_holder = Some(holder);
+        } else {
+            settle::release(worker, &mut holder);
+        }
+        result
+    }
+}
+
+/// Whether the session's connection must stay at another replica set than the one that has its keyspace's locks.
+fn is_bound_away_from_locks(worker: &Worker, state: &State) -> bool {
+    let snapshot = worker.topology.load();
+    // Locks that it has there already are released there.
+    let may_hold = !state.pins.locks.is_empty() || state.pins.state && state.database.is_none();
+    let lease = state
+        .lease
+        .as_ref()
+        .filter(|_| state.is_bound() && !may_hold);
+    match (
+        lease,
+        find_replica_set(&snapshot, state.database.as_ref(), &[]),
+    ) {
+        (Some(lease), Ok((set, _))) => set.name != lease.place.replica_set,
+        _ => false,
+    }
+}

@@ -1,0 +1,265 @@
+//! The participants on further replica sets: which one gets a statement, how it joins, and how the loss of one affects
+//! the others.
+
+use std::rc::Rc;
+
+use vt_interpreter::Lookups;
+use vt_proto::atomic_commit::CommitId;
+use vt_proto::ids::ReplicaSetName;
+use vt_sql::Traits;
+use vt_wire::ServerStatus;
+use vt_wire::error_code::{self, ErrorCode};
+use vt_wire::scanner::Summary;
+
+use super::Transaction;
+use super::branches::commit_alone;
+use crate::backend::sink::Sink;
+use crate::backend::{Failure, PreparedUse, Request, Target, Worker, internal, settle, single};
+use crate::state::{Joined, State, Xa};
+
+/// Lookups take no gap locks: two sessions that look for new values would deadlock when they insert them.
+const BEGIN_LOOKUPS: [&[u8]; 2] = [
+    b"SET TRANSACTION ISOLATION LEVEL READ COMMITTED",
+    b"START TRANSACTION",
+];
+
+const BEGIN_UNCOMMITTED: [&[u8]; 2] = [
+    b"SET TRANSACTION ISOLATION LEVEL READ UNCOMMITTED",
+    b"START TRANSACTION",
+];
+
+#[derive(Default)]
+pub(super) struct Joining {
+    pub statements: Vec<Vec<u8>>,
+    joined: Option<Joined>,
+}
+
+pub(super) struct Participant {
+    pub replica_set: Rc<ReplicaSetName>,
+    /// It has a transaction beside the client's at its replica set: for consistent lookups, or for uncommitted reads.
+    pub is_side_connection: bool,
+    /// It is for lookups of the kind [`Lookups::Uncommitted`], and has nothing to commit.
+    pub reads_uncommitted: bool,
+    pub state: State,
+}
+
+impl Transaction {
+    /// The participant that runs a request. `None`: the session's own connection.
+    pub(super) fn participant_for(&mut self, own: &State, request: &Request) -> Option<usize> {
+        let last = self.last.take();
+        if request.traits.contains(Traits::NEXT_TRANSACTION) {
+            self.characteristics = request.sql(own.capabilities).map(<[u8]>::to_vec);
+        }
+        let Some(target) = &request.target else {
+            return last.filter(|_| request.traits.intersects(Traits::ASKS_BACK));
+        };
+        if self.uses_side_connection(own) {
+            return Some(self.participant_at(own, target));
+        }
+        let is_it =
+            |it: &Participant| it.replica_set == target.replica_set && !it.is_side_connection;
+        let known = self.others.iter().position(is_it);
+        if known.is_some_and(|index| self.others[index].state.is_in_transaction()) {
+            return known;
+        }
+        let lease = own.lease.as_ref().filter(|_| own.is_bound())?;
+        // An XA transaction belongs to one server, and so do user variables.
+        let is_elsewhere = lease.place.replica_set != *target.replica_set
+            && own.pins.xa == Xa::None
+            && !(own.pins.state && request.traits.intersects(Traits::READS_USER_VARIABLE));
+        is_elsewhere.then(|| self.participant_at(own, target))
+    }
+
+    /// An XA transaction belongs to one server, lookups included.
+    fn uses_side_connection(&self, own: &State) -> bool {
+        self.lookups != Lookups::Outside && own.is_in_transaction() && own.pins.xa == Xa::None
+    }
+
+    /// Adds one if that replica set has none.
+    pub(super) fn participant_at(&mut self, own: &State, target: &Target) -> usize {
+        let is_side_connection = self.uses_side_connection(own);
+        let reads_uncommitted = is_side_connection && self.lookups == Lookups::Uncommitted;
+        let is_it = |it: &Participant| {
+            it.replica_set == target.replica_set
+                && it.is_side_connection == is_side_connection
+                && it.reads_uncommitted == reads_uncommitted
+        };
+        self.others.iter().position(is_it).unwrap_or_else(|| {
+            let mut state = own.fork();
+            state.waits_briefly = reads_uncommitted;
+            self.others.push(Participant {
+                replica_set: Rc::clone(&target.replica_set),
+                is_side_connection,
+                reads_uncommitted,
+                state,
+            });
+            self.others.len() - 1
+        })
+    }
+
+    /// How the participant with this index joins the open transaction. `first` is where the first participant is.
+    pub(super) fn joining(
+        &mut self,
+        worker: &Worker,
+        own: &State,
+        (id, first): (CommitId, Option<&ReplicaSetName>),
+        (index, target): (usize, Option<&Target>),
+    ) -> Joining {
+        let participant = &self.others[index];
+        // Without autocommit, any statement begins the transaction.
+        let is_part = !participant.is_side_connection
+            && !participant.state.is_in_transaction()
+            && (own.is_in_transaction() || !own.is_autocommit());
+        let both = first.zip(target).filter(|_| is_part);
+        let joined =
+            both.and_then(|(first, target)| self.role_at(worker, own, (id, first), target));
+        let statements = match joined.as_ref().and_then(|it| it.xid.as_ref()) {
+            Some(xid) => {
+                let characteristics = self.characteristics.iter().cloned();
+                characteristics
+                    .chain(self.start.statements_of_branch(xid))
+                    .collect()
+            }
+            None => self.plain_joining(own),
+        };
+        Joining { statements, joined }
+    }
+
+    fn plain_joining(&self, own: &State) -> Vec<Vec<u8>> {
+        match own.is_in_transaction() {
+            false => Vec::new(),
+            true if !self.uses_side_connection(own) => self.beginning(own),
+            true if self.lookups == Lookups::Uncommitted => {
+                BEGIN_UNCOMMITTED.map(<[u8]>::to_vec).into()
+            }
+            true => BEGIN_LOOKUPS.map(<[u8]>::to_vec).into(),
+        }
+    }
+
+    /// The statements that begin a transaction as the client has begun its own.
+    pub(super) fn beginning(&self, own: &State) -> Vec<Vec<u8>> {
+        let begin: &[u8] = match own.status.contains(ServerStatus::IN_TRANSACTION_READONLY) {
+            true => b"START TRANSACTION READ ONLY",
+            false => b"START TRANSACTION",
+        };
+        let characteristics = self.characteristics.iter().cloned();
+        characteristics
+            .chain(self.start.statements(begin))
+            .collect()
+    }
+
+    pub(super) async fn run_at(
+        &mut self,
+        index: usize,
+        worker: &Worker,
+        own: &mut State,
+        sink: &mut Sink<'_>,
+        request: &mut Request,
+    ) -> Result<Summary, Failure> {
+        // MySQL refuses DDL in an XA transaction, where it would commit any other.
+        let commits = request.traits.contains(Traits::IMPLICIT_COMMIT);
+        let state = &mut self.others[index].state;
+        if commits && state.is_in_transaction() && state.xid().is_some() {
+            commit_alone(worker, state).await?;
+        }
+        let first = own
+            .lease
+            .as_ref()
+            .filter(|_| !commits)
+            .map(|it| &it.place.replica_set);
+        let joining = match state.is_in_transaction() {
+            true => Joining::default(),
+            false => self.joining(
+                worker,
+                own,
+                (self.commit_id(), first),
+                (index, request.target.as_ref()),
+            ),
+        };
+        let state = &mut self.others[index].state;
+        lend(own, state, request);
+        let result = match join(worker, state, request, &joining).await {
+            Ok(()) => single::run(worker, state, sink, request).await,
+            Err(failure) => Err(failure),
+        };
+        own.statements.append(&mut state.statements);
+        self.last = Some(index);
+        // ROW_COUNT() of the session's own connection is no longer that of the last statement.
+        own.answered += 1;
+        result
+    }
+
+    /// After a statement, which may have ended with a server's `error`: if one participant has lost its part, all roll back.
+    pub(super) async fn spread_loss(
+        &mut self,
+        worker: &Worker,
+        own: &mut State,
+        error: Option<ErrorCode>,
+    ) {
+        if let Some(broken) = self.others.iter_mut().find_map(|it| it.state.broken.take()) {
+            settle::release(worker, own);
+            own.end_transaction(broken);
+        }
+        if own.broken.is_some() {
+            self.release_others(worker);
+        } else if error == Some(error_code::LOCK_DEADLOCK) {
+            // If this fails too, the connection is gone, and the transaction with it.
+            let _ = internal::run_here(worker, own, b"ROLLBACK").await;
+            self.release_others(worker);
+        }
+    }
+
+    /// A worker of a job queue would otherwise hold two connections until its job is done.
+    pub fn release_uncommitted(&mut self, worker: &Worker) {
+        self.last = None;
+        self.others.retain_mut(|participant| {
+            if participant.reads_uncommitted {
+                settle::release(worker, &mut participant.state);
+            }
+            !participant.reads_uncommitted
+        });
+    }
+
+    pub(super) fn release_idle(&mut self, worker: &Worker) {
+        let last = self.last.take();
+        for (index, mut participant) in std::mem::take(&mut self.others).into_iter().enumerate() {
+            if last == Some(index) {
+                self.last = Some(self.others.len());
+            } else if !participant.state.is_in_transaction() {
+                settle::release(worker, &mut participant.state);
+                continue;
+            }
+            self.others.push(participant);
+        }
+    }
+}
+
+/// Gives another connection the session's settings, and the request's prepared statement. The caller takes that back.
+pub(super) fn lend(own: &mut State, other: &mut State, request: &Request) {
+    other.follow(own);
+    let id = request.prepared.map(PreparedUse::id);
+    let statement = id.and_then(|id| own.statements.remove_entry(&id));
+    other.statements.extend(statement);
+}
+
+/// Runs the `joining` statements where the request will run, unless a transaction is open there.
+pub(super) async fn join(
+    worker: &Worker,
+    state: &mut State,
+    request: &Request,
+    joining: &Joining,
+) -> Result<(), Failure> {
+    if state.is_in_transaction() {
+        return Ok(());
+    }
+    (state.has_written, state.joined) = (false, joining.joined.clone().map(Box::new));
+    for sql in &joining.statements {
+        let mut begin = internal::request(sql, state)?;
+        // For the router a branch is a transaction like any other until it is prepared.
+        begin.traits = begin.traits.without(Traits::OF_XA | Traits::MAY_COMMIT);
+        begin.target.clone_from(&request.target);
+        begin.schemas.clear();
+        internal::run(worker, state, &mut begin).await?;
+    }
+    Ok(())
+}

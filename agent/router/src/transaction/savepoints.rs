@@ -1,0 +1,77 @@
+//! Savepoints across all participants: the client's, and the router's own, which undoes a statement that fails in one
+//! of its shards.
+
+use vt_proto::ids::ReplicaSetName;
+use vt_wire::error_code::ErrorCode;
+
+use super::{Transaction, first_name};
+use crate::backend::{Savepoint, Worker, internal, settle};
+use crate::error::RouterError;
+use crate::state::{Broken, State};
+
+const NO_SUCH_SAVEPOINT: ErrorCode = 1305;
+
+/// What the transaction knew before a statement, and has to know again if that is undone.
+pub struct BeforeStatement {
+    writer: Option<ReplicaSetName>,
+}
+
+impl Transaction {
+    /// Repeats a savepoint statement, which the session's own connection has run, at all other participants.
+    pub async fn spread_savepoint(
+        &mut self,
+        worker: &Worker,
+        own: &mut State,
+        sql: &[u8],
+        what: Savepoint,
+    ) -> Result<(), RouterError> {
+        for mut participant in std::mem::take(&mut self.others) {
+            let state = &mut participant.state;
+            if !state.is_in_transaction() {
+                settle::release(worker, state);
+                continue;
+            }
+            match (internal::run_here(worker, state, sql).await, what) {
+                // It joined after the savepoint, so nothing of it stays.
+                (Err(error), Savepoint::RollBack) if error.code() == NO_SUCH_SAVEPOINT => {
+                    settle::release(worker, state);
+                }
+                // What it did before the savepoint is lost, or can no longer be told from what came later.
+                (Err(error), _) if error.code() != NO_SUCH_SAVEPOINT => {
+                    let replica_set = participant.replica_set.to_string();
+                    settle::release(worker, state);
+                    settle::release(worker, own);
+                    own.end_transaction(Broken::Replaced { replica_set });
+                }
+                _ => self.others.push(participant),
+            }
+        }
+        self.last = None;
+        let Some(error) = own.broken_error() else {
+            return Ok(());
+        };
+        self.release_others(worker);
+        Err(error)
+    }
+
+    #[must_use]
+    pub fn before_statement(&self) -> BeforeStatement {
+        let writer = self.writer.clone();
+        BeforeStatement { writer }
+    }
+
+    /// After the attempt to roll a failed statement back. If that failed too, all is rolled back: half a statement must not commit.
+    pub fn after_undo(
+        &mut self,
+        worker: &Worker,
+        own: &mut State,
+        before: BeforeStatement,
+        is_undone: bool,
+    ) {
+        if !is_undone {
+            let replica_set = first_name(own);
+            self.abort(worker, own, Broken::Replaced { replica_set });
+        }
+        self.writer = before.writer;
+    }
+}

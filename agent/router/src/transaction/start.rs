@@ -1,0 +1,302 @@
+//! Records how the open transaction was started, so that it can be started the same way on another replica set.
+//!
+//! A session without a database starts its transaction on any replica set: mysqldump selects its database only
+//! afterwards. The transaction is empty until it uses a keyspace, so it moves to the replica set of the first statement
+//! that needs one.
+
+use vt_proto::atomic_commit::Xid;
+use vt_proto::ids::ReplicaSetName;
+use vt_sql::{Kind, Traits, classify};
+
+use super::Transaction;
+use super::branches::open_snapshot;
+use crate::backend::route::{find_set, needs_keyspace};
+use crate::backend::{Failure, Request, Target, Worker, internal, settle};
+use crate::state::State;
+
+/// A transaction with more is not moved, and other replica sets join it without its savepoints.
+const SAVEPOINTS_MAX: usize = 32;
+
+#[derive(Debug, Default)]
+pub(super) struct Start {
+    /// WITH CONSISTENT SNAPSHOT
+    has_snapshot: bool,
+    /// Participants join without one for now, because the router is about to open all together.
+    opens_later: bool,
+    /// The name and statement of each, oldest first. Kept only while the transaction is unused or has a snapshot.
+    savepoints: Vec<(Vec<u8>, Vec<u8>)>,
+    /// The transaction had used no keyspace when the session's own state had answered so many statements.
+    unused_at: Option<u64>,
+    /// The same count right after BEGIN.
+    begun_at: Option<u64>,
+}
+
+impl Start {
+    /// The statements that start the transaction at one more server; `begin` is START TRANSACTION with its access mode. A server without
+    /// the savepoints would have to leave the transaction at ROLLBACK TO SAVEPOINT, and would lose its snapshot.
+    pub(super) fn statements(&self, begin: &[u8]) -> Vec<Vec<u8>> {
+        let snapshot: &[u8] = match (
+            self.has_snapshot && !self.opens_later,
+            begin.ends_with(b"ONLY"),
+        ) {
+            (false, _) => b"",
+            (true, false) => b" WITH CONSISTENT SNAPSHOT",
+            (true, true) => b", WITH CONSISTENT SNAPSHOT",
+        };
+        let mut all = vec![[begin, snapshot].concat()];
+        all.extend(self.savepoints.iter().map(|(_, sql)| sql.clone()));
+        all
+    }
+
+    /// The same for an XA branch. XA START opens no snapshot, so a read does.
+    pub(super) fn statements_of_branch(&self, xid: &Xid) -> Vec<Vec<u8>> {
+        let mut all = vec![format!("XA START {xid}").into_bytes()];
+        all.extend((self.has_snapshot && !self.opens_later).then(|| open_snapshot().into_bytes()));
+        all.extend(self.savepoints.iter().map(|(_, sql)| sql.clone()));
+        all
+    }
+
+    /// The router has opened the snapshots of a transaction that it began without one.
+    pub(super) fn note_snapshot(&mut self) {
+        (self.has_snapshot, self.opens_later) = (true, false);
+    }
+
+    /// Follows a statement that has succeeded. False: it may have put something into the transaction that is not repeated elsewhere.
+    fn follow(&mut self, kind: &Kind, sql: &[u8]) -> bool {
+        let name = match kind {
+            Kind::Begin(begin) => {
+                *self = Self::default();
+                self.has_snapshot = begin.consistent_snapshot;
+                return true;
+            }
+            Kind::Savepoint { name }
+            | Kind::RollbackToSavepoint { name }
+            | Kind::ReleaseSavepoint { name } => name.name_of(sql).to_ascii_lowercase(),
+            other => {
+                return matches!(
+                    other,
+                    Kind::Set(_) | Kind::SetTransaction { .. } | Kind::UnlockTables
+                );
+            }
+        };
+        let at = self.savepoints.iter().position(|it| it.0 == name);
+        match (kind, at) {
+            (Kind::Savepoint { .. }, _) => {
+                self.savepoints.retain(|it| it.0 != name);
+                self.savepoints.push((name, sql.to_vec()));
+            }
+            (Kind::RollbackToSavepoint { .. }, Some(at)) => self.savepoints.truncate(at + 1),
+            (_, Some(at)) => self.savepoints.truncate(at),
+            (_, None) => {}
+        }
+        if self.savepoints.len() > SAVEPOINTS_MAX {
+            *self = Self::default();
+            return false;
+        }
+        true
+    }
+}
+
+impl Transaction {
+    /// Whether a transaction is open that has used no keyspace yet.
+    pub(super) fn is_unused(&self, own: &State) -> bool {
+        self.start.unused_at == Some(own.answered)
+            && own.is_in_transaction()
+            && self.others.is_empty()
+    }
+
+    /// Whether it began WITH CONSISTENT SNAPSHOT before the session had a keyspace, and has used none yet.
+    #[must_use]
+    pub fn has_unused_snapshot(&self, own: &State) -> bool {
+        self.start.has_snapshot && self.is_unused(own)
+    }
+
+    /// Begins such a transaction again without its snapshot, at `target` unless the session is bound to its connection.
+    pub async fn restart_unused(
+        &mut self,
+        worker: &Worker,
+        own: &mut State,
+        target: Option<Target>,
+    ) -> Result<(), Failure> {
+        self.start.opens_later = true;
+        let beginning = self.beginning(own);
+        self.roll_back_first(worker, own).await;
+        let target = if own.is_bound() {
+            own.lease_target()
+        } else {
+            target
+        };
+        for sql in &beginning {
+            internal::run_at(worker, own, sql, target.clone()).await?;
+        }
+        Ok(())
+    }
+
+    /// Whether queries may read a snapshot that an earlier statement of the client has started.
+    #[must_use]
+    pub fn may_have_snapshot(&self, own: &State) -> bool {
+        let is_new = self.start.begun_at == Some(own.answered) && !self.start.has_snapshot;
+        own.is_in_transaction()
+            && !(self.is_implicit || is_new || self.is_below_repeatable_read(own))
+    }
+
+    /// Whether the open transaction could not see the rows that have arrived at this replica set since it began.
+    #[must_use]
+    pub fn may_miss_rows_at(&self, own: &State, set: &ReplicaSetName) -> bool {
+        let is_own_there = own
+            .lease
+            .as_ref()
+            .is_some_and(|it| it.place.replica_set == *set);
+        let mut others = self.others.iter().filter(|it| it.state.is_in_transaction());
+        self.start.has_snapshot
+            || is_own_there && self.may_have_snapshot(own)
+            || others.any(|it| *it.replica_set == *set)
+    }
+
+    /// After each request. `was_unused`: before it there was no transaction, or an unused one.
+    pub(super) fn note_start(
+        &mut self,
+        worker: &Worker,
+        own: &State,
+        request: &Request,
+        was_unused: bool,
+        is_done: bool,
+    ) {
+        if !own.is_in_transaction() {
+            if self.start.has_snapshot
+                || self.start.unused_at.is_some()
+                || !self.start.savepoints.is_empty()
+            {
+                self.start = Start::default();
+            }
+            return;
+        }
+        let may_begin = request.traits.intersects(Traits::IMPLICIT_COMMIT);
+        let keeps_savepoint = self.start.has_snapshot && request.savepoint.is_some();
+        let (mut is_unused, mut is_harmless) = (was_unused, request.is_read_only);
+        if is_done
+            && (may_begin || keeps_savepoint || was_unused && !is_harmless)
+            && let Some(sql) = request.short_sql(own.capabilities)
+        {
+            let statement = classify(sql, &own.lex);
+            if statement.rest.is_none() {
+                is_harmless |= self.start.follow(&statement.kind, sql);
+                if matches!(statement.kind, Kind::Begin(_)) {
+                    (is_unused, self.start.begun_at) = (true, Some(own.answered));
+                }
+            }
+        }
+        is_unused = is_unused
+            && is_harmless
+            && (request.is_detour || !needs_keyspace(&worker.topology.load(), own, request));
+        self.start.unused_at = is_unused.then_some(own.answered);
+        if !is_unused && !self.start.has_snapshot {
+            self.start.savepoints.clear();
+        }
+    }
+
+    /// Moves an unused transaction to the replica set that the request needs.
+    pub(super) async fn move_unused(
+        &mut self,
+        worker: &Worker,
+        own: &mut State,
+        request: &Request,
+    ) -> Result<(), Failure> {
+        if !must_move(worker, own, request) {
+            return Ok(());
+        }
+        // It is the client's transaction that moves, also where a lookup's statement is the first.
+        let beginning = self.beginning(own);
+        let mut moved = own.fork();
+        for sql in &beginning {
+            if let Err(failure) = run_beside(worker, &mut moved, sql, request).await {
+                settle::release(worker, &mut moved);
+                return Err(failure);
+            }
+        }
+        settle::release(worker, own);
+        own.lease = moved.lease.take();
+        if let Some(lease) = &mut own.lease {
+            lease.connection.answered = 0;
+        }
+        if moved.replica.is_some() {
+            own.replica = moved.replica.take();
+        }
+        own.pins.diagnostics = false;
+        own.may_have_ended = false;
+        Ok(())
+    }
+}
+
+/// Variables, locks and cursors cannot leave their connection, so they keep the transaction where it is.
+fn must_move(worker: &Worker, state: &State, request: &Request) -> bool {
+    let snapshot = worker.topology.load();
+    let kept_for = state.kept_for();
+    let ends_here = request.only_ends && request.target.is_none();
+    if kept_for.state || kept_for.cursor || ends_here {
+        return false;
+    }
+    match (&state.lease, find_set(&snapshot, state, request)) {
+        (Some(lease), Ok((set, _))) => set.name != lease.place.replica_set,
+        _ => false,
+    }
+}
+
+/// Runs a statement of the router's own where `request` will run.
+async fn run_beside(
+    worker: &Worker,
+    state: &mut State,
+    sql: &[u8],
+    request: &Request,
+) -> Result<(), Failure> {
+    let mut beside = internal::request(sql, state)?;
+    beside.target.clone_from(&request.target);
+    beside.schemas.clone_from(&request.schemas);
+    internal::run(worker, state, &mut beside).await.map(drop)
+}
+
+#[cfg(test)]
+mod tests {
+    use vt_sql::LexOptions;
+
+    use super::*;
+
+    fn follow(start: &mut Start, sql: &str) -> bool {
+        let statement = classify(sql.as_bytes(), &LexOptions::default());
+        start.follow(&statement.kind, sql.as_bytes())
+    }
+
+    #[test]
+    fn a_transaction_starts_elsewhere_with_its_snapshot_and_savepoints() {
+        let mut start = Start::default();
+        for sql in [
+            "START TRANSACTION /*!40100 WITH CONSISTENT SNAPSHOT */",
+            "UNLOCK TABLES",
+            "SAVEPOINT a",
+            "SAVEPOINT b",
+            "SAVEPOINT `A`",
+            "SAVEPOINT c",
+            "ROLLBACK TO SAVEPOINT a",
+            "SAVEPOINT d",
+            "RELEASE SAVEPOINT d",
+        ] {
+            assert!(follow(&mut start, sql), "{sql}");
+        }
+        assert_eq!(
+            start.statements(b"START TRANSACTION READ ONLY").join(&b';'),
+            b"START TRANSACTION READ ONLY, WITH CONSISTENT SNAPSHOT;SAVEPOINT b;SAVEPOINT `A`"
+        );
+        assert!(!follow(&mut start, "DELETE FROM t"));
+        assert!(follow(&mut start, "BEGIN"));
+        let plain = start.statements(b"START TRANSACTION");
+        assert_eq!(plain.join(&b';'), b"START TRANSACTION");
+    }
+
+    #[test]
+    fn savepoints_are_bounded() {
+        let mut start = Start::default();
+        let kept = (0..=SAVEPOINTS_MAX).map(|it| follow(&mut start, &format!("SAVEPOINT s{it}")));
+        assert_eq!(kept.filter(|it| *it).count(), SAVEPOINTS_MAX);
+        assert!(start.savepoints.is_empty());
+    }
+}

@@ -1,0 +1,230 @@
+//! Which account runs a statement on a server whose accounts lag behind the router's users.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use mysql_async::prelude::Queryable;
+use mysql_async::{Conn, Error, Row};
+use tokio::task::JoinHandle;
+use vt_kit::eventually;
+use vt_proto::epoch::{Epoch, Revision};
+use vt_proto::user::server_password;
+
+use crate::server::{KeptUser, Mysqld, TestRouter, code};
+
+const TABLE_ACCESS_DENIED: u16 = 1142;
+const DATABASE_ACCESS_DENIED: u16 = 1044;
+const BACKEND_REFUSED: u16 = 9008;
+const INSERT: &str = "INSERT INTO product (name) VALUES ('a')";
+/// Whatever takes longer hangs.
+const PATIENCE: Duration = Duration::from_secs(20);
+/// The router answers USER() by itself, and cannot look into a function.
+const WHO: &str = "SELECT who()";
+
+/// A router that logs in as who asks, at a server that has no account of any user yet.
+async fn start() -> (Mysqld, TestRouter) {
+    let server = Mysqld::start().await;
+    let who =
+        "CREATE FUNCTION shop.who() RETURNS TEXT NO SQL RETURN SUBSTRING_INDEX(USER(), '@', 1)";
+    server.admin().await.query_drop(who).await.unwrap();
+    let router = TestRouter::start(&server, |_| {});
+    let mut snapshot = (*router.topology.load()).clone();
+    snapshot.version.revision = Revision(snapshot.version.revision.0 + 1);
+    Arc::make_mut(&mut snapshot.replica_sets[0]).knows_users = true;
+    assert!(router.topology.publish(snapshot));
+    (server, router)
+}
+
+/// As its agent would, for the rights that the user has now.
+async fn make_account(server: &Mysqld, router: &TestRouter, name: &str) {
+    let mark = router.topology.load().user(name).unwrap().mark();
+    let password = server_password("router-password", name, mark);
+    let mut admin = server.admin().await;
+    for sql in [
+        format!("CREATE USER IF NOT EXISTS {name}"),
+        format!("GRANT SELECT, EXECUTE ON shop.* TO {name}"),
+        format!("ALTER USER {name} IDENTIFIED BY '{password}'"),
+    ] {
+        admin.query_drop(sql).await.unwrap();
+    }
+}
+
+/// Returns when a statement of this user waits for its account.
+async fn ask_early(router: &TestRouter, name: &str) -> JoinHandle<Result<Option<String>, Error>> {
+    let mut onlooker = router.connect().await;
+    // The driver would ask the server for these two while it connects.
+    let options = router
+        .options("shop")
+        .user(Some(name))
+        .max_allowed_packet(Some(1 << 20))
+        .wait_timeout(Some(600));
+    let mut session = Conn::new(options).await.unwrap();
+    let asking = tokio::spawn(async move { session.query_first(WHO).await });
+    eventually("a session waits for a server", async || {
+        let rows: Vec<Row> = onlooker.query("SHOW PROCESSLIST").await.unwrap();
+        rows.iter()
+            .any(|row| row.get::<String, _>("State").unwrap() == "Waiting for a server")
+    })
+    .await
+    .unwrap();
+    asking
+}
+
+/// The agent may never make the account for rights that were held for a moment.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_waiting_statement_logs_in_with_the_newest_rights() {
+    let (server, router) = start().await;
+    router.keep(&[KeptUser::new("clerk", &[("shop", "read,write")])]);
+    let asking = ask_early(&router, "clerk").await;
+    router.keep(&[KeptUser::new("clerk", &[("shop", "read,write,ddl")])]);
+    make_account(&server, &router, "clerk").await;
+    assert_eq!(asking.await.unwrap().unwrap().unwrap(), "clerk");
+}
+
+/// So it is after a restore, and for a user who was dropped and is made again.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_statement_waits_for_its_account_to_be_unlocked() {
+    let (server, router) = start().await;
+    router.keep(&[KeptUser::new("clerk", &[("shop", "read,write")])]);
+    make_account(&server, &router, "clerk").await;
+    let mut admin = server.admin().await;
+    admin
+        .query_drop("ALTER USER clerk ACCOUNT LOCK")
+        .await
+        .unwrap();
+    let asking = ask_early(&router, "clerk").await;
+    admin
+        .query_drop("ALTER USER clerk ACCOUNT UNLOCK")
+        .await
+        .unwrap();
+    assert_eq!(asking.await.unwrap().unwrap().unwrap(), "clerk");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_user_who_replaces_one_of_the_file_does_not_get_the_account_of_the_router() {
+    let (server, router) = start().await;
+    let mut session = router.connect().await;
+    let who: Option<String> = session.query_first(WHO).await.unwrap();
+    assert_eq!(who.unwrap(), "router");
+    router.keep(&[KeptUser::new("app", &[("shop", "read,write")])]);
+    make_account(&server, &router, "app").await;
+    let who: Option<String> = router.connect().await.query_first(WHO).await.unwrap();
+    assert_eq!(who.unwrap(), "app");
+    names_like_internal_ones(&server, &router).await;
+}
+
+/// Earlier versions let anybody create such users.
+async fn names_like_internal_ones(server: &Mysqld, router: &TestRouter) {
+    let grants = &[("shop", "read,write,ddl")];
+    router.keep(&[
+        KeptUser::new("vt_app", grants),
+        KeptUser::new("vt_job", grants),
+    ]);
+    make_account(server, router, "vt_job").await;
+    let who = async |name: &str| -> Result<Option<String>, Error> {
+        let mut session = Conn::new(router.options("shop").user(Some(name))).await?;
+        session.query_first(WHO).await
+    };
+    assert_eq!(who("vt_job").await.unwrap().unwrap(), "vt_job");
+    assert_eq!(code(who("vt_app").await), BACKEND_REFUSED);
+    let options = router.options("shop").user(Some("vt_job"));
+    let mut job = Conn::new(options).await.unwrap();
+    let elsewhere = "ALTER VSCHEMA ON t ADD VINDEX l(name) USING lookup WITH owner=t, table=`payroll.staff`, from=name, to=pin";
+    assert_eq!(
+        code(job.query_drop(elsewhere).await),
+        DATABASE_ACCESS_DENIED
+    );
+}
+
+/// It keeps its connection for SHOW WARNINGS, and a server reads the rights in a schema only when a connection enters it.
+#[tokio::test(flavor = "multi_thread")]
+async fn new_rights_hold_for_a_session_whose_last_statement_failed() {
+    let (server, router) = start().await;
+    router.keep(&[KeptUser::new("clerk", &[("shop", "read")])]);
+    make_account(&server, &router, "clerk").await;
+    let mut session = Conn::new(router.options("shop").user(Some("clerk")))
+        .await
+        .unwrap();
+    let unknown = code(session.query_drop("SELECT nothing FROM product").await);
+    router.keep(&[KeptUser::new("clerk", &[("shop", "read,write")])]);
+    make_account(&server, &router, "clerk").await;
+    let grant = "GRANT INSERT ON shop.* TO clerk";
+    server.admin().await.query_drop(grant).await.unwrap();
+    let told: Vec<(String, u16, String)> = session.query("SHOW WARNINGS").await.unwrap();
+    assert_eq!(told[0].1, unknown);
+    session.query_drop(INSERT).await.unwrap();
+}
+
+/// Where a right is revoked and granted again, the former password lets the router in before the server has heard of the grant.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_connection_that_came_before_its_rights_is_not_kept() {
+    let (server, router) = start().await;
+    router.keep(&[KeptUser::new("clerk", &[("shop", "read,write")])]);
+    make_account(&server, &router, "clerk").await;
+    let mut admin = server.admin().await;
+    let mut session = Conn::new(router.options("shop").user(Some("clerk")))
+        .await
+        .unwrap();
+    assert_eq!(code(session.query_drop(INSERT).await), TABLE_ACCESS_DENIED);
+    admin
+        .query_drop("GRANT INSERT ON shop.* TO clerk")
+        .await
+        .unwrap();
+    session.query_drop(INSERT).await.unwrap();
+
+    let delete = "DELETE FROM product";
+    assert_eq!(
+        code(session.exec_drop(delete, ()).await),
+        TABLE_ACCESS_DENIED
+    );
+    admin
+        .query_drop("GRANT DELETE ON shop.* TO clerk")
+        .await
+        .unwrap();
+    session.exec_drop(delete, ()).await.unwrap();
+}
+
+/// The set goes on in a new epoch, and the sequence is as it was at first.
+async fn put_back(admin: &mut Conn, router: &TestRouter, epoch: u64, lineage: u64) {
+    let back = "UPDATE shop.ids SET next_id = 1";
+    admin.query_drop(back).await.unwrap();
+    let mut snapshot = (*router.topology.load()).clone();
+    snapshot.version.revision = Revision(snapshot.version.revision.0 + 1);
+    let set = Arc::make_mut(&mut snapshot.replica_sets[0]);
+    (set.epoch, set.lineage) = (Epoch(epoch), lineage);
+    assert!(router.topology.publish(snapshot));
+}
+
+/// The user may not even read the rows that have the numbers.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restored_sequence_gives_no_number_that_a_row_has() {
+    let (server, router) = start().await;
+    router.spread(&[&server], 2).await;
+    router.keep(&[KeptUser::new("clerk", &[("shop", "read,write")])]);
+    make_account(&server, &router, "clerk").await;
+    let mut admin = server.admin().await;
+    for sql in [
+        "CREATE TABLE shop.ids (id INT PRIMARY KEY, next_id BIGINT, cache BIGINT)",
+        "INSERT INTO shop.ids VALUES (0, 1, 1000)",
+        "GRANT UPDATE ON shop.* TO clerk",
+    ] {
+        admin.query_drop(sql).await.unwrap();
+    }
+    let mut clerk = Conn::new(router.options("shop").user(Some("clerk")))
+        .await
+        .unwrap();
+    let mut next = async |count: u64| -> u64 {
+        let sql = format!("SELECT NEXT {count} VALUES FROM ids");
+        clerk.query_first(sql).await.unwrap().unwrap()
+    };
+    // So many make the router take 1000.
+    assert_eq!(next(300).await, 1);
+    put_back(&mut admin, &router, 2, 0).await;
+    assert_eq!(next(300).await, 1, "the rest of the block is dropped");
+
+    let mut writer = Conn::new(router.options("spread")).await.unwrap();
+    let rows = "INSERT INTO product (id) VALUES (1), (4), (2500)";
+    writer.query_drop(rows).await.unwrap();
+    put_back(&mut admin, &router, 3, 3).await;
+    assert_eq!(next(1).await, 2501);
+}

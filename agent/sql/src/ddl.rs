@@ -1,0 +1,7 @@
+//! Reads DDL statements from their tokens: which tables they name, and what an ALTER TABLE does.
+
+mod alter;
+mod words;
+
+pub use alter::{TableChange, changed_tables};
+pub use words::{Words, defined_table};

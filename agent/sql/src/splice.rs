@@ -1,0 +1,159 @@
+//! Replaces ranges of a SQL text and quotes names. All other bytes stay as the client sent them.
+
+use std::cmp::Reverse;
+
+use crate::token::Span;
+
+/// A place in a text for rows that another server has.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Hole {
+    pub at: usize,
+    /// Which of the plan's fetches has them.
+    pub fetch: usize,
+}
+
+/// SQL, perhaps with rows missing.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Text {
+    pub bytes: Vec<u8>,
+    /// In the order of the text.
+    pub holes: Vec<Hole>,
+}
+
+impl Text {
+    pub fn push(&mut self, bytes: &[u8]) {
+        self.bytes.extend_from_slice(bytes);
+    }
+
+    pub fn push_hole(&mut self, fetch: usize) {
+        let at = self.bytes.len();
+        self.holes.push(Hole { at, fetch });
+    }
+
+    pub fn insert(&mut self, at: usize, bytes: &[u8]) {
+        self.bytes.splice(at..at, bytes.iter().copied());
+        for hole in self.holes.iter_mut().filter(|it| it.at >= at) {
+            hole.at += bytes.len();
+        }
+    }
+
+    /// Adds a branch to a union.
+    pub fn unite(&mut self, branch: &Text) {
+        if !self.bytes.is_empty() {
+            self.push(b" UNION ALL ");
+        }
+        self.append(branch);
+    }
+
+    pub fn append(&mut self, other: &Text) {
+        let before = self.bytes.len();
+        self.push(&other.bytes);
+        let moved = other.holes.iter().map(|hole| Hole {
+            at: hole.at + before,
+            ..*hole
+        });
+        self.holes.extend(moved);
+    }
+}
+
+impl<T: Into<Vec<u8>>> From<T> for Text {
+    fn from(bytes: T) -> Self {
+        Text {
+            bytes: bytes.into(),
+            holes: Vec::new(),
+        }
+    }
+}
+
+#[derive(Debug, Clone, Default)]
+pub struct Splices(Vec<(Span, Text)>);
+
+impl Splices {
+    /// In place of what stands there; nothing may be replaced twice.
+    pub fn replace(&mut self, span: Span, text: impl Into<Text>) {
+        self.0.push((span, text.into()));
+    }
+
+    /// Replaces a span together with all that was replaced or inserted in it before.
+    pub fn overwrite(&mut self, span: Span, text: impl Into<Text>) {
+        self.0.retain(|(it, _)| !span.contains(*it));
+        self.replace(span, text);
+    }
+
+    pub fn insert(&mut self, at: usize, text: impl Into<Text>) {
+        self.replace(Span::new(at, at), text);
+    }
+
+    /// Whether something between these places is replaced.
+    pub fn touch(&self, span: Span) -> bool {
+        let mut spans = self.0.iter().map(|(span, _)| span);
+        spans.any(|it| it.start >= span.start && it.end <= span.end)
+    }
+
+    pub fn count(&self) -> usize {
+        self.0.len()
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    pub fn extend(&mut self, others: Splices) {
+        self.0.extend(others.0);
+    }
+
+    pub fn apply(&self, sql: &[u8]) -> Text {
+        self.within(sql, Span::new(0, sql.len()))
+    }
+
+    /// A part of the text, with what is replaced in it.
+    pub fn within(&self, sql: &[u8], part: Span) -> Text {
+        let splices = self.0.iter();
+        let inside = splices.filter(|(it, _)| it.start >= part.start && it.end <= part.end);
+        let mut inside: Vec<_> = inside.collect();
+        // What is put in comes first, then the longest of what is replaced: the others lie inside of it.
+        inside.sort_by_key(|(span, _)| (span.start, span.end > span.start, Reverse(span.end)));
+        let mut text = Text::default();
+        text.bytes.reserve(part.end - part.start + 64);
+        let mut at = part.start;
+        for (span, with) in inside {
+            if span.start < at {
+                // Inside of what was replaced already.
+                continue;
+            }
+            text.push(&sql[at..span.start]);
+            text.append(with);
+            at = span.end;
+        }
+        text.push(&sql[at..part.end]);
+        text
+    }
+}
+
+/// A name in backticks, which every `sql_mode` reads alike.
+pub fn quoted(name: &[u8]) -> Vec<u8> {
+    let mut text = Vec::with_capacity(name.len() + 2);
+    push_quoted(name, &mut text);
+    text
+}
+
+pub fn push_quoted(name: &[u8], text: &mut Vec<u8>) {
+    text.push(b'`');
+    for byte in name {
+        if *byte == b'`' {
+            text.push(b'`');
+        }
+        text.push(*byte);
+    }
+    text.push(b'`');
+}
+
+/// The same of a name that a server told.
+pub fn quoted_name(name: &str) -> String {
+    String::from_utf8_lossy(&quoted(name.as_bytes())).into_owned()
+}
+
+/// `schema`.`table`
+pub fn qualified(schema: &str, table: &[u8]) -> Vec<u8> {
+    [&quoted(schema.as_bytes())[..], b".", &quoted(table)].concat()
+}

@@ -1,0 +1,101 @@
+//! Parses SELECT, INSERT, REPLACE, UPDATE and DELETE into trees, with MySQL's precedence. A tree is never modified or
+//! printed as SQL: the planner rewrites a statement by replacing byte ranges of the original.
+//!
+//! ```
+//! use vt_sql::LexOptions;
+//! use vt_sql::syntax::{Modes, NodeKind, parse};
+//!
+//! let sql = b"SELECT a FROM t WHERE id = 7";
+//! let tree = parse(sql, &LexOptions::default(), Modes::default()).unwrap();
+//! let table = tree.descendants(tree.root()).find(|id| tree.kind(*id) == NodeKind::Table).unwrap();
+//! assert_eq!(tree.span(table).of(sql), b"t");
+//! ```
+//!
+//! The parser does not decide whether a statement is valid: the server checks names, types and many rare constructs. If
+//! the parser returns a tree, the server parses the statement in the same way.
+
+mod error;
+mod expression;
+mod function;
+pub mod names;
+mod node;
+mod parser;
+mod primary;
+mod query;
+mod table;
+#[cfg(test)]
+mod tests;
+mod token;
+mod tree;
+mod window;
+mod word;
+mod write;
+
+pub use error::{Problem, SyntaxError};
+pub use node::{
+    Function, JoinKind, Literal, Node, NodeId, NodeKind, Operator, Prefix, SetOperator, Test,
+};
+pub use tree::Tree;
+
+use crate::options::LexOptions;
+
+/// Parentheses, subqueries and prefixes inside of each other. Servers take more; nobody writes them.
+pub const NESTING_MAX: usize = 100;
+/// Nodes on the way from the root to a leaf, so that trees can be walked by functions that call themselves.
+pub const HEIGHT_MAX: usize = 500;
+
+/// Tables in one FROM: what MySQL allows, parentheses counted.
+pub const TABLES_MAX: usize = 61;
+
+/// What `sql_mode` changes in the grouping of operators, and in what is written.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
+pub struct Modes {
+    /// PIPES_AS_CONCAT: `||` concatenates.
+    pub pipes_as_concat: bool,
+    /// HIGH_NOT_PRECEDENCE: `NOT a = b` is `(NOT a) = b`.
+    pub high_not_precedence: bool,
+    /// NO_AUTO_VALUE_ON_ZERO: a 0 that is inserted is one.
+    pub zero_is_a_value: bool,
+}
+
+impl Modes {
+    /// Reads a `sql_mode` value, as the session tracker reports it.
+    pub fn of_sql_mode(sql_mode: &[u8]) -> Self {
+        let has = |wanted: &[u8]| {
+            sql_mode
+                .split(|byte| *byte == b',')
+                .any(|mode| mode.trim_ascii().eq_ignore_ascii_case(wanted))
+        };
+        Modes {
+            pipes_as_concat: has(b"PIPES_AS_CONCAT") || has(b"ANSI"),
+            high_not_precedence: has(b"HIGH_NOT_PRECEDENCE"),
+            zero_is_a_value: has(b"NO_AUTO_VALUE_ON_ZERO"),
+        }
+    }
+}
+
+/// Parses the first statement of a text.
+pub fn parse(sql: &[u8], options: &LexOptions, modes: Modes) -> Result<Tree, SyntaxError> {
+    parse_from(sql, 0, options, modes)
+}
+
+/// Parses the statement that begins at `offset`; its ranges count from the start of the text all the same.
+pub fn parse_from(
+    sql: &[u8],
+    offset: usize,
+    options: &LexOptions,
+    modes: Modes,
+) -> Result<Tree, SyntaxError> {
+    let tokens = token::tokens(sql, offset, options)?;
+    let mut parser = parser::Parser::new(sql, tokens, modes);
+    match parser.statement() {
+        Ok(root) => Ok(Tree {
+            nodes: parser.nodes,
+            root,
+        }),
+        Err(parser::Stop) => Err(parser.error.unwrap_or(SyntaxError {
+            span: crate::token::Span::new(offset, offset),
+            problem: Problem::NoQuery,
+        })),
+    }
+}

@@ -1,0 +1,227 @@
+//! A standalone MySQL server for one test. It listens on loopback, `root` has no password, and it is killed when its
+//! handle is dropped.
+
+use std::{
+    env,
+    fs::{self, File},
+    hash::{DefaultHasher, Hash as _, Hasher as _},
+    path::{Path, PathBuf},
+    process::{Child, Command, Stdio},
+};
+
+use anyhow::{Context as _, ensure};
+use mysql_async::{Conn, OptsBuilder};
+use tempfile::TempDir;
+
+use crate::{
+    eventually, ports,
+    starts::{self, Started},
+};
+
+/// A small server that starts quickly. A test's own options come later, and so override these.
+const OPTIONS: &[&str] = &[
+    "--bind-address=127.0.0.1",
+    "--loose-mysqlx=OFF",
+    "--secure-file-priv=NULL",
+    "--performance-schema=OFF",
+    "--innodb-buffer-pool-size=32M",
+    "--loose-innodb-redo-log-capacity=8M",
+    "--innodb-flush-log-at-trx-commit=2",
+    "--innodb-doublewrite=OFF",
+    "--innodb-flush-method=fsync",
+    "--sync-binlog=0",
+];
+const LOG_LINES: usize = 30;
+
+pub struct Mysqld {
+    process: Child,
+    options: Vec<String>,
+    data: PathBuf,
+    /// Has the socket and the log, and the data unless the caller brought them.
+    folder: TempDir,
+    pub port: u16,
+}
+
+impl Mysqld {
+    /// Starts an empty server with a `server_uuid` and a `server_id` of its own.
+    pub async fn start(options: &[&str]) -> anyhow::Result<Self> {
+        let folder = TempDir::with_prefix("vt-mysqld-")?;
+        let data = folder.path().join("data");
+        create_data(&data)?;
+        Self::start_in(folder, data, options).await
+    }
+
+    /// Starts a server on an existing data directory, which it leaves in place.
+    pub async fn start_on(data: &Path, options: &[&str]) -> anyhow::Result<Self> {
+        let folder = TempDir::with_prefix("vt-mysqld-")?;
+        Self::start_in(folder, data.to_owned(), options).await
+    }
+
+    async fn start_in(folder: TempDir, data: PathBuf, own: &[&str]) -> anyhow::Result<Self> {
+        starts::record(Started::Server)?;
+        let port = ports::address().port();
+        let mut options = vec![format!("--port={port}"), format!("--server-id={port}")];
+        for name in ["socket", "pid-file"] {
+            options.push(format!("--{name}={}", folder.path().join(name).display()));
+        }
+        options.extend(own.iter().map(|it| (*it).to_owned()));
+        let process = command(&data, folder.path())?.args(&options).spawn();
+        let mut server = Self {
+            process: process.context("start mysqld")?,
+            options,
+            data,
+            folder,
+            port,
+        };
+        server.wait_for_login().await?;
+        Ok(server)
+    }
+
+    async fn wait_for_login(&mut self) -> anyhow::Result<()> {
+        let login = eventually("mysqld accepts a login", async || {
+            ensure!(!self.has_exited(), "mysqld exited");
+            Ok(self.root().await.ok())
+        });
+        let session = login.await.with_context(|| self.log())?;
+        Ok(session.disconnect().await?)
+    }
+
+    pub fn data(&self) -> &Path {
+        &self.data
+    }
+
+    pub fn socket(&self) -> PathBuf {
+        self.folder.path().join("socket")
+    }
+
+    pub fn pid(&self) -> u32 {
+        self.process.id()
+    }
+
+    /// The login of `root`, over the socket.
+    pub fn root_options(&self) -> OptsBuilder {
+        OptsBuilder::default()
+            .socket(self.socket().to_str())
+            .user(Some("root"))
+    }
+
+    pub async fn root(&self) -> mysql_async::Result<Conn> {
+        Conn::new(self.root_options()).await
+    }
+
+    /// A client program, such as `mysql` or `mysqldump`, that logs in as `root`.
+    pub fn client(&self, name: &str) -> anyhow::Result<Command> {
+        let mut command = Command::new(program(name)?);
+        command.args(["--no-defaults", "--user=root", "--socket"]);
+        command.arg(self.socket());
+        Ok(command)
+    }
+
+    pub fn has_exited(&mut self) -> bool {
+        !matches!(self.process.try_wait(), Ok(None))
+    }
+
+    /// The end of its error log.
+    pub fn log(&self) -> String {
+        log_in(self.folder.path())
+    }
+
+    /// Ends it as a crash would.
+    pub fn kill(&mut self) {
+        // It may have ended already.
+        let _ = self.process.kill();
+        let _ = self.process.wait();
+    }
+
+    /// Kills it if it still runs, and starts it again on the same port.
+    pub async fn restart(&mut self) -> anyhow::Result<()> {
+        self.kill();
+        let mut command = command(&self.data, self.folder.path())?;
+        self.process = command.args(&self.options).spawn()?;
+        self.wait_for_login().await
+    }
+}
+
+impl Drop for Mysqld {
+    fn drop(&mut self) {
+        self.kill();
+    }
+}
+
+/// Where the test scripts keep what they install.
+pub(crate) fn cache() -> anyhow::Result<PathBuf> {
+    let variable = |name| env::var_os(name).map(PathBuf::from);
+    let usual = variable("XDG_CACHE_HOME").or_else(|| Some(variable("HOME")?.join(".cache")));
+    let cache = variable("VT_CACHE").or_else(|| Some(usual?.join("vitrail")));
+    cache.context("neither VT_CACHE nor HOME is set")
+}
+
+/// A program of the MySQL under test: that of `VT_MYSQL_PREFIX`, or the one that `make install-mysql` unpacks.
+pub fn program(name: &str) -> anyhow::Result<PathBuf> {
+    let prefix = match env::var_os("VT_MYSQL_PREFIX") {
+        Some(prefix) => PathBuf::from(prefix),
+        None => cache()?.join("mysql"),
+    };
+    let program = prefix.join("bin").join(name);
+    ensure!(
+        program.is_file(),
+        "{} is missing: set VT_MYSQL_PREFIX to what `make install-mysql` prints",
+        program.display()
+    );
+    Ok(program)
+}
+
+/// Where agents under test keep their own template of a data directory: beside the MySQL under test.
+pub fn template_dir() -> Option<PathBuf> {
+    let prefix = env::var_os("VT_MYSQL_PREFIX")?;
+    Some(PathBuf::from(prefix).with_file_name("data"))
+}
+
+/// Creates the data directory of an empty server. It is a copy of a template, because initialising one takes seconds.
+pub fn create_data(data: &Path) -> anyhow::Result<()> {
+    let mut copy = Command::new("cp");
+    let status = copy.arg("-r").arg(template()?).arg(data).status()?;
+    ensure!(status.success(), "cannot create {}", data.display());
+    Ok(())
+}
+
+fn template() -> anyhow::Result<PathBuf> {
+    // No server starts on the data of a newer one.
+    let (mysqld, mut hasher) = (program("mysqld")?, DefaultHasher::new());
+    (&mysqld, mysqld.metadata()?.modified()?, OPTIONS).hash(&mut hasher);
+    let templates = cache()?.join("test-data");
+    let template = templates.join(format!("{:016x}", hasher.finish()));
+    fs::create_dir_all(&templates)?;
+    let lock = File::create(template.with_extension("lock"))?;
+    lock.lock()?;
+    if !template.exists() {
+        let folder = TempDir::new_in(&templates)?;
+        let data = folder.path().join("data");
+        let mut initialize = command(&data, folder.path())?;
+        initialize.args(["--initialize-insecure", "--skip-log-bin"]);
+        ensure!(initialize.status()?.success(), log_in(folder.path()));
+        // It has the `server_uuid`.
+        fs::remove_file(data.join("auto.cnf"))?;
+        fs::rename(data, &template)?;
+    }
+    Ok(template)
+}
+
+fn command(data: &Path, folder: &Path) -> anyhow::Result<Command> {
+    let mut log = File::options();
+    let log = log.create(true).append(true).open(folder.join("log"))?;
+    let mut command = Command::new(program("mysqld")?);
+    // mysqld ignores `--user` unless root starts it.
+    command.args(["--no-defaults", "--user=root"]).args(OPTIONS);
+    command.arg(format!("--datadir={}", data.display()));
+    command.stdin(Stdio::null()).stdout(log.try_clone()?);
+    command.stderr(log);
+    Ok(command)
+}
+
+fn log_in(folder: &Path) -> String {
+    let text = fs::read(folder.join("log")).unwrap_or_default();
+    let text = String::from_utf8_lossy(&text);
+    let lines: Vec<&str> = text.lines().collect();
+    lines[lines.len().saturating_sub(LOG_LINES)..].join("\n")
+}

@@ -1,0 +1,72 @@
+//! Ports for servers that a test starts. A port that was only seen to be free can go to another test, or to an outgoing
+//! connection, before the server listens on it. These stay reserved until the test's process ends.
+
+use std::{
+    fs::{self, File},
+    net::{Ipv4Addr, SocketAddr},
+};
+
+use anyhow::{Context as _, bail};
+use tokio::net::TcpSocket;
+
+/// All ports of a local cluster lie within this distance above its base port.
+const CLUSTER_SPAN: u16 = 400;
+/// Above the default ports of `vtctl local`, and below those that the kernel gives to outgoing connections.
+const CLUSTER_PORTS: std::ops::Range<u16> = 16_000..22_800;
+
+/// Linux lets a listener share the port of a socket that is bound with SO_REUSEADDR and does not listen. Until a
+/// server listens, connections to the address are refused.
+pub fn address() -> SocketAddr {
+    let socket = bind(0).expect("a free port on the loopback interface");
+    let address = Box::leak(Box::new(socket)).local_addr();
+    address.expect("a bound socket has an address")
+}
+
+pub fn addresses(count: usize) -> Vec<SocketAddr> {
+    (0..count).map(|_| address()).collect()
+}
+
+/// A base port for `vtctl local up`. Other processes cannot get it until this one ends.
+pub fn cluster_base() -> anyhow::Result<u16> {
+    let locks = crate::mysqld::cache()?.join("test-ports");
+    fs::create_dir_all(&locks)?;
+    for base in CLUSTER_PORTS.step_by(CLUSTER_SPAN.into()) {
+        let path = locks.join(base.to_string());
+        let lock = File::create(&path).with_context(|| format!("create {}", path.display()))?;
+        // A cluster can outlive the process that started it.
+        let is_unused = || (base..base + CLUSTER_SPAN).all(|port| bind(port).is_ok());
+        if lock.try_lock().is_ok() && is_unused() {
+            std::mem::forget(lock);
+            return Ok(base);
+        }
+    }
+    bail!("no {CLUSTER_SPAN} ports in a row are free in {CLUSTER_PORTS:?}")
+}
+
+fn bind(port: u16) -> std::io::Result<TcpSocket> {
+    let socket = TcpSocket::new_v4()?;
+    socket.set_reuseaddr(true)?;
+    socket.bind((Ipv4Addr::LOCALHOST, port).into())?;
+    Ok(socket)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::{TcpListener, TcpStream};
+
+    use super::*;
+
+    #[test]
+    fn a_reserved_port_refuses_connections_until_a_server_listens() {
+        let address = address();
+        assert!(TcpStream::connect(address).is_err());
+        let _server = TcpListener::bind(address).unwrap();
+        assert!(TcpStream::connect(address).is_ok());
+    }
+
+    #[test]
+    fn two_clusters_get_different_ports() {
+        let [first, second] = [cluster_base().unwrap(), cluster_base().unwrap()];
+        assert!(first.abs_diff(second) >= CLUSTER_SPAN);
+    }
+}

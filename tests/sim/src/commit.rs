@@ -1,0 +1,74 @@
+//! A deterministic simulation of transfers between three replica sets, while primaries, routers, agents and
+//! coordinators fail.
+//!
+//! Production code decides: a commit's steps and what follows each failure, which branches are overdue, which decisions
+//! are deleted, and where restores end. Servers, the agents' statements and the snapshot reader are models. A new
+//! primary has every acknowledged write and any part of the rest; [`crate::failover`] tests that. The old one may go on
+//! answering. Without coordinators, agents keep their routing.
+//!
+//! Five properties are checked, and a violation begins with its number:
+//!
+//! 1. In the end each transfer is on all its replica sets or on none, so the sum of the balances is kept.
+//! 2. A client that heard OK finds its transfer, and one that heard of a rollback does not.
+//! 3. Once the faults have ended, nothing stays prepared and no decision stays.
+//! 4. A consistent snapshot sees no part of a transfer.
+//! 5. Neither does a restore, with clocks that differ and archives that end early.
+
+mod agent;
+mod checks;
+mod router;
+mod server;
+mod snapshot;
+mod world;
+
+use crate::stories::{Outcome, Story, Telling};
+
+/// A rule that the models break on purpose, to show that a check notices.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Sabotage {
+    BelievesAnyPrimary,
+    RollsBackWhenUnsure,
+    DeletesUnasked,
+    IgnoresPreparedBranches,
+    RestoresByTimeAlone,
+}
+
+#[derive(Clone, Debug)]
+pub struct Plan {
+    pub seed: u64,
+    pub sabotage: Option<Sabotage>,
+    telling: Telling,
+}
+
+/// How often something happened in a run.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Seen {
+    pub committed: usize,
+    pub unknown: usize,
+    pub committed_by_agents: usize,
+    pub rolled_back_by_agents: usize,
+    pub snapshots: usize,
+    pub restores_moved_back: usize,
+}
+
+impl Plan {
+    pub fn of(seed: u64, sabotage: Option<Sabotage>) -> Self {
+        Self {
+            seed,
+            sabotage,
+            telling: Telling::default(),
+        }
+    }
+}
+
+impl Story for Plan {
+    type Seen = Seen;
+
+    fn telling(&mut self) -> &mut Telling {
+        &mut self.telling
+    }
+
+    fn run(&self) -> Outcome<Seen> {
+        world::run(self)
+    }
+}

@@ -1,0 +1,398 @@
+//! The main loop: primaries with their engines, routers with their writers, an operator, and faults.
+
+use std::collections::BTreeMap;
+
+use vt_proto::{
+    wire::WorkflowAction as Action,
+    workflow::{Phase, Workflow},
+};
+use vt_workflow::Places;
+
+use super::coordinator::{Coordinator, Routing};
+use super::engine::Engine;
+use super::server::{KEYS, Key, Row, Rows, Server, Write};
+use super::{Plan, Sabotage, Seen, checks};
+use crate::{check::Violation, random::Random, stories::Outcome};
+
+const TICK_MS: u64 = 25;
+const FAULTS_END_MS: u64 = 20_000;
+const LIVENESS_MS: u64 = 120_000;
+const HOLD_MS_MAX: u64 = 10_000;
+const ROUTERS: usize = 2;
+
+#[derive(Clone, Copy, Debug)]
+enum Fault {
+    KillEngine,
+    KillPrimary,
+    /// The agent goes on with its last order, and hears and says nothing.
+    CutOffAgent,
+    LoseLeader,
+    FreezeRouter,
+    OpenTransaction,
+}
+
+struct Primary {
+    server: Server,
+    engine: Engine,
+    order: Option<Workflow>,
+    epoch: u64,
+    /// By the RENAME statements that have run.
+    switched: bool,
+    /// The schemas that the unacknowledged write went to.
+    written: Vec<String>,
+    down_until_ms: Option<u64>,
+    cut_off_until_ms: u64,
+}
+
+struct World<'a> {
+    plan: &'a Plan,
+    now_ms: u64,
+    random: Random,
+    coordinator: Coordinator,
+    primaries: Vec<Primary>,
+    /// Each with the time until which it hears nothing.
+    routers: [(Routing, u64); ROUTERS],
+    leaderless_until_ms: u64,
+    /// When a writer last could write, or a fault last explained that it could not.
+    free_at_ms: u64,
+    /// The faults that happen when a lock is next held, and the others by their times.
+    faults_at_lock: Vec<(Fault, u64)>,
+    faults: BTreeMap<u64, (Fault, u64)>,
+    outcome: Outcome<Seen>,
+}
+
+pub(super) fn run(plan: &Plan) -> Outcome<Seen> {
+    let mut world = World::new(plan);
+    while world.outcome.violation.is_none() && !world.coordinator.workflow().is_finished() {
+        world.now_ms += TICK_MS;
+        world.outcome.violation = world.tick().err();
+    }
+    let switched = world.coordinator.workflow().switched;
+    let is_clean = |it: &Primary| {
+        checks::writes_are_kept(&it.server, switched)
+            .and(checks::nothing_is_left(&it.server, switched))
+    };
+    let left = world.primaries.iter().try_for_each(is_clean).err();
+    world.outcome.violation = world.outcome.violation.or(left);
+    world.outcome.seen.cancelled = usize::from(!switched);
+    world.outcome
+}
+
+impl<'a> World<'a> {
+    fn new(plan: &'a Plan) -> Self {
+        let mut random = Random::new(plan.seed);
+        let (sets, is_sharding) = *random.pick(&[(1, true), (1, true), (1, false), (2, false)]);
+        let coordinator = Coordinator::new(sets, is_sharding);
+        let row = |key: Key| {
+            (
+                key,
+                Row {
+                    sharding_key: key,
+                    unique: key,
+                    version: 0,
+                },
+            )
+        };
+        let primary = |set| Primary {
+            server: Server::new(
+                Places::of(
+                    coordinator.workflow(),
+                    &coordinator.order(set).expect("an order").schemas,
+                ),
+                Rows::from_iter((0..KEYS).step_by(2).map(row)),
+            ),
+            engine: Engine::new(plan.sabotage),
+            order: None,
+            epoch: 1,
+            switched: false,
+            written: Vec::new(),
+            down_until_ms: None,
+            cut_off_until_ms: 0,
+        };
+        let mut world = Self {
+            plan,
+            now_ms: 0,
+            primaries: (0..sets).map(primary).collect(),
+            coordinator,
+            routers: Default::default(),
+            leaderless_until_ms: 0,
+            free_at_ms: 0,
+            faults_at_lock: Vec::new(),
+            faults: BTreeMap::new(),
+            outcome: Outcome::default(),
+            random: random.fork("run"),
+        };
+        world.schedule(&mut random);
+        world
+    }
+
+    fn schedule(&mut self, random: &mut Random) {
+        use Fault::*;
+        self.outcome.faults = random.between(0, 12) as usize;
+        for number in 0..self.outcome.faults {
+            let kinds = [
+                KillEngine,
+                KillPrimary,
+                CutOffAgent,
+                LoseLeader,
+                FreezeRouter,
+                OpenTransaction,
+            ];
+            let fault = (*random.pick(&kinds), random.between(100, 5_000));
+            let (at_ms, waits_for_lock) = (random.between(0, FAULTS_END_MS), random.chance(30));
+            match self
+                .plan
+                .telling
+                .only_faults
+                .as_ref()
+                .is_none_or(|it| it.contains(&number))
+            {
+                true if waits_for_lock => self.faults_at_lock.push(fault),
+                true => drop(self.faults.insert(at_ms, fault)),
+                false => {}
+            }
+        }
+    }
+
+    fn say(&mut self, text: impl FnOnce() -> String) {
+        if self.plan.telling.aloud {
+            self.outcome
+                .trace
+                .push(format!("{:6} {}", self.now_ms, text()));
+        }
+    }
+
+    fn tick(&mut self) -> Result<(), Violation> {
+        if self.now_ms > FAULTS_END_MS + LIVENESS_MS {
+            return Err(format!(
+                "9: the workflow has not ended: {:?}",
+                self.coordinator.workflow()
+            ));
+        }
+        self.inject();
+        if self.now_ms >= self.leaderless_until_ms {
+            self.lead();
+        }
+        for set in 0..self.primaries.len() {
+            self.run_primary(set)?;
+        }
+        let is_free = |it: &Primary| !it.server.is_locked;
+        if self.primaries.iter().all(is_free) && !self.routers.iter().any(|it| it.0.holds) {
+            self.free_at_ms = self.free_at_ms.max(self.now_ms);
+        }
+        match self.now_ms > self.free_at_ms + HOLD_MS_MAX {
+            true => Err(format!(
+                "5: writes have waited since {} ms",
+                self.free_at_ms
+            )),
+            false => Ok(()),
+        }
+    }
+
+    fn inject(&mut self) {
+        let locked = self.primaries.iter().position(|it| it.server.is_locked);
+        let (set, (fault, length_ms)) = if let Some(due) = self
+            .faults
+            .first_entry()
+            .filter(|it| *it.key() <= self.now_ms)
+        {
+            (
+                self.random.between(0, self.primaries.len() as u64 - 1) as usize,
+                due.remove(),
+            )
+        } else if let Some(set) =
+            locked.filter(|_| self.now_ms < FAULTS_END_MS && self.random.chance(20))
+            && let Some(fault) = self.faults_at_lock.pop()
+        {
+            (set, fault)
+        } else {
+            return;
+        };
+        self.outcome.seen.faults_under_lock += usize::from(locked.is_some());
+        self.say(|| format!("{fault:?} in set {set} for {length_ms} ms"));
+        let (until_ms, primary) = (self.now_ms + length_ms, &mut self.primaries[set]);
+        match fault {
+            Fault::KillEngine | Fault::KillPrimary => {
+                (primary.engine, primary.server.is_locked) =
+                    (Engine::new(self.plan.sabotage), false);
+            }
+            Fault::CutOffAgent => primary.cut_off_until_ms = until_ms,
+            Fault::LoseLeader => {
+                self.leaderless_until_ms = until_ms;
+                self.coordinator.change_leader(until_ms);
+            }
+            Fault::FreezeRouter => self.routers[length_ms as usize % ROUTERS].1 = until_ms,
+            Fault::OpenTransaction => primary.server.blocked_until_ms = until_ms,
+        }
+        if let Fault::KillPrimary = fault {
+            (primary.down_until_ms, primary.order) = (Some(until_ms), None);
+            self.coordinator.set_primary(set, None);
+            let loses_any = self.plan.sabotage == Some(Sabotage::LosesLoggedTransaction);
+            if loses_any || primary.server.has_unacknowledged && self.random.chance(50) {
+                primary.server.log.pop();
+                primary.server.has_unacknowledged = false;
+            }
+        }
+        if matches!(fault, Fault::LoseLeader | Fault::FreezeRouter) {
+            self.free_at_ms = self.free_at_ms.max(until_ms);
+        }
+    }
+
+    /// The operator's request, the leader's step, and its messages. Each message arrives sooner or later.
+    fn lead(&mut self) {
+        let (now_ms, delay_ms) = (self.now_ms, self.random.between(0, 4) * TICK_MS);
+        if let Some(action) = self.request() {
+            self.coordinator.ask(action, now_ms, delay_ms);
+        }
+        for message in self.coordinator.lead(now_ms, delay_ms) {
+            self.say(|| message);
+        }
+        for (set, primary) in self.primaries.iter_mut().enumerate() {
+            if primary.down_until_ms.take_if(|it| *it <= now_ms).is_some() {
+                primary.epoch += 1;
+                self.coordinator.set_primary(set, Some(primary.epoch));
+            }
+            if primary.down_until_ms.is_some() || now_ms < primary.cut_off_until_ms {
+                continue;
+            }
+            if self.random.chance(30) {
+                self.coordinator.hear(
+                    set,
+                    primary.epoch,
+                    vec![primary.engine.report.clone()],
+                    now_ms,
+                );
+            }
+            let is_news = primary.order.as_ref().map(|it| it.order)
+                != Some(self.coordinator.workflow().order);
+            if is_news && self.random.chance(40) {
+                primary.order = self
+                    .coordinator
+                    .order(set)
+                    .and_then(|it| it.workflow?.try_into().ok());
+            }
+        }
+        for (routing, frozen_until_ms) in &mut self.routers {
+            if now_ms >= *frozen_until_ms && self.random.chance(30) {
+                *routing = self.coordinator.routing();
+            }
+        }
+    }
+
+    /// During the faults the operator does anything, and afterwards ends the workflow.
+    fn request(&mut self) -> Option<Action> {
+        use Action::*;
+        let workflow = self.coordinator.workflow();
+        let end = if workflow.switched { Complete } else { Cancel };
+        let is_late = self.now_ms >= FAULTS_END_MS;
+        // An operator who gives up on a switch meets the most races.
+        let is_impatient = workflow.failed_switches > 0 && workflow.phase == Phase::Running;
+        match self.random.between(0, 999) {
+            0..20 if is_late => Some(end),
+            _ if is_late => None,
+            0..10 if is_impatient => Some(end),
+            10 if self.random.chance(50) => Some(end),
+            11..50 => Some(
+                *self
+                    .random
+                    .pick(&[Switch, Switch, Switch, Back, Back, Postpone, Diff]),
+            ),
+            _ => None,
+        }
+    }
+
+    fn run_primary(&mut self, set: usize) -> Result<(), Violation> {
+        let primary = &mut self.primaries[set];
+        if primary.down_until_ms.is_some() {
+            return Ok(());
+        }
+        // A new primary has committed its whole log before it opens.
+        if primary.server.has_unacknowledged && (primary.order.is_none() || self.random.chance(70))
+        {
+            primary.server.acknowledge(&primary.written);
+            self.outcome.seen.writes += 1;
+        }
+        if self.random.chance(35) {
+            self.write(set)?;
+        }
+        let primary = &mut self.primaries[set];
+        let Some(order) = &primary.order else {
+            return Ok(());
+        };
+        let has_switched = primary.engine.step(&mut primary.server, order, self.now_ms);
+        primary.switched ^= has_switched;
+        if primary.engine.has_committed {
+            checks::copies_follow_the_log(&primary.server)?;
+        }
+        checks::writes_are_kept(&primary.server, primary.switched)?;
+        if has_switched {
+            self.outcome.seen.switches += 1;
+            self.say(|| format!("set {set} runs RENAME TABLE"));
+        }
+        Ok(())
+    }
+
+    /// One transaction through one of the routers, by the routing that this router has.
+    fn write(&mut self, set: usize) -> Result<(), Violation> {
+        let (routing, primary) = (self.random.pick(&self.routers).0, &mut self.primaries[set]);
+        let server = &mut primary.server;
+        if routing.holds || server.is_locked || server.has_unacknowledged {
+            return Ok(());
+        }
+        let is_sharding = server.places.is_sharding();
+        let schemas = match routing.is_switched_to_shards {
+            true => server.places.new_homes.clone(),
+            false => server.places.old_homes.clone(),
+        };
+        if schemas.iter().any(|it| server.table(it).is_none()) {
+            self.outcome.seen.writes_by_old_routing += 1;
+            return Ok(());
+        }
+        if is_sharding && routing.is_switched_to_shards != primary.switched {
+            return Err(format!(
+                "3: a write went to {schemas:?}, which are not in use"
+            ));
+        }
+        let write = transaction(&server.truth, self.now_ms, &mut self.random);
+        server.log.push(write);
+        (server.has_unacknowledged, primary.written) = (true, schemas);
+        Ok(())
+    }
+}
+
+/// Inserts, deletes, changes a key or a sharding key, or swaps two unique values.
+fn transaction(rows: &Rows, id: u64, random: &mut Random) -> Write {
+    let [one, other] = [(); 2].map(|()| random.between(0, u64::from(KEYS) - 1) as Key);
+    let free =
+        Vec::from_iter((0..=KEYS).filter(|value| rows.values().all(|it| it.unique != *value)));
+    let new = Row {
+        sharding_key: random.between(0, 1) as u8,
+        unique: *random.pick(&free),
+        version: id,
+    };
+    let rows = match (rows.get(&one), rows.get(&other), random.between(0, 2)) {
+        (Some(_), _, 0) => vec![(one, None)],
+        (Some(row), None, 1) => vec![(one, None), (other, Some(*row))],
+        (Some(first), Some(second), 1) => vec![
+            (
+                one,
+                Some(Row {
+                    unique: second.unique,
+                    ..new
+                }),
+            ),
+            (
+                other,
+                Some(Row {
+                    unique: first.unique,
+                    ..new
+                }),
+            ),
+        ],
+        _ => vec![(one, Some(new))],
+    };
+    Write {
+        id,
+        rows: rows.into_iter().collect(),
+    }
+}

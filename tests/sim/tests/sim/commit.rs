@@ -1,0 +1,52 @@
+//! Runs simulated atomic commits, and simulations that are broken on purpose.
+//!
+//! `VT_COMMIT_SEEDS`, `VT_COMMIT_FIRST` and `VT_COMMIT_SEED` select other seeds: see [`vt_sim::stories`].
+
+use vt_sim::{
+    commit::{Plan, Sabotage, Seen},
+    stories::{Seeds, failing, tell},
+};
+
+const SEEDS: Seeds = Seeds {
+    variables: "VT_COMMIT",
+    usual: 1_000,
+};
+const SABOTAGE_SEEDS_MAX: u64 = 5_000;
+
+#[test]
+fn transfers_stay_whole_under_faults_and_in_restores() {
+    SEEDS.hold(1, |seed| Plan::of(seed, None));
+}
+
+#[test]
+fn the_runs_reach_the_dangerous_moments() {
+    let all = Vec::from_iter((1..=100).map(|it| tell(&Plan::of(it, None)).seen));
+    let counts: [fn(&Seen) -> usize; 6] = [
+        |it| it.committed,
+        |it| it.unknown,
+        |it| it.committed_by_agents,
+        |it| it.rolled_back_by_agents,
+        |it| it.snapshots,
+        |it| it.restores_moved_back,
+    ];
+    let sums = counts.map(|count| all.iter().map(count).sum::<usize>());
+    assert!(sums.iter().all(|it| *it > 50), "{sums:?}");
+}
+
+#[test]
+fn each_broken_rule_is_noticed() {
+    for (sabotage, check) in [
+        (Sabotage::BelievesAnyPrimary, "1:"),
+        (Sabotage::RollsBackWhenUnsure, "1:"),
+        (Sabotage::DeletesUnasked, "1:"),
+        (Sabotage::IgnoresPreparedBranches, "4:"),
+        (Sabotage::RestoresByTimeAlone, "5:"),
+    ] {
+        let plan = |seed| Plan::of(seed, Some(sabotage));
+        let found = failing(1..SABOTAGE_SEEDS_MAX, plan, |it| it.starts_with(check), 1);
+        assert!(
+            !found.is_empty(),
+            "check {check} has not noticed {sabotage:?}"
+        );
+    }
+}

@@ -1,0 +1,6 @@
+//! Runs the four simulators.
+
+mod commit;
+mod failover;
+mod group;
+mod workflow;

@@ -1,0 +1,102 @@
+//! The scenarios that `make test` runs. They run in the order of their names, so each shape of cluster is started once.
+//! A new scenario joins one of these clusters if it takes seconds, and a long suite otherwise.
+
+use std::time::Duration;
+
+use tokio::process::Command;
+use vt_tests::cluster::{
+    local::{LocalCluster, Shape},
+    shared::on_shared_cluster,
+};
+
+use super::{
+    backups, clients, create_keyspace, demo, failover, one_database, policy, sharded_changes,
+    sharding, succeeds, users,
+};
+
+/// Python packages are fetched at first.
+const MOVEMENT_TIMEOUT: Duration = Duration::from_secs(280);
+
+/// A test for each scenario.
+macro_rules! scenarios {
+    ($play:ident: $($name:ident => $scenario:expr,)*) => {
+        $(
+            #[tokio::test(flavor = "multi_thread")]
+            async fn $name() -> anyhow::Result<()> {
+                $play($scenario).await
+            }
+        )*
+    };
+}
+
+/// The demo starts its cluster itself.
+#[tokio::test(flavor = "multi_thread")]
+async fn demo_loses_no_write() -> anyhow::Result<()> {
+    let cluster = LocalCluster::stopped().await?;
+    std::fs::remove_dir(cluster.dir())?;
+    cluster
+        .explained(demo::loses_no_write(&cluster).await)
+        .await
+}
+
+mod one_set {
+    use super::*;
+
+    async fn play(
+        scenario: impl AsyncFnOnce(&LocalCluster) -> anyhow::Result<()>,
+    ) -> anyhow::Result<()> {
+        on_shared_cluster(Shape::OneSet, async |cluster| {
+            create_keyspace(cluster).await?;
+            scenario(cluster).await
+        })
+        .await
+    }
+
+    scenarios! { play:
+        a_cluster_comes_up_and_stays_up => failover::come_up,
+        a_dead_host_of_the_primary_is_replaced_and_returns => failover::kill_host,
+        a_dropped_table_comes_back_with_the_writes_of_two_epochs => backups::restore_a_dropped_table,
+        a_failover_outlives_the_coordinator_that_leads_it => failover::kill_leader,
+        a_killed_mysqld_of_the_primary_is_replaced => failover::kill_primary,
+        a_policy_changes_under_load_and_holds_after_a_failover => policy::change_the_policy,
+        clients_do_not_notice_a_planned_switchover => failover::switch_over,
+        four_shards_answer_as_one_server => sharding::answers_as_one_server,
+        killed_agents_leave_mysqld_alone => failover::kill_agents,
+        leadership_is_transferred_although_its_first_message_is_lost => failover::kill_next_leader,
+        other_peoples_clients_are_served => clients::are_served,
+        queries_go_on_without_coordinators => failover::kill_coordinators,
+        the_demo_refuses_a_cluster_that_is_not_its_own => demo::refuses_another_cluster,
+        users_are_created_changed_and_dropped_under_their_sessions => users::come_and_go,
+    }
+}
+
+mod two_sets {
+    use super::*;
+
+    async fn play(
+        scenario: impl AsyncFnOnce(&LocalCluster) -> anyhow::Result<()>,
+    ) -> anyhow::Result<()> {
+        on_shared_cluster(Shape::TwoSets, scenario).await
+    }
+
+    /// Plays scenarios of `tests/movement/run`, which `make long SUITE=movement` plays all of.
+    async fn movement(cluster: &LocalCluster, numbers: &[&str]) -> anyhow::Result<()> {
+        let mut run = Command::new("movement/run");
+        succeeds(
+            run.arg("--cluster").arg(cluster.dir()).args(numbers),
+            MOVEMENT_TIMEOUT,
+        )
+        .await
+    }
+
+    scenarios! { play:
+        a_sharded_keyspace_behaves_as_one_database => one_database::behaves_as_one_database,
+        a_sharded_keyspace_lies_on_two_replica_sets => sharding::lies_on_two_sets,
+        a_sharded_keyspace_stays_right_through_a_failover => sharded_changes::stays_right,
+        commits_deadlocks_and_streams_span_replica_sets => async |it| movement(it, &["70", "71", "77"]).await,
+        every_column_type_survives_an_online_alter_and_a_sharding => async |it| movement(it, &["17"]).await,
+        every_kind_of_table_moves_there_and_back => async |it| movement(it, &["80"]).await,
+        generated_ddl_keeps_every_row_findable => sharded_changes::generated_changes,
+        generated_statements_answer_as_on_one_server => sharding::generated_statements,
+    }
+}

@@ -1,0 +1,133 @@
+//! Scenarios on real clusters. `gate` lists those that `make test` runs; each other test names its long suite.
+
+use std::{process::Stdio, time::Duration};
+
+use anyhow::{Context, ensure};
+use tokio::process::Command;
+use vt_tests::cluster::{
+    data,
+    local::{LocalCluster, PATIENCE, REPLICA_SET, Shape},
+    login::Login,
+    shared::on_own_cluster,
+    view::Overview,
+    writer::Writers,
+};
+
+mod admin_api;
+mod alone;
+mod backups;
+mod clients;
+mod databases;
+mod demo;
+mod disk;
+mod failover;
+mod faults;
+mod follow;
+mod gate;
+mod import;
+mod lost_acker;
+mod lost_rows;
+mod missing_data;
+mod on_call;
+mod one_database;
+mod operations;
+mod policy;
+mod sessions;
+mod sharded_changes;
+mod sharding;
+mod streams;
+mod users;
+mod workflows;
+
+const KEYSPACE: &str = "commerce";
+const WRITERS_PER_ROUTER: usize = 2;
+/// Writes that must be seen before something is killed, and after it was.
+const WRITES_BETWEEN: usize = 50;
+/// Between two requests that came too early.
+const ASK_AGAIN: Duration = Duration::from_millis(200);
+/// Other people's clients are fetched by their package managers at first.
+const CLIENTS_TIMEOUT: Duration = Duration::from_secs(240);
+
+/// Plays a scenario on a cluster of its own, with a keyspace. Only long suites may: see [`gate`].
+async fn on_a_cluster(
+    scenario: impl AsyncFnOnce(&LocalCluster) -> anyhow::Result<()>,
+) -> anyhow::Result<()> {
+    on_own_cluster(Shape::OneSet, async |cluster| {
+        create_keyspace(cluster).await?;
+        scenario(cluster).await
+    })
+    .await
+}
+
+async fn create_keyspace(cluster: &LocalCluster) -> anyhow::Result<()> {
+    let create = ["keyspace", "create", KEYSPACE, "--replica-set", REPLICA_SET];
+    cluster.vtctl(&create).await?;
+    cluster.settle().await
+}
+
+/// Writers on the routers of all agents.
+async fn writers(cluster: &LocalCluster) -> anyhow::Result<Writers> {
+    writers_on(&cluster.routers().await?).await
+}
+
+async fn writers_on(routers: &[Login]) -> anyhow::Result<Writers> {
+    let writers = Writers::start(routers, KEYSPACE, WRITERS_PER_ROUTER).await?;
+    more_writes(&writers).await?;
+    Ok(writers)
+}
+
+/// Waits until writes go on.
+async fn more_writes(writers: &Writers) -> anyhow::Result<()> {
+    let went_on = writers.go_on(WRITES_BETWEEN, PATIENCE).await;
+    let ledger = writers.so_far();
+    ensure!(
+        went_on,
+        "writes do not go on: {} acknowledged, errors: {:#?}",
+        ledger.acknowledged.len(),
+        ledger.errors
+    );
+    Ok(())
+}
+
+/// Stops the writers and looks for everything that they were promised.
+async fn finish(cluster: &LocalCluster, writers: Writers) -> anyhow::Result<()> {
+    more_writes(&writers).await?;
+    let ledger = writers.finish().await;
+    println!(
+        "{} acknowledged, {} unknown, {} refused, longest pause {} ms",
+        ledger.acknowledged.len(),
+        ledger.unknown.len(),
+        ledger.refused,
+        ledger.longest_gap.as_millis()
+    );
+    data::check(cluster, KEYSPACE, &ledger).await
+}
+
+/// The primary that serves, and its epoch.
+fn primary(overview: &Overview) -> (String, u64) {
+    let alias = overview.serving_primary();
+    let alias = alias.unwrap_or_else(|| panic!("no primary serves: {overview:#?}"));
+    (alias.to_owned(), overview.epoch())
+}
+
+/// A primary of a later epoch serves.
+async fn failed_over(cluster: &LocalCluster, before: u64) -> anyhow::Result<Overview> {
+    let is_later =
+        |overview: &Overview| overview.epoch() > before && overview.serving_primary().is_some();
+    cluster.wait("a primary of a later epoch", is_later).await
+}
+
+/// Runs a script to its end, and tells what it said where it fails.
+async fn succeeds(script: &mut Command, limit: Duration) -> anyhow::Result<()> {
+    let running = script.stdin(Stdio::null()).kill_on_drop(true).output();
+    let output = tokio::time::timeout(limit, running).await;
+    let output = output.context("it does not end")??;
+    let said = String::from_utf8_lossy(&output.stdout);
+    let complained = String::from_utf8_lossy(&output.stderr);
+    ensure!(
+        output.status.success(),
+        "{}: {said}\n{complained}",
+        output.status
+    );
+    Ok(())
+}

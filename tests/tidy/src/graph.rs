@@ -1,0 +1,213 @@
+//! The import graph between the modules of one source folder, and the cycles in it.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use super::source::{self, Import};
+
+/// The node for what a crate defines in its root file.
+pub const ROOT: &str = "lib";
+
+/// A source file that is compiled outside tests.
+pub struct File {
+    pub path: String,
+    module: Vec<String>,
+    imports: Vec<Import>,
+}
+
+/// A place where one module of a folder imports another.
+pub struct Edge {
+    pub from: String,
+    pub to: String,
+    /// As `file:line`.
+    pub location: String,
+}
+
+/// Loads a crate by following `mod` declarations from its root, which leaves out test modules.
+/// The error is the path of a file that `read` could not find.
+pub fn load(src: &str, read: impl Fn(&str) -> Option<String>) -> Result<Vec<File>, String> {
+    let has_library = read(&format!("{src}/lib.rs")).is_some();
+    let mut files = Vec::new();
+    let mut waiting: VecDeque<Vec<String>> = VecDeque::from([Vec::new()]);
+    while let Some(module) = waiting.pop_front() {
+        let path = match (module.is_empty(), has_library) {
+            (true, true) => format!("{src}/lib.rs"),
+            (true, false) => format!("{src}/main.rs"),
+            (false, _) => format!("{src}/{}.rs", module.join("/")),
+        };
+        let Some(text) = read(&path) else {
+            return Err(path);
+        };
+        let source = source::parse(&text, &module);
+        waiting.extend(source.submodules);
+        files.push(File {
+            path,
+            module,
+            imports: source.imports,
+        });
+    }
+    Ok(files)
+}
+
+/// The modules directly in `folder`, by name. A crate's `src` is the empty path.
+pub fn children<'a>(files: &'a [File], folder: &[String]) -> BTreeMap<&'a str, &'a File> {
+    let mut found = BTreeMap::new();
+    for file in files {
+        if let Some([name]) = file.module.strip_prefix(folder) {
+            found.insert(name.as_str(), file);
+        }
+    }
+    found
+}
+
+/// The segment of `path` that follows `folder`.
+fn segment_after<'a>(path: &'a [String], folder: &[String]) -> Option<&'a str> {
+    path.strip_prefix(folder)?.first().map(String::as_str)
+}
+
+/// All imports between different modules of `folder`. A name that the folder's own file takes from
+/// one of these modules counts as that module's, so a re-export hides no import.
+pub fn edges(files: &[File], folder: &[String]) -> Vec<Edge> {
+    let children = children(files, folder);
+    let mut owners: BTreeMap<&str, &str> = children.keys().map(|name| (*name, *name)).collect();
+    let parents = files.iter().filter(|file| file.module == folder);
+    for import in parents.flat_map(|file| &file.imports) {
+        if let Some(name) = &import.name
+            && let Some(child) = segment_after(&import.path, folder)
+            && children.contains_key(child)
+        {
+            owners.entry(name.as_str()).or_insert(child);
+        }
+    }
+    let root = folder.is_empty().then_some(ROOT);
+    let mut found = Vec::new();
+    for file in files {
+        let Some(from) = segment_after(&file.module, folder).or(root) else {
+            continue;
+        };
+        for import in &file.imports {
+            if let Some(name) = segment_after(&import.path, folder)
+                && let Some(to) = owners.get(name).copied().or(root)
+                && to != from
+                && (from != ROOT || !import.is_reexport)
+            {
+                found.push(Edge {
+                    from: from.to_owned(),
+                    to: to.to_owned(),
+                    location: format!("{}:{}", file.path, import.line),
+                });
+            }
+        }
+    }
+    found
+}
+
+/// Describes cycles, so that every module that is in one appears at least once.
+pub fn cycles(edges: &[Edge]) -> Vec<String> {
+    let modules: BTreeSet<&str> = edges.iter().map(|edge| edge.from.as_str()).collect();
+    let mut reported: BTreeSet<&str> = BTreeSet::new();
+    let mut found = Vec::new();
+    for start in modules {
+        if reported.contains(start) {
+            continue;
+        }
+        let Some(cycle) = shortest_cycle(edges, start) else {
+            continue;
+        };
+        reported.extend(cycle.iter().copied().map(|edge| edge.from.as_str()));
+        let mut lines = vec![format!("{}: import cycle:", cycle[0].location)];
+        for Edge { from, to, location } in cycle {
+            lines.push(format!("    {from} imports {to} at {location}"));
+        }
+        found.push(lines.join("\n"));
+    }
+    found
+}
+
+/// A breadth-first search for the way from `start` back to it.
+fn shortest_cycle<'a>(edges: &'a [Edge], start: &str) -> Option<Vec<&'a Edge>> {
+    let mut visited = BTreeSet::new();
+    let mut ways: VecDeque<Vec<&'a Edge>> = VecDeque::from([Vec::new()]);
+    while let Some(way) = ways.pop_front() {
+        let end = way.last().map_or(start, |edge| edge.to.as_str());
+        for edge in edges.iter().filter(|edge| edge.from == end) {
+            if visited.insert(edge.to.as_str()) {
+                let mut longer = way.clone();
+                longer.push(edge);
+                if edge.to == start {
+                    return Some(longer);
+                }
+                ways.push_back(longer);
+            }
+        }
+    }
+    None
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn cycles_in(folder: &[String], texts: &[(&str, &str)]) -> Vec<String> {
+        let read = |path: &str| {
+            let file = texts.iter().find(|file| file.0 == path)?;
+            Some(file.1.to_owned())
+        };
+        cycles(&edges(&load("src", read).unwrap(), folder))
+    }
+
+    #[test]
+    fn a_cycle_is_reported_once_with_files_and_lines() {
+        let texts = [
+            ("src/lib.rs", "mod a; mod b; mod c; pub use c::C;"),
+            ("src/a.rs", "mod inner;"),
+            ("src/a/inner.rs", "\nuse super::super::b::B;"),
+            ("src/b.rs", "use crate::C;"),
+            ("src/c.rs", "\n\nfn f() { crate::a::g() }"),
+        ];
+        let expected = [
+            "src/a/inner.rs:2: import cycle:",
+            "    a imports b at src/a/inner.rs:2",
+            "    b imports c at src/b.rs:1",
+            "    c imports a at src/c.rs:3",
+        ];
+        assert_eq!(cycles_in(&[], &texts), [expected.join("\n")]);
+    }
+
+    #[test]
+    fn an_item_in_the_root_file_can_close_a_cycle() {
+        let texts = [
+            ("src/lib.rs", "mod a; pub struct Root(a::A);"),
+            ("src/a.rs", "use super::Root;"),
+        ];
+        assert_eq!(cycles_in(&[], &texts).len(), 1);
+    }
+
+    #[test]
+    fn reexports_and_test_modules_close_no_cycle() {
+        let texts = [
+            ("src/lib.rs", "mod a; mod b; pub use a::A; struct Root;"),
+            ("src/a.rs", "use crate::{Root, b};"),
+            ("src/b.rs", "#[cfg(test)] mod checks;"),
+            ("src/b/checks.rs", "use crate::a;"),
+        ];
+        assert!(cycles_in(&[], &texts).is_empty());
+    }
+
+    #[test]
+    fn a_cycle_inside_a_folder_belongs_to_that_folder() {
+        let texts = [
+            ("src/lib.rs", "mod a;"),
+            ("src/a.rs", "mod x; mod y;"),
+            ("src/a/x.rs", "use super::y;"),
+            ("src/a/y.rs", "use crate::a::x;"),
+        ];
+        assert!(cycles_in(&[], &texts).is_empty());
+        assert_eq!(cycles_in(&["a".to_owned()], &texts).len(), 1);
+    }
+
+    #[test]
+    fn a_missing_file_is_an_error() {
+        let read = |path: &str| (path == "src/lib.rs").then(|| "mod a;".to_owned());
+        assert_eq!(load("src", read).err().unwrap(), "src/a.rs");
+    }
+}

@@ -1,0 +1,145 @@
+//! The tables behind the import rules: declared layers, folders that must have no import cycle,
+//! and the known exceptions. A crate needs no entry here to be checked for cycles.
+
+/// The declared order of the modules in a folder.
+pub struct Layers {
+    /// A crate's `src`, or a folder below it.
+    pub source: &'static str,
+    /// From the top down. A module imports only from later groups, not from its own.
+    pub groups: &'static [&'static [&'static str]],
+}
+
+/// Folders whose modules must have no import cycle, in addition to every crate's `src`.
+pub const ACYCLIC_FOLDERS: &[&str] = &["agent/planner/src/sharding"];
+
+/// Crates whose root file both defines the state that all modules share and starts them. Imports of the root are no
+/// cycle there.
+pub const SHARED_ROOTS: &[&str] = &["agent/router/src"];
+
+/// Imports that close a cycle and are tolerated, as folder, importing module and imported module.
+/// An entry must be removed when its import is gone.
+pub const TOLERATED_IMPORTS: &[(&str, &str, &str)] = &[
+    // `Store` caches its `Catalog`, which is built by reading the store.
+    ("proto/store/src", "store", "catalog"),
+    // `vtctl completions` is a command that describes the whole command line.
+    ("coordinator/vtctl/src", "commands", "lib"),
+];
+
+pub const LAYERS: &[Layers] = &[
+    Layers {
+        source: "coordinator/src",
+        groups: &[
+            &["app"],
+            &["http"],
+            &["console"],
+            &["api", "relay"],
+            &["board"],
+            &["restore", "stores"],
+            &["node"],
+            &["news", "raft", "storage", "first"],
+            &["logging"],
+            &["config", "metrics", "dial", "panics"],
+        ],
+    },
+    Layers {
+        source: "proto/tls/src",
+        groups: &[
+            &["listen"],
+            &["dial"],
+            &["live", "ticket"],
+            &["files"],
+            &["trust"],
+            &["role", "metrics"],
+        ],
+    },
+    Layers {
+        source: "coordinator/core/src",
+        groups: &[
+            &["findings"],
+            &["consensus"],
+            &["controller"],
+            &["intent"],
+            &["publish"],
+            &["failover", "schema", "backup", "notices", "workflow"],
+            &["health"],
+            &["event", "effect"],
+            &["log"],
+            &["timing"],
+        ],
+    },
+    Layers {
+        source: "coordinator/core/src/log",
+        groups: &[
+            &[
+                "apply",
+                "codec",
+                "set_members",
+                "pending_schema",
+                "vschema",
+                "moves",
+            ],
+            &["state"],
+            &["requests", "command"],
+            &["refusal"],
+            &["records"],
+            &["format", "audit"],
+        ],
+    },
+    Layers {
+        source: "agent/src",
+        groups: &[
+            &["app"],
+            &["http"],
+            &["task", "recovery"],
+            &["supervisor"],
+            &["tasks"],
+            &["replication"],
+            &["mysqld"],
+            &["uplink", "state_file"],
+            &["guard", "disk_writes"],
+            &["logging"],
+            &["config", "metrics"],
+        ],
+    },
+    Layers {
+        source: "agent/router/src",
+        groups: &[
+            &["listener"],
+            &["session"],
+            &["execute", "stream"],
+            &["transaction", "account", "definitions"],
+            &["backend"],
+            &["analysis", "catalog"],
+            &["rights"],
+            &["state"],
+            &["pool"],
+            &["net", "observe"],
+            &[
+                "error",
+                "topology",
+                "users",
+                "archive",
+                "elsewhere",
+                "spans",
+            ],
+        ],
+    },
+    Layers {
+        source: "agent/planner/src/sharding",
+        groups: &[
+            &["prepare", "template", "rules"],
+            &["dispatch"],
+            &["views", "variables"],
+            &["dml"],
+            &["select"],
+            &["route"],
+            &["lookup"],
+            &["table"],
+            &["sql"],
+            &["context"],
+            &["plan"],
+            &["catalog", "refusal"],
+            &["limits"],
+        ],
+    },
+];

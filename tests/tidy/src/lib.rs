@@ -1,0 +1,298 @@
+//! Rules for the source tree: layout, lengths, import order, opening comments and purity. Each rule returns its
+//! violations as `file:line: message`.
+
+use std::{
+    fs,
+    path::{Path, PathBuf},
+};
+
+mod graph;
+mod imports;
+mod layers;
+mod source;
+pub mod starts;
+mod test_rules;
+mod tokens;
+
+/// Lines of a Rust file: beyond it, it is more than one noun.
+pub const FILE_LINES_MAX: usize = 600;
+/// Lines of code in a function, without blank lines and comments (as clippy counts).
+pub const FUNCTION_LINES_MAX: usize = 70;
+
+/// The only names at the top of the repository.
+const TOP_LEVEL: &[&str] = &[
+    ".cargo",
+    ".ci",
+    ".git",
+    ".gitignore",
+    "Cargo.lock",
+    "Cargo.toml",
+    "LICENSE",
+    "Makefile",
+    "README.md",
+    "agent",
+    "ansible",
+    "clippy.toml",
+    "coordinator",
+    "docs",
+    "proto",
+    "systemd",
+    "target",
+    "tests",
+];
+
+/// The crates that decide: what their dependency lists may name.
+const PURE: &[(&str, &[&str])] = &[
+    (
+        "proto",
+        &[
+            "crc32fast",
+            "prost",
+            "sha2",
+            "thiserror",
+            "tonic",
+            "tonic-prost",
+        ],
+    ),
+    (
+        "coordinator/core",
+        &[
+            "vt-sql",
+            "vt-vschema",
+            "vt-proto",
+            "prost",
+            "raft",
+            "protobuf",
+            "slog",
+            "thiserror",
+            "crc32fast",
+        ],
+    ),
+    ("agent/interpreter", &["vt-planner", "vt-sql"]),
+    ("agent/core", &["vt-proto", "thiserror"]),
+    (
+        "agent/planner",
+        &["vt-sql", "vt-vschema", "serde", "serde_json", "thiserror"],
+    ),
+    ("agent/sql", &["serde_json", "thiserror"]),
+    (
+        "agent/vschema",
+        &[
+            "vt-sql",
+            "md-5",
+            "serde",
+            "serde_json",
+            "thiserror",
+            "twox-hash",
+        ],
+    ),
+    (
+        "agent/wire",
+        &[
+            "bytes",
+            "thiserror",
+            "sha1",
+            "sha2",
+            "crc32fast",
+            "flate2",
+            "zstd",
+        ],
+    ),
+];
+
+/// The root of the repository, from the folder of the package whose tests run.
+pub fn root() -> PathBuf {
+    let package = std::env::current_dir().expect("a working directory");
+    let root = package
+        .ancestors()
+        .find(|it| it.join("Cargo.lock").is_file());
+    root.expect("the package lies in the repository").to_owned()
+}
+
+/// Every rule, and what breaks it.
+pub fn violations(root: &Path) -> Vec<String> {
+    let files = rust_files(root);
+    let mut found = top_level(root);
+    let suites = fs::read_to_string(root.join(test_rules::SUITES)).unwrap_or_default();
+    for file in &files {
+        let text = fs::read_to_string(root.join(file)).unwrap_or_default();
+        found.extend(file_shape(file, &text));
+        found.extend(function_lengths(file, &text));
+        found.extend(test_rules::violations(file, &text, &suites));
+    }
+    found.extend(imports::violations(root));
+    found.extend(
+        PURE.iter()
+            .flat_map(|(folder, allowed)| purity(root, folder, allowed)),
+    );
+    found.extend(dependency_arguments(root));
+    found
+}
+
+fn top_level(root: &Path) -> Vec<String> {
+    let names = fs::read_dir(root)
+        .into_iter()
+        .flatten()
+        .flatten()
+        .map(|entry| entry.file_name());
+    let names = names.map(|name| name.to_string_lossy().into_owned());
+    names
+        .filter(|name| !TOP_LEVEL.contains(&name.as_str()))
+        .map(|name| format!("{name}: not part of the top level; put it in a folder of its owner"))
+        .collect()
+}
+
+/// All Rust files of the repository, as paths relative to its root.
+pub fn rust_files(root: &Path) -> Vec<PathBuf> {
+    let mut folders: Vec<PathBuf> = ["proto", "coordinator", "agent", "tests"]
+        .map(PathBuf::from)
+        .into();
+    let mut files = Vec::new();
+    while let Some(folder) = folders.pop() {
+        for entry in fs::read_dir(root.join(&folder))
+            .into_iter()
+            .flatten()
+            .flatten()
+        {
+            let path = folder.join(entry.file_name());
+            if entry.path().is_dir() {
+                if !["target", "node_modules"]
+                    .contains(&entry.file_name().to_string_lossy().as_ref())
+                {
+                    folders.push(path);
+                }
+            } else if path.extension().is_some_and(|extension| extension == "rs") {
+                files.push(path);
+            }
+        }
+    }
+    files.sort();
+    files
+}
+
+fn file_shape(file: &Path, text: &str) -> Vec<String> {
+    let mut found = Vec::new();
+    let name = file.display();
+    let lines = text.lines().count();
+    if lines > FILE_LINES_MAX {
+        found.push(format!(
+            "{name}: {lines} lines, more than {FILE_LINES_MAX}: split it by noun"
+        ));
+    }
+    if !text.starts_with("//!") {
+        found.push(format!(
+            "{name}:1: say in a //! line what it is and what it never does"
+        ));
+    }
+    if file.file_name().is_some_and(|name| name == "mod.rs") {
+        found.push(format!(
+            "{name}: name the module's file after the module, not mod.rs"
+        ));
+    }
+    if ["utils.rs", "common.rs", "helpers.rs", "manager.rs"]
+        .iter()
+        .any(|bad| file.ends_with(bad))
+    {
+        found.push(format!("{name}: give it the name of what it is"));
+    }
+    found
+}
+
+fn indentation(line: &str) -> usize {
+    line.len() - line.trim_start().len()
+}
+
+fn starts_function(line: &str) -> bool {
+    let line = line.trim_start();
+    let line = line
+        .strip_prefix("pub")
+        .map_or(line, |rest| match rest.strip_prefix('(') {
+            Some(rest) => rest.split_once(')').map_or(rest, |(_, rest)| rest),
+            None => rest,
+        });
+    let mut words = line
+        .split_whitespace()
+        .skip_while(|word| ["const", "async", "unsafe"].contains(word));
+    words.next() == Some("fn")
+}
+
+/// Counts code lines of each function; relies on rustfmt: a function ends at the first `}` of its own indentation.
+fn function_lengths(file: &Path, text: &str) -> Vec<String> {
+    let mut found = Vec::new();
+    let lines: Vec<&str> = text.lines().collect();
+    for (start, line) in lines
+        .iter()
+        .enumerate()
+        .filter(|(_, line)| starts_function(line))
+    {
+        let depth = indentation(line);
+        let body = &lines[start..];
+        let ends = |line: &&str| indentation(line) == depth && line.trim_start().starts_with('}');
+        if line.trim_end().ends_with([';', '}']) {
+            continue;
+        }
+        let length = body.iter().position(ends).unwrap_or(0);
+        let is_code =
+            |line: &&&str| !line.trim().is_empty() && !line.trim_start().starts_with("//");
+        let code = body[..length].iter().filter(is_code).count();
+        if code > FUNCTION_LINES_MAX + 1 {
+            found.push(format!(
+                "{}:{}: a function of {code} lines, more than {FUNCTION_LINES_MAX}",
+                file.display(),
+                start + 1
+            ));
+        }
+    }
+    found
+}
+
+fn purity(root: &Path, folder: &str, allowed: &[&str]) -> Vec<String> {
+    let manifest = fs::read_to_string(root.join(folder).join("Cargo.toml")).unwrap_or_default();
+    let section = manifest
+        .split("\n[dependencies]")
+        .nth(1)
+        .unwrap_or_default();
+    let section = section.split("\n[").next().unwrap_or_default();
+    let names = section
+        .lines()
+        .filter_map(|line| line.split(['.', ' ', '=']).next())
+        .filter(|name| !name.is_empty());
+    names
+        .filter(|name| !name.starts_with('#') && !allowed.contains(name))
+        .map(|name| format!("{folder}/Cargo.toml: a pure crate may not depend on {name}"))
+        .collect()
+}
+
+/// Each dependency is argued: a comment stands above it or above the group it belongs to.
+fn dependency_arguments(root: &Path) -> Vec<String> {
+    let manifest = fs::read_to_string(root.join("Cargo.toml")).unwrap_or_default();
+    let section = manifest
+        .split("[workspace.dependencies]")
+        .nth(1)
+        .unwrap_or_default();
+    let mut argued = false;
+    let mut found = Vec::new();
+    for line in section.split("\n[").next().unwrap_or_default().lines() {
+        match line {
+            _ if line.trim().is_empty() => argued = false,
+            _ if line.starts_with('#') => argued = true,
+            _ if !argued => found.push(format!("Cargo.toml: no argument stands above {line}")),
+            _ => {}
+        }
+    }
+    found
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn the_tree_is_tidy() {
+        let found = super::violations(&super::root());
+        assert!(
+            found.is_empty(),
+            "{} rules broken:\n{}",
+            found.len(),
+            found.join("\n")
+        );
+    }
+}

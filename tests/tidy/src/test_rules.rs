@@ -1,0 +1,95 @@
+//! Rules for tests: they get servers, clusters and ports from the shared fixtures, and a test that is not in the gate
+//! names the long suite that runs it.
+
+use std::path::Path;
+
+pub const SUITES: &str = "tests/long/suites.toml";
+
+/// Text that only some files may contain, those files, and what the others use instead.
+const FIXTURES: &[(&str, &[&str], &str)] = &[
+    (
+        "\"--initialize",
+        &["agent/src/mysqld/init.rs", "tests/kit/"],
+        "vt_kit::Mysqld",
+    ),
+    ("fn free_port", &[], "vt_kit::ports"),
+    ("fn free_base_port", &[], "vt_kit::ports"),
+    ("\"127.0.0.1:0\")?.local_addr()", &[], "vt_kit::ports"),
+    (
+        "async fn until",
+        &[
+            "agent/router/src/",
+            "agent/backup/tests/mysqld/bed.rs",
+            "coordinator/tests/api.rs",
+            "coordinator/vtctl/src/",
+        ],
+        "vt_kit::eventually",
+    ),
+    (
+        "\"--base-port\"",
+        &[
+            "coordinator/vtctl/src/",
+            "tests/src/cluster/local.rs",
+            "tests/tests/cluster/demo.rs",
+        ],
+        "vt_tests::cluster::shared",
+    ),
+];
+
+/// Other reasons for `#[ignore]`: the test needs data from outside the repository, or is another test's child process.
+const OTHER_REASONS: &[&str] = &["needs VT_", "started by "];
+
+pub fn violations(file: &Path, text: &str, suites: &str) -> Vec<String> {
+    let mut found = Vec::new();
+    // This crate has to spell out what it forbids.
+    if file.starts_with("tests/tidy") {
+        return found;
+    }
+    for (number, line) in (1..).zip(text.lines()) {
+        let place = || format!("{}:{number}", file.display());
+        for (forbidden, owners, instead) in FIXTURES {
+            if line.contains(forbidden) && !owners.iter().any(|it| file.starts_with(it)) {
+                found.push(format!("{}: use {instead}", place()));
+            }
+        }
+        if line.trim_start().starts_with("#[ignore") && !is_explained(line, suites) {
+            found.push(format!(
+                "{}: write #[ignore = \"make long SUITE=name\"], with a suite of {SUITES} that runs `run-tests --long name`",
+                place()
+            ));
+        }
+    }
+    found
+}
+
+fn is_explained(attribute: &str, suites: &str) -> bool {
+    let reason = attribute.split('"').nth(1).unwrap_or_default();
+    match reason.strip_prefix("make long SUITE=") {
+        Some(suite) => suites.contains(&format!("\n[{suite}]\n")),
+        None => OTHER_REASONS.iter().any(|it| reason.starts_with(it)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn count(file: &str, text: &str) -> usize {
+        violations(Path::new(file), text, "# suites\n[restore]\n").len()
+    }
+
+    #[test]
+    fn only_the_kit_initialises_a_server() {
+        let text = r#"command.arg("--initialize-insecure");"#;
+        assert_eq!(count("tests/kit/src/mysqld.rs", text), 0);
+        assert_eq!(count("agent/tests/new.rs", text), 1);
+    }
+
+    #[test]
+    fn an_ignored_test_names_a_suite_that_exists() {
+        assert_eq!(count("a.rs", r#"#[ignore = "make long SUITE=restore"]"#), 0);
+        assert_eq!(count("a.rs", r#"#[ignore = "make long SUITE=gone"]"#), 1);
+        assert_eq!(count("a.rs", r#"#[ignore = "too slow"]"#), 1);
+        assert_eq!(count("a.rs", "#[ignore]"), 1);
+    }
+}
