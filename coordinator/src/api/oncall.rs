@@ -65,6 +65,7 @@ pub fn overview(sight: Sight<'_>, found: &Found) -> wire::StatusView {
             members.len(),
         ),
         leader_id: sight.status.id,
+        version: env!("CARGO_PKG_VERSION").to_owned(),
         ..Default::default()
     }
 }

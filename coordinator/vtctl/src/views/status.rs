@@ -39,6 +39,8 @@ pub struct Status {
     pub coordinators: Count,
     pub leader_id: u64,
     pub console_url: String,
+    /// The release of the leading coordinator. Releases up to 0.3.0 do not report it here.
+    pub version: Option<String>,
     /// How far back each replica set can go.
     pub backups: BTreeMap<String, String>,
     /// The one that was asked for.
@@ -69,6 +71,7 @@ impl From<wire::StatusView> for Status {
             coordinators: count(view.coordinators),
             leader_id: view.leader_id,
             console_url: view.console_url,
+            version: Some(view.version).filter(|it| !it.is_empty()),
             backups: BTreeMap::new(),
             replica_set: None,
         }
@@ -166,6 +169,8 @@ impl Status {
         let [sets, tablets, coordinators] = [&self.replica_sets, &self.tablets, &self.coordinators]
             .map(|it| format!("{} of {}", it.well, it.all));
         lines.extend(wrapped("", &format!("{sets} replica sets are healthy; {tablets} tablets and {coordinators} coordinators answer")));
+        let version = self.version.as_deref().unwrap_or("0.3.0 or older");
+        lines.push(format!("the leading coordinator runs Vitrail {version}"));
         match self.backups.len() {
             ..=BACKUP_LINES_MAX => lines.extend(
                 self.backups
@@ -188,6 +193,18 @@ impl Status {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_status_names_the_release_of_the_leader() {
+        for (reported, shown) in [("0.4.0", "Vitrail 0.4.0"), ("", "Vitrail 0.3.0 or older")] {
+            let text = Status::from(wire::StatusView {
+                version: reported.to_owned(),
+                ..Default::default()
+            })
+            .text();
+            assert!(text.contains(shown), "{text}");
+        }
+    }
 
     #[test]
     fn many_findings_fit_a_terminal() {
