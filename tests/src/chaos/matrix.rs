@@ -97,15 +97,21 @@ impl Line {
         self.wrong.is_empty() && self.late.is_empty()
     }
 
+    /// Whether it passed only because of the tolerance for a busy machine.
+    fn is_tolerated(&self) -> bool {
+        self.is_right() && self.bound_ms.is_some_and(|bound| self.gap_ms > bound)
+    }
+
     fn verdict(&self) -> String {
+        let word = if self.is_tolerated() { "late" } else { "holds" };
         match (self.is_right(), self.known()) {
             (true, None) => match self.first_gap_ms {
-                Some(first) => format!("holds; {first} ms the first time"),
-                None => "holds".to_owned(),
+                Some(first) => format!("{word}; {first} ms the first time"),
+                None => word.to_owned(),
             },
             (true, Some(_)) => "holds, though known to fail".to_owned(),
             (false, Some(why)) => format!("known to fail: {why}"),
-            (false, None) if self.wrong.is_empty() => "LATE".to_owned(),
+            (false, None) if self.wrong.is_empty() => "TOO LATE".to_owned(),
             (false, None) => "FAILED".to_owned(),
         }
     }
@@ -231,12 +237,13 @@ pub fn summary(lines: &[Line]) -> String {
     let known = count(|it| !it.is_right() && it.known().is_some());
     let late = count(Line::is_only_late);
     let failed = count(|it| !it.is_good()) - late;
+    let tolerated = count(Line::is_tolerated);
     let acknowledged: usize = lines.iter().map(|it| it.acknowledged).sum();
     format!(
-        "{} rows: {} hold, {known} known to fail, {late} late twice (more than {LOADED_FACTOR} x their bound), {failed} failed; \
+        "{} rows: {} hold, {tolerated} late, {known} known to fail, {late} too late (twice more than {LOADED_FACTOR} x their bound), {failed} failed; \
          {acknowledged} acknowledged writes; {} scenarios are not played",
         lines.len(),
-        count(Line::is_right),
+        count(Line::is_right) - tolerated,
         OUT.len(),
     )
 }
