@@ -177,7 +177,7 @@ pub const CLASSES: &[Class] = &[
         "a replication thread has stopped",
         "the agent sees it",
         Acts,
-        "the thread is restarted; if the source refuses the replica, its data is replaced by a copy of the primary's",
+        "the thread is restarted; if the source refuses the replica, its data is replaced by a clone of the primary",
         "at once"
     ),
     class!(
@@ -185,15 +185,15 @@ pub const CLASSES: &[Class] = &[
         "a replica cannot apply what it received",
         "its applier stops on an error, and a restart does not help",
         Acts,
-        "an acker is first removed from the ackers; then its data is replaced by a copy of the primary's. Meanwhile it cannot be promoted",
-        "15 s; the next copy for this reason not within 10 minutes"
+        "an acker is first removed from the ackers; then its data is replaced by a clone of the primary. Meanwhile it cannot be promoted",
+        "15 s; the next clone for this reason not within 10 minutes"
     ),
     class!(
         "F14",
         "a replica has errant transactions",
         "its GTID set, compared with the recorded history of epochs",
         Acts,
-        "an acker is first removed from the ackers; then its data is replaced by a copy of the primary's",
+        "an acker is first removed from the ackers; then its data is replaced by a clone of the primary",
         "as soon as it is connected"
     ),
     class!(
@@ -267,7 +267,7 @@ pub const CLASSES: &[Class] = &[
         "a former primary returns",
         "its promised epoch, compared with the replica set's record",
         Acts,
-        "unacknowledged transactions are cut from its binary log before it starts, and saved (`vtctl lost list`); if they cannot be cut, its data is replaced by a copy",
+        "unacknowledged transactions are cut from its binary log before it starts, and saved (`vtctl lost list`); if they cannot be cut, its data is replaced by a clone",
         "at once"
     ),
     class!(
@@ -343,10 +343,10 @@ pub const CLASSES: &[Class] = &[
     ),
     class!(
         "",
-        "the only tablet that could acknowledge needs a copy",
-        "commits wait, no acker replicates, and a tablet reports that it needs a copy",
+        "the only tablet that could acknowledge needs a clone",
+        "commits wait, no acker replicates, and a tablet reports that it needs a clone",
         Acts,
-        "the primary's mysqld is restarted, because CLONE waits for the waiting commits; it accepts writes when the copied tablet acknowledges",
+        "the primary's mysqld is restarted, because CLONE waits for the waiting commits; it accepts writes when the cloned tablet acknowledges",
         "{} ms",
         WAITING_MS
     ),
@@ -371,7 +371,7 @@ pub const CLASSES: &[Class] = &[
         "space runs low",
         "`vt_agent_disk_free_bytes`",
         Shown,
-        "an alert; with backups, archived binary logs are purged early",
+        "an alert; with backups, binary logs are purged early, even unarchived ones",
         "none"
     ),
 ];

@@ -226,7 +226,7 @@ pub const TABLE: &[Row] = &[
         Trigger::CopyAwaited,
         Stable,
         Same,
-        "No client got an OK for the waiting commits; after the restart nothing is written until k ackers are connected, so no commit blocks the copy.",
+        "No client got an OK for the waiting commits; after the restart nothing is written until k ackers are connected, so no commit blocks the clone.",
     ),
     row(
         Stable,
