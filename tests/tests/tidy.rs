@@ -54,7 +54,10 @@ fn every_scenario_of_backups_has_an_outcome_and_a_test() {
         for place in cells[4].split(", ").map(|it| it.trim_matches('`')) {
             let exists = match place.split_once(' ') {
                 Some(("row", number)) => row::all().iter().any(|it| it.number == number),
-                Some(("make", target)) => makefile.contains(&format!("\n{target}:")),
+                Some(("make", words)) => {
+                    let target = words.split(' ').next().unwrap();
+                    makefile.contains(&format!("\n{target}:"))
+                }
                 _ => tests.contains(&format!("fn {place}(")),
             };
             assert!(

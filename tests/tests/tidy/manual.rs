@@ -250,6 +250,20 @@ fn every_alert_has_its_heading_and_its_metrics() -> anyhow::Result<()> {
     Ok(())
 }
 
+#[test]
+fn the_page_of_releases_has_this_release() -> anyhow::Result<()> {
+    let (page, version) = (
+        read("docs/reference/releases.md")?,
+        env!("CARGO_PKG_VERSION"),
+    );
+    ensure!(
+        page.contains(&format!("\n| {version} |"))
+            && page.contains(&format!("\n## Upgrade to {version}\n")),
+        "docs/reference/releases.md needs a row and a section for {version}"
+    );
+    Ok(())
+}
+
 /// The console cuts a longer text.
 #[test]
 fn every_finding_is_explained_in_a_few_lines() {
