@@ -1,4 +1,4 @@
-//! Invariants of `vt-wire` and `vt-planner` that must hold for any input. `make fuzz` and the property tests run these
+//! Invariants of `vt-wire` and `vt-sql` that must hold for any input. `make long SUITE=fuzz` and the property tests run these
 //! checks.
 //!
 //! Each check takes bytes. The first few select options (capabilities, character sets, split points), and the rest is

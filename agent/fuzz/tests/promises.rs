@@ -1,4 +1,4 @@
-//! Runs every check on random bytes, on inputs close to real ones, and on SQL assembled from fragments. `make fuzz`
+//! Runs every check on random bytes, on inputs close to real ones, and on SQL assembled from fragments. `make long SUITE=fuzz`
 //! searches for failures that take longer to find.
 
 use proptest::collection::vec;

@@ -1,5 +1,5 @@
 //! Generated statements give the same results as one server on 2, 4 and 16 shards, on one replica set and on two.
-//! `make judge` runs more of them.
+//! `make long SUITE=judge` runs more of them.
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
 //! Injects many faults into one real cluster. Each must produce its findings and fire its alerts, and no other alert
-//! may page. Run it with `make findings-test`, or `make findings-test FAULTS="lag disk_full"`.
+//! may page. Run it with `make long SUITE=findings`; `FAULTS="lag disk_full"` chooses some.
 
 use std::{env, fs, pin::Pin, time::Instant};
 

@@ -18,9 +18,9 @@ fn every_scenario_of_backups_has_an_outcome_and_a_test() {
         .filter(|(text, file)| is_test(text, file))
         .map(|it| it.0)
         .collect();
-    let (table, makefile) = (
+    let (table, suites) = (
         read("docs/internals/backup-scenarios.md".as_ref()),
-        read("Makefile".as_ref()),
+        read("tests/long/suites.toml".as_ref()),
     );
     let lines: Vec<&str> = table
         .lines()
@@ -40,11 +40,13 @@ fn every_scenario_of_backups_has_an_outcome_and_a_test() {
         for place in cells[4].split(", ").map(|it| it.trim_matches('`')) {
             let exists = match place.split_once(' ') {
                 Some(("row", number)) => row::all().iter().any(|it| it.number == number),
-                Some(("make", words)) => {
-                    let target = words.split(' ').next().unwrap();
-                    makefile.contains(&format!("\n{target}:"))
-                }
-                _ => tests.contains(&format!("fn {place}(")),
+                Some(("make", words)) => words
+                    .strip_prefix("long SUITE=")
+                    .is_some_and(|suite| suites.contains(&format!("\n[{suite}]\n"))),
+                // The scenarios of the gate are named in a list.
+                _ => [format!("fn {place}("), format!(" {place} =>")]
+                    .iter()
+                    .any(|it| tests.contains(it)),
             };
             assert!(
                 exists,
