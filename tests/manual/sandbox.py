@@ -125,7 +125,7 @@ class Sandbox:
         mysqld = ["mysqld", "--no-defaults", f"--datadir={data}", f"--log-error={self.home}/old.log"]
         mysqld += ["--user=root"] if os.geteuid() == 0 else []
         self.shell(shlex.join([*mysqld, "--initialize-insecure"]))
-        mysqld += ["--skip-networking", "--mysqlx=OFF", f"--socket={self.home}/old.sock"]
+        mysqld += ["--skip-networking", "--mysqlx=OFF", "--secure-file-priv=NULL", f"--socket={self.home}/old.sock"]
         server = subprocess.Popen(mysqld, env=self.environment, stdin=subprocess.DEVNULL)
 
         def answers() -> bool:
