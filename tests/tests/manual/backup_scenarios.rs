@@ -40,6 +40,7 @@ fn every_scenario_of_backups_has_an_outcome_and_a_test() {
         for place in cells[4].split(", ").map(|it| it.trim_matches('`')) {
             let exists = match place.split_once(' ') {
                 Some(("row", number)) => row::all().iter().any(|it| it.number == number),
+                Some(("make", "test")) => true,
                 Some(("make", words)) => words
                     .strip_prefix("long SUITE=")
                     .is_some_and(|suite| suites.contains(&format!("\n[{suite}]\n"))),

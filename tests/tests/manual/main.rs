@@ -407,3 +407,14 @@ fn links_that_releases_print_still_arrive() {
         );
     }
 }
+
+#[test]
+fn every_vtctl_command_and_flag_in_the_manual_exists() -> anyhow::Result<()> {
+    let output = std::process::Command::new("manual/run")
+        .arg("--no-cluster")
+        .env("VT_BIN_DIR", vt_tests::cluster::local::bin_dir()?)
+        .output()?;
+    let [said, complained] = [&output.stdout, &output.stderr].map(|it| String::from_utf8_lossy(it));
+    ensure!(output.status.success(), "{said}{complained}");
+    Ok(())
+}
