@@ -44,7 +44,6 @@ mod pki;
 
 /// Longer than anything here may take on a busy machine.
 const DEADLINE: Duration = Duration::from_secs(60);
-const STEP: Duration = Duration::from_millis(10);
 
 struct Group {
     ca: Ca,

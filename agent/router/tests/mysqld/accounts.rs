@@ -1,7 +1,6 @@
 //! Which account runs a statement on a server whose accounts lag behind the router's users.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, Error, Row};
@@ -16,8 +15,6 @@ const TABLE_ACCESS_DENIED: u16 = 1142;
 const DATABASE_ACCESS_DENIED: u16 = 1044;
 const BACKEND_REFUSED: u16 = 9008;
 const INSERT: &str = "INSERT INTO product (name) VALUES ('a')";
-/// Whatever takes longer hangs.
-const PATIENCE: Duration = Duration::from_secs(20);
 /// The router answers USER() by itself, and cannot look into a function.
 const WHO: &str = "SELECT who()";
 
