@@ -36,7 +36,7 @@ pub struct Arguments {
     /// The first port; all others are counted from it [default: 15000]
     #[arg(long)]
     base_port: Option<u16>,
-    /// The directory that has bin/mysqld or sbin/mysqld [default: VT_MYSQL_PREFIX, else PATH]
+    /// The directory that has bin/mysqld or sbin/mysqld [default: VT_MYSQL_PREFIX, ~/.cache/vitrail/mysql, PATH, /usr/sbin]
     #[arg(long, value_name = "DIR")]
     mysql_prefix: Option<PathBuf>,
 }

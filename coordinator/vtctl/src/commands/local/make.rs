@@ -35,7 +35,7 @@ pub struct Arguments {
     /// The cell (failure zone) of the tablets [default: zone1]
     #[arg(long)]
     pub cell: Option<String>,
-    /// The directory that has bin/mysqld or sbin/mysqld [default: VT_MYSQL_PREFIX, else PATH]
+    /// The directory that has bin/mysqld or sbin/mysqld [default: VT_MYSQL_PREFIX, ~/.cache/vitrail/mysql, PATH, /usr/sbin]
     #[arg(long, value_name = "DIR")]
     pub mysql_prefix: Option<PathBuf>,
     /// Use no TLS certificates: any user of this machine can then administer the cluster
