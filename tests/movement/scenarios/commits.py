@@ -127,7 +127,8 @@ def wait_for_lock(cluster: Cluster, replica_set: str, waiting: int = 1) -> None:
 @scenario(71)
 def a_deadlock_between_replica_sets_ends_its_youngest_transaction(stage: Stage) -> None:
     cluster, bank, pool = stage.cluster, Bank(stage), stage.enter_context(ThreadPoolExecutor())
-    old, middle, young = (stage.application(bank.keyspace, it) for it in sorted(cluster.routers)[::2])
+    routers = sorted(cluster.routers)
+    old, middle, young = (stage.application(bank.keyspace, routers[it]) for it in (0, len(routers) // 2, -1))
     (a, a2, *_), (b, b2, *_) = bank.ids.values()
     add = "UPDATE accounts SET balance = balance + 1 WHERE id {}".format
     seconds = []

@@ -97,7 +97,13 @@ impl LocalCluster {
 
     async fn empty(&self) -> anyhow::Result<()> {
         self.heal().await?;
-        for store in self.names("store").await? {
+        let stores = self.names("store").await?;
+        if !stores.is_empty() {
+            for set in self.names("replica-set").await? {
+                self.vtctl(&["backup", "stop", &set]).await?;
+            }
+        }
+        for store in stores {
             self.vtctl(&["store", "remove", &store]).await?;
         }
         let own = self.routers().await?.remove(0).user;

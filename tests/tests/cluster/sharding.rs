@@ -98,6 +98,8 @@ pub async fn lies_on_two_sets(cluster: &LocalCluster) -> anyhow::Result<()> {
 /// The judge's statements through a real router, beside a server of the judge's own. `make long SUITE=judge-router` asks for more of them.
 pub async fn generated_statements(cluster: &LocalCluster) -> anyhow::Result<()> {
     let router = cluster.routers().await?.remove(0);
+    let office = ["keyspace", "create", OFFICE, "--replica-set", REPLICA_SET];
+    cluster.vtctl(&office).await?;
     create(
         cluster,
         "judge",
