@@ -100,8 +100,9 @@ pub async fn settle(
         // `read_only` stays on: nobody but this session may write, and what it writes is in no binary log.
         fence::open_for_agent(&mut conn).await?;
     }
-    let changing = Changing {
+    let mut changing = Changing {
         found: &found,
+        known,
         secret: secrets.app,
     };
     let changed = changing.all(&mut conn, &internal, &due, &strangers).await;
@@ -235,12 +236,13 @@ async fn may_grant(conn: &mut AdminConn) -> Result<bool, AdminError> {
 
 struct Changing<'a> {
     found: &'a BTreeMap<String, Found>,
+    known: &'a mut Prints,
     secret: &'a str,
 }
 
 impl Changing<'_> {
     async fn all(
-        &self,
+        &mut self,
         conn: &mut AdminConn,
         internal: &[String],
         due: &[&Account],
@@ -283,7 +285,7 @@ impl Changing<'_> {
         })
     }
 
-    async fn make(&self, conn: &mut AdminConn, account: &Account) -> Result<(), AdminError> {
+    async fn make(&mut self, conn: &mut AdminConn, account: &Account) -> Result<(), AdminError> {
         let nothing = Held::default();
         let (first, held) = match self.found.get(&account.name) {
             None => (vec![account.create(self.secret)], &nothing),
@@ -301,7 +303,10 @@ impl Changing<'_> {
         }
         let seal = account.seal(self.secret);
         conn.execute_secret("ALTER USER", &seal, QUERY_TIMEOUT)
-            .await
+            .await?;
+        // The password has a new salt now. If this attempt fails later, the next must not take that for a change.
+        self.known.remove(&account.name);
+        Ok(())
     }
 }
 

@@ -266,6 +266,43 @@ async fn accounts_restore_themselves_and_leave_no_trace() {
 }
 
 /// The routers would tell the first client that it may not use its keyspace.
+/// After a clone all passwords look changed. A busy replica often cannot be made read-only again in time, and each
+/// attempt stalls its applier: were the passwords set anew each time, it would never catch up.
+#[tokio::test]
+async fn an_attempt_that_fails_later_does_not_repair_an_account_again() {
+    let tablet = TestTablet::up("zone1-100").await;
+    let mut users = wanted(&[("app", &[("shop", "read")]), ("other", &[])]);
+    settle_all(&tablet, &users, &mut Prints::new()).await;
+    users.last_mut().unwrap().name = "a name that is too long for mysqld".repeat(2);
+    let mut known = Prints::from([("app".to_owned(), "before the clone".to_owned())]);
+    let socket = tablet.layout().socket();
+    let secrets = Secrets {
+        socket: &socket,
+        app: &tablet.passwords.app,
+        replication: &tablet.passwords.replication,
+    };
+    let mut spare = tablet.admin().await;
+    let password = "SELECT HEX(authentication_string) FROM mysql.user WHERE user = 'app'";
+    let mut passwords = vec![value(&mut spare, password).await];
+    for _ in 0..2 {
+        let refused = eventually("the refusal of the long name", async || {
+            let conn = tablet.admin().await;
+            match settle(conn, &mut spare, &users, &secrets, &mut known).await {
+                Ok(Left::More) | Err(AccountsError::Busy) => None,
+                other => Some(other),
+            }
+        });
+        let refused = refused.await.unwrap();
+        assert!(
+            matches!(refused, Err(AccountsError::Refused { .. })),
+            "{refused:?}"
+        );
+        passwords.push(value(&mut spare, password).await);
+    }
+    assert_ne!(passwords[0], passwords[1], "the first attempt repairs it");
+    assert_eq!(passwords[1], passwords[2], "the second leaves it alone");
+}
+
 #[tokio::test]
 async fn nobody_gets_in_before_the_account_has_its_rights() {
     let tablet = TestTablet::up("zone1-100").await;
