@@ -1,6 +1,7 @@
 //! What the tests of all crates share: a standalone mysqld, ports, and waiting for a condition. It depends on no crate
 //! of the product. Whole clusters are in `vt_tests::cluster`.
 
+mod cache;
 mod eventually;
 pub mod mysqld;
 pub mod ports;

@@ -14,6 +14,7 @@ use mysql_async::{Conn, OptsBuilder};
 use tempfile::TempDir;
 
 use crate::{
+    cache::cache,
     eventually, ports,
     starts::{self, Started},
 };
@@ -146,14 +147,6 @@ impl Drop for Mysqld {
     fn drop(&mut self) {
         self.kill();
     }
-}
-
-/// Where the test scripts keep what they install.
-pub(crate) fn cache() -> anyhow::Result<PathBuf> {
-    let variable = |name| env::var_os(name).map(PathBuf::from);
-    let usual = variable("XDG_CACHE_HOME").or_else(|| Some(variable("HOME")?.join(".cache")));
-    let cache = variable("VT_CACHE").or_else(|| Some(usual?.join("vitrail")));
-    cache.context("neither VT_CACHE nor HOME is set")
 }
 
 /// A program of the MySQL under test: that of `VT_MYSQL_PREFIX`, or the one that `make install-mysql` unpacks.

@@ -28,7 +28,7 @@ pub fn addresses(count: usize) -> Vec<SocketAddr> {
 
 /// A base port for `vtctl local up`. Other processes cannot get it until this one ends.
 pub fn cluster_base() -> anyhow::Result<u16> {
-    let locks = crate::mysqld::cache()?.join("test-ports");
+    let locks = crate::cache::cache()?.join("test-ports");
     fs::create_dir_all(&locks)?;
     for base in CLUSTER_PORTS.step_by(CLUSTER_SPAN.into()) {
         let path = locks.join(base.to_string());

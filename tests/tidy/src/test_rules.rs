@@ -12,16 +12,17 @@ const FIXTURES: &[(&str, &[&str], &str)] = &[
         &["agent/src/mysqld/init.rs", "tests/kit/"],
         "vt_kit::Mysqld",
     ),
+    ("async fn until<", &[], "vt_kit::eventually"),
     ("fn free_port", &[], "vt_kit::ports"),
     ("fn free_base_port", &[], "vt_kit::ports"),
     ("\"127.0.0.1:0\")?.local_addr()", &[], "vt_kit::ports"),
     (
-        "async fn until",
+        "async fn until(",
+        // These wait for a timer or for a message, and do not poll.
         &[
             "agent/router/src/",
             "agent/backup/tests/mysqld/bed.rs",
             "coordinator/tests/api.rs",
-            "coordinator/vtctl/src/",
         ],
         "vt_kit::eventually",
     ),
@@ -54,7 +55,7 @@ pub fn violations(file: &Path, text: &str, suites: &str) -> Vec<String> {
         }
         if line.trim_start().starts_with("#[ignore") && !is_explained(line, suites) {
             found.push(format!(
-                "{}: write #[ignore = \"make long SUITE=name\"], with a suite of {SUITES} that runs `run-tests --long name`",
+                "{}: write #[ignore = \"make long SUITE=name\"], with a suite of {SUITES} that runs it",
                 place()
             ));
         }

@@ -83,6 +83,7 @@ impl Drop for Weed {
 }
 
 #[tokio::test]
+#[ignore = "make long SUITE=servers"]
 async fn a_real_s3_server_keeps_backups_and_the_archive() {
     let folder = tempfile::tempdir().unwrap();
     let (weed, port) = Weed::start(&folder);

@@ -169,6 +169,7 @@ fn measure(bed: &Bed) -> (u64, u64) {
 }
 
 #[test]
+#[ignore = "make long SUITE=servers"]
 fn the_leader_needs_no_more_for_a_large_store() {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .max_blocking_threads(2)

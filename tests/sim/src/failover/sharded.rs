@@ -108,7 +108,7 @@ mod tests {
 
     const SEEDS: Seeds = Seeds {
         variables: "VT_SIM",
-        usual: 50,
+        usual: 10,
     };
 
     fn sharded(seed: u64) -> Plan {

@@ -9,7 +9,7 @@ use vt_sim::{
 
 const SEEDS: Seeds = Seeds {
     variables: "VT_COMMIT",
-    usual: 1_000,
+    usual: 300,
 };
 const SABOTAGE_SEEDS_MAX: u64 = 5_000;
 

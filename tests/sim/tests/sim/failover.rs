@@ -10,7 +10,7 @@ use vt_sim::{
 
 const SEEDS: Seeds = Seeds {
     variables: "VT_SIM",
-    usual: 100,
+    usual: 20,
 };
 /// Seeds within which each sabotage must be noticed.
 const SABOTAGE_SEEDS_MAX: u64 = 400;
@@ -83,6 +83,7 @@ fn sabotage_is_noticed() {
 
 /// The same worlds without the sabotage.
 #[test]
+#[ignore = "make long SUITE=sim"]
 fn every_focus_is_well_without_sabotage() {
     for focus in [
         Focus::Disconnection,

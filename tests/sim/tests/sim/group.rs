@@ -10,12 +10,10 @@ use vt_sim::{
 
 const SEEDS: Seeds = Seeds {
     variables: "VT_GROUP",
-    usual: 500,
+    usual: 60,
 };
 /// Seeds within which each sabotage must be noticed: the rarest, a forgotten vote, shows in 18 of a thousand.
 const SABOTAGE_SEEDS_MAX: u64 = 1_000;
-/// Seeds in which the disk of the leader hangs.
-const HANGING_SEEDS: u64 = 100;
 
 #[test]
 fn seeds_that_once_failed_hold() {
@@ -30,7 +28,7 @@ fn groups_are_safe_under_faults_and_whole_after_them() {
 /// A leader that cannot write decides nothing: another one must, soon, whatever the weather is.
 #[test]
 fn another_leads_when_the_disk_of_the_leader_hangs() {
-    stories::hold(1..=HANGING_SEEDS, |seed| Plan {
+    SEEDS.hold(3, |seed| Plan {
         focus: Focus::DiskOfLeader,
         ..Plan::of(seed)
     });

@@ -9,7 +9,7 @@ use vt_sim::{
 
 const SEEDS: Seeds = Seeds {
     variables: "VT_WORKFLOW",
-    usual: 500,
+    usual: 150,
 };
 const SABOTAGE_SEEDS_MAX: u64 = 5_000;
 

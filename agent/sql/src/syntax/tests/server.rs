@@ -36,6 +36,7 @@ impl Server {
 
 /// One test, because each test runs in its own process and starting a server takes seconds.
 #[test]
+#[ignore = "make long SUITE=servers"]
 fn the_parser_agrees_with_mysql() {
     let server = Server::start();
     corpus::check_common_statements(&server);
