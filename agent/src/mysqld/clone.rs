@@ -386,6 +386,7 @@ mod tests {
     }
 
     #[tokio::test]
+    #[ignore = "make long SUITE=servers"]
     async fn a_copy_that_does_not_go_on_is_broken_off() {
         let (donor, recipient) = donor_and_recipient().await;
         let insert = "INSERT INTO d.t VALUES (1)".to_owned();

@@ -358,6 +358,7 @@ async fn a_half_made_data_directory_is_made_anew() {
 }
 
 #[tokio::test]
+#[ignore = "make long SUITE=servers"]
 async fn fresh_data_with_which_no_server_starts_are_made_anew() {
     let host = tempfile::tempdir().unwrap();
     let mut tablet = TestTablet::new("zone1-100").await;

@@ -8,8 +8,13 @@ use vt_tests::cluster::local::LocalCluster;
 
 use super::{CLIENTS_TIMEOUT, KEYSPACE, succeeds};
 
-/// The whole of `tests/clients` on one router.
-pub async fn are_served(cluster: &LocalCluster) -> anyhow::Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "make long SUITE=clusters"]
+async fn other_peoples_clients_are_served() -> anyhow::Result<()> {
+    super::on_a_cluster(serve_clients).await
+}
+
+async fn serve_clients(cluster: &LocalCluster) -> anyhow::Result<()> {
     let routers = cluster.routers().await?;
     let router = routers.first().context("a router")?;
     let mut path = std::env::var_os("PATH").unwrap_or_default();

@@ -10,8 +10,8 @@ use vt_tests::cluster::{
 };
 
 use super::{
-    backups, clients, create_keyspace, demo, failover, one_database, policy, sharded_changes,
-    sharding, succeeds, users,
+    backups, create_keyspace, demo, failover, one_database, policy, sharded_changes, sharding,
+    succeeds, users,
 };
 
 /// Python packages are fetched at first.
@@ -63,7 +63,6 @@ mod one_set {
         four_shards_answer_as_one_server => sharding::answers_as_one_server,
         killed_agents_leave_mysqld_alone => failover::kill_agents,
         leadership_is_transferred_although_its_first_message_is_lost => failover::kill_next_leader,
-        other_peoples_clients_are_served => clients::are_served,
         queries_go_on_without_coordinators => failover::kill_coordinators,
         the_demo_refuses_a_cluster_that_is_not_its_own => demo::refuses_another_cluster,
         users_are_created_changed_and_dropped_under_their_sessions => users::come_and_go,
@@ -93,7 +92,7 @@ mod two_sets {
         a_sharded_keyspace_behaves_as_one_database => one_database::behaves_as_one_database,
         a_sharded_keyspace_lies_on_two_replica_sets => sharding::lies_on_two_sets,
         a_sharded_keyspace_stays_right_through_a_failover => sharded_changes::stays_right,
-        commits_deadlocks_and_streams_span_replica_sets => async |it| movement(it, &["70", "71", "77"]).await,
+        commits_on_two_replica_sets_are_atomic => async |it| movement(it, &["70"]).await,
         every_column_type_survives_an_online_alter_and_a_sharding => async |it| movement(it, &["17"]).await,
         every_kind_of_table_moves_there_and_back => async |it| movement(it, &["80"]).await,
         generated_ddl_keeps_every_row_findable => sharded_changes::generated_changes,

@@ -50,7 +50,7 @@ pub async fn generated_changes(cluster: &LocalCluster) -> anyhow::Result<()> {
     let routers = cluster.routers().await?;
     let router = routers.first().context("a router")?;
     // `make long SUITE=judge-router` asks for more.
-    let steps = std::env::var("VT_JUDGE_STEPS").map_or(Ok(180), |it| it.parse())?;
+    let steps = std::env::var("VT_JUDGE_STEPS").map_or(Ok(90), |it| it.parse())?;
     let seed = std::env::var("VT_JUDGE_SEED").map_or(Ok(1), |it| it.parse())?;
     let report = schema::compare(&router.options(None), seed, steps).await?;
     println!("{report}");

@@ -145,6 +145,7 @@ async fn limits_and_errors_reach_every_server() {
 }
 
 #[tokio::test]
+#[ignore = "make long SUITE=servers"]
 async fn values_arrive_unchanged() {
     let mut bed = Bed::start().await;
     values::ignore_the_select_limit_of_any_session(&mut bed).await;

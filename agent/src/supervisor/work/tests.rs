@@ -235,6 +235,7 @@ async fn what_was_received_before_is_acknowledged_with_a_push_only() {
 }
 
 #[tokio::test]
+#[ignore = "make long SUITE=servers"]
 async fn a_schema_change_waits_only_so_long_for_a_table_in_use() {
     let tablet = TestTablet::up("z-1").await;
     let (mut admin, mut user) = (tablet.admin().await, tablet.admin().await);

@@ -49,6 +49,7 @@ fn policies_change_safely() {
 
 /// Each of these breaks one rule; a checker must notice, or it would not notice a real mistake either.
 #[test]
+#[ignore = "make long SUITE=sim"]
 fn sabotage_is_noticed() {
     let unsafe_only = |violation: &str| !violation.contains("after the faults ended");
     let stuck = |violation: &str| violation.contains("still applying");

@@ -36,6 +36,7 @@ fn another_leads_when_the_disk_of_the_leader_hangs() {
 
 /// Each of these breaks one rule on which the members rely; a checker must notice, or it would not notice a real mistake either.
 #[test]
+#[ignore = "make long SUITE=sim"]
 fn sabotage_is_noticed() {
     // That nothing goes on any more would be noticed without a checker.
     let unsafe_only = |violation: &str| !violation.contains("after the faults ended");
