@@ -157,7 +157,7 @@ fn peak_kib() -> u64 {
 /// Requests and peak memory in KiB of a process that does nothing else.
 fn measure(bed: &Bed) -> (u64, u64) {
     let output = Command::new(env::current_exe().unwrap())
-        .args(["--exact", THIS_TEST])
+        .args(["--exact", "--ignored", THIS_TEST])
         .env(MEASURED, bed.folder.path())
         .env("MALLOC_ARENA_MAX", "1")
         .output()
