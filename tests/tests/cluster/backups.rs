@@ -214,16 +214,15 @@ async fn a_gtid_is_reached_exactly_after_the_store_has_hung() -> anyhow::Result<
         let router = cluster.routers().await?.remove(0);
         let rows = writer::found(&router, KEYSPACE).await?;
         let before = data::holding(&router, KEYSPACE).await?.executed;
-        sql(cluster, KEYSPACE, "DELETE FROM acknowledged_write").await?;
-        let delete = data::holding(&router, KEYSPACE)
-            .await?
-            .executed
-            .subtract(&before);
+        let delete = delete_all_rows(cluster).await?;
         eventually_ok("the alarm is off", async || {
             cluster.vtctl(&["backup", "status"]).await
         })
         .await?;
-        for (side, flag, gtids) in [("upto", "--to", before), ("short", "--before", delete)] {
+        for (side, flag, gtids) in [
+            ("upto", "--to", before.to_string()),
+            ("short", "--before", delete),
+        ] {
             let line = format!("restore keyspace {KEYSPACE} --as {side} {flag} {gtids}");
             ask(cluster, &line, &[]).await?;
             ensure!(
@@ -235,6 +234,19 @@ async fn a_gtid_is_reached_exactly_after_the_store_has_hung() -> anyhow::Result<
         Ok(())
     })
     .await
+}
+
+/// Returns the GTID of the DELETE. The growth of `gtid_executed` would not do: the agent's heartbeat writes too.
+async fn delete_all_rows(cluster: &LocalCluster) -> anyhow::Result<String> {
+    let (alias, _) = primary(&cluster.overview().await?);
+    let mut session = mysql_async::Conn::new(cluster.admin(&alias, KEYSPACE)?).await?;
+    session.query_drop("DELETE FROM acknowledged_write").await?;
+    let own = "SELECT gtid FROM performance_schema.events_transactions_history \
+        WHERE thread_id = PS_CURRENT_THREAD_ID() AND gtid LIKE '%:%'";
+    session
+        .query_first(own)
+        .await?
+        .context("the GTID of the DELETE")
 }
 
 #[tokio::test(flavor = "multi_thread")]
