@@ -1,4 +1,5 @@
-//! The router: a MySQL protocol proxy between applications and the servers that store their rows.
+//! The router: a MySQL protocol proxy between applications and the servers that store their rows. The agent starts it,
+//! and connects it to the coordinators through [`topology`], [`elsewhere`] and [`archive`].
 //!
 //! A statement goes `listener` -> `session` -> `execute` -> `transaction` -> `backend` -> `pool` -> mysqld, and each of
 //! these imports only those after it. The router's view of the cluster is the snapshot in [`topology::Topology`]: no
