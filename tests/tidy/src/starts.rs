@@ -4,7 +4,7 @@
 
 /// `.ci/run` starts one more, on the oldest MySQL.
 const CLUSTERS_MAX: usize = 3;
-const SERVERS_MAX: usize = 219;
+const SERVERS_MAX: usize = 212;
 
 /// Checks the lines that `vt_kit::starts` has written. Both results are a line for the user.
 pub fn check(recorded: &str) -> Result<String, String> {
