@@ -10,6 +10,7 @@ use std::{
 };
 
 use prometheus_client::registry::Registry;
+use sysinfo::{MemoryRefreshKind, RefreshKind, System};
 use tokio::{runtime::Handle, sync::watch, time::timeout};
 use vt_process::number_after;
 use vt_proto::{
@@ -159,8 +160,9 @@ impl Inspector {
     }
 
     fn host(&self) -> HostFacts {
-        let memory = text("/proc/meminfo");
-        let bytes = |name| Some(number_after(&memory, name)? << 10);
+        let wanted = RefreshKind::nothing().with_memory(MemoryRefreshKind::everything());
+        let system = System::new_with_specifics(wanted).ok();
+        let memory = system.as_ref().filter(|it| it.total_memory() > 0);
         let mysqld = text(&self.pid_file).trim().parse::<u32>().ok();
         // The file outlives a mysqld that was killed, and another process may have its number by now.
         let mysqld = mysqld.filter(|pid| text(format!("/proc/{pid}/comm")).starts_with("mysqld"));
@@ -182,9 +184,9 @@ impl Inspector {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             certificate_ms: self.certificate.as_ref().map(remaining_ms),
             processes: vec![own],
-            memory_bytes: bytes("MemTotal:"),
-            memory_available_bytes: bytes("MemAvailable:"),
-            swap_bytes: bytes("SwapTotal:").unwrap_or(0),
+            memory_bytes: memory.map(System::total_memory),
+            memory_available_bytes: memory.map(System::available_memory),
+            swap_bytes: memory.map_or(0, System::total_swap),
             swappiness: number_after(&text("/proc/sys/vm/swappiness"), ""),
             hidden_units: UNITS
                 .into_iter()
