@@ -25,7 +25,9 @@ FAILED = "FAILED"
 
 
 @contextmanager
-def running_cluster(wants_own_mount: bool, shape: tuple[int, int] = (2, 3), running: Path | None = None) -> Iterator[Cluster]:
+def running_cluster(
+    wants_own_mount: bool, shape: tuple[int, int] = (2, 3), running: Path | None = None, my_cnf: tuple[str, ...] = ()
+) -> Iterator[Cluster]:
     with ExitStack() as stack:
         folder = stack.enter_context(tempfile.TemporaryDirectory(prefix="vt-movement-"))
         mount = ["mount", "-t", "tmpfs", "-o", "mode=700", "tmpfs", folder]
@@ -37,7 +39,7 @@ def running_cluster(wants_own_mount: bool, shape: tuple[int, int] = (2, 3), runn
             cluster.attach(running)
         else:
             stack.callback(cluster.remove)
-            cluster.start(*shape)
+            cluster.start(*shape, my_cnf)
         yield cluster
 
 
@@ -103,7 +105,8 @@ def main() -> int:
     began = time.monotonic()
     groups, results = [[it for it in chosen if not it.own_cluster], *([it] for it in chosen if it.own_cluster)], []
     for group in filter(None, groups):
-        with running_cluster(arguments.own_mount and not arguments.cluster, group[0].own_cluster or (2, 3), arguments.cluster) as cluster:
+        shape = group[0].own_cluster or (2, 3)
+        with running_cluster(arguments.own_mount and not arguments.cluster, shape, arguments.cluster, group[0].my_cnf) as cluster:
             if not results:
                 print(f"MySQL {'.'.join(map(str, cluster.version))}", flush=True)
             results += [play(it, cluster) for it in group]

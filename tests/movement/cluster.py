@@ -3,6 +3,7 @@
 import json
 import os
 import secrets
+import shutil
 import signal
 import socket
 import subprocess
@@ -66,9 +67,28 @@ class Cluster:
         """What `vtctl status` says. Its exit code depends on the findings."""
         return self.run_vtctl("status").stdout
 
-    def start(self, replica_sets: int, tablets: int) -> None:
-        self.grow(replica_sets, f"--base-port={free_base_port()}", f"--tablets={tablets}")
+    def start(self, replica_sets: int, tablets: int, my_cnf: tuple[str, ...] = ()) -> None:
+        options = (f"--base-port={free_base_port()}", f"--tablets={tablets}")
+        if my_cnf:
+            self.vtctl("local", "up", f"--replica-sets={replica_sets}", *options, "--no-wait")
+            self.vtctl("local", "down")
+            self.configure_servers(my_cnf)
+            self.grow(replica_sets)
+        else:
+            self.grow(replica_sets, *options)
         self.create_user()
+
+    def configure_servers(self, my_cnf: tuple[str, ...]) -> None:
+        """Also empties the stopped cluster, because some settings are fixed when a server is initialised."""
+        include = self.folder / "own.cnf"
+        include.write_text("\n".join(("[mysqld]", *my_cnf, "")))
+        for config in self.local.glob("config/agent-*.toml"):
+            config.write_text(config.read_text().replace("[mysqld]\n", f'[mysqld]\ninclude = "{include}"\n'))
+        for entry in list(self.local.glob("data/*/*")):
+            if entry.is_dir():
+                shutil.rmtree(entry)
+            else:
+                entry.unlink()
 
     def attach(self, local: Path) -> None:
         """Uses a running cluster of two replica sets."""

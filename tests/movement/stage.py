@@ -23,8 +23,8 @@ class Stage(ExitStack):
         self.cluster = cluster
         self.callback(self.end_workflows)
 
-    def keyspace(self, *options: str) -> str:
-        name = f"ks{next(SERIALS)}"
+    def keyspace(self, *options: str, prefix: str = "ks") -> str:
+        name = f"{prefix}{next(SERIALS)}"
         self.cluster.vtctl("keyspace", "create", name, *(options or ("--replica-set", MAIN)))
         self.cluster.vtctl("user", "grant", USER, "read,write,ddl", name)
         for router in self.cluster.routers:
@@ -95,6 +95,8 @@ class Scenario:
     play: Play
     # The number of replica sets and of tablets in each, if it needs a new cluster of its own.
     own_cluster: tuple[int, int] | None
+    # Further settings for the servers of that cluster.
+    my_cnf: tuple[str, ...]
 
     @property
     def title(self) -> str:
@@ -104,9 +106,12 @@ class Scenario:
 SCENARIOS: list[Scenario] = []
 
 
-def scenario(*numbers: int, own_cluster: tuple[int, int] | None = None) -> Callable[[Play], Play]:
+def scenario(*numbers: int, own_cluster: tuple[int, int] | None = None, my_cnf: tuple[str, ...] = ()) -> Callable[[Play], Play]:
+    if my_cnf and not own_cluster:
+        raise ValueError("my_cnf needs own_cluster")
+
     def register(play: Play) -> Play:
-        SCENARIOS.append(Scenario(numbers, play, own_cluster))
+        SCENARIOS.append(Scenario(numbers, play, own_cluster, my_cnf))
         return play
 
     return register

@@ -1,7 +1,9 @@
 //! Reads DDL statements from their tokens: which tables they name, and what an ALTER TABLE does.
 
 mod alter;
+mod names;
 mod words;
 
 pub use alter::{TableChange, changed_tables};
+pub use names::{NameCase, decode};
 pub use words::{Words, defined_table};

@@ -3,6 +3,7 @@
 //! It parses event headers, the format description and GTID events, but never rows or statements. It does no I/O:
 //! [`BinlogWalker`] tells the caller which bytes it needs next.
 
+pub mod charset;
 pub mod edit;
 pub mod request;
 pub mod rows;

@@ -7,6 +7,7 @@ pub mod exact;
 pub mod flow;
 pub mod key;
 pub mod layout;
+pub mod logged;
 pub mod places;
 pub mod replay;
 pub mod resume;

@@ -5,6 +5,7 @@ use std::time::Duration;
 use vt_backup::Server;
 use vt_client::{Connection, Row};
 use vt_proto::{gtid::GtidSet, workflow::Mark};
+use vt_sql::ddl::NameCase;
 
 use crate::error::{Error, Result};
 use crate::plan::{flow::Flow, table::literal, throttle::Load};
@@ -120,6 +121,15 @@ impl Session {
 
     pub async fn number(&mut self, sql: &str) -> Result<u64> {
         Ok(number(&self.column(sql).await?.concat()))
+    }
+
+    pub async fn name_case(&mut self) -> Result<NameCase> {
+        Ok(
+            match self.number("SELECT @@lower_case_table_names").await? {
+                0 => NameCase::Sensitive,
+                _ => NameCase::Insensitive,
+            },
+        )
     }
 
     /// What is committed, visible and acknowledged. The binary log may have more, which a failover can take back.

@@ -1,0 +1,106 @@
+//! What a statement in the binary log does. MySQL logs it as the client wrote it, with its comments and in its
+//! character set.
+
+use std::borrow::Cow;
+
+use vt_sql::cursor::Cursor;
+use vt_sql::ddl::{Words, changed_tables, decode};
+use vt_sql::{ClientCharset, Kind, LexOptions, classify};
+use vt_wire::binlog::charset::statement_charset;
+
+/// MySQL turns the version comments that it skips into plain ones, so all that are left in the log were run.
+const OPTIONS: LexOptions = LexOptions {
+    charset: ClientCharset::AsciiSafe,
+    ansi_quotes: false,
+    no_backslash_escapes: false,
+    server_version: Some(LexOptions::SERVER_VERSION_NEVER - 1),
+};
+
+#[derive(Debug)]
+pub struct Logged<'a> {
+    /// As in the log.
+    pub text: &'a [u8],
+    decoded: Cow<'a, str>,
+}
+
+impl<'a> Logged<'a> {
+    /// `text` is the statement in the QUERY event `event`.
+    pub fn new(event: &[u8], text: &'a [u8]) -> Self {
+        let decoded = decode(text, statement_charset(event));
+        Self { text, decoded }
+    }
+
+    pub fn kind(&self) -> Kind {
+        classify(self.decoded.as_bytes(), &OPTIONS).kind
+    }
+
+    /// Whether it changes no row and no definition.
+    pub fn is_harmless(&self) -> bool {
+        let sql = self.decoded.as_bytes();
+        let items = Vec::from_iter(Cursor::new(sql, 0, &OPTIONS).take(3));
+        let words = Words { sql, items: &items };
+        words.is_any(0, "BEGIN COMMIT ANALYZE OPTIMIZE REPAIR FLUSH GRANT REVOKE")
+            || words.is(0, "CREATE") && words.is_any(1, "DATABASE SCHEMA") && words.is(2, "IF")
+    }
+
+    /// The tables that it may change as DDL, each with its schema if one is named. Compare them by `NameCase::may_mean`.
+    pub fn changed_tables(&self) -> Vec<(Option<String>, String)> {
+        // The server writes some statements itself, in UTF-8. A prepared one may have been read under another sql_mode.
+        let texts = [Some(&*self.decoded), str::from_utf8(self.text).ok()];
+        let modes = [
+            "",
+            "ANSI",
+            "NO_BACKSLASH_ESCAPES",
+            "ANSI,NO_BACKSLASH_ESCAPES",
+        ];
+        let mut found = Vec::new();
+        for text in texts.into_iter().flatten() {
+            for mode in modes {
+                found.extend(changed_tables(
+                    text.as_bytes(),
+                    &OPTIONS.with_sql_mode(mode.as_bytes()),
+                ));
+            }
+        }
+        found.sort();
+        found.dedup();
+        found
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn tables_are_found_however_the_client_wrote() {
+        let latin1 = [&[0; 30][..], &[12, 0, 6, 3], b"std", &[4, 8, 0, 8, 0, 8, 0]].concat();
+        let texts: [&[u8]; 4] = [
+            b"TRUNCATE\xA0gr\xF6\xDFe",
+            b"/*!80400 TRUNCATE \"gr\xF6\xDFe\" */",
+            b"CREATE TABLE c (a INT COMMENT '\\', FOREIGN KEY (a) REFERENCES gr\xF6\xDFe (a))",
+            "CREATE TABLE `größe` (a INT) START TRANSACTION".as_bytes(),
+        ];
+        for text in texts {
+            let found = Logged::new(&latin1, text).changed_tables();
+            assert!(found.contains(&(None, "größe".to_owned())), "{found:?}");
+        }
+    }
+
+    #[test]
+    fn comments_do_not_decide_what_is_harmless() {
+        for (sql, is_harmless) in [
+            ("/* job=nightly */ ANALYZE TABLE t", true),
+            ("-- weekly\noptimize\ntable t", true),
+            ("CREATE SCHEMA /*!32312 IF NOT EXISTS*/ s", true),
+            ("/* ANALYZE */ TRUNCATE t", false),
+            ("CREATE TABLE IF NOT EXISTS t (a INT)", false),
+        ] {
+            assert_eq!(
+                Logged::new(&[], sql.as_bytes()).is_harmless(),
+                is_harmless,
+                "{sql}"
+            );
+        }
+    }
+}
