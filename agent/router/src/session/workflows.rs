@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep_until, timeout};
 use vt_proto::routing::{KeyspaceRoute, RoutingSnapshot};
-use vt_sql::{Traits, ddl::changed_tables};
+use vt_sql::ddl::{NameCase, changed_tables, decode};
+use vt_sql::{ClientCharset, LexOptions, Traits};
 use vt_wire::command::Command;
 use vt_wire::error_code::TOO_BIG_SELECT;
 use vt_wire::packet::{join_payload, put_packet};
@@ -247,7 +248,7 @@ impl Session {
         Err(WorkflowError::SwitchedInTransaction(keyspace.name.to_string()).into())
     }
 
-    /// Refuses DDL that would stop a workflow.
+    /// Refuses DDL that would stop a workflow. It ignores the case of names, because the servers may.
     pub(super) fn check_workflows(
         &self,
         schemas: &[String],
@@ -261,23 +262,30 @@ impl Session {
         if busy.is_empty() {
             return Ok(());
         }
-        for statement in vt_sql::statements(sql, &self.state.lex) {
+        let decoded = decode(sql, &self.state.charset());
+        let (sql, case) = (decoded.as_bytes(), NameCase::Insensitive);
+        let options = LexOptions {
+            charset: ClientCharset::AsciiSafe,
+            ..self.state.lex
+        };
+        for statement in vt_sql::statements(sql, &options) {
             if !matches!(statement.kind, vt_sql::Kind::Ddl)
                 || statement.traits.contains(vt_sql::Traits::TEMPORARY_TABLE)
             {
                 continue;
             }
-            let changed = changed_tables(statement.span.of(sql), &self.state.lex);
+            let changed = changed_tables(statement.span.of(sql), &options);
             for keyspace in &busy {
                 let mut tables = changed
                     .iter()
                     .filter(|(schema, _)| {
-                        schema.as_deref().unwrap_or(own) == keyspace.name.as_str()
+                        case.same(schema.as_deref().unwrap_or(own), keyspace.name.as_str())
                     })
                     .peekable();
                 let is_concerned = changed.is_empty() || tables.peek().is_some();
                 let is_hit = |table: &str| {
-                    table.is_empty() && is_concerned || tables.clone().any(|it| it.1 == table)
+                    table.is_empty() && is_concerned
+                        || tables.clone().any(|it| case.may_mean(&it.1, table))
                 };
                 if let Some(workflow) = keyspace.workflows.iter().find(|it| is_hit(&it.table)) {
                     return Err(WorkflowError::InWorkflow(workflow.name.clone()).into());

@@ -170,6 +170,7 @@ pub fn changed_tables(sql: &[u8], options: &LexOptions) -> Vec<(Option<String>, 
         Some(*at) == on
             || is_of_table && words.is_any(*at, "TABLE TABLES TRUNCATE EXISTS REFERENCES")
             || is_list && (words.symbol(*at) == b',' || words.is(*at, "TO"))
+            || is_of_table && !is_list && precedes_new_name(&words, *at)
     };
     let found = (0..items.len()).filter(precedes_table).map(|it| it + 1);
     found
@@ -177,6 +178,12 @@ pub fn changed_tables(sql: &[u8], options: &LexOptions) -> Vec<(Option<String>, 
         .filter(|at| !words.is_any(*at, "TABLE IF"))
         .map(|at| table_at(&words, at))
         .collect()
+}
+
+/// Whether the table's new name follows, in ALTER TABLE.
+fn precedes_new_name(words: &Words<'_>, at: usize) -> bool {
+    words.is(at, "RENAME") && !words.is_any(at + 1, "TO AS COLUMN INDEX KEY")
+        || words.is_any(at, "TO AS") && words.is(at.saturating_sub(1), "RENAME")
 }
 
 #[cfg(test)]
@@ -251,6 +258,7 @@ mod tests {
                 "CREATE TABLE IF NOT EXISTS a (x INT REFERENCES b (x) ON DELETE CASCADE)",
                 "a b",
             ),
+            ("ALTER TABLE a RENAME KEY x TO y, RENAME TO s.b", "a s.b"),
             ("CREATE TABLE a LIKE b", "a"),
             (
                 "CREATE DEFINER=`u`@`%` TRIGGER g AFTER INSERT ON a FOR EACH ROW DO 0",

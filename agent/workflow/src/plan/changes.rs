@@ -6,13 +6,14 @@ use std::collections::BTreeMap;
 use vt_planner::sharding::COUNTER_TABLE;
 use vt_proto::gtid::{GtidSet, GtidSource};
 use vt_proto::workflow::Mark;
-use vt_sql::{Kind, LexOptions, classify, ddl::changed_tables};
+use vt_sql::{Kind, ddl::NameCase};
 use vt_wire::Malformed;
 use vt_wire::binlog::rows::{Rows, TableMap, is_xa_prepare};
 use vt_wire::binlog::stream::{Event, StreamReader};
 
 use super::flow::Flow;
 use super::key::RowKey;
+use super::logged::Logged;
 use super::places::Places;
 use super::table::Name;
 use crate::error::{Error, Result};
@@ -64,16 +65,17 @@ pub struct Changes<K> {
     open: Option<Transaction<K>>,
     reader: StreamReader,
     places: Places,
-    /// The flow of each source table. None for a target.
+    /// The flow of each source table. None for a target. Names are as in [`Name::key`].
     tables: BTreeMap<Name, Option<usize>>,
+    case: NameCase,
 }
 
 impl<K: KeySet> Changes<K> {
-    pub fn new(places: &Places, flows: &[Flow], seen: GtidSet, keys: K) -> Self {
+    pub fn new(places: &Places, flows: &[Flow], case: NameCase, seen: GtidSet, keys: K) -> Self {
         let mut tables = BTreeMap::new();
         for (number, flow) in flows.iter().enumerate() {
-            tables.extend(flow.sources.iter().map(|it| (it.clone(), Some(number))));
-            tables.extend(flow.targets.iter().map(|it| (it.clone(), None)));
+            tables.extend(flow.sources.iter().map(|it| (it.key(case), Some(number))));
+            tables.extend(flow.targets.iter().map(|it| (it.key(case), None)));
         }
         Self {
             keys,
@@ -84,6 +86,7 @@ impl<K: KeySet> Changes<K> {
             reader: StreamReader::default(),
             places: places.clone(),
             tables,
+            case,
         }
     }
 
@@ -120,7 +123,9 @@ impl<K: KeySet> Changes<K> {
                 });
             }
             Event::Table { schema, table } => self.table(schema, table, event)?,
-            Event::Statement { schemas, text } => self.statement(&schemas, text)?,
+            Event::Statement { schemas, text } => {
+                self.statement(&schemas, &Logged::new(event, text))?
+            }
             Event::Inside => self.rows(event, flows)?,
             Event::Format | Event::Heartbeat | Event::Between => {}
         }
@@ -150,7 +155,7 @@ impl<K: KeySet> Changes<K> {
             &String::from_utf8_lossy(schema),
             &String::from_utf8_lossy(table),
         );
-        let Some(flow) = self.tables.get(&name) else {
+        let Some(flow) = self.tables.get(&name.key(self.case)) else {
             return Ok(());
         };
         let map = TableMap::parse(event, self.reader.has_checksums())?;
@@ -202,7 +207,8 @@ impl<K: KeySet> Changes<K> {
         })
     }
 
-    fn statement(&mut self, schemas: &[&[u8]], text: &[u8]) -> Result<()> {
+    fn statement(&mut self, schemas: &[&[u8]], logged: &Logged<'_>) -> Result<()> {
+        let text = logged.text;
         let Some(open) = &mut self.open else {
             return Ok(());
         };
@@ -218,12 +224,12 @@ impl<K: KeySet> Changes<K> {
             if mark != Mark::Internal {
                 self.switch = Some(open.gtid.clone());
             }
-        } else if text != b"BEGIN" {
+        } else if text != b"BEGIN" && !logged.is_harmless() {
             let gtid = open.gtid.clone();
-            if self.may_change_rows(schemas, text) {
+            if self.may_change_rows(schemas, logged) {
                 return Err(logged_as_statement(&gtid));
             }
-            if let Some(table) = self.changed_table(schemas, text) {
+            if let Some(table) = self.changed_table(schemas, logged) {
                 return Err(Error::TableChanged(format!(
                     "DDL in transaction {gtid} changed table {table}, so its copy no longer matches: cancel or complete the workflow"
                 )));
@@ -233,29 +239,29 @@ impl<K: KeySet> Changes<K> {
     }
 
     /// A view, a trigger or a function can hide the table's name, but the event lists every schema that was changed.
-    fn may_change_rows(&self, schemas: &[&[u8]], text: &[u8]) -> bool {
-        let is_ours = |schema: &&[u8]| self.tables.keys().any(|it| it.schema.as_bytes() == *schema);
+    fn may_change_rows(&self, schemas: &[&[u8]], logged: &Logged<'_>) -> bool {
+        let is_ours = |schema: &&[u8]| {
+            let schema = self.case.key(&String::from_utf8_lossy(schema));
+            self.tables.keys().any(|it| it.schema == schema)
+        };
         schemas.iter().any(is_ours)
             && matches!(
-                classify(text, &LexOptions::default()).kind,
+                logged.kind(),
                 Kind::Insert | Kind::Replace | Kind::Update | Kind::Delete | Kind::Select
             )
     }
 
     /// A table of the workflow that the statement changes. While a keyspace is being sharded, a new table counts too.
-    fn changed_table(&self, schemas: &[&[u8]], text: &[u8]) -> Option<String> {
-        let same = |one: &str, other: &str| one.to_lowercase() == other.to_lowercase();
+    fn changed_table(&self, schemas: &[&[u8]], logged: &Logged<'_>) -> Option<String> {
+        let same = |name: &str, written: &str| self.case.may_mean(written, name);
         let is_ours = |schema: &str, table: &str| {
             let mut homes = self.places.old_homes.iter().chain(&self.places.new_homes);
             let mut tables = self.tables.keys();
             self.places.is_sharding() && table != COUNTER_TABLE && homes.any(|it| same(it, schema))
                 || tables.any(|it| same(&it.schema, schema) && same(&it.table, table))
         };
-        // The log has the session's sql_mode only as flags, so both meanings of double quotes are tried.
-        let ansi = LexOptions::default().with_sql_mode(b"ANSI_QUOTES");
-        let changed = [LexOptions::default(), ansi].map(|it| changed_tables(text, &it));
-        let found = changed
-            .concat()
+        let found = logged
+            .changed_tables()
             .into_iter()
             .find(|(schema, table)| match schema {
                 Some(schema) => is_ours(schema, table),

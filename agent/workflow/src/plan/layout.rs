@@ -1,8 +1,11 @@
 //! Where the shards and vschema of a keyspace put the rows of a table and the entries of its lookups.
 
+use std::collections::BTreeMap;
+
 use vt_planner::catalogue::TableFacts;
 use vt_planner::sharding::ColumnKind;
 use vt_proto::keyrange::KeyRange;
+use vt_sql::ddl::NameCase;
 use vt_vschema::{
     CompiledKeyspace, CompiledTable, Keyspace, TableKind, TableVindex, vindex::Reads,
 };
@@ -52,6 +55,28 @@ pub fn compile(document: &str, tables: &[String]) -> Result<CompiledKeyspace, St
         });
     }
     document.compile().map_err(|it| joined(it, "; "))
+}
+
+/// How these vschemas spell each table, by [`NameCase::key`]. A server that ignores case lists its tables in lower
+/// case, and a table whose entry is not found would be copied to the first shard only.
+pub fn spellings(documents: &[String], case: NameCase) -> Result<BTreeMap<String, String>, String> {
+    let mut found = BTreeMap::new();
+    for document in documents {
+        for (name, entry) in compile(document, &[])?.tables() {
+            let lookups = entry.owned_lookups().map(|it| it.1.table_name().to_owned());
+            for name in lookups.chain([String::from_utf8_lossy(name).into_owned()]) {
+                if let Some(other) = found
+                    .insert(case.key(&name), name.clone())
+                    .filter(|it| *it != name)
+                {
+                    return Err(format!(
+                        "{other} and {name} are one table under lower_case_table_names; use one spelling in the present and the new vschema"
+                    ));
+                }
+            }
+        }
+    }
+    Ok(found)
 }
 
 pub fn facts(table: &Table) -> TableFacts {

@@ -3,6 +3,7 @@
 use std::fmt;
 
 use vt_planner::sharding::{Column, ColumnKind};
+use vt_sql::ddl::NameCase;
 
 pub fn quoted(name: &str) -> String {
     format!("`{}`", name.replace('`', "``"))
@@ -30,6 +31,14 @@ pub struct Name {
 }
 
 impl Name {
+    /// Equal for all spellings that mean this table on the server.
+    pub fn key(&self, case: NameCase) -> Self {
+        Self {
+            schema: case.key(&self.schema),
+            table: case.key(&self.table),
+        }
+    }
+
     pub fn new(schema: &str, table: &str) -> Self {
         Self {
             schema: schema.to_owned(),

@@ -83,9 +83,10 @@ impl Copier {
         log.connection
             .dump(&state.position, HEARTBEAT, false)
             .await?;
+        let case = session.name_case().await?;
         let keys = ChangedKeys::new(directory);
         Ok(Self {
-            changes: Changes::new(&places, &plan.flows, state.position.clone(), keys),
+            changes: Changes::new(&places, &plan.flows, case, state.position.clone(), keys),
             session,
             places,
             side,

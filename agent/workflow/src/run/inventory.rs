@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::{job::Job, session::Session};
 use crate::error::{Error, Result};
 use crate::plan::{
-    layout::{Layout, compile},
+    layout::{Layout, compile, spellings},
     places::Side,
     shard::Layouts,
     table::Name,
@@ -23,8 +23,11 @@ pub struct Inventory {
 impl Inventory {
     pub async fn read(session: &mut Session, job: &Job, side: Side) -> Result<Self> {
         let (mut tables, mut first) = (Vec::new(), BTreeMap::new());
+        let case = session.name_case().await?;
+        let spellings = spellings(&job.vschemas, case).map_err(Error::Stop)?;
+        let respell = |it: String| spellings.get(&case.key(&it)).cloned().unwrap_or(it);
         for schema in job.places.old_schemas(side) {
-            let own = session.tables(&schema).await?;
+            let own = Vec::from_iter(session.tables(&schema).await?.into_iter().map(respell));
             for table in &own {
                 let entry = first.entry(table.clone());
                 entry.or_insert_with(|| Name::new(&schema, table));
@@ -50,10 +53,12 @@ impl Inventory {
         let old = layout(false, &all)?;
         first.retain(|table, _| !old.is_lookup_table(table, &all));
         let new = layout(true, &Vec::from_iter(first.keys().cloned()))?;
+        let mut copied = Vec::from_iter(first.into_values());
+        copied.sort_by_cached_key(|it| case.key(&it.table));
         Ok(Self {
             layouts: Layouts { old, new },
             tables,
-            copied: first.into_values().collect(),
+            copied,
         })
     }
 

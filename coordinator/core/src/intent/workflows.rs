@@ -17,7 +17,7 @@ use vt_proto::{
 };
 use vt_sql::{
     LexOptions,
-    ddl::{TableChange, changed_tables},
+    ddl::{NameCase, TableChange, changed_tables},
 };
 
 use super::{command, known_keyspace, missing, refuse, whole};
@@ -359,7 +359,11 @@ pub(super) fn check_ddl(
         let changed = statements
             .iter()
             .map(|it| changed_tables(it.as_bytes(), &LexOptions::default()));
-        if route.table.is_empty() || changed.flatten().any(|(_, table)| table == route.table) {
+        if route.table.is_empty()
+            || changed
+                .flatten()
+                .any(|(_, table)| NameCase::Insensitive.same(&table, &route.table))
+        {
             return Err(busy(&route.name));
         }
     }

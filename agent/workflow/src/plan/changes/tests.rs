@@ -51,10 +51,14 @@ struct Log {
 
 impl Log {
     fn new() -> Self {
+        Self::of(Name::new("s", "t"), NameCase::Insensitive)
+    }
+
+    fn of(source: Name, case: NameCase) -> Self {
         let table = table(&["id tinyint"], &["id"]);
         let side = (&table, Key::candidates(&table).next().unwrap());
         let mut flow = Flow::new(side.clone(), side, |it| Some(it.to_owned()));
-        (flow.sources, flow.targets) = (vec![Name::new("s", "t")], vec![Name::new("copy", "t")]);
+        (flow.sources, flow.targets) = (vec![source], vec![Name::new("copy", "t")]);
         let places = Places {
             id: 7,
             is_split: false,
@@ -63,7 +67,7 @@ impl Log {
         };
         let flows = vec![flow];
         Self {
-            changes: Changes::new(&places, &flows, GtidSet::new(), Vec::new()),
+            changes: Changes::new(&places, &flows, case, GtidSet::new(), Vec::new()),
             flows,
             count: 0,
         }
@@ -146,6 +150,7 @@ fn only_others_ddl_on_its_tables_stops_a_workflow() {
         ("ALTER TABLE other.t FORCE", false),
         ("ALTER TABLE u ADD t INT", false),
         ("ANALYZE TABLE t", false),
+        ("/*!80030 TRUNCATE t */", true),
         (&own, false),
     ] {
         let mut log = Log::new();
@@ -173,5 +178,18 @@ fn a_write_without_rows_in_the_log_stops_a_workflow() {
             matches!(outcome, Err(Error::Stop(it)) if it.contains("STATEMENT")),
             stops
         );
+    }
+}
+
+#[test]
+fn names_are_compared_as_by_the_server() {
+    for (case, is_ours) in [(NameCase::Insensitive, true), (NameCase::Sensitive, false)] {
+        let log = || Log::of(Name::new("S", "T"), case);
+        let mut written = log();
+        written.commit(&update("s", 1, 2)).unwrap();
+        assert_eq!(written.changes.keys == ["1", "2"], is_ours);
+        for sql in ["TRUNCATE t", "DELETE FROM t"] {
+            assert_eq!(log().commit(&[statement(sql)]).is_err(), is_ours, "{sql}");
+        }
     }
 }
