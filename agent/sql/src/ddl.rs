@@ -2,8 +2,10 @@
 
 mod alter;
 mod names;
+mod settings;
 mod words;
 
 pub use alter::{TableChange, changed_tables};
 pub use names::{NameCase, decode};
+pub use settings::AlterSettings;
 pub use words::{Words, defined_table};

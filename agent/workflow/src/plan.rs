@@ -3,6 +3,7 @@
 pub mod alter;
 pub mod changes;
 pub mod duplicates;
+pub mod environment;
 pub mod exact;
 pub mod flow;
 pub mod key;

@@ -26,6 +26,7 @@ use vt_proto::{
     },
     workflow::{Kind, Phase, Workflow},
 };
+use vt_sql::ddl::AlterSettings;
 
 use super::{
     caller,
@@ -44,6 +45,8 @@ const CONFLICTS_MAX: usize = 8;
 /// An attempt to switch takes about a second.
 const ATTEMPT_WAIT_MAX: Duration = Duration::from_secs(4);
 const ATTEMPT_POLL: Duration = Duration::from_millis(20);
+/// What agents up to release 0.4.0 say about a statement that carries [`AlterSettings`].
+const SETTINGS_UNKNOWN: &str = "the statement alters no table";
 
 type Answer<T> = Result<Response<T>, Status>;
 
@@ -177,8 +180,16 @@ impl Workflows {
                 continue;
             }
             let what = What::CheckWorkflow(wire::WorkflowCheck { order });
-            let answer = ask(&self.streams, &primary, String::new(), what).await?;
-            let mut checked = answer.workflow_check.unwrap_or_default();
+            let mut checked = match ask(&self.streams, &primary, String::new(), what).await {
+                Err(status) if status.message().ends_with(SETTINGS_UNKNOWN) => Checked {
+                    method: Method::Blocking.into(),
+                    problems: vec![format!(
+                        "the agent of {primary} is too old to copy a table with the session's settings; upgrade it"
+                    )],
+                    ..Checked::default()
+                },
+                answer => answer?.workflow_check.unwrap_or_default(),
+            };
             if needs_room {
                 let bytes = checked.bytes;
                 let look = move |core: &Core, _: &NodeStatus| {
@@ -311,7 +322,7 @@ impl Workflows {
         asked: Vec<Question>,
     ) -> Result<Checked, Status> {
         if let Kind::AlterTable { statement, .. } = kind {
-            let change = Change::Schema(vec![statement.clone()]);
+            let change = Change::Schema(vec![AlterSettings::detach(statement).1.to_owned()]);
             definitions::check(&self.node, &self.routers, &drafted.keyspace, change).await?;
         } else {
             self.check_routers().await?;

@@ -1,6 +1,7 @@
 //! Statements that the router answers itself, such as SHOW DATABASES, SHOW PROCESSLIST, KILL, VEXPLAIN and Vitess'
 //! commands.
 
+mod alter;
 mod diagnostics;
 mod explain;
 pub(super) mod keyspaces;

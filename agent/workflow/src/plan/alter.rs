@@ -1,6 +1,6 @@
 //! The flows of an online schema change: which key finds a row in both tables, and which changes a copy cannot make.
 
-use vt_planner::sharding::{Column, ColumnKind};
+use vt_planner::sharding::Column;
 use vt_sql::ddl::TableChange;
 
 use super::flow::{Flow, implicit_default, needs_value};
@@ -69,32 +69,38 @@ pub fn plan(change: &TableChange, old: &Table, new: &Table) -> Result<Alteration
     if let Some(column) = extra.find(|it| needs_value(it) && implicit_default(it).is_none()) {
         return Err(format!("the new column {} needs a DEFAULT", column.name));
     }
-    if converts_times(&forward) {
-        if forward.source_key.has_timestamp() {
-            return Err(
-                "it converts or computes times, and the table's key has a TIMESTAMP column"
-                    .to_owned(),
-            );
-        }
+    forward.adds_expressions = new
+        .expressions
+        .iter()
+        .any(|it| !old.expressions.contains(it))
+        || forward
+            .extra()
+            .iter()
+            .any(|it| it.default_expression.is_some());
+    if converts_times(&forward, new) {
         (forward.needs_local_time, back.needs_local_time) = (true, true);
     }
     Ok(Alteration { forward, back })
 }
 
-fn converts_times(flow: &Flow) -> bool {
+fn converts_times(flow: &Flow, target: &Table) -> bool {
     let is_timestamp = |it: &Column| type_name(it) == "timestamp";
-    let is_local = |it: &Column| {
-        matches!(
-            it.kind,
-            ColumnKind::Date | ColumnKind::Time | ColumnKind::DateTime
-        ) && !is_timestamp(it)
+    let has_local_default = |column: &Column| {
+        let Some(expression) = column.default_expression.as_deref().map(str::to_lowercase) else {
+            return false;
+        };
+        let clocks = ["current_timestamp", "now(", "curdate(", "curtime("];
+        match is_timestamp(column) {
+            true => !clocks[..2].iter().any(|it| expression.starts_with(it)),
+            false => {
+                clocks.iter().any(|it| expression.contains(it))
+                    || target.reads_local_time(&expression)
+            }
+        }
     };
     let mut copied = flow.copied().iter();
     copied.any(|(old, new)| is_timestamp(old) != is_timestamp(new))
-        || flow
-            .extra()
-            .iter()
-            .any(|it| is_local(it) && it.default_expression.is_some())
+        || flow.extra().iter().any(has_local_default)
 }
 
 #[cfg(test)]
@@ -176,9 +182,28 @@ mod tests {
             table.expressions.push(expression.to_owned());
             let flow = planned("FORCE", &table, &table).unwrap().forward;
             assert_eq!(
-                (flow.needs_local_time, flow.time_zone_problem().is_some()),
+                (flow.needs_local_time, flow.environment_problem().is_some()),
                 (needs, needs)
             );
+        }
+    }
+
+    #[test]
+    fn a_default_over_times_needs_the_local_zone() {
+        for (column, default, needs) in [
+            ("x int", "hour(`at`)", true),
+            ("x char(30)", "now()", true),
+            ("x datetime", "CURRENT_TIMESTAMP", true),
+            ("x timestamp", "makedate(2020,`id`)", true),
+            ("x timestamp", "CURRENT_TIMESTAMP", false),
+            ("x int", "unix_timestamp()", false),
+        ] {
+            let old = table(&["id int", "at timestamp"], &["id"]);
+            let mut new = table(&["id int", "at timestamp", column], &["id"]);
+            new.columns[2].default_expression = Some(default.to_owned());
+            let mut flow = planned("ADD x X", &old, &new).unwrap().forward;
+            flow.environment.utc_offset = Some(3_600);
+            assert_eq!(flow.utc_offset() != 0, needs, "{column} {default}");
         }
     }
 

@@ -189,7 +189,7 @@ impl<K: KeySet> Changes<K> {
         let keys = open.xa.as_mut().map_or(&mut self.keys, |(_, keys)| keys);
         let (own, is_update, mut before) = (&flows[*flow], rows.is_update, None);
         rows.each_image(map, |image| {
-            let key = own.source_key.of_image(image)?;
+            let key = own.source_key.of_image(image, own.utc_offset())?;
             if !own.extra().is_empty() {
                 let replaced = match before.take() {
                     Some(before) => (before != key).then_some(before),

@@ -6,6 +6,7 @@ use vt_planner::sharding::{Column, ColumnKind};
 use vt_proto::keyrange::KeyRange;
 use vt_vschema::{TableVindex, vindex::KeyspaceId};
 
+use super::environment::Environment;
 use super::exact::unrounded;
 use super::key::{Key, RowKey};
 use super::table::{Name, Table, has_same_type, is_date, is_integer, joined, quoted, type_name};
@@ -14,9 +15,15 @@ use super::table::{Name, Table, has_same_type, is_date, is_integer, joined, quot
 pub struct Flow {
     /// A value that the target would round is an error. ALTER TABLE rounds, but the way back must lose nothing.
     pub is_exact: bool,
-    /// The copy converts or computes values, so it runs in the server's time zone as ALTER TABLE would. Otherwise it runs
+    /// The copy converts or computes values, so it runs in the environment's time zone as ALTER TABLE would. Otherwise it runs
     /// in UTC, in which no hour repeats.
     pub needs_local_time: bool,
+    /// The target has a default, a generated column or an index whose expression is new.
+    pub adds_expressions: bool,
+    /// Applications have used the target, so its extra columns keep their values when a row is copied again. Until then
+    /// they get their defaults anew, which may depend on the row.
+    pub keeps_extra: bool,
+    pub environment: Environment,
     /// For messages.
     pub table: String,
     /// Together they have each row once.
@@ -128,6 +135,9 @@ impl Flow {
         let is_extra = |it: &&Column| !it.is_generated && copied.iter().all(|pair| pair.1 != **it);
         Self {
             is_exact: false,
+            adds_expressions: false,
+            keeps_extra: true,
+            environment: Environment::default(),
             needs_local_time: target.computes_local_times(),
             table: source.name.clone(),
             sources: Vec::new(),
@@ -149,7 +159,7 @@ impl Flow {
         &self.extra
     }
 
-    /// Whether the copy stores dates that were none before. They are held to the server's rules, as by ALTER TABLE.
+    /// Whether the copy stores dates that were none before. They are held to the environment's rules, as by ALTER TABLE.
     /// Otherwise zero and invalid dates are allowed, so that those which a table has survive.
     pub fn makes_dates(&self) -> bool {
         let fills_zero = |it: &Column| is_date(it) && needs_value(it) && !self.is_exact;
@@ -157,19 +167,6 @@ impl Flow {
             .iter()
             .any(|(from, to)| is_date(to) && !is_date(from))
             || self.extra.iter().any(fills_zero)
-    }
-
-    /// Why it cannot run on a server with daylight saving time. MySQL passes a TIMESTAMP through the session's zone, so one
-    /// in the hour that repeats would move by an hour.
-    pub fn time_zone_problem(&self) -> Option<String> {
-        let mut copied = self.copied.iter().filter(|_| self.needs_local_time);
-        let (column, _) =
-            copied.find(|(from, to)| [from, to].iter().all(|it| type_name(it) == "timestamp"))?;
-        Some(format!(
-            "table {} needs values that are computed in the server's time zone, where daylight saving time could shift \
-             its TIMESTAMP column {}; set default_time_zone to an offset such as +00:00",
-            self.table, column.name
-        ))
     }
 
     /// Copies the rows of `source` that meet a condition. Extra columns get their defaults.
@@ -209,7 +206,7 @@ impl Flow {
         condition: &str,
         saved: &Name,
     ) -> Vec<String> {
-        if self.extra.is_empty() {
+        if self.extra.is_empty() || !self.keeps_extra {
             return vec![self.insert(&source.to_string(), target, condition)];
         }
         let keys = self.source_key.columns.iter().enumerate();

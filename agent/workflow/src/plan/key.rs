@@ -85,8 +85,8 @@ impl Encoding {
         }
     }
 
-    /// The literal of a value in a row event.
-    fn of_log(&self, value: &[u8]) -> Option<String> {
+    /// The literal of a value in a row event, for a session that is so many seconds ahead of UTC.
+    fn of_log(&self, value: &[u8], utc_offset: i64) -> Option<String> {
         let little = || big_endian(value.iter().rev());
         Some(match self {
             Self::String { charset, length } => {
@@ -125,7 +125,7 @@ impl Encoding {
                 let (whole, rest) = value.split_at_checked(4)?;
                 let time = match big_endian(whole).cast_signed() {
                     0 => "0000-00-00 00:00:00".to_owned(),
-                    seconds => DateTime::from_timestamp(seconds, 0)?
+                    seconds => DateTime::from_timestamp(seconds + utc_offset, 0)?
                         .naive_utc()
                         .to_string(),
                 };
@@ -221,11 +221,6 @@ impl Key {
         )
     }
 
-    pub fn has_timestamp(&self) -> bool {
-        let mut encodings = self.columns.iter().map(|it| &it.encoding);
-        encodings.any(|it| matches!(it, Encoding::Timestamp(_)))
-    }
-
     /// The columns, for ORDER BY or a column list.
     pub fn names(&self) -> String {
         joined(self.columns.iter().map(|it| quoted(&it.name)), ", ")
@@ -244,8 +239,8 @@ impl Key {
         Some(literals.collect::<Option<Vec<_>>>()?.join(","))
     }
 
-    pub fn of_image(&self, image: &Image<'_>) -> Result<RowKey, Malformed> {
-        let literal = |it: &KeyColumn| it.encoding.of_log((*image.get(it.position)?)?);
+    pub fn of_image(&self, image: &Image<'_>, utc_offset: i64) -> Result<RowKey, Malformed> {
+        let literal = |it: &KeyColumn| it.encoding.of_log((*image.get(it.position)?)?, utc_offset);
         let literals: Option<Vec<_>> = self.columns.iter().map(literal).collect();
         Ok(literals.ok_or(UNREADABLE)?.join(","))
     }
@@ -349,8 +344,8 @@ mod tests {
         for (definition, stored, literal) in cases {
             let table = table(&[&format!("k {definition}")], &["k"]);
             let key = Key::candidates(&table).next().unwrap();
-            assert_eq!(key.of_image(&[Some(stored)]).as_deref(), Ok(literal));
-            assert!(key.of_image(&[None]).is_err());
+            assert_eq!(key.of_image(&[Some(stored)], 0).as_deref(), Ok(literal));
+            assert!(key.of_image(&[None], 0).is_err());
         }
     }
 

@@ -64,7 +64,7 @@ pub struct Index {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Table {
     pub name: String,
-    /// In the order of the binary log. `default` and `default_expression` only say whether a column has one.
+    /// In the order of the binary log. `default` only says whether a column has one.
     pub columns: Vec<Column>,
     /// Only visible B-trees, the primary key first.
     pub indexes: Vec<Index>,
@@ -75,6 +75,13 @@ pub struct Table {
 impl Table {
     /// Whether the value of one of its expressions may depend on the session's time zone.
     pub fn computes_local_times(&self) -> bool {
+        let mut columns = self.columns.iter();
+        columns.any(|it| it.is_generated && type_name(it) == "timestamp")
+            || self.expressions.iter().any(|it| self.reads_local_time(it))
+    }
+
+    /// Whether an expression over its columns converts between instants and local times.
+    pub fn reads_local_time(&self, expression: &str) -> bool {
         let timestamps = self
             .columns
             .iter()
@@ -82,8 +89,8 @@ impl Table {
         let words = timestamps.map(|it| quoted(&it.name.to_lowercase()));
         let words =
             Vec::from_iter(words.chain(["from_unixtime(", "unix_timestamp("].map(str::to_owned)));
-        let mut expressions = self.expressions.iter().map(|it| it.to_lowercase());
-        expressions.any(|expression| words.iter().any(|it| expression.contains(it)))
+        let expression = expression.to_lowercase().replace("unix_timestamp()", "");
+        words.iter().any(|it| expression.contains(it))
     }
 
     pub fn position(&self, name: &str) -> Option<usize> {

@@ -56,7 +56,9 @@ impl Writer<'_> {
             }
             let (flow, saved) = (&flows[number], saved_table(self.places, number));
             self.session.adapt_to(flow).await?;
-            if let Some(query) = flow.save_extra(&flow.target_key.is_among(&batch)) {
+            if flow.keeps_extra
+                && let Some(query) = flow.save_extra(&flow.target_key.is_among(&batch))
+            {
                 // A row that changes again during the transaction has been saved before, with the same values.
                 let keep = "ON DUPLICATE KEY UPDATE `vitrail$k0` = `vitrail$k0`";
                 let sql = format!("INSERT INTO {saved} {query} {keep}");

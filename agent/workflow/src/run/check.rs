@@ -92,6 +92,11 @@ async fn method(session: &mut Session, job: &Job, change: &TableChange) -> Resul
     for home in &job.places.old_homes {
         let name = Name::new(home, &change.table);
         if !session.exists(&name).await? {
+            // It prevents a workflow. A direct change is left to MySQL, because an earlier statement may create the table.
+            checked.problems.push(format!(
+                "table {}.{} does not exist",
+                job.workflow.keyspace, change.table
+            ));
             return Ok(checked);
         }
         let (rows, bytes) = session.size(&name).await?;
@@ -160,7 +165,7 @@ async fn try_methods(
         session.create_schema(0, trial, &homes[0]).await?;
         session.create_like(0, &copy, &source, &constraints).await?;
         let before = index_ids(session, trial).await?;
-        match alter_copy(session, 0, trial, &change.statement(options)).await {
+        match alter_copy(session, job, trial, &change.statement(options)).await {
             Err(error) if method == Method::Online || error.is_temporary() => return Err(error),
             Err(_) => continue,
             Ok(()) => {}
@@ -176,9 +181,10 @@ async fn try_methods(
             return Ok(method);
         }
     }
-    let alteration =
+    let mut alteration =
         alter::plan(change, &old, &session.table(&copy).await?).map_err(Error::Stop)?;
-    let problem = session.time_zone_problem(&alteration.forward).await?;
+    alteration.forward.environment = session.environment(&job.settings).await?;
+    let problem = alteration.forward.environment_problem();
     problem.map_or(Ok(Method::Online), |it| Err(Error::Stop(it)))
 }
 

@@ -26,6 +26,7 @@ pub async fn sharding(session: &mut Session, job: &Job, checked: &mut Checked) -
         .extend(schemas(session, job, &inventory).await?);
     let (layouts, copied) = (&inventory.layouts, &inventory.copied);
     let mut taken = Vec::from_iter(copied.iter().map(|it| it.table.clone()));
+    let environment = session.environment(&job.settings).await?;
     for name in copied {
         let (table, problems) = (session.table(name).await?, &mut checked.problems);
         for constraint in session.constraints(name).await? {
@@ -38,7 +39,7 @@ pub async fn sharding(session: &mut Session, job: &Job, checked: &mut Checked) -
                 .into_iter()
                 .filter(|_| !job.workflow.is_split()),
         );
-        let [flow, back] = match layouts.flows(&table) {
+        let [mut flow, back] = match layouts.flows(&table) {
             Ok(flows) => flows,
             Err(problem) => {
                 problems.push(problem);
@@ -66,7 +67,8 @@ pub async fn sharding(session: &mut Session, job: &Job, checked: &mut Checked) -
             }
             taken.push(lookup.clone());
         }
-        problems.extend(session.time_zone_problem(&flow).await?);
+        flow.environment = environment.clone();
+        problems.extend(flow.environment_problem());
         problems.extend(null_key(session, &flow).await?);
     }
     let old = BTreeSet::from_iter(inventory.tables.concat());

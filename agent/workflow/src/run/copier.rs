@@ -62,16 +62,17 @@ impl Copier {
         directory: &Path,
     ) -> Result<Self> {
         let places = job.places.clone();
-        let plan = job.plan(&mut session, side).await?;
+        let mut plan = job.plan(&mut session, side).await?;
         let progress = Progress::read(&mut session, &places, plan.flows.len()).await?;
         let mut rows_min = Vec::new();
-        for flow in &plan.flows {
+        for flow in &mut plan.flows {
+            flow.keeps_extra = !state.switch_gtid.is_empty();
             let (rows, bytes) = session.size(&flow.sources[0]).await?;
             rows_min.push(chunk_rows_min(rows, bytes));
         }
         session.run("COMMIT").await?;
         for (number, flow) in plan.flows.iter().enumerate() {
-            if let Some(problem) = session.time_zone_problem(flow).await? {
+            if let Some(problem) = flow.environment_problem() {
                 return Err(Error::Stop(problem));
             }
             if let Some(sql) = flow.create_saved(&saved_table(&places, number)) {

@@ -5,7 +5,10 @@ use vt_planner::sharding::{COUNTER_TABLE, Column};
 use super::session::{Session, number};
 use crate::error::{Error, Result};
 use crate::plan::table::{Index, Name, Table, joined, literal, quoted};
-use crate::plan::{flow::Flow, key::RowKey};
+use crate::plan::{
+    flow::Flow,
+    key::{Encoding, Key, RowKey},
+};
 
 fn is_named(name: &Name) -> String {
     format!(
@@ -55,7 +58,7 @@ impl Session {
     pub async fn table(&mut self, name: &Name) -> Result<Table> {
         let filter = is_named(name);
         let sql = format!(
-            "SELECT column_name, data_type, column_type, collation_name, extra, is_nullable, column_default IS NOT NULL \
+            "SELECT column_name, data_type, column_type, collation_name, extra, is_nullable, column_default IS NOT NULL, column_default \
              FROM information_schema.columns WHERE {filter} ORDER BY ordinal_position"
         );
         let column = |[
@@ -66,12 +69,11 @@ impl Session {
             extra,
             is_nullable,
             has_default,
-        ]: [String; 7]| Column {
+            default,
+        ]: [String; 8]| Column {
             is_nullable: is_nullable == "YES",
             default: (has_default == "1").then(|| "DEFAULT".to_owned()),
-            default_expression: extra
-                .contains("DEFAULT_GENERATED")
-                .then(|| "DEFAULT".to_owned()),
+            default_expression: extra.contains("DEFAULT_GENERATED").then_some(default),
             ..Column::described(&name, &kind, &whole, &collation, &extra)
         };
         let columns = Vec::from_iter(self.texts(&sql).await?.into_iter().map(column));
@@ -112,6 +114,18 @@ impl Session {
         );
         let [rows, bytes] = self.texts(&sql).await?.pop().unwrap_or_default();
         Ok((number(&rows), number(&bytes)))
+    }
+
+    /// MySQL scans the whole table for each range of an ENUM, or of columns in mixed order.
+    pub async fn has_ranges(&mut self, name: &Name, key: &Key) -> Result<bool> {
+        let orders = format!(
+            "SELECT COUNT(DISTINCT collation) FROM information_schema.statistics WHERE {} AND index_name = {}",
+            is_named(name),
+            literal(&key.index)
+        );
+        let first = key.columns.first();
+        Ok(first.is_some_and(|it| it.encoding != Encoding::Enum)
+            && self.number(&orders).await? == 1)
     }
 
     /// A key that ends a range of about `rows` rows after `from`, over all of a flow's sources. None: the rest is smaller.

@@ -4,7 +4,10 @@ use vt_proto::{
     wire::WorkflowOrder,
     workflow::{Kind, Mark, Workflow},
 };
-use vt_sql::{LexOptions, ddl::TableChange};
+use vt_sql::{
+    LexOptions,
+    ddl::{AlterSettings, TableChange},
+};
 
 use super::{inventory::Inventory, session::Session};
 use crate::error::{Error, Result};
@@ -20,6 +23,8 @@ pub struct Job {
     pub places: Places,
     /// None: the keyspace is being sharded.
     pub change: Option<TableChange>,
+    /// Of the session that asked for the change.
+    pub settings: AlterSettings,
     /// Of the old layout and of the new one.
     pub vschemas: [String; 2],
 }
@@ -36,12 +41,14 @@ impl Job {
     pub fn of(order: &WorkflowOrder) -> Result<Self> {
         let workflow: Workflow = vt_proto::convert::required("workflow", order.workflow.clone())
             .map_err(|error| Error::Stop(format!("{error}: upgrade this agent")))?;
-        let change = match &workflow.kind {
-            Kind::AlterTable { statement, .. } => Some(
-                TableChange::parse(statement, &LexOptions::default())
-                    .ok_or_else(|| Error::Stop("the statement alters no table".to_owned()))?,
-            ),
-            Kind::ShardKeyspace(_) | Kind::MoveShards(_) => None,
+        let (change, settings) = match &workflow.kind {
+            Kind::AlterTable { statement, .. } => {
+                let (settings, statement) = AlterSettings::detach(statement);
+                let change = TableChange::parse(statement, &LexOptions::default())
+                    .ok_or_else(|| Error::Stop("the statement alters no table".to_owned()))?;
+                (Some(change), settings)
+            }
+            Kind::ShardKeyspace(_) | Kind::MoveShards(_) => (None, AlterSettings::default()),
         };
         if order.schemas.is_empty() {
             return Err(Error::Stop(
@@ -52,6 +59,7 @@ impl Job {
             places: Places::of(&workflow, &order.schemas),
             workflow,
             change,
+            settings,
             vschemas: [order.vschema_before.clone(), order.vschema.clone()],
         })
     }
@@ -81,6 +89,15 @@ impl Job {
     }
 
     pub async fn plan(&self, session: &mut Session, side: Side) -> Result<Plan> {
+        let mut plan = self.plan_tables(session, side).await?;
+        let environment = session.environment(&self.settings).await?;
+        for flow in &mut plan.flows {
+            flow.environment = environment.clone();
+        }
+        Ok(plan)
+    }
+
+    async fn plan_tables(&self, session: &mut Session, side: Side) -> Result<Plan> {
         let (old, new) = (self.places.old_schemas(side), self.places.new_schemas(side));
         let mut flows = Vec::new();
         let Some(change) = &self.change else {

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use vt_proto::workflow::Mark;
+
 use super::check::problems;
 use super::clean::drop_copies;
 use super::inventory::Inventory;
@@ -55,7 +57,7 @@ pub async fn prepare(session: &mut Session, job: &Job, state: Option<State>) -> 
                         &constraints,
                     )
                     .await?;
-                alter_copy(session, places.id, &schema, &change.statement("")).await?;
+                alter_copy(session, job, &schema, &change.statement("")).await?;
             }
         }
         None => create_shards(session, job).await?,
@@ -69,19 +71,16 @@ pub async fn prepare(session: &mut Session, job: &Job, state: Option<State>) -> 
     Ok(state)
 }
 
-/// Runs a user's ALTER TABLE as a schema change would: in the server's own modes and time zone.
+/// Runs a user's ALTER TABLE with the settings of that user's session.
 pub async fn alter_copy(
     session: &mut Session,
-    id: u64,
+    job: &Job,
     schema: &str,
     statement: &str,
 ) -> Result<()> {
     session.run(&format!("USE {}", quoted(schema))).await?;
-    session.run("SET @mode = @@sql_mode, @zone = @@time_zone, sql_mode = @@GLOBAL.sql_mode, time_zone = @@GLOBAL.time_zone").await?;
-    let outcome = session.ddl(id, statement).await;
-    session
-        .run("SET sql_mode = @mode, time_zone = @zone")
-        .await?;
+    let marked = format!("{}{statement}", Mark::Internal.comment(job.places.id));
+    let outcome = session.rows_with(&job.settings, &marked).await.map(drop);
     // The current schema stands in the BEGIN of every later transaction, which clients of streams get.
     session.run("USE information_schema").await?;
     outcome

@@ -5,10 +5,15 @@ use std::time::Duration;
 use vt_backup::Server;
 use vt_client::{Connection, Row};
 use vt_proto::{gtid::GtidSet, workflow::Mark};
-use vt_sql::ddl::NameCase;
+use vt_sql::ddl::{AlterSettings, NameCase};
 
 use crate::error::{Error, Result};
-use crate::plan::{flow::Flow, table::literal, throttle::Load};
+use crate::plan::{
+    environment::Environment,
+    flow::Flow,
+    table::{joined, literal},
+    throttle::Load,
+};
 
 /// One statement copies a bounded number of rows, but its commit may wait for a replica, and a row may be huge.
 const STATEMENT_TIME_MAX: Duration = Duration::from_secs(3_600);
@@ -27,8 +32,8 @@ const SETTINGS: &str = "SET SESSION transaction_isolation = 'READ-COMMITTED', au
 
 pub struct Session {
     pub connection: Connection,
-    /// Whether it has the server's time zone, and the server's rules for dates.
-    rules: (bool, bool),
+    /// The last statement of [`Self::adapt_to`].
+    adapted: String,
 }
 
 pub fn text(field: Option<&Option<impl AsRef<[u8]>>>) -> String {
@@ -49,45 +54,65 @@ impl Session {
         let connection = Connection::open(&server.address, &server.account).await;
         let mut session = Self {
             connection: connection.map_err(|error| Error::Temporary(format!("mysqld: {error}")))?,
-            rules: (false, false),
+            adapted: String::new(),
         };
         session.run(settings).await?;
         Ok(session)
     }
 
-    /// Sets the time zone and the rules for dates that a flow needs.
+    /// Sets the time zone and the modes that a flow needs.
     pub async fn adapt_to(&mut self, flow: &Flow) -> Result<()> {
-        let rules = (flow.needs_local_time, flow.makes_dates());
-        if rules == self.rules {
-            return Ok(());
+        let sql = flow.session_settings();
+        if sql != self.adapted {
+            self.run(&sql).await?;
+            self.adapted = sql;
         }
-        let zone = if rules.0 {
-            "@@GLOBAL.time_zone"
-        } else {
-            "'+00:00'"
-        };
-        let of_server = |it| format!("IF(FIND_IN_SET('{it}', @@GLOBAL.sql_mode), '{it}', NULL)");
-        let dates = match rules.1 {
-            true => ["NO_ZERO_DATE", "NO_ZERO_IN_DATE", "ALLOW_INVALID_DATES"]
-                .map(of_server)
-                .join(", "),
-            false => "'ALLOW_INVALID_DATES'".to_owned(),
-        };
-        let modes = "'STRICT_ALL_TABLES,NO_AUTO_VALUE_ON_ZERO,NO_ENGINE_SUBSTITUTION'";
-        self.run(&format!(
-            "SET SESSION time_zone = {zone}, sql_mode = CONCAT_WS(',', {modes}, {dates})"
-        ))
-        .await?;
-        self.rules = rules;
         Ok(())
     }
 
-    pub async fn time_zone_problem(&mut self, flow: &Flow) -> Result<Option<String>> {
-        let Some(problem) = flow.time_zone_problem() else {
-            return Ok(None);
-        };
-        let sql = "SELECT IF(@@GLOBAL.time_zone = 'SYSTEM', @@system_time_zone, @@GLOBAL.time_zone) REGEXP '^(UTC$|[-+].*:)'";
-        Ok((self.number(sql).await? == 0).then_some(problem))
+    /// Runs one statement with a user's settings, and with the server's defaults for the others. Commits first, because
+    /// `explicit_defaults_for_timestamp` cannot be set in a transaction.
+    pub async fn rows_with(&mut self, settings: &AlterSettings, sql: &str) -> Result<Vec<Row>> {
+        self.run("COMMIT").await?;
+        let names = AlterSettings::NAMES;
+        let wanted = joined(
+            names.map(|it| format!("@{it} = @@{it}, {it} = {}", settings.value(it))),
+            ", ",
+        );
+        self.run(&format!(
+            "SET @collation = @@collation_connection, {wanted}"
+        ))
+        .await?;
+        let outcome = self.rows(sql).await;
+        self.run("COMMIT").await?;
+        let own = joined(names.map(|it| format!("{it} = @{it}")), ", ");
+        self.run(&format!("SET {own}, collation_connection = @collation"))
+            .await?;
+        outcome
+    }
+
+    pub async fn environment(&mut self, settings: &AlterSettings) -> Result<Environment> {
+        let sql = "SELECT @@time_zone, @@sql_mode, @@system_time_zone, TIMESTAMPDIFF(SECOND, UTC_TIMESTAMP(), NOW())";
+        let row = self
+            .rows_with(settings, sql)
+            .await?
+            .pop()
+            .unwrap_or_default();
+        let [zone, mode, system_zone, offset] = std::array::from_fn(|at| text(row.get(at)));
+        let mut settings = settings.clone();
+        for (name, value) in [("time_zone", &zone), ("sql_mode", &mode)] {
+            settings.set(name, value).ok_or_else(|| {
+                Error::Stop(format!(
+                    "a workflow cannot use the {name} {value}; choose another"
+                ))
+            })?;
+        }
+        let is_fixed =
+            zone.contains(':') || zone == "UTC" || zone == "SYSTEM" && system_zone == "UTC";
+        Ok(Environment {
+            settings,
+            utc_offset: offset.parse().ok().filter(|_| is_fixed),
+        })
     }
 
     pub async fn rows(&mut self, sql: &str) -> Result<Vec<Row>> {

@@ -17,7 +17,7 @@ use vt_proto::{
 };
 use vt_sql::{
     LexOptions,
-    ddl::{NameCase, TableChange, changed_tables},
+    ddl::{AlterSettings, NameCase, TableChange, changed_tables},
 };
 
 use super::{command, known_keyspace, missing, refuse, whole};
@@ -56,6 +56,7 @@ pub fn draft(
     known_keyspace(state, keyspace)?;
     match &mut kind {
         Kind::AlterTable { table, statement } => {
+            let (_, statement) = AlterSettings::detach(statement);
             let change = TableChange::parse(statement, &LexOptions::default());
             let is_own =
                 |it: &TableChange| it.schema.as_ref().is_none_or(|it| it == keyspace.as_str());
@@ -64,7 +65,7 @@ pub fn draft(
                     "the statement is not one ALTER TABLE, CREATE INDEX or DROP INDEX for a table of {keyspace}"
                 ));
             };
-            vt_sql::check_change([statement.as_str()], keyspace.as_str())
+            vt_sql::check_change([statement], keyspace.as_str())
                 .map_err(|error| Refusal::invalid(error.to_string()))?;
             *table = change.table;
         }

@@ -15,7 +15,7 @@ use vt_proto::{
         StartWorkflowRequest, start_workflow_request,
     },
 };
-use vt_sql::{LexOptions, check_change, classify, with_innodb};
+use vt_sql::{LexOptions, check_change, classify, ddl::AlterSettings, with_innodb};
 
 use super::workflow;
 use crate::{
@@ -108,8 +108,10 @@ pub async fn run(Command::Apply(arguments): Command, global: &Global) -> anyhow:
     let statements = Vec::from_iter(statements.into_iter().map(as_innodb));
     if arguments.dry_run {
         let mut plans = Vec::new();
-        for statement in &statements {
-            plans.push(method::plan(global, &arguments.keyspace, statement).await?);
+        for (at, statement) in statements.iter().enumerate() {
+            plans.push(
+                method::plan(global, &arguments.keyspace, &statements[..at], statement).await?,
+            );
         }
         return output::print(global.output, &plans, |it| method::table(it));
     }
@@ -177,47 +179,48 @@ impl Run<'_> {
             ..
         } = self.arguments;
         let is_online = *postpone || *no_wait && *strategy == Strategy::Online;
-        if is_online && statements.len() > 1 {
+        let Some((last, before)) = statements.split_last() else {
+            return Ok(());
+        };
+        if is_online && !before.iter().all(|it| is_setting(it)) {
             return Err(Failure::new(
                 Kind::Usage,
-                "a copy that is not waited for must be the only statement",
+                "a copy that is not waited for must be the only statement, except for SETs before it",
             )
             .into());
         }
         if *postpone {
-            return self.copy(&statements[0]).await;
+            let settings = AlterSettings::after(before)
+                .map_err(|it| Failure::new(Kind::Usage, method::unknown_setting(it)))?;
+            return self.copy(&settings.attach(last)).await;
         }
         // A file that will be refused as a whole is not run in parts.
         let is_valid = check_change(statements.iter().map(String::as_str), keyspace).is_ok();
-        let is_direct = *strategy == Strategy::Direct || *no_wait && !is_online || !is_valid;
-        for statement in statements {
-            if is_direct {
+        for (at, statement) in statements.iter().enumerate() {
+            if *strategy == Strategy::Direct || !is_valid {
                 self.waiting.push(statement.clone());
                 continue;
             }
-            let mut plan = method::plan(self.global, keyspace, statement).await?;
-            if plan.method != Method::Direct && self.waiting.len() > self.settings {
+            let before = &statements[..at];
+            let mut plan = method::plan(self.global, keyspace, before, statement).await?;
+            if *no_wait && !is_online {
+                plan.warn_without_waiting();
+                self.waiting.push(statement.clone());
+                continue;
+            }
+            if plan.method != Method::Direct && !self.waiting.iter().all(|it| is_setting(it)) {
                 // The plan depends on what the earlier statements do.
                 if !self.submit().await? {
                     return Ok(());
                 }
-                plan = method::plan(self.global, keyspace, statement).await?;
+                plan = method::plan(self.global, keyspace, before, statement).await?;
             }
-            match &plan.reason {
-                Some(reason) if *strategy == Strategy::Online => {
-                    let failure = Failure::new(
-                        Kind::Failed,
-                        format!("`{statement}` cannot run online: {reason}"),
-                    );
-                    return Err(failure.next("the statements before it have run; --strategy direct runs it as MySQL does").into());
-                }
-                Some(reason) => output::note(&format!(
-                    "warning: `{statement}` may block writes, because it cannot run online: {reason}"
-                )),
-                None => {}
-            }
+            plan.check_blocking(*strategy == Strategy::Online)?;
             match plan.method {
-                Method::Online => self.copy(statement).await?,
+                Method::Online => {
+                    self.copy(&plan.for_workflow).await?;
+                    self.settings = self.waiting.len();
+                }
                 _ => self.waiting.push(plan.statement_for_mysql()),
             }
         }
@@ -244,13 +247,7 @@ impl Run<'_> {
         };
         (self.change.id, self.change.status, self.change.error) =
             (change.id, change.status, change.error);
-        let is_setting = |it: &String| {
-            matches!(
-                classify(it.as_bytes(), &LexOptions::default()).kind,
-                vt_sql::Kind::Set(_)
-            )
-        };
-        self.waiting.retain(is_setting);
+        self.waiting.retain(|it| is_setting(it));
         self.settings = self.waiting.len();
         Ok(self.change.error.is_none())
     }
@@ -293,6 +290,13 @@ impl Run<'_> {
         self.change.workflows.push(name);
         Ok(())
     }
+}
+
+fn is_setting(statement: &str) -> bool {
+    matches!(
+        classify(statement.as_bytes(), &LexOptions::default()).kind,
+        vt_sql::Kind::Set(_)
+    )
 }
 
 /// A table that asks for MyISAM gets InnoDB, as at a router.

@@ -13,7 +13,8 @@ use vt_proto::wire::{
     WorkflowAction as Action, WorkflowAnswer, WorkflowQuestion, WorkflowView, session_question,
     start_workflow_request, workflow::Kind, workflow_question::What,
 };
-use vt_sql::{LexOptions, ddl::TableChange};
+use vt_sql::ddl::{AlterSettings, TableChange, decode, defined_table};
+use vt_sql::{ClientCharset, LexOptions};
 use vt_wire::error_code::UNKNOWN_ERROR;
 
 use crate::backend::Failure;
@@ -85,7 +86,7 @@ fn cells(view: &WorkflowView, change: AlterTable) -> Vec<Option<Vec<u8>>> {
         record.keyspace,
         "-".to_owned(),
         change.table,
-        change.statement,
+        AlterSettings::detach(&change.statement).1.to_owned(),
         "vitess".to_owned(),
         added.naive_utc().to_string(),
         status(view).to_owned(),
@@ -167,7 +168,12 @@ impl Session {
     }
 
     /// The keyspace of a statement that is to run as a workflow if its table needs that.
-    fn keyspace_for_online(&self, change: &TableChange) -> Option<String> {
+    pub(super) fn keyspace_for_online(&self, sql: &[u8]) -> Option<String> {
+        let options = LexOptions {
+            charset: ClientCharset::AsciiSafe,
+            ..self.state.lex
+        };
+        let change = TableChange::parse(&decode(sql, &self.state.charset()), &options)?;
         let own = match &self.state.database {
             Some(Database::Keyspace { name, .. }) => Some(name),
             Some(Database::Shard { .. }) => return None,
@@ -185,10 +191,10 @@ impl Session {
 
     /// None: the statement goes to the servers as it is.
     pub(super) async fn alter_online(&mut self, sql: &[u8]) -> Result<Option<Outcome>, Failure> {
-        let statement = String::from_utf8_lossy(sql).into_owned();
-        let change =
-            TableChange::parse(&statement, &self.state.lex).filter(|_| self.state.broken.is_none());
-        let Some(keyspace) = change.as_ref().and_then(|it| self.keyspace_for_online(it)) else {
+        let Some(keyspace) = self
+            .keyspace_for_online(sql)
+            .filter(|_| self.state.broken.is_none())
+        else {
             return Ok(None);
         };
         let vitess = match self.state.variables.ddl_strategy {
@@ -198,32 +204,29 @@ impl Session {
             }) => Some((postpones, prefers_instant)),
             _ => None,
         };
-        // The agent has none of the session's temporary tables and locks, and reads the text as UTF-8 in the server's modes.
-        let is_text_clear = sql.is_ascii()
-            || self.state.charset().starts_with("utf8") && str::from_utf8(sql).is_ok();
-        let is_read_alike =
-            TableChange::parse(&statement, &LexOptions::default()) == change && is_text_clear;
-        if self.state.pins.state || !is_read_alike {
-            let reason = "an online schema change needs a session without temporary tables, table locks, user variables and ANSI_QUOTES, and UTF-8 text";
+        let table = defined_table(sql, &self.state.lex).unwrap_or_default();
+        // Neither blocks anybody who could write now.
+        if self.state.pins.has_table_locks || self.is_temporary(&keyspace, &table).await? {
+            let reason = "it cannot copy a temporary table, or run under LOCK TABLES";
             return vitess.map_or(Ok(None), |_| Err(refused(reason).into()));
         }
+        let (settings, text) = (
+            self.alter_settings().await?,
+            decode(sql, &self.state.charset()),
+        );
+        let is_copyable = settings.is_some() && text.as_bytes() == sql;
+        let statement = settings.unwrap_or_default().attach(&text);
         if vitess.is_none_or(|(_, prefers_instant)| prefers_instant) {
-            let statements = vec![statement.clone()];
-            let request = PlanSchemaChangeRequest {
-                keyspace: keyspace.clone(),
-                statements,
-            };
-            match self
-                .ask_about_workflows(What::Plan(request))
-                .await?
-                .check
-                .unwrap_or_default()
-                .method()
-            {
+            match self.method_of(&keyspace, &statement).await? {
                 Method::Online => {}
                 Method::Blocking if vitess.is_some() => {}
                 _ => return Ok(None),
             }
+        }
+        if !is_copyable {
+            let reason = "it needs a statement in UTF-8 or ASCII, and a session without SET timestamp; \
+                after SET ddl_strategy = 'direct', MySQL alters the table and may block writes";
+            return Err(refused(reason).into());
         }
         if self.state.is_in_transaction() {
             self.executor().commit_silently().await?;
@@ -246,6 +249,15 @@ impl Session {
         outcome?;
         crate::definitions::announce_ddl(&self.shared).await;
         Ok(Some(Outcome::Done(Changes::default())))
+    }
+
+    async fn method_of(&self, keyspace: &str, statement: &str) -> Result<Method, RouterError> {
+        let request = PlanSchemaChangeRequest {
+            keyspace: keyspace.to_owned(),
+            statements: vec![statement.to_owned()],
+        };
+        let answer = self.ask_about_workflows(What::Plan(request)).await?;
+        Ok(answer.check.unwrap_or_default().method())
     }
 
     async fn start_workflow(

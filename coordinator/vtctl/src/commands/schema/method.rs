@@ -5,9 +5,18 @@ use vt_proto::{
     text::bytes_text,
     wire::{PlanSchemaChangeRequest, SchemaChangeMethod as Method},
 };
-use vt_sql::{LexOptions, ddl::TableChange};
+use vt_sql::{
+    LexOptions,
+    ddl::{AlterSettings, TableChange},
+};
 
-use crate::{commands::workflow::CHECK_PATIENCE, global::Global, output, progress::Progress};
+use crate::{
+    commands::workflow::CHECK_PATIENCE,
+    failure::{Failure, Kind},
+    global::Global,
+    output,
+    progress::Progress,
+};
 
 /// How one statement would run.
 #[derive(Debug, Serialize)]
@@ -17,6 +26,9 @@ pub struct Plan {
     word: String,
     #[serde(skip)]
     pub method: Method,
+    /// The statement with the settings that a workflow needs.
+    #[serde(skip)]
+    pub for_workflow: String,
     rows: u64,
     bytes: u64,
     /// Why the table cannot be copied.
@@ -28,13 +40,29 @@ pub fn alters_table(statement: &str) -> bool {
     TableChange::parse(statement, &LexOptions::default()).is_some()
 }
 
-/// The plan for the tables as they are now.
-pub async fn plan(global: &Global, keyspace: &str, statement: &str) -> anyhow::Result<Plan> {
-    let mut checked = Default::default();
+pub fn unknown_setting(name: &str) -> String {
+    format!(
+        "a copy cannot take over this value of {name}; use constants in SET, and do not set timestamp"
+    )
+}
+
+/// The plan for the tables as they are now, and for the variables that the statements `before` it set.
+pub async fn plan(
+    global: &Global,
+    keyspace: &str,
+    before: &[String],
+    statement: &str,
+) -> anyhow::Result<Plan> {
+    let mut checked = vt_proto::wire::WorkflowCheckResult::default();
+    let (mut for_workflow, mut unknown) = (statement.to_owned(), None);
     if alters_table(statement) {
+        match AlterSettings::after(before) {
+            Ok(settings) => for_workflow = settings.attach(statement),
+            Err(name) => unknown = Some(name),
+        }
         let request = PlanSchemaChangeRequest {
             keyspace: keyspace.to_owned(),
-            statements: vec![statement.to_owned()],
+            statements: vec![for_workflow.clone()],
         };
         let mut client = global.client()?.patient(CHECK_PATIENCE);
         let call = client.call_workflows(request, |mut api, it| async move {
@@ -52,11 +80,16 @@ pub async fn plan(global: &Global, keyspace: &str, statement: &str) -> anyhow::R
             .pop()
             .unwrap_or_default();
     }
-    let method = vt_proto::wire::WorkflowCheckResult::method(&checked);
+    if let Some(name) = unknown.filter(|_| checked.method() == Method::Online) {
+        checked.set_method(Method::Blocking);
+        checked.problems.push(unknown_setting(name));
+    }
+    let method = checked.method();
     Ok(Plan {
         statement: statement.to_owned(),
         word: format!("{method:?}").to_lowercase(),
         method,
+        for_workflow,
         rows: checked.rows,
         bytes: checked.bytes,
         reason: (method == Method::Blocking).then(|| checked.problems.join("; ")),
@@ -64,6 +97,40 @@ pub async fn plan(global: &Global, keyspace: &str, statement: &str) -> anyhow::R
 }
 
 impl Plan {
+    /// Warns if the statement may block writes, or fails if it must not.
+    pub fn check_blocking(&self, must_be_online: bool) -> Result<(), Failure> {
+        let (statement, Some(reason)) = (&self.statement, &self.reason) else {
+            return Ok(());
+        };
+        if must_be_online {
+            let failure = Failure::new(
+                Kind::Failed,
+                format!("`{statement}` cannot run online: {reason}"),
+            );
+            return Err(failure.next(
+                "the statements before it have run; --strategy direct runs it as MySQL does",
+            ));
+        }
+        output::note(&format!(
+            "warning: `{statement}` may block writes, because it cannot run online: {reason}"
+        ));
+        Ok(())
+    }
+
+    pub fn warn_without_waiting(&self) {
+        let reason = match (&self.reason, self.method) {
+            (Some(reason), _) => reason.as_str(),
+            (None, Method::Online) => {
+                "--no-wait copies a table only together with --strategy online"
+            }
+            _ => return,
+        };
+        output::note(&format!(
+            "warning: `{}` may block writes: {reason}",
+            self.statement
+        ));
+    }
+
     /// The statement with its algorithm, so that MySQL fails rather than rebuilds the table.
     pub fn statement_for_mysql(&self) -> String {
         let change = TableChange::parse(&self.statement, &LexOptions::default());

@@ -1,0 +1,87 @@
+//! The session variables under which rows are copied, so that the copy computes what ALTER TABLE would.
+
+use vt_planner::sharding::ColumnKind;
+use vt_sql::ddl::AlterSettings;
+
+use super::flow::Flow;
+use super::table::{has_same_type, joined, type_name};
+
+/// The session that asked for a schema change, or else the server's defaults.
+#[derive(Clone, Debug, Default)]
+pub struct Environment {
+    /// With `time_zone` and `sql_mode` as the server shows them.
+    pub settings: AlterSettings,
+    /// Of that zone, in seconds. None: it may have daylight saving time.
+    pub utc_offset: Option<i64>,
+}
+
+impl Environment {
+    fn has_mode(&self, mode: &str) -> bool {
+        let modes = self.settings.get("sql_mode").unwrap_or_default();
+        modes.split(',').any(|it| it == mode)
+    }
+}
+
+impl Flow {
+    /// Of the session that copies. The binary log has TIMESTAMP keys in UTC.
+    pub fn utc_offset(&self) -> i64 {
+        self.environment
+            .utc_offset
+            .filter(|_| self.needs_local_time)
+            .unwrap_or(0)
+    }
+
+    /// The SET for a session that copies or compares its rows. It is always strict: a value that a lenient session
+    /// would cut off stops the copy.
+    pub fn session_settings(&self) -> String {
+        let environment = &self.environment;
+        let mut modes = vec!["STRICT_ALL_TABLES,NO_AUTO_VALUE_ON_ZERO,NO_ENGINE_SUBSTITUTION"];
+        let mut inherited = vec!["TIME_TRUNCATE_FRACTIONAL", "NO_UNSIGNED_SUBTRACTION"];
+        match self.makes_dates() {
+            true => inherited.extend(["NO_ZERO_DATE", "NO_ZERO_IN_DATE", "ALLOW_INVALID_DATES"]),
+            false => modes.push("ALLOW_INVALID_DATES"),
+        }
+        if self.adds_expressions {
+            inherited.push("ERROR_FOR_DIVISION_BY_ZERO");
+        }
+        modes.extend(inherited.into_iter().filter(|it| environment.has_mode(it)));
+        let zone = match self.needs_local_time {
+            true => environment.settings.value("time_zone"),
+            false => "'+00:00'".to_owned(),
+        };
+        let others = [
+            "default_week_format",
+            "div_precision_increment",
+            "lc_time_names",
+        ];
+        let others = others.map(|it| format!("{it} = {}", environment.settings.value(it)));
+        format!(
+            "SET SESSION time_zone = {zone}, sql_mode = '{}', {}",
+            modes.join(","),
+            joined(others, ", ")
+        )
+    }
+
+    /// Why a copy in this environment would store other values than it should.
+    pub fn environment_problem(&self) -> Option<String> {
+        let (environment, table) = (&self.environment, &self.table);
+        // MySQL passes a TIMESTAMP through the session's zone, so one in the hour that repeats would move by an hour.
+        let may_shift = self.needs_local_time && environment.utc_offset.is_none();
+        // The copy cannot use this mode, because the keys in the binary log are not padded.
+        let pads = environment.has_mode("PAD_CHAR_TO_FULL_LENGTH") && !self.is_exact;
+        self.copied().iter().find_map(|(from, to)| {
+            let (column, is_read) = (&from.name, self.adds_expressions || !has_same_type(from, to));
+            if may_shift && [from, to].iter().all(|it| type_name(it) == "timestamp") {
+                Some(format!(
+                    "table {table} needs values that are computed in the time zone {}, where daylight saving time could shift \
+                     its TIMESTAMP column {column}; set default_time_zone, or time_zone before an ALTER TABLE, to an offset such as +00:00",
+                    environment.settings.value("time_zone")
+                ))
+            } else {
+                (pads && is_read && from.kind == ColumnKind::FixedText).then(|| {
+                    format!("a copy cannot pad column {column} of {table}; remove PAD_CHAR_TO_FULL_LENGTH from sql_mode")
+                })
+            }
+        })
+    }
+}
