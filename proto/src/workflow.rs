@@ -16,6 +16,8 @@ use crate::{
 pub const SCHEMA_PREFIX: &str = "vitrail$";
 /// Begins the DDL of a workflow, so that readers of the binary log can tell it from an application's.
 pub const DDL_MARK: &str = "/* vitrail workflow ";
+/// Stands in the refusal of a unique key whose values repeat. Clients get that number.
+pub const DUPLICATE_MARK: &str = "(error 1062)";
 
 /// The parts of a vschema, as table and JSON.
 pub type VschemaParts = Vec<(String, String)>;

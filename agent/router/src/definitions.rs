@@ -6,6 +6,7 @@ mod audit;
 mod facts;
 mod proofs;
 mod renames;
+mod rows;
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -314,6 +315,7 @@ async fn verdict(
         verdict.warnings = inspector.check_vschema(&vschema, &after).await?;
     }
     let mut renamed = Vec::new();
+    let deadline = tokio::time::Instant::now() + rows::SEARCH_TIME_MAX;
     for sql in &check.statements {
         for change in inspector
             .check_schema_change(sql, &vschema, &mut renamed)
@@ -323,6 +325,8 @@ async fn verdict(
                 verdict.vschema_changes.push(change);
             }
         }
+        let warnings = inspector.check_rows(sql, &vschema, deadline).await?;
+        verdict.warnings.extend(warnings);
     }
     Ok(verdict)
 }

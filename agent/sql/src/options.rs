@@ -119,6 +119,13 @@ impl LexOptions {
     /// No server ever has this version: what is written for it is a comment everywhere.
     pub const SERVER_VERSION_NEVER: u32 = 999_999;
 
+    /// For the same text after [`crate::ddl::decode`].
+    #[must_use]
+    pub fn for_utf8(mut self) -> Self {
+        self.charset = ClientCharset::AsciiSafe;
+        self
+    }
+
     /// Reads what matters for lexing out of a `sql_mode` value, as the session tracker reports it.
     #[must_use]
     pub fn with_sql_mode(mut self, sql_mode: &[u8]) -> Self {

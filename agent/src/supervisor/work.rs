@@ -13,7 +13,7 @@ use vt_proto::{
     epoch::{Epoch, Incarnation},
     ids::TabletAlias,
 };
-use vt_sql::{LexOptions, check_change, summarize};
+use vt_sql::{LexOptions, check_change, ddl::Divergence, summarize};
 
 use super::host::Host;
 use crate::{
@@ -212,7 +212,41 @@ async fn run_statements(
             true => &mut *admin,
             false => &mut *user,
         };
+        for divergence in Divergence::find(statement, &LexOptions::default()) {
+            if would_diverge(conn, &divergence, &task.schema).await? {
+                return Err(AdminError::Refused {
+                    what: String::from_utf8_lossy(&summary).into_owned(),
+                    code: vt_wire::error_code::NOT_SUPPORTED_YET,
+                    message: divergence.refusal(),
+                });
+            }
+        }
         conn.execute_within(statement, STATEMENT_LIMIT).await?;
     }
     Ok(())
+}
+
+async fn would_diverge(
+    conn: &mut AdminConn,
+    divergence: &Divergence,
+    schema: &str,
+) -> Result<bool, AdminError> {
+    for query in divergence
+        .session_query()
+        .into_iter()
+        .chain(divergence.table_queries(schema))
+    {
+        match conn.row_within(&query, STATEMENT_LIMIT).await {
+            Ok(Some(_)) => {}
+            Err(error)
+                if error
+                    .code()
+                    .is_some_and(|it| Divergence::MISSING.contains(&it)) =>
+            {
+                return Ok(false);
+            }
+            other => return other.map(|_| false),
+        }
+    }
+    Ok(true)
 }

@@ -367,7 +367,8 @@ impl wire::admin_server::Admin for Admin {
         let statements = request.statements;
         let change = Change::Schema(statements.clone());
         let verdict = definitions::check(&self.node, &self.routers, &keyspace, change).await?;
-        for statement in verdict.unwrap_or_default().vschema_changes {
+        let verdict = verdict.unwrap_or_default();
+        for statement in verdict.vschema_changes {
             let of = keyspace.clone();
             let make = move |core: &Core, id: &str, now| {
                 intent::alter_vschema(core.state(), &of, (&statement, "a schema change"), id, now)
@@ -387,7 +388,11 @@ impl wire::admin_server::Admin for Admin {
         let id = id.ok_or_else(|| {
             Status::not_found("the schema change was accepted, but its record is already gone: see `vtctl events`")
         })?;
-        Ok(Response::new(wire::ApplySchemaResponse { id, revision }))
+        Ok(Response::new(wire::ApplySchemaResponse {
+            id,
+            revision,
+            warnings: verdict.warnings,
+        }))
     }
 
     async fn get_schema_change(

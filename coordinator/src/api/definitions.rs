@@ -19,6 +19,8 @@ const JOIN_TIME_MAX: Duration = Duration::from_secs(2);
 const JOIN_PAUSE: Duration = Duration::from_millis(100);
 /// `vtctl` waits 10 s for an answer.
 const CHECK_TIME_MAX: Duration = Duration::from_secs(6);
+/// The check of DDL may search a table for duplicates, and `vtctl` waits longer for it.
+const DDL_CHECK_TIME_MAX: Duration = Duration::from_secs(60);
 
 /// What is to change.
 pub enum Change {
@@ -72,8 +74,12 @@ pub async fn check(
             ..Verdict::default()
         }));
     };
+    let limit = match check.statements.is_empty() {
+        true => CHECK_TIME_MAX,
+        false => DDL_CHECK_TIME_MAX,
+    };
     let answers = routers
-        .ask_within(What::Check(check), |it| it == router, CHECK_TIME_MAX)
+        .ask_within(What::Check(check), |it| it == router, limit)
         .await;
     let reason = match verdicts(answers).next() {
         Some((
@@ -87,7 +93,7 @@ pub async fn check(
         None => format!(
             "router {router} could not check the tables of {keyspace} within {} s; see that their primaries serve, or send the change \
              to a router as SQL, where the check has no time limit",
-            CHECK_TIME_MAX.as_secs()
+            limit.as_secs()
         ),
     };
     Err(error::of_refusal(&Refusal::Invalid { reason }))

@@ -24,7 +24,7 @@ use vt_proto::{
         WorkflowCheckResult as Checked, lost_request::What, start_workflow_request,
         workflows_server,
     },
-    workflow::{Kind, Phase, Workflow},
+    workflow::{DUPLICATE_MARK, Kind, Phase, Workflow},
 };
 use vt_sql::ddl::AlterSettings;
 
@@ -45,6 +45,8 @@ const CONFLICTS_MAX: usize = 8;
 /// An attempt to switch takes about a second.
 const ATTEMPT_WAIT_MAX: Duration = Duration::from_secs(4);
 const ATTEMPT_POLL: Duration = Duration::from_millis(20);
+/// `vtctl` waits 10 s for the answer to a request to switch.
+const RECHECK_TIME_MAX: Duration = Duration::from_secs(4);
 /// What agents up to release 0.4.0 say about a statement that carries [`AlterSettings`].
 const SETTINGS_UNKNOWN: &str = "the statement alters no table";
 
@@ -323,10 +325,15 @@ impl Workflows {
     ) -> Result<Checked, Status> {
         if let Kind::AlterTable { statement, .. } = kind {
             let change = Change::Schema(vec![AlterSettings::detach(statement).1.to_owned()]);
-            definitions::check(&self.node, &self.routers, &drafted.keyspace, change).await?;
-        } else {
-            self.check_routers().await?;
+            let verdict =
+                definitions::check(&self.node, &self.routers, &drafted.keyspace, change).await?;
+            let mut checked = self.check(asked, true).await?;
+            checked
+                .warnings
+                .extend(verdict.unwrap_or_default().warnings);
+            return Ok(checked);
         }
+        self.check_routers().await?;
         let Kind::MoveShards(moved) = kind else {
             return self.check(asked, true).await;
         };
@@ -417,6 +424,24 @@ impl Workflows {
         }
     }
 
+    /// Rows that were written while a change was postponed may repeat a value of its new unique key. Only a duplicate
+    /// refuses the switch: everything else was checked at the start.
+    async fn check_unique_again(&self, name: String) -> Result<(), Status> {
+        let workflow = self
+            .read(move |core, _| intents::known(core.state(), &name).cloned())
+            .await?;
+        let (Kind::AlterTable { statement, .. }, false) = (&workflow.kind, workflow.switched)
+        else {
+            return Ok(());
+        };
+        let change = Change::Schema(vec![AlterSettings::detach(statement).1.to_owned()]);
+        let checking = definitions::check(&self.node, &self.routers, &workflow.keyspace, change);
+        match tokio::time::timeout(RECHECK_TIME_MAX, checking).await {
+            Ok(Err(status)) if status.message().contains(DUPLICATE_MARK) => Err(status),
+            _ => Ok(()),
+        }
+    }
+
     /// A blocked switch is attempted again and again, and a request during an attempt would be refused.
     async fn await_attempt(&self, name: &str) -> Result<(), Status> {
         let began = Instant::now();
@@ -440,6 +465,7 @@ impl Workflows {
             force: request.force,
         };
         if asked.action == Action::Switch {
+            self.check_unique_again(asked.name.clone()).await?;
             let name = asked.name.clone();
             if self
                 .read(move |core, _| Ok(intents::known(core.state(), &name)?.table().is_none()))

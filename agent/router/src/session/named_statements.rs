@@ -1,5 +1,5 @@
 //! PREPARE, EXECUTE and DEALLOCATE as SQL, for statements of sharded keyspaces. The router keeps the text, and plans it
-//! with the values of each execution.
+//! with the values of each execution. It also keeps an ALTER TABLE that it has to check, or to run online.
 
 use vt_interpreter::values_of;
 use vt_planner::sharding::Refusal;
@@ -112,12 +112,13 @@ impl Session {
             None => return Ok(Outcome::NotMine),
         };
         let inner = analyse(&text, &self.state.lex)?;
-        let Some(mut catalog) = self
+        let catalog = self
             .catalog_for(&inner)
-            .or_else(|| self.catalog_for(analysis))
-        else {
+            .or_else(|| self.catalog_for(analysis));
+        let is_watched = inner.first.kind == Kind::Ddl && self.watches_alter(&text);
+        if catalog.is_none() && !is_watched {
             return Ok(Outcome::NotMine);
-        };
+        }
         let bytes = |name: &[u8], sql: &[u8]| STATEMENT_BYTES_MIN.max(name.len() + sql.len());
         let kept: usize = self
             .state
@@ -133,8 +134,11 @@ impl Session {
             return Err(Refusal::Construct(what).into());
         }
         // A shard finds the mistakes that a server would find now.
-        self.context.names = catalog.names();
-        let shaped = Box::pin(self.executor().shape(&mut catalog, &inner, &text)).await?;
+        let mut shaped = None;
+        if let Some(mut catalog) = catalog {
+            self.context.names = catalog.names();
+            shaped = Box::pin(self.executor().shape(&mut catalog, &inner, &text)).await?;
+        }
         let (target, sql) = (self.state.lease_target(), text.clone());
         self.executor()
             .prepare_only(&shaped.unwrap_or(ServerStatement { target, sql }))

@@ -154,9 +154,8 @@ impl Session {
     ) -> Result<(), End> {
         let sequence = incoming.reply_sequence;
         let Some(statement) = self.state.statements.get_mut(&id) else {
-            return self
-                .reply_error(&RouterError::UnknownStatement(id), sequence)
-                .await;
+            let error = RouterError::UnknownStatement(id);
+            return self.reply_error(&error, sequence).await;
         };
         let text = Rc::clone(&statement.prepare_wire);
         let over_shards = statement.over_shards.clone();
@@ -179,16 +178,15 @@ impl Session {
         }
         // They may have changed since it was prepared.
         let mut checked = self.check_rights(needs, &request.schemas, sql);
-        if request.traits.contains(Traits::IMPLICIT_COMMIT) && checked.is_ok() {
+        let is_ddl = request.traits.contains(Traits::IMPLICIT_COMMIT);
+        if is_ddl && checked.is_ok() {
             checked = self.check_workflows(&request.schemas, sql);
         }
         if is_read_anew && checked.is_ok() {
             checked = self.check_reading(id);
         }
-        if self.has_limits(request.traits)
-            && checked.is_ok()
-            && is_query(&classify(sql, &self.state.lex).kind)
-        {
+        let has_limits = self.has_limits(request.traits) && checked.is_ok();
+        if has_limits && is_query(&classify(sql, &self.state.lex).kind) {
             checked = self.executor().begin_limits(sql);
         }
         if let Err(error) = checked {
@@ -198,6 +196,9 @@ impl Session {
             Ok(false) => {}
             Ok(true) => return self.reply_ok(sequence).await,
             Err(error) => return self.reply_error(&error, sequence).await,
+        }
+        if is_ddl && Box::pin(self.answer_prepared_ddl(sql, sequence)).await? {
+            return Ok(());
         }
         let asks_router =
             self.context.diagnostics.is_some() && request.traits.intersects(Traits::ASKS_BACK);

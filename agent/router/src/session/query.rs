@@ -50,7 +50,7 @@ impl Session {
         if let Err(error) = self.admit_query(&analysis, sql) {
             return self.reply_error(&error, sequence).await;
         }
-        if analysis.first.rest.is_some() && self.runs_one_by_one(&analysis) {
+        if analysis.first.rest.is_some() && self.runs_one_by_one(&analysis, sql) {
             return Box::pin(self.query_one_by_one(incoming, length)).await;
         }
         if is_rare(&analysis.first.kind)

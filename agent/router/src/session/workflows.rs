@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep_until, timeout};
 use vt_proto::routing::{KeyspaceRoute, RoutingSnapshot};
+use vt_sql::Traits;
 use vt_sql::ddl::{NameCase, changed_tables, decode};
-use vt_sql::{ClientCharset, LexOptions, Traits};
 use vt_wire::command::Command;
 use vt_wire::error_code::TOO_BIG_SELECT;
 use vt_wire::packet::{join_payload, put_packet};
@@ -264,10 +264,7 @@ impl Session {
         }
         let decoded = decode(sql, &self.state.charset());
         let (sql, case) = (decoded.as_bytes(), NameCase::Insensitive);
-        let options = LexOptions {
-            charset: ClientCharset::AsciiSafe,
-            ..self.state.lex
-        };
+        let options = self.state.lex.for_utf8();
         for statement in vt_sql::statements(sql, &options) {
             if !matches!(statement.kind, vt_sql::Kind::Ddl)
                 || statement.traits.contains(vt_sql::Traits::TEMPORARY_TABLE)

@@ -237,10 +237,15 @@ impl Run<'_> {
             statements: self.waiting.clone(),
             request_id: request_id(),
         };
-        let call = self.client.call(request, |mut admin, request| async move {
+        let mut client = self.global.client()?.patient(workflow::CHECK_PATIENCE);
+        let call = client.call(request, |mut admin, request| async move {
             admin.apply_schema(request).await
         });
-        let id = call.await?.id;
+        let wire::ApplySchemaResponse { id, warnings, .. } =
+            Progress::during("checking the tables", call).await?;
+        for warning in warnings {
+            output::note(&format!("warning: {warning}"));
+        }
         let change = match self.arguments.no_wait {
             true => fetch(&mut self.client, id).await?,
             false => wait(&mut self.client, id, self.global.timeout_or(APPLY_TIMEOUT)).await?,

@@ -1,16 +1,136 @@
-//! What the router asks a session's connection before an ALTER TABLE.
+//! What the router finds out before an ALTER TABLE, in whichever way the client sends it.
 
-use vt_interpreter::Row;
-use vt_sql::ddl::AlterSettings;
+use vt_interpreter::{Changes, Row};
+use vt_sql::ddl::{AlterSettings, Divergence, decode, defined_table};
 use vt_sql::splice::qualified;
+use vt_sql::{Kind, statements};
+use vt_wire::error_code::{NOT_SUPPORTED_YET, sql_state};
 
+use super::migrations::Outcome;
+use crate::analysis::prepare::{Source, source};
 use crate::backend::Failure;
 use crate::backend::own_account::if_table_exists;
 use crate::catalog::is_sharded;
+use crate::definitions::Inspector;
+use crate::error::RouterError;
 use crate::execute::ServerStatement;
-use crate::session::Session;
+use crate::session::{End, Session};
 
 impl Session {
+    fn divergences(&self, sql: &[u8]) -> Vec<Divergence> {
+        Divergence::find(&decode(sql, &self.state.charset()), &self.state.lex)
+    }
+
+    /// Whether the router must see this statement at the moment when it runs.
+    pub(in crate::session) fn watches_alter(&self, sql: &[u8]) -> bool {
+        self.keyspace_for_online(sql).is_some() || !self.divergences(sql).is_empty()
+    }
+
+    /// Whether one of several statements is or may be such a one.
+    pub(in crate::session) fn watches_one_of(&self, sql: &[u8]) -> bool {
+        let mut start = 0;
+        statements(sql, &self.state.lex).any(|it| {
+            let end = it.rest.unwrap_or(sql.len());
+            let text = &sql[std::mem::replace(&mut start, end)..end];
+            match (&it.kind, source(&it, sql, &self.state.lex)) {
+                (Kind::Ddl, _) => self.watches_alter(text),
+                (Kind::Prepare { .. } | Kind::Execute { .. } | Kind::Deallocate { .. }, _)
+                    if !self.state.named_statements.is_empty() =>
+                {
+                    true
+                }
+                (_, Some(Source::Text(inner))) => self.watches_alter(&inner),
+                // Other users are refused.
+                (_, Some(Source::Variable(_))) => self.is_administrator(),
+                _ => false,
+            }
+        })
+    }
+
+    /// For COM_STMT_EXECUTE. Returns whether the client has its answer.
+    pub(in crate::session) async fn answer_prepared_ddl(
+        &mut self,
+        sql: &[u8],
+        sequence: u8,
+    ) -> Result<bool, End> {
+        match self.alter_online(sql).await {
+            Ok(None) => return Ok(false),
+            Ok(Some(Outcome::Done(changes))) => self.reply_changes(changes, sequence).await?,
+            // It was prepared as a statement without a result.
+            Ok(Some(Outcome::Rows(_))) => self.reply_changes(Changes::default(), sequence).await?,
+            Err(failure) => self.answer_failure(failure, sequence).await?,
+        }
+        Ok(true)
+    }
+
+    /// Refuses a statement after which the replicas would have other values than the primary.
+    pub(super) async fn check_replicas_agree(&mut self, sql: &[u8]) -> Result<(), Failure> {
+        for divergence in self.divergences(sql) {
+            if self.would_diverge(&divergence, sql).await? {
+                return Err(Failure::Answer(RouterError::OfServer {
+                    code: NOT_SUPPORTED_YET,
+                    sql_state: *sql_state(NOT_SUPPORTED_YET),
+                    message: format!("vitrail: {}", divergence.refusal()),
+                }));
+            }
+        }
+        Ok(())
+    }
+
+    async fn would_diverge(
+        &mut self,
+        divergence: &Divergence,
+        sql: &[u8],
+    ) -> Result<bool, Failure> {
+        let keyspace = divergence
+            .schema
+            .as_deref()
+            .unwrap_or(self.state.database_name())
+            .to_owned();
+        if divergence.is_deferred || self.worker.topology.load().keyspace(&keyspace).is_none() {
+            return Ok(divergence.is_deferred);
+        }
+        if let Some(query) = divergence.session_query()
+            && self.own_row(query.into_bytes()).await?.is_none()
+        {
+            return Ok(false);
+        }
+        let table = defined_table(sql, &self.state.lex).unwrap_or_default();
+        if self.is_temporary(&keyspace, &table).await? {
+            return Ok(false);
+        }
+        // A name that could not be decoded cannot be looked up.
+        if divergence.table.contains(char::REPLACEMENT_CHARACTER) {
+            return Ok(true);
+        }
+        // Another connection would wait for this one's locks.
+        if let Some(target) = self
+            .state
+            .lease_target()
+            .filter(|_| self.state.pins.has_table_locks)
+        {
+            let schema = if keyspace == self.state.database_name() {
+                &*target.schema
+            } else {
+                keyspace.as_str()
+            };
+            for query in divergence.table_queries(schema) {
+                if self.own_row(query.into_bytes()).await?.is_none() {
+                    return Ok(false);
+                }
+            }
+            return Ok(true);
+        }
+        // The statement would commit too, and the check has to see the transaction's rows.
+        if self.state.is_in_transaction() {
+            self.executor().commit_silently().await?;
+        }
+        let executor = self.executor();
+        Inspector::new(executor.own_account(), &keyspace)?
+            .would_diverge(divergence)
+            .await
+    }
+
     async fn own_row(&mut self, sql: Vec<u8>) -> Result<Option<Row>, Failure> {
         let target = self.state.lease_target();
         let mut result = self

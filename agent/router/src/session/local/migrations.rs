@@ -13,18 +13,19 @@ use vt_proto::wire::{
     WorkflowAction as Action, WorkflowAnswer, WorkflowQuestion, WorkflowView, session_question,
     start_workflow_request, workflow::Kind, workflow_question::What,
 };
+use vt_proto::workflow::DUPLICATE_MARK;
 use vt_sql::ddl::{AlterSettings, TableChange, decode, defined_table};
-use vt_sql::{ClientCharset, LexOptions};
 use vt_wire::error_code::UNKNOWN_ERROR;
 
 use crate::backend::Failure;
 use crate::error::{RouterError, WorkflowError};
+use crate::execute::warning;
 use crate::session::Session;
 use crate::state::{Database, variables::DdlStrategy};
 use crate::users::Needs;
 
 /// Longer than primaries and routers may take to check a statement.
-const ANSWER_TIME_MAX: Duration = Duration::from_secs(60);
+const ANSWER_TIME_MAX: Duration = Duration::from_secs(180);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The session stops waiting after so many questions in a row without an answer. The workflow goes on.
 const UNANSWERED_MAX: u32 = 300;
@@ -113,6 +114,7 @@ fn stopped(error: &str) -> RouterError {
         .rsplit_once("(error ")
         .and_then(|it| it.1.split_once(')')?.0.parse().ok());
     let cause = error.rsplit_once("; ").map_or(error, |it| it.0);
+    let cause = cause.trim_start_matches("vitrail: ");
     RouterError::OfServer {
         code: code.unwrap_or(UNKNOWN_ERROR),
         sql_state: *vt_wire::error_code::sql_state(code.unwrap_or(UNKNOWN_ERROR)),
@@ -169,10 +171,7 @@ impl Session {
 
     /// The keyspace of a statement that is to run as a workflow if its table needs that.
     pub(super) fn keyspace_for_online(&self, sql: &[u8]) -> Option<String> {
-        let options = LexOptions {
-            charset: ClientCharset::AsciiSafe,
-            ..self.state.lex
-        };
+        let options = self.state.lex.for_utf8();
         let change = TableChange::parse(&decode(sql, &self.state.charset()), &options)?;
         let own = match &self.state.database {
             Some(Database::Keyspace { name, .. }) => Some(name),
@@ -191,6 +190,14 @@ impl Session {
 
     /// None: the statement goes to the servers as it is.
     pub(super) async fn alter_online(&mut self, sql: &[u8]) -> Result<Option<Outcome>, Failure> {
+        let outcome = self.alter_by_workflow(sql).await?;
+        if outcome.is_none() && self.state.broken.is_none() {
+            self.check_replicas_agree(sql).await?;
+        }
+        Ok(outcome)
+    }
+
+    async fn alter_by_workflow(&mut self, sql: &[u8]) -> Result<Option<Outcome>, Failure> {
         let Some(keyspace) = self
             .keyspace_for_online(sql)
             .filter(|_| self.state.broken.is_none())
@@ -231,7 +238,7 @@ impl Session {
         if self.state.is_in_transaction() {
             self.executor().commit_silently().await?;
         }
-        let id = self
+        let (id, warnings) = self
             .start_workflow(
                 keyspace,
                 statement,
@@ -248,7 +255,7 @@ impl Session {
         self.state.process.set_state("");
         outcome?;
         crate::definitions::announce_ddl(&self.shared).await;
-        Ok(Some(Outcome::Done(Changes::default())))
+        Ok(Some(Outcome::Done(warnings)))
     }
 
     async fn method_of(&self, keyspace: &str, statement: &str) -> Result<Method, RouterError> {
@@ -265,7 +272,7 @@ impl Session {
         keyspace: String,
         statement: String,
         switch_wanted: bool,
-    ) -> Result<u64, RouterError> {
+    ) -> Result<(u64, Changes), RouterError> {
         let request = StartWorkflowRequest {
             label: String::new(),
             keyspace,
@@ -276,12 +283,20 @@ impl Session {
             switch_wanted,
             ..StartWorkflowRequest::default()
         };
-        let answer = self.ask_about_workflows(What::Start(request)).await?;
+        let answer = match self.ask_about_workflows(What::Start(request)).await {
+            Err(error) if error.to_string().contains(DUPLICATE_MARK) => {
+                return Err(stopped(&error.to_string()));
+            }
+            other => other?,
+        };
+        let (check, mut warnings) = (answer.check.unwrap_or_default(), Changes::default());
+        check
+            .warnings
+            .iter()
+            .for_each(|it| warnings.add(warning(it)));
         match answer.id {
-            0 => Err(refused(
-                answer.check.unwrap_or_default().problems.join("; "),
-            )),
-            id => Ok(id),
+            0 => Err(refused(check.problems.join("; "))),
+            id => Ok((id, warnings)),
         }
     }
 

@@ -10,13 +10,13 @@ use crate::analysis::Analysis;
 use crate::session::{End, Incoming, Session};
 
 impl Session {
-    pub(super) fn runs_one_by_one(&self, analysis: &Analysis) -> bool {
+    pub(super) fn runs_one_by_one(&self, analysis: &Analysis, sql: &[u8]) -> bool {
         self.state
             .capabilities
             .contains(Capabilities::MULTI_STATEMENTS)
             && !analysis.uploads
             // An atomic commit needs its COMMIT as a statement of its own.
-            && (self.catalog_for(analysis).is_some() || self.transaction.may_be_atomic())
+            && (self.catalog_for(analysis).is_some() || self.transaction.may_be_atomic() || self.watches_one_of(sql))
     }
 
     /// The text is the last `length` bytes of the payload. As on a server, the first error ends it.

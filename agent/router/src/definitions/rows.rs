@@ -1,0 +1,165 @@
+//! Checks an ALTER TABLE against the rows of all shards, for what no single server would notice.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use tokio::time::Instant;
+use vt_planner::catalogue::{Changes, KeyPart, TableFacts, Verb};
+use vt_planner::sharding::ColumnKind;
+use vt_proto::workflow::DUPLICATE_MARK;
+use vt_sql::{LexOptions, ddl::Divergence, splice::quoted_name};
+use vt_vschema::CompiledKeyspace;
+
+use super::{Inspector, refusal};
+use crate::backend::Failure;
+
+/// For all searches for duplicates in one check. The coordinator waits longer.
+pub(super) const SEARCH_TIME_MAX: Duration = Duration::from_secs(45);
+/// The router compares the keys of several replica sets in its memory.
+const HASHES_MAX: usize = 500_000;
+const TIMED_OUT: u16 = 3024;
+
+/// An expression that is equal for equal keys, and NULL if a part is. None: a column is new.
+fn key_hash(facts: &TableFacts, key: &[KeyPart]) -> Option<String> {
+    let part = |it: &KeyPart| {
+        let (column, name) = (facts.column(&it.column)?, quoted_name(&it.column));
+        let value = it
+            .prefix
+            .map_or(name.clone(), |length| format!("LEFT({name}, {length})"));
+        let exact = match column.kind {
+            ColumnKind::Float => format!("{value} + 0e0"),
+            _ if column.definition.starts_with("timestamp") => format!("UNIX_TIMESTAMP({value})"),
+            _ if column.collation.is_empty() => value,
+            // Only these collations count spaces at the end.
+            _ if column.collation.contains("_0900_") => format!("WEIGHT_STRING({value})"),
+            _ => format!("WEIGHT_STRING(RTRIM({value}))"),
+        };
+        Some(format!("SHA2({exact}, 224)"))
+    };
+    let parts: Vec<_> = key.iter().map(part).collect::<Option<_>>()?;
+    (!parts.is_empty()).then(|| format!("UNHEX(LEFT(SHA2(CONCAT({}), 224), 32))", parts.join(", ")))
+}
+
+impl Inspector<'_> {
+    /// Whether the table in some shard meets the conditions.
+    pub async fn would_diverge(&self, divergence: &Divergence) -> Result<bool, Failure> {
+        'shards: for shard in self.keyspace().shards {
+            for query in divergence.table_queries(&shard.schema) {
+                let rows = match self.rows_at(shard, query).await {
+                    Err(Failure::Answer(error)) if Divergence::MISSING.contains(&error.code()) => {
+                        Vec::new()
+                    }
+                    other => other?,
+                };
+                if rows.is_empty() {
+                    continue 'shards;
+                }
+            }
+            return Ok(true);
+        }
+        Ok(false)
+    }
+
+    /// For a statement that agents or workflows run in each shard. Returns warnings.
+    pub(super) async fn check_rows(
+        &self,
+        sql: &str,
+        vschema: &CompiledKeyspace,
+        deadline: Instant,
+    ) -> Result<Vec<String>, Failure> {
+        // The agents refuse it too, but only in the shards that have rows.
+        for divergence in Divergence::find(sql, &LexOptions::default()) {
+            if divergence.session_query().is_none() && self.would_diverge(&divergence).await? {
+                return Err(refusal(divergence.refusal()));
+            }
+        }
+        let (changes, mut warnings) = (
+            Changes::read(sql.as_bytes(), &LexOptions::default()),
+            Vec::new(),
+        );
+        let name = changes
+            .tables
+            .first()
+            .filter(|_| changes.verb == Verb::AlterTable);
+        let Some((name, vindex)) = name.and_then(|it| Some((it, vschema.table(it)?.primary()?)))
+        else {
+            return Ok(warnings);
+        };
+        for key in &changes.unique_keys {
+            let has = |column: &String| {
+                key.iter()
+                    .any(|it| it.column == *column && it.prefix.is_none())
+            };
+            if vindex.columns.iter().all(has) {
+                continue;
+            }
+            let facts = self.facts(name).await?;
+            let Some(hash) = key_hash(&facts, key).filter(|_| facts.filled_shards.len() > 1) else {
+                continue;
+            };
+            let columns = Vec::from_iter(key.iter().map(|it| it.column.as_str())).join(", ");
+            let subject = format!("the new unique key ({columns}) of {}", facts.name());
+            match self.has_duplicate(&facts, &hash, deadline).await? {
+                Some(false) => {}
+                Some(true) => return Err(refusal(format!(
+                    "Duplicate entry for {subject} {DUPLICATE_MARK}: find the rows with GROUP BY {columns} HAVING COUNT(*) > 1, and change them"
+                ))),
+                None => warnings.push(format!("could not check {subject} for duplicates across shards, because the table is too large")),
+            }
+        }
+        Ok(warnings)
+    }
+
+    /// None: the table is too large to tell.
+    async fn has_duplicate(
+        &self,
+        facts: &TableFacts,
+        hash: &str,
+        deadline: Instant,
+    ) -> Result<Option<bool>, Failure> {
+        let mut shards = Vec::from_iter(
+            facts
+                .filled_shards
+                .iter()
+                .map(|it| &self.keyspace().shards[*it]),
+        );
+        shards.sort_by_key(|it| it.set);
+        let (table, mut seen) = (quoted_name(&facts.name()), BTreeSet::new());
+        for together in shards.chunk_by(|one, other| one.set == other.set) {
+            let each = together.iter().map(|it| {
+                format!(
+                    "SELECT {hash} AS h FROM {}.{table}",
+                    quoted_name(&it.schema)
+                )
+            });
+            let has_all = together.len() == shards.len();
+            let rest = match has_all {
+                true => "GROUP BY h HAVING COUNT(*) > 1 LIMIT 1".to_owned(),
+                false => format!("LIMIT {}", HASHES_MAX + 1 - seen.len()),
+            };
+            let sql = format!(
+                "SELECT /*+ MAX_EXECUTION_TIME({}) */ h FROM ({}) AS t WHERE h IS NOT NULL {rest}",
+                deadline
+                    .saturating_duration_since(Instant::now())
+                    .as_millis()
+                    .max(1),
+                Vec::from_iter(each).join(" UNION ALL ")
+            );
+            let rows = match self.rows_at(together[0], sql).await {
+                Err(Failure::Answer(error)) if error.code() == TIMED_OUT => return Ok(None),
+                other => other?,
+            };
+            if rows
+                .into_iter()
+                .flatten()
+                .any(|it| has_all || !seen.insert(it))
+            {
+                return Ok(Some(true));
+            }
+            if seen.len() > HASHES_MAX {
+                return Ok(None);
+            }
+        }
+        Ok(Some(false))
+    }
+}

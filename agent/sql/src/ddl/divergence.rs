@@ -1,0 +1,235 @@
+//! Finds an ALTER TABLE that would give replicas other values than the primary. MySQL replicates its text, and each
+//! server computes the rows by itself. MySQL refuses some such statements itself, such as `ADD c ... DEFAULT (UUID())`.
+
+use std::ops::Range;
+
+use super::words::Words;
+use crate::cursor::Cursor;
+use crate::splice::quoted_name;
+use crate::value::string;
+use crate::{LexOptions, TokenKind};
+
+/// Without a primary key, each server has the rows in its own order. Counters differ after a rollback.
+const IS_UNORDERED: &str = "SUM(column_key = 'PRI') = 0";
+const IS_NUMBERED: &str = "extra LIKE '%auto_increment%'";
+const COPY_ADVICE: &str = "Create a table LIKE it, alter that, fill it with INSERT ... SELECT and rename both; see docs/operations/add-a-primary-key.md";
+const SETTING_ADVICE: &str =
+    "is not replicated. Send the statement in a session that has not set it";
+
+/// One way in which servers could differ. It applies if all of its queries return a row.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Divergence {
+    pub schema: Option<String>,
+    pub table: String,
+    /// It stands in a stored program, so its table may have rows when it runs.
+    pub is_deferred: bool,
+    /// Conditions on the session, on the table's rows in `information_schema.columns`, and on one of its own rows.
+    session: Option<String>,
+    definition: Option<String>,
+    row: Option<String>,
+    reason: String,
+}
+
+impl Divergence {
+    /// For one statement, from [`super::decode`].
+    pub fn find(sql: &str, options: &LexOptions) -> Vec<Self> {
+        let (sql, options) = (sql.as_bytes(), options.for_utf8());
+        let items = Vec::from_iter(Cursor::new(sql, 0, &options));
+        let (words, mut found) = (Words { sql, items: &items }, Vec::new());
+        for at in (0..items.len()).filter(|it| words.is(*it, "ALTER") && words.is(it + 1, "TABLE"))
+        {
+            let end = (at..items.len()).find(|it| items[*it].kind == TokenKind::Semicolon);
+            let name = words.table_name(at + 2);
+            let text = |at| String::from_utf8_lossy(&words.name(at)).into_owned();
+            let is_temporary = (0..at).any(|it| {
+                words.is(it, "TEMPORARY") && (it + 2..it + 6).any(|it| text(it) == text(name))
+            });
+            let base = Self {
+                schema: (name > at + 2).then(|| text(at + 2)),
+                table: text(name),
+                is_deferred: at > 0,
+                session: None,
+                definition: None,
+                row: None,
+                reason: String::new(),
+            };
+            if !is_temporary {
+                let clauses = words.split(name + 1..end.unwrap_or(items.len()));
+                let is_copy = clauses
+                    .iter()
+                    .any(|it| words.is(it.start, "ALGORITHM") && words.is(it.end - 1, "COPY"));
+                for clause in clauses {
+                    found.extend(base.of_numbers(&words, &clause, is_copy));
+                    found.extend(base.of_expressions(&words, clause));
+                }
+            }
+        }
+        found.retain(|it| !it.is_deferred || it.session.is_none() && it.definition.is_none());
+        found
+    }
+
+    fn of_numbers(&self, words: &Words<'_>, clause: &Range<usize>, is_copy: bool) -> Vec<Self> {
+        let at = clause.start;
+        let first = at + 1 + usize::from(words.is(at + 1, "COLUMN"));
+        let is_other = words.is_any(
+            first,
+            "INDEX KEY UNIQUE PRIMARY FOREIGN CONSTRAINT CHECK FULLTEXT SPATIAL PARTITION",
+        );
+        let columns = match words.symbol(first) {
+            _ if is_other || !words.is_any(at, "ADD MODIFY CHANGE") => return Vec::new(),
+            b'(' => words.inside(first),
+            _ => first + usize::from(words.is(at, "CHANGE"))..clause.end,
+        };
+        let mut attributes = words
+            .split(columns)
+            .into_iter()
+            .flat_map(|it| words.outermost(it.start + 1..it.end));
+        if !attributes.any(|it| {
+            words.is_any(it, "AUTO_INCREMENT SERIAL")
+                && !words.is_any(it - 1, "AFTER REFERENCES CONSTRAINT")
+        }) {
+            return Vec::new();
+        }
+        let mut own = self.clone();
+        own.reason = "each server would number its rows in another order. ".to_owned();
+        if !words.is(at, "ADD") {
+            let name = words.lowercase(first);
+            let is_other = format!("column_name <> {}", string("utf8mb4", name.as_bytes()));
+            own.definition = Some(format!(
+                "{IS_UNORDERED} AND SUM({IS_NUMBERED}) = 0 OR SUM({IS_NUMBERED} AND {is_other}) > 0"
+            ));
+            own.row = Some(format!("{0} IS NULL OR {0} = 0", quoted_name(&name)));
+            own.reason += "First UPDATE the rows that have NULL or 0 in that column";
+        } else if is_copy {
+            // That algorithm reads the rows with one thread.
+            own.definition = Some(format!("{IS_UNORDERED} OR SUM({IS_NUMBERED}) > 0"));
+            own.reason += COPY_ADVICE;
+        } else {
+            own.reason +=
+                &format!("{COPY_ADVICE}. If it has a primary key, adding ALGORITHM=COPY is enough");
+        }
+        let first_id = Self {
+            session: Some("@@insert_id <> 0".to_owned()),
+            definition: None,
+            reason: format!("insert_id {SETTING_ADVICE}"),
+            ..own.clone()
+        };
+        vec![own, first_id]
+    }
+
+    fn of_expressions(&self, words: &Words<'_>, clause: Range<usize>) -> Vec<Self> {
+        if !words.is_any(clause.start, "ADD MODIFY CHANGE") {
+            return Vec::new();
+        }
+        let setting = |name: &str| Self {
+            session: Some(format!("@@{name} <> @@GLOBAL.{name}")),
+            reason: format!("{name} {SETTING_ADVICE}"),
+            ..self.clone()
+        };
+        let calls =
+            |at: usize, names: &str| words.is_any(at, names) && words.symbol(at + 1) == b'(';
+        let each = clause.filter_map(|at| match words.symbol(at) {
+            b'/' => Some(setting("div_precision_increment")),
+            _ if words.is(at, "WEEK") => Some(setting("default_week_format")),
+            _ if calls(at, "PS_CURRENT_THREAD_ID PS_THREAD_ID") => Some(Self {
+                reason: "each server has its own thread ids. Add the column first, and set its default afterwards".to_owned(),
+                ..self.clone()
+            }),
+            _ => None,
+        });
+        each.collect()
+    }
+
+    /// For the session that sends the statement.
+    pub fn session_query(&self) -> Option<String> {
+        Some(format!(
+            "SELECT 1 FROM DUAL WHERE {} LIMIT 1",
+            self.session.as_ref()?
+        ))
+    }
+
+    /// For the table in this schema. An error among [`Self::MISSING`] counts as no row.
+    pub fn table_queries(&self, schema: &str) -> Vec<String> {
+        if self.is_deferred {
+            return Vec::new();
+        }
+        let definition = self.definition.iter().map(|condition| {
+            let [schema, table] = [schema, self.table.as_str()].map(|it| string("utf8mb4", it.as_bytes()));
+            format!("SELECT COUNT(*) FROM information_schema.columns WHERE table_schema = {schema} AND table_name = {table} HAVING {condition} LIMIT 1")
+        });
+        let (table, row) = (
+            quoted_name(&self.table),
+            self.row.as_deref().unwrap_or("TRUE"),
+        );
+        let rows = format!(
+            "SELECT 1 FROM {}.{table} WHERE {row} LIMIT 1",
+            quoted_name(schema)
+        );
+        definition.chain([rows]).collect()
+    }
+
+    /// No such schema, column or table. The statement itself will fail then.
+    pub const MISSING: [u16; 3] = [1049, 1054, 1146];
+
+    pub fn refusal(&self) -> String {
+        format!(
+            "ALTER TABLE {} would make the replicas differ from the primary, because {}",
+            self.table, self.reason
+        )
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_each_server_would_compute_differently_is_found() {
+        for (clauses, advice) in [
+            (
+                "ADD id BIGINT AUTO_INCREMENT PRIMARY KEY",
+                Some("ALGORITHM=COPY"),
+            ),
+            ("ADD COLUMN (a INT, id SERIAL)", Some("LIKE")),
+            (
+                "ADD id INT /*!50000 SERIAL DEFAULT VALUE */, ALGORITHM = COPY",
+                Some("LIKE"),
+            ),
+            ("CHANGE a b INT AUTO_INCREMENT", Some("UPDATE")),
+            (
+                "ADD x INT AS (a / 7) STORED",
+                Some("div_precision_increment"),
+            ),
+            ("ADD x INT DEFAULT (WEEK(d))", Some("default_week_format")),
+            ("ADD x INT DEFAULT (PS_CURRENT_THREAD_ID())", Some("thread")),
+            (
+                "ADD serial INT, ADD a INT AFTER serial, ADD KEY serial (serial)",
+                None,
+            ),
+            (
+                "CHANGE a serial INT COMMENT 'AUTO_INCREMENT', AUTO_INCREMENT = 5",
+                None,
+            ),
+            ("ADD (", None),
+        ] {
+            let found = Divergence::find(
+                &format!("ALTER TABLE s.t {clauses}"),
+                &LexOptions::default(),
+            );
+            let said = found
+                .first()
+                .map(|it| it.refusal().contains(advice.unwrap_or_default()));
+            assert_eq!(said, advice.map(|_| true), "{clauses}");
+        }
+    }
+
+    #[test]
+    fn a_stored_program_may_number_only_its_temporary_tables() {
+        for (table, count) in [("t", 1), ("own", 0)] {
+            let sql = format!(
+                "CREATE PROCEDURE p() BEGIN CREATE TEMPORARY TABLE own (a INT); ALTER TABLE {table} ADD id SERIAL; END"
+            );
+            assert_eq!(Divergence::find(&sql, &LexOptions::default()).len(), count);
+        }
+    }
+}
