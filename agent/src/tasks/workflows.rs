@@ -10,7 +10,7 @@ use std::{
 
 use anyhow::Context as _;
 use tokio::{
-    sync::{mpsc, watch},
+    sync::{Mutex, Semaphore, mpsc, watch},
     time::sleep,
 };
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
@@ -18,11 +18,12 @@ use vt_backup::Server;
 use vt_client::{Account, Address};
 use vt_proto::{
     desired::Desired,
+    report::{MysqldState, Report},
     routing::RoutingSnapshot,
     topology::{Endpoint, TabletKind},
     wire::{
-        LostAnswer, WorkflowInput, WorkflowOrder, WorkflowReport, WorkflowReports,
-        lost_request::What, workflow::Kind,
+        LostAnswer, WorkflowCheckResult, WorkflowInput, WorkflowOrder, WorkflowReport,
+        WorkflowReports, lost_request::What, workflow::Kind,
     },
 };
 
@@ -35,8 +36,8 @@ use crate::{
 
 const RESTART_PAUSE: Duration = Duration::from_secs(1);
 /// The coordinator waits a little longer.
-const CHECK_TIME_MAX: Duration = Duration::from_millis(7_500);
-const QUESTIONS_MAX: usize = 2;
+const CHECK_TIME_MAX: Duration = Duration::from_secs(90);
+const QUESTIONS_MAX: usize = 16;
 
 /// This host's mysqld, with the agent's account.
 pub fn own_server(config: &Config) -> Server {
@@ -95,11 +96,10 @@ impl Workflows {
     }
 
     fn follow(&self, desired: &Desired, running: &mut BTreeMap<u64, Running>) {
-        let is_open = self
-            .reports
-            .borrow()
-            .as_ref()
-            .is_some_and(|it| it.report.serving == Some(desired.epoch));
+        let is_open = self.reports.borrow().as_ref().is_some_and(|it| {
+            it.report.serving == Some(desired.epoch)
+                || !running.is_empty() && has_missed_probe(&it.report)
+        });
         let routing = self.routing.borrow().clone();
         let orders = desired
             .workflows
@@ -147,6 +147,16 @@ impl Workflows {
                 .send_if_modified(|it| std::mem::replace(it, input) != *it);
         }
     }
+}
+
+/// A mysqld that is slow to answer is still the primary, until the coordinator withdraws its orders. Ending the workflows
+/// would make a comparison or the copy of a move begin again.
+fn has_missed_probe(report: &Report) -> bool {
+    let is_down = matches!(
+        report.mysqld,
+        MysqldState::Exited { .. } | MysqldState::Held { .. }
+    );
+    report.super_read_only.is_none() && !is_down
 }
 
 /// For a move: the primary of the other replica set.
@@ -235,6 +245,11 @@ fn replace(all: &mut WorkflowReports, new: WorkflowReport) -> bool {
 /// Answers the coordinator's checks of workflows, and hands other questions on.
 pub fn serve_checks(others: mpsc::Sender<Question>, server: Server) -> mpsc::Sender<Question> {
     let (sender, mut questions) = mpsc::channel::<Question>(QUESTIONS_MAX);
+    // Checks take turns, because they share a schema for their trials.
+    let (room, server) = (
+        Arc::new(Semaphore::new(QUESTIONS_MAX)),
+        Arc::new(Mutex::new(server)),
+    );
     tokio::spawn(async move {
         while let Some((request, waiter)) = questions.recv().await {
             let Some(What::CheckWorkflow(check)) = &request.what else {
@@ -243,24 +258,38 @@ pub fn serve_checks(others: mpsc::Sender<Question>, server: Server) -> mpsc::Sen
                 continue;
             };
             let order = check.order.clone().unwrap_or_default();
-            let checking = tokio::time::timeout(CHECK_TIME_MAX, async {
-                match vt_workflow::moves::is_move(&order) {
-                    true => Box::pin(vt_workflow::moves::check(&server, &order)).await,
-                    false => Box::pin(vt_workflow::check(&server, &order)).await,
-                }
-            });
-            let checked = match checking.await {
-                Ok(checked) => checked.map_err(|error| error.to_string()),
-                Err(_) => Err("checking the tables took too long: try again".to_owned()),
-            };
-            // Who asked may have gone.
-            let _ = waiter.send(LostAnswer {
-                id: request.id,
-                error: checked.as_ref().err().cloned(),
-                workflow_check: checked.ok(),
-                ..LostAnswer::default()
+            let (place, server) = (Arc::clone(&room).try_acquire_owned(), Arc::clone(&server));
+            tokio::spawn(async move {
+                let checked = match &place {
+                    Ok(_) => check_in_turn(&server, &order).await,
+                    Err(_) => Err("too many checks of tables are waiting: try again".to_owned()),
+                };
+                // Who asked may have gone.
+                let _ = waiter.send(LostAnswer {
+                    id: request.id,
+                    error: checked.as_ref().err().cloned(),
+                    workflow_check: checked.ok(),
+                    ..LostAnswer::default()
+                });
             });
         }
     });
     sender
+}
+
+async fn check_in_turn(
+    server: &Mutex<Server>,
+    order: &WorkflowOrder,
+) -> Result<WorkflowCheckResult, String> {
+    let checking = tokio::time::timeout(CHECK_TIME_MAX, async {
+        let server = server.lock().await;
+        match vt_workflow::moves::is_move(order) {
+            true => Box::pin(vt_workflow::moves::check(&server, order)).await,
+            false => Box::pin(vt_workflow::check(&server, order)).await,
+        }
+    });
+    match checking.await {
+        Ok(checked) => checked.map_err(|error| error.to_string()),
+        Err(_) => Err("checking the tables took too long: try again".to_owned()),
+    }
 }

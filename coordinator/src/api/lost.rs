@@ -22,6 +22,8 @@ use crate::node::Handle;
 
 /// An agent reads a piece of a file; longer than a busy disk takes, shorter than vtctl waits.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(8);
+/// The check of a workflow reads every table of a keyspace. The agent gives up a little sooner.
+const CHECK_TIMEOUT: Duration = Duration::from_secs(95);
 /// Of one piece, well below what a message may be.
 const PIECE_BYTES_MAX: u32 = 1 << 20;
 
@@ -79,6 +81,10 @@ pub(super) async fn ask(
     directory: String,
     what: What,
 ) -> Result<LostAnswer, Status> {
+    let limit = match what {
+        What::CheckWorkflow(_) => CHECK_TIMEOUT,
+        _ => ANSWER_TIMEOUT,
+    };
     let request = LostRequest {
         id: 0,
         directory,
@@ -89,10 +95,10 @@ pub(super) async fn ask(
             "the agent of {alias} is not connected to the leader, or is busy with another request"
         )));
     };
-    let answer = timeout(ANSWER_TIMEOUT, answered).await.map_err(|_| {
+    let answer = timeout(limit, answered).await.map_err(|_| {
         Status::failed_precondition(format!(
             "the agent of {alias} did not answer within {} s: its disk hangs, or its version is too old for this request",
-            ANSWER_TIMEOUT.as_secs()
+            limit.as_secs()
         ))
     })?;
     let answer =

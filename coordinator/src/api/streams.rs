@@ -22,7 +22,7 @@ use super::passwords::Passwords;
 const HELD: Duration = Duration::from_secs(3);
 
 /// Questions on their way to one agent, and as many that wait for its answer: an operator asks one after the other.
-pub const ASKS_MAX: usize = 2;
+pub const ASKS_MAX: usize = 16;
 
 /// A question to an agent, and who waits for the answer.
 pub struct Ask {

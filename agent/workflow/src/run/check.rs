@@ -26,6 +26,8 @@ const ROW_VERSIONS_MAX: u64 = 64;
 /// Changes nothing that is replicated.
 pub async fn check(server: &Server, order: &WorkflowOrder) -> Result<Checked> {
     let (job, mut session) = (Job::of(order)?, Session::open(server).await?);
+    // It only reads the tables, so nobody queues behind it while it waits.
+    session.run("SET SESSION lock_wait_timeout = 30").await?;
     match &job.change {
         Some(change) => method(&mut session, &job, change).await,
         None => problems(&mut session, &job).await,
