@@ -49,6 +49,8 @@ pub struct KeyspaceRoute {
     pub workflows: Vec<WorkflowRoute>,
     /// The newest switches of moves, oldest first.
     pub handovers: Vec<Handover>,
+    /// The newest switch of a schema change or a sharding.
+    pub last_switch: Option<crate::wire::WorkflowSwitch>,
     /// As in its record.
     pub online_ddl: bool,
     /// As in its record.
@@ -56,7 +58,7 @@ pub struct KeyspaceRoute {
 }
 
 impl KeyspaceRoute {
-    /// Whether new statements must wait, because the keyspace is switching between layouts.
+    /// Whether new statements must wait, because a workflow of the keyspace is switching.
     pub fn is_held(&self) -> bool {
         self.workflows.iter().any(|it| it.holds)
     }

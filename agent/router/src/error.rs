@@ -349,7 +349,7 @@ pub enum WorkflowError {
     )]
     SwitchedInStatement(String),
     #[error(
-        "vitrail: keyspace {0} switched to other shards or servers, so the transaction was rolled back; try restarting transaction"
+        "vitrail: keyspace {0} switched to other shards or servers, or to an altered table, so the transaction was rolled back; try restarting transaction"
     )]
     SwitchedInTransaction(String),
     #[error(

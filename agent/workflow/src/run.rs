@@ -14,6 +14,7 @@ mod keys;
 mod lookups;
 mod prepare;
 pub mod session;
+mod snapshots;
 mod state;
 pub mod switch;
 mod transaction;

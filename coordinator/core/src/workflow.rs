@@ -21,8 +21,8 @@ use vt_proto::{
 
 pub use self::moves::awaited_backup;
 pub use self::records::{
-    changes, event, is_in_doubt, newest_handovers, order, orders, routes, sets, shardings,
-    unfinished,
+    changes, event, is_in_doubt, last_switch, newest_handovers, order, orders, routes, sets,
+    shardings, unfinished,
 };
 pub use self::tables::routing_rules;
 pub use self::view::{find, shard_usage, view};

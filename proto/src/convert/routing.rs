@@ -198,6 +198,7 @@ impl From<&KeyspaceRoute> for wire::KeyspaceRoute {
             vschema: keyspace.vschema.clone().unwrap_or_default(),
             routing_rules: keyspace.routing_rules.clone().unwrap_or_default(),
             workflows: keyspace.workflows.clone(),
+            last_switch: keyspace.last_switch.clone(),
             handovers: keyspace.handovers.iter().cloned().map(Into::into).collect(),
             online_ddl: keyspace.online_ddl,
             transaction_mode: crate::atomic_commit::TransactionMode::setting(
@@ -217,6 +218,7 @@ impl TryFrom<wire::KeyspaceRoute> for KeyspaceRoute {
             vschema: Some(keyspace.vschema).filter(|it| !it.is_empty()),
             routing_rules: Some(keyspace.routing_rules).filter(|it| !it.is_empty()),
             workflows: keyspace.workflows,
+            last_switch: keyspace.last_switch,
             handovers: list("handovers", keyspace.handovers)?,
             online_ddl: keyspace.online_ddl,
             transaction_mode: parse_unless_empty("transaction_mode", &keyspace.transaction_mode)?,
@@ -432,6 +434,7 @@ mod tests {
                 vschema: Some(r#"{"sharded":true}"#.to_owned()),
                 routing_rules: Some(r#"{"routing_rules":{}}"#.to_owned()),
                 workflows: vec![wire::WorkflowRoute::default()],
+                last_switch: Some(wire::WorkflowSwitch::default()),
                 online_ddl: true,
                 transaction_mode: None,
                 handovers: Vec::new(),

@@ -239,6 +239,7 @@ mod tests {
                 shards: Vec::new(),
                 vschema: None,
                 routing_rules: None,
+                last_switch: None,
                 online_ddl: false,
                 transaction_mode: None,
                 handovers: Vec::new(),

@@ -20,7 +20,7 @@ use crate::backend::{Failure, Target};
 use crate::catalog::is_sharded;
 use crate::error::{RouterError, WorkflowError};
 use crate::execute::COM_STMT_PREPARE;
-use crate::state::{Broken, Database, Prepared};
+use crate::state::{Broken, Database, Prepared, Role, Written};
 use crate::users::Needs;
 
 /// For each new attempt of a statement. If its table really does not exist, the error is late by that.
@@ -78,6 +78,9 @@ impl Session {
         if let Some((before, now)) = before.zip(snapshot(self)) {
             for keyspace in now.keyspaces.iter().filter(|it| has_switched(&before, it)) {
                 self.follow_switch(keyspace, &now);
+            }
+            for keyspace in &now.keyspaces {
+                self.follow_copy(&before, keyspace);
             }
             self.follow_moves(&before, &now);
             outcome = outcome.and_then(|()| self.check_transaction(command, &now));
@@ -146,9 +149,10 @@ impl Session {
             })
     }
 
-    /// An open transaction goes on, because the switch waits for it, unless it has found the tables gone already.
+    /// An open transaction goes on, because the switch waits for it, unless it has found the tables gone already. One on
+    /// a replica waits: it blocks no switch, and could otherwise read the new tables before the router knows of them.
     async fn wait_for_switch(&mut self, command: &Command<'_>) -> Result<(), RouterError> {
-        if self.state.is_in_transaction() && self.replans == 0 {
+        if self.state.is_in_transaction() && self.replans == 0 && !self.is_at_replica() {
             return Ok(());
         }
         let (mut changes, mut place, since) =
@@ -198,6 +202,40 @@ impl Session {
         let asks_back =
             analysis.traits.intersects(Traits::ASKS_BACK) && analysis.needs == Needs::NONE;
         self.before_switch.as_deref().filter(|_| asks_back).cloned()
+    }
+
+    fn is_at_replica(&self) -> bool {
+        matches!(self.state.role(), Role::Replica | Role::Rdonly)
+    }
+
+    /// Keeps the session from reading a workflow's copy as it was before the switch, when it lacked the last changes.
+    fn follow_copy(&mut self, before: &RoutingSnapshot, keyspace: &KeyspaceRoute) {
+        let Some(switch) = &keyspace.last_switch else {
+            return;
+        };
+        if before.keyspace(keyspace.name.as_str()).is_none_or(|it| {
+            it.last_switch
+                .as_ref()
+                .is_some_and(|it| it.time_ms >= switch.time_ms)
+        }) {
+            return;
+        }
+        // The switch itself has waited for the keyspace's own transactions on the primary.
+        let was_seen = is_in(self.state.database.as_ref(), keyspace) && !self.is_at_replica();
+        if self.state.is_in_transaction() && !was_seen {
+            self.switched.push(keyspace.name.to_string());
+        }
+        // A replica that has the session's writes may not have them in the copy yet. The GTID is of one replica set only.
+        let mut sets = keyspace.shards.iter().map(|it| &it.replica_set);
+        if let Some(set) = sets.next().filter(|first| sets.all(|it| it == *first))
+            && before
+                .keyspace(keyspace.name.as_str())
+                .is_some_and(|it| it.handovers == keyspace.handovers)
+            && let Some(position) = Written::parse(switch.gtid.as_bytes())
+            && let Some(written) = self.state.written.borrow_mut().get_mut(set)
+        {
+            *written = written.with(&position);
+        }
     }
 
     /// Whether a statement runs over shards was decided when it was prepared.

@@ -163,6 +163,7 @@ pub(super) mod tests {
                 routing_rules: None,
                 workflows: Vec::new(),
                 handovers,
+                last_switch: None,
                 online_ddl: false,
                 transaction_mode: None,
             };

@@ -40,6 +40,7 @@ fn with_stock(mut snapshot: RoutingSnapshot, replica_set: &str) -> RoutingSnapsh
         shards: vec![shard],
         vschema: None,
         routing_rules: None,
+        last_switch: None,
         online_ddl: false,
         transaction_mode: None,
         handovers: Vec::new(),

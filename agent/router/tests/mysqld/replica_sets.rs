@@ -40,6 +40,7 @@ async fn tools_work_on_every_replica_set() {
         }],
         vschema: None,
         routing_rules: None,
+        last_switch: None,
         online_ddl: false,
         transaction_mode: None,
         handovers: Vec::new(),

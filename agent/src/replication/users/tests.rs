@@ -32,6 +32,7 @@ fn wanted_with(users: &[(&str, &[(&str, &str)])], vschema: Option<&str>) -> Vec<
             }],
             vschema: vschema.map(str::to_owned),
             routing_rules: None,
+            last_switch: None,
             online_ddl: false,
             transaction_mode: None,
             handovers: Vec::new(),

@@ -44,7 +44,7 @@ pub struct Copier {
     pub current_at: Option<Instant>,
     /// The last step has left no change.
     pub is_current: bool,
-    /// Since when the copies have had all rows, as far as this session knows.
+    /// Since when the copies have needed no change, as far as this session knows.
     pub complete_since: Option<Instant>,
     /// For each flow, the fewest rows of a chunk.
     pub rows_min: Vec<u64>,
@@ -173,6 +173,9 @@ impl Copier {
         let chunk = self.next_flow().filter(|_| copies_chunk);
         let began = Instant::now();
         let is_current = self.read_log(true).await?;
+        if !self.changes.keys.is_empty() {
+            self.complete_since = None;
+        }
         if chunk.is_some()
             || !self.changes.keys.is_empty()
             || self.saved_at.elapsed() >= SAVE_PERIOD

@@ -60,15 +60,9 @@ impl Copier {
         if !self.catch_up().await? {
             return Ok(Outcome::Failed("the copy is too far behind".to_owned()));
         }
+        self.let_transactions_end(&mut helper).await?;
         if let Some(failure) = self.end_old_snapshots(&mut helper, force).await? {
             return Ok(Outcome::Failed(failure));
-        }
-        let began = Instant::now();
-        while self.places.is_sharding()
-            && began.elapsed() < GRACE
-            && !self.blockers(&mut helper).await?.is_empty()
-        {
-            sleep(GRACE_POLL).await;
         }
         let counters = self.counter_table().await?;
         let swapped = self.counters_to_swap().await?;
@@ -78,6 +72,10 @@ impl Copier {
             return Ok(Outcome::Failed(failure));
         }
         let is_current = self.catch_up().await?;
+        if let Some(failure) = self.end_old_snapshots(&mut helper, force).await? {
+            self.session.run("UNLOCK TABLES").await?;
+            return Ok(Outcome::Failed(failure));
+        }
         if is_current {
             // Without it, a restart after the switch would read rows of the old tables with the new definition.
             self.state.position = self.changes.position();
@@ -116,23 +114,23 @@ impl Copier {
         Ok(true)
     }
 
-    /// A snapshot from during the first copy would see a half-filled table after the switch. Returns who has one. In a
-    /// sharding, routers end such transactions.
-    async fn end_old_snapshots(&self, helper: &mut Session, force: bool) -> Result<Option<String>> {
-        if self.places.is_sharding() || !self.state.switch_gtid.is_empty() {
-            return Ok(None);
+    async fn let_transactions_end(&self, helper: &mut Session) -> Result<()> {
+        let began = Instant::now();
+        loop {
+            let open = match self.places.is_sharding() {
+                true => self.blockers(helper).await?,
+                false => self.snapshots(helper, Duration::ZERO).await?,
+            };
+            if open.is_empty() || began.elapsed() >= GRACE {
+                return Ok(());
+            }
+            sleep(GRACE_POLL).await;
         }
-        // A prepared XA transaction reads no more, but is shown as active until its session begins another, even after XA COMMIT.
-        let sql = format!(
-            "SELECT processlist_id, processlist_user, timer_wait DIV 1000000000000 \
-             FROM performance_schema.events_transactions_current JOIN performance_schema.threads USING (thread_id) \
-             WHERE state = 'ACTIVE' AND NOT xa_state <=> 'PREPARED' \
-             AND isolation_level = 'REPEATABLE READ' AND timer_wait DIV 1000000 > {} \
-             AND processlist_user {IS_APPLICATION} AND COALESCE(processlist_db IN ({}), TRUE) ORDER BY 3 DESC",
-            self.complete_since.map_or(0, |it| it.elapsed().as_micros()),
-            joined(self.places.old_homes.iter().map(|it| literal(it)), ", ")
-        );
-        let open = helper.texts::<3>(&sql).await?;
+    }
+
+    /// Returns who has a snapshot in which the copy lacks changes. Only the answer under the lock is final.
+    async fn end_old_snapshots(&self, helper: &mut Session, force: bool) -> Result<Option<String>> {
+        let open = self.old_snapshots(helper).await?;
         if force {
             kill(helper, &open).await;
         }

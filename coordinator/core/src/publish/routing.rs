@@ -81,6 +81,7 @@ fn keyspace(state: &State, name: &KeyspaceName) -> KeyspaceRoute {
         routing_rules: workflow::routing_rules(state, name),
         workflows: workflow::routes(state, name),
         handovers: workflow::newest_handovers(state, name),
+        last_switch: workflow::last_switch(state, name),
         online_ddl: state
             .keyspaces
             .get(name)

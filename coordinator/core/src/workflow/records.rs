@@ -11,7 +11,7 @@ use vt_proto::{
     moves::{Handover, Move},
     topology::{AuditEvent, Phase as SetPhase, ReplicaSet, Shard, VschemaTable},
     wire::{WorkflowOrder, WorkflowOrders, WorkflowRoute},
-    workflow::{Phase, Workflow},
+    workflow::{Phase, Switch, Workflow},
 };
 
 use super::tables;
@@ -216,8 +216,11 @@ pub fn orders(state: &State, set: &ReplicaSet, alias: &TabletAlias) -> Option<Wo
 
 /// The workflows whose tables must not get DDL. After the switch of a schema change DDL is allowed, and completes it.
 pub fn routes(state: &State, keyspace: &KeyspaceName) -> Vec<WorkflowRoute> {
-    let guards =
-        |it: &&Workflow| it.table().is_none() || !it.switched && it.phase != Phase::Cleaning;
+    let guards = |it: &&Workflow| {
+        it.table().is_none()
+            || it.phase == Phase::Switching
+            || !it.switched && it.phase != Phase::Cleaning
+    };
     let route = |workflow: &Workflow| {
         let other = workflow
             .layout(!workflow.switched)
@@ -232,7 +235,7 @@ pub fn routes(state: &State, keyspace: &KeyspaceName) -> Vec<WorkflowRoute> {
         WorkflowRoute {
             name: workflow.name(),
             table: workflow.table().unwrap_or_default().to_owned(),
-            holds: switches && (other.is_some() || moves_all),
+            holds: switches && (other.is_some() || moves_all || workflow.table().is_some()),
             holds_moving: switches && moves && !moves_all,
             moving_schemas,
             table_switches: None,
@@ -250,6 +253,15 @@ pub fn routes(state: &State, keyspace: &KeyspaceName) -> Vec<WorkflowRoute> {
         .filter(guards)
         .flat_map(routes)
         .collect()
+}
+
+/// The newest switch of a schema change or a sharding. It stays after its workflow has finished.
+pub fn last_switch(state: &State, keyspace: &KeyspaceName) -> Option<Switch> {
+    let all = state.workflows.values().map(|it| &it.value);
+    let own = all.filter(|it| it.keyspace == *keyspace && it.as_move().is_none());
+    own.filter_map(|it| it.switches.last())
+        .max_by_key(|it| it.time_ms)
+        .cloned()
 }
 
 /// The workflows that have ever changed a keyspace's layout, the oldest first. Each began after the one before had finished.

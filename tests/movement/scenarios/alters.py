@@ -1,0 +1,249 @@
+"""Schema changes and shardings with other sessions and servers than the default ones."""
+
+import struct
+import time
+from concurrent.futures import ThreadPoolExecutor
+
+from pymysql.constants import CLIENT, COMMAND
+
+from ..cluster import MAIN, SECOND, USER, frozen
+from ..expect import Cases, contains, equal, expect, fails, until
+from ..holds import global_setting
+from ..session import HOST, Session
+from ..stage import Stage, scenario, vschema_of
+from ..twins import Twins
+from ..workflow import Workflow
+
+POSTPONED = "SET ddl_strategy = 'vitess --postpone-completion'"
+DIVERGES = "replicas differ"
+
+
+def connect(stage: Stage, keyspace: str, **options: object) -> Session:
+    port, password = min(stage.cluster.routers.values()), stage.cluster.password
+    return stage.enter_context(Session(host=HOST, port=port, user=USER, password=password, database=keyspace, **options))
+
+
+def run_prepared(session: Session, sql: str) -> None:
+    """By the binary protocol, for which PyMySQL has no interface."""
+    connection = session.connection
+    connection._execute_command(COMMAND.COM_STMT_PREPARE, sql)
+    statement = connection._read_packet().get_all_data()[1:5]
+    connection._execute_command(COMMAND.COM_STMT_EXECUTE, statement + struct.pack("<BI", 0, 1))
+    connection._read_packet()
+
+
+@scenario(130)
+def a_timestamp_key_finds_its_row_outside_utc(stage: Stage) -> None:
+    twins = Twins(stage)
+    twins.run(
+        "SET time_zone = '-03:30'",
+        "CREATE TABLE t (id INT, taken TIMESTAMP(2) NOT NULL, n INT, day DATE AS (DATE(taken)) STORED, PRIMARY KEY (id, taken))",
+    )
+
+    def write(number: int) -> None:
+        rows = f"({number}, '2026-03-01 23:00:00.5', 0), (-{number}, '2026-03-02', 0)"
+        twins.run("DELETE FROM t WHERE id < 0", "UPDATE t SET n = n + 1", f"INSERT INTO t (id, taken, n) VALUES {rows}")
+
+    write(1)
+    with global_setting(twins.admin, "time_zone", "-03:30"):
+        workflow = twins.alter("t", "FORCE")
+        workflow.wait("ready")
+        for number, command in ((2, "switch"), (3, "back")):
+            write(number)
+            workflow.do(command)
+            twins.check("t")
+        workflow.finish("cancel")
+        workflow = stage.shard(twins.name, vschema_of(t=("id", "hash")))
+        workflow.wait("ready")
+        write(4)
+        workflow.switch_and_complete()
+    twins.check_shards("t")
+
+
+@scenario(131, own_cluster=(1, 2), my_cnf=("lower_case_table_names=1", "max_allowed_packet=4M"))
+def names_in_any_case_and_large_rows_are_followed(stage: Stage) -> None:
+    name = stage.keyspace(prefix="Shop")
+    session = stage.application(name)
+    session.run("CREATE TABLE Orders (id INT PRIMARY KEY, n INT, body LONGTEXT)", "INSERT INTO Orders VALUES (1, 0, ''), (4, 0, REPEAT('x', 3900000))")
+    count = 0
+    for start in (lambda: stage.alter(name, "Orders", "MODIFY n BIGINT"), lambda: stage.shard(name, vschema_of(Orders=("id", "hash")))):
+        workflow = start()
+        workflow.wait("ready")
+        with fails("is copying"):
+            session.run("TRUNCATE ORDERS")
+        session.run("/* nightly */ ANALYZE TABLE Orders", "OPTIMIZE\nTABLE Orders")
+        for command in ("switch", "back", "switch"):
+            session.run("UPDATE Orders SET n = n + 1")
+            count += 1
+            workflow.do(command)
+            equal(session.rows("SELECT n, LENGTH(body) FROM Orders WHERE id = 4"), [(count, 3900000)], f"the row after {command}")
+        workflow.do("complete")
+
+
+@scenario(132)
+def ddl_in_another_character_set_is_seen(stage: Stage) -> None:
+    name, admin = stage.keyspace(), stage.admin()
+    for charset, table in (("latin1", "größe"), ("sjis", "チ表")):
+        stage.application(name).run(f"CREATE TABLE {table} (id INT PRIMARY KEY)")
+        workflow = stage.alter(name, table, "FORCE")
+        workflow.wait("ready")
+        with fails("is copying"):
+            connect(stage, name, charset=charset).run(f"TRUNCATE {table}")
+        admin.connection.set_character_set(charset)
+        admin.run(f"TRUNCATE {name}.{table}")
+        contains(workflow.stopped(), "DDL")
+
+
+@scenario(133)
+def a_copy_has_the_values_of_the_sessions_own_alter_table(stage: Stage) -> None:
+    twins, cases = Twins(stage), Cases()
+    changes = (
+        ("time_zone = '+09:00'", "MODIFY d TIMESTAMP(3) NULL, ADD x TIMESTAMP NULL DEFAULT '2020-01-01'"),
+        ("time_zone = '+09:00'", "ADD x INT DEFAULT (HOUR(ts)), ADD y VARCHAR(9) DEFAULT (LOWER(s))"),
+        ("sql_mode = 'TIME_TRUNCATE_FRACTIONAL'", "MODIFY d DATETIME, ADD x DATE NOT NULL"),
+        ("sql_mode = 'ANSI,NO_BACKSLASH_ESCAPES'", r"""ADD "x" REAL, ADD y CHAR(20) DEFAULT ("s" || '!'), ADD z CHAR(3) DEFAULT '\n'"""),
+        ("lc_time_names = 'de_DE', character_set_connection = latin1", "ADD x CHAR(20) DEFAULT (DATE_FORMAT(d, '%M'))"),
+        ("explicit_defaults_for_timestamp = OFF, time_zone = '+02:00'", "ADD x TIMESTAMP DEFAULT '2020-01-01'"),
+    )
+    for number, (settings, clauses) in enumerate(changes):
+        for way in ("router", "file"):
+            table = f"{way}{number}"
+            statements = (f"SET {settings}", f"ALTER TABLE {table} {clauses}")
+            with cases.case(f"{way}: {clauses}"):
+                twins.run(
+                    f"CREATE TABLE {table} (id INT PRIMARY KEY, d DATETIME(3), ts TIMESTAMP NULL, s VARCHAR(9))",
+                    f"INSERT INTO {table} VALUES (1, '2026-01-01 01:00:00.9', '2026-01-01', 'Old')",
+                )
+                if way == "router":
+                    stage.application(twins.name).run(POSTPONED, *statements)
+                else:
+                    stage.apply(twins.name, "; ".join(statements), "--postpone", "--no-wait")
+                workflow = Workflow(stage.cluster, f"{twins.name}.{table}")
+                workflow.wait("ready")
+                twins.run(f"UPDATE {table} SET s = 'New'")
+                workflow.switch_and_complete()
+                stage.application(twins.twin).run(*statements)
+                twins.check(table)
+    cases.finish()
+
+
+@scenario(134)
+def a_new_unique_key_is_checked_over_all_shards(stage: Stage) -> None:
+    for sets in ((MAIN,), (MAIN, SECOND)):
+        name = stage.keyspace("--sharded", "--shards=4", *(f"--replica-set={it}" for it in sets))
+        session, alter = stage.application(name), "ALTER TABLE t ADD UNIQUE (mail)"
+        session.run(
+            "CREATE TABLE t (id INT PRIMARY KEY, mail VARCHAR(9))",
+            "ALTER VSCHEMA ON t ADD VINDEX hash(id) USING hash",
+            "INSERT INTO t VALUES (1, 'same'), (4, 'SAME'), (2, NULL), (6, NULL)",
+        )
+        with fails("(1062,"):
+            session.run(POSTPONED, alter)
+        for option in ("--postpone", "--strategy=direct"):
+            with fails("Duplicate entry"):
+                stage.apply(name, alter, option)
+        session.run("DELETE FROM t WHERE id = 4", alter, "INSERT INTO t VALUES (4, 'same')")
+        workflow = Workflow(stage.cluster, f"{name}.t", sets)
+        with fails("Duplicate entry"):
+            workflow.do("switch")
+        session.run("UPDATE t SET mail = 'other' WHERE id = 4")
+        workflow.switch_and_complete()
+
+
+@scenario(135)
+def no_snapshot_reads_a_copy_that_lacked_changes(stage: Stage) -> None:
+    name = stage.keyspace()
+    own, others = stage.application(name), [stage.application(it) for it in (f"{name}@replica", stage.keyspace())]
+    own.run("CREATE TABLE t (id INT PRIMARY KEY, n INT)", "INSERT INTO t VALUES (1, 0)")
+    workflow = stage.alter(name, "t", "MODIFY n BIGINT")
+    workflow.wait("ready")
+    for number, command in enumerate(("switch", "back"), start=1):
+        with frozen(stage.cluster.victims("engine")):
+            own.run(f"UPDATE t SET n = {number}")
+            for session in (own, *others):
+                session.run("START TRANSACTION WITH CONSISTENT SNAPSHOT")
+        workflow.do(command, "--no-wait")
+        workflow.wait_for_words("switch_failure", "before the copy was complete", unless="switched" if number == 1 else "ready")
+        equal(own.value("SELECT n FROM t"), number, "the session's own commit")
+        own.run("COMMIT")
+        until("it has switched", lambda number=number: workflow.show()["switched"] == (number == 1))
+        # Once this is answered, the router knows of the switch.
+        equal(own.value("SELECT n FROM t"), number, "the row after the switch")
+        for session in others:
+            with fails("1213"):
+                session.run(f"SELECT n FROM {name}.t")
+
+
+@scenario(136)
+def what_replicas_would_compute_differently_is_refused(stage: Stage) -> None:
+    name, cases = stage.keyspace(), Cases()
+    session, add = stage.application(name), "ALTER TABLE t ADD id SERIAL"
+    session.run("CREATE TABLE t (n INT)", "INSERT INTO t VALUES (0), (7)", "CREATE TABLE keyed (n INT PRIMARY KEY)", "INSERT INTO keyed VALUES (1), (2)")
+    for statements in (
+        (add,),
+        (f"{add}, ALGORITHM=COPY",),
+        ("ALTER TABLE t MODIFY n SERIAL",),
+        ("LOCK TABLES t WRITE", add),
+        (f"SET @s = '{add}'", "PREPARE s FROM @s", "EXECUTE s"),
+        (f"PREPARE s FROM '{add}'; EXECUTE s",),
+        ("CREATE TABLE u (n INT); BEGIN; INSERT INTO u VALUES (1); ALTER TABLE u ADD id SERIAL",),
+        (f"CREATE PROCEDURE p() {add}",),
+        ("SET div_precision_increment = 9", "ALTER TABLE t ADD x DOUBLE AS (n / 3) STORED"),
+        ("SET insert_id = 9", "ALTER TABLE keyed ADD id SERIAL, ALGORITHM=COPY"),
+    ):
+        with cases.case(str(statements)), connect(stage, name, client_flag=CLIENT.MULTI_STATEMENTS) as other, fails(DIVERGES):
+            other.run(*statements)
+    cases.finish()
+    with fails(DIVERGES):
+        run_prepared(session, add)
+    with fails(DIVERGES):
+        stage.apply(name, add, "--strategy=direct")
+    session.run("ALTER TABLE keyed ADD id SERIAL, ALGORITHM=COPY")
+    session.run("CREATE TEMPORARY TABLE t (n INT)", "INSERT INTO t VALUES (1)", add, "DROP TEMPORARY TABLE t")
+    session.run("UPDATE t SET n = n + 1", "ALTER TABLE t MODIFY n SERIAL", "TRUNCATE u")
+    stage.apply(name, "ALTER TABLE u ADD id SERIAL")
+
+
+@scenario(137)
+def an_online_change_does_not_block_in_silence(stage: Stage) -> None:
+    name = stage.keyspace()
+    session, alter = connect(stage, name, client_flag=CLIENT.MULTI_STATEMENTS), "ALTER TABLE t FORCE"
+    numbers = "WITH RECURSIVE d (i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM d WHERE i < 145) SELECT a.i * 1000 + b.i FROM d a, d b"
+    session.run("CREATE TABLE t (id INT PRIMARY KEY)", f"INSERT INTO t {numbers}", "CREATE PROCEDURE p() DO 0")
+    contains(stage.cluster.run_vtctl("schema", "apply", "--keyspace", name, "--sql", alter, "--no-wait").stderr, "may block writes")
+    # It runs after the first one.
+    stage.apply(name, "DROP TABLE IF EXISTS missing")
+    with fails("nothing was started", "does not exist"):
+        stage.alter(name, "missing", "FORCE")
+    stage.cluster.vtctl("keyspace", "set", name, "--ddl-strategy=online")
+    for send in (
+        lambda: session.run("CALL p()", "SET @a = 1", alter),
+        lambda: session.run(f"PREPARE s FROM '{alter}'", "EXECUTE s; DEALLOCATE PREPARE s"),
+        lambda: run_prepared(session, alter),
+    ):
+        send()
+        workflow = Workflow(stage.cluster, f"{name}.t")
+        equal(workflow.show()["state"], "switched", "the workflow of the statement")
+        workflow.finish("complete")
+    session.run("CREATE TEMPORARY TABLE t (id INT)", alter)
+    equal(stage.cluster.vtctl("workflow", "list"), [], "the workflows for a temporary table")
+
+
+@scenario(138, own_cluster=(1, 1))
+def a_slow_server_ends_no_workflow_and_no_check(stage: Stage) -> None:
+    cluster, name = stage.cluster, stage.keyspace()
+    session = stage.application(name)
+    session.run(*(f"CREATE TABLE {it} (id INT PRIMARY KEY)" for it in "abcd"), "LOCK TABLES a WRITE, b WRITE, c WRITE, d WRITE")
+    with ThreadPoolExecutor(4) as pool:
+        starting = [pool.submit(stage.alter, name, it, "FORCE") for it in "abcd"]
+        # The fault is a lock that lasts this long.
+        time.sleep(9)
+        session.run("UNLOCK TABLES")
+        workflows = [it.result() for it in starting]
+    for workflow in workflows:
+        workflow.wait("ready")
+    engines = set(cluster.victims("engine"))
+    with frozen(cluster.victims("mysqld")):
+        until("a probe is missed", lambda: cluster.vtctl("replica-set", "show", MAIN)["tablets"][0]["report"]["mysqld"] != "running")
+    workflows[0].do("switch")
+    expect(set(cluster.victims("engine")) == engines, "the workflows' processes were started again")
