@@ -21,6 +21,7 @@ use vt_proto::wire::{WorkflowInput, WorkflowOrder, WorkflowReport, WorkflowStep,
 use self::mover::Mover;
 pub use self::{check::check, job::Peer, usage::Meter};
 use crate::error::Result;
+use crate::run::session::Session;
 
 const RETRY_PAUSE: Duration = Duration::from_millis(300);
 /// As much of an error as goes into a record.
@@ -67,6 +68,9 @@ pub async fn run(
 
 /// Returns when the role changes.
 async fn work(mover: &mut Mover<'_>) -> Result<()> {
+    // An error must be reported under the present order.
+    mover.job()?;
+    mover.case = Session::open(mover.server).await?.name_case().await?;
     let job = mover.job()?;
     if job.is_giver {
         return giver::give(mover, job).await;

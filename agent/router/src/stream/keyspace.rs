@@ -13,6 +13,7 @@ use bytes::Bytes;
 use tokio::time::{Instant, sleep, timeout};
 use vt_proto::ids::ReplicaSetName;
 use vt_proto::routing::{KeyspaceRoute, RoutingSnapshot};
+use vt_sql::ddl::NameCase;
 use vt_vschema::{Keyspace, TableKind};
 use vt_wire::binlog::stream::{Event, StreamReader};
 
@@ -62,7 +63,15 @@ fn reference_tables(keyspace: &KeyspaceRoute) -> Vec<Vec<u8>> {
     let copied = compiled
         .tables()
         .filter(|(_, it)| matches!(it.kind, TableKind::Reference { .. }));
-    copied.map(|(name, _)| name.to_vec()).collect()
+    let names = Vec::from_iter(copied.map(|(name, _)| name.to_vec()));
+    // A server may log names in lower case.
+    let lower = names.iter().map(|it| {
+        NameCase::Insensitive
+            .key(&String::from_utf8_lossy(it))
+            .into_bytes()
+    });
+    let lower = lower.filter(|it| compiled.tables().all(|(name, _)| name[..] != it[..]));
+    [Vec::from_iter(lower), names].concat()
 }
 
 impl Merge<'_> {

@@ -66,7 +66,8 @@ pub fn check_old_copy(
     (source, number): &Gtid,
 ) -> Result<(), RouterError> {
     let mut shards = keyspace.shards.iter();
-    let is_served = shards.any(|it| it.schema == schema && it.replica_set == *set);
+    let is_served =
+        shards.any(|it| it.schema.eq_ignore_ascii_case(schema) && it.replica_set == *set);
     let mut arrivals = keyspace.handovers.iter().filter(|it| it.to == *set);
     match is_served && !arrivals.any(|it| it.opened_at.has(source, *number)) {
         true => Err(RouterError::Stream(format!(

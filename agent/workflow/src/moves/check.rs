@@ -9,10 +9,8 @@ use crate::plan::table::list;
 use crate::run::session::{Session, number};
 
 pub async fn check(server: &Server, order: &WorkflowOrder) -> Result<Checked> {
-    let (job, mut session) = (
-        Job::of(order)?,
-        Session::with_settings(server, SETTINGS).await?,
-    );
+    let mut session = Session::with_settings(server, SETTINGS).await?;
+    let job = Job::of(order, session.name_case().await?)?;
     let all = session.user_schemas().await?;
     let mut checked = Checked {
         is_server_empty: all.is_empty(),

@@ -47,7 +47,12 @@ pub async fn open_source(mover: &Mover<'_>) -> Result<Session> {
     let address = mover.peer_address();
     let address = address
         .ok_or_else(|| Error::Temporary("the other replica set has no primary".to_owned()))?;
-    Session::with_settings(&mover.peer.server(&address, &mover.peer.reader), SETTINGS).await
+    let mut source =
+        Session::with_settings(&mover.peer.server(&address, &mover.peer.reader), SETTINGS).await?;
+    match source.name_case().await? == mover.case {
+true => Ok(source),
+false => Err(Error::Stop("the two replica sets differ in lower_case_table_names: cancel the workflow, and move to a replica set with the same setting".to_owned())),
+}
 }
 
 /// Opens a snapshot in `reader`, and returns the transactions on these tables that it shows.

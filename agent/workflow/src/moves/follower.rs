@@ -91,7 +91,12 @@ impl Follower {
         Ok(Self {
             source,
             log,
-            replay: Replay::new(position, copies, job.tables().map(<[String]>::to_vec)),
+            replay: Replay::new(
+                position,
+                copies,
+                job.tables().map(<[String]>::to_vec),
+                mover.case,
+            ),
             committed,
             position_name: position_name(job),
             is_in_transaction: false,

@@ -9,6 +9,7 @@ use vt_proto::{
     wire::{WorkflowInput, WorkflowOrder},
     workflow::{Phase, SCHEMA_PREFIX, Workflow},
 };
+use vt_sql::ddl::NameCase;
 
 use crate::error::{Error, Result};
 use crate::plan::table::list;
@@ -50,11 +51,13 @@ pub struct Job {
 }
 
 impl Job {
-    pub fn of(order: &WorkflowOrder) -> Result<Self> {
+    /// Its schemas and tables are spelled as the server stores and logs them.
+    pub fn of(order: &WorkflowOrder, case: NameCase) -> Result<Self> {
         let workflow: Workflow = vt_proto::convert::required("workflow", order.workflow.clone())
             .map_err(|error| Error::Stop(format!("{error}: upgrade this agent")))?;
         let moved = workflow.as_move().cloned();
-        let moved = moved.ok_or_else(|| Error::Stop("the workflow moves no shards".to_owned()))?;
+        let mut moved =
+            moved.ok_or_else(|| Error::Stop("the workflow moves no shards".to_owned()))?;
         let new = moved.to_keyspace.as_ref().map(|it| vec![it.to_string()]);
         let mut both = [
             order.schemas.clone(),
@@ -63,6 +66,11 @@ impl Job {
         if moved.to.as_str() == order.replica_set {
             both.reverse();
         }
+        for name in both.iter_mut().flatten().chain(&mut moved.tables) {
+            *name = case.key(name);
+        }
+        moved.tables.sort();
+        moved.tables.dedup();
         let [schemas, peer_schemas] = both;
         Ok(Self {
             is_giver: moved.sides(workflow.switched).0.as_str() == order.replica_set,

@@ -6,6 +6,7 @@ use vt_proto::{
     topology::Endpoint,
     wire::{WorkflowInput, WorkflowReport, WorkflowStep as Step},
 };
+use vt_sql::ddl::NameCase;
 
 use super::job::{Job, Peer};
 use crate::error::Result;
@@ -13,6 +14,7 @@ use crate::error::Result;
 pub struct Mover<'a> {
     pub server: &'a Server,
     pub peer: &'a Peer,
+    pub case: NameCase,
     pub inputs: watch::Receiver<WorkflowInput>,
     reports: &'a watch::Sender<WorkflowReport>,
     pub report: WorkflowReport,
@@ -33,6 +35,7 @@ impl<'a> Mover<'a> {
         Self {
             server,
             peer,
+            case: NameCase::default(),
             inputs,
             reports,
             report: WorkflowReport::default(),
@@ -76,7 +79,7 @@ impl<'a> Mover<'a> {
                 ..WorkflowReport::default()
             };
         }
-        Job::of(&input.order.unwrap_or_default())
+        Job::of(&input.order.unwrap_or_default(), self.case)
     }
 
     /// Takes over a newer order. False: the present work must end for it.

@@ -10,7 +10,7 @@ use vt_proto::{
     gtid::{GtidSet, GtidSource},
     workflow::Mark,
 };
-use vt_sql::{Kind, LexOptions, classify, ddl::changed_tables};
+use vt_sql::{Kind, ddl::NameCase};
 use vt_wire::binlog::{
     EventHeader, EventType,
     edit::{ChosenTables, with_table},
@@ -19,22 +19,13 @@ use vt_wire::binlog::{
     xa::XaStatement,
 };
 
+use super::logged::Logged;
 use crate::error::{Error, Result};
 
 /// A longer transaction is applied while it is read.
 const HELD_BYTES_MAX: usize = 4 << 20;
 /// Of all XA transactions that are prepared at one time.
 const PREPARED_BYTES_MAX: usize = 512 << 20;
-
-/// Statements that change no row and no definition. An agent may send the last one when shards have just arrived.
-const HARMLESS: [&str; 6] = [
-    "BEGIN",
-    "COMMIT",
-    "ANALYZE ",
-    "OPTIMIZE ",
-    "FLUSH ",
-    "CREATE DATABASE IF NOT EXISTS ",
-];
 
 pub const PARKED_PREFIX: &str = "_vitrail_parked_";
 
@@ -80,6 +71,7 @@ pub struct Replay {
     schemas: BTreeMap<Vec<u8>, Copied>,
     /// None: all.
     tables: Option<Vec<String>>,
+    case: NameCase,
     reader: StreamReader,
     /// Every whole transaction that was read.
     pub seen: GtidSet,
@@ -96,13 +88,20 @@ pub fn parked_name(table: &[u8]) -> String {
 }
 
 impl Replay {
-    pub fn new(position: GtidSet, schemas: Vec<Copied>, tables: Option<Vec<String>>) -> Self {
+    /// The names must be spelled as the servers store them.
+    pub fn new(
+        position: GtidSet,
+        schemas: Vec<Copied>,
+        tables: Option<Vec<String>>,
+        case: NameCase,
+    ) -> Self {
         Self {
             schemas: schemas
                 .into_iter()
                 .map(|it| (it.source.clone().into_bytes(), it))
                 .collect(),
             tables,
+            case,
             reader: StreamReader::default(),
             seen: position,
             open: Transaction::default(),
@@ -161,7 +160,9 @@ impl Replay {
                 }
                 Duty::None
             }
-            Event::Statement { schemas, text } => self.take_statement(&schemas, text)?,
+            Event::Statement { schemas, text } => {
+                self.take_statement(&schemas, &Logged::new(event, text))?
+            }
             Event::Inside => self.take_rows(event).map(|()| Duty::None)?,
         };
         if !self.is_inside() {
@@ -183,17 +184,21 @@ impl Replay {
     }
 
     /// Whether a statement in a copied schema may change what is copied.
-    fn may_change(&self, text: &[u8]) -> bool {
-        let ansi = LexOptions::default().with_sql_mode(b"ANSI_QUOTES");
-        let changed = [LexOptions::default(), ansi]
-            .map(|it| changed_tables(text, &it))
-            .concat();
-        let is_ddl = classify(text, &LexOptions::default()).kind == Kind::Ddl;
+    fn may_change(&self, statement: &Logged<'_>) -> bool {
+        let text = statement.text;
         let counters = format!(".`{COUNTER_TABLE}` {COUNTER_COLUMNS}");
         if text.starts_with(b"CREATE TABLE IF NOT EXISTS ") && text.ends_with(counters.as_bytes()) {
             return false;
         }
-        self.tables.is_none() || !is_ddl || changed.iter().any(|it| self.has_table(it.1.as_bytes()))
+        let Some(tables) = self
+            .tables
+            .as_ref()
+            .filter(|_| statement.kind() == Kind::Ddl)
+        else {
+            return true;
+        };
+        let moves = |written: &str| tables.iter().any(|it| self.case.may_mean(written, it));
+        statement.changed_tables().iter().any(|it| moves(&it.1))
     }
 
     fn take_rows(&mut self, event: &[u8]) -> Result<()> {
@@ -228,7 +233,8 @@ impl Replay {
         }
     }
 
-    fn take_statement(&mut self, schemas: &[&[u8]], text: &[u8]) -> Result<Duty> {
+    fn take_statement(&mut self, schemas: &[&[u8]], statement: &Logged<'_>) -> Result<Duty> {
+        let text = statement.text;
         match XaStatement::parse(text) {
             Some(XaStatement::Start(xid)) => self.open.xid = Some(xid.to_vec()),
             Some(XaStatement::End) => {}
@@ -241,16 +247,13 @@ impl Replay {
                     }
                 }
             }
-            None => self.take_other(schemas, text)?,
+            None => self.take_other(schemas, statement)?,
         }
         Ok(Duty::None)
     }
 
-    fn take_other(&mut self, schemas: &[&[u8]], text: &[u8]) -> Result<()> {
-        let begins = |word: &&str| {
-            text.get(..word.len())
-                .is_some_and(|it| it.eq_ignore_ascii_case(word.as_bytes()))
-        };
+    fn take_other(&mut self, schemas: &[&[u8]], statement: &Logged<'_>) -> Result<()> {
+        let text = statement.text;
         if let Some(name) = text.strip_prefix(b"SAVEPOINT ") {
             self.open
                 .savepoints
@@ -267,10 +270,10 @@ impl Replay {
             self.open
                 .changes
                 .truncate(self.open.savepoints.get(&name).copied().unwrap_or(0));
-        } else if !HARMLESS.iter().any(begins)
+        } else if !statement.is_harmless()
             && Mark::of(text).is_none()
             && schemas.iter().any(|it| self.lacking(it).is_some())
-            && self.may_change(text)
+            && self.may_change(statement)
         {
             return Err(self.unusable("DDL, or a write in statement format,"));
         }
@@ -364,7 +367,12 @@ mod tests {
             schema: "new".to_owned(),
             has: gtids("1-2"),
         };
-        Replay::new(gtids("1"), vec![copy], Some(vec!["t".to_owned()]))
+        Replay::new(
+            gtids("1"),
+            vec![copy],
+            Some(vec!["t".to_owned()]),
+            NameCase::Insensitive,
+        )
     }
 
     #[test]
@@ -421,6 +429,9 @@ mod tests {
             ("DELETE FROM u", true),
             ("ALTER TABLE u ADD x INT", false),
             ("ANALYZE TABLE t", false),
+            ("/* nightly */ ANALYZE TABLE t", false),
+            ("repair\ntable t", false),
+            ("/* ANALYZE */ TRUNCATE T", true),
         ] {
             assert_eq!(
                 play(&mut replay(), 3, &[statement]).is_err(),

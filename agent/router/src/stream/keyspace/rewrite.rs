@@ -48,8 +48,10 @@ pub struct Rewriter {
     open: Transaction,
 }
 
+/// Ignores case, as a server may do in names.
 fn find(text: &[u8], part: &[u8]) -> Option<usize> {
-    text.windows(part.len()).position(|it| it == part)
+    text.windows(part.len())
+        .position(|it| it.eq_ignore_ascii_case(part))
 }
 
 impl Rewriter {
@@ -67,7 +69,10 @@ impl Rewriter {
 
     /// None for a schema of another keyspace; otherwise whether it is the first shard's. `shop$_80` begins at zero.
     fn is_first_shard(&self, schema: &[u8]) -> Option<bool> {
-        match schema.strip_prefix(self.keyspace.as_bytes())? {
+        let (name, range) = schema.split_at_checked(self.keyspace.len())?;
+        match range {
+            // A server may log names in lower case. No two keyspaces differ only in that.
+            _ if !name.eq_ignore_ascii_case(self.keyspace.as_bytes()) => None,
             [] | [b'$', b'_', ..] => Some(true),
             [b'$', ..] => Some(false),
             _ => None,
@@ -212,7 +217,7 @@ impl Rewriter {
             Some(Mark::Switch) if names_keyspace() => {
                 return Err(switched(self.open.gtid.as_ref()).into());
             }
-            Some(Mark::Alter { schema, statement }) if schema == name => {
+            Some(Mark::Alter { schema, statement }) if schema.eq_ignore_ascii_case(name) => {
                 return Ok(Some(statement_event(event, name, &statement, sums)));
             }
             Some(_) => None,
@@ -226,7 +231,9 @@ impl Rewriter {
             return Ok(None);
         };
         let (mut renamed, mut rest) = (Vec::new(), text);
-        while let Some(at) = find(rest, schema) {
+        while schema.contains(&b'$')
+            && let Some(at) = find(rest, schema)
+        {
             renamed.extend([&rest[..at], name.as_bytes()].concat());
             rest = &rest[at + schema.len()..];
         }
