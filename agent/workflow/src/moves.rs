@@ -7,6 +7,7 @@ mod copy;
 mod follower;
 mod giver;
 mod job;
+mod large_rows;
 mod mover;
 mod schemas;
 mod taker;

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use vt_backup::Server;
 use vt_proto::gtid::GtidSet;
 
-use super::job::Job;
+use super::{job::Job, large_rows};
 use crate::error::{Error, Result};
 use crate::plan::table::{literal, quoted};
 use crate::run::session::{Session, number};
@@ -18,17 +18,32 @@ pub const SETTINGS: &str = "SET SESSION time_zone = '+00:00', sql_mode = 'NO_AUT
 const NO_SUCH_TABLE: [u16; 2] = [1146, 1049];
 /// The last order to switch that this server has acted on.
 const ORDER: &str = "order";
+/// The server's `max_allowed_packet`, once a change has not fitted into it.
+const PACKET_LIMIT: &str = "packet limit";
 
 pub struct Control {
     pub session: Session,
+    packet_limit: u64,
     table: String,
     values: BTreeMap<String, String>,
 }
 
 impl Control {
     pub async fn open(server: &Server, job: &Job) -> Result<Self> {
+        let control = Self::read(Session::with_settings(server, SETTINGS).await?, job).await?;
+        let Some(noted) = control.get(PACKET_LIMIT).map(number) else {
+            return Ok(control);
+        };
+        drop(control);
+        Self::read(
+            large_rows::open_session(server, SETTINGS, noted).await?,
+            job,
+        )
+        .await
+    }
+
+    async fn read(mut session: Session, job: &Job) -> Result<Self> {
         let (id, schema) = (job.workflow.id, job.control_schema());
-        let mut session = Session::with_settings(server, SETTINGS).await?;
         session
             .run("SET SESSION foreign_key_checks = 0, sql_require_primary_key = 0")
             .await?;
@@ -62,6 +77,7 @@ impl Control {
             .flatten()
             .map(|[name, value]| (name, value));
         let control = Self {
+            packet_limit: session.number("SELECT @@max_allowed_packet").await?,
             session,
             table,
             values: values.collect(),
@@ -102,6 +118,24 @@ impl Control {
         self.session.run("START TRANSACTION").await?;
         let count = self.get("transactions").map_or(0, number);
         self.set("transactions", &(count + 1)).await
+    }
+
+    /// Fails unless the session can send a statement of this length. The next session then can.
+    pub async fn require_room(&mut self, length: usize) -> Result<()> {
+        // The command's own bytes count too.
+        let length = length as u64 + 16;
+        if length < self.packet_limit {
+            return Ok(());
+        }
+        if length >= large_rows::RAISED_LIMIT {
+            return Err(Error::Stop("the change of one row has more than 767 MiB, which no statement can carry: cancel or complete the workflow".to_owned()));
+        }
+        self.session.run("ROLLBACK").await?;
+        let usual = large_rows::usual_limit(&mut self.session).await?;
+        self.set(PACKET_LIMIT, &usual).await?;
+        Err(Error::Temporary(
+            "it connects again, to apply the change of a large row".to_owned(),
+        ))
     }
 
     /// Must come before any report that lets the coordinator switch.

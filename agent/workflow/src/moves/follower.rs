@@ -126,7 +126,7 @@ impl Follower {
             match self.replay.take(event)? {
                 Duty::None => {}
                 Duty::Describe => {
-                    run_events(&mut control.session, event).await?;
+                    run_events(control, event).await?;
                     // The description makes the session wait for the source's GTID, but this server gives its own.
                     control.session.run("SET GTID_NEXT = 'AUTOMATIC'").await?;
                 }
@@ -186,7 +186,7 @@ impl Follower {
             if !std::mem::replace(&mut self.is_in_transaction, true) {
                 control.begin().await?;
             }
-            run_events(&mut control.session, &std::mem::take(&mut events)).await?;
+            run_events(control, &std::mem::take(&mut events)).await?;
         }
         Ok(())
     }
@@ -204,11 +204,10 @@ impl Follower {
     }
 }
 
-async fn run_events(session: &mut Session, events: &[u8]) -> Result<()> {
-    match session
-        .run(&format!("BINLOG '{}'", STANDARD.encode(events)))
-        .await
-    {
+async fn run_events(control: &mut Control, events: &[u8]) -> Result<()> {
+    let sql = format!("BINLOG '{}'", STANDARD.encode(events));
+    control.require_room(sql.len()).await?;
+    match control.session.run(&sql).await {
         Err(error) if error.code().is_some_and(|it| DIFFERENT_ROWS.contains(&it)) => {
             Err(Error::Stop(format!(
                 "a change does not fit the copy, so somebody else has written to it: cancel or complete the workflow. MySQL says: {error}"
