@@ -15,6 +15,9 @@ pub const SETTINGS: &str = "SET SESSION time_zone = '+00:00', sql_mode = 'NO_AUT
     autocommit = 1, completion_type = 0, transaction_isolation = 'REPEATABLE-READ', character_set_results = binary, lock_wait_timeout = 1, \
     max_execution_time = 0, sql_select_limit = 18446744073709551615, sql_big_selects = 1, sql_safe_updates = 0, sql_quote_show_create = 1, \
     information_schema_stats_expiry = 0, net_write_timeout = 86400, wait_timeout = 31536000";
+pub const IN_UTC: &str = "SET SESSION time_zone = '+00:00'";
+/// Generated columns and their indexes are computed in the session's zone. Replicas and most applications use this one.
+pub const IN_SERVER_ZONE: &str = "SET SESSION time_zone = @@GLOBAL.time_zone";
 const NO_SUCH_TABLE: [u16; 2] = [1146, 1049];
 /// The last order to switch that this server has acted on.
 const ORDER: &str = "order";

@@ -3,7 +3,10 @@
 use std::time::{Duration, Instant};
 
 use tokio::time::sleep;
-use vt_backup::{RowCopy, definition, tables::Table};
+use vt_backup::{
+    RowCopy, definition,
+    tables::{Column, Table},
+};
 use vt_client::within;
 use vt_proto::{
     gtid::GtidSet,
@@ -13,17 +16,18 @@ use vt_proto::{
 use vt_store::Progress;
 
 use super::{
-    control::{Control, SETTINGS},
+    control::{Control, IN_SERVER_ZONE, IN_UTC, SETTINGS},
     job::Job,
     mover::Mover,
 };
 use crate::error::{Error, LOCK_WAIT_TIMEOUT, Result};
 use crate::plan::replay::parked_name;
-use crate::plan::table::{joined, list, literal, quoted};
+use crate::plan::table::{Name, joined, list, literal, quoted};
 use crate::run::session::Session;
 
 const REPLICA_LAG_MS_MAX: u64 = 1_000;
 const THROTTLE_PAUSE: Duration = Duration::from_millis(100);
+const DELETED_ROWS_MAX: u64 = 1_000;
 const CREATE_TIME_MAX: Duration = Duration::from_secs(3_600);
 
 /// Under this name the control table has the position of a shard's finished copy.
@@ -147,33 +151,98 @@ impl Copier<'_, '_> {
         }
         let position = open_snapshot(&mut self.reader, &mut self.locker, &tables).await?;
         for table in &tables {
-            let columns = table.columns(&mut self.reader.connection).await?;
-            let (source, target) = (
-                &mut self.reader.connection,
-                &mut self.control.session.connection,
-            );
-            let mut copy = RowCopy::begin(
-                (source, table),
-                (target, &copy_of(table, schema, self.job.parks())),
-                columns,
-            )
-            .await?;
-            while !copy.is_done {
-                if !self.wait_for_turn().await? {
-                    return Ok(false);
-                }
-                self.control.begin().await?;
-                let (source, target) = (
-                    &mut self.reader.connection,
-                    &mut self.control.session.connection,
-                );
-                self.mover.report.rows_done +=
-                    copy.step(source, target, &Progress::default()).await?;
-                self.control.session.run("COMMIT").await?;
+            if !self
+                .copy_table(table, &copy_of(table, schema, self.job.parks()))
+                .await?
+            {
+                return Ok(false);
             }
         }
         self.reader.run("COMMIT").await?;
         self.control.set(&copied(schema), &position).await?;
+        Ok(true)
+    }
+
+    /// An INSERT computes generated columns again, so it needs the time zone in which the rows were written. Nothing
+    /// records that zone: the server's is tried first, and then UTC.
+    async fn copy_table(&mut self, table: &Table, copy: &Table) -> Result<bool> {
+        let described = self
+            .reader
+            .table(&Name::new(&table.schema, &table.name))
+            .await?;
+        if !described.computes_local_times() {
+            return self.copy_rows(table, copy).await;
+        }
+        let all = table.all_columns(&mut self.reader.connection).await?;
+        let given = table.columns(&mut self.reader.connection).await?;
+        for zone in [IN_SERVER_ZONE, IN_UTC] {
+            self.set_zone(zone).await?;
+            if !self.empty(copy).await? || !self.copy_rows(table, copy).await? {
+                return Ok(false);
+            }
+            self.set_zone(IN_UTC).await?;
+            if self.are_equal(table, copy, &all).await? {
+                return Ok(true);
+            }
+            // The servers' zones differ. In UTC the indexes of virtual columns would be wrong, which no comparison shows.
+            if !self.are_equal(table, copy, &given).await? {
+                break;
+            }
+        }
+        Err(Error::Stop(format!(
+            "a copy would change the generated columns of table {table}, which depend on the time zone: cancel the workflow, \
+             and move it by a clone. A copy needs one zone on both replica sets, and all rows written in that zone or all in UTC"
+        )))
+    }
+
+    async fn set_zone(&mut self, statement: &str) -> Result<()> {
+        self.reader.run(statement).await?;
+        self.control.session.run(statement).await.map(drop)
+    }
+
+    async fn are_equal(&mut self, table: &Table, copy: &Table, columns: &[Column]) -> Result<bool> {
+        let (original, copied) = tokio::try_join!(
+            table.digest(&mut self.reader.connection, columns),
+            copy.digest(&mut self.control.session.connection, columns)
+        )?;
+        Ok(original == copied)
+    }
+
+    /// TRUNCATE would also reset the AUTO_INCREMENT counter.
+    async fn empty(&mut self, copy: &Table) -> Result<bool> {
+        let sql = format!("DELETE FROM {copy} LIMIT {DELETED_ROWS_MAX}");
+        while self.wait_for_turn().await? {
+            self.control.begin().await?;
+            let count = self.control.session.run(&sql).await?;
+            self.control.session.run("COMMIT").await?;
+            self.mover.report.rows_total += count;
+            if count < DELETED_ROWS_MAX {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    async fn copy_rows(&mut self, table: &Table, copy: &Table) -> Result<bool> {
+        let columns = table.columns(&mut self.reader.connection).await?;
+        let mut rows = RowCopy::begin(
+            (&mut self.reader.connection, table),
+            (&mut self.control.session.connection, copy),
+            columns,
+        )
+        .await?;
+        while !rows.is_done {
+            if !self.wait_for_turn().await? {
+                return Ok(false);
+            }
+            self.control.begin().await?;
+            let (source, target) = (
+                &mut self.reader.connection,
+                &mut self.control.session.connection,
+            );
+            self.mover.report.rows_done += rows.step(source, target, &Progress::default()).await?;
+            self.control.session.run("COMMIT").await?;
+        }
         Ok(true)
     }
 

@@ -9,7 +9,7 @@ use vt_wire::binlog::{EventHeader, EventType};
 use vt_wire::response::OK_BYTE;
 
 use super::{
-    control::Control,
+    control::{Control, IN_SERVER_ZONE, IN_UTC},
     copy::{copied, open_source},
     job::Job,
     mover::Mover,
@@ -184,6 +184,7 @@ impl Follower {
                 continue;
             }
             if !std::mem::replace(&mut self.is_in_transaction, true) {
+                control.session.run(IN_SERVER_ZONE).await?;
                 control.begin().await?;
             }
             run_events(control, &std::mem::take(&mut events)).await?;
@@ -198,6 +199,7 @@ impl Follower {
                 .set(&self.position_name, &self.replay.position())
                 .await?;
             control.session.run("COMMIT").await?;
+            control.session.run(IN_UTC).await?;
             (self.is_in_transaction, self.saved) = (false, Instant::now());
         }
         Ok(())

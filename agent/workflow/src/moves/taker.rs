@@ -222,7 +222,7 @@ impl Taker<'_, '_> {
                     return Ok(false);
                 }
                 self.mover.begin(Step::Comparing);
-                let columns = table.columns(&mut reader.connection).await?;
+                let columns = table.all_columns(&mut reader.connection).await?;
                 let (own, copy) = (
                     &mut self.control.session.connection,
                     copy_of(table, &schema, self.follower.are_parked),
