@@ -10,6 +10,13 @@ use crate::{
     wire,
 };
 
+pub const PARKED_PREFIX: &str = "_vitrail_parked_";
+
+/// What a table is called in the copy that is not in use.
+pub fn parked_name(table: &[u8]) -> String {
+    format!("{PARKED_PREFIX}{:08x}", crc32fast::hash(table))
+}
+
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Move {
     pub ranges: Vec<KeyRange>,

@@ -87,6 +87,8 @@ pub struct Session {
     replans: u8,
     /// The open transaction had used shards that are being moved before this command.
     used_moving_shards: bool,
+    /// The running command has failed several times, and a move has closed shards that it may use.
+    found_shards_closed: bool,
     /// Set when the command is to be planned again, and the client has heard nothing: the packets of its request, if it had one.
     unsent: Option<Vec<u8>>,
     /// The keyspaces that have switched between layouts during the open transaction.
@@ -123,6 +125,7 @@ impl Session {
             transaction_since: None,
             replans: 0,
             used_moving_shards: false,
+            found_shards_closed: false,
             unsent: None,
             switched: Vec::new(),
             before_switch: None,
@@ -298,6 +301,9 @@ impl Session {
         let sequence = incoming.reply_sequence;
         if self.has_routing_news() && !Box::pin(self.follow_routing(&command, sequence)).await? {
             return Ok(());
+        }
+        if self.replans >= REPLANS_MAX {
+            self.found_shards_closed = Box::pin(self.are_shards_closed(&command)).await;
         }
         self.listed.process().begin(command.title(), command.text());
         match command {

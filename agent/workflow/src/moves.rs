@@ -9,6 +9,7 @@ mod giver;
 mod job;
 mod large_rows;
 mod mover;
+mod parking;
 mod schemas;
 mod taker;
 mod usage;

@@ -1,10 +1,13 @@
 //! What a move of shards means for a session's transaction, its connection and its reads on replicas.
 
-use vt_proto::moves::Handover;
+use vt_planner::sharding::{NEUTRAL_SCHEMA, Part};
+use vt_proto::moves::{Handover, PARKED_PREFIX};
 use vt_proto::routing::{KeyspaceRoute, RoutingSnapshot};
+use vt_sql::{Kind, Show, classify, value::string};
 use vt_wire::command::Command;
 
 use super::Session;
+use crate::backend::own_account::OwnAccount;
 use crate::backend::settle;
 use crate::catalog::is_sharded;
 use crate::state::Written;
@@ -13,13 +16,71 @@ use crate::state::Written;
 const REPLANS_IN_MOVE_MAX: u8 = 50;
 
 impl Session {
+    /// Whether the command must wait while any shard of its keyspace switches. It would get the names of closed tables,
+    /// or could not be planned again.
+    pub(super) fn needs_all_shards(&self, command: &Command<'_>) -> bool {
+        let Command::Query(sql) = command else {
+            return matches!(command, Command::FieldList(_));
+        };
+        let statement = classify(sql, &self.state.lex);
+        let mut schemas = statement.schemas.iter().map(|it| it.name_of(sql));
+        schemas.any(|it| it.eq_ignore_ascii_case(b"information_schema"))
+            || matches!(
+                statement.kind,
+                Kind::Show(
+                    Show::Tables | Show::TableLike | Show::Columns | Show::Index | Show::Create
+                )
+            )
+            || matches!(
+                statement.kind,
+                Kind::Explain { .. } | Kind::LoadData { .. } | Kind::Maintenance
+            )
+    }
+
     /// Whether a statement should keep trying. Routers hear that a switch was given up before the shards are writable again.
     pub(super) fn awaits_reopening(&self) -> bool {
-        let snapshot = self.worker.topology.load();
-        self.replans < REPLANS_IN_MOVE_MAX
-            && snapshot.keyspaces.iter().any(|it| it.moving().is_some())
-            // There a missing table causes attempts too, and its error must not be that late.
-            && !snapshot.keyspaces.iter().any(|it| it.has_two_layouts())
+        self.replans < REPLANS_IN_MOVE_MAX && self.found_shards_closed
+    }
+
+    /// A closed table gives the same error as one that does not exist, so only its server can tell them apart.
+    pub(super) async fn are_shards_closed(&self, command: &Command<'_>) -> bool {
+        let Some(snapshot) = self.state.account.as_ref().map(|it| &it.snapshot) else {
+            return false;
+        };
+        let account = OwnAccount {
+            worker: &self.worker,
+            process: &self.state.process,
+        };
+        for keyspace in &snapshot.keyspaces {
+            let Some(workflow) = keyspace
+                .moving()
+                .filter(|_| self.concerns(command, keyspace))
+            else {
+                continue;
+            };
+            let schemas = &workflow.moving_schemas;
+            let Some(shard) = keyspace
+                .shards
+                .iter()
+                .find(|it| schemas.contains(&it.schema))
+            else {
+                continue;
+            };
+            let list = Vec::from_iter(schemas.iter().map(|it| string("utf8mb4", it.as_bytes())))
+                .join(", ");
+            let sql = format!(
+                "SELECT 1 FROM information_schema.tables WHERE table_schema IN ({list}) AND INSTR(table_name, '{PARKED_PREFIX}') = 1 \
+                 UNION SELECT 1 FROM information_schema.schemata_extensions WHERE schema_name IN ({list}) AND options LIKE '%READ ONLY=1%'"
+            );
+            let set = self.worker.catalog.number(&shard.replica_set);
+            let found = account
+                .rows(&Part::new(set, NEUTRAL_SCHEMA.to_owned(), sql))
+                .await;
+            if found.is_ok_and(|it| !it.is_empty()) || !self.worker.topology.is_current(snapshot) {
+                return true;
+            }
+        }
+        false
     }
 
     /// A statement that has found a shard closed waits for the switch. But the switch would wait for its transaction, if

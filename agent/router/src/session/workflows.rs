@@ -121,8 +121,9 @@ impl Session {
             Command::Query(sql) | Command::StmtPrepare(sql) | Command::FieldList(sql) => {
                 let is_named =
                     is_in(self.state.database.as_ref(), keyspace) || mentions(sql, keyspace);
-                is_named
-                    && !analyse(sql, &self.state.lex).is_ok_and(|it| it.ends_transaction.is_some())
+                let only_ends =
+                    |it: Analysis| it.ends_transaction.is_some() && it.first.rest.is_none();
+                is_named && !analyse(sql, &self.state.lex).is_ok_and(only_ends)
             }
             Command::StmtExecute { statement_id, .. } => {
                 let statement = self.state.statements.get(statement_id);
@@ -163,7 +164,9 @@ impl Session {
         let outcome = loop {
             let snapshot = self.worker.topology.load();
             let Some(held) = snapshot.keyspaces.iter().find(|it| {
-                (it.is_held() || self.replans > 0 && (it.is_in_doubt() || it.is_handing_over()))
+                (it.is_held()
+                    || self.replans > 0 && it.is_in_doubt()
+                    || it.is_handing_over() && (self.replans > 0 || self.needs_all_shards(command)))
                     && self.concerns(command, it)
             }) else {
                 break Ok(());

@@ -3,7 +3,7 @@
 use vt_backup::Server;
 use vt_proto::wire::{WorkflowCheckResult as Checked, WorkflowOrder};
 
-use super::{control::SETTINGS, job::Job};
+use super::{control::SETTINGS, job::Job, parking::RENAME_MS};
 use crate::error::Result;
 use crate::plan::table::list;
 use crate::run::session::{Session, number};
@@ -67,6 +67,13 @@ async fn check_objects(session: &mut Session, job: &Job, checked: &mut Checked) 
          AND view_schema <> 'sys' AND table_schema <> 'information_schema' AND INSTR(view_schema, '$') = 0"
     );
     checked.problems.extend(session.column(&sql).await?);
+    let sql = format!(
+        "SELECT COUNT(*) FROM information_schema.tables WHERE table_schema IN ({schemas}) AND table_type = 'BASE TABLE'"
+    );
+    let count = session.number(&sql).await?;
+    if let seconds @ 1.. = count * RENAME_MS / 1_000 {
+        checked.warnings.push(format!("the switch renames {count} tables, so statements for them will wait about {seconds} s; moving fewer shards at a time shortens that"));
+    }
     Ok(())
 }
 

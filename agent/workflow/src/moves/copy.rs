@@ -143,7 +143,7 @@ pub async fn copy_shards(
 impl Copier<'_, '_> {
     async fn copy_shard(&mut self, schema: &str, source: &str) -> Result<bool> {
         self.mover.begin(Step::Copying);
-        let tables = self.reader.moving_tables(self.job, source).await?;
+        let tables = self.reader.served_tables(self.job, source).await?;
         self.create(schema, &tables).await?;
         if self.job.parks() {
             // Foreign keys follow a rename.

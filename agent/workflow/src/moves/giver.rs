@@ -1,11 +1,9 @@
-//! The primary that serves the shards. They are read-only during a switch, and writable under every other order. Single
-//! tables cannot be made read-only, so they get other names instead.
+//! The primary that serves the shards. They are closed during a switch, and open under every other order.
 //!
-//! It never makes them writable by itself, because it cannot know whether the coordinator has switched.
+//! It never opens them by itself, because it cannot know whether the coordinator has switched.
 
 use std::time::{Duration, Instant};
 
-use futures_util::future::join_all;
 use tokio::time::sleep;
 use vt_proto::wire::WorkflowStep as Step;
 
@@ -13,6 +11,7 @@ use super::{
     control::{Control, SETTINGS},
     job::Job,
     mover::Mover,
+    parking,
 };
 use crate::error::{LOCK_WAIT_TIMEOUT, Result};
 use crate::plan::table::list;
@@ -21,7 +20,7 @@ use crate::run::{
     switch::{blocked_by, kill},
 };
 
-/// Each ALTER SCHEMA waits for its own commit, so several run at once.
+/// Closing a schema waits for its own commit, so several run at once.
 const SESSIONS_MAX: usize = 8;
 /// Routers get the order to hold statements at about the same time.
 const HOLD_TIME: Duration = Duration::from_millis(10);
@@ -41,24 +40,23 @@ pub async fn give(mover: &mut Mover<'_>, mut job: Job) -> Result<()> {
             .await?;
         sessions.push(session);
     }
+    let mut tables = parking::table_names(&mut control, &job, None).await?;
     loop {
         mover.report.diff = job.workflow.diff;
         if job.is_switching() {
             let began = Instant::now();
+            mover.report.remaining_ms =
+                Some(tables.iter().flatten().count() as u64 * parking::RENAME_MS);
+            mover.publish();
             control.note_switch(&job).await?;
-            match close(&mut control.session, &mut sessions, &job).await? {
+            match close(&mut control.session, &mut sessions, &job, &tables).await? {
                 Some(failure) => mover.report.switch_failure = failure,
                 None => mover.report.closed_at = control.session.executed().await?.to_string(),
             }
             mover.report.locked_ms = began.elapsed().as_millis() as u64;
-        } else if let Some(tables) = job.tables() {
-            control
-                .session
-                .name_tables(job.workflow.id, (&job.schemas[0], tables), false)
-                .await?;
         } else {
-            let closed = control.session.read_only_among(&job.schemas).await?;
-            set_all(&mut sessions, job.workflow.id, &closed, false).await?;
+            tables = parking::table_names(&mut control, &job, None).await?;
+            parking::set_closed(&mut sessions, &job, &tables, false).await?;
         }
         if job.is_cleaning() {
             mover.begin(Step::Cleaning);
@@ -75,32 +73,14 @@ pub async fn give(mover: &mut Mover<'_>, mut job: Job) -> Result<()> {
     }
 }
 
-async fn set_all(
-    sessions: &mut [Session],
-    id: u64,
-    schemas: &[String],
-    is_read_only: bool,
-) -> Result<()> {
-    let count = sessions.len();
-    let parts = sessions
-        .iter_mut()
-        .enumerate()
-        .map(|(number, session)| async move {
-            for schema in schemas.iter().skip(number).step_by(count) {
-                session.set_read_only(id, schema, is_read_only).await?;
-            }
-            Ok(())
-        });
-    join_all(parts).await.into_iter().collect()
-}
-
-/// Makes the shards read-only, or says who prevents that.
+/// Closes the shards, or says who prevents that.
 ///
 /// It first waits until nobody uses them. Otherwise a transaction could find its second shard closed while it holds its first.
 async fn close(
     helper: &mut Session,
     sessions: &mut [Session],
     job: &Job,
+    tables: &[Vec<String>],
 ) -> Result<Option<String>> {
     let query = format!(
         "SELECT DISTINCT processlist_id, processlist_user, processlist_time FROM performance_schema.metadata_locks \
@@ -124,15 +104,7 @@ async fn close(
         }
         sleep(DRAIN_POLL).await;
     }
-    let closed = match job.tables() {
-        Some(tables) => {
-            helper
-                .name_tables(job.workflow.id, (&job.schemas[0], tables), true)
-                .await
-        }
-        None => set_all(sessions, job.workflow.id, &job.schemas, true).await,
-    };
-    match closed {
+    match parking::set_closed(sessions, job, tables, true).await {
         Err(error) if error.code() == Some(LOCK_WAIT_TIMEOUT) => {
             Ok(Some(blocked_by(&helper.texts(&query).await?)))
         }

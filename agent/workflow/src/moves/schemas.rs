@@ -38,10 +38,35 @@ impl Session {
         Ok(tables)
     }
 
+    /// The same at the giver, which may not have opened them again after a failed switch.
+    pub(super) async fn served_tables(&mut self, job: &Job, schema: &str) -> Result<Vec<Table>> {
+        let tables = self.moving_tables(job, schema).await?;
+        let is_closed = tables.iter().any(|it| it.name.starts_with(PARKED_PREFIX))
+            || job.tables().is_some() && tables.is_empty();
+        match is_closed {
+            true => Err(Error::Temporary(format!(
+                "the tables of {schema} are closed for a switch"
+            ))),
+            false => Ok(tables),
+        }
+    }
+
     /// Gives tables the names that no router knows, or their own names again, in one statement.
     pub(super) async fn name_tables(
         &mut self,
         id: u64,
+        (schema, names): (&str, &[String]),
+        are_parked: bool,
+    ) -> Result<()> {
+        self.unprotect(id, schema).await?;
+        self.rename_tables(&Mark::Internal.comment(id), (schema, names), are_parked)
+            .await
+    }
+
+    /// The same in a schema that is writable. `mark` is the comment for readers of the binary log.
+    pub(super) async fn rename_tables(
+        &mut self,
+        mark: &str,
         (schema, names): (&str, &[String]),
         are_parked: bool,
     ) -> Result<()> {
@@ -59,10 +84,12 @@ impl Session {
                 .then(|| format!("{} TO {}", both[0], both[1]))
         };
         let renames = joined(names.iter().filter_map(rename), ", ");
-        self.unprotect(id, schema).await?;
         match renames.is_empty() {
             true => Ok(()),
-            false => self.ddl(id, &format!("RENAME TABLE {renames}")).await,
+            false => self
+                .run(&format!("{mark}RENAME TABLE {renames}"))
+                .await
+                .map(drop),
         }
     }
 
@@ -169,11 +196,7 @@ impl Session {
         if self.read_only_among(&[schema.to_owned()]).await?.is_empty() {
             return Ok(());
         }
-        let sql = format!(
-            "SELECT COUNT(*) FROM performance_schema.events_statements_history WHERE mysql_errno = {SCHEMA_READ_ONLY} \
-             AND timer_end + {QUIET_SECONDS}e12 > (SELECT MAX(timer_start) FROM performance_schema.events_statements_current)"
-        );
-        match self.number(&sql).await? {
+        match self.recent_refusals(schema).await? {
             0 => {
                 // Change streams learn from it that the shard has left, also on a router that has missed the switch.
                 let mark = Mark::OldCopy {
@@ -188,6 +211,36 @@ impl Session {
                 "a client has just tried to write to the old copy of {schema}; if that goes on, stop the router that is cut off from the coordinators"
             ))),
         }
+    }
+
+    /// Counts the statements that have just failed on tables that only READ ONLY protects: the routers' counters, and all
+    /// tables of a copy that an older agent has closed.
+    async fn recent_refusals(&mut self, schema: &str) -> Result<u64> {
+        let tables = self.all_tables(schema).await?;
+        let mut open = tables
+            .iter()
+            .filter(|it| !it.name.starts_with(PARKED_PREFIX))
+            .peekable();
+        if open.peek().is_none() {
+            return Ok(0);
+        }
+        let names = |name: &str| {
+            format!(
+                "INSTR(LOWER(digest_text), LOWER({}))",
+                literal(&quoted(name))
+            )
+        };
+        // The history forgets closed connections, and the digests have only so much room.
+        let sql = format!(
+            "SELECT (SELECT COUNT(*) FROM performance_schema.events_statements_history WHERE mysql_errno = {SCHEMA_READ_ONLY} \
+             AND timer_end + {QUIET_SECONDS}e12 > (SELECT MAX(timer_start) FROM performance_schema.events_statements_current)) \
+             + (SELECT COUNT(*) FROM performance_schema.events_statements_summary_by_digest WHERE sum_errors > 0 \
+             AND last_seen > NOW(6) - INTERVAL {QUIET_SECONDS} SECOND AND (schema_name = {} OR {}) AND ({}))",
+            literal(schema),
+            names(schema),
+            joined(open.map(|it| names(&it.name)), " OR ")
+        );
+        self.number(&sql).await
     }
 
     pub(super) async fn drop_copy(&mut self, id: u64, schema: &str) -> Result<()> {

@@ -11,6 +11,7 @@ use super::{
     follower::{Follower, position_name},
     job::Job,
     mover::Mover,
+    parking,
 };
 use crate::error::{Error, Result};
 use crate::run::session::{Session, number};
@@ -70,10 +71,7 @@ pub async fn take(mover: &mut Mover<'_>, mut job: Job) -> Result<()> {
         control
             .set(&position_name(&job), &follower.replay.position())
             .await?;
-        for schema in job.peer_schemas.iter().filter(|_| job.tables().is_none()) {
-            let found = follower.source.all_tables(schema).await?;
-            tables.push(found.into_iter().map(|it| it.name).collect());
-        }
+        tables = parking::table_names(&mut control, &job, Some(&mut follower.source)).await?;
     } else if job.is_fresh_clone() && control.get(TRIMMED).is_none() {
         follower.inheritance = Some(Session::with_settings(mover.server, SETTINGS).await?);
     }
@@ -121,6 +119,14 @@ impl Taker<'_, '_> {
             let is_switching = self.job.is_switching();
             if is_switching {
                 self.control.note_switch(&self.job).await?;
+            }
+            if is_switching && self.follower.are_parked {
+                if !self.await_last_change().await? {
+                    return Ok(());
+                }
+                if !self.job.is_switching() {
+                    continue;
+                }
             }
             if named_for.replace(is_switching) != Some(is_switching) {
                 self.name_tables(!is_switching).await?;
@@ -178,13 +184,34 @@ impl Taker<'_, '_> {
         Ok(true)
     }
 
+    /// Follows until the giver has closed its copy, or the attempt is over. Both copies must not be open at once.
+    async fn await_last_change(&mut self) -> Result<bool> {
+        while self.job.is_switching() {
+            let is_closed = parking::is_closed(&mut self.follower.source, &self.job).await?;
+            let wanted = self.follower.source.executed().await?;
+            if !self.catch_up(&wanted, Instant::now()).await? || !self.mover.renew(&mut self.job)? {
+                return Ok(false);
+            }
+            if is_closed {
+                break;
+            }
+            let _ = timeout(SWITCH_PAUSE, self.mover.wait_for_order()).await;
+        }
+        Ok(true)
+    }
+
     /// A router that has missed the last switch would write to these tables, which are no longer read-only.
     async fn name_tables(&mut self, are_parked: bool) -> Result<()> {
         let (id, session) = (self.job.workflow.id, &mut self.control.session);
         for (schema, tables) in self.job.schemas.iter().zip(&self.tables) {
-            session
-                .name_tables(id, (schema, tables), are_parked)
-                .await?;
+            match are_parked {
+                true => session.name_tables(id, (schema, tables), true).await?,
+                false => {
+                    session
+                        .rename_tables(&parking::switch_mark(&self.job), (schema, tables), false)
+                        .await?
+                }
+            }
         }
         self.follower.are_parked = are_parked && !self.tables.is_empty();
         Ok(())
@@ -212,7 +239,7 @@ impl Taker<'_, '_> {
         let (request, mut reader) = (self.job.workflow.diff, open_source(self.mover).await?);
         self.mover.report.rows_done = 0;
         for (schema, source) in self.job.pairs() {
-            let tables = reader.moving_tables(&self.job, &source).await?;
+            let tables = reader.served_tables(&self.job, &source).await?;
             let position = open_snapshot(&mut reader, &mut self.follower.source, &tables).await?;
             if !self.catch_up(&position, Instant::now()).await? {
                 return Ok(false);

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 
 use vt_planner::sharding::{COUNTER_COLUMNS, COUNTER_TABLE};
+pub use vt_proto::moves::{PARKED_PREFIX, parked_name};
 use vt_proto::{
     gtid::{GtidSet, GtidSource},
     workflow::Mark,
@@ -26,8 +27,6 @@ use crate::error::{Error, Result};
 const HELD_BYTES_MAX: usize = 4 << 20;
 /// Of all XA transactions that are prepared at one time.
 const PREPARED_BYTES_MAX: usize = 512 << 20;
-
-pub const PARKED_PREFIX: &str = "_vitrail_parked_";
 
 /// A table map and one event of rows.
 type Change = [Vec<u8>; 2];
@@ -80,11 +79,6 @@ pub struct Replay {
     prepared: BTreeMap<Vec<u8>, Transaction>,
     ready: Vec<Change>,
     pub ready_bytes: usize,
-}
-
-/// What a table is called while routers must not find it.
-pub fn parked_name(table: &[u8]) -> String {
-    format!("{PARKED_PREFIX}{:08x}", crc32fast::hash(table))
 }
 
 impl Replay {

@@ -1,7 +1,7 @@
 //! Decides the steps of a move of shards. `docs/internals/moves.md` explains why no write is lost.
 //!
 //! The commit point of a switch is here. One commit gives the shards to the other replica set, once the old primary has
-//! made them read-only and the new one has applied everything before that. The commit that gives up instead changes the
+//! closed them and the new one has applied everything before that. The commit that gives up instead changes the
 //! same record, so only one of the two can happen.
 
 use vt_proto::{
@@ -18,8 +18,10 @@ use vt_proto::{
 use super::{Decision, LAG_MS_MAX, Situation, is_in_doubt, records::SILENT_PRIMARY};
 use crate::log::{command::RecordKey, state::State};
 
-/// Writes wait at most so long for one attempt to switch.
+/// Writes wait at most so long for one attempt to switch, besides the time for renaming tables.
 const SWITCH_MS_MAX: u64 = 3_000;
+/// The old primary estimates that time for one idle server. Both may have to rename, under load.
+const RENAME_FACTOR: u64 = 8;
 /// By then the old primary has reported everything that the clones have, unless a failover has discarded some of it.
 const DETACH_MS_MAX: u64 = 5_000;
 
@@ -102,12 +104,14 @@ impl<'a> Situation<'a> {
         if let Some(failed) = giver.filter(|it| !it.switch_failure.is_empty()) {
             return Some(self.failed_switch(failed.switch_failure.clone()));
         }
-        (self.age_ms() > SWITCH_MS_MAX).then(|| {
-            self.failed_switch(match closed_at {
-                None => SILENT_PRIMARY.to_owned(),
-                Some(_) => "the last changes were not applied in time".to_owned(),
+        let rename_ms = giver.and_then(|it| it.remaining_ms).unwrap_or(0);
+        (self.age_ms().saturating_sub(SWITCH_MS_MAX) > rename_ms.saturating_mul(RENAME_FACTOR))
+            .then(|| {
+                self.failed_switch(match closed_at {
+                    None => SILENT_PRIMARY.to_owned(),
+                    Some(_) => "the last changes were not applied in time".to_owned(),
+                })
             })
-        })
     }
 
     fn handover(&self, moved: &Move, closed_at: &GtidSet, opened_at: &GtidSet) -> Decision {

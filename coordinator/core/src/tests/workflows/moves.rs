@@ -113,3 +113,14 @@ fn a_move_ends_only_when_both_replica_sets_have_cleaned_up() {
     }
     assert!(stage.workflow().is_finished());
 }
+
+#[test]
+fn a_switch_gets_more_time_for_many_tables() {
+    let mut stage = Stage::handing_over();
+    stage.engine(0, false, |it| it.remaining_ms = Some(1_000));
+    for (wait_ms, phase) in [(3_500, Phase::Switching), (8_000, Phase::Running)] {
+        stage.now.unix_ms += wait_ms;
+        stage.pass(500, &[]);
+        assert_eq!(stage.workflow().phase, phase);
+    }
+}
