@@ -10,6 +10,7 @@ mod job;
 mod large_rows;
 mod mover;
 mod parking;
+mod programs;
 mod schemas;
 mod taker;
 mod usage;

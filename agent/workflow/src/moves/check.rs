@@ -3,7 +3,7 @@
 use vt_backup::Server;
 use vt_proto::wire::{WorkflowCheckResult as Checked, WorkflowOrder};
 
-use super::{control::SETTINGS, job::Job, parking::RENAME_MS};
+use super::{control::SETTINGS, job::Job, parking::RENAME_MS, programs::check_programs};
 use crate::error::Result;
 use crate::plan::table::list;
 use crate::run::session::{Session, number};
@@ -24,6 +24,7 @@ pub async fn check(server: &Server, order: &WorkflowOrder) -> Result<Checked> {
             "turn binlog_transaction_compression off on the tablets of {set}"
         ));
     }
+    check_programs(&mut session, &job, &mut checked).await?;
     if let Some(tables) = job.tables() {
         check_tables(&mut session, &job, tables, &mut checked).await?;
         return Ok(checked);
