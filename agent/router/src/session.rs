@@ -10,6 +10,7 @@ mod literal;
 mod local;
 mod memory;
 mod moves;
+mod moving_tables;
 mod named_statements;
 mod prepared;
 mod query;

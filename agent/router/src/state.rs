@@ -130,7 +130,7 @@ impl Pins {
     /// Whether the connection has variables, temporary tables or locks of the session.
     #[must_use]
     pub fn has_state(&self) -> bool {
-        self.state || !self.locks.is_empty()
+        self.state || self.has_table_locks || !self.locks.is_empty()
     }
 }
 

@@ -140,7 +140,16 @@ pub fn settle(
         connection.insert_id = state.insert_id.change(summary.last_insert_id);
     }
     note_writes(state, request, summary);
+    let had_state = state.pins.state;
     pin(state, request, summary);
+    // After UNLOCK TABLES on another replica set, the session must be able to return to its own keyspace.
+    if place.schema.is_none()
+        && state.database.is_some()
+        && summary.error.is_none()
+        && request.committing_kind(state) == Some(Kind::LockTables)
+    {
+        state.pins.state = had_state;
+    }
     if state.chooses_reports && state.note_autocommit() {
         connection.settings = Rc::clone(&state.settings);
     }

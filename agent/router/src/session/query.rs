@@ -11,6 +11,7 @@ use vt_sql::{Kind, Plan, Statement, Traits, Unsupported, WAS_MYISAM, classify, w
 use vt_wire::scanner::Answer;
 
 use super::local::keyspaces;
+use super::moving_tables::check_unparked;
 use super::rights::{Asked, asked};
 use super::sharded;
 use super::{End, Incoming, Session};
@@ -127,6 +128,10 @@ impl Session {
             && xa::has_reserved_format(sql, &self.state.lex)
         {
             return Err(CommitError::ReservedFormat.into());
+        }
+        if matches!(analysis.first.kind, Kind::Show(_) | Kind::LockTables) {
+            // Dumps send these, perhaps to a router that has never heard of the move.
+            check_unparked(sql, &self.state.lex)?;
         }
         self.check_shard(&analysis.first.kind)?;
         match analysis.traits.intersects(Traits::OF_XA) && is_at_replicas(&self.state) {

@@ -19,7 +19,9 @@ impl Session {
 
     /// False for nearly every statement.
     pub(super) fn may_restate(&self, traits: Traits) -> bool {
-        traits.intersects(Traits::IDENTITY | Traits::ASKS_BACK) || self.may_redirect()
+        traits.intersects(Traits::IDENTITY | Traits::ASKS_BACK)
+            || self.may_redirect()
+            || self.state.pins.has_table_locks
     }
 
     pub(super) fn may_redirect(&self) -> bool {
@@ -32,6 +34,9 @@ impl Session {
         sql: &[u8],
         analysis: &mut Analysis,
     ) -> Result<Option<Vec<u8>>, RouterError> {
+        if let Some(text) = self.follow_moving_tables(sql, analysis)? {
+            return Ok(Some(text));
+        }
         let counts = analysis.first.rest.is_none();
         let filled = self.fill_facts(sql, analysis, counts)?;
         let routed = self.redirect(filled.as_deref().unwrap_or(sql), analysis)?;

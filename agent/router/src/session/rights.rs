@@ -44,6 +44,9 @@ impl Session {
         if named.iter().any(is_internal) {
             return Err(CommitError::InternalSchema.into());
         }
+        if self.worker.topology.has_holds() || self.worker.topology.has_rules() {
+            self.check_moving_tables(named, text)?;
+        }
         rights::check(user, needs, self.state.database.as_ref(), named, text).map_err(|error| {
             match error {
                 // A server refuses a query by its table (1142), also where the account has no right at all.

@@ -1,0 +1,269 @@
+//! Keeps clients away from the copy of moving tables that is not in use, whose tables have internal names.
+
+use vt_proto::moves::{PARKED_PREFIX, parked_name};
+use vt_proto::routing::{KeyspaceRoute, RoutingSnapshot};
+use vt_sql::ddl::{NameCase, Words};
+use vt_sql::splice::{Splices, qualified, quoted};
+use vt_sql::{
+    Kind, LexOptions, Lexer, Show, Span, Traits, cursor::Cursor, string_value, value::string,
+};
+use vt_vschema::TableName;
+
+use super::Session;
+use crate::analysis::{Analysis, analyse};
+use crate::backend::layout::NO_SUCH_TABLE;
+use crate::catalog::is_sharded;
+use crate::error::{RouterError, WorkflowError};
+
+/// The tables that move from or to this keyspace, each with the number of its switches.
+fn moving_tables(keyspace: &KeyspaceRoute) -> impl Iterator<Item = (&str, u32)> {
+    let all = keyspace.workflows.iter();
+    all.filter_map(|it| Some((it.table.as_str(), it.table_switches?)))
+}
+
+/// A dump would save the rows of such a table as if they were current.
+pub(super) fn check_unparked(sql: &[u8], options: &LexOptions) -> Result<(), RouterError> {
+    let names = Lexer::new(sql, options).filter(|it| it.kind.is_name());
+    match names
+        .map(|it| it.span.name_of(sql))
+        .find(|it| it.starts_with(PARKED_PREFIX.as_bytes()))
+    {
+        None => Ok(()),
+        Some(name) => Err(RouterError::OfServer {
+            code: NO_SUCH_TABLE,
+            sql_state: *b"42S02",
+            message: format!(
+                "vitrail: table {:.64} is a move's unused copy, and its rows are not current; leave it out, or finish the move: see `vtctl workflow list`",
+                String::from_utf8_lossy(&name)
+            ),
+        }),
+    }
+}
+
+/// SHOW TABLES as a query. The parked copies of `moved` are listed under their own names, and others are left out.
+fn listing(words: &Words<'_>, options: &LexOptions, keyspace: &str, moved: &[&str]) -> Vec<u8> {
+    let literal = |text: &str| string("utf8mb4", text.as_bytes());
+    let mut name = format!("CASE WHEN INSTR(table_name, '{PARKED_PREFIX}') <> 1 THEN table_name");
+    for table in moved {
+        let parked = [NameCase::Sensitive, NameCase::Insensitive]
+            .map(|it| parked_name(it.key(table).as_bytes()));
+        name += &format!(
+            " WHEN table_name IN ('{}') THEN {}",
+            parked.join("', '"),
+            literal(table)
+        );
+    }
+    let count = words.items.len();
+    let filter = (1..count.saturating_sub(1)).find(|at| words.is_any(*at, "LIKE WHERE"));
+    let condition = filter.map_or(&b"TRUE"[..], |at| {
+        &words.sql[words.items[at + 1].span.start..words.items[count - 1].span.end]
+    });
+    let (mut title, mut subject) = (format!("Tables_in_{keyspace}").into_bytes(), "");
+    if filter.is_some_and(|at| words.is(at, "LIKE")) {
+        title.extend([b" (", &string_value(condition, options)[..], b")"].concat());
+        subject = "name LIKE ";
+    }
+    let is_full = words.is(1, "FULL") || words.is(2, "FULL");
+    let rest = format!(
+        "{} FROM (SELECT name, name AS `Tables_in_{keyspace}`, kind AS Table_type FROM (SELECT {name} END AS name, table_type AS kind \
+         FROM information_schema.tables WHERE table_schema = '{keyspace}') AS stored_tables) AS listed WHERE name IS NOT NULL AND ({subject}",
+        if is_full { ", Table_type" } else { "" }
+    );
+    [
+        b"SELECT name AS ",
+        &quoted(&title)[..],
+        rest.as_bytes(),
+        condition,
+        b") ORDER BY 1",
+    ]
+    .concat()
+}
+
+/// LOCK TABLES with the keyspace of every table, if `home` gives another one for any of them.
+fn locking(
+    words: &Words<'_>,
+    own: &str,
+    home: impl Fn(&str, &str) -> Option<String>,
+) -> Option<Vec<u8>> {
+    let text = |at| String::from_utf8_lossy(&words.name(at)).into_owned();
+    let (mut splices, mut has_moved) = (Splices::default(), false);
+    for first in (2..words.items.len()).filter(|at| *at == 2 || words.symbol(at - 1) == b',') {
+        let last = words.table_name(first);
+        let named = if last > first {
+            text(first)
+        } else {
+            own.to_owned()
+        };
+        let other = home(&named, &text(last));
+        has_moved |= other.is_some();
+        let span = Span::new(
+            words.items[first].span.start,
+            words.items.get(last)?.span.end,
+        );
+        splices.replace(span, qualified(&other.unwrap_or(named), &words.name(last)));
+    }
+    has_moved.then(|| splices.apply(words.sql).bytes)
+}
+
+impl Session {
+    /// Refuses the names of parked tables, and new views and programs on tables that move between keyspaces.
+    pub(super) fn check_moving_tables(
+        &self,
+        named: &[String],
+        sql: &[u8],
+    ) -> Result<(), RouterError> {
+        let (snapshot, options) = (self.worker.topology.load(), &self.state.lex);
+        let keyspaces = named
+            .iter()
+            .map(String::as_str)
+            .chain([self.state.database_name()]);
+        let workflows = keyspaces
+            .filter_map(|it| snapshot.keyspace(it))
+            .flat_map(|it| &it.workflows);
+        let mut moves = workflows
+            .filter(|it| it.table_switches.is_some() || !it.moving_schemas.is_empty())
+            .peekable();
+        if moves.peek().is_none() {
+            return Ok(());
+        }
+        check_unparked(sql, options)?;
+        let is_definition = |it: &vt_sql::Statement| {
+            it.kind == Kind::Ddl && !it.traits.contains(Traits::TEMPORARY_TABLE)
+        };
+        for statement in vt_sql::statements(sql, options).filter(is_definition) {
+            let items = Cursor::new(sql, 0, options).filter(|it| statement.span.contains(it.span));
+            let items = Vec::from_iter(items);
+            let words = Words { sql, items: &items };
+            let refers = !words.is(0, "DROP")
+                && (0..items.len())
+                    .any(|at| words.is_any(at, "VIEW TRIGGER PROCEDURE FUNCTION EVENT"));
+            let names = |table: &str| {
+                !table.is_empty()
+                    && (0..items.len()).any(|at| words.lowercase(at) == table.to_lowercase())
+            };
+            if let Some(workflow) = moves.clone().find(|it| refers && names(&it.table)) {
+                return Err(WorkflowError::InWorkflow(workflow.name.clone()).into());
+            }
+        }
+        Ok(())
+    }
+
+    /// The other keyspace, if this table is moving and its copy there is in use.
+    fn other_home(
+        &self,
+        snapshot: &RoutingSnapshot,
+        keyspace: &str,
+        table: &str,
+    ) -> Option<String> {
+        moving_tables(snapshot.keyspace(keyspace)?).find(|it| it.0 == table)?;
+        let name = TableName {
+            keyspace: Some(keyspace.to_owned()),
+            table: table.to_owned(),
+        };
+        let ready = self.worker.catalog.rules.of(self.worker.topology.load());
+        ready
+            .rules
+            .find(&name, "")
+            .ok()?
+            .keyspace
+            .filter(|it| it != keyspace)
+    }
+
+    /// Rewrites the statements about moving tables that routing rules do not cover.
+    pub(super) fn follow_moving_tables(
+        &self,
+        sql: &[u8],
+        analysis: &mut Analysis,
+    ) -> Result<Option<Vec<u8>>, RouterError> {
+        let kind = &analysis.first.kind;
+        if analysis.first.rest.is_some()
+            || !matches!(
+                kind,
+                Kind::Show(Show::Tables) | Kind::LockTables | Kind::UnlockTables
+            )
+        {
+            return Ok(None);
+        }
+        let (snapshot, options, own) = (
+            self.worker.topology.load(),
+            &self.state.lex,
+            self.state.database_name(),
+        );
+        let items = Vec::from_iter(Cursor::new(sql, 0, options).of_one_statement());
+        let words = Words { sql, items: &items };
+        let text = match kind {
+            Kind::LockTables => locking(&words, own, |keyspace, table| {
+                self.other_home(&snapshot, keyspace, table)
+            }),
+            Kind::UnlockTables => {
+                analysis.schemas.extend(self.keyspace_at_locks(&snapshot));
+                None
+            }
+            _ => {
+                let name = analysis.schemas.first().map_or(own, String::as_str);
+                let all =
+                    Vec::from_iter(snapshot.keyspace(name).into_iter().flat_map(moving_tables));
+                let moved = Vec::from_iter(all.iter().filter(|it| it.1 % 2 == 1).map(|it| it.0));
+                all.first()
+                    .and_then(|it| self.other_home(&snapshot, name, it.0))
+                    .map(|_| listing(&words, options, name, &moved))
+            }
+        };
+        if let Some(text) = &text {
+            *analysis = analyse(text, options)?;
+            self.check_rights(analysis.needs, &analysis.schemas, text)?;
+        }
+        Ok(text)
+    }
+
+    /// A keyspace that leads UNLOCK TABLES to the session's locks, if they are not where its own keyspace is.
+    fn keyspace_at_locks(&self, snapshot: &RoutingSnapshot) -> Option<String> {
+        let lease = self
+            .state
+            .lease
+            .as_ref()
+            .filter(|_| self.state.pins.has_table_locks)?;
+        let is_there = |keyspace: &KeyspaceRoute| {
+            keyspace
+                .shards
+                .iter()
+                .all(|it| it.replica_set == lease.place.replica_set)
+        };
+        snapshot
+            .keyspace(self.state.database_name())
+            .filter(|it| !is_sharded(it) && !is_there(it))?;
+        let found = snapshot
+            .keyspaces
+            .iter()
+            .find(|it| !is_sharded(it) && is_there(it));
+        found.map(|it| it.name.to_string())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn locks_follow_a_moved_table() {
+        for (sql, expected) in [
+            (
+                "LOCK TABLES item WRITE, old.item AS i READ",
+                Some("LOCK TABLES `new`.`item` WRITE, `new`.`item` AS i READ"),
+            ),
+            (
+                "LOCK TABLE stays READ, item READ",
+                Some("LOCK TABLE `old`.`stays` READ, `new`.`item` READ"),
+            ),
+            ("LOCK TABLES stays item WRITE, other.item READ", None),
+        ] {
+            let sql = sql.as_bytes();
+            let items = Vec::from_iter(Cursor::new(sql, 0, &LexOptions::default()));
+            let home = |keyspace: &str, table: &str| {
+                ((keyspace, table) == ("old", "item")).then(|| "new".to_owned())
+            };
+            let found = locking(&Words { sql, items: &items }, "old", home);
+            assert_eq!(found.as_deref(), expected.map(str::as_bytes));
+        }
+    }
+}
