@@ -94,6 +94,8 @@ pub struct Session {
     unsent: Option<Vec<u8>>,
     /// The keyspaces that have switched between layouts during the open transaction.
     switched: Vec<String>,
+    /// The keyspaces that have moved away from the connection that has its variables, temporary tables or locks.
+    left_behind: Vec<moves::LeftBehind>,
     /// During the first command after such a switch: where the last statement ran, which FOUND_ROWS() asks about.
     before_switch: Option<Box<Target>>,
     /// The open transaction, while any session has a recorder.
@@ -129,6 +131,7 @@ impl Session {
             found_shards_closed: false,
             unsent: None,
             switched: Vec::new(),
+            left_behind: Vec::new(),
             before_switch: None,
             recorded: None,
             recorder: None,
@@ -303,6 +306,9 @@ impl Session {
         if self.has_routing_news() && !Box::pin(self.follow_routing(&command, sequence)).await? {
             return Ok(());
         }
+        if !self.left_behind.is_empty() {
+            self.leave_old_set(&command);
+        }
         if self.replans >= REPLANS_MAX {
             self.found_shards_closed = Box::pin(self.are_shards_closed(&command)).await;
         }
@@ -332,14 +338,7 @@ impl Session {
                 let arguments = arguments.to_vec();
                 Box::pin(self.change_user(&arguments, sequence)).await
             }
-            Command::FieldList(_) => {
-                if let Err(error) = self.check_rights(Needs::READ, &[], b"") {
-                    return self.reply_error(&error, sequence).await;
-                }
-                let mut request = Request::new(std::mem::take(&mut incoming.wire), Answer::Rows);
-                request.is_read_only = true;
-                Box::pin(self.carry_out(request, sequence, QueryKind::read)).await
-            }
+            Command::FieldList(_) => Box::pin(self.list_fields(incoming)).await,
             Command::StmtPrepare(_) => Box::pin(self.prepare(incoming)).await,
             Command::StmtExecute {
                 statement_id: id,
@@ -364,6 +363,16 @@ impl Session {
             }
             Command::Other(other) => Box::pin(self.other_command(other, incoming)).await,
         }
+    }
+
+    async fn list_fields(&mut self, incoming: &mut Incoming) -> Result<(), End> {
+        let sequence = incoming.reply_sequence;
+        if let Err(error) = self.check_rights(Needs::READ, &[], b"") {
+            return self.reply_error(&error, sequence).await;
+        }
+        let mut request = Request::new(std::mem::take(&mut incoming.wire), Answer::Rows);
+        request.is_read_only = true;
+        self.carry_out(request, sequence, QueryKind::read).await
     }
 
     /// Carries a command out, answers its failure, and counts.

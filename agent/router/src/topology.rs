@@ -10,8 +10,8 @@ use arc_swap::ArcSwap;
 use tokio::sync::watch;
 use vt_proto::cluster::{Kinship, kinship};
 use vt_proto::epoch::Epoch;
-use vt_proto::ids::ReplicaSetName;
-use vt_proto::routing::{RoutingSnapshot, ServingState};
+use vt_proto::ids::{KeyspaceName, ReplicaSetName};
+use vt_proto::routing::{KeyspaceRoute, RoutingSnapshot, RoutingVersion, ServingState};
 use vt_proto::wire::AtomicCommits;
 
 /// The routers' view of the cluster. Clones share it.
@@ -31,6 +31,8 @@ struct Shared {
     taken: watch::Sender<u64>,
     /// The highest epoch ever seen of each replica set: a primary below it is never used again.
     highest: Mutex<BTreeMap<ReplicaSetName, Epoch>>,
+    /// When tables last moved from or to each keyspace. Snapshots say so only until the move is complete.
+    table_switches: Mutex<BTreeMap<KeyspaceName, RoutingVersion>>,
 }
 
 impl Default for Topology {
@@ -49,6 +51,7 @@ impl Topology {
                 has_holds: AtomicBool::new(false),
                 taken: watch::Sender::new(0),
                 highest: Mutex::new(BTreeMap::new()),
+                table_switches: Mutex::default(),
             }),
         };
         topology.publish(first);
@@ -98,6 +101,7 @@ impl Topology {
             }
         }
         keep_atomic_commits(&mut snapshot, &current);
+        self.note_table_switches(&current, &snapshot);
         let has_rules = snapshot
             .keyspaces
             .iter()
@@ -111,6 +115,33 @@ impl Topology {
         self.shared.current.store(snapshot);
         self.shared.taken.send_modify(|count| *count += 1);
         true
+    }
+
+    fn note_table_switches(&self, before: &RoutingSnapshot, now: &RoutingSnapshot) {
+        let count = |it: &KeyspaceRoute| it.workflows.iter().find_map(|it| it.table_switches);
+        let mut known = self
+            .shared
+            .table_switches
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        known.retain(|name, _| now.keyspace(name.as_str()).is_some());
+        for keyspace in now.keyspaces.iter().filter(|it| count(it) > Some(0)) {
+            if before.keyspace(keyspace.name.as_str()).and_then(count) != count(keyspace) {
+                known.insert(keyspace.name.clone(), now.version);
+            }
+        }
+    }
+
+    /// The keyspaces from or to which tables have moved since that snapshot.
+    #[must_use]
+    pub fn table_switches_since(&self, before: &RoutingSnapshot) -> Vec<String> {
+        let known = self
+            .shared
+            .table_switches
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        let newer = known.iter().filter(|it| *it.1 > before.version);
+        newer.map(|it| it.0.to_string()).collect()
     }
 
     #[must_use]

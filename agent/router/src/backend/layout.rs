@@ -60,10 +60,10 @@ pub fn check_request(
         .iter()
         .map(String::as_str)
         .chain([state.database_name()]);
-    match named
-        .filter_map(|it| now.keyspace(it))
-        .find(|it| has_switched(&account.snapshot, it))
-    {
+    match named.filter_map(|it| now.keyspace(it)).find(|it| {
+        has_switched(&account.snapshot, it)
+            || state.is_in_transaction() && !it.handovers_since(&account.snapshot).is_empty()
+    }) {
         Some(keyspace) if state.may_replan => {
             Err(RouterError::RoutingChanged(keyspace.name.to_string()))
         }

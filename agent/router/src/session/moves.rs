@@ -1,6 +1,7 @@
 //! What a move of shards means for a session's transaction, its connection and its reads on replicas.
 
 use vt_planner::sharding::{NEUTRAL_SCHEMA, Part};
+use vt_proto::ids::{KeyspaceName, ReplicaSetName};
 use vt_proto::moves::{Handover, PARKED_PREFIX};
 use vt_proto::routing::{KeyspaceRoute, RoutingSnapshot};
 use vt_sql::{Kind, Show, classify, value::string};
@@ -8,12 +9,20 @@ use vt_wire::command::Command;
 
 use super::Session;
 use crate::backend::own_account::OwnAccount;
+use crate::backend::route::find_replica_set;
 use crate::backend::settle;
 use crate::catalog::is_sharded;
 use crate::state::Written;
 
 /// With the pause before each, about as long as a statement waits for a primary.
 const REPLANS_IN_MOVE_MAX: u8 = 50;
+
+pub(super) struct LeftBehind {
+    keyspace: KeyspaceName,
+    at: ReplicaSetName,
+    /// The keyspace's first shard has moved, so other sessions could take the same named locks.
+    has_lost_locks: bool,
+}
 
 impl Session {
     /// Whether the command must wait while any shard of its keyspace switches. It would get the names of closed tables,
@@ -35,6 +44,19 @@ impl Session {
                 statement.kind,
                 Kind::Explain { .. } | Kind::LoadData { .. } | Kind::Maintenance
             )
+    }
+
+    /// Whether the command may use the keyspace without naming it, by a statement that its server has prepared.
+    pub(super) fn may_reach(&self, command: &Command<'_>, keyspace: &KeyspaceRoute) -> bool {
+        let Command::Query(sql) = command else {
+            return false;
+        };
+        keyspace
+            .shards
+            .iter()
+            .any(|it| self.is_connected_to(&it.replica_set))
+            && vt_sql::statements(sql, &self.state.lex)
+                .any(|it| matches!(it.kind, Kind::Execute { .. } | Kind::Call))
     }
 
     /// Whether a statement should keep trying. Routers hear that a switch was given up before the shards are writable again.
@@ -102,11 +124,30 @@ impl Session {
     }
 
     pub(super) fn follow_moves(&mut self, before: &RoutingSnapshot, now: &RoutingSnapshot) {
+        if self.may_be_in_transaction() && before.version != now.version {
+            self.switched
+                .extend(self.worker.topology.table_switches_since(before));
+        }
         for keyspace in &now.keyspaces {
             for handover in keyspace.handovers_since(before) {
                 self.follow_move(keyspace, handover);
+                self.note_left_behind(now, keyspace, handover);
             }
         }
+    }
+
+    /// An error does not say that its statement has begun a transaction, and opened a snapshot.
+    fn may_be_in_transaction(&self) -> bool {
+        let state = &self.state;
+        state.is_in_transaction()
+            || state.may_have_ended && !state.is_autocommit() && state.lease.is_some()
+    }
+
+    fn is_connected_to(&self, set: &ReplicaSetName) -> bool {
+        self.state
+            .lease
+            .as_ref()
+            .is_some_and(|it| it.place.replica_set == *set)
     }
 
     fn follow_move(&mut self, keyspace: &KeyspaceRoute, handover: &Handover) {
@@ -119,26 +160,80 @@ impl Session {
         }
         drop(written);
         self.state.forget_places();
-        if self.state.is_in_transaction() {
-            // An unsharded keyspace shares no transaction with another server, and an older snapshot may lack rows.
-            if !is_sharded(keyspace) || self.transaction.may_miss_rows_at(&self.state, &handover.to)
-            {
-                self.switched.push(keyspace.name.to_string());
+        // An unsharded keyspace shares no transaction with another server, and an older snapshot may lack rows.
+        let must_end = match self.state.is_in_transaction() {
+            true => {
+                !is_sharded(keyspace)
+                    || self.transaction.may_miss_rows_at(&self.state, &handover.to)
             }
-            return;
+            false => self.may_be_in_transaction() && self.is_connected_to(&handover.to),
+        };
+        if must_end {
+            self.switched.push(keyspace.name.to_string());
         }
-        let is_left_behind = self
-            .state
-            .lease
-            .as_ref()
-            .is_some_and(|it| it.place.replica_set == handover.from)
-            && self.state.database_name() == keyspace.name.as_str()
-            && keyspace.shards.first().is_some_and(|it| {
-                it.replica_set != handover.from && handover.schemas.contains(&it.schema)
+    }
+
+    fn note_left_behind(
+        &mut self,
+        now: &RoutingSnapshot,
+        keyspace: &KeyspaceRoute,
+        handover: &Handover,
+    ) {
+        let (from, name) = (&handover.from, keyspace.name.as_str());
+        let has_first_moved = keyspace
+            .shards
+            .first()
+            .is_some_and(|it| handover.schemas.contains(&it.schema));
+        let is_own = self.state.database_name() == name;
+        let has_lost_locks =
+            is_own && has_first_moved && self.transaction.has_locks_at(&self.state, from);
+        // Plans can use further connections. Statements without a plan need the first shard, or the one that the session has chosen.
+        let home = find_replica_set(now, self.state.database.as_ref(), &[]).ok();
+        let has_home_moved = home.is_some_and(|(set, schema)| {
+            set.name != *from
+                && handover
+                    .schemas
+                    .iter()
+                    .any(|it| Some(it.as_str()) == schema)
+        });
+        let has_left = has_home_moved || keyspace.shards.iter().all(|it| it.replica_set != *from);
+        if has_lost_locks && self.state.is_in_transaction() {
+            self.switched.push(name.to_owned());
+        }
+        self.left_behind
+            .retain(|it| it.keyspace != keyspace.name || it.at != handover.to || it.has_lost_locks);
+        if has_lost_locks || has_left && self.is_connected_to(from) {
+            self.left_behind.push(LeftBehind {
+                keyspace: keyspace.name.clone(),
+                at: from.clone(),
+                has_lost_locks,
             });
-        if is_left_behind && self.state.is_bound() {
-            // The client hears once that its variables and temporary tables are gone, as after a failover.
-            settle::release(&self.worker, &mut self.state);
+        }
+    }
+
+    /// Gives up the connection that a keyspace has left, at the first command for it outside a transaction. The client
+    /// hears once that its state is gone, as after a failover.
+    pub(super) fn leave_old_set(&mut self, command: &Command<'_>) {
+        let snapshot = self.worker.topology.load();
+        for left in std::mem::take(&mut self.left_behind) {
+            let has_locks =
+                left.has_lost_locks && self.transaction.has_locks_at(&self.state, &left.at);
+            let is_there = has_locks || self.state.is_bound() && self.is_connected_to(&left.at);
+            let Some(keyspace) = snapshot
+                .keyspace(left.keyspace.as_str())
+                .filter(|_| is_there)
+            else {
+                continue;
+            };
+            let is_own = self.state.database_name() == keyspace.name.as_str();
+            if self.state.is_in_transaction() || !is_own && !self.concerns(command, keyspace) {
+                self.left_behind.push(left);
+            } else if has_locks {
+                self.transaction.close(&self.worker, &mut self.state);
+                self.state.pins.state = true;
+            } else {
+                settle::release(&self.worker, &mut self.state);
+            }
         }
     }
 }

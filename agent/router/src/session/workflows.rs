@@ -275,7 +275,9 @@ impl Session {
         now: &RoutingSnapshot,
     ) -> Result<(), RouterError> {
         let mut switched = self.switched.iter().filter_map(|it| now.keyspace(it));
-        let Some(keyspace) = switched.find(|it| self.concerns(command, it)) else {
+        let Some(keyspace) =
+            switched.find(|it| self.concerns(command, it) || self.may_reach(command, it))
+        else {
             return Ok(());
         };
         self.switched.clear();

@@ -3,6 +3,7 @@
 //! set gets a second connection for them.
 
 use vt_planner::sharding::Refusal;
+use vt_proto::ids::ReplicaSetName;
 use vt_sql::Traits;
 use vt_wire::scanner::Summary;
 
@@ -21,6 +22,16 @@ pub fn concerns_lock(traits: Traits) -> bool {
 }
 
 impl Transaction {
+    /// Whether the session may hold a named lock on this replica set.
+    #[must_use]
+    pub fn has_locks_at(&self, own: &State, set: &ReplicaSetName) -> bool {
+        let own = Some(own).filter(|it| !it.pins.locks.is_empty());
+        let holders = own.into_iter().chain(self.lock_holder.as_deref());
+        holders
+            .filter_map(|it| it.lease.as_ref())
+            .any(|it| it.place.replica_set == *set)
+    }
+
     /// Notes in a request what it does to a lock. Returns whether it has to run on the second connection.
     pub(super) fn place_lock(
         &self,
