@@ -114,7 +114,7 @@ async fn trim(session: &mut Session, job: &Job) -> Result<()> {
 
 impl Taker<'_, '_> {
     async fn follow(mut self) -> Result<()> {
-        let mut named_for = None;
+        let (mut named_for, mut complete_at) = (None, None);
         loop {
             let is_switching = self.job.is_switching();
             if is_switching {
@@ -152,6 +152,9 @@ impl Taker<'_, '_> {
                 self.mover.report.applied = self.follower.replay.position().to_string();
                 self.mover.report.opened_at = self.control.session.executed().await?.to_string();
             }
+            if is_ready && !is_switching {
+                self.report_complete(&mut complete_at).await?;
+            }
             self.mover.report.lag_ms = asked.elapsed().as_millis() as u64;
             if is_ready {
                 self.mover.begin(Step::Following);
@@ -182,6 +185,15 @@ impl Taker<'_, '_> {
             self.mover.publish();
         }
         Ok(true)
+    }
+
+    /// Replicas that lack this position must not answer reads after the switch.
+    async fn report_complete(&mut self, position: &mut Option<String>) -> Result<()> {
+        if position.is_none() {
+            *position = Some(self.control.session.executed().await?.to_string());
+        }
+        self.mover.report.opened_at = position.clone().unwrap_or_default();
+        Ok(())
     }
 
     /// Follows until the giver has closed its copy, or the attempt is over. Both copies must not be open at once.

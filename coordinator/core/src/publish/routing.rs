@@ -3,6 +3,7 @@
 //! Only the parts that may have changed are recomputed; the rest is shared with the previous
 //! snapshot.
 
+mod arrivals;
 mod sequences;
 
 use std::{
@@ -101,12 +102,17 @@ fn replica_set(
 ) -> ReplicaSetRoute {
     let tablet = |alias| sources.state.tablets.get(alias).map(|tablet| &tablet.value);
     let primary = record.primary.as_ref().and_then(tablet);
+    let incomplete = arrivals::incomplete(sources, &record.name);
     let replicas = sources
         .members
         .of_set(&record.name)
         .filter(|alias| Some(*alias) != record.primary.as_ref())
         .filter_map(tablet)
         .map(|tablet| replica(sources, before, tablet))
+        .map(|it| ReplicaRoute {
+            healthy: it.healthy && !incomplete.contains(&&it.alias),
+            ..it
+        })
         .collect();
     ReplicaSetRoute {
         name: record.name.clone(),
@@ -372,6 +378,10 @@ impl Publisher {
         self.find_users(sources, &last, &mut delta);
         for name in std::mem::take(&mut self.sets) {
             let urgency = self.find_set(sources, &last, &name, Urgency::Now, &mut delta);
+            // A replica's progress is no news by itself, so it has to be looked for.
+            if !arrivals::incomplete(sources, &name).is_empty() {
+                self.sets.insert(name.clone());
+            }
             if urgency == Urgency::Soon {
                 self.waiting.insert(name);
             }

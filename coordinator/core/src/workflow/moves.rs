@@ -8,7 +8,7 @@ use vt_proto::{
     audit::EventKind,
     gtid::GtidSet,
     ids::ReplicaSetName,
-    moves::{CloneStage, Move},
+    moves::{CloneStage, Method, Move},
     report::{Report, ThreadState},
     topology::Phase as SetPhase,
     wire::{WorkflowReport, WorkflowStep as Step},
@@ -83,8 +83,26 @@ impl<'a> Situation<'a> {
         }
         match self.disk_problem() {
             Some(problem) => Some(self.stopped(problem)),
-            None => self.begin_switch(&reports),
+            None => self.begin_handover(moved, &reports, taker?),
         }
+    }
+
+    /// Also notes since when the taker's copy is complete. A new clone's position says that already.
+    fn begin_handover(
+        &self,
+        moved: &Move,
+        reports: &[&WorkflowReport],
+        taker: &WorkflowReport,
+    ) -> Option<Decision> {
+        let mut decision = self.begin_switch(reports)?;
+        if moved.method != Method::Clone || !self.workflow.switches.is_empty() {
+            let complete_at = taker.opened_at.parse().unwrap_or_default();
+            decision.0.kind = Kind::MoveShards(Move {
+                clone_gtids: moved.clone_gtids.union(&complete_at),
+                ..moved.clone()
+            });
+        }
+        Some(decision)
     }
 
     fn end_handover(

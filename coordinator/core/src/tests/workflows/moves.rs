@@ -124,3 +124,26 @@ fn a_switch_gets_more_time_for_many_tables() {
         assert_eq!(stage.workflow().phase, phase);
     }
 }
+
+#[test]
+fn a_replica_answers_no_reads_until_it_has_the_whole_copy() {
+    let mut stage = Stage::with_shop(2);
+    stage.start_workflow(moving("-80", 1)).unwrap();
+    stage.act(Action::Switch).unwrap();
+    let applies = |stage: &mut Stage, tablet, position| {
+        stage.position(tablet, position, position);
+        stage.reports(tablet);
+        stage.pass(500, &[]);
+        let replicas = &stage.core.publisher.last().unwrap().replica_sets[1].replicas;
+        Vec::from_iter(replicas.iter().map(|it| it.healthy))
+    };
+    applies(&mut stage, 3, "A:1-100,B:1-5");
+    applies(&mut stage, 4, "A:1-100,B:1-3");
+    assert_eq!(applies(&mut stage, 5, "A:1-100,B:1"), [true, true]);
+    stage.engine(0, false, |_| ());
+    stage.engine(1, false, |it| it.opened_at = gtids("B:1-3").to_string());
+    stage.closes("A:1-10");
+    stage.has_applied("A:1-10");
+    assert_eq!(applies(&mut stage, 5, "A:1-100,B:1-2"), [true, false]);
+    assert_eq!(applies(&mut stage, 5, "A:1-100,B:1-3"), [true, true]);
+}

@@ -1,0 +1,32 @@
+//! Finds the replicas that have not applied the whole copy of a move. They would answer with a part of the rows.
+
+use vt_proto::{
+    gtid::GtidSet,
+    ids::{ReplicaSetName, TabletAlias},
+};
+
+use super::Sources;
+
+pub fn incomplete<'a>(sources: Sources<'a>, set: &ReplicaSetName) -> Vec<&'a TabletAlias> {
+    let workflows = sources.state.workflows.values().map(|it| &it.value);
+    let arrivals = workflows
+        .filter(|it| !it.switches.is_empty())
+        .filter_map(|it| {
+            it.as_move()
+                .filter(|moved| moved.sides(it.switched).0 == set)
+        });
+    let copies = arrivals.fold(GtidSet::new(), |all, it| all.union(&it.clone_gtids));
+    if copies.is_empty() {
+        return Vec::new();
+    }
+    let lacking = |alias: &'a TabletAlias| {
+        let position = sources.health.get(alias)?.report.gtid.as_ref()?;
+        Some((alias, copies.subtract(&position.executed)))
+    };
+    let all = Vec::from_iter(sources.members.of_set(set).filter_map(lacking));
+    // What every tablet lacks is of the other replica set, or a restore has discarded it.
+    let behind = all
+        .iter()
+        .filter(|own| all.iter().any(|other| !other.1.contains(&own.1)));
+    behind.map(|it| it.0).collect()
+}
