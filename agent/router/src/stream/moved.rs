@@ -4,8 +4,10 @@ use vt_proto::gtid::GtidSet;
 use vt_proto::ids::ReplicaSetName;
 use vt_proto::moves::Handover;
 use vt_proto::routing::{KeyspaceRoute, RoutingSnapshot};
+use vt_proto::user::User;
 
 use super::fold::Gtid;
+use super::may_stream;
 use crate::error::RouterError;
 
 /// A position without the servers from which this replica set was cloned. They have gone on writing, and it has lost nothing.
@@ -54,6 +56,39 @@ pub fn check_moves(
         ))),
         None => Ok(()),
     }
+}
+
+/// The moves of other keyspaces that the client has not reached, each with its position. The log has their changes too.
+pub fn other_moves(
+    snapshot: &RoutingSnapshot,
+    (set, own): (&ReplicaSetName, &str),
+    start: &GtidSet,
+    user: &User,
+) -> Vec<(GtidSet, RouterError)> {
+    let mut found = Vec::new();
+    for keyspace in &snapshot.keyspaces {
+        let name = keyspace.name.as_str();
+        for it in keyspace
+            .handovers
+            .iter()
+            .filter(|_| name != own && may_stream(user, Some(name)))
+        {
+            let mark = if it.from == *set {
+                &it.closed_at
+            } else {
+                &it.opened_at
+            };
+            if [&it.from, &it.to].contains(&set) && !start.contains(mark) {
+                let message = format!(
+                    "shards of {name} have moved from {} to {}, so the log of one replica set does not have all their changes. To get them, \
+                     log in as '{}|{name}@keyspace'; otherwise connect again as before. Keep your position",
+                    it.from, it.to, user.name
+                );
+                found.push((mark.clone(), RouterError::Stream(message)));
+            }
+        }
+    }
+    found
 }
 
 /// Ends a stream whose router has missed a move. Transaction `gtid` of `set` says that `schema` is only an old copy there.

@@ -12,7 +12,7 @@ use vt_proto::ids::ReplicaSetName;
 use super::feed::Feed;
 use super::fold::Gtid;
 use super::log::{Log, Next, Reader};
-use super::moved::{check_moves, check_old_copy};
+use super::moved::{check_moves, check_old_copy, other_moves};
 use super::{Stop, lacks_right, may_stream};
 use crate::Shared;
 use crate::account::renew_account;
@@ -104,12 +104,19 @@ impl Streamer<'_> {
 
     async fn follow_set(&mut self, mut log: Log<'_>, feed: &mut Feed) -> Result<(), Stop> {
         let start = feed.have.clone();
+        let (mut version, mut others) = (None, Vec::new());
         loop {
             if !feed.is_inside() {
                 let (snapshot, name) = (self.worker.topology.load(), self.state.database_name());
                 let handovers = snapshot.keyspace(name).map_or(&[][..], |it| &it.handovers);
                 let login = || format!("{}|{name}", self.state.user);
                 check_moves(handovers, &log.set, (&start, &feed.have), login)?;
+                if version.replace(snapshot.version) != Some(snapshot.version) {
+                    others = other_moves(&snapshot, (&log.set, name), &start, &*self.user()?);
+                }
+                if let Some((_, error)) = others.iter().find(|it| feed.have.contains(&it.0)) {
+                    return Err(error.clone().into());
+                }
             }
             let lost = match self.pull(&mut feed.ready, log.next(&feed.have)).await? {
                 Ok(Next::Event(event)) => {
@@ -141,8 +148,12 @@ impl Streamer<'_> {
         gtid: &Gtid,
     ) -> Result<(), RouterError> {
         let snapshot = self.worker.topology.load();
-        let keyspace = snapshot.keyspace(self.state.database_name());
-        keyspace.map_or(Ok(()), |it| check_old_copy(it, set, schema, gtid))
+        let (is_of_keyspace, own) = (self.state.reads_keyspace_log, self.state.database_name());
+        let mut read = snapshot
+            .keyspaces
+            .iter()
+            .filter(|it| !is_of_keyspace || it.name.as_str() == own);
+        read.try_for_each(|it| check_old_copy(it, set, schema, gtid))
     }
 
     /// Whether the user still may.

@@ -1,0 +1,195 @@
+"""After the switch of a move, nobody reads the old copy, and nobody reads the new one while it is incomplete."""
+
+import os
+import re
+import subprocess
+from pathlib import Path
+
+from ..cluster import MAIN, SECOND, USER
+from ..copies import cut_off_router
+from ..expect import PATIENCE_SECONDS, Cases, contains, equal, expect, fails, until
+from ..session import HOST, Session
+from ..shop import Shop
+from ..stage import Stage, scenario
+from ..workflow import Workflow
+from .moves import COPY, owner_in
+from .splits import start
+from .streams import GTID, Consumer
+
+
+def stock(stage: Stage, replica_set: str = MAIN, table: str = "item") -> str:
+    name = stage.keyspace("--replica-set", replica_set)
+    stage.application(name).run(f"CREATE TABLE {table} (id INT PRIMARY KEY, n INT)", f"INSERT INTO {table} VALUES (1, 5)")
+    return name
+
+
+def move_item(stage: Stage, old: str, new: str) -> Workflow:
+    move = start(stage, "tables", "move", "item", f"--from={old}", f"--to={new}")
+    move.wait("ready")
+    return move
+
+
+def dump(stage: Stage, keyspace: str, port: int | None = None) -> list[str] | None:
+    """The INSERTs of mysqldump, or None if it fails."""
+    program = Path(os.environ["VT_MYSQL_PREFIX"]) / "bin" / "mysqldump"
+    login = [f"--host={HOST}", f"--port={port or min(stage.cluster.routers.values())}", f"--user={USER}"]
+    command = [program, "--no-defaults", *login, "--single-transaction", "--set-gtid-purged=OFF", "--no-tablespaces", keyspace]
+    environment = {**os.environ, "MYSQL_PWD": stage.cluster.password}
+    done = subprocess.run(command, env=environment, capture_output=True, text=True, check=False, timeout=PATIENCE_SECONDS)
+    return None if done.returncode else re.findall(r"(?m)^INSERT INTO (.*);", done.stdout)
+
+
+@scenario(150)
+def the_old_copy_cannot_be_read(stage: Stage) -> None:
+    cluster, name, front, cases = stage.cluster, stock(stage), stock(stage), Cases()
+    session = stage.application(front)
+    session.run(f"CREATE PROCEDURE show_stock () SELECT n FROM {name}.item")
+    with cases.case("a program of another keyspace"), fails(f"procedure {front}.show_stock"):
+        cluster.vtctl("shard", "move", name, f"--to={SECOND}", COPY, "--dry-run")
+    session.run("DROP PROCEDURE show_stock")
+    # No check can tell what this one reads.
+    stage.admin().run(f"CREATE PROCEDURE {front}.run (text TEXT) BEGIN SET @s = text; PREPARE s FROM @s; EXECUTE s; END")
+    neighbour = Consumer(stage, front, "*")
+    with cut_off_router(cluster, neighbour.user.split("|")[0]) as port:
+        late = stage.enter_context(Session(host=HOST, port=port, user=USER, password=cluster.password, database=name))
+        move = stage.move(name, SECOND, COPY)
+        move.wait("ready")
+        move.do("switch")
+        with cases.case("dynamic SQL"), fails("1146"):
+            session.run(f"CALL run('SELECT n FROM {name}.item')")
+        with cases.case("a router that is cut off"), fails("1146"):
+            late.run("SELECT n FROM item")
+        with cases.case("a dump through it"):
+            equal(dump(stage, name, port), None, "the dump")
+    with cases.case("a stream of the replica set"):
+        contains(neighbour.read(), f"|{name}@keyspace")
+        equal(neighbour.read(), "", "the error after connecting again")
+    with fails("1146"):
+        stage.application(name).run("SELECT * FROM nothing")
+    move.finish("complete")
+    cases.finish()
+
+
+@scenario(151)
+def moved_tables_are_listed_locked_and_announced_to_streams(stage: Stage) -> None:
+    old, new, cases = stock(stage), stock(stage, SECOND, "other"), Cases()
+    session = stage.application(old)
+    session.run("CREATE TABLE stays (id INT PRIMARY KEY)")
+    consumers = [Consumer(stage, old + log, "*") for log in ("", "@keyspace")]
+    consumers.append(Consumer(stage, f"{new}@keyspace", "*"))
+    consumers[-1].position = [stage.admin(stage.cluster.primary(SECOND)).value("SELECT @@GLOBAL.gtid_executed")]
+    move = move_item(stage, old, new)
+    with cases.case("a new view"), fails("complete or cancel"):
+        session.run("CREATE VIEW v AS SELECT n FROM item")
+    with cases.case("a dump during the copy"):
+        equal(dump(stage, new), ["`other` VALUES (1,5)"], "the dump")
+    move.do("switch")
+    session.run("UPDATE item SET n = 6", "INSERT INTO stays VALUES (7)")
+    with cases.case("SHOW TABLES"):
+        equal(session.column("SHOW TABLES"), ["item", "stays"], "the tables")
+        equal(stage.application(new).rows(f"SHOW FULL TABLES FROM {old} LIKE 'it%'"), [("item", "BASE TABLE")], "with LIKE")
+        equal(session.column(f"SHOW FULL TABLES WHERE Tables_in_{old} > 'j' AND Table_type <> 'VIEW'"), ["stays"], "with WHERE")
+    with cases.case("LOCK TABLES"):
+        session.run("LOCK TABLES item WRITE", "UPDATE item SET n = n", "UNLOCK TABLES", "SELECT * FROM stays")
+    with cases.case("a dump"):
+        found = dump(stage, old)
+        expect(found in (None, ["`item` VALUES (1,6)", "`stays` VALUES (7)"]), f"the dump has {found}")
+    parked = stage.admin().value(f"SHOW TABLES FROM {old} LIKE '%parked%'")
+    with cases.case("the internal name"), fails("1146"):
+        session.run(f"SELECT * FROM {parked}")
+    for consumer in consumers:
+        with cases.case(consumer.user):
+            error = consumer.read()
+            contains(error, "a workflow switched")
+            expect("###" not in consumer.text, "it has got changes from after the switch")
+            consumer.position += re.findall(GTID, error)
+            equal(consumer.read(), "", "the error after accepting the switch")
+            contains(consumer.text, "###")
+    cases.finish()
+
+
+@scenario(152)
+def a_session_with_state_gets_one_error_and_then_works(stage: Stage) -> None:
+    name, cases = stock(stage), Cases()
+    states = ["SET @a = 1", "CREATE TEMPORARY TABLE t (a INT)", "DO GET_LOCK('a', 0)", "PREPARE s FROM 'SELECT n FROM item'"]
+    sessions = {it: stage.application(name) for it in states} | {"SET @b = 1": stage.application("")}
+    move = stage.move(name, SECOND, COPY)
+    move.wait("ready")
+    for state, session in sessions.items():
+        session.run("BEGIN", state)
+    move.switch_and_complete()
+    for state, session in sessions.items():
+        with cases.case(state):
+            session.run("COMMIT")
+            with fails("9003"):
+                session.run(f"SELECT n FROM {name}.item")
+            equal(session.value(f"SELECT n FROM {name}.item"), 5, "the row")
+    cases.finish()
+
+
+@scenario(152)
+def named_locks_are_lost_when_the_first_shard_moves(stage: Stage) -> None:
+    shop = Shop(stage, is_spread=True)
+    homes = [it["replica_set"] for it in stage.cluster.vtctl("shard", "list", shop.name)]
+    target, session = next(it for it in homes if it != homes[0]), stage.application(shop.name)
+    read = f"SELECT id FROM item WHERE owner = {owner_in(homes.index(target))} LIMIT 1"
+    session.run("SET autocommit = 0", read, "SELECT GET_LOCK('job', 0)", "COMMIT", "SET autocommit = 1")
+    stage.move(f"{shop.name}/-40", target, COPY).switch_and_complete()
+    with fails("9003"):
+        session.run(read)
+    equal(session.value("SELECT GET_LOCK('job', 0)"), 1, "the lock")
+
+
+@scenario(153)
+def no_snapshot_shows_an_incomplete_copy(stage: Stage) -> None:
+    old, new, cases = stock(stage), stock(stage, SECOND, "other"), Cases()
+    idle, failed = (stage.application(new) for _ in range(2))
+    move = move_item(stage, old, new)
+    idle.run("BEGIN", "SELECT * FROM other")
+    with fails("1690"):
+        failed.run("SET autocommit = 0", "SELECT ~0 + n FROM other")
+    stage.application(old).run("UPDATE item SET n = 6")
+    move.do("switch")
+    later = stage.application(new)
+    later.run("BEGIN", "SELECT * FROM other")
+    move.do("complete")
+    for case, session in (("an idle transaction", idle), ("one whose first statement has failed", failed)):
+        with cases.case(case), fails("1213"):
+            session.run("SELECT n FROM item")
+    equal(later.value("SELECT n FROM item"), 6, "the row in a later transaction")
+    cases.finish()
+
+
+@scenario(154)
+def a_failed_switch_gives_the_tables_their_names_back(stage: Stage) -> None:
+    name = stock(stage)
+    move = stage.move(name, SECOND, COPY)
+    move.wait("ready")
+    blocker, old, session = stage.admin(stage.cluster.primary(SECOND)), stage.admin(), stage.application(name)
+    move.do("switch")
+    move.do("back")
+    # It keeps the other primary from renaming its copy, after this one has closed.
+    blocker.run(f"ALTER SCHEMA {name} READ ONLY = 0")
+    parked = blocker.value(f"SHOW TABLES FROM {name}")
+    blocker.run("BEGIN", f"SELECT * FROM {name}.{parked}")
+    move.do("switch", "--no-wait")
+    until("the tables are closed", lambda: old.value(f"SHOW TABLES FROM {name}") == parked)
+    session.run("UPDATE item SET n = 6")
+    move.wait_for_words("switch_failure", "not applied in time")
+    blocker.run("COMMIT")
+    move.wait("switched")
+    equal(session.value("SELECT n FROM item"), 6, "the row")
+    move.finish("complete")
+
+
+@scenario(159)
+def many_tables_switch_there_and_back(stage: Stage) -> None:
+    name, tables = stage.keyspace(), [f"t{it:03}" for it in range(300)]
+    session = stage.application(name)
+    session.run(*(f"CREATE TABLE {it} (id INT PRIMARY KEY)" for it in tables))
+    contains(stage.cluster.run_vtctl("shard", "move", name, f"--to={SECOND}", COPY, "--dry-run"), "renames 300 tables")
+    move = stage.move(name, SECOND, COPY)
+    move.wait("ready")
+    move.do("switch")
+    move.back_and_cancel()
+    equal(session.column("SHOW TABLES"), tables, "the tables")
