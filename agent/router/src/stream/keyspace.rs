@@ -4,6 +4,8 @@
 //! reads its last transaction again, and skips as many events as it had read of it.
 
 mod course;
+mod look_back;
+mod recent;
 mod rewrite;
 
 use std::collections::BTreeMap;
@@ -39,6 +41,8 @@ struct Part<'a> {
     reader: StreamReader,
     head: Option<Head>,
     has_ended: bool,
+    /// The rows that it has inserted just before the position are not known yet.
+    must_look_back: bool,
 }
 
 struct Merge<'a> {
@@ -98,12 +102,16 @@ impl Merge<'_> {
         if self.course.advance(&mut feed.have) || is_new {
             let sets = self.course.sets();
             self.parts.retain(|set, _| sets.contains(set));
+            let is_spread = sets.len() > 1;
+            let recent = self.rewriter.recent.take();
+            self.rewriter.recent = is_spread.then(|| recent.unwrap_or_default());
             for set in sets {
                 self.parts.entry(set.clone()).or_insert_with(|| Part {
                     log: Log::new(self.reader, set),
                     reader: StreamReader::default(),
                     head: None,
                     has_ended: false,
+                    must_look_back: is_spread,
                 });
             }
         }
@@ -162,7 +170,7 @@ impl Streamer<'_> {
                 return Ok(());
             };
             let outcome = match part.head.take() {
-                None => self.read_between(part, rewriter, feed).await,
+                None => self.read_between(part, course, rewriter, feed).await,
                 Some(head) => self.pass_transaction(part, head, rewriter, feed).await,
             };
             if let Err(Stop::Lost(why)) = outcome {
@@ -183,6 +191,7 @@ impl Streamer<'_> {
     async fn read_between(
         &mut self,
         part: &mut Part<'_>,
+        course: &Course,
         rewriter: &mut Rewriter,
         feed: &mut Feed,
     ) -> Result<(), Stop> {
@@ -193,9 +202,23 @@ impl Streamer<'_> {
             Next::End => part.has_ended = true,
             Next::NewSource => part.reader = StreamReader::default(),
             Next::Event(event) => match part.reader.take(&event).map_err(unreadable)? {
-                Event::Format => rewriter
-                    .describe(&event, part.reader.has_checksums(), feed)
-                    .map_err(unreadable)?,
+                Event::Format => {
+                    rewriter
+                        .describe(&event, part.reader.has_checksums(), feed)
+                        .map_err(unreadable)?;
+                    if part.must_look_back {
+                        let (past, have) = (
+                            part.log.past_at_primary()?,
+                            feed.have.subtract(&course.passed),
+                        );
+                        self.pull(
+                            &mut feed.ready,
+                            Box::pin(look_back::learn_rows(&past, &have, rewriter)),
+                        )
+                        .await??;
+                        part.must_look_back = false;
+                    }
+                }
                 Event::Heartbeat => rewriter.heartbeat(feed),
                 Event::Begin(begin) => {
                     let (gtid, time_us) = (gtid_of(&begin).map_err(unreadable)?, begin.time_us);
@@ -222,7 +245,11 @@ impl Streamer<'_> {
         part.log.heard = Instant::now();
         // A clone has the transactions of its donor too.
         let is_new = !feed.have.has(&head.gtid.0, head.gtid.1);
-        rewriter.begin(&head.event, head.gtid.clone(), part.reader.has_checksums());
+        rewriter.begin(
+            &head.event,
+            (head.gtid.clone(), head.time_us),
+            part.reader.has_checksums(),
+        );
         while part.reader.is_inside() {
             let Next::Event(event) = self
                 .pull(&mut feed.ready, part.log.next(&feed.have))

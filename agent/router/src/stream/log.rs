@@ -233,6 +233,15 @@ impl<'a> Log<'a> {
         }
     }
 
+    /// A replica may lack the newest transactions that the client has.
+    pub fn past_at_primary(&self) -> Result<Past<'a>, Stop> {
+        Ok(Past {
+            shared: self.reader.shared,
+            set: self.set.clone(),
+            server: self.servers.as_ref().ok_or_else(no_server)?.primary.clone(),
+        })
+    }
+
     /// Queues the rows of an XA transaction that has committed.
     async fn unfold(&mut self, mut commit: Commit, have: &GtidSet) -> Result<(), Stop> {
         let past = Past {

@@ -55,7 +55,7 @@ fn not_found(why: &str) -> Stop {
 
 impl Past<'_> {
     /// Either all of `wanted` are purged, or none.
-    async fn open(&self, wanted: GtidSet) -> Result<Events, Stop> {
+    pub async fn open(&self, wanted: GtidSet) -> Result<Events, Stop> {
         let mut server = connect(&self.shared.access, &self.server).await?;
         let purged = ask_set(&mut server, "SELECT @@GLOBAL.gtid_purged").await?;
         let source = if purged.contains(&wanted) {
@@ -84,6 +84,18 @@ impl Past<'_> {
         })
     }
 
+    /// The transactions of `have` that the server has in its log, and those that it has purged.
+    pub async fn logged_and_archived(&self, have: &GtidSet) -> Result<(GtidSet, GtidSet), Stop> {
+        let mut server = connect(&self.shared.access, &self.server).await?;
+        let purged = ask_set(&mut server, "SELECT @@GLOBAL.gtid_purged").await?;
+        let executed = ask_set(&mut server, "SELECT @@GLOBAL.gtid_executed").await?;
+        // The position of a keyspace also has the transactions of other replica sets.
+        let have = have.subtract(&have.subtract(&executed));
+        let logged = have.subtract(&purged);
+        let archived = have.subtract(&logged);
+        Ok((logged, archived))
+    }
+
     /// Finds a branch that was prepared at the position `have`. `folder` learns of the others that it passes.
     pub async fn find(
         &self,
@@ -91,14 +103,7 @@ impl Past<'_> {
         have: &GtidSet,
         folder: &mut Folder,
     ) -> Result<Branch, Stop> {
-        let mut server = connect(&self.shared.access, &self.server).await?;
-        let purged = ask_set(&mut server, "SELECT @@GLOBAL.gtid_purged").await?;
-        let executed = ask_set(&mut server, "SELECT @@GLOBAL.gtid_executed").await?;
-        drop(server);
-        // The position of a keyspace also has the transactions of other replica sets.
-        let have = have.subtract(&have.subtract(&executed));
-        let logged = have.subtract(&purged);
-        let archived = have.subtract(&logged);
+        let (logged, archived) = self.logged_and_archived(have).await?;
         for (part, is_newest) in [(logged, true), (archived, false)] {
             let mut depths = Vec::from(DEPTHS.map(|it| part.newest(it)));
             depths.dedup();

@@ -1,5 +1,7 @@
 //! Splits row events into the stored bytes of their columns, and builds statement events. It interprets no value.
 
+pub mod keyed;
+
 use super::{CHECKSUM_LENGTH, EVENT_HEADER_LENGTH, EventHeader, EventType};
 use crate::{Malformed, Reader};
 
@@ -86,7 +88,10 @@ fn size(kind: u8, metadata: &mut Reader<'_>) -> Result<Size, Malformed> {
 
 impl TableMap {
     pub fn parse(event: &[u8], has_checksum: bool) -> Result<Self, Malformed> {
-        let mut reader = body(event, has_checksum)?;
+        Self::read(&mut body(event, has_checksum)?)
+    }
+
+    fn read(reader: &mut Reader<'_>) -> Result<Self, Malformed> {
         let id = little_endian(reader.take(6)?);
         reader.u16()?;
         for _name in ["schema", "table"] {

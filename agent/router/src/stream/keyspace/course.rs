@@ -18,6 +18,8 @@ pub struct Course {
     /// The handovers that the client has not reached, oldest first.
     pending: VecDeque<Handover>,
     known: u64,
+    /// The transactions up to the last handover that the client has reached.
+    pub passed: GtidSet,
 }
 
 impl Course {
@@ -52,9 +54,14 @@ impl Course {
             .rposition(is_start)
             .map_or(0, |at| at + 1);
         for it in self.pending.drain(..passed) {
+            self.passed = self.passed.union(&it.closed_at).union(&it.opened_at);
             *have = have.union(&it.closed_at).union(&it.opened_at);
         }
         while let Some(passed) = self.pending.pop_front_if(|it| have.contains(&it.closed_at)) {
+            self.passed = self
+                .passed
+                .union(&passed.closed_at)
+                .union(&passed.opened_at);
             // Until then that replica set's log has only copies, and may be purged.
             if passed.are_first {
                 *have = have.union(&passed.opened_at);
@@ -93,6 +100,7 @@ mod tests {
             present: [a.clone(), b.clone()].into(),
             pending: [handover()].into(),
             known: 1,
+            ..Course::default()
         };
         let source = gtids("B:1").sources().next().unwrap().clone();
         let mut have = gtids("A:1-9");

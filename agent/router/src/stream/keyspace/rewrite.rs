@@ -1,5 +1,6 @@
 //! Writes the transactions of several servers as the log of one, which has only the keyspace, under its own name. Pure.
 
+use vt_proto::gtid::GtidSet;
 use vt_proto::workflow::{Mark, SCHEMA_PREFIX};
 use vt_wire::Malformed;
 use vt_wire::binlog::edit::{ChosenTables, at_offset, heartbeat, with_statement, with_table};
@@ -8,6 +9,7 @@ use vt_wire::binlog::stream::{Event, rotation, without_checksum};
 use vt_wire::binlog::xa::with_length;
 use vt_wire::binlog::{EventHeader, EventType, MAGIC};
 
+use super::recent::RecentRows;
 use crate::error::RouterError;
 use crate::stream::feed::{Feed, HELD_BYTES_MAX, switched};
 use crate::stream::fold::Gtid;
@@ -40,6 +42,8 @@ struct Transaction {
 pub struct Rewriter {
     keyspace: String,
     pub reference_tables: Vec<Vec<u8>>,
+    /// Set while the keyspace is on several replica sets.
+    pub recent: Option<RecentRows>,
     /// The first format description of any source, and whether it announces checksums.
     format: Option<(Vec<u8>, bool)>,
     server_id: u32,
@@ -59,11 +63,21 @@ impl Rewriter {
         Self {
             keyspace: keyspace.to_owned(),
             reference_tables: Vec::new(),
+            recent: None,
             format: None,
             server_id: 0,
             file: 0,
             offset: 0,
             open: Transaction::default(),
+        }
+    }
+
+    /// A rewriter for another log of the keyspace, which takes over the recent rows.
+    pub fn lend_recent(&mut self) -> Self {
+        Self {
+            reference_tables: self.reference_tables.clone(),
+            recent: self.recent.take(),
+            ..Self::new(&self.keyspace)
         }
     }
 
@@ -124,7 +138,10 @@ impl Rewriter {
         }
     }
 
-    pub fn begin(&mut self, gtid_event: &[u8], gtid: Gtid, has_checksums: bool) {
+    pub fn begin(&mut self, gtid_event: &[u8], (gtid, time_us): (Gtid, u64), has_checksums: bool) {
+        if let Some(recent) = &mut self.recent {
+            recent.begin(time_us);
+        }
         self.open = Transaction {
             gtid: Some(gtid),
             has_checksums,
@@ -144,6 +161,12 @@ impl Rewriter {
                 return self.take_table(schema, table, event).map_err(unreadable);
             }
             Event::Statement { schemas, text } => {
+                // The renames of a move leave the rows in their shards.
+                if let Some(recent) = &mut self.recent
+                    && !matches!(Mark::of(text), Some((_, Mark::Internal)))
+                {
+                    recent.take_statement(schemas, text);
+                }
                 Vec::from_iter(self.statement(schemas, text, event)?)
             }
             Event::Inside => self.rows(event)?,
@@ -174,6 +197,9 @@ impl Rewriter {
             (self.keyspace.as_bytes(), table),
             self.open.has_checksums,
         )?;
+        if let Some(recent) = &mut self.recent {
+            recent.take_table((schema, table), &map, self.open.has_checksums);
+        }
         self.open.tables.choose(map)
     }
 
@@ -187,9 +213,25 @@ impl Rewriter {
             kind => {
                 self.open.has_rows |= kind.has_rows();
                 let chosen = self.open.tables.statement(event, self.open.has_checksums).map_err(unreadable)?;
-                Ok(chosen.into_iter().flatten().filter(|_| !self.open.is_copy).collect())
+                match chosen.filter(|_| !self.open.is_copy) {
+                    Some(own) => Ok(own.into_iter().chain(self.repeated_rows(event)?).collect()),
+                    None => Ok(Vec::new()),
+                }
             }
         }
+    }
+
+    fn repeated_rows(&mut self, event: &[u8]) -> Result<Vec<Vec<u8>>, RouterError> {
+        let Some(recent) = &mut self.recent else {
+            return Ok(Vec::new());
+        };
+        recent.take_rows(event, self.open.has_checksums).map_err(|_| {
+let mut gtid = GtidSet::new();
+if let Some((source, number)) = self.open.gtid.clone() { gtid.add(source, number, number); }
+RouterError::Stream(format!(
+"transaction {gtid} deletes rows that have moved to another shard, and the router cannot send them again. Start from \
+                 a new copy of the data, change sharding keys in smaller transactions, and leave binlog_row_value_options empty"))
+})
     }
 
     /// DDL runs in every shard, and the client gets that of the first.

@@ -1,0 +1,171 @@
+//! Reads the changes of a row event by primary key, and builds the events that write one row again.
+
+use std::collections::BTreeMap;
+
+use super::{DELETE_ROWS, Rows, Size, TableMap, WRITE_ROWS, body, is_insert, little_endian};
+use crate::binlog::{EVENT_HEADER_LENGTH, EventType, edit};
+use crate::reader::put_lenenc;
+use crate::{Malformed, Reader};
+
+/// Optional fields of a table map: the key's columns, without and with the lengths of their prefixes.
+const PRIMARY_KEY: u8 = 8;
+const PRIMARY_KEY_WITH_PREFIXES: u8 = 9;
+/// It ends its statement, checks no foreign keys, and has no extra data.
+const ROWS_HEADER: [u8; 4] = [3, 0, 2, 0];
+
+#[derive(Debug, PartialEq, Eq)]
+pub struct KeyedTable {
+    map: TableMap,
+    key: Vec<usize>,
+    /// The table map without header and checksum.
+    body: Vec<u8>,
+}
+
+/// The stored values of the columns that an event has, by their numbers. `binlog_row_image` may leave some out.
+pub type Row<'a> = BTreeMap<usize, Option<&'a [u8]>>;
+
+/// The change of one row.
+#[derive(Debug)]
+pub struct Change<'a> {
+    pub old: Option<Row<'a>>,
+    /// It also has what `old` says of unchanged columns.
+    pub new: Option<Row<'a>>,
+}
+
+fn is_set(bits: &[u8], at: usize) -> bool {
+    bits[at / 8] & 1 << (at % 8) != 0
+}
+
+impl KeyedTable {
+    /// None if the table map names no primary key.
+    pub fn parse(event: &[u8], has_checksum: bool) -> Result<Option<Self>, Malformed> {
+        let mut reader = body(event, has_checksum)?;
+        let (body, map) = (reader.rest().to_vec(), TableMap::read(&mut reader)?);
+        reader.take(map.sizes.len().div_ceil(8))?;
+        let mut key = Vec::new();
+        while !reader.is_empty() {
+            let (kind, mut field) = (reader.u8()?, Reader::new(reader.lenenc_bytes()?));
+            while matches!(kind, PRIMARY_KEY | PRIMARY_KEY_WITH_PREFIXES) && !field.is_empty() {
+                key.push(field.lenenc()? as usize);
+                if kind == PRIMARY_KEY_WITH_PREFIXES {
+                    field.lenenc()?;
+                }
+            }
+        }
+        Ok((!key.is_empty()).then_some(Self { map, key, body }))
+    }
+
+    /// The number by which a row event refers to its table map.
+    #[must_use]
+    pub fn id_in(event: &[u8]) -> &[u8] {
+        event
+            .get(EVENT_HEADER_LENGTH..EVENT_HEADER_LENGTH + 6)
+            .unwrap_or_default()
+    }
+
+    #[must_use]
+    pub fn key_of(&self, row: &Row<'_>) -> Vec<u8> {
+        Vec::from_iter(self.key.iter().filter_map(|at| *row.get(at)?)).concat()
+    }
+
+    fn columns<'a>(&self, reader: &mut Reader<'a>) -> Result<&'a [u8], Malformed> {
+        reader.take(self.map.sizes.len().div_ceil(8))
+    }
+
+    fn row<'a>(&self, columns: &[u8], reader: &mut Reader<'a>) -> Result<Row<'a>, Malformed> {
+        let present = self
+            .map
+            .sizes
+            .iter()
+            .enumerate()
+            .filter(|it| is_set(columns, it.0));
+        let (nulls, mut row) = (
+            reader.take(present.clone().count().div_ceil(8))?,
+            Row::new(),
+        );
+        for (at, size) in present {
+            let length = match *size {
+                _ if is_set(nulls, row.len()) => None,
+                Size::Fixed(length) => Some(length),
+                Size::Prefixed(width) => {
+                    Some(width + little_endian(Reader::new(reader.rest()).take(width)?) as usize)
+                }
+            };
+            row.insert(at, length.map(|it| reader.take(it)).transpose()?);
+        }
+        (!row.is_empty())
+            .then_some(row)
+            .ok_or(Malformed("row without columns"))
+    }
+
+    /// The row as an event has it, behind the list of its columns. It keeps the other columns of `before`, an earlier result.
+    #[must_use]
+    pub fn encode(&self, row: &Row<'_>, before: &[u8]) -> Vec<u8> {
+        let reader = &mut Reader::new(before);
+        let mut all = self
+            .columns(reader)
+            .and_then(|it| self.row(it, reader))
+            .unwrap_or_default();
+        all.extend(row.iter().map(|(at, value)| (*at, *value)));
+        let nulls = self.map.sizes.len().div_ceil(8);
+        let mut bytes = vec![0; nulls + all.len().div_ceil(8)];
+        for (number, (at, value)) in all.into_iter().enumerate() {
+            bytes[at / 8] |= 1 << (at % 8);
+            bytes[nulls + number / 8] |= u8::from(value.is_none()) << (number % 8);
+            bytes.extend_from_slice(value.unwrap_or_default());
+        }
+        bytes
+    }
+
+    /// Whether both store their columns in the same way.
+    #[must_use]
+    pub fn is_like(&self, other: &Self) -> bool {
+        self.body[8..] == other.body[8..]
+    }
+
+    pub fn changes<'a>(
+        &self,
+        event: &'a [u8],
+        has_checksum: bool,
+    ) -> Result<Vec<Change<'a>>, Malformed> {
+        let mut changes = Vec::new();
+        let Some(Rows {
+            is_update,
+            mut rest,
+            ..
+        }) = Rows::parse(event, has_checksum)?
+        else {
+            return Ok(changes);
+        };
+        rest.lenenc()?;
+        let before = (!is_insert(event))
+            .then(|| self.columns(&mut rest))
+            .transpose()?;
+        let after = (is_insert(event) || is_update)
+            .then(|| self.columns(&mut rest))
+            .transpose()?;
+        while !rest.is_empty() {
+            let old = before.map(|it| self.row(it, &mut rest)).transpose()?;
+            let new = after.map(|it| self.row(it, &mut rest)).transpose()?;
+            let new = new.map(|new| {
+                let mut row = old.clone().unwrap_or_default();
+                row.extend(new);
+                row
+            });
+            changes.push(Change { old, new });
+        }
+        Ok(changes)
+    }
+
+    /// A DELETE and an INSERT of an encoded row, each behind its table map, with the time and server of the event `like`.
+    #[must_use]
+    pub fn replacement(&self, row: &[u8], like: &[u8], has_checksum: bool) -> [Vec<u8>; 4] {
+        let count = self.map.sizes.len();
+        let mut rows = [&self.body[..6], &ROWS_HEADER].concat();
+        put_lenenc(&mut rows, count as u64);
+        rows.extend_from_slice(row);
+        let map = (EventType::TABLE_MAP.0, &self.body);
+        [map, (DELETE_ROWS, &rows), map, (WRITE_ROWS, &rows)]
+            .map(|(kind, body)| edit::event(like, (kind, 0), body, has_checksum))
+    }
+}
