@@ -193,6 +193,7 @@ words! {
         RestoreGap = "restore-gap",
         BackupOld = "backup-old",
         BackupTrouble = "backup-trouble",
+        SwitchUnverified = "switch-unverified",
         WorkflowStopped = "workflow-stopped",
         Held = "held",
         Drained = "drained",

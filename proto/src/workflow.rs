@@ -18,6 +18,8 @@ pub const SCHEMA_PREFIX: &str = "vitrail$";
 pub const DDL_MARK: &str = "/* vitrail workflow ";
 /// Stands in the refusal of a unique key whose values repeat. Clients get that number.
 pub const DUPLICATE_MARK: &str = "(error 1062)";
+/// Begins the error of a workflow that keeps its old tables, because they may have rows that the new ones lack.
+pub const UNVERIFIED: &str = "its switch has happened, but failed verification";
 
 /// The parts of a vschema, as table and JSON.
 pub type VschemaParts = Vec<(String, String)>;
@@ -140,6 +142,12 @@ impl Workflow {
             || self
                 .as_move()
                 .is_some_and(|it| it.to_keyspace.as_ref() == Some(keyspace))
+    }
+
+    pub fn is_unverified(&self) -> bool {
+        self.error
+            .as_ref()
+            .is_some_and(|it| it.starts_with(UNVERIFIED))
     }
 
     pub fn is_finished(&self) -> bool {

@@ -68,7 +68,7 @@ class Stage(ExitStack):
             with suppress(CommandError):
                 running = self.cluster.vtctl("workflow", "list")
                 for it in running:
-                    self.cluster.vtctl("workflow", "complete" if it["switched"] else "cancel", str(it["id"]))
+                    self.cluster.vtctl("workflow", "complete" if it["switched"] else "cancel", str(it["id"]), "--force")
                 return not running
             return False
 

@@ -2,6 +2,10 @@
 
 use vt_backup::BackupError;
 use vt_client::ConnectionError;
+use vt_proto::{
+    wire::{SwitchVerification as Verification, WorkflowInput, WorkflowReport},
+    workflow::{Phase, UNVERIFIED},
+};
 use vt_wire::Malformed;
 
 pub type Result<T> = std::result::Result<T, Error>;
@@ -13,6 +17,8 @@ const DEADLOCK: u16 = 1213;
 const LOG_UNREADABLE: u16 = 1236;
 /// Too many connections, a shutdown, a failed commit, a read-only or offline server, a killed connection.
 const SERVER_UNAVAILABLE: [u16; 8] = [1040, 1053, 1180, 1290, 1836, 1927, 3032, 3169];
+/// As much of an error as goes into a record.
+const MESSAGE_LENGTH_MAX: usize = 1_000;
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
@@ -26,6 +32,9 @@ pub enum Error {
     /// DDL has made the copy useless.
     #[error("{0}")]
     TableChanged(String),
+    /// A comparison has found rows that differ.
+    #[error("{0}")]
+    Different(String),
 }
 
 impl Error {
@@ -43,8 +52,23 @@ impl Error {
                 SERVER_UNAVAILABLE.contains(code)
                     || [LOCK_WAIT_TIMEOUT, DEADLOCK, INTERRUPTED].contains(code)
             }
-            Self::Stop(_) | Self::TableChanged(_) => false,
+            Self::Stop(_) | Self::TableChanged(_) | Self::Different(_) => false,
         }
+    }
+
+    /// For a report. By its beginning the coordinator knows whether the old tables are kept.
+    pub fn message(&self, report: &WorkflowReport, input: &WorkflowInput) -> String {
+        let workflow = input.order.as_ref().and_then(|it| it.workflow.as_ref());
+        let must_verify = workflow.is_some_and(|it| it.phase() == Phase::Cleaning && !it.force);
+        let is_unverified = report.verification() >= Verification::Interrupted;
+        let text = match self {
+            Self::Different(_) if is_unverified => format!("{UNVERIFIED}: {self}"),
+            _ if is_unverified && must_verify && !self.is_temporary() => {
+                format!("{UNVERIFIED}, because the old tables can no longer be compared: {self}")
+            }
+            _ => self.to_string(),
+        };
+        text.chars().take(MESSAGE_LENGTH_MAX).collect()
     }
 }
 

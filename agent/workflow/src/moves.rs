@@ -14,6 +14,7 @@ mod programs;
 mod schemas;
 mod taker;
 mod usage;
+mod verification;
 
 use std::time::Duration;
 
@@ -27,8 +28,6 @@ use crate::error::Result;
 use crate::run::session::Session;
 
 const RETRY_PAUSE: Duration = Duration::from_millis(300);
-/// As much of an error as goes into a record.
-const MESSAGE_LENGTH_MAX: usize = 1_000;
 
 pub fn is_move(order: &WorkflowOrder) -> bool {
     let kind = order.workflow.as_ref().and_then(|it| it.kind.as_ref());
@@ -47,8 +46,10 @@ pub async fn run(
         let Err(error) = Box::pin(work(&mut mover)).await else {
             continue;
         };
-        let (workflow, message) = (mover.report.id, error.to_string());
-        let message = String::from_iter(message.chars().take(MESSAGE_LENGTH_MAX));
+        let (workflow, message) = (
+            mover.report.id,
+            error.message(&mover.report, &mover.inputs.borrow()),
+        );
         // No order follows `complete` or `cancel`, so nothing could resume them.
         if error.is_temporary() || mover.report.step() == WorkflowStep::Cleaning {
             if mover.report.waits_for != message {
@@ -63,7 +64,7 @@ pub async fn run(
                 workflow,
                 "the workflow has stopped: see `vtctl workflow show`"
             );
-            mover.report.error = message;
+            (mover.report.error, mover.verifier) = (message, None);
             mover.wait_for_order().await;
         }
     }

@@ -183,23 +183,32 @@ pub fn findings(
 /// The reason may quote a row, so only `vtctl workflow show` has it.
 fn workflows(sight: Sight<'_>, all: &mut Vec<Finding>) {
     let workflows = sight.core.state().workflows.values().map(|it| &it.value);
-    for workflow in workflows.filter(|it| it.error.is_some() && it.phase == Phase::Running) {
+    for workflow in workflows.filter(|it| it.error.is_some() && !it.is_finished()) {
         let (subject, name) = (RecordKey::Workflow(workflow.id), workflow.name());
-        let effect = if workflow.switched {
-            "it cannot switch back"
-        } else {
-            "it cannot switch"
-        };
-        About {
+        let mut about = About {
             subject,
             set: None,
             all,
+        };
+        if workflow.is_unverified() {
+            about.add(
+                Severity::Severe,
+                FindingId::SwitchUnverified,
+                format!("the switch of workflow {name} may have lost or changed rows; its old tables are kept"),
+                format!("`vtctl workflow show {}` names the rows", workflow.id),
+            );
+        } else if workflow.phase == Phase::Running {
+            let effect = if workflow.switched {
+                "it cannot switch back"
+            } else {
+                "it cannot switch"
+            };
+            about.warn(
+                FindingId::WorkflowStopped,
+                format!("workflow {name} has stopped; {effect}"),
+                format!("`vtctl workflow show {name}` says why"),
+            );
         }
-        .warn(
-            FindingId::WorkflowStopped,
-            format!("workflow {name} has stopped; {effect}"),
-            format!("`vtctl workflow show {name}` says why"),
-        );
     }
 }
 

@@ -16,7 +16,7 @@ use vt_proto::{
     text::bytes_text,
     topology::{AuditEvent, Phase as SetPhase, ReplicaSet},
     wire::{WorkflowReport, WorkflowStep as Step},
-    workflow::{Phase, Switch, Workflow},
+    workflow::{Phase, Switch, UNVERIFIED, Workflow},
 };
 
 pub use self::moves::awaited_backup;
@@ -126,6 +126,9 @@ impl<'a> Situation<'a> {
         {
             return Some(self.follow_switch(&reports[0].switch_gtid));
         }
+        if let Some(stopped) = self.failed_verification(&reports) {
+            return Some(stopped);
+        }
         if workflow.phase == Phase::Cleaning {
             let is_clean = reports.iter().all(|it| it.step() == Step::Cleaned);
             return is_clean.then(|| self.finished());
@@ -146,7 +149,10 @@ impl<'a> Situation<'a> {
         }
         if let Some(why) = self.ends_way_back(&reports).filter(|_| is_whole) {
             return Some((
-                self.in_phase(Phase::Cleaning),
+                Workflow {
+                    force: false,
+                    ..self.in_phase(Phase::Cleaning)
+                },
                 EventKind::WorkflowChanged,
                 format!("is being completed, because {why}"),
             ));
@@ -196,6 +202,18 @@ impl<'a> Situation<'a> {
         (stopped, EventKind::WorkflowStopped, message)
     }
 
+    /// The primary keeps the old tables by itself; this tells the operator. A cleanup stays one, because other replica sets
+    /// may have dropped theirs.
+    fn failed_verification(&self, reports: &[&WorkflowReport]) -> Option<Decision> {
+        let workflow = Some(self.workflow).filter(|it| !it.is_unverified() && !it.is_finished())?;
+        let report = reports.iter().find(|it| it.error.starts_with(UNVERIFIED))?;
+        let (mut next, kind, message) = self.stopped(report.error.clone());
+        if workflow.phase == Phase::Cleaning {
+            next.phase = Phase::Cleaning;
+        }
+        Some((next, kind, message))
+    }
+
     fn follow_switch(&self, gtid: &str) -> Decision {
         let forward = !self.workflow.switched;
         let mut next = Workflow {
@@ -227,9 +245,9 @@ impl<'a> Situation<'a> {
     /// Why a schema change can no longer be reverted.
     fn ends_way_back(&self, reports: &[&WorkflowReport]) -> Option<&'static str> {
         let workflow = self.workflow;
-        workflow
-            .table()
-            .filter(|_| workflow.switched && workflow.phase == Phase::Running)?;
+        workflow.table().filter(|_| {
+            workflow.switched && workflow.phase == Phase::Running && !workflow.is_unverified()
+        })?;
         if reports.iter().any(|it| it.table_changed) {
             return Some("its table has been changed again");
         }

@@ -107,6 +107,10 @@ const ELSEWHERE: [(FindingId, &str); 8] = [
         FindingId::BackupOld,
         "coordinator/core/src/tests/backups.rs",
     ),
+    (
+        FindingId::SwitchUnverified,
+        "tests/movement/scenarios/verification.py",
+    ),
     (FindingId::VersionMixed, "tests/scripts/upgrade-mysql"),
 ];
 

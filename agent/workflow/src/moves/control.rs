@@ -21,6 +21,8 @@ pub const IN_SERVER_ZONE: &str = "SET SESSION time_zone = @@GLOBAL.time_zone";
 const NO_SUCH_TABLE: [u16; 2] = [1146, 1049];
 /// The last order to switch that this server has acted on.
 const ORDER: &str = "order";
+/// Counts those that have changed rows of the copy.
+const TRANSACTIONS: &str = "transactions";
 /// The server's `max_allowed_packet`, once a change has not fitted into it.
 const PACKET_LIMIT: &str = "packet limit";
 
@@ -29,6 +31,24 @@ pub struct Control {
     packet_limit: u64,
     table: String,
     values: BTreeMap<String, String>,
+}
+
+fn table_of(job: &Job) -> String {
+    format!("{}.move", quoted(&job.control_schema()))
+}
+
+/// The table of either server. None: it does not exist.
+pub async fn read_values(
+    session: &mut Session,
+    job: &Job,
+) -> Result<Option<BTreeMap<String, String>>> {
+    match session
+        .texts::<2>(&format!("SELECT name, value FROM {}", table_of(job)))
+        .await
+    {
+        Err(error) if error.code().is_some_and(|it| NO_SUCH_TABLE.contains(&it)) => Ok(None),
+        rows => Ok(Some(rows?.into_iter().map(Into::into).collect())),
+    }
 }
 
 impl Control {
@@ -52,15 +72,8 @@ impl Control {
             .await?;
         session.executed().await?;
         session.claim(&schema).await?;
-        let table = format!("{}.move", quoted(&schema));
-        let rows = match session
-            .texts::<2>(&format!("SELECT name, value FROM {table}"))
-            .await
-        {
-            Err(error) if error.code().is_some_and(|it| NO_SUCH_TABLE.contains(&it)) => None,
-            rows => Some(rows?),
-        };
-        if rows.is_none() && !job.is_cleaning() {
+        let (table, values) = (table_of(job), read_values(&mut session, job).await?);
+        if values.is_none() && !job.is_cleaning() {
             let columns = "name VARBINARY(200) PRIMARY KEY, value MEDIUMBLOB NOT NULL";
             session
                 .ddl(
@@ -75,15 +88,11 @@ impl Control {
                 )
                 .await?;
         }
-        let values = rows
-            .into_iter()
-            .flatten()
-            .map(|[name, value]| (name, value));
         let control = Self {
             packet_limit: session.number("SELECT @@max_allowed_packet").await?,
             session,
             table,
-            values: values.collect(),
+            values: values.unwrap_or_default(),
         };
         // With an older order, a server could hide or reopen shards that have switched since.
         match control.get(ORDER).map_or(0, number) > job.workflow.order {
@@ -96,6 +105,15 @@ impl Control {
 
     pub fn get(&self, name: &str) -> Option<&str> {
         self.values.get(name).map(String::as_str)
+    }
+
+    pub fn is_removed(&self) -> bool {
+        self.values.is_empty()
+    }
+
+    /// Changes with each attempt to switch, and with the rows of the copy.
+    pub fn version(&self) -> [u64; 2] {
+        [ORDER, TRANSACTIONS].map(|it| self.get(it).map_or(0, number))
     }
 
     pub fn gtids(&self, name: &str) -> Option<GtidSet> {
@@ -119,8 +137,8 @@ impl Control {
     /// Begins a transaction with a row of this table, by which readers of the binary log know that it only copies.
     pub async fn begin(&mut self) -> Result<()> {
         self.session.run("START TRANSACTION").await?;
-        let count = self.get("transactions").map_or(0, number);
-        self.set("transactions", &(count + 1)).await
+        let count = self.get(TRANSACTIONS).map_or(0, number);
+        self.set(TRANSACTIONS, &(count + 1)).await
     }
 
     /// Fails unless the session can send a statement of this length. The next session then can.

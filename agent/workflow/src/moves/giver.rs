@@ -12,6 +12,7 @@ use super::{
     job::Job,
     mover::Mover,
     parking,
+    verification::verify,
 };
 use crate::error::{LOCK_WAIT_TIMEOUT, Result};
 use crate::plan::table::list;
@@ -58,7 +59,8 @@ pub async fn give(mover: &mut Mover<'_>, mut job: Job) -> Result<()> {
             tables = parking::table_names(&mut control, &job, None).await?;
             parking::set_closed(&mut sessions, &job, &tables, false).await?;
         }
-        if job.is_cleaning() {
+        let may_go_on = Box::pin(verify(mover, &job, &mut control)).await?;
+        if job.is_cleaning() && may_go_on {
             mover.begin(Step::Cleaning);
             control.remove(&job).await?;
             mover.begin(Step::Cleaned);

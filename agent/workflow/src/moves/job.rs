@@ -143,7 +143,13 @@ impl Job {
 
     /// Whether work that was begun for the other order can go on under this one.
     pub fn continues(&self, other: &Self) -> bool {
-        let essence = |it: &Self| (it.round(), it.is_cleaning(), it.workflow.error.is_some());
+        let essence = |it: &Self| {
+            (
+                it.round(),
+                it.is_cleaning().then_some(it.workflow.force),
+                it.workflow.error.is_some(),
+            )
+        };
         essence(self) == essence(other)
     }
 }

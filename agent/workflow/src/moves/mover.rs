@@ -10,6 +10,7 @@ use vt_sql::ddl::NameCase;
 
 use super::job::{Job, Peer};
 use crate::error::Result;
+use crate::run::verifier::Verifier;
 
 pub struct Mover<'a> {
     pub server: &'a Server,
@@ -18,6 +19,8 @@ pub struct Mover<'a> {
     pub inputs: watch::Receiver<WorkflowInput>,
     reports: &'a watch::Sender<WorkflowReport>,
     pub report: WorkflowReport,
+    /// Opened by the taker during a switch, and read once it has become the giver.
+    pub verifier: Option<Verifier>,
 }
 
 fn number_of(input: &WorkflowInput) -> (u64, u64) {
@@ -39,6 +42,7 @@ impl<'a> Mover<'a> {
             inputs,
             reports,
             report: WorkflowReport::default(),
+            verifier: None,
         }
     }
 
@@ -80,6 +84,10 @@ impl<'a> Mover<'a> {
             };
         }
         Job::of(&input.order.unwrap_or_default(), self.case)
+    }
+
+    pub fn has_new_order(&self) -> bool {
+        number_of(&self.inputs.borrow()).1 != self.report.order
     }
 
     /// Takes over a newer order. False: the present work must end for it.

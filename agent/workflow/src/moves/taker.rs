@@ -3,7 +3,10 @@
 use std::time::{Duration, Instant};
 
 use tokio::time::timeout;
-use vt_proto::{gtid::GtidSet, wire::WorkflowStep as Step};
+use vt_proto::{
+    gtid::GtidSet,
+    wire::{SwitchVerification as Verification, WorkflowStep as Step},
+};
 
 use super::{
     control::{Control, SETTINGS},
@@ -12,9 +15,13 @@ use super::{
     job::Job,
     mover::Mover,
     parking,
+    verification::must_compare_again,
 };
 use crate::error::{Error, Result};
-use crate::run::session::{Session, number};
+use crate::run::{
+    session::{Session, number},
+    verifier::Verifier,
+};
 
 /// Between two rounds of changes. Longer pauses mean fewer commits, and more to apply in a switch.
 const FOLLOW_PAUSE: Duration = Duration::from_millis(50);
@@ -31,11 +38,14 @@ struct Taker<'a, 'm> {
     follower: Follower,
     /// Those that have other names, except during a switch.
     tables: Vec<Vec<String>>,
+    /// The version of `control` at the last snapshot.
+    snapshot_at: [u64; 2],
 }
 
 pub async fn take(mover: &mut Mover<'_>, mut job: Job) -> Result<()> {
+    mover.verifier = None;
     let mut control = Control::open(mover.server, &job).await?;
-    if job.is_cleaning() {
+    if job.is_cleaning() && !must_compare_again(mover, &job, &control).await? {
         mover.begin(Step::Cleaning);
         clean(control, &job).await?;
         mover.begin(Step::Cleaned);
@@ -48,7 +58,7 @@ pub async fn take(mover: &mut Mover<'_>, mut job: Job) -> Result<()> {
     let has_begun = control.get(&position_name(&job)).is_some();
     // The copy that a switch has left behind costs nothing until somebody wants to go back.
     let is_at_rest = job.round() > 0 && !has_begun && !job.workflow.switch_wanted;
-    if is_at_rest || job.workflow.error.is_some() {
+    if !job.is_cleaning() && (is_at_rest || job.workflow.error.is_some()) {
         mover.begin(Step::Preparing);
         mover.wait_for_order().await;
         return Ok(());
@@ -75,15 +85,19 @@ pub async fn take(mover: &mut Mover<'_>, mut job: Job) -> Result<()> {
     } else if job.is_fresh_clone() && control.get(TRIMMED).is_none() {
         follower.inheritance = Some(Session::with_settings(mover.server, SETTINGS).await?);
     }
-    Taker {
+    control.set_verdict(&job, Verification::None).await?;
+    let taker = Taker {
+        snapshot_at: control.version(),
         mover,
         job,
         control,
         follower,
         tables,
+    };
+    match taker.job.is_cleaning() {
+        true => Box::pin(taker.compare_again()).await,
+        false => Box::pin(taker.follow()).await,
     }
-    .follow()
-    .await
 }
 
 async fn clean(mut control: Control, job: &Job) -> Result<()> {
@@ -119,6 +133,8 @@ impl Taker<'_, '_> {
             let is_switching = self.job.is_switching();
             if is_switching {
                 self.control.note_switch(&self.job).await?;
+            } else {
+                self.mover.verifier = None;
             }
             if is_switching && self.follower.are_parked {
                 if !self.await_last_change().await? {
@@ -149,6 +165,7 @@ impl Taker<'_, '_> {
             }
             if is_switching {
                 self.control.note_switch(&self.job).await?;
+                self.renew_snapshot().await?;
                 self.mover.report.applied = self.follower.replay.position().to_string();
                 self.mover.report.opened_at = self.control.session.executed().await?.to_string();
             }
@@ -169,6 +186,33 @@ impl Taker<'_, '_> {
                 return Ok(());
             }
         }
+    }
+
+    /// Any report may be the one after which the coordinator switches, and applications can write here before this process
+    /// hears of it. So a snapshot is opened only where no earlier report can have sufficed: at the first one of an
+    /// attempt, and after further rows.
+    async fn renew_snapshot(&mut self) -> Result<()> {
+        let version = self.control.version();
+        if std::mem::replace(&mut self.snapshot_at, version) == version {
+            return Ok(());
+        }
+        let verifier = match &mut self.mover.verifier {
+            Some(verifier) => verifier,
+            none => none.insert(Verifier::connect(self.mover.server).await?),
+        };
+        verifier.snapshot.open_long_snapshot().await
+    }
+
+    /// Takes the place of a verification that was interrupted.
+    async fn compare_again(mut self) -> Result<()> {
+        self.name_tables(true).await?;
+        let wanted = self.follower.source.executed().await?;
+        if self.catch_up(&wanted, Instant::now()).await? && self.compare().await? {
+            self.control
+                .set_verdict(&self.job, Verification::Rechecked)
+                .await?;
+        }
+        Ok(())
     }
 
     /// False: an order has ended the work.
@@ -271,8 +315,8 @@ impl Taker<'_, '_> {
                     copy.digest(own, &columns)
                 )?;
                 if original != copy {
-                    return Err(Error::Stop(format!(
-                        "table {table} has {original}, but its copy has {copy}: cancel the workflow"
+                    return Err(Error::Different(format!(
+                        "table {table} has {original}, but its copy has {copy}"
                     )));
                 }
                 self.mover.report.rows_done += copy.rows;

@@ -5,7 +5,7 @@ use vt_sql::ddl::TableChange;
 
 use super::flow::{Flow, implicit_default, needs_value};
 use super::key::Key;
-use super::table::{Table, has_same_type, is_integer, type_name};
+use super::table::{Table, has_same_type, is_integer, quoted, type_name};
 
 /// The copy from the old table to the new one, and back.
 #[derive(Debug)]
@@ -80,7 +80,34 @@ pub fn plan(change: &TableChange, old: &Table, new: &Table) -> Result<Alteration
     if converts_times(&forward, new) {
         (forward.needs_local_time, back.needs_local_time) = (true, true);
     }
+    forward.generated = unaffected_generated(&forward, old, new);
+    back.generated.clone_from(&forward.generated);
     Ok(Alteration { forward, back })
+}
+
+/// The generated columns, unless the change may give one of them other values. MySQL then computes them from columns
+/// that are compared.
+fn unaffected_generated(flow: &Flow, old: &Table, new: &Table) -> Vec<(Column, Column)> {
+    let [before, after] =
+        [old, new].map(|it| Vec::from_iter(it.columns.iter().filter(|it| it.is_generated)));
+    let is_read = |column: &&Column| {
+        let name = quoted(&column.name.to_lowercase());
+        !column.is_generated
+            && new
+                .expressions
+                .iter()
+                .any(|it| it.to_lowercase().contains(&name))
+    };
+    let is_kept = |column: &Column| {
+        flow.copied()
+            .iter()
+            .any(|(from, to)| from == column && to == column)
+    };
+    let is_unaffected = (&before, &old.expressions) == (&after, &new.expressions)
+        && !new.computes_local_times()
+        && new.columns.iter().filter(is_read).all(is_kept);
+    let pairs = after.into_iter().map(|it| (it.clone(), it.clone()));
+    pairs.filter(|_| is_unaffected).collect()
 }
 
 fn converts_times(flow: &Flow, target: &Table) -> bool {

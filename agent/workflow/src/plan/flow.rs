@@ -4,12 +4,13 @@
 use vt_planner::catalogue::{Proof, TableFacts};
 use vt_planner::sharding::{Column, ColumnKind};
 use vt_proto::keyrange::KeyRange;
+use vt_sql::value::string;
 use vt_vschema::{TableVindex, vindex::KeyspaceId};
 
 use super::environment::Environment;
 use super::exact::unrounded;
 use super::key::{Key, RowKey};
-use super::table::{Name, Table, has_same_type, is_date, is_integer, joined, quoted, type_name};
+use super::table::{Name, Table, is_date, is_integer, joined, quoted, type_name};
 
 #[derive(Clone, Debug)]
 pub struct Flow {
@@ -34,6 +35,8 @@ pub struct Flow {
     /// Chooses a row's target. None: every target gets every row.
     pub sharding: Option<Sharding>,
     pub lookups: Vec<Lookup>,
+    /// Generated columns that must have the same values in the source and in the target.
+    pub generated: Vec<(Column, Column)>,
     /// Pairs of a source column and its target column.
     copied: Vec<(Column, Column)>,
     /// Target columns without a source.
@@ -86,6 +89,37 @@ impl Sharding {
             .iter()
             .position(|it| it.contains(id.as_bytes()))?;
         Some((id, shard))
+    }
+}
+
+impl Lookup {
+    /// Reads what [`Self::entry`] needs from the owner's table, which has this sharding.
+    pub fn select(&self, sharding: &Sharding) -> String {
+        let own = self.sharding.as_ref().map(Sharding::select);
+        joined(
+            [self.values.select(), sharding.select()]
+                .into_iter()
+                .chain(own),
+            ", ",
+        )
+    }
+
+    /// The number of the table for a row's entry, and the entry's literals. None: a value is NULL, or has no shard.
+    pub fn entry(
+        &self,
+        sharding: &Sharding,
+        row: &[Option<impl AsRef<[u8]>>],
+    ) -> Option<(usize, RowKey)> {
+        let (value, fields) = (
+            self.values.of_result(row)?,
+            &row[self.values.columns.len()..],
+        );
+        let home = match &self.sharding {
+            Some(own) => own.place(&fields[sharding.vindex.columns.len()..])?.1,
+            None => 0,
+        };
+        let (id, _) = sharding.place(fields)?;
+        Some((home, format!("{value},{}", string("binary", id.as_bytes()))))
     }
 }
 
@@ -146,8 +180,19 @@ impl Flow {
             target_key,
             sharding: None,
             lookups: Vec::new(),
+            generated: Vec::new(),
             extra: target.columns.iter().filter(is_extra).cloned().collect(),
             copied,
+        }
+    }
+
+    /// Between two tables with this definition. Its key has no columns if the table has no usable one.
+    pub fn unchanged(table: &Table) -> Self {
+        let key = Key::candidates(table).next().unwrap_or_default();
+        let generated = table.columns.iter().filter(|it| it.is_generated);
+        Self {
+            generated: generated.map(|it| (it.clone(), it.clone())).collect(),
+            ..Self::new((table, key.clone()), (table, key), |it| Some(it.to_owned()))
         }
     }
 
@@ -176,16 +221,22 @@ impl Flow {
         self.insert_with(extra, target, &format!("{source} WHERE {condition}"))
     }
 
+    /// What the copy stores in a target column.
+    pub fn value(&self, from: &Column, to: &Column) -> String {
+        let checked = unrounded(from, to).filter(|_| self.is_exact);
+        checked.unwrap_or_else(|| converted(from, to))
+    }
+
     fn insert_with<'a>(
         &'a self,
         extra: impl Iterator<Item = (&'a Column, String)>,
         target: &Name,
         from: &str,
     ) -> String {
-        let copied = self.copied.iter().map(|(from, to)| {
-            let checked = unrounded(from, to).filter(|_| self.is_exact);
-            (to, checked.unwrap_or_else(|| converted(from, to)))
-        });
+        let copied = self
+            .copied
+            .iter()
+            .map(|(from, to)| (to, self.value(from, to)));
         let pairs = copied
             .chain(extra)
             .map(|(to, value)| (quoted(&to.name), value));
@@ -245,62 +296,19 @@ impl Flow {
         key.is_among(keys)
     }
 
-    /// CREATE TABLE ... SELECT would also take over DEFAULT expressions, which may name other columns.
     pub fn create_saved(&self, saved: &Name) -> Option<String> {
         let keys = (0..self.target_key.columns.len()).map(|at| format!("`vitrail$k{at}`"));
         let values = self
             .extra
             .iter()
             .enumerate()
-            .filter(|it| it.1.default_expression.is_some())
-            .map(|(at, it)| {
-                let collate = if it.collation.is_empty() {
-                    ""
-                } else {
-                    " COLLATE "
-                };
-                format!(
-                    "`vitrail$v{at}` {}{collate}{} NULL, ",
-                    it.definition, it.collation
-                )
-            });
+            .filter_map(|(at, it)| without_default(&format!("vitrail$v{at}"), it));
         Some(format!(
             "CREATE TEMPORARY TABLE {saved} ({}PRIMARY KEY ({})) ENGINE = InnoDB {}",
             String::from_iter(values),
             joined(keys, ", "),
             self.save_extra("FALSE")?
         ))
-    }
-
-    /// Expressions for 64 bits of a row's hash, in the source and in the target. A column whose values the copy may
-    /// convert, as from DECIMAL to INT, is left out.
-    pub fn row_hashes(&self) -> [String; 2] {
-        let pairs = self.copied.iter().filter_map(|(from, to)| {
-            let is_text = |it: &Column| it.kind == ColumnKind::Text;
-            let value: fn(String) -> String = match from.kind {
-                _ if is_integer(from) && is_integer(to) => |it| format!("{it} + 0"),
-                _ if !has_same_type(from, to) && is_text(from) && is_text(to) => {
-                    |it| format!("SHA2(CONVERT({it} USING utf8mb4), 224)")
-                }
-                _ if !has_same_type(from, to) => return None,
-                // In local time, an hour repeats.
-                _ if type_name(from) == "timestamp" => |it| format!("UNIX_TIMESTAMP({it})"),
-                // As text, a FLOAT has only six digits.
-                ColumnKind::Float => |it| format!("CAST({it} AS DOUBLE)"),
-                _ if is_long(from) => |it| format!("SHA2({it}, 224)"),
-                _ => |it| it,
-            };
-            Some([from, to].map(|it| format!("CAST({} AS BINARY)", value(quoted(&it.name)))))
-        });
-        let pairs = Vec::from_iter(pairs);
-        [0, 1].map(|side| {
-            // The length keeps NULL, empty strings and the borders between values apart.
-            let parts = pairs
-                .iter()
-                .map(|it| format!("IFNULL(LENGTH({0}), '-'), {0}", it[side]));
-            let all = joined(parts, ", ");
-            format!("CAST(CONV(LEFT(SHA2(CONCAT_WS(':', {all}), 256), 16), 16, 10) AS UNSIGNED)")
-        })
     }
 
     pub fn row(&self, key: &RowKey) -> String {
@@ -312,10 +320,18 @@ impl Flow {
     }
 }
 
-/// Whether a value may be longer than CONCAT returns.
-fn is_long(column: &Column) -> bool {
-    let name = type_name(column);
-    name.ends_with("text")
-        || name.ends_with("blob")
-        || matches!(column.kind, ColumnKind::Json | ColumnKind::Geometry)
+/// A definition for CREATE TABLE ... SELECT, which would otherwise take over a DEFAULT expression that names other columns.
+pub fn without_default(name: &str, column: &Column) -> Option<String> {
+    column.default_expression.as_ref()?;
+    let collate = if column.collation.is_empty() {
+        ""
+    } else {
+        " COLLATE "
+    };
+    Some(format!(
+        "{} {}{collate}{} NULL, ",
+        quoted(name),
+        column.definition,
+        column.collation
+    ))
 }

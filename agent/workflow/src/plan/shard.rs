@@ -15,14 +15,14 @@ pub struct Layouts {
 }
 
 fn flow(table: &Table, mut from: Placement, to: Placement) -> Result<Flow, String> {
-    let key = Key::candidates(table)
-        .next()
-        .ok_or_else(|| Key::missing(&table.name))?;
+    let mut flow = Flow::unchanged(table);
+    if flow.source_key.columns.is_empty() {
+        return Err(Key::missing(&table.name));
+    }
     if from.sharding.is_none() {
         // All copies of a reference table are equal.
         from.tables.truncate(1);
     }
-    let mut flow = Flow::new((table, key.clone()), (table, key), |it| Some(it.to_owned()));
     (flow.sources, flow.targets) = (from.tables, to.tables);
     (flow.sharding, flow.lookups) = (to.sharding, to.lookups);
     Ok(flow)

@@ -1,5 +1,7 @@
 //! The loop of one workflow: follows its newest order, and reports. It keeps nothing that a restart would need.
 
+mod verification;
+
 use std::{
     path::Path,
     time::{Duration, Instant},
@@ -11,7 +13,9 @@ use tokio::{
 };
 use vt_backup::Server;
 use vt_proto::{
-    wire::{WorkflowInput, WorkflowReport, WorkflowStep as Step},
+    wire::{
+        SwitchVerification as Verification, WorkflowInput, WorkflowReport, WorkflowStep as Step,
+    },
     workflow::Phase,
 };
 
@@ -24,20 +28,20 @@ use super::prepare::prepare;
 use super::session::Session;
 use super::state::State;
 use super::switch::Outcome;
+use super::verifier::Verifier;
 use crate::error::{Error, Result};
 use crate::plan::{
     places::Side,
     resume::{Start, resume},
     table::{joined, literal},
     throttle::Throttle,
+    verification::{Duty, Verdict, unpaused},
 };
 
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 /// Between two transactions that only copy changed rows. Longer pauses mean fewer commits and a longer switch.
 const FOLLOW_PAUSE: Duration = Duration::from_millis(100);
 const THROTTLE_PAUSE: Duration = Duration::from_millis(50);
-/// As much of an error as goes into a record.
-const MESSAGE_LENGTH_MAX: usize = 1_000;
 
 struct Engine<'a> {
     server: &'a Server,
@@ -48,6 +52,8 @@ struct Engine<'a> {
     report: WorkflowReport,
     /// The last order for which a switch was attempted. Each order gets one attempt.
     attempted: u64,
+    /// From a switch until that is verified.
+    verifier: Option<Box<Verifier>>,
 }
 
 /// The work between preparation and cleanup.
@@ -75,12 +81,13 @@ pub async fn run(
         reports,
         report: WorkflowReport::default(),
         attempted: 0,
+        verifier: None,
     };
     while engine.inputs.has_changed().is_ok() {
         let Err(error) = Box::pin(engine.connect_and_work()).await else {
             continue;
         };
-        let message: String = error.to_string().chars().take(MESSAGE_LENGTH_MAX).collect();
+        let message = error.message(&engine.report, &engine.inputs.borrow());
         if error.is_temporary() {
             if engine.report.waits_for != message {
                 tracing::info!(
@@ -99,7 +106,7 @@ pub async fn run(
                 "the workflow has stopped: see `vtctl workflow show`"
             );
             engine.report.table_changed = matches!(error, Error::TableChanged(_));
-            engine.report.error = message;
+            (engine.report.error, engine.verifier) = (message, None);
             engine.wait_for_order().await;
         }
     }
@@ -152,7 +159,7 @@ impl Engine<'_> {
         session.claim(&job.places.control()).await?;
         let state = State::read(&mut session, &job.places).await?;
         let side = job.side(&mut session).await?;
-        let (switched, start) = resume(&job.workflow, state.as_ref().map(State::noted), side);
+        let (switched, mut start) = resume(&job.workflow, state.as_ref().map(State::noted), side);
         if let (Start::NoteSwitch, Some(state)) = (start, state.clone()) {
             let mut copier =
                 Copier::start(self.server, session, &job, (side, state), self.directory).await?;
@@ -167,6 +174,16 @@ impl Engine<'_> {
             .as_ref()
             .map(|it| it.switch_gtid.clone())
             .unwrap_or_default();
+        if let Some(state) = state
+            .as_ref()
+            .filter(|it| it.is_prepared && !it.is_cleaning)
+        {
+            match self.verification_duty(&mut session, &job, state).await? {
+                Duty::ReadSnapshot => return self.verify(session, &job, (side, state)).await,
+                Duty::CompareAgain if start == Start::Clean => start = Start::Copy,
+                _ => {}
+            }
+        }
         match (start, state) {
             (Start::Clean, state) => {
                 self.begin(Step::Cleaning);
@@ -227,7 +244,12 @@ impl Engine<'_> {
         loop {
             let job = self.job()?;
             let workflow = &job.workflow;
-            if workflow.phase == Phase::Cleaning || workflow.error.is_some() {
+            let goes_on = match (self.duty(&job), workflow.phase) {
+                (Duty::ReportDifferences, _) => false,
+                (duty, Phase::Cleaning) => duty == Duty::CompareAgain,
+                _ => workflow.error.is_none(),
+            };
+            if !goes_on {
                 return Ok(());
             }
             let is_due = workflow.phase == Phase::Switching
@@ -268,7 +290,9 @@ impl Engine<'_> {
         };
         match outcome {
             Outcome::Failed(why) => self.report.switch_failure = why,
-            Outcome::Switched(locked) => {
+            Outcome::Switched(locked, verifier) => {
+                (self.verifier, self.report.rows_verified) = (Some(verifier), 0);
+                self.report.set_verification(Verification::Running);
                 self.report.switched = Some(copier.state.switched);
                 self.report
                     .switch_gtid
@@ -282,9 +306,13 @@ impl Engine<'_> {
 
     /// Copies changed rows, and one chunk or one range of the comparison if the throttle allows. Returns how long to pause.
     async fn step(&mut self, work: &mut Work, job: &Job) -> Result<Duration> {
+        let (verifies, pace) = match self.duty(job) {
+            Duty::CompareAgain => (true, unpaused(job.workflow.pace)),
+            _ => (false, job.workflow.pace),
+        };
         let step = match work.copier.next_flow() {
             Some(_) => Step::Copying,
-            None if work.copier.state.diff != job.workflow.diff => Step::Comparing,
+            None if verifies || work.copier.state.diff != job.workflow.diff => Step::Comparing,
             None => Step::Following,
         };
         if step != Step::Following && work.throttle.wants_load(work.began.elapsed()) {
@@ -294,12 +322,21 @@ impl Engine<'_> {
         let (began, replica_lag_ms) = (Instant::now(), self.inputs.borrow().replica_lag_ms);
         let (may_work, slowed_by) =
             work.throttle
-                .permit(work.began.elapsed(), job.workflow.pace, replica_lag_ms);
+                .permit(work.began.elapsed(), pace, replica_lag_ms);
         // Changes come first: the further they fall behind, the more of the log is read for nothing.
         let may_work = may_work && work.copier.is_current;
         let is_current = work.copier.step(may_work && step == Step::Copying).await?;
-        if may_work && step == Step::Comparing {
-            work.compare(job.workflow.diff).await?;
+        if may_work && step == Step::Comparing && work.compare(job.workflow.diff).await? && verifies
+        {
+            let Copier {
+                state,
+                session,
+                places,
+                ..
+            } = &mut work.copier;
+            let verdict = Verdict::new(&state.switch_gtid, Verification::Rechecked);
+            state.commit_verdict(session, places, &verdict).await?;
+            self.report.set_verification(verdict.outcome);
         }
         if may_work {
             work.throttle.worked(work.began.elapsed(), began.elapsed());
@@ -320,7 +357,8 @@ impl Engine<'_> {
 }
 
 impl Work {
-    async fn compare(&mut self, request: u32) -> Result<()> {
+    /// Returns whether all tables have been compared.
+    async fn compare(&mut self, request: u32) -> Result<bool> {
         self.diff.take_if(|it| it.request != request);
         let copier = &mut self.copier;
         if !self
@@ -329,7 +367,7 @@ impl Work {
             .step(copier)
             .await?
         {
-            return Ok(());
+            return Ok(false);
         }
         if copier.places.is_sharding() && copier.side != Side::New {
             // The log shows only DDL on tables, and the schema's other objects would be lost with it.
@@ -342,7 +380,8 @@ impl Work {
         copier
             .state
             .commit(&mut copier.session, &copier.places)
-            .await
+            .await?;
+        Ok(true)
     }
 
     /// The agent grants users their rights on the shards by itself, a moment after the workflow has begun.
@@ -368,7 +407,7 @@ impl Work {
         let copied = self.copier.progress.iter().map(|it| it.rows).sum();
         report.set_step(step);
         report.rows_done = match step {
-            Step::Comparing => self.diff.as_ref().map_or(0, |it| it.rows),
+            Step::Comparing => self.diff.as_ref().map_or(0, |it| it.cursor.rows),
             _ => copied,
         };
         report.rows_total = match step {

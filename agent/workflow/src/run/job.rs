@@ -32,6 +32,8 @@ pub struct Job {
 /// Everything that is copied in the present direction.
 pub struct Plan {
     pub flows: Vec<Flow>,
+    /// For each flow, the one in the other direction.
+    pub opposite: Vec<Flow>,
     /// For each schema, the tables that a switch moves. They include the lookup tables.
     pub old_tables: Vec<Vec<String>>,
     pub new_tables: Vec<Vec<String>>,
@@ -91,15 +93,19 @@ impl Job {
     pub async fn plan(&self, session: &mut Session, side: Side) -> Result<Plan> {
         let mut plan = self.plan_tables(session, side).await?;
         let environment = session.environment(&self.settings).await?;
-        for flow in &mut plan.flows {
+        if side == Side::New {
+            std::mem::swap(&mut plan.flows, &mut plan.opposite);
+        }
+        for flow in plan.flows.iter_mut().chain(&mut plan.opposite) {
             flow.environment = environment.clone();
         }
         Ok(plan)
     }
 
+    /// From the old tables to the new ones.
     async fn plan_tables(&self, session: &mut Session, side: Side) -> Result<Plan> {
         let (old, new) = (self.places.old_schemas(side), self.places.new_schemas(side));
-        let mut flows = Vec::new();
+        let (mut flows, mut opposite) = (Vec::new(), Vec::new());
         let Some(change) = &self.change else {
             let inventory = Inventory::read(session, self, side).await?;
             let mut new_tables = Vec::new();
@@ -110,11 +116,13 @@ impl Job {
                 new_tables.extend(forward.lookups.iter().map(|it| it.tables[0].table.clone()));
                 // A table that is pinned to a shard outside a split has no rows here.
                 if !forward.targets.is_empty() {
-                    flows.push(if side == Side::New { back } else { forward });
+                    flows.push(forward);
+                    opposite.push(back);
                 }
             }
             return Ok(Plan {
                 flows,
+                opposite,
                 old_tables: inventory.tables,
                 new_tables: vec![new_tables; new.len()],
             });
@@ -123,16 +131,16 @@ impl Job {
             let (old, new) = (Name::new(old, &change.table), Name::new(new, &change.table));
             let (before, after) = (session.table(&old).await?, session.table(&new).await?);
             let alteration = alter::plan(change, &before, &after).map_err(Error::Stop)?;
-            let (mut flow, source, target) = match side {
-                Side::New => (alteration.back, new, old),
-                _ => (alteration.forward, old, new),
-            };
-            (flow.sources, flow.targets) = (vec![source], vec![target]);
-            flows.push(flow);
+            let (mut forward, mut back) = (alteration.forward, alteration.back);
+            (forward.sources, forward.targets) = (vec![old.clone()], vec![new.clone()]);
+            (back.sources, back.targets) = (vec![new], vec![old]);
+            flows.push(forward);
+            opposite.push(back);
         }
         let tables = vec![vec![change.table.clone()]; old.len()];
         Ok(Plan {
             flows,
+            opposite,
             old_tables: tables.clone(),
             new_tables: tables,
         })

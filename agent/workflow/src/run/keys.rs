@@ -41,9 +41,15 @@ impl ChangedKeys {
         self.file.is_some() || self.memory.len() >= BATCH_KEYS_MAX
     }
 
-    /// False only if the key is certainly not among them.
-    pub fn may_contain(&self, flow: usize, key: &str) -> bool {
-        self.file.is_some() || self.memory.contains(&(flow, key.to_owned()))
+    /// Removes the changed keys of a flow from `others`.
+    pub fn remove_from(&self, flow: usize, others: &mut BTreeSet<RowKey>) -> Result<()> {
+        for batch in self.batches()? {
+            let (number, keys) = batch?;
+            for key in keys.iter().filter(|_| number == flow) {
+                others.remove(key);
+            }
+        }
+        Ok(())
     }
 
     /// Whether [`Self::batches`] has at most one batch for each flow.
@@ -150,6 +156,9 @@ mod tests {
             }
             assert!(found == (0..round * 20_000).map(key).collect());
         }
+        let mut different = BTreeSet::from([0, 1, 39_998, 40_000].map(|it| key(it).1));
+        keys.remove_from(0, &mut different).unwrap();
+        assert!(different == [1, 40_000].map(|it| key(it).1).into());
         assert_eq!(directory.path().read_dir().unwrap().count(), 0);
     }
 }

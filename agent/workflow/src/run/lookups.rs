@@ -3,8 +3,6 @@
 
 use std::collections::BTreeSet;
 
-use vt_sql::value::string;
-
 use super::apply::{Writer, short_lists};
 use crate::error::{Error, Result};
 use crate::plan::{
@@ -90,13 +88,7 @@ impl Writer<'_> {
                 ))
                 .await?;
         }
-        let own = lookup.sharding.as_ref().map(Sharding::select);
-        let items = joined(
-            [lookup.values.select(), sharding.select()]
-                .into_iter()
-                .chain(own),
-            ", ",
-        );
+        let items = lookup.select(sharding);
         let mut rest = lookup.values.is_among(values);
         if !lookup.is_unique {
             // Rows with the same value and keyspace id share one entry.
@@ -109,15 +101,8 @@ impl Writer<'_> {
             .rows(&in_all_targets(flow, &items, &rest))
             .await?
         {
-            let value = lookup.values.of_result(&row).unwrap_or_default();
-            let fields = &row[lookup.values.columns.len()..];
-            let home = match &lookup.sharding {
-                Some(own) => own
-                    .place(&fields[sharding.vindex.columns.len()..])
-                    .map(|it| it.1),
-                None => Some(0),
-            };
-            let Some(((id, _), home)) = sharding.place(fields).zip(home) else {
+            let Some((home, entry)) = lookup.entry(sharding, &row) else {
+                let value = lookup.values.of_result(&row).unwrap_or_default();
                 return Err(Error::Stop(format!(
                     "table {}, row with {}: vindex {} finds no shard for it; change the row and resume the workflow",
                     flow.table,
@@ -125,7 +110,7 @@ impl Writer<'_> {
                     lookup.vindex
                 )));
             };
-            entries[home].push(format!("({value},{})", string("binary", id.as_bytes())));
+            entries[home].push(format!("({entry})"));
         }
         let columns = format!("{}, {}", lookup.from.names(), quoted(&lookup.to));
         for (table, entries) in lookup.tables.iter().zip(&entries) {

@@ -5,10 +5,13 @@ use vt_proto::gtid::GtidSet;
 
 use super::session::{Session, number};
 use crate::error::{Error, Result};
-use crate::plan::{key::RowKey, places::Places, resume::Noted, table::literal};
+use crate::plan::{
+    key::RowKey, places::Places, resume::Noted, table::literal, verification::Verdict,
+};
 
 pub const STATE: &str = "state";
 pub const PROGRESS: &str = "progress";
+const VERDICT: &str = "verdict";
 
 #[derive(Clone, Debug, Default)]
 pub struct State {
@@ -123,6 +126,39 @@ impl State {
 
     pub async fn commit(&self, session: &mut Session, places: &Places) -> Result<()> {
         self.write(session, places).await?;
+        session.run("COMMIT").await.map(drop)
+    }
+
+    pub async fn verdict(session: &mut Session, places: &Places) -> Result<Option<Verdict>> {
+        let table = places.own_table(VERDICT);
+        if !session.exists(&table).await? {
+            return Ok(None);
+        }
+        let stored = session
+            .column(&format!("SELECT verdict FROM {table}"))
+            .await?;
+        Ok(Verdict::parse(&stored.concat()))
+    }
+
+    /// The verdict has a table of its own, which the workflows of release 0.3.0 lack.
+    pub async fn commit_verdict(
+        &self,
+        session: &mut Session,
+        places: &Places,
+        verdict: &Verdict,
+    ) -> Result<()> {
+        let table = places.own_table(VERDICT);
+        if !session.exists(&table).await? {
+            let sql = format!(
+                "CREATE TABLE {table} (id TINYINT PRIMARY KEY, verdict BLOB) ENGINE = InnoDB"
+            );
+            session.ddl(places.id, &sql).await?;
+        }
+        self.write(session, places).await?;
+        let text = literal(&verdict.to_string());
+        session
+            .run(&format!("REPLACE INTO {table} VALUES (1, {text})"))
+            .await?;
         session.run("COMMIT").await.map(drop)
     }
 }

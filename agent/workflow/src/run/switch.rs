@@ -19,6 +19,7 @@ use super::check_sharding::stored_objects;
 use super::copier::Copier;
 use super::session::{IS_APPLICATION, Session};
 use super::state::{PROGRESS, STATE};
+use super::verifier::Verifier;
 use crate::error::{Error, INTERRUPTED, LOCK_WAIT_TIMEOUT, Result};
 use crate::plan::{
     places::Side,
@@ -35,8 +36,8 @@ const GRACE_POLL: Duration = Duration::from_millis(5);
 const BLOCKERS_NAMED_MAX: usize = 3;
 
 pub enum Outcome {
-    /// With the time for which the tables were locked.
-    Switched(Duration),
+    /// With the time for which the tables were locked, and a snapshot from then.
+    Switched(Duration, Box<Verifier>),
     /// Nothing has changed.
     Failed(String),
 }
@@ -44,7 +45,9 @@ pub enum Outcome {
 impl Copier {
     /// After `Switched` this copier is of no more use, because the direction has changed.
     pub async fn switch(&mut self, server: &Server, mark: &Mark, force: bool) -> Result<Outcome> {
-        let mut helper = Session::open(server).await?;
+        let (mut helper, mut verifier) =
+            tokio::try_join!(Session::open(server), Verifier::connect(server))?;
+        verifier.is_return = !self.state.switch_gtid.is_empty();
         if self.places.is_sharding() {
             // The log shows only DDL on tables, and the schemas' other objects would be left behind.
             let used = if self.side == Side::New {
@@ -81,6 +84,7 @@ impl Copier {
             self.state.position = self.changes.position();
             self.state.write(&mut self.session, &self.places).await?;
             self.carry_counters(counters.as_ref()).await?;
+            verifier.snapshot.open_long_snapshot().await?;
             let mut rename =
                 self.places
                     .switch(self.side, &self.plan.old_tables, &self.plan.new_tables);
@@ -101,7 +105,7 @@ impl Copier {
         let locked = locked_at.elapsed();
         self.changes.switch = None;
         self.record_switch(self.side != Side::New).await?;
-        Ok(Outcome::Switched(locked))
+        Ok(Outcome::Switched(locked, Box::new(verifier)))
     }
 
     async fn catch_up(&mut self) -> Result<bool> {

@@ -199,6 +199,7 @@ pub fn start(
         .map(|it| {
             let completed = Workflow {
                 phase: Phase::Cleaning,
+                force: false,
                 order: it.order + 1,
                 ..it.clone()
             };
@@ -241,7 +242,12 @@ pub fn change(
         workflow,
     };
     let name = workflow.name();
-    if workflow.phase != Phase::Running {
+    let steers_cleanup = match request.action {
+        Action::Complete | Action::Cancel => request.force || workflow.is_unverified(),
+        Action::Resume => workflow.is_unverified(),
+        _ => false,
+    };
+    if workflow.phase != Phase::Running && !(workflow.phase == Phase::Cleaning && steers_cleanup) {
         let state = workflow::view(situation).state;
         return refuse(format!("workflow {name} is {state}"));
     }
@@ -250,6 +256,26 @@ pub fn change(
     (next.order, next.changed_ms) = (next.order + 1, now.unix_ms);
     let event = workflow::event(&next, now, EventKind::WorkflowChanged, what);
     Ok(command(request_id, workflow::changes(state, next), event))
+}
+
+/// After a failed verification, only a forced request may drop or overwrite the old rows.
+fn waive_verification(workflow: &mut Workflow, request: &Request) -> Result<(), String> {
+    let actions = [
+        Action::Complete,
+        Action::Cancel,
+        Action::Switch,
+        Action::Back,
+    ];
+    if !workflow.is_unverified() || !actions.contains(&request.action) {
+        return Ok(());
+    }
+    let error = workflow.error.take().unwrap_or_default();
+    match request.force {
+        true => Ok(()),
+        false => Err(format!(
+            "has stopped: {error}. Save the rows that you need, then add --force"
+        )),
+    }
 }
 
 fn changed(
@@ -263,6 +289,7 @@ fn changed(
         .flatten()
         .any(|it| it.switched == Some(!next.switched));
     moves::check_action(situation.state, &next, request.action)?;
+    waive_verification(&mut next, request)?;
     let what = match request.action {
         Action::Switch | Action::Back | Action::Diff if let Some(error) = &next.error => {
             return Err(format!("has stopped: {error}"));
@@ -303,7 +330,7 @@ fn changed(
             if is_spread && (is_split || !is_known) {
                 return Err("may have switched on some replica sets only: see that all primaries report, and try again".to_owned());
             }
-            (next.phase, next.switch_wanted) = (Phase::Cleaning, false);
+            (next.phase, next.switch_wanted, next.force) = (Phase::Cleaning, false, request.force);
             "will drop the tables that are not in use"
         }
         Action::Diff => {

@@ -6,7 +6,7 @@ use vt_proto::{
     backups::DAY_MS,
     ids::KeyspaceName,
     wire::{WorkflowAction as Action, WorkflowReport, WorkflowReports, WorkflowStep as Step},
-    workflow::{Kind, Pace, Phase, Sharding, Workflow},
+    workflow::{Kind, Pace, Phase, Sharding, UNVERIFIED, Workflow},
 };
 
 use super::{Stage, alias, gtids};
@@ -91,10 +91,14 @@ impl Stage {
     }
 
     fn act(&mut self, action: Action) -> Result<(), Refusal> {
+        self.request(action, false)
+    }
+
+    fn request(&mut self, action: Action, force: bool) -> Result<(), Refusal> {
         let request = workflows::Request {
             name: self.workflow().name(),
             action,
-            force: false,
+            force,
             pace: Pace::Normal,
         };
         let id = format!("act-{}", self.index);
@@ -363,4 +367,44 @@ fn an_old_agent_or_a_full_disk_stops_a_workflow() {
             .unwrap()
             .contains("zone1-102 has 1")
     );
+}
+
+#[test]
+fn after_a_failed_verification_only_force_drops_the_old_tables() {
+    for phase in [Phase::Running, Phase::Cleaning] {
+        let mut stage = Stage::switching(altering());
+        stage.engine(0, true, |_| ());
+        if phase == Phase::Cleaning {
+            stage.act(Action::Complete).unwrap();
+        }
+        for passed_ms in [0, DAY_MS] {
+            stage.now.unix_ms += passed_ms;
+            stage.engine(0, true, |it| it.error = format!("{UNVERIFIED}: row 7"));
+            assert!(stage.workflow().is_unverified() && stage.workflow().phase == phase);
+        }
+        let refusal = stage.act(Action::Complete).unwrap_err().to_string();
+        assert!(refusal.contains("row 7") && refusal.contains("--force"));
+        assert!(stage.act(Action::Back).is_err());
+        stage.request(Action::Complete, true).unwrap();
+        let workflow = stage.workflow();
+        assert!(workflow.force && workflow.phase == Phase::Cleaning && workflow.error.is_none());
+    }
+}
+
+#[test]
+fn a_forced_switch_that_was_withdrawn_does_not_force_the_cleanup() {
+    let ends: [fn(&mut Stage); 3] = [
+        |it| it.act(Action::Complete).unwrap(),
+        |it| it.engine(0, true, |it| it.table_changed = true),
+        |it| it.start_workflow(altering()).unwrap(),
+    ];
+    for end in ends {
+        let mut stage = Stage::switching(altering());
+        stage.engine(0, true, |_| ());
+        stage.request(Action::Back, true).unwrap();
+        stage.act(Action::Postpone).unwrap();
+        end(&mut stage);
+        let first = &stage.core.state().workflows.values().next().unwrap().value;
+        assert_eq!((first.phase, first.force), (Phase::Cleaning, false));
+    }
 }

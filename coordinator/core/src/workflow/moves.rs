@@ -55,6 +55,9 @@ impl<'a> Situation<'a> {
         let (home, other) = moved.sides(workflow.switched);
         let (giver, taker) = (self.report(home), self.report(other));
         let reports = Vec::from_iter(giver.into_iter().chain(taker));
+        if let Some(stopped) = self.failed_verification(&reports) {
+            return Some(stopped);
+        }
         if workflow.phase == Phase::Cleaning {
             // An operator may have deleted the tablets of a clone that cannot succeed.
             let is_clean = |report: Option<&WorkflowReport>, set| match report {

@@ -3,7 +3,7 @@
 use vt_proto::{
     moves::CloneStage,
     topology::Shard,
-    wire::{ShardUsage, WorkflowReport, WorkflowStep as Step, WorkflowView},
+    wire::{ShardUsage, SwitchVerification, WorkflowReport, WorkflowStep as Step, WorkflowView},
     workflow::{Phase, Workflow},
 };
 
@@ -34,6 +34,7 @@ fn sum(reports: &[&WorkflowReport]) -> WorkflowReport {
         texts.find(|it| !it.is_empty()).cloned().unwrap_or_default()
     };
     WorkflowReport {
+        order: largest(|it| it.order),
         step: reports.iter().map(|it| it.step).min().unwrap_or_default(),
         error: first(|it| &it.error),
         waits_for: first(|it| &it.waits_for),
@@ -44,6 +45,12 @@ fn sum(reports: &[&WorkflowReport]) -> WorkflowReport {
         lag_ms: largest(|it| it.lag_ms),
         diff: reports.iter().map(|it| it.diff).min().unwrap_or(0),
         locked_ms: largest(|it| it.locked_ms),
+        verification: reports
+            .iter()
+            .map(|it| it.verification)
+            .max()
+            .unwrap_or_default(),
+        rows_verified: total(|it| it.rows_verified),
         ..WorkflowReport::default()
     }
 }
@@ -72,9 +79,16 @@ pub fn view(situation: Situation<'_>) -> WorkflowView {
     } else if is_at_rest && workflow.phase == Phase::Running {
         progress.waits_for = awaited_backup(situation.state, workflow).unwrap_or_default();
     }
+    if progress.verification() == SwitchVerification::Running {
+        progress.waits_for = format!(
+            "the switch is being verified ({} rows so far)",
+            progress.rows_verified
+        );
+    }
     let state = match (workflow.phase, workflow.switched) {
         (Phase::Finished, true) => "completed",
         (Phase::Finished, false) => "cancelled",
+        _ if workflow.is_unverified() => "stopped",
         (Phase::Cleaning, true) => "completing",
         (Phase::Cleaning, false) => "cancelling",
         (Phase::Switching, _) => "switching",

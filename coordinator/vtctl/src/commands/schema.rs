@@ -282,14 +282,18 @@ impl Run<'_> {
         ));
         let is_done =
             |it: &Workflow| *no_wait || it.record.switched || *postpone && it.state == "ready";
-        match workflow::wait(&mut self.client, &id, self.global.timeout, is_done)
+        match workflow::wait_settled(&mut self.client, self.global, &id, is_done)
             .await?
             .record
             .switched
         {
-            true => output::note(&format!(
-                "{name} has been altered; for a day, `vtctl workflow back {name}` reverts that"
-            )),
+            true => {
+                // The next statement could change the table so that it cannot be compared.
+                workflow::verified(&mut self.client, self.global, &id).await?;
+                output::note(&format!(
+                    "{name} has been altered; for a day, `vtctl workflow back {name}` reverts that"
+                ));
+            }
             false => self.change.status = "pending",
         }
         self.change.workflows.push(name);

@@ -38,12 +38,21 @@ pub struct Name {
 pub struct Switch {
     #[command(flatten)]
     name: Name,
-    /// Kill the sessions whose open transactions block the switch
+    /// Kill the sessions whose open transactions block the switch, and switch even if the last switch failed verification
     #[arg(long)]
     force: bool,
     /// Return at once; the workflow switches when it is ready
     #[arg(long)]
     no_wait: bool,
+}
+
+#[derive(Debug, Args)]
+pub struct Finish {
+    #[command(flatten)]
+    name: Name,
+    /// Drop the tables even if the last switch is not verified; rows that only they have are lost
+    #[arg(long)]
+    force: bool,
 }
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
@@ -72,10 +81,10 @@ pub enum Command {
     Back(Switch),
     /// Compare the old and new tables again; exit code 1 if a row differs
     Diff(Name),
-    /// Drop the old tables after a switch; there is no way back afterwards
-    Complete(Name),
+    /// Drop the old tables once the switch is verified; there is no way back afterwards
+    Complete(Finish),
     /// Drop the new tables of a workflow that has not switched, or has switched back
-    Cancel(Name),
+    Cancel(Finish),
     /// Continue a workflow that has stopped, once the cause is fixed
     Resume(Name),
     /// Set how much the copy yields to applications
@@ -108,8 +117,8 @@ pub async fn run(command: Command, global: &Global) -> anyhow::Result<()> {
                 format!("the old and new tables of {name} are equal")
             });
         }
-        Command::Complete(Name { name }) => finish(client, global, &name, Action::Complete).await?,
-        Command::Cancel(Name { name }) => finish(client, global, &name, Action::Cancel).await?,
+        Command::Complete(arguments) => finish(client, global, arguments, Action::Complete).await?,
+        Command::Cancel(arguments) => finish(client, global, arguments, Action::Cancel).await?,
         Command::Resume(Name { name }) => {
             change(client, request(&name, Action::Resume)).await?;
             let workflow = fetch(client, &name).await?;
@@ -288,26 +297,59 @@ async fn switch(
         .into())
 }
 
-/// The workflow once its primaries have reported on a switch.
+/// The workflow once its primaries have reported on a switch. A short verification has ended by then, and may fail this.
 pub async fn settled(client: &mut Client, name: &str) -> Result<Workflow, Failure> {
     let began = Instant::now();
-    let is_settled =
-        |it: &Workflow| it.waits_for.is_none() || began.elapsed() > Duration::from_secs(2);
+    let is_settled = |it: &Workflow| {
+        let is_quiet = it.waits_for.is_none() || began.elapsed() > Duration::from_secs(2);
+        is_quiet && it.verification != Some("failed")
+    };
     wait(client, name, None, is_settled).await
+}
+
+/// Like [`wait`], for a workflow that may switch meanwhile.
+pub async fn wait_settled(
+    client: &mut Client,
+    global: &Global,
+    name: &str,
+    is_done: impl FnMut(&Workflow) -> bool,
+) -> Result<Workflow, Failure> {
+    let workflow = wait(client, name, global.timeout, is_done).await?;
+    match workflow.record.switched {
+        true => settled(client, name).await,
+        false => Ok(workflow),
+    }
+}
+
+/// Waits for the verification of a switch, which reads all rows.
+pub async fn verified(
+    client: &mut Client,
+    global: &Global,
+    name: &str,
+) -> Result<Workflow, Failure> {
+    wait(client, name, global.timeout, |it| !it.is_unverified()).await
 }
 
 async fn finish(
     client: &mut Client,
     global: &Global,
-    name: &str,
+    arguments: Finish,
     action: Action,
 ) -> Result<Workflow, Failure> {
+    let (name, force) = (&arguments.name.name, arguments.force);
     let before = fetch(client, name).await?;
     let id = before.record.id.to_string();
     let is_repeated = ["cleaning", "finished"].contains(&before.record.phase.as_str())
         && before.record.switched == (action == Action::Complete);
-    if !is_repeated {
-        if before.record.moved.is_some() && before.state == "switched" && action == Action::Complete
+    if !is_repeated || force && !before.is_finished() {
+        // The primaries would wait too, but this keeps the way back open.
+        if !force {
+            verified(client, global, &id).await?;
+        }
+        if !force
+            && before.record.moved.is_some()
+            && before.state == "switched"
+            && action == Action::Complete
         {
             // The new replica set may be taking its first backup.
             wait(client, &id, global.timeout, |it| {
@@ -315,12 +357,27 @@ async fn finish(
             })
             .await?;
         }
-        change(client, request(&id, action)).await?;
+        change(
+            client,
+            ChangeWorkflowRequest {
+                force,
+                ..request(&id, action)
+            },
+        )
+        .await?;
     }
-    let after = wait(client, &id, Some(global.timeout_or(STEP_TIMEOUT)), |it| {
-        it.record.phase != "cleaning"
-    })
-    .await?;
+    let limit = Some(global.timeout_or(STEP_TIMEOUT));
+    let has_ended = |it: &Workflow| it.record.phase != "cleaning";
+    let after = loop {
+        let now = wait(client, &id, limit, |it| {
+            has_ended(it) || !force && it.is_unverified()
+        })
+        .await?;
+        if has_ended(&now) {
+            break now;
+        }
+        verified(client, global, &id).await?;
+    };
     match after.is_finished() {
         true => Ok(after),
         false => Err(Failure::new(

@@ -3,8 +3,8 @@
 use serde::{Deserialize, Serialize};
 use vt_proto::{
     text::{bytes_text, duration_text},
-    wire::{self, workflow::Kind},
-    workflow::progress_text,
+    wire::{self, SwitchVerification, workflow::Kind},
+    workflow::{UNVERIFIED, progress_text},
 };
 
 use crate::{output, when};
@@ -25,6 +25,8 @@ pub struct Workflow {
     pub locked_ms: Option<u64>,
     /// The last requested comparison has found the tables equal.
     pub compared: bool,
+    /// Of the last switch.
+    pub verification: Option<&'static str>,
     #[serde(skip)]
     pub progress: String,
 }
@@ -147,6 +149,15 @@ impl From<wire::WorkflowView> for Workflow {
             name: view.name,
             state: view.state,
             compared: report.diff == record.diff,
+            verification: match report.verification() {
+                _ if record.error.starts_with(UNVERIFIED) => Some("failed"),
+                SwitchVerification::None => None,
+                SwitchVerification::Running => Some("running"),
+                SwitchVerification::Passed => Some("passed"),
+                SwitchVerification::Interrupted => Some("interrupted"),
+                SwitchVerification::Rechecked => Some("rechecked"),
+                SwitchVerification::Failed => Some("failed"),
+            },
             record: record.into(),
             rows_done: report.rows_done,
             rows_total: report.rows_total,
@@ -163,6 +174,14 @@ impl From<wire::WorkflowView> for Workflow {
 impl Workflow {
     pub fn is_finished(&self) -> bool {
         self.record.phase == "finished"
+    }
+
+    /// Its last switch is being verified, or has failed that.
+    pub fn is_unverified(&self) -> bool {
+        match self.verification {
+            Some("interrupted") => self.record.phase == "cleaning",
+            other => matches!(other, Some("running" | "failed")),
+        }
     }
 
     /// One line, for somebody who waits.
@@ -189,6 +208,11 @@ impl Workflow {
     pub fn next_step(&self) -> Option<String> {
         let name = &self.name;
         Some(match (self.state.as_str(), self.record.switched) {
+            ("stopped", switched) if self.verification == Some("failed") => format!(
+                "repair the rows; then `vtctl workflow {} {} --force` drops the tables that are not in use",
+                if switched { "complete" } else { "cancel" },
+                self.record.id
+            ),
             ("stopped", false) => {
                 format!("`vtctl workflow resume {name}`, or `vtctl workflow cancel {name}`")
             }
@@ -242,6 +266,7 @@ impl Workflow {
                 self.locked_ms
                     .map(|it| format!("locked the tables for {}", duration_text(it))),
             ),
+            ("verification", self.verification.map(str::to_owned)),
             ("error", record.error.clone()),
             ("next", self.next_step()),
         ];

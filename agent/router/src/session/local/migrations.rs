@@ -4,16 +4,16 @@
 use std::time::Duration;
 
 use chrono::DateTime;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 use vt_interpreter::Changes;
 use vt_planner::vitess::{Like, MigrationVerb, Rows};
 use vt_proto::wire::{
     AlterTable, ChangeWorkflowRequest, ListWorkflowsRequest, PlanSchemaChangeRequest,
-    SchemaChangeMethod as Method, SessionQuestion, StartWorkflowRequest, Workflow,
-    WorkflowAction as Action, WorkflowAnswer, WorkflowQuestion, WorkflowView, session_question,
-    start_workflow_request, workflow::Kind, workflow_question::What,
+    SchemaChangeMethod as Method, SessionQuestion, StartWorkflowRequest, SwitchVerification,
+    Workflow, WorkflowAction as Action, WorkflowAnswer, WorkflowQuestion, WorkflowView,
+    session_question, start_workflow_request, workflow::Kind, workflow_question::What,
 };
-use vt_proto::workflow::DUPLICATE_MARK;
+use vt_proto::workflow::{DUPLICATE_MARK, UNVERIFIED};
 use vt_sql::ddl::{AlterSettings, TableChange, decode, defined_table};
 use vt_wire::error_code::UNKNOWN_ERROR;
 
@@ -26,6 +26,8 @@ use crate::users::Needs;
 
 /// Longer than primaries and routers may take to check a statement.
 const ANSWER_TIME_MAX: Duration = Duration::from_secs(180);
+/// For the primaries' first reports after a switch.
+const REPORT_WAIT_MAX: Duration = Duration::from_secs(2);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The session stops waiting after so many questions in a row without an answer. The workflow goes on.
 const UNANSWERED_MAX: u32 = 300;
@@ -56,6 +58,13 @@ fn uuid_row(id: u64) -> Outcome {
 
 fn record(view: &WorkflowView) -> Workflow {
     view.workflow.clone().unwrap_or_default()
+}
+
+fn is_being_verified(view: &WorkflowView, since_switch: Duration) -> bool {
+    match &view.progress {
+        Some(report) if report.order > 0 => report.verification() >= SwitchVerification::Running,
+        _ => since_switch < REPORT_WAIT_MAX,
+    }
 }
 
 /// Vitess's word for the state.
@@ -302,7 +311,7 @@ impl Session {
 
     /// As with MySQL's own ALTER TABLE, an error or a KILL leaves the table as it was, and no workflow behind.
     async fn wait_for_workflow(&self, id: u64) -> Result<(), RouterError> {
-        let (mut failure, mut unanswered) = (None, 0);
+        let (mut failure, mut unanswered, mut switched_at) = (None, 0, None);
         loop {
             tokio::select! {
                 () = sleep(POLL_INTERVAL) => {}
@@ -318,7 +327,21 @@ impl Session {
             };
             unanswered = 0;
             let record = record(&view);
+            if record.error.starts_with(UNVERIFIED) {
+                return Err(RouterError::OfServer {
+                    code: UNKNOWN_ERROR,
+                    sql_state: *vt_wire::error_code::sql_state(UNKNOWN_ERROR),
+                    message: format!(
+                        "vitrail: the table was altered, but its rows may differ from the old table's; see `vtctl workflow show {id}`"
+                    ),
+                });
+            }
             if record.switched {
+                // The next statement could change the table so that it cannot be compared.
+                let since = *switched_at.get_or_insert_with(Instant::now);
+                if failure.is_none() && is_being_verified(&view, since.elapsed()) {
+                    continue;
+                }
                 return Ok(());
             }
             if view.state == "cancelled" {

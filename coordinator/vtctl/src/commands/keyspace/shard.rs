@@ -86,6 +86,6 @@ pub async fn run(arguments: Arguments, client: &mut Client, global: &Global) -> 
     let is_done = |it: &crate::views::workflow::Workflow| {
         arguments.no_wait || it.record.switched || !arguments.switch && it.state == "ready"
     };
-    let workflow = workflow::wait(client, &id, global.timeout, is_done).await?;
+    let workflow = workflow::wait_settled(client, global, &id, is_done).await?;
     workflow::print(global, &workflow)
 }

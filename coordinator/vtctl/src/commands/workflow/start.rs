@@ -49,10 +49,10 @@ impl Start {
             let is_done = |it: &Workflow| {
                 self.no_wait || it.record.switched || self.postpone && it.state == "ready"
             };
-            let workflow = super::wait(
+            let workflow = super::wait_settled(
                 &mut global.client()?,
+                global,
                 &answer.id.to_string(),
-                global.timeout,
                 is_done,
             )
             .await?;

@@ -1,0 +1,158 @@
+//! The SQL that reduces the rows of a table and of its copy to hashes that can be compared.
+
+use vt_planner::sharding::{Column, ColumnKind};
+
+use super::flow::{Flow, without_default};
+use super::table::{Name, has_same_type, is_date, is_integer, joined, quoted, type_name};
+
+/// In the table of [`Flow::convert`]: the hash of the values that a row was converted from.
+pub const SOURCE_HASH: &str = "`vitrail$hash`";
+
+/// An expression whose text tells all values of a column apart.
+fn exact(column: &Column) -> String {
+    let (name, kind) = (quoted(&column.name), type_name(column));
+    // Such a value may be longer than CONCAT returns.
+    let is_long = kind.ends_with("text")
+        || kind.ends_with("blob")
+        || matches!(column.kind, ColumnKind::Json | ColumnKind::Geometry);
+    match column.kind {
+        _ if is_integer(column) => format!("{name} + 0"),
+        // In local time, an hour repeats.
+        _ if kind == "timestamp" => format!("UNIX_TIMESTAMP({name})"),
+        // As text, a FLOAT has only six digits.
+        ColumnKind::Float => format!("CAST({name} AS DOUBLE)"),
+        _ if is_long => format!("SHA2({name}, 224)"),
+        _ => name,
+    }
+}
+
+/// None: the copy may change the values, as from DECIMAL to INT.
+fn comparable((from, to): &(Column, Column)) -> Option<[String; 2]> {
+    if has_same_type(from, to) || is_integer(from) && is_integer(to) {
+        return Some([from, to].map(exact));
+    }
+    let as_unicode =
+        |it: &Column| format!("SHA2(CONVERT({} USING utf8mb4), 224)", quoted(&it.name));
+    (from.kind == ColumnKind::Text && to.kind == ColumnKind::Text)
+        .then(|| [from, to].map(as_unicode))
+}
+
+/// Expressions for 64 bits of a hash of these values, in the source and in the target.
+fn hashes(pairs: &[[String; 2]]) -> [String; 2] {
+    [0, 1].map(|side| {
+        let values = pairs
+            .iter()
+            .map(|it| format!("CAST({} AS BINARY)", it[side]));
+        // The length keeps NULL, empty strings and the borders between values apart.
+        let all = joined(
+            values.map(|it| format!("IFNULL(LENGTH({it}), '-'), {it}")),
+            ", ",
+        );
+        format!("CAST(CONV(LEFT(SHA2(CONCAT_WS(':', {all}), 256), 16), 16, 10) AS UNSIGNED)")
+    })
+}
+
+impl Flow {
+    /// A column that is generated only in the source keeps what applications once stored in the target.
+    fn compared(&self) -> impl Iterator<Item = &(Column, Column)> {
+        self.copied()
+            .iter()
+            .filter(|it| !(it.0.is_generated && self.keeps_extra))
+    }
+
+    /// Of the columns that have the same values in the source and in the target.
+    pub fn row_hashes(&self) -> [String; 2] {
+        let pairs = self.compared().chain(&self.generated);
+        hashes(&Vec::from_iter(pairs.filter_map(comparable)))
+    }
+
+    /// The same columns in the same order as in the opposite flow.
+    fn converted_columns(&self) -> impl Iterator<Item = &(Column, Column)> {
+        // MySQL adds today's date to a TIME, so that conversion cannot be repeated.
+        let adds_today = |from: &Column, to: &Column| {
+            from.kind == ColumnKind::Time && (is_date(to) || to.kind == ColumnKind::Year)
+        };
+        let is_repeatable =
+            |(one, other): &(Column, Column)| !adds_today(one, other) && !adds_today(other, one);
+        let all = self.compared();
+        let mut pairs =
+            Vec::from_iter(all.filter(|it| comparable(it).is_none() && is_repeatable(it)));
+        pairs.sort_by_key(|(from, to)| if self.is_exact { &to.name } else { &from.name });
+        pairs.into_iter()
+    }
+
+    /// Of the other columns, if there are any. The two are related only through [`Self::convert`].
+    pub fn converted_hashes(&self) -> Option<[String; 2]> {
+        let pairs = Vec::from_iter(
+            self.converted_columns()
+                .map(|(from, to)| [from, to].map(exact)),
+        );
+        (!pairs.is_empty()).then(|| hashes(&pairs))
+    }
+
+    /// Statements that fill a temporary table with the keys and converted columns that the target should have. No CAST
+    /// converts exactly as storing a value does.
+    pub fn convert(&self, scratch: &Name, condition: &str) -> [String; 2] {
+        let is_key = |it: &&(Column, Column)| {
+            self.target_key
+                .columns
+                .iter()
+                .any(|key| key.name == it.1.name)
+        };
+        let converted = self.converted_columns().filter(|it| !is_key(it));
+        let pairs = Vec::from_iter(self.copied().iter().filter(is_key).chain(converted));
+        let names = joined(pairs.iter().map(|it| quoted(&it.1.name)), ", ");
+        let values = joined(pairs.iter().map(|it| self.value(&it.0, &it.1)), ", ");
+        let plain = String::from_iter(
+            pairs
+                .iter()
+                .filter_map(|it| without_default(&it.1.name, &it.1)),
+        );
+        let [hash, _] = self.converted_hashes().unwrap_or_default();
+        let (source, target) = (&self.sources[0], &self.targets[0]);
+        let index = quoted(&self.source_key.index);
+        [
+            format!(
+                "CREATE TEMPORARY TABLE {scratch} ({plain}{SOURCE_HASH} BIGINT UNSIGNED) ENGINE = InnoDB \
+                 SELECT {names} FROM {target} WHERE FALSE"
+            ),
+            // A value that does not fit is for the copy to report.
+            format!(
+                "INSERT IGNORE INTO {scratch} ({names}, {SOURCE_HASH}) \
+                 SELECT {values}, {hash} FROM {source} FORCE INDEX ({index}) WHERE {condition}"
+            ),
+        ]
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::plan::{key::Key, table::tests::table};
+
+    #[test]
+    fn each_column_is_hashed_as_it_is_or_after_its_conversion() {
+        for (old, new, is_converted) in [
+            ("int", "bigint", false),
+            ("varchar(9) latin1_bin", "text utf8mb4_bin", false),
+            ("float", "float", false),
+            ("decimal(9,4)", "decimal(5,2)", true),
+            ("datetime", "timestamp", true),
+            ("enum('a') utf8mb4_bin", "enum('b','a') utf8mb4_bin", true),
+        ] {
+            let [from, to] = [old, new].map(|it| table(&["id int", &format!("v {it}")], &["id"]));
+            let key = Key::candidates(&from).next().unwrap();
+            let flow = Flow::new((&from, key.clone()), (&to, key), |it| Some(it.to_owned()));
+            let found = [
+                flow.row_hashes(),
+                flow.converted_hashes().unwrap_or_default(),
+            ];
+            let wanted = [!is_converted, is_converted];
+            assert_eq!(
+                found.map(|it| it[1].contains("`v`")),
+                wanted,
+                "{old} to {new}"
+            );
+        }
+    }
+}

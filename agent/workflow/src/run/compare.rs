@@ -1,0 +1,249 @@
+//! Finds the rows in which a table and its copy differ, one range of keys at a time. It reads no binary log: the caller
+//! provides snapshots, and knows which differences they may have.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Instant,
+};
+
+use super::session::{Session, number, text};
+use crate::error::Result;
+use crate::plan::{
+    flow::Flow,
+    hashes::SOURCE_HASH,
+    key::{Key, RowKey},
+    places::Places,
+    table::{Name, joined, quoted},
+    throttle::next_chunk_rows,
+};
+
+const FIRST_ROWS: u64 = 16;
+
+/// How far a pass over all flows is.
+#[derive(Default)]
+pub struct Cursor {
+    pub flow: usize,
+    pub rows: u64,
+    last_key: Option<RowKey>,
+    range_rows: Option<u64>,
+}
+
+pub struct Range {
+    pub from: Option<RowKey>,
+    pub to: Option<RowKey>,
+    began: Instant,
+}
+
+impl Cursor {
+    /// A table without a key is one range.
+    pub async fn range(&self, session: &mut Session, flow: &Flow) -> Result<Range> {
+        let (from, began) = (self.last_key.clone(), Instant::now());
+        let rows = self.range_rows.unwrap_or(FIRST_ROWS);
+        let to = match flow.source_key.columns.is_empty() {
+            true => None,
+            false => session.range_end(flow, from.as_deref(), rows).await?,
+        };
+        Ok(Range { from, to, began })
+    }
+
+    pub fn advance(&mut self, range: &Range, rows: u64, rows_min: u64) {
+        let asked = self.range_rows.unwrap_or(FIRST_ROWS);
+        self.rows += rows;
+        self.flow += usize::from(range.to.is_none());
+        self.range_rows = range
+            .to
+            .as_ref()
+            .map(|_| next_chunk_rows(asked, range.began.elapsed(), rows_min));
+        self.last_key.clone_from(&range.to);
+    }
+}
+
+impl Range {
+    fn condition(&self, key: &Key) -> String {
+        key.is_within(self.from.as_deref(), self.to.as_deref())
+    }
+
+    /// Reads the range from tables that together have each row once.
+    pub fn query(&self, items: &str, tables: &[Name], key: &Key) -> String {
+        let hint = match key.index.as_str() {
+            "" => String::new(),
+            index => format!("FORCE INDEX ({})", quoted(index)),
+        };
+        let condition = self.condition(key);
+        let each = tables
+            .iter()
+            .map(|it| format!("SELECT {items} FROM {it} {hint} WHERE {condition}"));
+        joined(each, " UNION ALL ")
+    }
+}
+
+/// Only the shard makes some keys unique, so a key can have several rows.
+type Hashes = BTreeMap<RowKey, Vec<String>>;
+
+/// One side of a comparison.
+struct Part<'a> {
+    tables: &'a [Name],
+    key: &'a Key,
+    hash: &'a str,
+}
+
+impl<'a> Part<'a> {
+    fn both(flow: &'a Flow, [source, target]: &'a [String; 2]) -> [Self; 2] {
+        [
+            (&flow.sources, &flow.source_key, source),
+            (&flow.targets, &flow.target_key, target),
+        ]
+        .map(|(tables, key, hash)| Self { tables, key, hash })
+    }
+
+    /// With XOR in place of a sum, two equal rows of a table without a key would cancel out.
+    async fn sum(&self, session: &mut Session, range: &Range) -> Result<(u64, u64)> {
+        let items = format!("COUNT(*), SUM({}) % 18446744073709551616", self.hash);
+        let sums = session
+            .texts(&range.query(&items, self.tables, self.key))
+            .await?;
+        Ok(sums.iter().fold((0, 0), |all, [count, hash]| {
+            (all.0 + number(count), all.1.wrapping_add(number(hash)))
+        }))
+    }
+
+    async fn hashes(&self, session: &mut Session, range: &Range) -> Result<Hashes> {
+        let (items, mut hashes) = (
+            format!("{}, {}", self.key.select(), self.hash),
+            Hashes::new(),
+        );
+        for row in session
+            .rows(&range.query(&items, self.tables, self.key))
+            .await?
+        {
+            let key = self.key.of_result(&row).unwrap_or_default();
+            hashes.entry(key).or_default().push(text(row.last()));
+        }
+        hashes.values_mut().for_each(|it| it.sort());
+        Ok(hashes)
+    }
+}
+
+/// What snapshots show of one range.
+pub struct Reading {
+    pub rows: u64,
+    /// An empty key stands for a table that has none.
+    pub different: BTreeSet<RowKey>,
+    /// Of the converted columns in the source and in the target.
+    converted: Option<[Hashes; 2]>,
+}
+
+impl Reading {
+    /// `remote` reads the flow's sources if they are on another server.
+    pub async fn take(
+        session: &mut Session,
+        mut remote: Option<&mut Session>,
+        flow: &Flow,
+        range: &Range,
+    ) -> Result<Self> {
+        let hashes = flow.row_hashes();
+        let [source, targets] = Part::both(flow, &hashes);
+        let sum = source
+            .sum(remote.as_deref_mut().unwrap_or(session), range)
+            .await?;
+        let mut different = BTreeSet::from_iter(session.unreachable_rows(flow, range).await?);
+        let tables_per_copy = flow.sharding.as_ref().map_or(1, |_| flow.targets.len());
+        for tables in flow.targets.chunks(tables_per_copy) {
+            let target = Part { tables, ..targets };
+            if target.sum(session, range).await? == sum {
+                continue;
+            } else if source.key.columns.is_empty() {
+                different.insert(RowKey::new());
+                continue;
+            }
+            let one = source
+                .hashes(remote.as_deref_mut().unwrap_or(session), range)
+                .await?;
+            let other = target.hashes(session, range).await?;
+            let keys = one.keys().chain(other.keys());
+            different.extend(keys.filter(|it| one.get(*it) != other.get(*it)).cloned());
+        }
+        let converted = converted_hashes(session, flow, range).await?;
+        Ok(Self {
+            rows: sum.0,
+            different,
+            converted,
+        })
+    }
+
+    /// Adds the rows whose converted columns are wrong. `session` must be outside the snapshot, where INSERT ... SELECT
+    /// would lock the rows.
+    ///
+    /// `opposite` is the flow in the other direction, if that has ever run. A conversion may round, so a row is right if
+    /// either side gives the other.
+    pub async fn check_conversions(
+        &mut self,
+        session: &mut Session,
+        places: &Places,
+        (flow, opposite): (&Flow, Option<&Flow>),
+        range: &Range,
+    ) -> Result<()> {
+        let Some([source, target]) = &self.converted else {
+            return Ok(());
+        };
+        let mut wrong = misconverted(session, places, flow, range, [source, target]).await?;
+        if let Some(mut opposite) = opposite.filter(|_| !wrong.is_empty()).cloned() {
+            // The range's bounds are written in the first flow's time zone.
+            opposite.needs_local_time = flow.needs_local_time;
+            let also = misconverted(session, places, &opposite, range, [target, source]).await?;
+            wrong.retain(|it| also.contains(it));
+        }
+        self.different.extend(wrong);
+        Ok(())
+    }
+}
+
+async fn converted_hashes(
+    session: &mut Session,
+    flow: &Flow,
+    range: &Range,
+) -> Result<Option<[Hashes; 2]>> {
+    let Some(hashes) = flow.converted_hashes() else {
+        return Ok(None);
+    };
+    let [source, target] = Part::both(flow, &hashes);
+    Ok(Some([
+        source.hashes(session, range).await?,
+        target.hashes(session, range).await?,
+    ]))
+}
+
+/// Converts the source's present values again. That says nothing about a row whose values have changed since the
+/// snapshot; the tables that a switch has left behind have no such rows.
+async fn misconverted(
+    session: &mut Session,
+    places: &Places,
+    flow: &Flow,
+    range: &Range,
+    [source, target]: [&Hashes; 2],
+) -> Result<BTreeSet<RowKey>> {
+    let Some([_, hash]) = flow.converted_hashes() else {
+        return Ok(BTreeSet::new());
+    };
+    let (scratch, key) = (places.own_table("converted"), &flow.target_key);
+    session.adapt_to(flow).await?;
+    for sql in flow.convert(&scratch, &range.condition(&flow.source_key)) {
+        session.run(&sql).await?;
+    }
+    let rows = session
+        .rows(&format!(
+            "SELECT {SOURCE_HASH}, {hash}, {} FROM {scratch}",
+            key.select()
+        ))
+        .await?;
+    session
+        .run(&format!("DROP TEMPORARY TABLE {scratch}"))
+        .await?;
+    session.run("COMMIT").await?;
+    let wrong = rows.iter().filter_map(|row| {
+        let key = key.of_result(&row[2..])?;
+        let is_unchanged = source.get(&key)?.contains(&text(row.first()));
+        (is_unchanged && !target.get(&key)?.contains(&text(row.get(1)))).then_some(key)
+    });
+    Ok(wrong.collect())
+}
