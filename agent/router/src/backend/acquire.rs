@@ -282,7 +282,11 @@ async fn turn(
     mut lease: Lease,
     place: Rc<Place>,
 ) -> Result<Lease, RouterError> {
-    let aligned = align(&mut lease.connection, wanted(state, &place)).await;
+    let held = Wanted {
+        is_held: true,
+        ..wanted(state, &place)
+    };
+    let aligned = align(&mut lease.connection, held).await;
     if let Err(error) = aligned {
         let error = align_failed(&place, &state.user, error);
         // Then it is where it was, and so is its transaction. After other errors it is not known what was done.
@@ -303,6 +307,7 @@ fn wanted<'a>(state: &'a State, place: &'a Place) -> Wanted<'a> {
         schema: place.schema.as_ref(),
         capabilities: state.shared_capabilities(),
         insert_id: &state.insert_id,
+        is_held: false,
     }
 }
 

@@ -15,7 +15,7 @@ use vt_wire::scanner::Answer;
 
 use super::connection::{ConnectError, Connection};
 use super::insert_id::{InsertId, LastInsertId};
-use super::settings::{CLOCK, Settings, put_assignments, track_assignment};
+use super::settings::{CLOCK, Settings, default_assignments, put_assignments, track_assignment};
 
 /// Time for an alignment: a few commands that touch no table.
 const ALIGN_TIME_MAX: Duration = Duration::from_secs(3);
@@ -35,6 +35,9 @@ pub struct Wanted<'a> {
     /// Several statements in one text may be switched on and off.
     pub capabilities: Capabilities,
     pub insert_id: &'a Rc<LastInsertId>,
+    /// The session holds the connection, so a reset would silently drop its transaction, locks and user variables. Such a connection
+    /// can have variables that the session lacks: a server also reports those of a SET_VAR hint or a trigger.
+    pub is_held: bool,
 }
 
 /// Why a connection could not be aligned.
@@ -111,7 +114,7 @@ async fn change(connection: &mut Connection, wanted: Wanted<'_>) -> Result<(), A
         .settings
         .keys()
         .all(|name| name == CLOCK || wanted.settings.contains_key(name));
-    let reset = connection.needs_reset || !covered;
+    let reset = !wanted.is_held && (connection.needs_reset || !covered);
     if reset {
         add_reset(&mut batch, wanted.collation)?;
     }
@@ -202,11 +205,15 @@ fn add_settings(
     if from_scratch {
         parts.push(track_assignment().into_bytes());
     }
+    if let Some(present) = present {
+        parts.extend(default_assignments(
+            present,
+            wanted.settings,
+            wanted.collation,
+        ));
+    }
     if !assignments.is_empty() {
         parts.push(assignments);
-    }
-    if connection.settings.contains_key(CLOCK) && !wanted.settings.contains_key(CLOCK) {
-        parts.push(b"@@SESSION.timestamp=DEFAULT".to_vec());
     }
     if let Some(insert_id) = insert_id {
         parts.push(format!("@@SESSION.last_insert_id={insert_id}").into_bytes());

@@ -4,10 +4,12 @@
 
 use std::collections::BTreeMap;
 
+use vt_wire::collation;
+
 /// Name and value of every system variable that the session changed.
 pub type Settings = BTreeMap<Vec<u8>, Vec<u8>>;
 
-/// The router sets this for the steps of one write. Unlike other variables it is taken back without a reset, also within a transaction.
+/// The router sets this for the steps of one write, too often to take it back by a reset.
 pub const CLOCK: &[u8] = b"timestamp";
 
 /// Variables that the server is asked to report when a statement sets them, in order. Not `*`: that
@@ -183,6 +185,27 @@ pub fn put_assignments(out: &mut Vec<u8>, wanted: &Settings, present: Option<&Se
     count
 }
 
+/// The assignments that take back each variable of `present` that `wanted` lacks, without a reset. They must run before those of
+/// `wanted`. The default of a character set is the one of the client's handshake, and not the server's.
+#[must_use]
+pub fn default_assignments(present: &Settings, wanted: &Settings, handshake: u8) -> Vec<Vec<u8>> {
+    let extra = present.keys().filter(|it| !wanted.contains_key(*it));
+    let assignments = extra.map(|name| {
+        let name = String::from_utf8_lossy(name);
+        let (name, value) = match (&*name, collation::by_id(handshake)) {
+            ("character_set_connection" | "collation_connection", Some(it)) => {
+                ("collation_connection", it.name)
+            }
+            (name @ ("character_set_client" | "character_set_results"), Some(it)) => {
+                (name, it.character_set)
+            }
+            (name, _) => (name, "DEFAULT"),
+        };
+        format!("@@SESSION.{name}={value}").into_bytes()
+    });
+    assignments.collect()
+}
+
 fn put_value(out: &mut Vec<u8>, name: &[u8], value: &[u8]) {
     // The tracker writes NULL, which only this variable can have, as an empty value.
     if name == b"character_set_results" && value.is_empty() {
@@ -240,6 +263,23 @@ mod tests {
             String::from_utf8(out).unwrap(),
             "@@SESSION.character_set_results=NULL,@@SESSION.long_query_time=1.500000,\
              @@SESSION.max_execution_time=100,@@SESSION.sql_mode=_utf8mb4'',@@SESSION.time_zone=_utf8mb4'+0''1'"
+        );
+    }
+
+    #[test]
+    fn variables_that_the_session_lacks_return_to_their_defaults() {
+        const LATIN1: u8 = 8;
+        let present = settings(&[
+            ("character_set_connection", "utf16"),
+            ("character_set_results", ""),
+            ("eq_range_index_dive_limit", "200"),
+            ("time_zone", "+01:00"),
+        ]);
+        let found = default_assignments(&present, &settings(&[("time_zone", "SYSTEM")]), LATIN1);
+        assert_eq!(
+            String::from_utf8(found.join(&b',')).unwrap(),
+            "@@SESSION.collation_connection=latin1_swedish_ci,@@SESSION.character_set_results=latin1,\
+             @@SESSION.eq_range_index_dive_limit=DEFAULT"
         );
     }
 
