@@ -6,6 +6,7 @@
 //! only [`Transaction::commit`] commits them together.
 
 mod branches;
+mod characteristics;
 mod commit;
 mod gates;
 mod named_locks;
@@ -25,6 +26,7 @@ use vt_sql::Traits;
 use vt_wire::scanner::Summary;
 
 pub use self::branches::{chosen_mode, mode_in_force};
+use self::characteristics::Characteristics;
 pub use self::commit::Committer;
 pub use self::named_locks::concerns_lock;
 use self::participants::Participant;
@@ -42,8 +44,7 @@ pub struct Transaction {
     last: Option<usize>,
     /// Where the last statement was sent by its plan.
     last_target: Option<Target>,
-    /// The client's SET TRANSACTION, which further participants repeat.
-    characteristics: Option<Vec<u8>>,
+    characteristics: Characteristics,
     start: Start,
     /// The router has begun it for one statement, and the client knows nothing of it.
     is_implicit: bool,
@@ -74,6 +75,9 @@ impl Transaction {
         if is_single {
             self.check_writer(own, request)?;
         }
+        if !own.is_in_transaction() {
+            self.characteristics.follow_session(&own.settings);
+        }
         let is_unused = self.is_unused(own);
         let was_unused = is_unused || !own.is_in_transaction();
         if is_unused && !is_at_lock_holder {
@@ -96,6 +100,13 @@ impl Transaction {
             self.note_writer(own, request);
         }
         let is_done = result.as_ref().is_ok_and(|it| it.error.is_none());
+        if is_done
+            && request.traits.contains(Traits::NEXT_TRANSACTION)
+            && let Some(sql) = request.sql(own.capabilities)
+        {
+            self.characteristics.follow_session(&own.settings);
+            self.characteristics.choose(sql);
+        }
         self.note_start(worker, own, request, was_unused, is_done);
         result
     }
@@ -115,22 +126,20 @@ impl Transaction {
         self.last_target = target;
     }
 
-    /// Whether the client has sent SET TRANSACTION for this transaction.
+    /// Whether the open or next transaction is sure to be at REPEATABLE READ.
     #[must_use]
-    pub fn has_characteristics(&self) -> bool {
-        self.characteristics.is_some()
+    pub fn has_default_isolation(&self, own: &State) -> bool {
+        let level = self
+            .characteristics
+            .session_level(&own.settings, own.is_in_transaction());
+        level == b"REPEATABLE-READ" && !self.characteristics.is_chosen()
     }
 
     /// Whether the client's isolation level is below REPEATABLE READ.
     #[must_use]
     pub fn is_below_repeatable_read(&self, own: &State) -> bool {
-        let chosen = String::from_utf8_lossy(self.characteristics.as_deref().unwrap_or_default());
-        let chosen = chosen.to_ascii_uppercase();
-        if chosen.contains("REPEATABLE") || chosen.contains("SERIALIZABLE") {
-            return false;
-        }
-        let level = own.settings.get(&b"transaction_isolation"[..]);
-        chosen.contains("COMMITTED") || level.is_some_and(|it| it.ends_with(b"COMMITTED"))
+        self.characteristics
+            .is_below_repeatable_read(&own.settings, own.is_in_transaction())
     }
 
     /// Whether statements go to the side connections of [`Lookups::Uncommitted`] now.
@@ -171,7 +180,7 @@ impl Transaction {
     /// Between two commands: releases each participant that has no transaction and no warnings that the client may ask for.
     pub fn end_command(&mut self, worker: &Worker, own: &State) {
         if !own.is_in_transaction() && !own.pins.next_transaction {
-            self.characteristics = None;
+            self.characteristics.forget_choice();
             self.leftovers = None;
         }
         if !self.others.is_empty() {

@@ -165,7 +165,10 @@ fn note_writes(state: &mut State, request: &Request, summary: &Summary) {
         }
         Some(_) => !state.is_in_transaction() && state.is_autocommit(),
     };
-    state.has_written = !is_over && (state.has_written || request.writes());
+    // A read-only transaction could not record the decision of an atomic commit.
+    const READ_ONLY_TRANSACTION: u16 = 1792;
+    let is_read_only = summary.error == Some(READ_ONLY_TRANSACTION);
+    state.has_written = !is_over && (state.has_written || request.writes() && !is_read_only);
 }
 
 fn pin(state: &mut State, request: &Request, summary: &Summary) {

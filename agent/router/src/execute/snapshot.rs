@@ -12,8 +12,6 @@ use crate::backend::sink::{KEPT_LENGTH_MAX, write_within};
 use crate::catalog::StatementCatalog;
 use crate::transaction::parallel::fill;
 
-const ISOLATION: &[u8] = b"transaction_isolation";
-
 /// What became of a query whose answer is right only if it fills its page.
 enum Attempt {
     /// With the sequence id of the packet that ends it.
@@ -28,15 +26,10 @@ impl Executor<'_> {
     /// Whether all reads of a statement see the same rows, once [`Executor::open_snapshot`] was called.
     pub(super) fn has_snapshot(&self) -> bool {
         if self.state.is_in_transaction() || !self.state.is_autocommit() {
-            self.has_default_isolation()
+            self.transaction.has_default_isolation(self.state)
         } else {
             !self.state.pins.state
         }
-    }
-
-    fn has_default_isolation(&self) -> bool {
-        let level = self.state.settings.get(ISOLATION);
-        level.is_none_or(|it| it == b"REPEATABLE-READ") && !self.transaction.has_characteristics()
     }
 
     pub(super) async fn open_snapshot(&mut self, first: Option<&Part>) -> Result<(), Failure> {
@@ -54,8 +47,9 @@ impl Executor<'_> {
             true => "START TRANSACTION READ ONLY",
             false => "START TRANSACTION",
         };
-        let isolation =
-            (self.context.only_reads && !self.has_default_isolation()).then_some(isolation);
+        let isolation = (self.context.only_reads
+            && !self.transaction.has_default_isolation(self.state))
+        .then_some(isolation);
         for sql in isolation.into_iter().chain([begin]) {
             let mut statement = self.here(sql);
             statement.target.clone_from(&target);

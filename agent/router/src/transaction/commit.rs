@@ -408,7 +408,10 @@ async fn commits(worker: &Worker, own: &mut State, request: &Request) -> Result<
     if let Some(is_on) = is_on(value) {
         return Ok(is_on);
     }
-    let query = format!("SELECT {} LIMIT 1", String::from_utf8_lossy(value));
+    let query = format!(
+        "SELECT CAST(CONVERT(({}) USING ascii) AS BINARY) LIMIT 1",
+        String::from_utf8_lossy(value)
+    );
     let rows = rows_of_step(worker, own, &query).await?.rows;
     // MySQL refuses any other value, and commits nothing.
     Ok(rows

@@ -47,9 +47,6 @@ impl Transaction {
     /// The participant that runs a request. `None`: the session's own connection.
     pub(super) fn participant_for(&mut self, own: &State, request: &Request) -> Option<usize> {
         let last = self.last.take();
-        if request.traits.contains(Traits::NEXT_TRANSACTION) {
-            self.characteristics = request.sql(own.capabilities).map(<[u8]>::to_vec);
-        }
         let Some(target) = &request.target else {
             return last.filter(|_| request.traits.intersects(Traits::ASKS_BACK));
         };
@@ -114,12 +111,11 @@ impl Transaction {
         let joined =
             both.and_then(|(first, target)| self.role_at(worker, own, (id, first), target));
         let statements = match joined.as_ref().and_then(|it| it.xid.as_ref()) {
-            Some(xid) => {
-                let characteristics = self.characteristics.iter().cloned();
-                characteristics
-                    .chain(self.start.statements_of_branch(xid))
-                    .collect()
-            }
+            Some(xid) => [
+                self.before_beginning(own),
+                self.start.statements_of_branch(xid),
+            ]
+            .concat(),
             None => self.plain_joining(own),
         };
         Joining { statements, joined }
@@ -127,13 +123,27 @@ impl Transaction {
 
     fn plain_joining(&self, own: &State) -> Vec<Vec<u8>> {
         match own.is_in_transaction() {
-            false => Vec::new(),
+            false if own.is_autocommit() || !self.characteristics.is_chosen() => Vec::new(),
+            false => self.beginning(own),
             true if !self.uses_side_connection(own) => self.beginning(own),
             true if self.lookups == Lookups::Uncommitted => {
                 BEGIN_UNCOMMITTED.map(<[u8]>::to_vec).into()
             }
-            true => BEGIN_LOOKUPS.map(<[u8]>::to_vec).into(),
+            true => {
+                let access = self
+                    .characteristics
+                    .allow_writes(&own.settings, is_read_only(own));
+                access
+                    .into_iter()
+                    .chain(BEGIN_LOOKUPS.map(<[u8]>::to_vec))
+                    .collect()
+            }
         }
+    }
+
+    fn before_beginning(&self, own: &State) -> Vec<Vec<u8>> {
+        self.characteristics
+            .statements(&own.settings, is_read_only(own))
     }
 
     /// The statements that begin a transaction as the client has begun its own.
@@ -142,10 +152,7 @@ impl Transaction {
             true => b"START TRANSACTION READ ONLY",
             false => b"START TRANSACTION",
         };
-        let characteristics = self.characteristics.iter().cloned();
-        characteristics
-            .chain(self.start.statements(begin))
-            .collect()
+        [self.before_beginning(own), self.start.statements(begin)].concat()
     }
 
     pub(super) async fn run_at(
@@ -232,6 +239,12 @@ impl Transaction {
             self.others.push(participant);
         }
     }
+}
+
+/// `None`: no transaction is open.
+fn is_read_only(own: &State) -> Option<bool> {
+    let is_read_only = own.status.contains(ServerStatus::IN_TRANSACTION_READONLY);
+    own.is_in_transaction().then_some(is_read_only)
 }
 
 /// Gives another connection the session's settings, and the request's prepared statement. The caller takes that back.
