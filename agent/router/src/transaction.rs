@@ -36,6 +36,10 @@ use super::backend::{Failure, Request, Target, Worker, settle, single};
 use super::state::variables::Mode;
 use super::state::{Broken, Sight, State};
 
+/// How the router ends a transaction. The plain words would follow the session's `completion_type`, and might begin another.
+pub const COMMIT: &str = "COMMIT AND NO CHAIN NO RELEASE";
+pub const ROLLBACK: &str = "ROLLBACK AND NO CHAIN NO RELEASE";
+
 #[derive(Default)]
 pub struct Transaction {
     /// In the order in which they joined, which is the order in which they commit.

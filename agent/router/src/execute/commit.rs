@@ -10,7 +10,7 @@ use crate::backend::sink::Goal;
 use crate::backend::{Failure, Request, Savepoint};
 use crate::observe::metrics::QueryKind;
 use crate::state::TransactionEnd;
-use crate::transaction::Committer;
+use crate::transaction::{COMMIT, Committer};
 
 impl Executor<'_> {
     /// Runs a client's statement that may end the transaction. Returns its answer, once all participants are done.
@@ -43,7 +43,7 @@ impl Executor<'_> {
 
     /// Commits without an answer to the client.
     pub async fn commit_silently(&mut self) -> Result<(), Failure> {
-        let mut request = self.request_for(&self.here("COMMIT"))?;
+        let mut request = self.request_for(&self.here(COMMIT))?;
         let started = self.admit(&mut request, QueryKind::write)?;
         let (by_router, mut answer) = ((&mut request, Committer::Router), Vec::new());
         let result = self

@@ -12,6 +12,7 @@ use super::Executor;
 use crate::backend::{Failure, Savepoint, Target};
 use crate::error::RouterError;
 use crate::pool::settings::CLOCK;
+use crate::transaction::ROLLBACK;
 
 /// A statement that fails in one of its shards is rolled back to this.
 const SAVEPOINT: &str = "`vitrail statement`";
@@ -130,7 +131,7 @@ impl Executor<'_> {
         if has_failed && self.state.is_in_transaction() {
             self.state.stop_interrupts();
             // If this fails too, the connection is gone, and the transaction with it.
-            let _ = self.ask(&self.here("ROLLBACK")).await;
+            let _ = self.ask(&self.here(ROLLBACK)).await;
         }
         if has_failed {
             self.transaction.release_others(self.worker);

@@ -8,7 +8,7 @@ use vt_proto::routing::RoutingSnapshot;
 use vt_wire::ServerStatus;
 use vt_wire::result_set::TextResult;
 
-use super::Transaction;
+use super::{COMMIT, Transaction};
 use crate::backend::{Request, Target, Worker, internal};
 use crate::error::RouterError;
 use crate::state::variables::Mode;
@@ -164,7 +164,7 @@ pub(super) async fn commit_alone(worker: &Worker, state: &mut State) -> Result<(
     end(worker, state).await?;
     let sql = match state.xid() {
         Some(xid) => format!("XA COMMIT {xid} ONE PHASE"),
-        None => "COMMIT".to_owned(),
+        None => COMMIT.to_owned(),
     };
     let mut request = step(&sql, state)?;
     request.ends_transaction = Some(crate::state::TransactionEnd::Commit);

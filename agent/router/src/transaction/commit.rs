@@ -8,7 +8,7 @@ use vt_wire::scanner::Summary;
 
 use super::branches::{commit_alone, end, rows_of_step, step};
 use super::two_phases::Plan;
-use super::{Transaction, first_name};
+use super::{COMMIT, ROLLBACK, Transaction, first_name};
 use crate::backend::sink::Sink;
 use crate::backend::xa::IS_CLOSED;
 use crate::backend::{Failure, Request, Worker, internal, settle};
@@ -144,7 +144,7 @@ impl Transaction {
                 .commit_in_two_phases(worker, own, (plan, request), answer)
                 .await;
         }
-        let mut commit = step("COMMIT AND NO CHAIN NO RELEASE", own)?;
+        let mut commit = step(COMMIT, own)?;
         commit.ends_transaction = Some(TransactionEnd::Commit);
         self.commit_in_two_phases(worker, own, (plan, &mut commit), &mut Vec::new())
             .await
@@ -251,7 +251,9 @@ impl Transaction {
             let mut participant = self.others.remove(index);
             let state = &mut participant.state;
             let done = match state.is_in_transaction() {
-                true => internal::run_here(worker, state, b"COMMIT").await.map(drop),
+                true => internal::run_here(worker, state, COMMIT.as_bytes())
+                    .await
+                    .map(drop),
                 false => Ok(()),
             };
             settle::release(worker, state);
@@ -260,7 +262,7 @@ impl Transaction {
             };
             own.stop_interrupts();
             self.release_others(worker);
-            if let Ok(mut request) = internal::request(b"ROLLBACK", own) {
+            if let Ok(mut request) = internal::request(ROLLBACK.as_bytes(), own) {
                 request.target = own.lease_target();
                 // If this fails too, the connection is gone, and the transaction with it.
                 let _ = self

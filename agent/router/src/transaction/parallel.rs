@@ -10,8 +10,8 @@ use std::time::Instant;
 use vt_sql::Traits;
 use vt_wire::error_code;
 
-use super::Transaction;
 use super::participants::{Joining, join, lend};
+use super::{ROLLBACK, Transaction};
 use crate::backend::diagnostics::{Diagnostics, conditions};
 use crate::backend::sink::Sink;
 use crate::backend::streams::{Feed, Streams};
@@ -99,7 +99,7 @@ impl Transaction {
             .filter(|it| it.is_in_transaction());
         let rollbacks = open.map(|state| {
             Box::pin(async move {
-                if internal::run_here(worker, state, b"ROLLBACK")
+                if internal::run_here(worker, state, ROLLBACK.as_bytes())
                     .await
                     .is_err()
                 {

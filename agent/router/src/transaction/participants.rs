@@ -11,8 +11,8 @@ use vt_wire::ServerStatus;
 use vt_wire::error_code::{self, ErrorCode};
 use vt_wire::scanner::Summary;
 
-use super::Transaction;
 use super::branches::commit_alone;
+use super::{ROLLBACK, Transaction};
 use crate::backend::sink::Sink;
 use crate::backend::{Failure, PreparedUse, Request, Target, Worker, internal, settle, single};
 use crate::state::{Joined, State, Xa};
@@ -211,7 +211,7 @@ impl Transaction {
             self.release_others(worker);
         } else if error == Some(error_code::LOCK_DEADLOCK) {
             // If this fails too, the connection is gone, and the transaction with it.
-            let _ = internal::run_here(worker, own, b"ROLLBACK").await;
+            let _ = internal::run_here(worker, own, ROLLBACK.as_bytes()).await;
             self.release_others(worker);
         }
     }
