@@ -20,6 +20,7 @@ mod servers;
 mod snapshot;
 mod steps;
 mod sums;
+mod syntax;
 mod targeted;
 mod variables;
 mod writes;

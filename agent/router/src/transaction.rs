@@ -121,6 +121,12 @@ impl Transaction {
         !self.others.is_empty() || self.leftovers.is_some()
     }
 
+    /// Without autocommit, a transaction can be open at further replica sets only.
+    #[must_use]
+    pub fn has_open_part(&self, own: &State) -> bool {
+        own.is_in_transaction() || self.others.iter().any(|it| it.state.is_in_transaction())
+    }
+
     #[must_use]
     pub fn last_target(&self) -> Option<Target> {
         self.last_target.clone()

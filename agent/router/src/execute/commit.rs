@@ -27,6 +27,17 @@ impl Executor<'_> {
             self.record(request, result.as_ref(), started);
             return result.map(|_| answer);
         }
+        if self.transaction.has_open_part(self.state)
+            && let Some(sql) = request.sql(self.state.capabilities)
+            && let Err(failure) = self.check_syntax(sql).await
+        {
+            if request.ends_transaction.is_some() {
+                // If the transaction was lost meanwhile, the client's COMMIT ends it.
+                self.state.broken = None;
+            }
+            self.record(request, Err(&failure), started);
+            return Err(failure);
+        }
         let by_client = (&mut *request, Committer::Client);
         let result = self
             .transaction

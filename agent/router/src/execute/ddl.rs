@@ -167,9 +167,8 @@ impl Executor<'_> {
 
     /// What some shards have already is no error, so that sending it again finishes a broken run.
     pub(super) async fn run_ddl(&mut self, ddl: &Ddl, sequence: u8) -> Result<Reply, Failure> {
-        if ddl.commits && self.state.is_in_transaction() {
-            // As on a server, a definition commits what is open.
-            self.commit_silently().await?;
+        if let Some(first) = ddl.statements.first().filter(|_| ddl.commits) {
+            self.commit_before(&first.sql).await?;
         }
         let result = match &ddl.tables {
             _ if ddl.has_rows => self.sum_in_turn(ddl).await.map(|it| (it, None)),

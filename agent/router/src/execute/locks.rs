@@ -47,8 +47,8 @@ impl Executor<'_> {
         }
         let commits =
             *kind != Kind::UnlockTables || std::mem::take(&mut self.context.has_dump_locks);
-        if commits && self.state.is_in_transaction() {
-            self.commit_silently().await?;
+        if commits {
+            self.commit_before(sql).await?;
         }
         self.context.has_dump_locks = *kind == Kind::LockTables;
         match kind {

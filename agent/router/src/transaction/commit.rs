@@ -15,6 +15,8 @@ use crate::backend::{Failure, Request, Worker, internal, settle};
 use crate::error::{CommitError, RouterError};
 use crate::state::{Broken, State, TransactionEnd};
 
+const SYNTAX_ERROR: u16 = 1064;
+
 /// Who has sent the statement that commits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Committer {
@@ -181,7 +183,7 @@ impl Transaction {
         Ok((summary, true))
     }
 
-    /// Runs the client's ROLLBACK, and rolls the other participants back whatever becomes of it.
+    /// Runs the client's ROLLBACK, and rolls the other participants back unless it is misspelt.
     pub async fn roll_back(
         &mut self,
         worker: &Worker,
@@ -190,7 +192,10 @@ impl Transaction {
         answer: &mut Vec<u8>,
     ) -> Result<Summary, Failure> {
         let result = self.run_first(worker, own, request, answer).await;
-        self.release_others(worker);
+        let is_misspelt = |it: &Summary| it.error == Some(SYNTAX_ERROR) && it.results == 0;
+        if !result.as_ref().is_ok_and(is_misspelt) {
+            self.release_others(worker);
+        }
         result
     }
 

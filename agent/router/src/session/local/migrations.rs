@@ -244,9 +244,7 @@ impl Session {
                 after SET ddl_strategy = 'direct', MySQL alters the table and may block writes";
             return Err(refused(reason).into());
         }
-        if self.state.is_in_transaction() {
-            self.executor().commit_silently().await?;
-        }
+        self.executor().commit_before(sql).await?;
         let (id, warnings) = self
             .start_workflow(
                 keyspace,
