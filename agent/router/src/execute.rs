@@ -29,9 +29,10 @@ use std::pin::pin;
 use std::rc::Rc;
 use std::time::Instant;
 
-use vt_interpreter::Changes;
+use vt_interpreter::{Changes, Servers};
 use vt_planner::sharding::{Merged, NewIds, Part, Plan, Route, Scatter};
 use vt_sql::{Kind, Traits};
+use vt_wire::Capabilities;
 use vt_wire::scanner::Summary;
 
 pub use self::ddl::warning;
@@ -226,9 +227,22 @@ impl Executor<'_> {
     ) -> Result<Reply, Failure> {
         let mut changes = self.run_write(plan).await?;
         if analysis.first.kind == Kind::Update {
-            // No server has said so if planning found no row.
-            changes.updated.get_or_insert((0, 0));
+            // A row that moves to another shard is deleted and inserted, so no server has counted it as matched.
+            let (matched, changed) = changes.updated.unwrap_or_default();
+            let in_place = match self.state.capabilities.contains(Capabilities::FOUND_ROWS) {
+                true => matched,
+                false => changed,
+            };
+            let moved = changes.affected_rows.saturating_sub(in_place);
+            changes.updated = Some((matched + moved, changed + moved));
         }
+        Ok(Reply::Changed(changes, sequence))
+    }
+
+    /// A SET with a subquery runs as SELECT ... INTO, which reports one affected row.
+    async fn reply_to_set(&mut self, part: &Part, sequence: u8) -> Result<Reply, Failure> {
+        let mut changes = self.write(Some(part), part.text.bytes.clone()).await?;
+        changes.affected_rows = 0;
         Ok(Reply::Changed(changes, sequence))
     }
 
@@ -272,6 +286,11 @@ impl Executor<'_> {
         };
         self.context.keeps_insert_id = plan.has_sequence;
         self.context.scatter = Some(Box::new(std::mem::take(&mut plan.scatter)));
+        if let (Kind::Set(_), [part], None) =
+            (&analysis.first.kind, plan.route.parts(), &catalog.chosen)
+        {
+            return Box::pin(self.reply_to_set(part, sequence)).await;
+        }
         let tried = self.try_first_rows((catalog, sql), &mut plan, is_binary, sequence);
         if let Some(reply) = Box::pin(tried).await? {
             return Ok(reply);

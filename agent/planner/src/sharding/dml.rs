@@ -18,4 +18,5 @@ pub mod lookup_writes;
 pub mod move_rows;
 pub mod reference_tables;
 pub mod sequence;
+pub mod skipped_row;
 pub mod update_delete;

@@ -49,7 +49,7 @@ pub struct Ddl {
 /// What the first shard that had something to do has answered.
 struct Defined {
     answer: Vec<u8>,
-    /// Its warnings. None: the answer is an error, and no shard has changed.
+    /// Its warnings, and the affected rows of all shards. None: the answer is an error, and no shard has changed.
     changes: Option<Changes>,
 }
 
@@ -208,6 +208,9 @@ impl Executor<'_> {
     async fn define_in_turn(&mut self, ddl: &Ddl, order: Vec<usize>) -> Result<Defined, Failure> {
         let (mut defined, mut known) = (None, None);
         let mut count = ddl.statements.len() - order.len();
+        let mut changed = ddl.tables.iter().flat_map(|it| &it.changes.tables);
+        let is_copied = changed.any(|it| ddl.copied.contains(it));
+        let mut affected_rows = 0;
         for index in order {
             let (summary, answer) = self.ask(&ddl.statements[index]).await?;
             match summary.error {
@@ -221,6 +224,9 @@ impl Executor<'_> {
                 Some(code) => return Err(partly(&answer, code, count, ddl).into()),
                 None => {
                     count += 1;
+                    if defined.is_none() || !is_copied {
+                        affected_rows += summary.affected_rows;
+                    }
                     if defined.is_none() {
                         let changes = Some(
                             self.warnings_of(&ddl.statements[index], summary.warnings)
@@ -230,6 +236,13 @@ impl Executor<'_> {
                     }
                 }
             }
+        }
+        if let Some(Defined {
+            changes: Some(changes),
+            ..
+        }) = &mut defined
+        {
+            changes.affected_rows = affected_rows;
         }
         Ok(defined.unwrap_or(Defined {
             answer: known.unwrap_or_default(),

@@ -19,6 +19,7 @@ use vt_vschema::{CompiledTable, vindex::Destination};
 use super::computed_values;
 use super::insert::Insert;
 use super::insert_rows::InsertRows;
+use super::skipped_row::{self, Duplicate};
 use crate::sharding::catalog::column::ColumnKind;
 use crate::sharding::catalog::sequence::NewIds;
 use crate::sharding::context::Handled;
@@ -112,7 +113,10 @@ pub fn route(
             Ok(Route::Steps(steps))
         }
         _ if conflicts.rows.is_empty() => statement.again(statement.sql, handled),
-        Kind::Fails | Kind::Yields => Ok(Route::Steps(Vec::new())),
+        Kind::Fails | Kind::Yields => {
+            let first = conflicts.first.as_ref().ok_or(Refusal::Confused)?;
+            skipped_row::steps(insert, first).map(Route::Steps)
+        }
         Kind::Takes => {
             let table = qualified(insert.table.keyspace.name, &insert.table.name);
             let condition = conflicts.condition(insert);
@@ -256,6 +260,7 @@ struct Conflicts<'a> {
     shards: Vec<Vec<usize>>,
     /// A unique key of the table has found one, and not only a lookup vindex.
     is_by_own_key: bool,
+    first: Option<Duplicate>,
 }
 
 impl<'a> Conflicts<'a> {
@@ -272,7 +277,7 @@ impl<'a> Conflicts<'a> {
         let names: Vec<_> = identity.iter().map(|it| quoted(it.as_bytes())).collect();
         let mut found = BTreeMap::new();
         let own = &table::keys(statement, insert.table)?.unique;
-        let mut is_by_own_key = false;
+        let (mut is_by_own_key, mut first) = (false, None);
         for key in keys {
             let Some(values) = values(insert, given, key)? else {
                 continue;
@@ -305,6 +310,12 @@ impl<'a> Conflicts<'a> {
                 };
                 is_by_own_key |= own.iter().any(|it| it.columns == *key);
                 let id = identity::id(statement, insert.table, value)?;
+                first.get_or_insert_with(|| Duplicate {
+                    key: key.clone(),
+                    values: values.clone(),
+                    id: id.clone(),
+                    is_own_key: is_by_own_key,
+                });
                 found.insert(row.as_slice(), owners(insert.table, Destination::One(id)));
             }
         }
@@ -314,6 +325,7 @@ impl<'a> Conflicts<'a> {
             rows,
             shards,
             is_by_own_key,
+            first,
         })
     }
 

@@ -8,7 +8,7 @@ use vt_sql::{
     syntax::{Function, NodeId, NodeKind},
 };
 use vt_vschema::{
-    CompiledTable, TableVindex,
+    CompiledTable, TableKind, TableVindex,
     vindex::{Destination, KeyspaceId},
 };
 
@@ -55,6 +55,18 @@ pub fn route(statement: &Statement<'_>) -> Result<Route, Refusal> {
     let Some(vschema) = table.table else {
         return insert.whole(0);
     };
+    if table.columns(statement).is_empty()
+        && !matches!(vschema.kind, TableKind::Reference { source: Some(_) })
+    {
+        return match home(table, vschema).filter(|_| table.is_unlisted()) {
+            // Only the server knows all temporary tables.
+            Some(shard) => insert.whole(shard),
+            None => Err(Refusal::UnknownTable {
+                keyspace: table.keyspace.name.to_owned(),
+                table: insert.name(),
+            }),
+        };
+    }
     let given = InsertRows::of(statement, table)?;
     if let Some(given) = &given
         && let Some(text) = sequence::numbered(&insert, given)?

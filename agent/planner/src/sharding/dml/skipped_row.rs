@@ -1,0 +1,64 @@
+//! INSERT IGNORE of a row that the planner has found to be a duplicate. A server must still meet the duplicate, so that the
+//! client gets its warning.
+
+use vt_vschema::{
+    TableVindex,
+    vindex::{Destination, KeyspaceId},
+};
+
+use super::insert::Insert;
+use crate::sharding::lookup::{entry, insertion, is_apart};
+use crate::sharding::plan::{Step, StepKind};
+use crate::sharding::refusal::Refusal;
+use crate::sharding::table::{details, owners};
+
+/// A locked row that has the new row's values in a unique key.
+pub struct Duplicate {
+    pub key: Vec<String>,
+    pub values: Vec<Vec<u8>>,
+    pub id: KeyspaceId,
+    /// The table has this key itself, and not only through a lookup vindex.
+    pub is_own_key: bool,
+}
+
+/// Steps that change nothing, and raise warning 1062.
+pub fn steps(insert: &Insert<'_, '_>, duplicate: &Duplicate) -> Result<Vec<Step>, Refusal> {
+    let Insert {
+        statement, table, ..
+    } = insert;
+    // A trigger could change the key, and the row would then be stored in the other row's shard.
+    if duplicate.is_own_key
+        && !details(statement, table)?.has_triggers
+        && let [shard] = owners(table, Destination::One(duplicate.id.clone()))[..]
+    {
+        return insert.whole(shard)?.into_steps();
+    }
+    let values_of = |vindex: &TableVindex| -> Option<Vec<&[u8]>> {
+        let place = |name: &String| {
+            duplicate
+                .key
+                .iter()
+                .position(|it| it.eq_ignore_ascii_case(name))
+        };
+        vindex
+            .columns
+            .iter()
+            .map(|it| Some(&duplicate.values[place(it)?][..]))
+            .collect()
+    };
+    let lookups = table.table.into_iter().flat_map(|it| it.owned_lookups());
+    let mut unique = lookups.filter(|it| it.1.is_unique);
+    let Some((vindex, lookup, values)) = unique.find_map(|it| Some((it.0, it.1, values_of(it.0)?)))
+    else {
+        return Ok(Vec::new());
+    };
+    // This is the other row's entry, which exists already.
+    let entries = Vec::from_iter(entry(statement, vindex, &values, &duplicate.id)?);
+    let kind = match is_apart(statement, table, lookup) {
+        true => StepKind::Lookup,
+        false => StepKind::Statement,
+    };
+    let ignoring = insertion(lookup, table, entries)
+        .map(|it| [b"INSERT IGNORE", &it["INSERT".len()..]].concat());
+    Ok(ignoring.map(|it| Step::new(kind(it), false)).collect())
+}
