@@ -105,7 +105,10 @@ fn check_values(
                 .unwrap_or(&row.more[place]);
             value.iter().all(|it| *it == b'0')
         };
-        if column.is_numbered && moving.iter().any(is_zero) {
+        if column.is_numbered
+            && !change.statement.modes.zero_is_a_value
+            && moving.iter().any(is_zero)
+        {
             return construct(format!(
                 "moving a row with 0 in its AUTO_INCREMENT column {} to another shard, where it would get a new id; set that column to another value first",
                 column.name

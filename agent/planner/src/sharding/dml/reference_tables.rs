@@ -61,7 +61,9 @@ pub fn insert(
     for column in columns.filter(|it| it.is_numbered) {
         let is_given = |row| {
             let value = given.literal(statement, row, &column.name);
-            value.is_some_and(|it| !it.eq_ignore_ascii_case(b"NULL") && it != b"0")
+            value.is_some_and(|it| {
+                !it.eq_ignore_ascii_case(b"NULL") && (it != b"0" || statement.modes.zero_is_a_value)
+            })
         };
         if !given.rows.iter().all(is_given) {
             return construct(format!(
