@@ -5,6 +5,7 @@ pub mod by_key;
 pub mod column_values;
 pub mod computed_values;
 pub mod duplicate_key;
+pub mod explicit_ids;
 pub mod find_first;
 pub mod insert;
 pub mod insert_batches;

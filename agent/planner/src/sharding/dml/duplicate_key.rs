@@ -16,10 +16,10 @@ use vt_sql::{
 };
 use vt_vschema::{CompiledTable, vindex::Destination};
 
-use super::computed_values;
 use super::insert::Insert;
 use super::insert_rows::InsertRows;
 use super::skipped_row::{self, Duplicate};
+use super::{computed_values, explicit_ids};
 use crate::sharding::catalog::column::ColumnKind;
 use crate::sharding::catalog::sequence::NewIds;
 use crate::sharding::context::Handled;
@@ -57,13 +57,23 @@ fn kind(insert: &Insert<'_, '_>) -> Kind {
 }
 
 /// Whether the shard of a new row cannot see to it alone.
-pub fn may_be_elsewhere(insert: &Insert<'_, '_>, vschema: &CompiledTable) -> Result<bool, Refusal> {
+pub fn may_be_elsewhere(
+    insert: &Insert<'_, '_>,
+    vschema: &CompiledTable,
+    given: Option<&InsertRows<'_>>,
+) -> Result<bool, Refusal> {
     let kind = kind(insert);
     if kind == Kind::Fails || vschema.owned_lookups().next().is_some() {
         return Ok(kind != Kind::Fails);
     }
-    if kind != Kind::Takes || insert.table.keyspace.shards.len() < 2 {
+    if insert.table.keyspace.shards.len() < 2 {
         return Ok(false);
+    }
+    if kind != Kind::Takes {
+        let primary = vschema.primary();
+        return primary.map_or(Ok(false), |it| {
+            explicit_ids::are_elsewhere(insert, it, given)
+        });
     }
     let keys = table::keys(insert.statement, insert.table)?;
     let deciding = vschema.primary().map(|it| &it.columns[..]);

@@ -173,7 +173,9 @@ impl Insert<'_, '_> {
             ));
         };
         self.check_duplicates(vschema)?;
-        if !statement.handled.conflicts && duplicate_key::may_be_elsewhere(self, vschema)? {
+        if !statement.handled.conflicts
+            && duplicate_key::may_be_elsewhere(self, vschema, Some(given))?
+        {
             return duplicate_key::route(self, vschema, given);
         }
         let computed = values(given, |column, value| {

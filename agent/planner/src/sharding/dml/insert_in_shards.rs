@@ -45,7 +45,7 @@ pub fn route(insert: &Insert<'_, '_>, vschema: &CompiledTable) -> Result<Option<
         return Ok(None);
     };
     if insert.check_duplicates(vschema).is_err()
-        || may_be_elsewhere(insert, vschema)?
+        || may_be_elsewhere(insert, vschema, None)?
         || may_need_numbers(source, primary)?
     {
         return Ok(None);
