@@ -74,11 +74,19 @@ impl Peer {
             .collect())
     }
 
+    async fn prove_primary(&mut self) -> anyhow::Result<()> {
+        self.committed(&[CommitId::new(0, rand::random())])
+            .await
+            .map(drop)
+    }
+
     /// The transactions of which it has a prepared branch.
     pub(super) async fn prepared(&mut self) -> anyhow::Result<BTreeSet<CommitId>> {
+        // A replica that is promoted right after its answer would pass the second proof, although its list was behind.
+        self.prove_primary().await?;
         let rows = self.run("XA RECOVER").await?;
         // The acknowledgement also covers every XA COMMIT before it.
-        self.committed(&[CommitId::new(0, rand::random())]).await?;
+        self.prove_primary().await?;
         Ok(rows
             .iter()
             .filter_map(|it| Some(Xid::of_row(it)?.id))
