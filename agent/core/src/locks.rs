@@ -204,7 +204,8 @@ fn blockers<'a>(locks: &'a [Lock], wait: &'a Lock) -> impl Iterator<Item = &'a S
 }
 
 /// Whether two sessions cannot hold these modes together. The relation is symmetric, so each pair is listed once.
-fn conflicts(one: &str, other: &str) -> bool {
+#[must_use]
+pub fn conflicts(one: &str, other: &str) -> bool {
     let excludes = |strong: &str, weak: &str| match strong {
         "EXCLUSIVE" | ROW => true,
         "SHARED_NO_READ_WRITE" => !matches!(weak, "SHARED" | "SHARED_HIGH_PRIO"),

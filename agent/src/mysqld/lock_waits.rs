@@ -1,6 +1,11 @@
 //! Finds which mysqld connections wait for a lock, and which connections block them.
 
-use std::{collections::BTreeSet, path::Path};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    path::Path,
+};
+
+use vt_agent_core::locks::conflicts;
 
 use super::admin_conn::{AdminConn, AdminError};
 
@@ -12,33 +17,90 @@ const QUERY: &str = "(SELECT /*+ MAX_EXECUTION_TIME(400) */ waiter.trx_mysql_thr
     JOIN information_schema.innodb_trx waiter ON waiter.trx_id = requesting_engine_transaction_id \
     JOIN information_schema.innodb_trx holder ON holder.trx_id = blocking_engine_transaction_id LIMIT 20000) \
     UNION (SELECT waiter.processlist_id, holder.processlist_id FROM performance_schema.metadata_locks pending \
-    JOIN performance_schema.metadata_locks granted ON granted.object_type = pending.object_type \
-    AND granted.object_schema <=> pending.object_schema AND granted.object_name <=> pending.object_name \
+    JOIN performance_schema.metadata_locks other ON other.object_type = pending.object_type \
+    AND other.object_schema <=> pending.object_schema AND other.object_name <=> pending.object_name \
     JOIN performance_schema.threads waiter ON waiter.thread_id = pending.owner_thread_id \
-    JOIN performance_schema.threads holder ON holder.thread_id = granted.owner_thread_id \
-    WHERE pending.lock_status = 'PENDING' AND granted.lock_status = 'GRANTED' \
+    JOIN performance_schema.threads holder ON holder.thread_id = other.owner_thread_id \
+    WHERE pending.lock_status = 'PENDING' AND (pending.lock_type, other.lock_type, other.lock_status) IN (?) \
     AND waiter.processlist_id <> holder.processlist_id LIMIT 20000)";
+
+/// Each mode of a metadata lock, with the modes of waiting requests that MySQL serves before it.
+const YIELDS_TO: [(&str, &[&str]); 11] = [
+    ("INTENTION_EXCLUSIVE", &["SHARED", "EXCLUSIVE"]),
+    ("SHARED", &["EXCLUSIVE"]),
+    ("SHARED_HIGH_PRIO", &[]),
+    ("SHARED_READ", &["SHARED_NO_READ_WRITE", "EXCLUSIVE"]),
+    (
+        "SHARED_WRITE",
+        &["SHARED_NO_WRITE", "SHARED_NO_READ_WRITE", "EXCLUSIVE"],
+    ),
+    (
+        "SHARED_WRITE_LOW_PRIO",
+        &[
+            "SHARED_READ_ONLY",
+            "SHARED_NO_WRITE",
+            "SHARED_NO_READ_WRITE",
+            "EXCLUSIVE",
+        ],
+    ),
+    ("SHARED_UPGRADABLE", &["EXCLUSIVE"]),
+    (
+        "SHARED_READ_ONLY",
+        &["SHARED_WRITE", "SHARED_NO_READ_WRITE", "EXCLUSIVE"],
+    ),
+    ("SHARED_NO_WRITE", &["EXCLUSIVE"]),
+    ("SHARED_NO_READ_WRITE", &["EXCLUSIVE"]),
+    ("EXCLUSIVE", &[]),
+];
 
 const PAIRS_MAX: usize = 500;
 
 /// Pairs of a connection that waits, and one that holds the lock or is before it in the queue.
 pub async fn find(socket: &Path, password: &str) -> Result<Vec<(u64, u64)>, AdminError> {
     let mut conn = AdminConn::connect(socket, password).await?;
-    Ok(shortened(conn.rows(QUERY).await?))
+    let query = QUERY.replace('?', &blocking_modes().join(", "));
+    Ok(shortened(conn.rows(&query).await?))
 }
 
-/// Who waits for the head of a queue needs no pair with each one in between. The leader would follow them all, on the thread of raft.
+/// Rows of a wanted mode, and the mode and status of a lock that keeps it waiting.
+fn blocking_modes() -> Vec<String> {
+    let mut rows = Vec::new();
+    for (wanted, ahead) in YIELDS_TO {
+        let held = YIELDS_TO.iter().filter(|it| conflicts(wanted, it.0));
+        rows.extend(held.map(|(it, _)| format!("('{wanted}', '{it}', 'GRANTED')")));
+        rows.extend(
+            ahead
+                .iter()
+                .map(|it| format!("('{wanted}', '{it}', 'PENDING')")),
+        );
+    }
+    rows
+}
+
+/// Drops the pair with a connection that waits only for those that the waiter has a pair with anyway. That hides no cycle, and spares
+/// the leader from following every pair of a long queue on the thread of raft.
 fn shortened(mut pairs: Vec<(u64, u64)>) -> Vec<(u64, u64)> {
-    let waiting = BTreeSet::from_iter(pairs.iter().map(|(waiter, _)| *waiter));
-    let at_heads = pairs.iter().filter(|(_, holder)| !waiting.contains(holder));
-    let knowing = BTreeSet::from_iter(at_heads.map(|(waiter, _)| *waiter));
-    pairs.retain(|(waiter, holder)| !knowing.contains(waiter) || !waiting.contains(holder));
+    let mut holders = BTreeMap::<u64, BTreeSet<u64>>::new();
+    for (waiter, holder) in &pairs {
+        holders.entry(*waiter).or_default().insert(*holder);
+    }
+    pairs.retain(|(waiter, holder)| {
+        holders
+            .get(holder)
+            .is_none_or(|it| !it.is_subset(&holders[waiter]))
+    });
     pairs.truncate(PAIRS_MAX);
     pairs
 }
 
 #[cfg(test)]
 mod tests {
+    #[test]
+    fn a_waiting_holder_of_a_shared_lock_stays_beside_an_idle_one() {
+        let pairs = vec![(1, 2), (1, 3), (3, 4)];
+        assert_eq!(super::shortened(pairs.clone()), pairs);
+    }
+
     #[test]
     fn a_queue_keeps_one_pair_for_each_who_waits() {
         let queue = (1..100).flat_map(|waiter| (0..waiter).map(move |holder| (waiter, holder)));
