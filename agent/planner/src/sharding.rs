@@ -48,6 +48,8 @@ pub use catalog::keys::{Keys, UniqueKey};
 pub use catalog::sequence::{COUNTER_COLUMNS, COUNTER_TABLE, IdSpacing, Sequence, SequenceKind};
 pub use catalog::{Catalog, Keyspace, Owners, Shard};
 pub use limits::{KeyLimits, ROWS_ASKED_MAX, ROWS_WORTH_A_PROBE, SHIPPED_BYTES_MAX};
+pub use lookup::check::{Fault, LookupCheck, Problem, Side};
+pub use lookup::checked_table::{CheckedRow, CheckedTable};
 pub use plan::entries::{Entries, Leftovers};
 pub use plan::merged::{Merged, Page};
 pub use plan::probe::{Estimate, Probe};

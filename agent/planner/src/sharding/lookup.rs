@@ -1,11 +1,14 @@
 //! Lookup vindexes, which map values to keyspace ids through a table: the queries that read that
 //! table, and the form of its rows. The server compares the values, by that table's collation.
 
+pub mod check;
+pub mod checked_table;
 pub mod consistent;
 
 use std::collections::BTreeSet;
 
 use vt_sql::{
+    LexOptions,
     splice::{qualified, quoted},
     syntax::{Literal, NodeId, NodeKind, names::Value},
     value::{Form, string},
@@ -194,6 +197,10 @@ pub fn table(lookup: &Lookup, used: &RoutedTable<'_>) -> Vec<u8> {
 
 /// The id that an answer tells.
 pub fn id(statement: &Statement<'_>, lookup: &Lookup, literal: &[u8]) -> Option<KeyspaceId> {
+    id_of_literal(statement.options, lookup, literal)
+}
+
+fn id_of_literal(options: &LexOptions, lookup: &Lookup, literal: &[u8]) -> Option<KeyspaceId> {
     let kind = match lookup.holds_numbers {
         true => ColumnKind::Integer {
             min: 0,
@@ -201,7 +208,7 @@ pub fn id(statement: &Statement<'_>, lookup: &Lookup, literal: &[u8]) -> Option<
         },
         false => ColumnKind::Binary,
     };
-    lookup.id(stored_literal(literal, statement.options, kind).value()?)
+    lookup.id(stored_literal(literal, options, kind).value()?)
 }
 
 /// What leads to a row with these values. None: nothing does, because one is NULL.

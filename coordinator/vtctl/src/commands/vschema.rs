@@ -21,6 +21,7 @@ use crate::{
 };
 
 mod advice;
+mod lookups;
 mod rules;
 mod tables;
 
@@ -40,6 +41,10 @@ pub enum Command {
     ///
     /// Exits with code 4 if a statement would be refused, or if the vschema does not fit the tables.
     Check(advice::Check),
+    /// Compare lookup vindexes with the tables that own them, and repair them
+    ///
+    /// Applications can go on writing meanwhile. Exits with code 1 if a row is hidden afterwards, or could not be checked.
+    CheckLookups(lookups::Arguments),
     /// Define how the tables of a keyspace are sharded
     ///
     /// Definitions that the file does not mention are kept.
@@ -73,6 +78,7 @@ pub async fn run(command: Command, global: &Global) -> anyhow::Result<()> {
     match command {
         Command::Suggest(arguments) => advice::suggest(arguments, global).await,
         Command::Check(arguments) => advice::check(arguments, global).await,
+        Command::CheckLookups(arguments) => lookups::run(arguments, global).await,
         Command::Apply {
             keyspace,
             file,

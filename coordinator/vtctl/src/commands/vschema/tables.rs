@@ -21,7 +21,7 @@ const QUERY_TIMEOUT: Duration = Duration::from_secs(120);
 
 type Fields = Vec<Option<Vec<u8>>>;
 
-struct Reader {
+pub(super) struct Reader {
     session: Conn,
 }
 
@@ -29,14 +29,12 @@ fn text(field: Option<&Option<Vec<u8>>>) -> String {
     String::from_utf8_lossy(field.and_then(Option::as_deref).unwrap_or_default()).into_owned()
 }
 
-fn name(name: &str) -> String {
+pub(super) fn name(name: &str) -> String {
     String::from_utf8_lossy(&quoted(name.as_bytes())).into_owned()
 }
 
 pub async fn read(login: &Login, keyspace: &str) -> anyhow::Result<Schema> {
-    let mut reader = Reader {
-        session: connect(login, keyspace, CONNECT_TIMEOUT).await?,
-    };
+    let mut reader = Reader::open(login, keyspace).await?;
     let mut schema = Schema {
         keyspace: keyspace.to_owned(),
         ..Schema::default()
@@ -94,7 +92,12 @@ pub async fn read(login: &Login, keyspace: &str) -> anyhow::Result<Schema> {
 }
 
 impl Reader {
-    async fn rows(&mut self, sql: &str) -> anyhow::Result<Vec<Fields>> {
+    pub async fn open(login: &Login, keyspace: &str) -> anyhow::Result<Self> {
+        let session = connect(login, keyspace, CONNECT_TIMEOUT).await?;
+        Ok(Self { session })
+    }
+
+    pub async fn rows(&mut self, sql: &str) -> anyhow::Result<Vec<Fields>> {
         let rows = tokio::time::timeout(QUERY_TIMEOUT, self.session.query::<Row, _>(sql)).await;
         let fields = |row: Row| (0..row.len()).map(|at| row.get(at).flatten()).collect();
         Ok(rows
@@ -104,7 +107,7 @@ impl Reader {
             .collect())
     }
 
-    async fn texts<const N: usize>(&mut self, sql: &str) -> anyhow::Result<Vec<[String; N]>> {
+    pub async fn texts<const N: usize>(&mut self, sql: &str) -> anyhow::Result<Vec<[String; N]>> {
         let rows = self.rows(sql).await?;
         Ok(rows
             .iter()

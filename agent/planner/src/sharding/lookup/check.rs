@@ -1,0 +1,447 @@
+//! Compares a lookup table with its owner, and says how to repair it. The caller runs the statements through a router.
+//!
+//! Each table is read in pages, and a page's values are looked for in the other table. That takes no locks, so a row that is
+//! being written can look wrong. Such suspects are read again from both tables, with locks, and only that decides. Every writer
+//! locks the row or the entry until its commit, so a repair under both locks cannot undo a write.
+
+use vt_sql::{
+    LexOptions,
+    value::{Form, is_null},
+};
+use vt_vschema::{
+    TableVindex,
+    vindex::{KeyspaceId, Lookup},
+};
+
+use super::checked_table::{CheckedRow, CheckedTable, list, name, shown, text};
+use super::{columns, first_value, id_of_literal, is_any_shard, trimmed, written};
+use crate::sharding::catalog::column::{Column, ColumnKind};
+use crate::sharding::plan::entries::Entry;
+use crate::sharding::refusal::Refusal;
+use crate::sharding::sql::literal::stored_literal;
+use crate::sharding::table::identity::{condition, id_of};
+
+/// The server compares each row of an answer with each of a page.
+const PAGE_ROWS: usize = 200;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Side {
+    Owner,
+    Lookup,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Problem {
+    /// A row has no entry.
+    Missing,
+    /// The entry for a row's unique value points elsewhere.
+    Wrong,
+    /// A unique value has an entry and no row.
+    Orphan,
+    /// Another row has, or may have, the same unique value. Only a person can choose between them.
+    Duplicate,
+}
+
+#[derive(Debug, Clone)]
+pub struct Fault {
+    pub problem: Problem,
+    pub row: CheckedRow,
+}
+
+pub struct LookupCheck {
+    lookup: Lookup,
+    primary: TableVindex,
+    /// These two by [`Side`].
+    tables: [CheckedTable; 2],
+    selected: [Selected; 2],
+}
+
+struct Selected {
+    key: Vec<Column>,
+    values: Vec<Column>,
+    /// Those that give the keyspace id.
+    place: Vec<Column>,
+}
+
+impl Selected {
+    fn of(table: &CheckedTable, values: &[String], place: &[String]) -> Result<Self, Refusal> {
+        Ok(Selected {
+            key: table.key_columns()?,
+            values: table.find(values)?,
+            place: table.find(place)?,
+        })
+    }
+
+    fn all(&self) -> impl Iterator<Item = &Column> {
+        self.key.iter().chain(&self.values).chain(&self.place)
+    }
+
+    fn list(&self) -> String {
+        Vec::from_iter(self.all().map(|it| it.form.select(&name(&it.name)))).join(", ")
+    }
+}
+
+fn any_of(names: &[String], rows: &[Entry]) -> String {
+    let rows = Vec::from_iter(rows.iter().map(|it| &it[..names.len()]));
+    text(&condition(names, &names[..1], &rows))
+}
+
+fn equal_to(index: usize, rows: &[CheckedRow]) -> impl Iterator<Item = &CheckedRow> {
+    rows.iter()
+        .filter(move |it| it.equals.get(index) == Some(&b'1'))
+}
+
+fn leads_to(entry: &CheckedRow, row: &CheckedRow) -> bool {
+    let both = entry.id.as_ref().zip(row.id.as_ref());
+    both.is_some_and(|(to, id)| is_any_shard(to) || trimmed(to) == trimmed(id))
+}
+
+impl LookupCheck {
+    /// An answer with so many rows may be incomplete.
+    pub const ROWS_MAX: usize = 50 * PAGE_ROWS;
+
+    /// `tables` are the owner, with its `primary` vindex, and the table of `vindex`.
+    pub fn new(
+        primary: &TableVindex,
+        vindex: &TableVindex,
+        tables: [CheckedTable; 2],
+    ) -> Result<Self, Refusal> {
+        let lookup = vindex.vindex.lookup().ok_or(Refusal::Confused)?.clone();
+        let of_owner = Selected::of(&tables[0], &vindex.columns, &primary.columns)?;
+        let mut of_lookup =
+            Selected::of(&tables[1], &lookup.from, std::slice::from_ref(&lookup.to))?;
+        of_lookup.place[0].form = Form::Bytes;
+        Ok(LookupCheck {
+            lookup,
+            primary: primary.clone(),
+            tables,
+            selected: [of_owner, of_lookup],
+        })
+    }
+
+    pub fn table(&self, side: Side) -> &CheckedTable {
+        &self.tables[side as usize]
+    }
+
+    /// The tables to page through. Orphans of a lookup that is not unique do no harm, and routers leave some on purpose.
+    pub fn sides(&self) -> &'static [Side] {
+        match self.lookup.is_unique && self.compares_alike() {
+            true => &[Side::Owner, Side::Lookup],
+            false => &[Side::Owner],
+        }
+    }
+
+    /// Otherwise an entry may serve a row that no search of the owner finds by its value.
+    fn compares_alike(&self) -> bool {
+        let mut pairs = self.selected[0].values.iter().zip(&self.selected[1].values);
+        !self.lookup.is_of_loose_text && pairs.all(|(one, other)| one.collation == other.collation)
+    }
+
+    /// `shard` is one of [`CheckedTable::shards`].
+    pub fn page(&self, side: Side, shard: &str, last: Option<&CheckedRow>) -> String {
+        let (table, selected) = (self.table(side), self.selected[side as usize].list());
+        let after = last
+            .map(|it| format!("WHERE {}", table.after(it)))
+            .unwrap_or_default();
+        format!(
+            "SELECT {selected} FROM {shard} {after} ORDER BY {} LIMIT {PAGE_ROWS}",
+            list(&table.key)
+        )
+    }
+
+    /// Reads a row of any query of this side's table.
+    pub fn read(&self, side: Side, fields: &[Option<Vec<u8>>]) -> Result<CheckedRow, Refusal> {
+        let (selected, options) = (&self.selected[side as usize], LexOptions::default());
+        let mut all = Vec::new();
+        for (at, column) in selected.all().enumerate() {
+            let value = column
+                .form
+                .read(fields.get(at).ok_or(Refusal::Confused)?.as_deref());
+            all.push(value.map_err(|it| Refusal::Inexact(column.name.clone(), it))?);
+        }
+        let (key, rest) = all.split_at(selected.key.len());
+        let (values, place) = rest.split_at(selected.values.len());
+        let id = match side {
+            Side::Lookup => id_of_literal(&options, &self.lookup, place[0].literal().as_bytes()),
+            Side::Owner => {
+                let keys = place.iter().zip(&selected.place);
+                let keys = keys.map(|(it, column)| {
+                    stored_literal(it.literal().as_bytes(), &options, column.kind)
+                });
+                Some(id_of(&self.primary, &Vec::from_iter(keys))?)
+            }
+        };
+        Ok(CheckedRow {
+            key: key.iter().map(|it| it.key_literal().into_bytes()).collect(),
+            values: values.iter().map(|it| it.literal().into_bytes()).collect(),
+            shown: Vec::from_iter(values.iter().map(shown)).join(", "),
+            id,
+            equals: fields.get(all.len()).cloned().flatten().unwrap_or_default(),
+        })
+    }
+
+    /// A row with a NULL has no entry.
+    pub fn has_values(row: &CheckedRow) -> bool {
+        !row.values.iter().any(|it| is_null(it))
+    }
+
+    /// The entry that leads to a row.
+    fn entry(&self, row: &CheckedRow) -> Result<Entry, Refusal> {
+        let unfit = || {
+            Refusal::Definition(format!(
+                "{} cannot hold an entry for {}",
+                self.lookup.table, row.shown
+            ))
+        };
+        let mut entry = row.values.clone();
+        if self.lookup.is_of_loose_text {
+            let key = stored_literal(&entry[0], &LexOptions::default(), ColumnKind::Text);
+            entry[0] = first_value(&self.lookup, &key).ok_or_else(unfit)?;
+        }
+        entry.push(match &row.id {
+            Some(id) => self.stored_id(id).ok_or_else(unfit)?,
+            None => b"NULL".to_vec(),
+        });
+        Ok(entry)
+    }
+
+    fn stored_id(&self, id: &KeyspaceId) -> Option<Vec<u8>> {
+        let mut id = id.to_vec();
+        if let ColumnKind::FixedBinary(length) = self.selected[1].place[0].kind {
+            id.resize(length.max(id.len()), 0);
+        }
+        written(self.lookup.to_value(&id)?)
+    }
+
+    /// The rows of `from` that meet `filter`, each compared with all of `values`.
+    fn query(&self, side: Side, from: &str, filter: &str, values: &[Entry]) -> String {
+        let (names, selected) = (self.names(side), self.selected[side as usize].list());
+        let equals = values
+            .chunks(1)
+            .map(|it| format!("({}) IS TRUE", any_of(&names, it)));
+        let equals = Vec::from_iter(equals).join(", ");
+        format!(
+            "SELECT {selected}, CONCAT({equals}) AS vt_equals FROM {from} WHERE {filter} LIMIT {}",
+            Self::ROWS_MAX
+        )
+    }
+
+    fn names(&self, side: Side) -> Vec<String> {
+        self.selected[side as usize]
+            .values
+            .iter()
+            .map(|it| it.name.clone())
+            .collect()
+    }
+
+    /// The query for the entries of these rows, of which there must be one at least.
+    pub fn entries_of(&self, rows: &[CheckedRow]) -> Result<String, Refusal> {
+        let entries: Vec<Entry> = rows
+            .iter()
+            .map(|it| self.entry(it))
+            .collect::<Result<_, _>>()?;
+        let mut names = self.names(Side::Lookup);
+        names.extend((!self.lookup.is_unique).then(|| self.lookup.to.clone()));
+        Ok(self.query(
+            Side::Lookup,
+            &self.tables[1].path(),
+            &any_of(&names, &entries),
+            &entries,
+        ))
+    }
+
+    /// The query for their rows in `from`: all with a unique value, or else the same rows again.
+    pub fn owners_of(&self, from: &str, rows: &[CheckedRow]) -> String {
+        let values = Vec::from_iter(rows.iter().map(|it| it.values.clone()));
+        let filter = match self.lookup.is_unique {
+            true => any_of(&self.names(Side::Owner), &values),
+            false => {
+                // In `(a, b) IN (...)`, MySQL does not take a number for the member of an ENUM.
+                let keys = rows
+                    .iter()
+                    .map(|it| any_of(&self.tables[0].key, std::slice::from_ref(&it.key)));
+                Vec::from_iter(keys).join(" OR ")
+            }
+        };
+        self.query(Side::Owner, from, &filter, &values)
+    }
+
+    /// The shards of the owner that decide about suspects from `shard`.
+    pub fn shards_to_lock(&self, shard: &str) -> Vec<String> {
+        match self.lookup.is_unique {
+            true => self.tables[0].shards(),
+            false => vec![shard.to_owned()],
+        }
+    }
+
+    /// Those of a page that have no counterpart in the answer of the other table.
+    pub fn suspects(side: Side, page: Vec<CheckedRow>, others: &[CheckedRow]) -> Vec<CheckedRow> {
+        let is_alone = |(index, row): &(usize, CheckedRow)| {
+            !equal_to(*index, others).any(|it| side == Side::Lookup || leads_to(it, row))
+        };
+        page.into_iter()
+            .enumerate()
+            .filter(is_alone)
+            .map(|it| it.1)
+            .collect()
+    }
+
+    /// Decides by the locked answers to [`Self::owners_of`] and [`Self::entries_of`].
+    pub fn faults(
+        &self,
+        side: Side,
+        suspects: &[CheckedRow],
+        owners: &[CheckedRow],
+        entries: &[CheckedRow],
+    ) -> Vec<Fault> {
+        let fault = |(index, suspect): (usize, &CheckedRow)| {
+            let (owners, entries) = (
+                Vec::from_iter(equal_to(index, owners)),
+                Vec::from_iter(equal_to(index, entries)),
+            );
+            if side == Side::Lookup {
+                let row = (*entries.first().filter(|_| owners.is_empty())?).clone();
+                return Some(Fault {
+                    problem: Problem::Orphan,
+                    row,
+                });
+            }
+            let row = *owners.iter().find(|it| it.id == suspect.id)?;
+            let problem = match () {
+                () if entries.iter().any(|it| leads_to(it, row)) => return None,
+                () if !self.lookup.is_unique => Problem::Missing,
+                () if owners.iter().any(|it| it.id != row.id) => Problem::Duplicate,
+                () if entries.is_empty() => Problem::Missing,
+                () if self.compares_alike() => Problem::Wrong,
+                () => Problem::Duplicate,
+            };
+            Some(Fault {
+                problem,
+                row: row.clone(),
+            })
+        };
+        suspects.iter().enumerate().filter_map(fault).collect()
+    }
+
+    /// The statements that repair all but duplicates, in the transaction that holds the locks.
+    pub fn repairs(&self, faults: &[Fault]) -> Result<Vec<String>, Refusal> {
+        let (table, from, to) = (
+            self.tables[1].path(),
+            &self.lookup.from,
+            name(&self.lookup.to),
+        );
+        let (mut all, mut missing) = (Vec::new(), Vec::new());
+        for fault in faults {
+            let entry = self.entry(&fault.row)?;
+            let (filter, id) = (
+                any_of(from, std::slice::from_ref(&entry)),
+                text(&entry[from.len()]),
+            );
+            match fault.problem {
+                Problem::Missing => missing.push(format!("({})", text(&entry.join(&b", "[..])))),
+                Problem::Wrong => {
+                    all.push(format!("UPDATE {table} SET {to} = {id} WHERE {filter}"))
+                }
+                Problem::Orphan => all.push(format!("DELETE FROM {table} WHERE {filter}")),
+                Problem::Duplicate => {}
+            }
+        }
+        if !missing.is_empty() {
+            let names = list(&Vec::from_iter(columns(&self.lookup).map(str::to_owned)));
+            let shared = match self.lookup.is_unique {
+                true => String::new(),
+                false => format!(" ON DUPLICATE KEY UPDATE {to} = {to}"),
+            };
+            all.push(format!(
+                "INSERT INTO {table} ({names}) VALUES {}{shared}",
+                missing.join(", ")
+            ));
+        }
+        Ok(all)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::sharding::plan::entries::ANY_SHARD;
+
+    fn check(kind: &str, collation: &str) -> LookupCheck {
+        let vschema = r#"{"sharded": true, "vindexes": {"hash": {"type": "hash"},
+            "by_name": {"type": "KIND", "owner": "t", "params": {"table": "other.t", "from": "name", "to": "id"}}},
+            "tables": {"t": {"column_vindexes": [{"column": "id", "name": "hash"}, {"column": "name", "name": "by_name"}]}}}"#;
+        let vschema = vt_vschema::Keyspace::parse(&vschema.replace("KIND", kind))
+            .unwrap()
+            .document
+            .compile()
+            .unwrap();
+        let vindexes = &vschema.table(b"t").unwrap().vindexes;
+        let table = |collation| CheckedTable {
+            keyspace: "shop".to_owned(),
+            name: "t".to_owned(),
+            columns: vec![
+                Column::of_type("id", "int", "int"),
+                Column::described("name", "text", "text", collation, ""),
+            ],
+            key: vec!["id".to_owned()],
+            ranges: Vec::new(),
+        };
+        LookupCheck::new(
+            &vindexes[0],
+            &vindexes[1],
+            ["utf8mb4_bin", collation].map(table),
+        )
+        .unwrap()
+    }
+
+    /// Rows with the suspect's value, one letter for the id of each.
+    fn rows(ids: &str) -> Vec<CheckedRow> {
+        let row = |id| CheckedRow {
+            id: Some(if id == b'*' {
+                ANY_SHARD.into()
+            } else {
+                [id].into()
+            }),
+            equals: b"1".to_vec(),
+            ..CheckedRow::default()
+        };
+        ids.bytes().map(row).collect()
+    }
+
+    #[test]
+    fn the_locked_rows_decide_about_a_suspect() {
+        use Problem::*;
+        let (unique, shared) = (
+            check("lookup_unique", "utf8mb4_bin"),
+            check("lookup", "utf8mb4_bin"),
+        );
+        let looser = check("lookup_unique", "utf8mb4_general_ci");
+        assert_eq!(
+            [&unique, &shared, &looser].map(|it| it.sides().len()),
+            [2, 1, 1]
+        );
+        for (check, side, owners, entries, expected) in [
+            (&unique, Side::Owner, "a", "", Some(Missing)),
+            (&unique, Side::Owner, "a", "b", Some(Wrong)),
+            (&unique, Side::Owner, "ab", "b", Some(Duplicate)),
+            (&unique, Side::Owner, "ab", "", Some(Duplicate)),
+            (&looser, Side::Owner, "a", "b", Some(Duplicate)),
+            (&shared, Side::Owner, "ab", "b", Some(Missing)),
+            (&unique, Side::Lookup, "", "a", Some(Orphan)),
+            // A writer was at work when the page was read.
+            (&unique, Side::Owner, "a", "a", None),
+            (&unique, Side::Owner, "a", "*", None),
+            (&unique, Side::Owner, "b", "b", None),
+            (&unique, Side::Owner, "", "", None),
+            (&unique, Side::Lookup, "b", "*", None),
+            (&unique, Side::Lookup, "", "", None),
+        ] {
+            let found = check.faults(side, &rows("a"), &rows(owners), &rows(entries));
+            assert_eq!(
+                found.first().map(|it| it.problem),
+                expected,
+                "{side:?}: {owners}, {entries}"
+            );
+        }
+    }
+}
