@@ -22,6 +22,9 @@ use dice::Dice;
 use expression::Writer;
 pub use tables::vschema;
 
+/// One transaction of many rows comes after so many statements. It is odd, so that they meet each number of replica sets.
+const STATEMENTS_PER_TRANSACTION: usize = 199;
+
 pub struct Wish {
     pub seed: u64,
     pub statements: usize,
@@ -65,6 +68,7 @@ pub async fn generate(wish: &Wish) -> Result<Report> {
             aliases: 0,
         };
         court.fill(&mut writer).await?;
+        let mut transactions = Dice::new(seed);
         for index in (0..wish.block.max(1).min(wish.statements - done))
             .take_while(|_| started.elapsed() < wish.time_max)
         {
@@ -73,6 +77,9 @@ pub async fn generate(wish: &Wish) -> Result<Report> {
                 sets,
                 format!("--seed {seed} --shards {shards}, statement {index}, {sets} sets"),
             );
+            if index % STATEMENTS_PER_TRANSACTION == 0 {
+                court.transaction(&mut transactions, &mut report).await?;
+            }
             let Err(error) = court.next(&mut writer, &mut report).await else {
                 continue;
             };

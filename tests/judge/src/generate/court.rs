@@ -1,5 +1,7 @@
 //! Creates the tables of one seed, unsharded and sharded, and compares the results of a statement on both.
 
+mod transactions;
+
 use anyhow::{Context, Result, ensure};
 use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, Opts, OptsBuilder, Row, Value};
@@ -452,7 +454,8 @@ async fn create(conn: &mut Conn, schema: &str, tables: &[Table]) -> Result<()> {
     let all = tables
         .iter()
         .map(|it| (it.path(), it.definition()))
-        .chain(tables::lookups());
+        .chain(tables::lookups())
+        .chain(tables::SUBSCRIBERS.map(|it| (it.0.to_owned(), it.1.to_owned())));
     for (path, definition) in all {
         let Some((_, name)) = path.split_once('.').filter(|it| schema.starts_with(it.0)) else {
             continue;

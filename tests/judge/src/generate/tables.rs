@@ -90,6 +90,18 @@ const LOOKUPS: [(&str, &str, &str, &str); 2] = [
     ),
 ];
 
+/// For transactions of many rows: an owner, and the sharded table of its unique consistent lookup.
+pub const SUBSCRIBERS: [(&str, &str); 2] = [
+    (
+        "judge.subscriber",
+        "id INT PRIMARY KEY, phone INT NOT NULL UNIQUE, calls INT NOT NULL",
+    ),
+    (
+        "judge.by_phone",
+        "phone INT PRIMARY KEY, place VARBINARY(8)",
+    ),
+];
+
 fn is_owner(table: &str) -> bool {
     OWNERS.iter().any(|it| it.0 == table)
 }
@@ -261,6 +273,12 @@ pub fn vschema() -> String {
         tables[owner]["column_vindexes"] = json!(owned);
         tables[format!("{prefix}by_total")]["column_vindexes"] = json!([by("hash", &["total"])]);
     }
+    let params = json!({"table": "judge.by_phone", "from": "phone", "to": "place"});
+    vindexes["by_phone"] =
+        json!({"type": "consistent_lookup_unique", "owner": "subscriber", "params": params});
+    tables["subscriber"]["column_vindexes"] =
+        json!([by("hash", &["id"]), by("by_phone", &["phone"])]);
+    tables["by_phone"]["column_vindexes"] = json!([by("hash", &["phone"])]);
     json!({"sharded": true, "vindexes": vindexes, "tables": tables}).to_string()
 }
 
