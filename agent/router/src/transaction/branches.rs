@@ -5,6 +5,7 @@ use std::time::SystemTime;
 use vt_proto::atomic_commit::{CommitId, GATE, SCHEMA, TransactionMode, Xid};
 use vt_proto::ids::ReplicaSetName;
 use vt_proto::routing::RoutingSnapshot;
+use vt_sql::value::hex;
 use vt_wire::ServerStatus;
 use vt_wire::result_set::TextResult;
 
@@ -45,6 +46,16 @@ pub fn mode_in_force(snapshot: &RoutingSnapshot, own: &State) -> TransactionMode
         true => TransactionMode::TwoPhases,
         false => TransactionMode::Multi,
     })
+}
+
+/// An XID for a session's connection. The server would convert quoted names to its `character_set_connection`.
+pub(super) fn literal(xid: &Xid) -> String {
+    let quoted = xid.to_string();
+    let parts = quoted.split(',').map(|part| match part.starts_with('\'') {
+        true => format!("X'{}'", hex(part.trim_matches('\'').as_bytes())),
+        false => part.to_owned(),
+    });
+    Vec::from_iter(parts).join(",")
 }
 
 /// Opens a transaction's snapshot. It asks for a row that does not exist, so it waits for no lock at any isolation level.
@@ -155,7 +166,7 @@ pub(super) async fn end(worker: &Worker, state: &mut State) -> Result<(), Router
         return Ok(());
     };
     *is_ended = true;
-    let sql = format!("XA END {xid}");
+    let sql = format!("XA END {}", literal(xid));
     run_step(worker, state, &sql).await.map(drop)
 }
 
@@ -163,7 +174,7 @@ pub(super) async fn end(worker: &Worker, state: &mut State) -> Result<(), Router
 pub(super) async fn commit_alone(worker: &Worker, state: &mut State) -> Result<(), RouterError> {
     end(worker, state).await?;
     let sql = match state.xid() {
-        Some(xid) => format!("XA COMMIT {xid} ONE PHASE"),
+        Some(xid) => format!("XA COMMIT {} ONE PHASE", literal(xid)),
         None => COMMIT.to_owned(),
     };
     let mut request = step(&sql, state)?;

@@ -9,7 +9,7 @@ use vt_proto::ids::ReplicaSetName;
 use vt_sql::{Kind, Traits, classify};
 
 use super::Transaction;
-use super::branches::open_snapshot;
+use super::branches::{literal, open_snapshot};
 use crate::backend::route::{find_set, needs_keyspace};
 use crate::backend::{Failure, Request, Target, Worker, internal, settle};
 use crate::state::State;
@@ -50,7 +50,7 @@ impl Start {
 
     /// The same for an XA branch. XA START opens no snapshot, so a read does.
     pub(super) fn statements_of_branch(&self, xid: &Xid) -> Vec<Vec<u8>> {
-        let mut all = vec![format!("XA START {xid}").into_bytes()];
+        let mut all = vec![format!("XA START {}", literal(xid)).into_bytes()];
         all.extend((self.has_snapshot && !self.opens_later).then(|| open_snapshot().into_bytes()));
         all.extend(self.savepoints.iter().map(|(_, sql)| sql.clone()));
         all

@@ -11,7 +11,7 @@ use vt_wire::ServerStatus;
 use vt_wire::error_code::ErrorCode;
 use vt_wire::scanner::Summary;
 
-use super::branches::{commit_alone, end, run_step, step};
+use super::branches::{commit_alone, end, literal, run_step, step};
 use super::commit::can_commit;
 use super::parallel::finish;
 use super::{Transaction, first_name};
@@ -180,7 +180,7 @@ async fn act(
 
 async fn prepare(worker: &Worker, state: &mut State, xid: &Xid) -> Result<(), RouterError> {
     end(worker, state).await?;
-    let mut request = step(&format!("XA PREPARE {xid}"), state)?;
+    let mut request = step(&format!("XA PREPARE {}", literal(xid)), state)?;
     // The connection stays with the participant, and is closed rather than reset if the branch stays prepared.
     (request.traits, state.pins.xa) = (Traits::XA_PREPARED, Xa::Open);
     let done = internal::run(worker, state, &mut request).await;
@@ -190,7 +190,7 @@ async fn prepare(worker: &Worker, state: &mut State, xid: &Xid) -> Result<(), Ro
 /// On the connection that prepared the branch. That needs no check whether the server is open: a primary that has a
 /// prepared transaction ends all sessions before it closes.
 async fn end_prepared(worker: &Worker, state: &mut State, verb: &str) -> Result<(), Failure> {
-    let xid = state.xid().map(Xid::to_string).unwrap_or_default();
+    let xid = state.xid().map(literal).unwrap_or_default();
     let mut request = step(&format!("XA {verb} {xid}"), state)?;
     request.traits = Traits::XA_OVER;
     // The server has detached the branch. Outside a transaction the statement would be held during a switchover, which
@@ -212,7 +212,7 @@ async fn commit_prepared(worker: &Worker, state: &mut State, xid: &Xid) -> Resul
     if !is_over(&done) && target.is_some() {
         settle::release(worker, state);
         *state = state.fork();
-        let sql = format!("XA COMMIT {xid}");
+        let sql = format!("XA COMMIT {}", literal(xid));
         done = internal::run_at(worker, state, sql.as_bytes(), target)
             .await
             .map(drop);
