@@ -86,9 +86,13 @@ impl Objects {
             })
             .await
         };
-        timeout(PROBE_TIME_MAX, probe)
-            .await
-            .map_err(|_| self.away("the file system does not respond"))?
+        // In a task of its own, because a caller may stop polling, as a buffered stream does. The semaphore is fair,
+        // so it would hand its permits to such waiters, and all other requests would time out.
+        match tokio::spawn(timeout(PROBE_TIME_MAX, probe)).await {
+            Ok(Ok(client)) => client,
+            Ok(Err(_)) => Err(self.away("the file system does not respond")),
+            Err(error) => Err(self.away(error)),
+        }
     }
 
     fn probe(&self, founding: bool) -> Result<Arc<dyn ObjectStore>> {
