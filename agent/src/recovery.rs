@@ -16,6 +16,7 @@ use std::{
 
 use tokio::{sync::watch, time::sleep};
 use tokio_util::sync::CancellationToken;
+use vt_agent_core::atomic_commit::{CLEANING_MS, Receipts};
 use vt_proto::wire::AtomicCommits;
 use vt_router::topology::Topology;
 
@@ -28,7 +29,7 @@ use crate::{
 const PERIOD: Duration = Duration::from_millis(500);
 /// Until the tables and privileges are there.
 const PERIOD_AT_FIRST: Duration = Duration::from_millis(100);
-const CLEANING_PERIOD: Duration = Duration::from_secs(10);
+const CLEANING_PERIOD: Duration = Duration::from_millis(CLEANING_MS);
 
 pub struct Recovery {
     pub socket: PathBuf,
@@ -104,10 +105,11 @@ impl Recovery {
     }
 
     async fn clean_decisions(&self) {
+        let mut receipts = Receipts::default();
         loop {
             sleep(CLEANING_PERIOD).await;
             if self.is_on_duty()
-                && let Err(error) = decisions::delete_obsolete(self).await
+                && let Err(error) = decisions::delete_obsolete(self, &mut receipts).await
             {
                 tracing::debug!(%error, "cannot delete the decisions of finished atomic commits");
             }

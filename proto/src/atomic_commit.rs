@@ -2,6 +2,7 @@
 //!
 //! The first participant of a transaction is its *decider*: an ordinary transaction that also writes a row to
 //! [`DECISIONS`]. Each other participant is an XA *branch*, whose [`Xid`] says where that row is.
+//! A branch writes a *receipt* to the same table on its own replica set: a row that is there if the branch has committed.
 
 use std::{fmt, str::FromStr};
 
@@ -18,6 +19,9 @@ pub const FORMAT: u64 = 0x56_54_52;
 pub const MYSQL_VERSION_MIN: u32 = 80_400;
 /// After this time an agent ends a decider that has written its row and has not been told to commit.
 pub const DECISION_SECONDS_MAX: u64 = 30;
+
+/// Ends the participants of a decision whose branches write receipts. Older readers skip it, because it is no valid name.
+const WITH_RECEIPTS: &str = ",+receipts";
 
 /// Names one transaction in the whole cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -41,7 +45,9 @@ impl CommitId {
     #[must_use]
     pub fn insert_decision(self, participants: &[ReplicaSetName]) -> String {
         let names = Vec::from_iter(participants.iter().map(ReplicaSetName::as_str)).join(",");
-        format!("INSERT INTO {SCHEMA}.{DECISIONS} (id, participants) VALUES ('{self}', '{names}')")
+        format!(
+            "INSERT INTO {SCHEMA}.{DECISIONS} (id, participants) VALUES ('{self}', '{names}{WITH_RECEIPTS}')"
+        )
     }
 }
 
@@ -51,11 +57,17 @@ impl fmt::Display for CommitId {
     }
 }
 
-/// Reads the column `participants`. A row without any says that its transaction is rolled back.
+/// Reads the column `participants`. A row without any is a receipt, or says that its transaction is rolled back.
 #[must_use]
 pub fn participants(column: &[u8]) -> Vec<ReplicaSetName> {
     let text = String::from_utf8_lossy(column);
     text.split(',').filter_map(|it| it.parse().ok()).collect()
+}
+
+/// Reads the same column: whether each of these branches is in the binary log, even one that has changed nothing else.
+#[must_use]
+pub fn has_receipts(column: &[u8]) -> bool {
+    column.ends_with(WITH_RECEIPTS.as_bytes())
 }
 
 /// The name of one branch. It is displayed as XA statements take it.
@@ -68,6 +80,24 @@ pub struct Xid {
 }
 
 impl Xid {
+    /// It differs from the id of the decision and of the other receipts.
+    fn receipt(&self) -> CommitId {
+        CommitId(self.id.0 ^ (u128::from(self.number) + 1))
+    }
+
+    #[must_use]
+    pub fn insert_receipt(&self) -> String {
+        let id = self.receipt();
+        format!("INSERT INTO {SCHEMA}.{DECISIONS} (id, participants) VALUES ('{id}', '')")
+    }
+
+    /// It waits while the branch is prepared or being committed.
+    #[must_use]
+    pub fn select_receipt(&self) -> String {
+        let id = self.receipt();
+        format!("SELECT 1 FROM {SCHEMA}.{DECISIONS} WHERE id = '{id}' FOR SHARE")
+    }
+
     /// `None`: the transaction is an application's.
     #[must_use]
     pub fn of(prepared: &wire::PreparedTransaction) -> Option<Self> {
@@ -190,9 +220,11 @@ mod tests {
         assert!(
             CommitId(1)
                 .insert_decision(&sets)
-                .ends_with("0001', 'a,b-2')")
+                .ends_with("0001', 'a,b-2,+receipts')")
         );
         assert_eq!(participants(b"a,b-2"), sets);
+        assert_eq!(participants(b"a,b-2,+receipts"), sets);
+        assert!(has_receipts(b"a,+receipts") && !has_receipts(b"a,receipts"));
         assert_eq!(participants(b""), []);
     }
 }

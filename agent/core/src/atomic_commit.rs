@@ -11,6 +11,9 @@ use vt_proto::{
 /// A branch is normally prepared for some milliseconds.
 pub const OVERDUE_MS: u64 = 400;
 
+/// The pause between two passes that delete decisions and receipts. A receipt stays at least so long.
+pub const CLEANING_MS: u64 = 10_000;
+
 /// One part of a transaction. The first in a list is the session's own connection, which decides.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Participant {
@@ -28,6 +31,9 @@ pub enum Action {
     WriteDecision,
     /// Ends a branch's statements, and so learns that the participant is still there.
     End,
+    /// The same for a branch that will be prepared. It first inserts its receipt, so that MySQL logs it even if it has
+    /// changed no other row, and so that its commit can be proved later.
+    EndWithReceipt,
     Prepare,
     /// The first participant's COMMIT, which commits the whole transaction.
     Decide,
@@ -66,14 +72,19 @@ pub fn protocol(participants: &[Participant], must_be_atomic: bool) -> Protocol 
     writers.dedup_by_key(|it| &participants[*it].replica_set);
     writers.pop();
     let mut rounds = Vec::from_iter(writers.iter().map(|it| vec![(*it, Action::LockGate)]));
-    let others = |action| all.clone().skip(1).map(move |it| (it, action));
+    let end = |it: usize| match participants[it].has_written {
+        true => (it, Action::EndWithReceipt),
+        false => (it, Action::End),
+    };
     rounds.extend([
-        others(Action::End)
+        all.clone()
+            .skip(1)
+            .map(end)
             .chain([(0, Action::WriteDecision)])
             .collect(),
         branches.iter().map(|it| (*it, Action::Prepare)).collect(),
         vec![(0, Action::Decide)],
-        others(Action::Finish).collect(),
+        all.skip(1).map(|it| (it, Action::Finish)).collect(),
     ]);
     let prepared_at = branches
         .iter()
@@ -91,7 +102,7 @@ pub enum Outcome {
     RolledBack,
     /// The router must leave the prepared branches to the agents.
     Unknown,
-    /// The agents commit the branches that the router could not.
+    /// The agents commit the branches that the router could not. Until they have, the client must not hear OK.
     Committed,
 }
 
@@ -139,6 +150,28 @@ pub fn obsolete(
     done.map(|it| it.0).collect()
 }
 
+/// Keeps each receipt for one more pass of the deletion, because its router may still ask for it.
+#[derive(Debug, Default)]
+pub struct Receipts {
+    earlier: BTreeSet<CommitId>,
+    new: BTreeSet<CommitId>,
+}
+
+impl Receipts {
+    /// More are deleted at once.
+    const KEPT_MAX: usize = 500_000;
+
+    pub fn begin_pass(&mut self) {
+        self.earlier = std::mem::take(&mut self.new);
+    }
+
+    pub fn may_delete(&mut self, id: CommitId) -> bool {
+        let stays = !self.earlier.contains(&id) && self.new.len() < Self::KEPT_MAX;
+        self.new.extend(stays.then_some(id));
+        !stays
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::{Action::*, *};
@@ -172,7 +205,12 @@ mod tests {
             rounds: vec![
                 vec![(3, LockGate)],
                 vec![(0, LockGate)],
-                vec![(1, End), (2, End), (3, End), (0, WriteDecision)],
+                vec![
+                    (1, EndWithReceipt),
+                    (2, End),
+                    (3, EndWithReceipt),
+                    (0, WriteDecision),
+                ],
                 vec![(1, Prepare), (3, Prepare)],
                 vec![(0, Decide)],
                 vec![(1, Finish), (2, Finish), (3, Finish)],
@@ -193,6 +231,17 @@ mod tests {
         assert_eq!(watch.overdue(vec![xid(1), xid(2)], 0), []);
         assert_eq!(watch.overdue(vec![xid(2), xid(3)], OVERDUE_MS), [xid(2)]);
         assert_eq!(watch.overdue(vec![xid(1)], 9 * OVERDUE_MS), []);
+    }
+
+    #[test]
+    fn a_receipt_outlives_the_first_pass_that_sees_it() {
+        let mut receipts = Receipts::default();
+        assert!(!receipts.may_delete(CommitId(2)));
+        receipts.begin_pass();
+        assert_eq!(
+            [1, 2].map(|it| receipts.may_delete(CommitId(it))),
+            [false, true]
+        );
     }
 
     #[test]

@@ -390,6 +390,10 @@ pub enum CommitError {
     )]
     Unknown(String),
     #[error(
+        "vitrail: outcome unknown: the transaction is committed on {0}, but took too long to prove that of its other parts; they are committed unless somebody rolled them back by hand; check the data, and do not retry"
+    )]
+    Unproven(String),
+    #[error(
         "vitrail: the transaction was rolled back, because transaction_mode is 'twopc' and {0} and {1} cannot commit it atomically; all their tablets need MySQL 8.4 or newer and a current vt-agent, and the session must not hold LOCK TABLES; or SET transaction_mode = 'multi'"
     )]
     Unsupported(String, String),
@@ -413,7 +417,7 @@ impl CommitError {
     fn code(&self) -> ErrorCode {
         match self {
             Self::RolledBack(_) => TRANSACTION_LOST,
-            Self::Unknown(_) => OUTCOME_UNKNOWN,
+            Self::Unknown(_) | Self::Unproven(_) => OUTCOME_UNKNOWN,
             Self::Unsupported(..) | Self::NotAlone => error_code::NOT_SUPPORTED_YET,
             Self::SnapshotBlocked(_) => LOCK_WAIT_TIMEOUT,
             Self::ReservedFormat => INVALID_XID,

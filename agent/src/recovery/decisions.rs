@@ -1,8 +1,8 @@
-//! Deletes the decision rows of this primary whose branches have all ended.
+//! Deletes the decision rows of this primary whose branches have all ended, and the receipts of its own branches.
 
 use std::{collections::BTreeMap, time::Duration};
 
-use vt_agent_core::atomic_commit::obsolete;
+use vt_agent_core::atomic_commit::{Receipts, obsolete};
 use vt_proto::atomic_commit::{CommitId, DECISIONS, SCHEMA, participants};
 
 use super::{Recovery, peers::Peer};
@@ -11,12 +11,16 @@ use super::{Recovery, peers::Peer};
 const PAGE_ROWS: usize = 1_000;
 const DELETE_LIMIT: Duration = Duration::from_secs(10);
 
-pub(super) async fn delete_obsolete(recovery: &Recovery) -> anyhow::Result<()> {
+pub(super) async fn delete_obsolete(
+    recovery: &Recovery,
+    receipts: &mut Receipts,
+) -> anyhow::Result<()> {
     let mut conn = recovery.connect().await?;
     conn.execute("SET innodb_lock_wait_timeout = 1, transaction_isolation = 'READ-COMMITTED'")
         .await?;
     // `None`: it did not answer, and is not asked again in this pass.
     let mut peers = BTreeMap::new();
+    receipts.begin_pass();
     let mut after = CommitId(0);
     while recovery.is_on_duty() {
         let page = format!(
@@ -25,7 +29,9 @@ pub(super) async fn delete_obsolete(recovery: &Recovery) -> anyhow::Result<()> {
         let page: Vec<(Vec<u8>, Vec<u8>)> = conn.rows(&page).await?;
         let read =
             |(id, sets): &(Vec<u8>, Vec<u8>)| Some((CommitId::parse(id)?, participants(sets)));
-        let rows = Vec::from_iter(page.iter().filter_map(read));
+        let mut rows = Vec::from_iter(page.iter().filter_map(read));
+        let last = rows.last().map(|it| it.0);
+        rows.retain(|(id, sets)| !sets.is_empty() || receipts.may_delete(*id));
         let mut prepared = BTreeMap::new();
         for set in rows.iter().flat_map(|it| &it.1) {
             if !peers.contains_key(set) {
@@ -52,8 +58,8 @@ pub(super) async fn delete_obsolete(recovery: &Recovery) -> anyhow::Result<()> {
             );
             conn.execute_within(&delete, DELETE_LIMIT).await?;
         }
-        match rows.last() {
-            Some(last) if page.len() == PAGE_ROWS => after = last.0,
+        match last {
+            Some(last) if page.len() == PAGE_ROWS => after = last,
             _ => break,
         }
     }

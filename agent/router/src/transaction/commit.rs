@@ -59,7 +59,8 @@ impl Transaction {
             Ok(_) => Ok((self.run_first(worker, own, request, answer).await?, true)),
             Err(error) => {
                 let broken = first.map(|replica_set| match error {
-                    RouterError::Commit(CommitError::Unknown(_)) => Broken::Unknown { replica_set },
+                    RouterError::Commit(CommitError::Unknown(_) | CommitError::Unproven(_))
+                    | RouterError::PartlyCommitted { .. } => Broken::Unknown { replica_set },
                     _ => Broken::Replaced { replica_set },
                 });
                 // The client's COMMIT ends the transaction, and with it the error.

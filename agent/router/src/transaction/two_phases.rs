@@ -2,26 +2,32 @@
 //! failure means. Whatever this router leaves prepared, the agent of that primary ends.
 
 use std::cell::RefCell;
+use std::rc::Rc;
+use std::time::Instant;
 
-use vt_agent_core::atomic_commit::{Action, Outcome, Round, after_failure};
+use vt_agent_core::atomic_commit::{Action, CLEANING_MS, Outcome, Round, after_failure};
 use vt_proto::atomic_commit::{CommitId, GATE, SCHEMA, Xid};
 use vt_proto::ids::ReplicaSetName;
 use vt_sql::Traits;
 use vt_wire::ServerStatus;
 use vt_wire::error_code::ErrorCode;
+use vt_wire::result_set::TextResult;
 use vt_wire::scanner::Summary;
 
 use super::branches::{commit_alone, end, literal, run_step, step};
 use super::commit::can_commit;
 use super::parallel::finish;
 use super::{Transaction, first_name};
-use crate::backend::{Failure, Request, Worker, internal, settle};
+use crate::backend::own_account::OwnAccount;
+use crate::backend::{Failure, Request, Target, Worker, internal, settle};
 use crate::error::{CommitError, RouterError};
 use crate::observe::metrics::CommitOutcome;
 use crate::state::{State, Xa};
 
-/// MySQL's XAER_NOTA: an agent has ended the branch already.
+/// MySQL's XAER_NOTA: somebody else has committed the branch or rolled it back, or is doing so.
 const UNKNOWN_XID: ErrorCode = 1397;
+/// For a branch that somebody else is committing.
+const RECEIPT_WAIT_SECONDS: &str = "5";
 
 /// What the rounds of one commit share.
 pub(super) struct Plan {
@@ -40,6 +46,7 @@ impl Transaction {
         answer: &mut Vec<u8>,
     ) -> Result<Summary, RouterError> {
         let (first, mut decided) = (first_name(own), Summary::default());
+        let began = Instant::now();
         for round in &plan.rounds {
             own.stop_interrupts();
             let failure = match round[..] {
@@ -56,7 +63,19 @@ impl Transaction {
             let may_have_run = !matches!(error, RouterError::TransactionLost { .. });
             match after_failure(action, may_have_run) {
                 Outcome::Committed => {
-                    tracing::warn!(id = %plan.id, %error, "a replica set did not confirm its part of an atomic commit; its agent will commit it");
+                    worker.metrics.count_commit(CommitOutcome::unknown);
+                    self.release_others(worker);
+                    // COMMIT AND CHAIN has begun another transaction.
+                    if own.is_in_transaction() {
+                        self.roll_back_first(worker, own).await;
+                    }
+                    let may_be_deleted = began.elapsed().as_millis() >= u128::from(CLEANING_MS);
+                    return Err(match error {
+                        RouterError::PartlyCommitted { .. } if may_be_deleted => {
+                            CommitError::Unproven(first).into()
+                        }
+                        other => other,
+                    });
                 }
                 Outcome::RolledBack => {
                     worker.metrics.count_commit(CommitOutcome::rolled_back);
@@ -98,7 +117,7 @@ impl Transaction {
         }
     }
 
-    /// Runs every step to its end, and returns the first failure.
+    /// Runs every step to its end, and returns the first failure, or a worse one.
     async fn run_round(
         &mut self,
         worker: &Worker,
@@ -113,7 +132,10 @@ impl Transaction {
             let (action, failure) = (round.iter().find(|it| it.0 == index)?.1, &failure);
             Some(Box::pin(async move {
                 if let Err(error) = act(worker, state, plan, action).await {
-                    failure.borrow_mut().get_or_insert((action, error));
+                    let mut failure = failure.borrow_mut();
+                    if failure.is_none() || matches!(error, RouterError::PartlyCommitted { .. }) {
+                        *failure = Some((action, error));
+                    }
                 }
             }))
         });
@@ -165,15 +187,21 @@ async fn act(
             // Otherwise the row is committed already, and nothing may be prepared.
             state.is_in_transaction().then_some(()).ok_or(lost)
         }
-        (Action::End, _) => can_commit(worker, state, false)
-            .await
-            .then_some(())
-            .ok_or(lost),
+        (Action::End | Action::EndWithReceipt, xid) => {
+            if let Some(xid) = xid.filter(|_| action == Action::EndWithReceipt) {
+                run_step(worker, state, &xid.insert_receipt()).await?;
+            }
+            can_commit(worker, state, false)
+                .await
+                .then_some(())
+                .ok_or(lost)
+        }
         (Action::Prepare, Some(xid)) => prepare(worker, state, &xid).await,
         (Action::Finish, Some(xid)) if state.pins.xa == Xa::Prepared => {
             commit_prepared(worker, state, &xid).await
         }
-        (Action::Finish, _) => commit_alone(worker, state).await,
+        // It has only read, so the transaction is whole without it.
+        (Action::Finish, _) => commit_alone(worker, state).await.or(Ok(())),
         (Action::Prepare | Action::Decide, _) => Err(lost),
     }
 }
@@ -201,9 +229,10 @@ async fn end_prepared(worker: &Worker, state: &mut State, verb: &str) -> Result<
     done.map(drop)
 }
 
-/// Follows the branch to a new primary, so that the client's next statement finds its rows.
+/// Follows the branch to a new primary, so that the client's next statement finds its rows. Succeeds only if the branch
+/// is known to be committed.
 async fn commit_prepared(worker: &Worker, state: &mut State, xid: &Xid) -> Result<(), RouterError> {
-    let target = state.lease_target();
+    let (name, target) = (first_name(state), state.lease_target());
     let mut done = end_prepared(worker, state, "COMMIT").await;
     let is_over = |done: &Result<(), Failure>| match done {
         Err(Failure::Answer(error)) => error.code() == UNKNOWN_XID,
@@ -213,12 +242,50 @@ async fn commit_prepared(worker: &Worker, state: &mut State, xid: &Xid) -> Resul
         settle::release(worker, state);
         *state = state.fork();
         let sql = format!("XA COMMIT {}", literal(xid));
-        done = internal::run_at(worker, state, sql.as_bytes(), target)
+        done = internal::run_at(worker, state, sql.as_bytes(), target.clone())
             .await
             .map(drop);
     }
-    match is_over(&done) {
-        true => Ok(()),
-        false => done.map_err(internal::error_of),
+    let is_committed = match done.is_err() && is_over(&done) {
+        true => Box::pin(has_receipt(worker, state, xid, target)).await,
+        false => done.map(|()| true).map_err(internal::error_of),
+    };
+    match is_committed {
+        Ok(true) => Ok(()),
+        Ok(false) => {
+            tracing::error!(%xid, replica_set = name, "a branch of a committed transaction is gone, and nothing shows that it was committed");
+            Err(RouterError::PartlyCommitted {
+                committed: xid.decider.to_string(),
+                failed: format!(
+                    "{name} (its prepared part is gone, probably by XA ROLLBACK or `vtctl xa`)"
+                ),
+            })
+        }
+        Err(error) => {
+            tracing::warn!(%xid, %error, "a replica set did not confirm its part of an atomic commit; its agent will commit it");
+            Err(CommitError::Unknown(name).into())
+        }
     }
+}
+
+/// Asks with the router's own account, because users cannot read that table.
+async fn has_receipt(
+    worker: &Worker,
+    branch: &State,
+    xid: &Xid,
+    target: Option<Target>,
+) -> Result<bool, RouterError> {
+    let (process, side) = (&branch.process, worker.side());
+    let mut state = OwnAccount { worker, process }.session();
+    let limit = (
+        "innodb_lock_wait_timeout".into(),
+        RECEIPT_WAIT_SECONDS.into(),
+    );
+    state.settings = Rc::new([limit].into());
+    let answer = internal::run_at(side, &mut state, xid.select_receipt().as_bytes(), target).await;
+    settle::release(side, &mut state);
+    let answer = answer.map_err(internal::error_of)?;
+    Ok(!TextResult::parse(&answer, state.shared_capabilities())?
+        .rows
+        .is_empty())
 }

@@ -103,7 +103,7 @@ impl Transfer {
                 self.writers.contains(&decider),
             ),
             Action::Finish if server.can_end(id) => Entry::End(id, decider, true),
-            Action::End | Action::Finish => return Some(true),
+            Action::End | Action::EndWithReceipt | Action::Finish => return Some(true),
         };
         self.running[at].2 = Some(shared.write(place, entry));
         None

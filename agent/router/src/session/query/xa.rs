@@ -23,7 +23,8 @@ pub(super) fn has_reserved_format(sql: &[u8], options: &LexOptions) -> bool {
         let text = String::from_utf8_lossy(token.span.of(sql)).to_lowercase();
         match text.strip_prefix("0x").or(text.strip_prefix("x'")) {
             Some(digits) => digits.trim_start_matches('0').trim_end_matches('\'') == hex,
-            None => text.trim_start_matches('0') == decimal,
+            // MySQL reads only the digits before a point or an exponent.
+            None => text.trim_start_matches('0').split(['.', 'e']).next() == Some(decimal.as_str()),
         }
     })
 }
@@ -62,6 +63,8 @@ mod tests {
     fn the_reserved_format_is_found_in_any_spelling() {
         for (sql, expected) in [
             ("XA COMMIT 'a','b',5657682", true),
+            ("XA ROLLBACK 'a','b',5657682.0", true),
+            ("XA ROLLBACK 'a','b',05657682E-3", true),
             ("xa rollback 0x61,0x62,0x00565452", true),
             ("XA START 'a','b',X'565452'", true),
             ("XA START '5657682','b',1", false),
