@@ -1,20 +1,24 @@
 //! Rolls a scratch server forward by acting as its replication source. It sends only the planned transactions, so the
 //! server needs no stop condition.
 
+mod definers;
 mod door;
 
 use std::{collections::VecDeque, convert::Infallible, time::Duration};
 
 use futures_util::TryStreamExt;
 use tokio::{
-    sync::watch,
+    sync::{mpsc, oneshot, watch},
     time::{Instant, sleep},
 };
 use vt_client::Connection;
 use vt_proto::gtid::GtidSet;
 use vt_store::{Plan, Progress, Store};
 
-use self::door::Door;
+use self::{
+    definers::{Definers, Lookahead, Name},
+    door::Door,
+};
 use crate::{
     error::{BackupError, Result},
     replay::Player,
@@ -26,6 +30,9 @@ const AHEAD_BYTES_MAX: usize = 128 << 20;
 const FAILURES: &str = "SELECT last_error_message FROM performance_schema.replication_applier_status_by_worker WHERE last_error_number \
     UNION ALL SELECT last_error_message FROM performance_schema.replication_applier_status_by_coordinator WHERE last_error_number \
     UNION ALL SELECT last_error_message FROM performance_schema.replication_connection_status WHERE last_error_number";
+
+/// The new definers of a segment. It is sent when the sender has been dropped.
+type Announcement = (Vec<Name>, oneshot::Sender<()>);
 
 /// Returns when the server has everything of the plan's target, and no channel.
 pub(crate) async fn roll_forward(
@@ -41,18 +48,22 @@ pub(crate) async fn roll_forward(
         return Ok(());
     }
     progress.begin("rolling forward", plan.target.subtract(&have).count());
+    let mut definers = Definers::default();
+    definers.equip(server).await?;
     let door = Door::open(&server.version).await?;
     server.run(&door.statement()).await?;
     server.run("START REPLICA").await?;
     let (applied, seen) = watch::channel(have);
+    let (announce, announced) = mpsc::channel(1);
     {
-        let mut feeding = Box::pin(feed(store, plan, door, seen));
+        let mut feeding = Box::pin(feed(store, plan, door, seen, announce));
         tokio::select! {
             Err(error) = &mut feeding => return Err(error),
-            outcome = wait_until_applied(server, &plan.target, &applied, progress) => outcome?,
+            outcome = wait_until_applied(server, &plan.target, &applied, (&mut definers, announced), progress) => outcome?,
         }
         server.run("STOP REPLICA").await?;
     }
+    definers.finish(server).await?;
     server.run("RESET REPLICA ALL").await
 }
 
@@ -60,10 +71,15 @@ async fn wait_until_applied(
     server: &mut Connection,
     target: &GtidSet,
     applied: &watch::Sender<GtidSet>,
+    (definers, mut announced): (&mut Definers, mpsc::Receiver<Announcement>),
     progress: &Progress,
 ) -> Result<()> {
     let mut moved = Instant::now();
     loop {
+        if let Ok((names, done)) = announced.try_recv() {
+            definers.add(server, names).await?;
+            drop(done);
+        }
         let executed = server.executed().await?;
         let more = executed
             .subtract(&applied.send_replace(executed.clone()))
@@ -75,7 +91,14 @@ async fn wait_until_applied(
         if more > 0 {
             moved = Instant::now();
         } else if let Some(failure) = server.column(FAILURES).await?.into_iter().next() {
-            return Err(BackupError::Apply(failure));
+            if !definers.equip(server).await? {
+                return Err(BackupError::Apply(failure));
+            }
+            // The other workers may still be finishing their transactions.
+            server
+                .query("STOP REPLICA SQL_THREAD", SCAN_TIME_MAX)
+                .await?;
+            server.run("START REPLICA SQL_THREAD").await?;
         } else if moved.elapsed() > SCAN_TIME_MAX {
             return Err(BackupError::Apply(format!(
                 "it has applied nothing for a day, and still lacks {}",
@@ -92,13 +115,23 @@ async fn feed(
     plan: &Plan,
     door: Door,
     mut applied: watch::Receiver<GtidSet>,
+    announce: mpsc::Sender<Announcement>,
 ) -> Result<Infallible> {
     let have = applied.borrow().clone();
     let (mut replica, mut player) = (door.admit().await?, Player::new(have.clone()));
     let (mut ahead, mut ahead_bytes) = (VecDeque::new(), 0);
+    let mut lookahead = Lookahead::default();
     for leg in &plan.legs {
         let (take, mut segments) = (leg.take.subtract(&have), player.begin(store, leg));
         while let Some(segment) = segments.try_next().await? {
+            let all = segment.entries.iter().map(|it| &it.transaction);
+            let statements = all.filter(|it| !it.statement.is_empty() && take.contains(&it.gtid));
+            let names =
+                Vec::from_iter(statements.filter_map(|it| lookahead.new_definer(&it.statement)));
+            let (done, created) = oneshot::channel();
+            if !names.is_empty() && announce.send((names, done)).await.is_ok() {
+                created.await.ok();
+            }
             player.play(&segment, &take, &mut |event| replica.put_event(event))?;
             if let Err(error) = replica.flush().await {
                 // A server that hangs up has a reason, which `wait_until_applied` is about to read.

@@ -1,0 +1,148 @@
+//! Gives the scratch server the accounts that archived DDL needs.
+//!
+//! Accounts and their privileges are not in the binary log, so the server has those of the backup. But to create a view
+//! over another view or over a function, even a replica needs that one's definer, with its privileges.
+//! Without them it stops there, and an ALTER TABLE silently marks the views over that table as invalid.
+
+use std::collections::BTreeSet;
+
+use vt_client::{Connection, QUERY_TIME_MAX};
+
+use crate::{
+    error::Result,
+    server::{Queries as _, SCAN_TIME_MAX, constant, identifier, random_password},
+};
+
+/// Each with its column in `mysql.user`.
+const PRIVILEGES: [(&str, &str); 3] = [
+    ("SELECT", "select_priv"),
+    ("EXECUTE", "execute_priv"),
+    ("SHOW VIEW", "show_view_priv"),
+];
+
+/// A user and a host.
+pub(super) type Name = (String, String);
+
+/// Finds the definers in the statements that are about to be sent.
+#[derive(Default)]
+pub(super) struct Lookahead {
+    seen: BTreeSet<Name>,
+    /// An administrator's account statement is in the archive. It would fail on an account that was created ahead of it.
+    has_stopped: bool,
+}
+
+impl Lookahead {
+    /// The statement's definer, unless an earlier one had it too.
+    pub fn new_definer(&mut self, statement: &str) -> Option<Name> {
+        let starts = |it: &&str| {
+            statement
+                .get(..it.len())
+                .is_some_and(|head| head.eq_ignore_ascii_case(it))
+        };
+        self.has_stopped |= ["CREATE USER", "RENAME USER"].iter().any(starts);
+        // The server rewrites the head of such a statement. Anywhere else these words are the user's own text.
+        let (head, rest) = statement.split_once(" DEFINER=`")?;
+        let is_keyword = |it: &str| {
+            ["CREATE", "OR", "REPLACE", "ALTER"].contains(&it) || it.starts_with("ALGORITHM=")
+        };
+        let (user, host) = rest.split_once("` ")?.0.rsplit_once("`@`")?;
+        let name = (user.replace("``", "`"), host.to_owned());
+        let is_new =
+            !self.has_stopped && head.split(' ').all(is_keyword) && self.seen.insert(name.clone());
+        is_new.then_some(name)
+    }
+}
+
+#[derive(Default)]
+pub(super) struct Definers {
+    /// Accounts and the privileges that they have only during the replay.
+    lent: BTreeSet<(String, &'static str)>,
+}
+
+impl Definers {
+    /// Lets every definer read everything. Returns whether that has changed anything.
+    pub async fn equip(&mut self, server: &mut Connection) -> Result<bool> {
+        let all = create_missing(server).await?;
+        self.lend(server, all).await
+    }
+
+    /// The same for definers that have no object yet.
+    pub async fn add(&mut self, server: &mut Connection, names: Vec<Name>) -> Result<()> {
+        for name in &names {
+            create(server, name).await?;
+        }
+        self.lend(server, names).await.map(drop)
+    }
+
+    async fn lend(&mut self, server: &mut Connection, names: Vec<Name>) -> Result<bool> {
+        let before = self.lent.len();
+        for (user, host) in names {
+            for (privilege, column) in PRIVILEGES {
+                let lacks = format!(
+                    "SELECT 1 FROM mysql.user WHERE user = {} AND host = {} AND {column} = 'N'",
+                    constant(&user),
+                    constant(&host)
+                );
+                if !server.query(&lacks, QUERY_TIME_MAX).await?.is_empty() {
+                    let account = account(&user, &host);
+                    server
+                        .run(&format!("GRANT {privilege} ON *.* TO {account}"))
+                        .await?;
+                    self.lent.insert((account, privilege));
+                }
+            }
+        }
+        Ok(self.lent.len() > before)
+    }
+
+    /// Takes the privileges back. Every definer keeps an account, because MySQL would not let an agent create one that
+    /// is already named as a definer. The agent takes it over instead.
+    pub async fn finish(self, server: &mut Connection) -> Result<()> {
+        create_missing(server).await?;
+        let accounts = server
+            .texts("SELECT user, host FROM mysql.user", QUERY_TIME_MAX)
+            .await?;
+        let accounts = BTreeSet::from_iter(accounts.iter().map(|[user, host]| account(user, host)));
+        for (account, privilege) in self.lent {
+            // An administrator's DROP USER is in the archive.
+            if accounts.contains(&account) {
+                server
+                    .run(&format!("REVOKE {privilege} ON *.* FROM {account}"))
+                    .await?;
+            }
+        }
+        Ok(())
+    }
+}
+
+fn account(user: &str, host: &str) -> String {
+    format!("{}@{}", identifier(user), identifier(host))
+}
+
+async fn create(server: &mut Connection, (user, host): &Name) -> Result<()> {
+    let (account, password) = (account(user, host), random_password());
+    let sql =
+        format!("CREATE USER IF NOT EXISTS {account} IDENTIFIED BY '{password}' ACCOUNT LOCK");
+    server.run(&sql).await
+}
+
+/// Returns every definer.
+async fn create_missing(server: &mut Connection) -> Result<Vec<Name>> {
+    let selects = ["views", "routines", "triggers", "events"].map(|it| {
+        format!(
+            "SELECT definer FROM information_schema.{it} WHERE definer <> 'mysql.sys@localhost'"
+        )
+    });
+    let mut all = Vec::new();
+    for [definer] in server
+        .texts(&selects.join(" UNION "), SCAN_TIME_MAX)
+        .await?
+    {
+        if let Some((user, host)) = definer.rsplit_once('@') {
+            let name = (user.to_owned(), host.to_owned());
+            create(server, &name).await?;
+            all.push(name);
+        }
+    }
+    Ok(all)
+}
