@@ -2,18 +2,20 @@
 //! It writes only to tables that it created. Views, triggers, routines and foreign keys are skipped, because they would
 //! refer to the live tables.
 
+mod table;
+
 use std::path::PathBuf;
 
 use tokio::time::Instant;
-use vt_client::{Connection, within};
+use vt_client::Connection;
 use vt_store::{Plan, Progress, Store};
 
+use self::table::TableCopy;
 use crate::{
-    definition,
     error::{BackupError, Result},
     folder::in_folder,
     restore::{Restored, lap, revive},
-    rows::{RowCopy, STEP_TIME_MAX},
+    rows::STEP_TIME_MAX,
     scratch::Mysqld,
     server::{Queries as _, Server, identifier},
     tables::{NEUTRAL_SESSION, Table},
@@ -158,36 +160,23 @@ async fn copy_all(
             .await?;
     }
     progress.begin("copying rows", 0);
-    let (mut rows, mut renames) = (0, Vec::new());
+    let (mut rows, mut renames, mut recomputed) = (0, Vec::new(), Vec::new());
     for Move {
         from,
         unfinished,
         to,
     } in moves
     {
-        let columns = from.all_columns(scratch).await?;
-        let definition = definition::read(scratch, from, &columns, false).await?;
-        let create = [
-            format!("CREATE TABLE {unfinished}").into_bytes(),
-            definition,
-        ]
-        .concat();
-        within(STEP_TIME_MAX, live.begin_query(&create)).await?;
-        let columns = from.columns(scratch).await?;
-        let mut copy = RowCopy::begin((scratch, from), (live, unfinished), columns.clone()).await?;
-        while !copy.is_done {
-            copy.step(scratch, live, progress).await?;
-        }
-        let (expected, found) = tokio::try_join!(
-            from.digest(scratch, &columns),
-            unfinished.digest(live, &columns)
-        )?;
-        if expected != found {
-            return Err(from.finding(format!(
-                "the backup has {expected}, but its copy on the primary has {found}"
-            )));
-        }
-        rows += found.rows;
+        let copy = TableCopy {
+            scratch,
+            from,
+            live,
+            to: unfinished,
+            progress,
+        };
+        let copied = Box::pin(copy.run()).await?;
+        rows += copied.rows;
+        recomputed.extend((!copied.is_exact).then(|| to.to_string()));
         renames.push(format!("{unfinished} TO {to}"));
     }
     if !renames.is_empty() {
@@ -197,5 +186,14 @@ async fn copy_all(
         )
         .await?;
     }
-    Ok(rows)
+    // The tables stay, because this may be the only way to get their rows back.
+    match recomputed.is_empty() {
+        true => Ok(rows),
+        false => Err(BackupError::Copy(format!(
+            "all tables were restored, but some have generated columns or indexes that depend on the time zone. Those had to be \
+             computed in UTC and may differ from the original; all other columns are exact. Copy the rows back with INSERT ... SELECT \
+             in the application's time zone, or use `vtctl restore replica-set`. The tables: {}",
+            recomputed.join(", ")
+        ))),
+    }
 }

@@ -28,6 +28,7 @@ struct Writer<'a> {
     insert: String,
     /// Of the INSERT without rows.
     head_length: usize,
+    has_other_zone: bool,
     progress: &'a Progress,
 }
 
@@ -40,6 +41,8 @@ pub struct RowCopy {
     head: String,
     packet_length_max: usize,
     pub is_done: bool,
+    /// The target's session is in another time zone than the source's, which is in UTC.
+    pub(crate) has_other_zone: bool,
 }
 
 impl RowCopy {
@@ -69,7 +72,19 @@ impl RowCopy {
                 .and_then(|[it]| it.parse().ok())
                 .unwrap_or(INSERT_LENGTH),
             is_done: false,
+            has_other_zone: false,
         })
+    }
+
+    /// Reads the rest of the source's result, so that its connection can be used again.
+    pub(crate) async fn abandon(self, source: &mut Connection) -> Result<()> {
+        let width = self.forms.len() + 1;
+        while !self.is_done
+            && within(STEP_TIME_MAX, source.next_row(width))
+                .await?
+                .is_some()
+        {}
+        Ok(())
     }
 
     /// Copies as many rows as one INSERT takes, and returns their number.
@@ -84,6 +99,7 @@ impl RowCopy {
             source: &self.from,
             packet_length_max: self.packet_length_max,
             head_length: self.head.len(),
+            has_other_zone: self.has_other_zone,
             insert: self.head.clone(),
             progress,
         };
@@ -127,7 +143,16 @@ impl Writer<'_> {
                     self.send_ahead(&variable, payload, column).await?;
                     value.of_variable(&variable)
                 }
-                _ => value.literal(),
+                _ => match value {
+                    Value::Temporal(_, time)
+                        if self.has_other_zone
+                            && column.kind == "timestamp"
+                            && !time.starts_with("0000") =>
+                    {
+                        format!("'{time}+00:00'")
+                    }
+                    _ => value.literal(),
+                },
             });
         }
         let row = format!("({}),", literals.join(","));

@@ -15,6 +15,15 @@ const TABLES: &str = "CREATE TABLE d.odd (id INT PRIMARY KEY AUTO_INCREMENT, day
     CREATE TABLE d.longer (id INT PRIMARY KEY, a LONGBLOB); INSERT INTO d.longer VALUES (1, REPEAT('z', 5000000)); \
     CREATE TABLE d.opaque (id INT PRIMARY KEY, j JSON); INSERT INTO d.opaque SELECT id, JSON_ARRAY(a) FROM d.long WHERE id = 1";
 
+/// Written in the server's time zone, in UTC, and in a third one. In the server's zone, the rows of `d.once` have the same day.
+const ZONED_TABLES: &str = "SET GLOBAL time_zone = '+01:00'; SET time_zone = '+01:00'; \
+    CREATE TABLE d.local (id INT PRIMARY KEY, t TIMESTAMP(3), day DATE AS (DATE(t)) STORED); \
+    CREATE TABLE d.utc LIKE d.local; CREATE TABLE d.third LIKE d.local; CREATE TABLE d.once LIKE d.local; ALTER TABLE d.once ADD UNIQUE (day); \
+    CREATE TABLE d.indexed (id INT PRIMARY KEY, t TIMESTAMP, KEY h ((HOUR(t)))); INSERT INTO d.indexed VALUES (1, '2026-03-01 12:00:00'), (2, 0); \
+    INSERT INTO d.local (id, t) VALUES (1, '2026-03-01 00:30:00.125'), (2, '2026-03-01 23:30:00'); \
+    SET time_zone = '+05:00'; INSERT INTO d.third (id, t) SELECT id, t FROM d.local; \
+    SET time_zone = '+00:00'; INSERT INTO d.utc (id, t) SELECT id, t FROM d.local; INSERT INTO d.once (id, t) SELECT id, t FROM d.local";
+
 async fn restore(bed: &Bed, tables: &[&str]) -> Result<Restored, BackupError> {
     let order = Beside {
         plan: bed
@@ -43,14 +52,33 @@ async fn restored_values_arrive_unchanged() {
     let seed = std::env::var("VT_SEED").map_or(1, |it| it.parse().unwrap());
     let (definition, rows) = (samples.definition(), samples.rows(seed, 200).join(", "));
     live.sql(&format!(
-        "{SESSION}; CREATE DATABASE d; CREATE TABLE d.sample {definition}; INSERT INTO d.sample VALUES {rows}; {TABLES}"
+        "{SESSION}; CREATE DATABASE d; CREATE TABLE d.sample {definition}; INSERT INTO d.sample VALUES {rows}; {TABLES}; {ZONED_TABLES}"
     )).await;
     bed.take(bed.order("b1")).await.unwrap();
     // The second row of d.long is longer than that, and each of its values shorter.
     live.sql("SET GLOBAL max_allowed_packet = 4194304").await;
-    restore(&bed, &["sample", "odd", "long"]).await.unwrap();
+    let said = restore(
+        &bed,
+        &[
+            "sample", "odd", "long", "local", "utc", "once", "indexed", "third",
+        ],
+    )
+    .await
+    .unwrap_err()
+    .to_string();
+    assert!(
+        said.contains("The tables: `side`.`third`") && !said.contains("`utc`"),
+        "{said}"
+    );
+    let by_index =
+        "SET time_zone = '+01:00'; SELECT id FROM side.indexed FORCE INDEX (h) WHERE HOUR(t) = 12";
+    assert_eq!(live.sql(by_index).await, "1");
     for (table, list) in [
         ("sample", &samples.fingerprint()[..]),
+        ("local", "t, day"),
+        ("utc", "t, day"),
+        ("once", "t, day"),
+        ("third", "t"),
         ("odd", "day, e + 0, HEX(e), HEX(g)"),
         ("long", "CRC32(a), CRC32(b), CRC32(j)"),
     ] {

@@ -1,0 +1,126 @@
+//! Copies one table from the scratch server to the primary, and compares the two.
+//!
+//! An INSERT computes generated columns, indexes and checks again, in its session's time zone. Nothing records the zone in
+//! which the rows were written, so the primary's is tried first, and then UTC.
+
+use vt_client::{Connection, ConnectionError, within};
+use vt_store::Progress;
+
+use crate::{
+    definition,
+    error::{BackupError, Result},
+    rows::{RowCopy, STEP_TIME_MAX},
+    server::{Queries as _, identifier},
+    tables::{Column, Digest, NEUTRAL_SESSION, Table},
+};
+
+/// A duplicate key and a violated check.
+const CONSTRAINT_ERRORS: [u16; 2] = [1062, 3819];
+
+/// Both connections have a neutral session.
+pub(super) struct TableCopy<'a> {
+    pub scratch: &'a mut Connection,
+    pub from: &'a Table,
+    pub live: &'a mut Connection,
+    pub to: &'a Table,
+    pub progress: &'a Progress,
+}
+
+pub(super) struct Copied {
+    pub rows: u64,
+    /// False: what the server computes from the other columns may differ.
+    pub is_exact: bool,
+}
+
+impl TableCopy<'_> {
+    pub async fn run(mut self) -> Result<Copied> {
+        let all = self.from.all_columns(self.scratch).await?;
+        let given = Vec::from_iter(all.iter().filter(|it| !it.is_generated).cloned());
+        let definition = definition::read(self.scratch, self.from, &all, false).await?;
+        let depends_on_zone = depends_on_zone(&String::from_utf8_lossy(&definition), &all);
+        let create = [format!("CREATE TABLE {}", self.to).into_bytes(), definition].concat();
+        let mut is_exact = true;
+        if depends_on_zone {
+            if self.fill(&create, &given, true).await? {
+                let (expected, found) = self.digests(&all).await?;
+                if expected == found {
+                    return Ok(Copied {
+                        rows: found.rows,
+                        is_exact,
+                    });
+                }
+                // A TIMESTAMP in the hour that repeats has changed. That says nothing for UTC, and no digest covers indexes.
+                let (expected, found) = self.digests(&given).await?;
+                is_exact = expected == found;
+            }
+            self.live
+                .query(&format!("DROP TABLE {}", self.to), STEP_TIME_MAX)
+                .await?;
+        }
+        self.fill(&create, &given, false).await?;
+        let (expected, found) = self.digests(&given).await?;
+        if expected != found {
+            return Err(self.from.finding(format!(
+                "the backup has {expected}, but its copy on the primary has {found}"
+            )));
+        }
+        if depends_on_zone && is_exact {
+            let (expected, found) = self.digests(&all).await?;
+            is_exact = expected == found;
+        }
+        Ok(Copied {
+            rows: found.rows,
+            is_exact,
+        })
+    }
+
+    /// Returns false if the rows break a constraint in the server's zone.
+    async fn fill(
+        &mut self,
+        create: &[u8],
+        columns: &[Column],
+        in_server_zone: bool,
+    ) -> Result<bool> {
+        within(STEP_TIME_MAX, self.live.begin_query(create)).await?;
+        if in_server_zone {
+            self.live.run("SET time_zone = @@GLOBAL.time_zone").await?;
+        }
+        let (source, target) = ((&mut *self.scratch, self.from), (&mut *self.live, self.to));
+        let mut copy = RowCopy::begin(source, target, columns.to_vec()).await?;
+        copy.has_other_zone = in_server_zone;
+        let mut fits = true;
+        while fits && !copy.is_done {
+            match copy.step(self.scratch, self.live, self.progress).await {
+                Err(BackupError::Server(ConnectionError::Refused { code, .. }))
+                    if in_server_zone && CONSTRAINT_ERRORS.contains(&code) =>
+                {
+                    fits = false
+                }
+                other => _ = other?,
+            }
+        }
+        copy.abandon(self.scratch).await?;
+        self.live.run(NEUTRAL_SESSION).await?;
+        Ok(fits)
+    }
+
+    async fn digests(&mut self, columns: &[Column]) -> Result<(Digest, Digest)> {
+        tokio::try_join!(
+            self.from.digest(self.scratch, columns),
+            self.to.digest(self.live, columns)
+        )
+    }
+}
+
+/// SHOW CREATE TABLE has a line for each column, index and check, and puts a functional key part in parentheses.
+fn depends_on_zone(definition: &str, columns: &[Column]) -> bool {
+    let timestamps = columns.iter().filter(|it| it.kind == "timestamp");
+    let mut words = Vec::from_iter(timestamps.map(|it| identifier(&it.name.to_lowercase())));
+    words.extend(["from_unixtime(", "unix_timestamp("].map(str::to_owned));
+    definition.to_lowercase().lines().any(|line| {
+        [" generated always ", " check (", " ((", ",("]
+            .iter()
+            .any(|it| line.contains(it))
+            && words.iter().any(|it| line.contains(it))
+    })
+}
