@@ -46,6 +46,8 @@ pub enum Command {
     },
     /// SHOW VITRAIL RECORDING, which is not of Vitess: `Transaction`, `Statement`, `Skipped`
     Recording,
+    /// SHOW VITRAIL EXPORT, which is not of Vitess either: `Programs`, `Partial_commits`
+    Export,
     Vexplain {
         /// `None`: nothing was said.
         what: Option<Vexplain>,
@@ -118,6 +120,7 @@ impl Words<'_> {
             b"vitess_tablets" => Command::Tablets(self.like(cursor)),
             b"vitess_replication_status" => Command::ReplicationStatus(self.like(cursor)),
             b"vitess_migrations" => Command::Migrations(self.like(cursor)),
+            b"vitrail" if self.is(cursor.peek(), "export") => Command::Export,
             b"vitrail" if self.is(cursor.next(), "recording") => Command::Recording,
             b"vitess_target" => Command::Target,
             b"vitess_metadata" if cursor.accept(Keyword::Variables) => {

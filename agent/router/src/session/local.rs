@@ -4,6 +4,7 @@
 mod alter;
 mod diagnostics;
 mod explain;
+mod export;
 pub(super) mod keyspaces;
 mod migrations;
 mod processes;

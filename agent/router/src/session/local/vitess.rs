@@ -63,6 +63,7 @@ impl Session {
                 from,
             })) => self.vexplain(what, sql, from).await,
             Ok(Some(Command::Recording)) => self.show_recording().map_err(Failure::from),
+            Ok(Some(Command::Export)) => Box::pin(self.show_export()).await,
             Ok(Some(Command::GtidExecuted(keyspace))) => self.gtid_executed(keyspace).await,
             Ok(Some(command)) => self.rows_of(&command).map_err(Failure::from),
             Err(error) => Err(self.unreadable(&error).into()),
@@ -136,6 +137,7 @@ impl Session {
             | Command::AlterVschema(_)
             | Command::Migrations(_)
             | Command::Recording
+            | Command::Export
             | Command::Migration { .. }
             | Command::Vexplain { .. } => Rows::default(),
         })
@@ -252,7 +254,7 @@ const REPLICATION: &[&str] = &[
     "ThrottlerStatus",
 ];
 
-fn rows(columns: &[&str], rows: Vec<Cells>) -> Rows {
+pub(super) fn rows(columns: &[&str], rows: Vec<Cells>) -> Rows {
     Rows {
         columns: columns.iter().map(|it| (*it).to_owned()).collect(),
         rows,

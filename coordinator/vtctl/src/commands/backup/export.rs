@@ -25,6 +25,7 @@ use crate::{
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(600);
 /// An INSERT ends behind the row that makes it so long.
 const INSERT_BYTES: usize = 1 << 20;
+const ER_PARSE_ERROR: u16 = 1064;
 /// Under these the text is written, and read again.
 const SESSION: &str = "SET NAMES utf8mb4;\nSET time_zone = '+00:00', sql_mode = 'NO_AUTO_VALUE_ON_ZERO', foreign_key_checks = 0;\n";
 
@@ -48,6 +49,12 @@ pub struct Arguments {
     /// A router, as host:port
     #[arg(long, value_name = "ADDRESS")]
     router: Option<String>,
+    /// Export from the replicas of several replica sets, although a transaction across them may be there only in part
+    #[arg(long)]
+    accept_partial_commits: bool,
+    /// Leave out routines, triggers and events, which only a user with the right ddl can read
+    #[arg(long)]
+    skip_programs: bool,
     #[command(flatten)]
     login: LoginArguments,
 }
@@ -86,7 +93,22 @@ pub async fn run(arguments: Arguments, global: &Global) -> anyhow::Result<()> {
         done: Exported::default(),
         progress: Progress::quietly(),
     };
-    export.all().await?;
+    for sql in SESSION.split_terminator(";\n") {
+        export.ask(sql).await?;
+    }
+    let (expected, may_be_partial) = export.facts().await?;
+    if may_be_partial && !arguments.accept_partial_commits {
+        let text = format!(
+            "{keyspace} is on the replicas of several replica sets, so a transaction across them may be exported only in part"
+        );
+        let next = "name the keyspace without @ to export from the primaries, or add --accept-partial-commits";
+        return Err(Failure::new(Kind::Refused, text).next(next).into());
+    }
+    let programs = match arguments.skip_programs {
+        true => Vec::new(),
+        false => export.programs(&keyspace, expected).await?,
+    };
+    export.all(&programs).await?;
     export.out.flush()?;
     let done = std::mem::take(&mut export.done);
     drop(export);
@@ -122,9 +144,68 @@ impl<W: Write> Export<W> {
         rows.with_context(|| sql.to_owned())
     }
 
-    async fn all(&mut self) -> anyhow::Result<()> {
+    /// How many programs the keyspace has, and whether a snapshot may have a part of a commit.
+    async fn facts(&mut self) -> anyhow::Result<(usize, bool)> {
+        let is_unknown = |error: &anyhow::Error| matches!(error.downcast_ref(), Some(mysql_async::Error::Server(it)) if it.code == ER_PARSE_ERROR);
+        match self.ask("SHOW VITRAIL EXPORT").await {
+            Err(error) if is_unknown(&error) => {
+                output::note(
+                    "this router is too old to check the export: without the right ddl it lacks routines, triggers and events, and from replicas it may have parts of transactions",
+                );
+                Ok((0, false))
+            }
+            rows => {
+                let row = rows?.pop().context("SHOW VITRAIL EXPORT returned no row")?;
+                Ok((text(&row, 0).parse()?, text(&row, 1) == "1"))
+            }
+        }
+    }
+
+    /// The kind and the SQL of each routine, trigger and event. They are read first, so that a refusal comes at once.
+    async fn programs(
+        &mut self,
+        keyspace: &str,
+        expected: usize,
+    ) -> anyhow::Result<Vec<(String, String)>> {
+        let routines = "SELECT routine_type, routine_name FROM information_schema.routines WHERE routine_schema = DATABASE()";
+        let events = "SELECT 'EVENT', event_name FROM information_schema.events WHERE event_schema = DATABASE()";
+        let named = |row: &Row| (text(row, 0), text(row, 1));
+        let mut names = Vec::from_iter(self.ask(routines).await?.iter().map(named));
+        let triggers = self.ask("SHOW TRIGGERS").await?;
+        names.extend(
+            triggers
+                .iter()
+                .map(|it| ("TRIGGER".to_owned(), text(it, 0))),
+        );
+        names.extend(self.ask(events).await?.iter().map(named));
+        if names.len() < expected {
+            let text = format!(
+                "{keyspace} has {expected} routines, triggers and events, but this user can see only {}",
+                names.len()
+            );
+            let next = "export as a user with the right ddl, or add --skip-programs";
+            return Err(Failure::new(Kind::Refused, text).next(next).into());
+        }
+        let mut programs = Vec::new();
+        for (kind, name) in names {
+            // A replica shows every event as disabled.
+            let detour = keyspace.rsplit_once('@').filter(|_| kind == "EVENT");
+            if let Some((name, _)) = detour {
+                self.ask(&format!("USE {}", quoted(&format!("{name}@primary"))))
+                    .await?;
+            }
+            let sql = self.program(&kind, &name).await?;
+            if detour.is_some() {
+                self.ask(&format!("USE {}", quoted(keyspace))).await?;
+            }
+            programs.push((kind, sql));
+        }
+        Ok(programs)
+    }
+
+    async fn all(&mut self, programs: &[(String, String)]) -> anyhow::Result<()> {
         let snapshot = "SET SESSION TRANSACTION ISOLATION LEVEL REPEATABLE READ;\nSTART TRANSACTION WITH CONSISTENT SNAPSHOT";
-        for sql in SESSION.split_terminator(";\n").chain(snapshot.split(";\n")) {
+        for sql in snapshot.split(";\n") {
             self.ask(sql).await?;
         }
         self.out.write_all(SESSION.as_bytes())?;
@@ -140,9 +221,9 @@ impl<W: Write> Export<W> {
                     .with_context(|| format!("cannot export {name}"))?;
             }
         }
-        let routines = "SELECT routine_type, routine_name FROM information_schema.routines WHERE routine_schema = DATABASE()";
-        for row in self.ask(routines).await? {
-            self.program(&text(&row, 0), &text(&row, 1)).await?;
+        let is_routine = |it: &&(String, String)| !matches!(it.0.as_str(), "TRIGGER" | "EVENT");
+        for (_, sql) in programs.iter().filter(is_routine) {
+            writeln!(self.out, "{sql}")?;
         }
         self.out.write_all(SESSION.as_bytes())?;
         for view in in_order(views) {
@@ -150,13 +231,8 @@ impl<W: Write> Export<W> {
             self.done.programs += 1;
         }
         // Behind the rows, so that loading fires none.
-        for row in self.ask("SHOW TRIGGERS").await? {
-            self.program("TRIGGER", &text(&row, 0)).await?;
-        }
-        let events =
-            "SELECT event_name FROM information_schema.events WHERE event_schema = DATABASE()";
-        for row in self.ask(events).await? {
-            self.program("EVENT", &text(&row, 0)).await?;
+        for (_, sql) in programs.iter().filter(|it| !is_routine(it)) {
+            writeln!(self.out, "{sql}")?;
         }
         Ok(writeln!(self.out, "-- Dump completed")?)
     }
@@ -168,20 +244,19 @@ impl<W: Write> Export<W> {
         })
     }
 
-    async fn program(&mut self, kind: &str, name: &str) -> anyhow::Result<()> {
+    async fn program(&mut self, kind: &str, name: &str) -> anyhow::Result<String> {
         // An event has its time zone before its text.
         let column = if kind == "EVENT" { 3 } else { 2 };
         let shown = self.show_create(kind, &quoted(name), column).await?;
         let (mode, body) = (text(&shown, 1), text(&shown, column));
-        if kind == "EVENT" {
-            writeln!(self.out, "SET time_zone = '{}';", text(&shown, 2))?;
-        }
-        writeln!(
-            self.out,
-            "SET sql_mode = '{mode}';\nDELIMITER ;;\n{body}\n;;\nDELIMITER ;"
-        )?;
+        let zone = match kind {
+            "EVENT" => format!("SET time_zone = '{}';\n", text(&shown, 2)),
+            _ => String::new(),
+        };
         self.done.programs += 1;
-        Ok(())
+        Ok(format!(
+            "{zone}SET sql_mode = '{mode}';\nDELIMITER ;;\n{body}\n;;\nDELIMITER ;"
+        ))
     }
 
     async fn table(&mut self, name: &str) -> anyhow::Result<()> {
